@@ -44,11 +44,10 @@ class _Calibration(quantization.CalibrationDataReader):  # type: ignore[misc]
         return next(self._feeds, None)
 
 
-def _open_peers(name: str, images: list[Tensor], work: Path) -> dict[str, Callable[[], object]]:
-    """A call of each form of the ReLU network, with all of ONNX Runtime's optimisations."""
+def open_peers(network: torch.nn.Module, images: list[Tensor], work: Path) -> dict[str, Callable[[], object]]:
+    """A call of each form of a ReLU network, with all of ONNX Runtime's optimisations."""
     feeds, files = [{"x": image.numpy()} for image in images], {"float32": work / "float32.onnx"}
     with warnings.catch_warnings(action="ignore"):  # the tracer's, about the fixed shapes
-        network = pretrained.load_relu_network(name)
         torch.onnx.export(network, (images[0],), files["float32"], input_names=["x"], dynamo=False)
     quantization.quant_pre_process(files["float32"], fused := work / "fused.onnx", skip_symbolic_shape=True)
     for form in quantization.QuantFormat:
@@ -88,7 +87,8 @@ def _time_backbone(name: str, work: Path, rounds: int) -> Row:
     turns = itertools.cycle(images)
     calls: dict[str, Callable[[], object]] = {"ours": lambda: network(next(turns)[None]), "peak": _multiply_at_peak}
     with network.recording(Trace()):
-        timings = timing.time_in_turns(calls | _open_peers(name, images, work), rounds=rounds, passes=_IMAGES)
+        peers = open_peers(pretrained.load_relu_network(name), images, work)
+        timings = timing.time_in_turns(calls | peers, rounds=rounds, passes=_IMAGES)
     ms = {key: timed.row()["cpu_ms"] for key, timed in timings.items()}
     best, peak_per_ms = (
         min((form.name for form in quantization.QuantFormat), key=ms.__getitem__),

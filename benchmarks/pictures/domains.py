@@ -1,4 +1,4 @@
-"""Images of two special domains, divided among five workers: rendered text, and rolled steel.
+"""Images of special domains, divided among five workers: rendered text, steel, blood cells, and pairs of a camera.
 
 A domain is a folder with `parts/worker-N/{train,test}`, `validation` and `test`. Settings are chosen on `validation`.
 """
@@ -12,9 +12,13 @@ from pathlib import Path
 import matplotlib
 import numpy as np
 from PIL import Image, ImageDraw, ImageFont
+from scipy.signal import fftconvolve  # type: ignore[import-untyped]
 
+from benchmarks.pictures.shipped import read_photos
 from benchmarks.support.archives import extract_archive
 from benchmarks.support.common import data_folder
+from workloads.super_resolution.photos.degradation import blur_kernel, compress_jpeg
+from workloads.super_resolution.photos.resize import resize, to_bytes
 
 WORKERS = 5
 _WORKER_FONTS = (
@@ -71,10 +75,20 @@ def _draw_word(rng: np.random.Generator) -> str:
 
 def write_steel(folder: Path) -> None:
     """The NEU surface defects. All parts have the six kinds of defect in equal shares."""
-    extract_archive(data_folder() / "images" / "steel.tar.gz", folder / "all")
+    _write_classes(folder, "steel", train_images=_TRAIN_IMAGES, test_images=60)
+
+
+def write_blood(folder: Path) -> None:
+    """Microscope images of blood cells: 25 for each worker, with the one that it holds out."""
+    _write_classes(folder, "blood", train_images=25 - _HELD_OUT_IMAGES, test_images=100)
+
+
+def _write_classes(folder: Path, archive: str, train_images: int, test_images: int) -> None:
+    extract_archive(data_folder() / "images" / f"{archive}.tar.gz", folder / "all")
+    root = next((folder / "all").rglob("train")).parent
 
     def list_in_turn(split: str) -> list[Path]:
-        kinds = [sorted(kind.iterdir()) for kind in sorted((folder / "all" / split).iterdir())]
+        kinds = [sorted(kind.iterdir()) for kind in sorted((root / split).iterdir())]
         return [file for files in zip(*kinds, strict=False) for file in files]
 
     def move(files: list[Path], name: str, count: int) -> None:
@@ -85,7 +99,29 @@ def write_steel(folder: Path) -> None:
     train = list_in_turn("train")
     move(train, "validation", 24)
     for worker in range(WORKERS):
-        move(train, f"parts/worker-{worker}/train", _TRAIN_IMAGES)
+        move(train, f"parts/worker-{worker}/train", train_images)
         move(train, f"parts/worker-{worker}/test", _HELD_OUT_IMAGES)
-    move(list_in_turn("test"), "test", 60)
+    move(list_in_turn("test"), "test", test_images)
     shutil.rmtree(folder / "all")
+
+
+def write_camera_pairs(folder: Path) -> None:
+    """BSD200 through a simulated camera: a slanted blur, noise of 2 grey levels, and JPEG of quality 90."""
+    rng = np.random.default_rng(0)
+    photos = read_photos()
+    parts = {"validation": photos[-70:-50], "test": photos[-50:]}
+    for worker in range(WORKERS):
+        own = photos[worker : WORKERS * (_TRAIN_IMAGES + _HELD_OUT_IMAGES) : WORKERS]
+        parts[f"parts/worker-{worker}/train"] = own[:_TRAIN_IMAGES]
+        parts[f"parts/worker-{worker}/test"] = own[_TRAIN_IMAGES:]
+    kernel = blur_kernel(13, 2.6, 1.4, 0.5)
+    for name, members in parts.items():
+        for index, photo in enumerate(members):
+            rows, columns = (side // 4 for side in photo.shape[:2])
+            large = photo[: 4 * rows, : 4 * columns]
+            padded = np.pad(large, ((6, 6), (6, 6), (0, 0)), mode="reflect")
+            small = resize(fftconvolve(padded, kernel[..., None], "valid", axes=(0, 1)), rows, columns)
+            small = compress_jpeg(to_bytes(small + rng.normal(0, 2, small.shape)), 90)
+            for side, image in (("HR", large), ("LR", small)):
+                (folder / name / side).mkdir(parents=True, exist_ok=True)
+                Image.fromarray(image).save(folder / name / side / f"{index}.png", compress_level=1)

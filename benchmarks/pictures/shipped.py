@@ -1,11 +1,11 @@
-"""`neurofed upscale` with its shipped students: quality on clean and degraded images, CPU time and memory.
+"""The shipped students with single spikes: quality on clean and degraded images, CPU time and memory.
 
 The images are Set5 and the last 50 of BSD200, both in `NEUROFED_DATA`. Nothing was trained on them, but the last
 stage of x4 was added with Set5 in view. They are reduced bicubically, and then degraded. Each student was trained once;
 the seeds are those of the noise.
 `--released` is a checkout of commit 56632f8, whose command is timed in turns with ours.
 
-python -m benchmarks.pictures.shipped [--released FOLDER] [--picture FILE] [--quick] [--json FILE] [--keep FILE]
+python -m benchmarks.pictures.shipped [--released FOLDER] [--quick] [--json FILE] [--keep FILE]
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ from PIL import Image as Pillow
 
 from benchmarks.support.common import data_folder, finish, must
 from benchmarks.support.ledger import Ledger, Row, make_parser, mean_of, summarise
-from workloads.super_resolution.inference import TiledEnlarger
+from workloads.super_resolution.inference import Enlarger
 from workloads.super_resolution.photo_student import load_student
 from workloads.super_resolution.photos.degradation import blur_kernel, compress_jpeg, convolve
 from workloads.super_resolution.photos.images import (
@@ -61,14 +61,21 @@ DEGRADATIONS: dict[str, Callable[[Image, np.random.Generator], Image]] = {
 
 
 def read_held_out_photos() -> list[Image]:
-    """The last images of BSD200, in the order of their names."""
+    """The last images of BSD200."""
+    return read_photos()[-_HELD_OUT_IMAGES:]
+
+
+def read_photos() -> list[Image]:
+    """The images of BSD200, in the order of their names."""
     with tarfile.open(data_folder() / "sr" / "sr-train.tar.gz") as archive:
-        names = sorted(name for name in archive.getnames() if "BSD200/" in name and name.endswith(".jpg"))
-        files = filter(None, map(archive.extractfile, names[-_HELD_OUT_IMAGES:]))
-        return [np.asarray(Pillow.open(file).convert("RGB")) for file in files]
+        photos = {}
+        for member in archive:
+            if "BSD200/" in member.name and member.name.endswith(".jpg") and (file := archive.extractfile(member)):
+                photos[member.name] = np.asarray(Pillow.open(file).convert("RGB"))
+    return [photos[name] for name in sorted(photos)]
 
 
-def measure_quality(enlarger: TiledEnlarger, photos: Sequence[Image], degradation: str, seed: int) -> Row:
+def measure_quality(enlarger: Enlarger, photos: Sequence[Image], degradation: str, seed: int) -> Row:
     """Y-PSNR, and its gain over bicubic."""
     rng, scale, ours, gains = np.random.default_rng(seed), enlarger.factor, [], []
     for photo in photos:
@@ -110,20 +117,25 @@ def measure_time(released: Path, photos: Sequence[Image], size: tuple[int, int],
     large, tiny = write_mosaic(folder / "large.jpg", photos, size), write_mosaic(folder / "tiny.jpg", photos, (8, 8))
     megapixels, row = 16 * size[0] * size[1] / 1e6, {}
     for name, checkout in (("released", released), ("ours", _CHECKOUT)):
-        run_upscale(checkout, tiny)  # a first start also compiles modules and kernels
-        row[f"{name}_start_cpu_s"] = run_upscale(checkout, tiny)[0]
-        row[f"{name}_cpu_s_per_mp"] = (run_upscale(checkout, large)[0] - row[f"{name}_start_cpu_s"]) / megapixels
+        options = ("--student", STUDENTS[4]) if name == "ours" else ()
+        run_upscale(checkout, tiny, *options)  # a first start also compiles modules and kernels
+        row[f"{name}_start_cpu_s"] = run_upscale(checkout, tiny, *options)[0]
+        row[f"{name}_cpu_s_per_mp"] = (
+            run_upscale(checkout, large, *options)[0] - row[f"{name}_start_cpu_s"]
+        ) / megapixels
     return {**row, "speedup": row["released_cpu_s_per_mp"] / row["ours_cpu_s_per_mp"]}
 
 
 def measure_memory(photos: Sequence[Image], size: tuple[int, int]) -> Row:
     """The whole command at x2."""
     with tempfile.TemporaryDirectory() as folder:
-        cpu_s, peak_mb = run_upscale(_CHECKOUT, write_mosaic(Path(folder, "phone.jpg"), photos, size), "--scale", "2")
+        cpu_s, peak_mb = run_upscale(
+            _CHECKOUT, write_mosaic(Path(folder, "phone.jpg"), photos, size), "--student", STUDENTS[2]
+        )
     return {"command_cpu_s": cpu_s, "peak_mb": peak_mb}
 
 
-def write_picture(path: Path, enlarger: TiledEnlarger) -> None:
+def write_picture(path: Path, enlarger: Enlarger) -> None:
     """The manual's picture: a detail of a noisy JPEG, enlarged bicubically and by the student."""
     low = DEGRADATIONS[NOISY_JPEG](shrink(dict(iter_package_photos("test"))["coffee"], 4), np.random.default_rng(0))
     left, right = (to_bytes(large[120:360, 140:460]) for large in (enlarge(low, 4), enlarger(low)))
@@ -148,7 +160,6 @@ def main() -> None:
     """Run the benchmark."""
     options = make_parser(__doc__)
     options.add_argument("--released", type=Path, help="a checkout of commit 56632f8")
-    options.add_argument("--picture", type=Path, help="write the picture of the manual to this file")
     given = options.parse_args()
     torch.set_num_threads(1)
     ledger, seeds = Ledger.open(given.keep), SEEDS[:1] if given.quick else SEEDS
@@ -170,8 +181,6 @@ def main() -> None:
             for seed in seeds if (name, degradation) == ("x4", NOISY_JPEG) else seeds[:1]:
                 work = partial(measure_quality, enlarger, photos, degradation, seed)
                 ledger.once({"variant": f"{name}, BSD, {degradation}", "seed": seed}, work)
-    if given.picture:
-        write_picture(given.picture, x4)
     halved = partial(measure_quality, replace(x4, halve=True), set5, "clean", 0)
     ledger.once({"variant": "x4 halved, Set5, clean", "seed": 0}, halved)
     with tempfile.TemporaryDirectory() as folder:

@@ -75,7 +75,8 @@ def upscale(
         scale: 2 or 4. By default it is 4, or that of `student`.
         file_format: `png`, `jpeg`, `webp` or `tiff`. By default it is that of the file `output`, or `png`.
         run: use the newest model of this run, in place of the shipped one. `RUN@best` and `RUN@ROUND` choose another.
-        student: use this `student.safetensors`, in place of the shipped one.
+        student: use this `student.safetensors`, in place of the shipped one. `imdn`, or its file, is a published
+            network for clean images.
         out: folder of the runs, for a name.
 
     Returns:
@@ -144,11 +145,12 @@ def upscale_one(
 
 def _load_from_file(name: str, shipped_scale: int) -> tuple[FileUpscaler, int]:
     from workloads.super_resolution.inference import build_file_upscaler
-    from workloads.super_resolution.photo_student import load_student
-    from workloads.super_resolution.pretrained import STUDENTS, resolve_path
+    from workloads.super_resolution.loading import load_network
+    from workloads.super_resolution.pretrained import STUDENTS
 
-    student = load_student(resolve_path(name or STUDENTS[shipped_scale], "student"))
-    return build_file_upscaler(student.build_enlarger(), student), student.shape["scale"]
+    network = load_network(name or STUDENTS[shipped_scale])
+    enlarger = network.build_enlarger()
+    return build_file_upscaler(enlarger, network), enlarger.scale
 
 
 def _load_from_run(run_id: str, out: Path) -> FileUpscaler:

@@ -28,7 +28,7 @@ def render_evaluation(result: FolderEvaluation, draw: Callable[[ScoredFile], byt
         cards.append((both.title, both.format(both.score), "mean of the files", "measured"))
         cards.append((both.baseline_title, both.format(both.baseline), "without a model", "measured"))
         if both.shipped is not None:
-            cards.append(("shipped model", both.format(both.shipped), "without a run", "measured"))
+            cards.append((f"{both.shipped_name} model", both.format(both.shipped), "without a run", "measured"))
     model = result.describe_model()
     if result.selected:
         model += f", {SELECTED}"

@@ -47,12 +47,14 @@ class Comparison:
         baseline_name: `constant` or `bicubic`.
         method: how the scores were measured, as a sentence.
         files: at least one, the worst first.
+        shipped_name: what the model of `ScoredFile.shipped` is called: `shipped` or `pretrained`.
     """
 
     metric: str
     baseline_name: str
     method: str
     files: Sequence[ScoredFile] = field(repr=False)
+    shipped_name: str = metrics.SHIPPED
 
     @property
     def score(self) -> float:
@@ -141,7 +143,7 @@ class FolderEvaluation:
         if scores := self.scores:
             return {metrics.ACCURACY: scores.accuracy, metrics.BALANCED_ACCURACY: scores.balanced_accuracy}
         if both := self.comparison:
-            shipped = {} if both.shipped is None else {f"{both.metric}/{metrics.SHIPPED}": both.shipped}
+            shipped = {} if both.shipped is None else {f"{both.metric}/{both.shipped_name}": both.shipped}
             return {both.metric: both.score, f"{both.metric}/{both.baseline_name}": both.baseline, **shipped}
         return {}
 

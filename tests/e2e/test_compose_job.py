@@ -16,6 +16,7 @@ from support.common import need, need_program
 from support.docker import ROOT, copy_compose_files, forward_published_port, need_engine, wait_until
 from support.folders import CLASSES, write_image, write_video
 
+from benchmarks.pictures.imdn_source import write_tiny_imdn
 from benchmarks.support.fleet.processes import free_port
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow, pytest.mark.timeout(900)]
@@ -137,3 +138,14 @@ def test_from_a_folder_of_images_to_an_upscaled_file(shell, files):
     assert count_updates(shell, "sharp") == ("super-resolution", 5)
     with Image.open(files / "small-x4.png") as image:
         assert image.size == (96, 96)
+
+
+def test_the_workers_fine_tune_a_pretrained_upscaler(shell, files, tmp_path):
+    weights = write_tiny_imdn(tmp_path / "imdn.safetensors")
+    weights.chmod(0o644)
+    shell(f"docker compose cp {weights} aggregator:/cache/")
+    options = "--preset pretrained --set workload.backbone=/cache/imdn.safetensors --rounds 1"
+    shell(f"docker compose run --rm cli submit --data scans --run-id sharper {options}")
+    shell("docker compose run --rm cli monitor sharper")
+    assert count_updates(shell, "sharper") == ("super-resolution", 5)
+    assert "96x96" in shell("docker compose run --rm cli upscale small.png --run sharper -o sharper.png")

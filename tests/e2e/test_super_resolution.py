@@ -2,10 +2,19 @@
 
 from __future__ import annotations
 
+import base64
+import json
+import urllib.request
 from typing import Any
 
 import numpy as np
 import pytest
+from support.folders import write_folder, write_image_pair
+
+import neurofed
+from benchmarks.pictures.imdn_source import write_tiny_imdn
+from benchmarks.support.fleet.processes import free_port
+from neurofed.report.tables import render_rounds
 
 Pillow = pytest.importorskip("PIL.Image", reason="needs the package pillow")
 pytestmark = [pytest.mark.e2e, pytest.mark.timeout(300)]
@@ -43,3 +52,38 @@ def test_students_and_discriminators_are_trained_and_enlarge_images(federation: 
         assert text in done.stderr
         assert len(done.stderr.splitlines()) == 1
     assert not (federation.folder / "other.png").exists()
+
+
+@pytest.mark.slow
+def test_a_board_fine_tunes_imdn_on_pairs_and_serves_the_gain(federation, monkeypatch):
+    folder = federation.folder
+    write_folder(folder / "pairs", write_image_pair, 8, 8)
+    weights = write_tiny_imdn(folder / "imdn.safetensors")
+    federation.start_server("--out", "runs")
+    port = free_port()
+    with monkeypatch.context() as board:
+        board.setenv("NEUROFED_FROZEN_CACHE", str(folder / "board-cache"))
+        options = ("--data", "camera=pairs", "--serve", str(port), "--state-dir", "board")
+        federation.start("worker", "join", federation.address, *options)
+    run = "--workload super-resolution --preset pretrained --data camera --workers 1 --rounds 2 --run-id r"
+    settings = (f"--set=workload.{setting}" for setting in (f"backbone={weights}", "size=48", "lr=0.03"))
+    done = federation.command("submit", "--address", federation.address, *run.split(), *settings)
+    assert done.returncode == 0, done.stderr
+    report = federation.report("r")
+    gain_db = report["final"]["metrics"]["psnr-db"] - report["initial"]["metrics"]["psnr-db"]
+    assert gain_db > 0.3
+    assert f"{gain_db:+.2f} dB" in render_rounds(report)
+
+    weights.unlink()
+    small = folder / "pairs/test/left/0_LR.png"
+
+    def ask_board():
+        with urllib.request.urlopen(f"http://127.0.0.1:{port}/predict", small.read_bytes()) as response:
+            return json.load(response)
+
+    federation.wait_until((folder / "board/model.safetensors").exists, "a model on the board")
+    federation.wait_until(lambda: ask_board()["model"]["round"] == 2, "the trained model on the board")
+    answer = ask_board()
+    assert answer["modelled"]["energy_j"] > 0
+    neurofed.upscale(small, run=folder / "runs/r", output=folder / "large.png")
+    assert base64.b64decode(answer["png"]) == (folder / "large.png").read_bytes()

@@ -20,7 +20,7 @@ import torch
 from flwr.app import Context, RecordDict
 from flwr.proto.node_pb2 import NodeInfo
 from support.backbones import write_tiny_resnet
-from support.folders import WRITERS, write_folder, write_image, write_parts, write_video
+from support.folders import WRITERS, write_folder, write_image, write_image_pair, write_parts, write_video
 from support.pairs import (
     BACKBONE_FILE,
     CLIP,
@@ -35,10 +35,12 @@ from support.pairs import (
     list_example_privacy_rows,
     list_new_class_rows,
     list_renewal_rows,
+    list_upscaler_rows,
     list_video_backbone_rows,
     to_run,
 )
 
+from benchmarks.pictures.imdn_source import write_tiny_imdn
 from benchmarks.support.tiny_clip import write_tiny_clip
 from neuro_engine.core_group import CoreGroup
 from neurofed import flower, metrics
@@ -254,6 +256,9 @@ def prepare(row, folder):
     if (run.workload, run.preset) == ("video-captioning", "clip"):
         run.settings["text_tower"] = run.settings["backbone"]
     write = write_video if run.workload == "tclsta" and "backbone" in run.settings else WRITERS.get(run.workload)
+    if (run.workload, run.preset) == ("super-resolution", "pretrained"):
+        run.settings["backbone"] = str(write_tiny_imdn(folder / BACKBONE_FILE))
+        write = write_image_pair
     if run.data:
         write_parts(folder / "parts", write, _list_sizes(run))
         if registry.resolve_settings(run).takes.by_class:
@@ -397,6 +402,9 @@ def assert_round_1_is_the_mean(row, run, done, models):
 
 
 def assert_sums_are_exact_or_left_out(row, run, done, models, task):
+    if run.workload == "super-resolution":
+        assert not any(reply.kind == "query.sums" for reply in done.replies)
+        return
     wanted = row["image network"] in ("backbone", "clip", "fine-tuned")
     possible = run.strategy in _BY_EXAMPLES and not run.privacy.startswith("dp") and not run.buffer
     summed = wanted and possible and not run.initial
@@ -459,6 +467,7 @@ def assert_scores_belong_to_their_rounds(row, run, done, models, task, network, 
             r for r in done.replies if (r.worker, r.kind, r.config.get("purpose")) == ("worker-0", "evaluate", None)
         ]
         has_trained_start = run.initial or any(reply.kind == "query.sums" for reply in done.replies)
+        has_trained_start = has_trained_start or done.snapshot.plan.start == "shipped"
         scored = accepted if has_trained_start else accepted[1:]
         assert [reply.round for reply in replies] == scored
         expected = [loss_on(folder / "parts/worker-0", number) for number in scored]
@@ -549,6 +558,13 @@ def test_clip_for_captions_meets_each_option(tmp_path, spy, sources):
 @pytest.mark.timeout(600)
 def test_the_preset_events_meets_each_option(tmp_path, spy, sources):
     for index, row in enumerate(list_event_rows()):
+        check_noted_row(row, index, tmp_path, spy, sources)
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(600)
+def test_upscalers_with_integer_spikes_meet_each_option(tmp_path, spy, sources):
+    for index, row in enumerate(list_upscaler_rows()):
         check_noted_row(row, index, tmp_path, spy, sources)
 
 

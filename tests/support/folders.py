@@ -16,6 +16,13 @@ def write_image(path, label, rng, side=48):
     Image.fromarray(pixels).save(path.with_suffix(".png"))
 
 
+def write_image_pair(path, label, rng):
+    """The same, and a quarter of its size."""
+    write_image(path.with_name(f"{path.name}_HR"), label, rng)
+    with Image.open(path.with_name(f"{path.name}_HR.png")) as large:
+        large.reduce(4).save(path.with_name(f"{path.name}_LR.png"))
+
+
 def write_recording(path, label, rng):
     """Events of a bar that moves to one side."""
     start, way = int(rng.integers(32)), 2 * CLASSES.index(label) - 1

@@ -102,6 +102,15 @@ def to_run(row):
     if run.workload == "video-captioning" and row["image network"] != "conv3":
         run.preset = "clip" if row["image network"] == "clip" else "pretrained"
         run.settings.update({**_VIDEO_BACKBONE, "min_count": "1", "vocabulary_size": "8", "max_words": "6"})
+    if run.workload == "super-resolution" and row["image network"] != "conv3":
+        for name in _LEVELS["image network"][row["image network"]]["settings"]:
+            del run.settings[name]
+        if row["image network"] == "backbone":
+            run.preset = "pretrained"
+            run.settings["backbone"] = BACKBONE_FILE
+        else:
+            run.preset = "fast"
+        run.settings["size"] = "16"
     if (run.workload, run.preset) == ("image-classification", "clip"):
         run.settings.update({"local_epochs": "1", "lr": "0.01"})
     if run.workload == "image-classification" and not run.data:  # it has 1400 digits
@@ -249,6 +258,12 @@ def list_clip_caption_rows():
 def list_event_rows():
     """Rows in which the preset `events` of tclsta meets each value of each option that it accepts."""
     return _list_rows_with({"workload": "tclsta", "private data": "yes", "image network": "varied images"})
+
+
+def list_upscaler_rows():
+    """Rows in which super-resolution's preset `pretrained` meets each value of each option, and some with `fast`."""
+    rows = _list_rows_with({"workload": "super-resolution", "private data": "yes", "image network": "backbone"})
+    return [*rows, *({**row, "image network": "varied images"} for row in rows[:2])]
 
 
 def list_example_privacy_rows():

@@ -15,12 +15,15 @@ WORKLOAD: Workload[Settings] = Plugin(
     "super-resolution",
     "four times larger images in one step: a spiking student of a diffusion teacher",
     PRESETS,
-    "workloads.super_resolution.task:SuperResolution",
+    "workloads.super_resolution.task:create_task",
     file_reader="workloads.super_resolution.datasets:create_photo_reader",
     descriptions={
         "small": "Trains a small student from random weights, by regression on its teacher.",
         "full": "Like small, with the distillation and adversarial losses of TAD-SR.",
-        "photos": "For photos: fine-tunes the shipped student, which already enlarges them well.",
+        "photos": "Like fast, with single spikes in four time steps.",
+        "fast": "For photos and pairs: fine-tunes the network of `neurofed upscale`, which also knows noise and JPEG.",
+        "pretrained": "The sharpest: fine-tunes a published IMDN with integer spikes. It is downloaded once, and its "
+        "training images are for academic research only.",
         "leaves": "Like small, on generated images.",
         "tiny": "For a quick test. It takes seconds, and learns little.",
     },

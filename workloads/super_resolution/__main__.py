@@ -1,5 +1,6 @@
 """python -m workloads.super_resolution: train a teacher or a student, or measure them.
 
+train-fast DIR  train the fast network with integer spikes, or continue: DIR/student.safetensors
 train DIR       train a teacher, or continue its training; DIR/teacher.safetensors is its checkpoint
                 with --images also a spiking student, DIR/student.safetensors
 fine-tune DIR   fine-tune a student on clean and degraded images, for a factor of 2 or 4: DIR/student.safetensors
@@ -19,9 +20,13 @@ import numpy as np
 
 from neuro_engine.device import choose_device
 from neurofed.errors import NeuroFedError
+from neurofed.storage.files import write_atomically
 from neurofed.system.terminal import protect_streams
+from workloads.samples import png
 from workloads.settings import override, require
 from workloads.super_resolution.inference import Enlarge, enlarge_image
+from workloads.super_resolution.integer.conversion import PATCH_SIDE, draw_calibration_patches
+from workloads.super_resolution.integer.fast import load_fast_network
 from workloads.super_resolution.networks.denoiser import Teacher
 from workloads.super_resolution.networks.latent import BLOCK
 from workloads.super_resolution.networks.perceptual import ImageScorer, load_pyiqa_scorer, score_nothing
@@ -32,13 +37,14 @@ from workloads.super_resolution.photos.patches import downsample_bicubic
 from workloads.super_resolution.pretrained import PHOTOS, STUDENTS, resolve_path
 from workloads.super_resolution.quality import check_test_image, mean_scores, score_image
 from workloads.super_resolution.teacher import load_teacher, save_teacher
-from workloads.super_resolution.training import free_photos
+from workloads.super_resolution.training import fast_training, free_photos
 from workloads.super_resolution.training.distillation import multi_step_enlarger, one_step_enlarger
 from workloads.super_resolution.training.fine_tuning import STATE_FILE, fine_tune_student
 from workloads.super_resolution.training.objectives import train_student, train_teacher
 from workloads.super_resolution.training.patch_dataset import PatchDataset
-from workloads.super_resolution.training.recipe import FineTuningRecipe, PhotoRecipe
+from workloads.super_resolution.training.recipe import FastRecipe, FineTuningRecipe, PhotoRecipe
 from workloads.super_resolution.training.small_teacher import SmallTeacherRecipe, SmallTeacherTrainer, make_patch_pool
+from workloads.super_resolution.training.symmetry import TURNS
 from workloads.training import device
 
 
@@ -65,15 +71,33 @@ def fine_tune(args: argparse.Namespace) -> None:
     """Fine-tune a student on clean and degraded images."""
     recipe = override(FineTuningRecipe(), _parse_changes(args.set))
     require(recipe.scale in STUDENTS, f"scale: expected 2 or 4, got {recipe.scale}")
-    source, target = resolve_path(args.student, "student"), args.folder / "student.safetensors"
-    require(
-        not target.exists() or (args.folder / STATE_FILE).exists(),
-        f"{target} is from another training and would be replaced: use another folder",
-    )
+    source = resolve_path(args.student, "student")
+    _protect_student(args.folder, STATE_FILE)
     student, teacher = load_student(source), load_teacher(resolve_path(args.teacher, "teacher"))
     dataset = _open_dataset(args, recipe.size)
     teacher.to(choose_device(args.device))
     fine_tune_student(recipe, student, teacher, dataset, args.folder, partial(_report, "student", recipe.steps))
+
+
+def train_fast(args: argparse.Namespace) -> None:
+    """Train the fast network."""
+    recipe = override(FastRecipe(), _parse_changes(args.set))
+    require(recipe.scale in STUDENTS, f"scale: expected 2 or 4, got {recipe.scale}")
+    require(recipe.width % TURNS == 0, f"width: expected a multiple of {TURNS}, got {recipe.width}")
+    require(recipe.size % recipe.scale == 0, f"size: expected a multiple of {recipe.scale}, got {recipe.size}")
+    _protect_student(args.folder, fast_training.STATE_FILE)
+    start = load_fast_network(resolve_path(args.student, "student")) if args.student else None
+    dataset = _open_dataset(args, fast_training.find_drawn_side(recipe))
+    progress = partial(_report, "student", recipe.steps)
+    fast_training.train_fast_network(recipe, start, dataset, args.folder, choose_device(args.device), progress)
+
+
+def _protect_student(folder: Path, state_file: str) -> None:
+    target = folder / "student.safetensors"
+    require(
+        not target.exists() or (folder / state_file).exists(),
+        f"{target} is from another training and would be replaced: use another folder",
+    )
 
 
 def _parse_changes(pairs: list[str]) -> dict[str, str]:
@@ -97,6 +121,12 @@ def _report(name: str, steps: int, done: int, loss: float) -> None:
 def collect(args: argparse.Namespace) -> None:
     """Copy the images of the shipped models to a folder."""
     sys.stderr.write(f"{args.folder}: {free_photos.collect(args.root, args.folder, args.fewer_drawings)} images\n")
+
+
+def write_calibration(args: argparse.Namespace) -> None:
+    """Write the patches on which IMDN is converted."""
+    dataset = PatchDataset(images.iter_folder_recursively(args.images), BLOCK * PATCH_SIDE, args.file.parent)
+    write_atomically(args.file, png(draw_calibration_patches(dataset)))
 
 
 def _train_small_teacher(args: argparse.Namespace, recipe: SmallTeacherRecipe) -> None:
@@ -154,6 +184,16 @@ def score_method(
     return mean_scores(image_scores)
 
 
+def _add_fast_options(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument("folder", type=Path, metavar="DIR")
+    parser.add_argument("--images", type=Path, required=True, help="folder of sharp images to train on")
+    parser.add_argument("--student", help="a fast network to start from; the default is random weights")
+    parser.add_argument("--device", default="auto", help="auto, cpu, cuda or cuda:N")
+    names = ", ".join(asdict(FastRecipe()))
+    parser.add_argument("--set", action="append", default=[], metavar="KEY=VALUE", help=f"one of {names}; repeatable")
+    parser.set_defaults(command=train_fast)
+
+
 def main(arguments: list[str] | None = None) -> int:
     """Run the command and return its exit code."""
     parser = argparse.ArgumentParser(prog="python -m workloads.super_resolution", description=__doc__)
@@ -176,11 +216,16 @@ def main(arguments: list[str] | None = None) -> int:
     names = ", ".join(asdict(FineTuningRecipe()))
     tuning.add_argument("--set", action="append", default=[], metavar="KEY=VALUE", help=f"one of {names}; repeatable")
     tuning.set_defaults(command=fine_tune)
+    _add_fast_options(commands.add_parser("train-fast", help="train the fast network with integer spikes"))
     collecting = commands.add_parser("collect", help="collect the images that the shipped models were trained on")
     collecting.add_argument("root", type=Path, metavar="ROOT", help="where the packages of Debian are unpacked")
     collecting.add_argument("folder", type=Path, metavar="FOLDER")
     collecting.add_argument("--fewer-drawings", action="store_true", help="a third of the drawings, for fine-tuning")
     collecting.set_defaults(command=collect)
+    drawing = commands.add_parser("calibration", help="draw the shipped patches on which IMDN is converted")
+    drawing.add_argument("images", type=Path, metavar="FOLDER")
+    drawing.add_argument("file", type=Path, metavar="FILE.png")
+    drawing.set_defaults(command=write_calibration)
     measuring = commands.add_parser("measure", help="measure a teacher")
     measuring.add_argument("folder", type=Path, metavar="FOLDER")
     measuring.add_argument("--teacher", help=f"its checkpoint, or {PHOTOS}; the default is the small teacher")

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from functools import cached_property
 from itertools import islice
@@ -12,10 +12,12 @@ import numpy as np
 import torch
 from torch import Tensor
 
+from neurofed.errors import DataError
 from workloads.data.dataset import Indices
-from workloads.data.private.examples import iter_examples, iter_held_out
+from workloads.data.private.examples import shuffle_held_out
 from workloads.data.private.photos import PhotoReader
-from workloads.own_data import OwnData
+from workloads.notices import warn_once
+from workloads.own_data import Example, OwnData
 from workloads.settings import data_folder, require
 from workloads.super_resolution.losses import DistillationTargets
 from workloads.super_resolution.networks.denoiser import Teacher
@@ -24,6 +26,14 @@ from workloads.super_resolution.networks.upsampling import UPSAMPLERS, upsample_
 from workloads.super_resolution.photos import images
 from workloads.super_resolution.photos.degradation import MILD, REAL_ESRGAN, degrade_mildly, draw_worker_pipeline
 from workloads.super_resolution.photos.images import Image, Split
+from workloads.super_resolution.photos.pairs import (
+    PAIR_READER,
+    ImagePair,
+    cut_pair_patch,
+    draw_corner,
+    fit_pair,
+    pad_patch,
+)
 from workloads.super_resolution.photos.patches import (
     build_pyramid,
     downsample_bicubic,
@@ -32,7 +42,7 @@ from workloads.super_resolution.photos.patches import (
 )
 from workloads.super_resolution.quality import MIN_TEST_SIDE, check_test_image
 from workloads.super_resolution.settings import Settings
-from workloads.super_resolution.training.distillation import make_targets
+from workloads.super_resolution.training.distillation import load_targets, make_targets
 from workloads.task import RoundContext
 
 # Each stream of random numbers has a number of its own after the seed, so that no two streams are the same.
@@ -61,6 +71,8 @@ class EvaluationPair:
 class PatchSource(ABC):
     """The examples of a task. The seed decides patches, degradation and noise."""
 
+    _find_targets = staticmethod(make_targets)
+
     def __init__(self, settings: Settings, seed: int) -> None:
         self._settings, self._seed = settings, seed
         self._patch_side = _round_patch_side(settings)
@@ -73,32 +85,32 @@ class PatchSource(ABC):
     def iter_batches(self, context: RoundContext, epoch: int, teacher: Teacher) -> Iterator[TrainingPairs]:
         """One epoch of a partition."""
 
+    @abstractmethod
+    def iter_patches(self, context: RoundContext, epoch: int) -> Iterator[ImagePair]:
+        """As `iter_batches`, for a network without a teacher."""
+
     @property
     @abstractmethod
     def test(self) -> tuple[EvaluationPair, ...]:
         """The test images."""
 
-    def _make_training_pairs(
-        self, patches: Image, worker: int, rng: np.random.Generator, noise_seed: int, teacher: Teacher
-    ) -> TrainingPairs:
-        """Degrade a worker's patches (N, S, S, 3) with `rng`, and add the targets. `noise_seed` is that of x_T."""
+    def _add_targets(self, pairs: ImagePair, noise_seed: int, teacher: Teacher) -> TrainingPairs:
+        """The examples for stacks of patches. `noise_seed` is that of x_T."""
         kind = self._settings.upsampler
-        low_images = [self._degrade(patch, rng, worker) for patch in patches]
+        patches, low_images = pairs
         y = upsample_to_latent(low_images)  # the teacher was trained with bicubic images only
         student_y = y if kind == "bicubic" else upsample_to_latent(low_images, UPSAMPLERS[kind])
         truth = to_latent(patches)
         if self._settings.needs_teacher_result:
-            return make_targets(teacher, truth, y, noise_seed), student_y
+            return self._find_targets(teacher, truth, y, noise_seed), student_y
         noise = torch.randn(y.shape, generator=torch.Generator().manual_seed(noise_seed))
         return DistillationTargets(truth, truth, y, teacher.process.start(y, noise)), student_y
 
     def _cut_plain_patch(self, image: Image, rng: np.random.Generator) -> Image:
         """A random patch in the image's own scale and orientation. A smaller image is mirrored beyond its border."""
         side = self._patch_side
-        # The middle is drawn, not the corner: else the pixels near the border would hardly ever be trained on.
-        top, left = (max(0, min(int(rng.integers(length)) - side // 2, length - side)) for length in image.shape[:2])
-        patch = image[top : top + side, left : left + side]
-        return np.pad(patch, ((0, side - patch.shape[0]), (0, side - patch.shape[1]), (0, 0)), mode="symmetric")
+        top, left = draw_corner(image, side, rng)
+        return pad_patch(image[top : top + side, left : left + side], side)
 
     def _make_test_pair(self, index: int, name: str, image: Image) -> EvaluationPair:
         """The middle of a test image, in the size of the settings, with its low-resolution version."""
@@ -123,6 +135,8 @@ class PatchSource(ABC):
 class SharedPatches(PatchSource):
     """Patches of images that all machines have. If the teacher enlarges them, they are the same in every epoch."""
 
+    _find_targets = staticmethod(load_targets)
+
     def __init__(self, settings: Settings, seed: int) -> None:
         super().__init__(settings, seed)
         self._partitions: dict[tuple[int, int], TrainingPairs] = {}
@@ -140,6 +154,13 @@ class SharedPatches(PatchSource):
         order = context.rng(_ORDER_STREAM, epoch).permutation(len(y))
         for indices in torch.from_numpy(order).split(self._settings.batch_size):
             yield targets.select(indices), y[indices]
+
+    def iter_patches(self, context: RoundContext, epoch: int) -> Iterator[ImagePair]:
+        originals, lows = self._cut_partition(context.partition, context.partitions, context.round_number, epoch)
+        order = context.rng(_ORDER_STREAM, epoch).permutation(len(lows))
+        for start in range(0, len(order), self._settings.batch_size):
+            indices = order[start : start + self._settings.batch_size]
+            yield ImagePair(originals[indices], lows[indices])
 
     def load_partition(self, partition: int, partitions: int, teacher: Teacher) -> TrainingPairs:
         """All examples of a partition. They are made once and kept."""
@@ -187,6 +208,11 @@ class SharedPatches(PatchSource):
         return parts if iid else [(part[:, None] * per_image + np.arange(per_image)).ravel() for part in parts]
 
     def _make_partition(self, partition: int, partitions: int, teacher: Teacher, *draw: int) -> TrainingPairs:
+        noise_key = [self._seed, _NOISE_STREAM, partition, partitions, *draw]
+        noise_seed = np.random.SeedSequence(noise_key).generate_state(1)[0]
+        return self._add_targets(self._cut_partition(partition, partitions, *draw), int(noise_seed), teacher)
+
+    def _cut_partition(self, partition: int, partitions: int, *draw: int) -> ImagePair:
         """The numbers `draw` choose other patches."""
         per_image, size = self._settings.patches, self._patch_side
         image_indices, crop_indices = np.divmod(self._partition_indices(partitions)[partition], per_image)
@@ -200,9 +226,8 @@ class SharedPatches(PatchSource):
                 crops = np.stack([self._cut_plain_patch(pixels, rng) for _ in range(per_image)])
             patches.append(crops[crop_indices[image_indices == image]])
         rng = np.random.default_rng([self._seed, _DEGRADATION_STREAM, partition, partitions, *draw])
-        noise_key = [self._seed, _NOISE_STREAM, partition, partitions, *draw]
-        noise_seed = np.random.SeedSequence(noise_key).generate_state(1)[0]
-        return self._make_training_pairs(np.concatenate(patches), partition, rng, int(noise_seed), teacher)
+        originals = np.concatenate(patches)
+        return ImagePair(originals, np.stack([self._degrade(patch, rng, partition) for patch in originals]))
 
 
 def create_photo_reader(settings: Settings) -> PhotoReader:
@@ -221,7 +246,7 @@ def _round_patch_side(settings: Settings) -> int:
 
 
 class PrivatePatches(PatchSource):
-    """Patches of a worker's own photos. They are cut when they are needed."""
+    """Patches of a worker's own photos or pairs. They are cut when they are needed."""
 
     def __init__(self, settings: Settings, seed: int, own: OwnData) -> None:
         super().__init__(settings, seed)
@@ -232,25 +257,63 @@ class PrivatePatches(PatchSource):
         return [len(self._own.train) * self._settings.own_patches] * partitions
 
     def iter_batches(self, context: RoundContext, epoch: int, teacher: Teacher) -> Iterator[TrainingPairs]:
-        """Each epoch has other patches. A batch has patches of several photos."""
-        rng = context.rng(_PRIVATE_STREAM, epoch)
-        patches = self._iter_patches(rng)
-        while batch := list(islice(patches, self._settings.batch_size)):
-            noise_seed = int(rng.integers(2**32))
-            yield self._make_training_pairs(np.stack(batch), context.partition, rng, noise_seed, teacher)
+        for pairs, noise_seed in self._iter_seeded_patches(context, epoch):
+            yield self._add_targets(pairs, noise_seed, teacher)
+
+    def iter_patches(self, context: RoundContext, epoch: int) -> Iterator[ImagePair]:
+        for pairs, _ in self._iter_seeded_patches(context, epoch):
+            yield pairs
 
     @cached_property
     def test(self) -> tuple[EvaluationPair, ...]:
         """Photos that are held out, at most `test_images` of them."""
-        photos = enumerate(iter_held_out(self._own, self._reader, self._settings.test_images))
-        pairs = (self._make_test_pair(index, example.unit, photo) for index, (example, photo) in photos)
+        photos = islice(self._iter_photos(shuffle_held_out(self._own)), self._settings.test_images)
+        pairs = []
+        for index, (example, photo, low) in enumerate(photos):
+            if low is None:
+                pairs.append(self._make_test_pair(index, example.unit, photo))
+                continue
+            rows, columns = (min(side, self._settings.test_size // BLOCK) for side in low.shape[:2])
+            middle = ImagePair(photo, low).crop((len(low) - rows) // 2, (low.shape[1] - columns) // 2, rows, columns)
+            pairs.append(EvaluationPair(example.unit, middle.original.copy(), middle.low.copy()))
         return tuple(pair for pair in pairs if pair.original.std(axis=(0, 1)).max() >= _MIN_TEST_STD)
 
-    def _iter_patches(self, rng: np.random.Generator) -> Iterator[Image]:
+    def _iter_seeded_patches(self, context: RoundContext, epoch: int) -> Iterator[tuple[ImagePair, int]]:
+        """Batches, each with a seed for x_T. Each epoch has other patches. A batch has patches of several photos."""
+        rng = context.rng(_PRIVATE_STREAM, epoch)
+        patches = self._cut_patches(rng)
+        while batch := list(islice(patches, self._settings.batch_size)):
+            noise_seed = int(rng.integers(2**32))
+            lows = [self._degrade(patch, rng, context.partition) if low is None else low for patch, low in batch]
+            yield ImagePair(np.stack([patch for patch, _ in batch]), np.stack(lows)), noise_seed
+
+    def _cut_patches(self, rng: np.random.Generator) -> Iterator[tuple[Image, Image | None]]:
         order = [self._own.train[index] for index in rng.permutation(len(self._own.train))]
-        for _, photo in iter_examples(self._own, order, self._reader):
+        for _, photo, low in self._iter_photos(order):
             for _ in range(self._settings.own_patches):
-                if self._settings.augment:
-                    yield random_resized_crop(photo, self._patch_side, rng)
+                if low is not None:
+                    yield cut_pair_patch(ImagePair(photo, low), self._patch_side, rng, augment=self._settings.augment)
+                elif self._settings.augment:
+                    yield random_resized_crop(photo, self._patch_side, rng), None
                 else:
-                    yield self._cut_plain_patch(photo, rng)
+                    yield self._cut_plain_patch(photo, rng), None
+
+    def _iter_photos(self, examples: Sequence[Example]) -> Iterator[tuple[Example, Image, Image | None]]:
+        """Each readable photo, with the small image if it is of a pair."""
+        for example in examples:
+            if not example.partner:
+                for _, photo in self._own.read([example], self._reader):
+                    yield example, photo, None
+            elif pair := self._read_pair(example):
+                yield example, pair.original, pair.low
+
+    def _read_pair(self, example: Example) -> ImagePair | None:
+        found = [image for _, image in self._own.read([example, Example(example.partner)], PAIR_READER)]
+        self._own.unreadable.discard(example.partner)  # a pair counts once
+        if len(found) == 2:
+            try:
+                return fit_pair(*found)
+            except DataError as error:
+                warn_once(f"{self._own.folder / example.path} is left out: {error}")
+        self._own.unreadable.add(example.path)
+        return None

@@ -7,11 +7,12 @@ norms over positions there are therefore no seams: each pixel is the same as if 
 from __future__ import annotations
 
 import itertools
+from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
-from typing import Any
+from typing import Any, TypeAlias
 
 import numpy as np
 import numpy.typing as npt
@@ -48,8 +49,51 @@ def suppress_grain(network: Enlarge) -> Enlarge:
     )
 
 
+class _Tiling(ABC):
+    """Cuts an image into tiles, and joins their results. `TiledEnlarger` describes the attributes."""
+
+    scale: int
+    halve: bool
+    progress: Progress
+
+    @property
+    def factor(self) -> int:
+        """The factor on height and width of an image."""
+        return self.scale // (1 + self.halve)
+
+    def __call__(self, low: Image) -> npt.NDArray[np.float32]:
+        """Enlarge an image (h, w, 3) of 8 bits. In the result white is 255; it is neither rounded nor clipped."""
+        result = np.empty((self.factor * low.shape[0], self.factor * low.shape[1], 3), np.float32)
+        for top, left, pixels in self.iter_tiles(low):
+            result[top : top + pixels.shape[0], left : left + pixels.shape[1]] = pixels
+        return result
+
+    @abstractmethod
+    def iter_tiles(self, low: Image) -> Iterator[Tile]:
+        """The result in parts that do not overlap."""
+
+    def _iter_windows(
+        self, low: Image, tile: int, margin: int, enlarge: Callable[[slice, slice], npt.NDArray[Any]]
+    ) -> Iterator[Tile]:
+        """`enlarge` gets the rows and columns of each tile with its margin. They may end beyond the image."""
+        height, width = low.shape[:2]
+        factor = self.factor
+        corners = list(itertools.product(range(0, height, tile), range(0, width, tile)))
+        for done, (top, left) in enumerate(corners, start=1):
+            rows, columns = (slice(max(0, start - margin), start + tile + margin) for start in (top, left))
+            large = enlarge(rows, columns)
+            pixels = resize(large, large.shape[0] // 2, large.shape[1] // 2) if self.halve else large
+            inner = pixels[factor * (top - rows.start) :, factor * (left - columns.start) :]
+            yield (
+                factor * top,
+                factor * left,
+                inner[: factor * min(tile, height - top), : factor * min(tile, width - left)],
+            )
+            self.progress(done, len(corners))
+
+
 @dataclass(frozen=True, slots=True)
-class TiledEnlarger:
+class TiledEnlarger(_Tiling):
     """A network as a function that enlarges images of any size.
 
     Attributes:
@@ -72,44 +116,42 @@ class TiledEnlarger:
     halve: bool = False
     progress: Progress = ignore_progress
 
-    @property
-    def factor(self) -> int:
-        """The factor on height and width of an image."""
-        return self.scale // (1 + self.halve)
-
-    def __call__(self, low: Image) -> npt.NDArray[np.float32]:
-        """Enlarge an image (h, w, 3) of 8 bits. In the result white is 255; it is neither rounded nor clipped."""
-        result = np.empty((self.factor * low.shape[0], self.factor * low.shape[1], 3), np.float32)
-        for top, left, pixels in self.iter_tiles(low):
-            result[top : top + pixels.shape[0], left : left + pixels.shape[1]] = pixels
-        return result
-
     def iter_tiles(self, low: Image) -> Iterator[Tile]:
-        """The result in parts that do not overlap."""
-        (height, width), stride, factor = low.shape[:2], BLOCK // self.scale, self.factor
+        stride = BLOCK // self.scale
         tile, margin = stride * self.tile, stride * self.margin
+        height, width = low.shape[:2]
         padded = np.pad(low, ((0, -height % (2 * stride)), (0, -width % (2 * stride)), (0, 0)), mode="edge")
         generator = torch.Generator().manual_seed(self.seed)
         noise = torch.randn(1, CHANNELS, _NOISE_PERIOD, _NOISE_PERIOD, generator=generator)
         repeats = [min(side, tile + 2 * margin) // stride // _NOISE_PERIOD + 2 for side in padded.shape[:2]]
         noise = noise.repeat(1, 1, *repeats)  # so the noise of each tile is a view
-        corners = list(itertools.product(range(0, height, tile), range(0, width, tile)))
-        for done, (top, left) in enumerate(corners, start=1):
-            rows, columns = (
-                slice(max(0, start - margin), min(side, start + tile + margin))
-                for start, side in zip((top, left), padded.shape[:2], strict=True)
-            )
+
+        @torch.no_grad()
+        def enlarge(rows: slice, columns: slice) -> npt.NDArray[np.float32]:
             y = upsample_to_latent([padded[rows, columns]], self.upsampler)
-            with torch.no_grad():
-                large = to_image(self.network(_tile_noise(noise, rows, columns, stride), y))
-            pixels = resize(large, large.shape[0] // 2, large.shape[1] // 2) if self.halve else large
-            inner = pixels[factor * (top - rows.start) :, factor * (left - columns.start) :]
-            yield (
-                factor * top,
-                factor * left,
-                inner[: factor * min(tile, height - top), : factor * min(tile, width - left)],
-            )
-            self.progress(done, len(corners))
+            shifted = noise[..., rows.start // stride % _NOISE_PERIOD :, columns.start // stride % _NOISE_PERIOD :]
+            return to_image(self.network(shifted[..., : y.shape[2], : y.shape[3]], y))
+
+        return self._iter_windows(low, tile, margin, enlarge)
+
+
+@dataclass(frozen=True, slots=True)
+class PixelEnlarger(_Tiling):
+    """As `TiledEnlarger`, for a network that takes the small image itself. Tile and margin are in its pixels."""
+
+    network: Upsampler
+    scale: int
+    tile: int
+    margin: int
+    halve: bool = False
+    progress: Progress = ignore_progress
+
+    def iter_tiles(self, low: Image) -> Iterator[Tile]:
+        margin = self.margin + self.halve  # halving sees one pixel further
+        return self._iter_windows(low, self.tile, margin, lambda rows, columns: self.network(low[rows, columns]))
+
+
+Enlarger: TypeAlias = TiledEnlarger | PixelEnlarger
 
 
 def enlarge_image(network: Enlarge, low: Image, **options: Any) -> npt.NDArray[np.float32]:
@@ -117,13 +159,7 @@ def enlarge_image(network: Enlarge, low: Image, **options: Any) -> npt.NDArray[n
     return TiledEnlarger(network, **options)(low)
 
 
-def _tile_noise(noise: Tensor, rows: slice, columns: slice, stride: int) -> Tensor:
-    for axis, span in ((2, rows), (3, columns)):
-        noise = noise.narrow(axis, span.start // stride % _NOISE_PERIOD, (span.stop - span.start) // stride)
-    return noise
-
-
-def upscale_file(enlarger: TiledEnlarger | Upsampler, source: Path, target: Path) -> tuple[int, int]:
+def upscale_file(enlarger: Enlarger | Upsampler, source: Path, target: Path) -> tuple[int, int]:
     """Enlarge an image file. The network computes the colours. A grey image stays grey. Alpha is enlarged bicubically.
 
     Args:
@@ -137,7 +173,7 @@ def upscale_file(enlarger: TiledEnlarger | Upsampler, source: Path, target: Path
     Raises:
         NeuroFedError: as in `image_files.prepare_enlarging`, or if the result does not fit into memory.
     """
-    if isinstance(enlarger, TiledEnlarger):
+    if isinstance(enlarger, Enlarger):
         factor, iter_tiles = enlarger.factor, enlarger.iter_tiles
     else:
         factor, iter_tiles = BLOCK, lambda low: iter([(0, 0, enlarger(low))])
@@ -155,7 +191,7 @@ def upscale_file(enlarger: TiledEnlarger | Upsampler, source: Path, target: Path
     return height, width
 
 
-def build_file_upscaler(enlarger: TiledEnlarger, student: Any) -> FileUpscaler:
+def build_file_upscaler(enlarger: Enlarger, student: Any) -> FileUpscaler:
     """What `neurofed upscale` needs of a model. `student` is as in `FileUpscaler`."""
 
     def enlarge(source: Path, target: Path, progress: Progress, halve: bool = False) -> tuple[int, int]:

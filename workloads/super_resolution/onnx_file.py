@@ -1,4 +1,4 @@
-"""Writes a student for photos as an ONNX graph, with its time steps unrolled.
+"""Writes a network for photos as an ONNX graph, with its time steps unrolled.
 
 The input `image` is float32 (N, 3, H, W), RGB from 0 to 1. The output `enlarged` is (N, 3, S H, S W) for a
 student of the scale S.
@@ -7,91 +7,58 @@ student of the scale S.
 from __future__ import annotations
 
 from pathlib import Path
-from typing import Any
 
 import numpy as np
 import torch
 
 from neuro_engine.layers import SpikingConv2d
 from neurofed.errors import ConfigError
-from neurofed.plugins import import_extra
 from neurofed.storage.files import write_atomically
+from workloads.super_resolution.integer.network import IntegerUpscaler
+from workloads.super_resolution.integer.onnx_graph import add_network
 from workloads.super_resolution.model import Student
-from workloads.super_resolution.networks import bands
 from workloads.super_resolution.networks.latent import BLOCK
+from workloads.super_resolution.onnx_builder import GraphBuilder, add_bands
 from workloads.super_resolution.photo_student import CONTRAST_FLOOR, LOG_SHIFT, PhotoStudent, SpikingResNet
 from workloads.super_resolution.photos.resize import enlarge
 
-_OPSET, _IR_VERSION = 17, 8
 
-
-class _GraphBuilder:
-    """Collects nodes. A value is its name; numbers and tensors become constants."""
-
-    def __init__(self) -> None:
-        self._onnx = import_extra("onnx", "onnx")
-        self._nodes: list[Any] = []
-        self._constants: list[Any] = []
-
-    def __call__(self, operator: str, *inputs: Any, name: str = "", **attributes: Any) -> str:
-        name = name or f"{operator}{len(self._nodes)}"
-        self._nodes.append(self._onnx.helper.make_node(operator, [*map(self.value, inputs)], [name], **attributes))
-        return name
-
-    def value(self, x: Any) -> str:
-        if isinstance(x, str):
-            return x
-        name = f"constant{len(self._constants)}"
-        self._constants.append(self._onnx.numpy_helper.from_array(torch.as_tensor(x).detach().numpy(), name))
-        return name
-
-    def mean(self, values: list[str]) -> str:
-        return self("Div", self("Sum", *values), float(len(values)))
-
-    def local_mean(self, x: str, rows: int = 3, columns: int = 3) -> str:
-        pads = [rows // 2, columns // 2] * 2
-        return self("AveragePool", x, kernel_shape=[rows, columns], pads=pads, count_include_pad=0)
-
-    def serialize(self, scale: int) -> bytes:
-        helper = self._onnx.helper
-        ends = (
-            [helper.make_tensor_value_info(name, self._onnx.TensorProto.FLOAT, ["N", 3, f"{times}H", f"{times}W"])]
-            for name, times in (("image", ""), ("enlarged", scale))
-        )
-        graph = helper.make_graph(self._nodes, "spiking student", *ends, self._constants)
-        model = helper.make_model(graph, opset_imports=[helper.make_opsetid("", _OPSET)], ir_version=_IR_VERSION)
-        return bytes(model.SerializeToString())
-
-
-def write_onnx(path: Path, student: Student) -> None:
+def write_onnx(path: Path, student: Student | IntegerUpscaler) -> None:
     """Write the whole way from the image to the enlarged image.
 
     Raises:
         ConfigError: if the student is a U-Net, or the extra is missing.
     """
-    body = student.unet
-    if not isinstance(student, PhotoStudent) or not isinstance(body, SpikingResNet):
+    if not isinstance(student, PhotoStudent | IntegerUpscaler):
         raise ConfigError(
             "a U-Net student cannot be exported to ONNX; train one of residual blocks with --preset photos"
         )
-    g, scale = _GraphBuilder(), student.shape["scale"]
-    y = _add_bicubic(g, g("Sub", g("Mul", "image", 2.0), 1.0), scale)
+    g = GraphBuilder()
+    low = g("Sub", g("Mul", "image", 2.0), 1.0)
+    pixels = _add_student(g, student, low) if isinstance(student, PhotoStudent) else add_network(g, student, low)
+    g("Clip", g("Div", g("Add", pixels, 1.0), 2.0), 0.0, 1.0, name="enlarged")
+    write_atomically(path, g.serialize(student.build_enlarger().scale))
+
+
+def _add_student(g: GraphBuilder, student: PhotoStudent, low: str) -> str:
+    body = student.unet
+    assert isinstance(body, SpikingResNet)
+    scale = student.shape["scale"]
+    y = _add_bicubic(g, low, scale)
     colours = g("Conv", y, torch.full((3, BLOCK**2, 1, 1), 1 / BLOCK**2), group=3)
     details = g("Sub", y, g("Gather", g.local_mean(colours), torch.arange(3).repeat_interleave(BLOCK**2), axis=1))
-    unit = g("Sqrt", g.local_mean(g.local_mean(g("ReduceMean", g("Mul", details, details), axes=[1]))))
+    unit = g.local_contrast(details)
     floored = g("Add", unit, CONTRAST_FLOOR)
     inputs = [g("Div", details, floored), g("Add", g("Log", floored), LOG_SHIFT)]
     if student.shape["bands"]:
-        inputs.append(_add_bands(g, colours))
+        inputs.append(add_bands(g, colours))
     x = g("Concat", *inputs, axis=1)
     z = g("Add", y, g("Mul", unit, _add_residual(g, body, x, student.shape["steps"])))
     pixels = g("DepthToSpace", z, blocksize=BLOCK, mode="CRD")
-    pixels = g("Slice", pixels, [0, 0], g("Mul", g("Shape", "image", start=2), scale), [2, 3])  # whole blocks are more
-    g("Clip", g("Div", g("Add", pixels, 1.0), 2.0), 0.0, 1.0, name="enlarged")
-    write_atomically(path, g.serialize(scale))
+    return g("Slice", pixels, [0, 0], g("Mul", g("Shape", "image", start=2), scale), [2, 3])  # whole blocks are more
 
 
-def _add_bicubic(g: _GraphBuilder, x: str, scale: int) -> str:
+def _add_bicubic(g: GraphBuilder, x: str, scale: int) -> str:
     """The enlarged image in the latent. ONNX's own Resize treats the border in another way than training did."""
     stride = BLOCK // scale
     side, mirrored_end, block = stride + 4, [-1, -2, -3][: stride + 1], slice(2 * scale, 2 * scale + BLOCK)
@@ -102,20 +69,7 @@ def _add_bicubic(g: _GraphBuilder, x: str, scale: int) -> str:
     return g("Conv", x, kernels.repeat(3, 1, 1, 1), group=3, strides=[stride] * 2)
 
 
-def _add_bands(g: _GraphBuilder, colours: str) -> str:
-    """`bands.measure_bands`, from the mean colours of the blocks."""
-    filters = bands.build_band_filters()
-    results, per_band = (
-        g("Conv", g("Pad", colours, [0, 0, 2, 2] * 2, mode="edge"), filters),
-        len(filters) // bands.BANDS,
-    )
-    means = torch.full((bands.BANDS, per_band, 1, 1), 1 / per_band)
-    energy = g.local_mean(g("Conv", g("Mul", results, results), means, group=bands.BANDS))
-    levels = g.local_mean(g("Log", g("Add", energy, bands.ENERGY_FLOOR)), bands.WINDOW, bands.WINDOW)
-    return g("Conv", levels, *bands.build_level_mixing())
-
-
-def _add_residual(g: _GraphBuilder, body: SpikingResNet, x: str, steps: int) -> str:
+def _add_residual(g: GraphBuilder, body: SpikingResNet, x: str, steps: int) -> str:
     skips = _add_convolutions(g, body.entry, [x]) * steps
     spikes = _add_neurons(g, body.entry, skips)
     for a, b in body.pairs:
@@ -126,12 +80,12 @@ def _add_residual(g: _GraphBuilder, body: SpikingResNet, x: str, steps: int) -> 
     return g("Add", coarse, g("Conv", g.mean(skips), body.fine.weight, body.fine.bias))
 
 
-def _add_convolutions(g: _GraphBuilder, layer: SpikingConv2d, inputs: list[str]) -> list[str]:
+def _add_convolutions(g: GraphBuilder, layer: SpikingConv2d, inputs: list[str]) -> list[str]:
     weights = [g.value(part) for part in layer.synapse_weights()]
     return [g("Conv", x, *weights, pads=[1] * 4) for x in inputs]
 
 
-def _add_neurons(g: _GraphBuilder, layer: SpikingConv2d, currents: list[str]) -> list[str]:
+def _add_neurons(g: GraphBuilder, layer: SpikingConv2d, currents: list[str]) -> list[str]:
     """LIF neurons with a hard reset."""
     spikes: list[str] = []
     membrane = currents[0]

@@ -17,15 +17,21 @@ _DETAIL_SIDE = 64
 _WHITE = 255
 
 
-def plot_comparison(pair: EvaluationPair, ours: npt.NDArray[Any], shipped: npt.NDArray[Any] | None = None) -> Sample:
-    """A detail of an image side by side: low resolution, bicubic, shipped, ours, original. The caption has the PSNR.
+def plot_comparison(
+    pair: EvaluationPair,
+    ours: npt.NDArray[Any],
+    shipped: npt.NDArray[Any] | None = None,
+    pretrained: npt.NDArray[Any] | None = None,
+) -> Sample:
+    """A detail of an image side by side: low resolution, bicubic, before, ours, original. The caption has the PSNR.
 
     Args:
         pair: the original and its low-resolution version.
         ours: the enlarged image (H, W, 3).
         shipped: the same by the shipped student, or None to leave it out.
+        pretrained: the same by the pretrained network.
     """
-    methods = {"bicubic": enlarge(pair.low, BLOCK), "shipped": shipped, "ours": ours}
+    methods = {"bicubic": enlarge(pair.low, BLOCK), "shipped": shipped, "pretrained": pretrained, "ours": ours}
     results = {name: to_bytes(result) for name, result in methods.items() if result is not None}
     squares = pair.low.repeat(BLOCK, 0).repeat(BLOCK, 1)
     top, left = _find_detail(pair.original)

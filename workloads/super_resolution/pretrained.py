@@ -14,11 +14,21 @@ from neurofed.storage.folders import expand_home
 PHOTOS = "shipped:photos"
 """The teacher, and the student that learned from it on clean images. They stand wherever a path is expected."""
 STUDENTS = {2: "shipped:x2", 4: "shipped:x4"}
-"""The students for clean and degraded images, by factor."""
+"""The students with single spikes for clean and degraded images, by factor."""
+FAST_NETWORKS = {2: "shipped:fast-x2", 4: "shipped:fast-x4"}
+"""The networks with integer spikes that `neurofed upscale` uses by default, by factor."""
+IMDN = "imdn"
+"""The published weights of IMDN. They are not shipped, but downloaded."""
 _PREFIX = "shipped:"
 _FILES = {
     "teacher": {PHOTOS: "photo_teacher"},
-    "student": {PHOTOS: "photo_student", STUDENTS[2]: "photo_student_x2", STUDENTS[4]: "photo_student_x4"},
+    "student": {
+        PHOTOS: "photo_student",
+        STUDENTS[2]: "photo_student_x2",
+        STUDENTS[4]: "photo_student_x4",
+        FAST_NETWORKS[2]: "fast_x2",
+        FAST_NETWORKS[4]: "fast_x4",
+    },
 }
 
 

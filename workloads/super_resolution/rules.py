@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from neurofed.options.earlier_presets import EarlierPreset, omits_changed_values
-from neurofed.transport.protocol import FROZEN_FILES
+from neurofed.transport.protocol import FROZEN_FILES, INTEGER_UPSCALERS
 from workloads.rules import WorkerNeed, WorkloadConflict
 from workloads.super_resolution.settings import Settings
 
@@ -14,6 +14,17 @@ CONFLICTS: tuple[WorkloadConflict[Settings], ...] = (
     ),
 )
 WORKER_NEEDS: tuple[WorkerNeed[Settings], ...] = (
+    WorkerNeed(
+        INTEGER_UPSCALERS,
+        lambda _run, settings: settings.integer_spikes,
+        "cannot enlarge images with integer spikes",
+        refused=True,
+    ),
+    WorkerNeed(
+        INTEGER_UPSCALERS,
+        lambda run, settings: run.data and not settings.integer_spikes,
+        "would take the small images of pairs for originals",
+    ),
     WorkerNeed(
         FROZEN_FILES,
         lambda _run, settings: settings.blocks and settings.bands,

@@ -8,10 +8,19 @@ from types import MappingProxyType
 from typing import Annotated, ClassVar, Literal
 
 from workloads.own_data import Layout
-from workloads.settings import Count, Epochs, NonNegative, Range, Rounds, TrainSettings
+from workloads.pretrained.frozen import FrozenFile, split_pin
+from workloads.settings import Count, Epochs, NonNegative, Range, Rounds, TrainSettings, require
 from workloads.super_resolution.networks.upsampling import UpsamplerName
-from workloads.super_resolution.pretrained import PHOTOS, STUDENTS
+from workloads.super_resolution.pretrained import FAST_NETWORKS, IMDN, PHOTOS, STUDENTS
 from workloads.traits import Footprint
+
+_BINARY_SETTINGS = (
+    *("upsampler", "teacher", "bands", "steps", "regression", "truth", "psnr", "distillation", "adversarial"),
+    *("time_aware", "reference", "hints", "rate_target", "rate_weight"),
+)
+"""The settings that only students with single spikes use."""
+_IMDN_LAYERS, _IMDN_WIDTH = 25, 64
+"""So many plain layers have about as many weights as the published IMDN."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -21,7 +30,10 @@ class Settings(TrainSettings):
     enlarges_images: ClassVar[bool] = True
     trusts_training: ClassVar[bool] = False
     takes: ClassVar[Layout] = Layout(("images",), by_class=False)
-    """Workers may bring photos, in any folders."""
+    """Workers may bring photos, in any folders, or pairs of small and large images."""
+    frozen_files: ClassVar[Mapping[str, FrozenFile]] = {
+        "backbone": FrozenFile("workloads.super_resolution.integer.source:plan_backbone")
+    }
 
     rounds: Rounds = 8
     """Number of federated rounds, unless the run sets another."""
@@ -46,9 +58,13 @@ class Settings(TrainSettings):
     """Largest number of held-out photos that a worker tests on."""
     degradation: Literal["clean", "some-jpeg", "mixed", "shifted"] = "clean"
     """`clean`: bicubic. `some-jpeg`: the same, but some training patches also get JPEG, noise or blur. `mixed`: as in
-    RealESRGAN. `shifted`: other blur, noise and JPEG on each worker."""
+    RealESRGAN. `shifted`: other blur, noise and JPEG on each worker. Pairs bring their own small images."""
     upsampler: UpsamplerName = "bicubic"
     """Method that enlarges the image first: bicubic, or the workload `interpolation`. The student then improves it."""
+    integer_spikes: bool = False
+    """Whether the network has one time step with many spikes. It has no teacher, and trains on its PSNR."""
+    backbone: str = ""
+    """A pretrained IMDN, which is converted to `integer_spikes`: `imdn` downloads it. Or its file on the aggregator."""
     teacher: str = ""
     """Checkpoint of a teacher, or `shipped:photos`. Empty means the small one that comes with this package."""
     student: str = ""
@@ -94,22 +110,48 @@ class Settings(TrainSettings):
     partition: Literal["image", "iid"] = "image"
     """`image`: each worker gets whole images. `iid`: each worker gets patches of all images."""
 
+    def __post_init__(self) -> None:
+        super().__post_init__()
+        if self.backbone:
+            require(self.integer_spikes, "setting 'backbone' needs integer spikes; use --preset pretrained")
+            source = split_pin(self.backbone)[0]
+            require(
+                source == IMDN or source.endswith((".pth", ".safetensors")),
+                f"setting 'backbone': expected {IMDN}, or a .pth or .safetensors file, got {source!r}",
+            )
+        elif self.integer_spikes:
+            require(self.blocks > 0, "setting 'blocks': expected at least 1 with integer spikes; use --preset fast")
+
+    @property
+    def unused_settings(self) -> dict[str, str]:
+        """Also those of the other kinds of network."""
+        unused = super().unused_settings
+        if self.integer_spikes:
+            unused |= dict.fromkeys(_BINARY_SETTINGS, "with integer spikes")
+        if self.backbone:
+            unused |= dict.fromkeys(("student", "width", "blocks"), "with a backbone")
+        return unused
+
     @property
     def has_trained_start(self) -> bool:
         """See `WorkloadTraits`."""
-        return bool(self.student)
+        return bool(self.student or self.backbone)
 
     @property
     def needs_teacher_result(self) -> bool:
         """Whether a loss compares with the teacher's result, which takes all its steps for each patch."""
-        return bool(self.regression or self.distillation)
+        return bool(self.regression or self.distillation) and not self.integer_spikes
 
     def estimate_footprint(self) -> Footprint:
         layers = 2 * self.blocks or 12
-        activations = self.steps * self.width * (self.size // 4) ** 2 * (2 * self.blocks or 5)
+        width = self.width
+        maps = (2 * self.blocks or 5) * (1 if self.integer_spikes else self.steps)
+        if self.backbone:
+            layers, width, maps = _IMDN_LAYERS, _IMDN_WIDTH, 2 * _IMDN_LAYERS
+        activations = maps * width * (self.size // 4) ** 2
         leaves = (self.data == "leaves") * self.images
         data_bytes = 3 * (leaves * 160**2 + (self.data != "own") * self.patches * self.size**2)
-        return Footprint(9 * layers * self.width**2, activations, data_bytes, leaves * self.patches)
+        return Footprint(9 * layers * width**2, activations, data_bytes, leaves * self.patches)
 
 
 PRESETS: Mapping[str, Settings] = MappingProxyType(
@@ -122,6 +164,16 @@ PRESETS: Mapping[str, Settings] = MappingProxyType(
             optimizer="muon", lr=1e-2, degradation="some-jpeg", augment=False, size=96, batch_size=1, patches=8,
             own_patches=1, rounds=20, local_epochs=1,
         ),
+        "fast": Settings(
+            integer_spikes=True, student=FAST_NETWORKS[4], width=48, blocks=4,
+            optimizer="muon", lr=8e-3, degradation="some-jpeg", augment=False, size=96, batch_size=1, patches=8,
+            own_patches=1, rounds=20, local_epochs=1,
+        ),
+        "pretrained": Settings(
+            integer_spikes=True, backbone=IMDN,
+            optimizer="muon", lr=8e-4, augment=False, size=96, batch_size=1, patches=8,
+            own_patches=1, rounds=7, local_epochs=1,
+        ),
         "leaves": Settings(data="leaves"),
         "tiny": Settings(
             rounds=2, data="leaves", images=4, patches=8, size=32, test_size=48, width=8, steps=2, local_epochs=1,
@@ -129,5 +181,5 @@ PRESETS: Mapping[str, Settings] = MappingProxyType(
         ),
     }
 )  # fmt: skip
-"""`small` is the default. `full` adds the terms of TAD-SR. `photos` fine-tunes the shipped student.
+"""`small` is the default. `full` adds the terms of TAD-SR. `photos`, `fast` and `pretrained` fine-tune.
 `tiny` is for tests: it takes seconds and learns little."""

@@ -82,7 +82,7 @@ def _print_result(result: FolderEvaluation) -> None:
     if both := result.comparison:
         baseline = f"{both.baseline_title} {both.format(both.baseline)}"
         if both.shipped is not None:
-            baseline += f", shipped model {both.format(both.shipped)}"
+            baseline += f", {both.shipped_name} model {both.format(both.shipped)}"
         say(f"{both.title} {both.format(both.score)}, {baseline}, measured", "bold")
         say(both.method, "dim")
     for warning in result.warnings:

@@ -56,7 +56,12 @@ _FILE_TYPE = click.Path(dir_okay=False, path_type=Path)
     shell_complete=complete_runs,
     help="Use the newest model of this run; RUN@best or RUN@ROUND for another.",
 )
-@click.option("--student", type=_FILE_TYPE, help="Use this student.safetensors of a training on your photos.")
+@click.option(
+    "--student",
+    type=_FILE_TYPE,
+    help="Use this student.safetensors of a training on your photos. `imdn`, or its file, is a published network: "
+    "sharper on clean images, but slower.",
+)
 @out_option
 @click.option(
     "-o",

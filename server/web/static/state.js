@@ -109,7 +109,7 @@ export function rangeOf(metrics, name) {
 }
 
 /** The methods that need no run, and whose score stands beside the model's. */
-export const referencesOf = (metrics, name) => ["bicubic", "shipped"].filter((one) => `${name}/${one}` in metrics);
+export const referencesOf = (metrics, name) => ["bicubic", "shipped", "pretrained"].filter((one) => `${name}/${one}` in metrics);
 
 /** Sum parts by the first part of their name: {"fp/mac": 1, "fp/dram": 2} gives {"fp": 3}. */
 export function byFirst(parts) {

@@ -41,10 +41,15 @@ def build_level_mixing() -> tuple[Tensor, Tensor]:
 
 def measure_bands(y: Tensor) -> Tensor:
     """Mixed logarithms of the energies around each block of the latent (B, 48, h, w), (B, `BANDS`, h, w)."""
-    colours = F.pad(y.unflatten(1, (3, BLOCK**2)).mean(2), (2, 2, 2, 2), mode="replicate")
-    energy = F.conv2d(colours, build_band_filters().to(y)).square().unflatten(1, (BANDS, -1)).mean(2)
+    return measure_pixel_bands(y.unflatten(1, (3, BLOCK**2)).mean(2))
+
+
+def measure_pixel_bands(image: Tensor) -> Tensor:
+    """The same around each pixel of an image (B, 3, h, w) from -1 to 1."""
+    colours = F.pad(image, (2, 2, 2, 2), mode="replicate")
+    energy = F.conv2d(colours, build_band_filters().to(image)).square().unflatten(1, (BANDS, -1)).mean(2)
     levels = (local_mean(energy) + ENERGY_FLOOR).log()
     for rows, columns in ((1, WINDOW), (WINDOW, 1)):
         levels = F.avg_pool2d(levels, (rows, columns), 1, (rows // 2, columns // 2), count_include_pad=False)
     weight, bias = build_level_mixing()
-    return F.conv2d(levels, weight.to(y), bias.to(y))
+    return F.conv2d(levels, weight.to(image), bias.to(image))

@@ -19,7 +19,7 @@ BLOCK = 4
 """Side of the blocks, in pixels."""
 CHANNELS = 3 * BLOCK**2
 """Channels of the latent of a colour image."""
-_MID_GREY = 127.5
+MID_GREY = 127.5
 
 
 def encode(pixels: Tensor) -> Tensor:
@@ -34,13 +34,18 @@ def decode(latent: Tensor) -> Tensor:
 
 def to_latent(image: npt.NDArray[Any]) -> Tensor:
     """Convert a colour image (H, W, 3) or a stack (B, H, W, 3), with white at 255, to the latent (B, 48, H/4, W/4)."""
+    return encode(to_pixels(image))
+
+
+def to_pixels(image: npt.NDArray[Any]) -> Tensor:
+    """As `to_latent`, but to pixels -1..1 (B, 3, H, W)."""
     stack = torch.from_numpy(np.ascontiguousarray(image, dtype=np.float32)).view(-1, *image.shape[-3:])
-    return encode(stack.movedim(3, 1) / _MID_GREY - 1)
+    return stack.movedim(3, 1) / MID_GREY - 1
 
 
 def to_image(latent: Tensor) -> npt.NDArray[np.float32]:
     """Convert the latent of one image (1, 48, H, W) to (4 H, 4 W, 3), with white at 255. Not rounded or clipped."""
-    pixels: npt.NDArray[np.float32] = ((decode(latent)[0].movedim(0, 2) + 1) * _MID_GREY).numpy()
+    pixels: npt.NDArray[np.float32] = ((decode(latent)[0].movedim(0, 2) + 1) * MID_GREY).numpy()
     return pixels
 
 

@@ -18,7 +18,9 @@ from neuro_engine.extras import install_command
 from neurofed.errors import ConfigError, DataError
 from workloads.data.images import ENDINGS, read_image
 from workloads.data.private.folders import list_files, list_files_recursively
+from workloads.data.private.pairs import has_pair_names
 from workloads.data.synthetic.leaves import dead_leaves
+from workloads.notices import warn_once
 from workloads.super_resolution.photos.resize import to_bytes
 
 Image = npt.NDArray[np.uint8]
@@ -73,6 +75,7 @@ def iter_folder(path: Path) -> Iterator[tuple[str, Image]]:
     files = list_files(path, ENDINGS) if path.is_dir() else []
     if not files:
         raise ConfigError(f"{path} is not a folder of images ({', '.join(ENDINGS)})")
+    _warn_of_pairs(path, files)
     for file in files:
         yield file.stem, read_image(file)
 
@@ -83,11 +86,18 @@ def iter_folder_recursively(path: Path) -> Iterator[Image]:
     Raises:
         ConfigError: if the folder does not exist or has no images.
     """
-    for file in list_files_recursively(path, ENDINGS):
+    files = list_files_recursively(path, ENDINGS)
+    _warn_of_pairs(path, files)
+    for file in files:
         try:
             yield read_image(file)
         except DataError as error:
             logging.getLogger(__name__).warning("left out %s", error)
+
+
+def _warn_of_pairs(folder: Path, files: list[Path]) -> None:
+    if has_pair_names([file.relative_to(folder).as_posix() for file in files]):
+        warn_once(f"{folder} seems to have pairs, but all its images count as originals here: only --data reads pairs")
 
 
 def generate_leaves(seed: int, index: int, size: int) -> Image:

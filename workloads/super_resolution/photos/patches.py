@@ -15,6 +15,8 @@ from workloads.super_resolution.photos.images import Image
 from workloads.super_resolution.photos.resize import resize, shrink, to_bytes
 
 _MIN_SCALE = 0.5
+_GREY_SHARE = 0.08
+"""Share of the patches that are made grey. Otherwise a student would take a lack of colour for a sign of JPEG."""
 
 
 def downsample_bicubic(image: Image) -> Image:
@@ -75,3 +77,8 @@ def shuffle_channels(x: Tensor, y: Tensor, generator: torch.Generator) -> tuple[
     swapped = (t.unflatten(1, (3, -1)).gather(1, index).flatten(1, 2) for t in (x, y))
     first, second = swapped
     return first, second
+
+
+def vary_colours(patch: Image, rng: np.random.Generator) -> Image:
+    """Exchange red, green and blue at random, or make the patch grey."""
+    return patch[..., [1, 1, 1] if rng.random() < _GREY_SHARE else rng.permutation(3)]

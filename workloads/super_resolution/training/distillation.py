@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import hashlib
 from collections.abc import Callable
+from pathlib import Path
 
 import torch
 from torch import Tensor
 
+from workloads.data.private.disk_cache import DiskCache
 from workloads.super_resolution.diffusion import sample, sample_one_step
 from workloads.super_resolution.losses import DistillationTargets
 from workloads.super_resolution.networks.denoiser import Teacher
@@ -28,6 +31,19 @@ def make_targets(teacher: Teacher, truth: Tensor, y: Tensor, seed: int) -> Disti
     pieces = zip(y.split(_TEACHER_BATCH), noise.split(_TEACHER_BATCH), strict=True)
     results = [sample(teacher, process, y_batch, noise_batch) for y_batch, noise_batch in pieces]
     return DistillationTargets(torch.cat(results), truth, y, process.start(y, noise))
+
+
+def load_targets(teacher: Teacher, truth: Tensor, y: Tensor, seed: int) -> DistillationTargets:
+    """As `make_targets`, through the cache on the disk. Later runs and restarted workers need the same targets."""
+    digest = hashlib.sha256(f"{teacher.process} {seed} {y.shape} {torch.__version__}".encode())
+    for tensor in (y, *teacher.state_dict().values()):
+        digest.update(tensor.cpu().numpy().tobytes())
+    # An entry belongs to a file. With this one, another installation computes its own
+    results = DiskCache.from_environment().read(
+        Path(__file__), digest.hexdigest(), lambda _: make_targets(teacher, truth, y, seed).teacher.numpy()
+    )
+    noise = torch.randn(y.shape, generator=torch.Generator().manual_seed(seed))
+    return DistillationTargets(torch.from_numpy(results).contiguous(), truth, y, teacher.process.start(y, noise))
 
 
 def one_step_enlarger(student: Teacher) -> Callable[[Tensor, Tensor], Tensor]:

@@ -11,11 +11,12 @@ import torch
 from torch import Tensor
 
 from workloads.settings import require
-from workloads.super_resolution.networks.denoiser import RESIDUAL_VARIANCE, Teacher
+from workloads.super_resolution.losses import measure_luma_errors
+from workloads.super_resolution.networks.denoiser import Teacher
 from workloads.super_resolution.networks.latent import BLOCK, to_latent
 from workloads.super_resolution.photo_student import PhotoStudent, save_student
 from workloads.super_resolution.photos.degradation import degrade_mildly
-from workloads.super_resolution.photos.images import Image
+from workloads.super_resolution.photos.patches import vary_colours
 from workloads.super_resolution.photos.resize import enlarge, shrink
 from workloads.super_resolution.training.loop import Progress, TrainingLoop
 from workloads.super_resolution.training.patch_dataset import PatchDataset
@@ -24,12 +25,8 @@ from workloads.super_resolution.training.recipe import FineTuningRecipe
 STATE_FILE = "fine-tuning.safetensors"
 """The file from which a stopped fine-tuning continues."""
 _STREAM = 6
-_GREY_SHARE = 0.08
-"""Share of the patches that are made grey. Otherwise a student would take a lack of colour for a sign of JPEG."""
 _CLEAN_WEIGHT = 2.0
 """Weight of a clean patch in the loss; that of a degraded one is 1."""
-_LUMA, _LUMA_SHARE = (0.299, 0.587, 0.114), 0.75
-"""The eye sees errors of luma far better than those of colour."""
 
 
 def fine_tune_student(
@@ -56,8 +53,8 @@ def fine_tune_student(
         # about the same mean as that of the original, and less noise.
         target = teacher.predict_at(clean, clean, eta, kappa) if recipe.scale == BLOCK else original
         z = student.enlarge(torch.zeros_like(y), y)
-        rmse = (_measure_errors(z.detach(), original) + 1e-3).sqrt()  # or only patches of high contrast would count
-        return (patch_weights * _measure_errors(z, target) / rmse).mean()
+        rmse = (measure_luma_errors(z.detach(), original) + 1e-3).sqrt()  # or only patches of high contrast would count
+        return (patch_weights * measure_luma_errors(z, target) / rmse).mean()
 
     weights = b"".join(tensor.numpy().tobytes() for tensor in start.unet.state_dict().values())
     config = {**asdict(recipe), **dataset.describe(), "hash of student": hashlib.sha256(weights).hexdigest()[:16]}
@@ -91,20 +88,8 @@ def _scale_residual(student: PhotoStudent, factor: float) -> None:
 
 def _draw_batch(recipe: FineTuningRecipe, dataset: PatchDataset, rng: np.random.Generator) -> list[Tensor]:
     """In the latent: originals, their enlarged low-resolution versions, and the same with the last ones degraded."""
-    patches = [_vary_colours(patch, rng) for patch in dataset.draw(recipe.clean + recipe.degraded, rng)]
+    patches = [vary_colours(patch, rng) for patch in dataset.draw(recipe.clean + recipe.degraded, rng)]
     lows = [shrink(patch, recipe.scale) for patch in patches]
     clean = [enlarge(low, recipe.scale) for low in lows]
     degraded = [enlarge(degrade_mildly(low, rng), recipe.scale) for low in lows[recipe.clean :]]
     return [to_latent(np.stack(images)) for images in (patches, clean, clean[: recipe.clean] + degraded)]
-
-
-def _vary_colours(patch: Image, rng: np.random.Generator) -> Image:
-    return patch[..., [1, 1, 1] if rng.random() < _GREY_SHARE else rng.permutation(3)]
-
-
-def _measure_errors(z: Tensor, target: Tensor) -> Tensor:
-    """The mean squared error of each patch, in which luma counts most."""
-    error = (z - target).unflatten(1, (3, -1)).flatten(2)
-    luma = (error * torch.tensor(_LUMA).to(error)[:, None]).sum(1)
-    mixed: Tensor = error.square().mean((1, 2)).lerp(luma.square().mean(1), _LUMA_SHARE) / RESIDUAL_VARIANCE
-    return mixed

@@ -69,3 +69,27 @@ class FineTuningRecipe:
     training. It can be changed after the training."""
     seed: Annotated[int, Range(0)] = 0
     """Seed of the patches and their degradation."""
+
+
+@dataclass(frozen=True, slots=True)
+class FastRecipe:
+    """Settings for `train-fast --set KEY=VALUE`."""
+
+    scale: Annotated[int, Range(2, 4)] = 4
+    """The factor that the network learns, 2 or 4."""
+    width: Annotated[int, Range(8, 256)] = 48
+    """Channels of all blocks. A multiple of 4."""
+    blocks: Annotated[int, Range(1, 32)] = 4
+    """Number of residual blocks."""
+    steps: Annotated[int, Range(1, 10**9)] = 12_000
+    """Number of optimizer steps."""
+    clean: Annotated[int, Range(1, 1_000_000)] = 2
+    """Number of clean patches per step."""
+    degraded: Annotated[int, Range(0, 1_000_000)] = 1
+    """Number of patches per step with blur, noise or JPEG."""
+    size: Annotated[int, Range(16, 4096)] = 112
+    """Rows and columns of a patch, in pixels. A multiple of the scale."""
+    lr: Annotated[float, Range(0.0)] = 5e-3
+    """Highest learning rate."""
+    seed: Annotated[int, Range(0)] = 0
+    """Seed of the initial weights, the patches and their degradation."""

@@ -16,6 +16,7 @@ from workloads.super_resolution.networks.unet import UNet
 from workloads.super_resolution.photos import images
 from workloads.super_resolution.photos.patches import build_pyramid, make_latent_pairs, random_crops, shuffle_channels
 from workloads.super_resolution.settings import PRESETS
+from workloads.super_resolution.training import distillation
 
 TINY = PRESETS["tiny"]
 
@@ -183,3 +184,20 @@ def test_test_images_belong_to_nobody() -> None:
     for tested in source.test:
         assert tested.original.shape == (48, 48, 3)
         assert tested.low.shape == (12, 12, 3)
+
+
+def test_a_second_process_reads_the_teachers_targets_from_the_disk(teacher, tmp_path, monkeypatch):
+    monkeypatch.setenv("NEUROFED_EXAMPLE_CACHE", str(tmp_path))
+    calls = []
+    sample = distillation.sample
+    monkeypatch.setattr(distillation, "sample", lambda *arguments: calls.append(1) or sample(*arguments))
+
+    def load_targets():
+        return SharedPatches(PRESETS["tiny"], 0).load_partition(0, 4, teacher)[0].teacher
+
+    first = load_targets()
+    assert torch.equal(load_targets(), first)
+    assert len(calls) == 1
+    for parameter in teacher.parameters():
+        parameter.mul_(2)
+    assert not torch.equal(load_targets(), first)

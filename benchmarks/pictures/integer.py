@@ -1,0 +1,156 @@
+"""The networks with integer spikes beside the earlier default: quality, CPU time, memory and modelled energy.
+
+Quality is measured as in `pictures.shipped`. The fast networks were trained once; the seeds are those of the noise.
+Neither Set5 nor the last 50 photos of BSD200 chose anything of them.
+`--released` is a checkout of commit 11feaa6a, whose whole command is timed in turns with ours.
+IMDN's peer is its source in ONNX Runtime, quantised as in `backbone_speed`. It gets the whole image, while ours is cut
+into tiles with margins if it is large. NTIRE's size is 256 x 256.
+
+python -m benchmarks.pictures.integer [--released FOLDER] [--picture FILE] [--quick] [--json FILE] [--keep FILE]
+"""
+
+from __future__ import annotations
+
+import statistics
+import tempfile
+from collections.abc import Sequence
+from functools import partial
+from pathlib import Path
+
+import torch
+
+from benchmarks.pictures import shipped
+from benchmarks.pictures.imdn_source import SourceImdn, find_weights
+from benchmarks.pictures.shipped import DEGRADATIONS, NOISY_JPEG, measure_quality
+from benchmarks.support.common import data_folder, finish, must
+from benchmarks.support.ledger import Ledger, Row, make_parser, mean_of, summarise
+from benchmarks.support.snn import timing
+from neuro_engine.chip import Chip
+from workloads.data.images import read_image
+from workloads.prediction.chip_cost import prediction_cost
+from workloads.prediction.counted_network import CountedNetwork
+from workloads.super_resolution.inference import PixelEnlarger
+from workloads.super_resolution.loading import load_network
+from workloads.super_resolution.photos.images import Image, generate_leaves, iter_folder_recursively
+from workloads.super_resolution.photos.resize import shrink
+from workloads.super_resolution.pretrained import FAST_NETWORKS, STUDENTS
+
+_CHECKOUT = Path(__file__).parents[2]
+_CHIPS = ("core20_28nm", "core32_28nm")
+_ENERGY_PHOTOS = 5
+_COMMAND = "upscale of one megapixel"
+
+
+def time_commands(released: Path, photos: Sequence[Image], side: int, rounds: int, folder: Path) -> Row:
+    """Medians of the whole command, from a JPEG to a PNG file."""
+    tiny = shipped.write_mosaic(folder / "tiny.jpg", photos, (8, 8))
+    large = shipped.write_mosaic(folder / "large.jpg", photos, (side, side))
+    for checkout in (released, _CHECKOUT):
+        shipped.run_upscale(checkout, tiny)  # a first start also compiles modules and kernels
+    turns = [(*shipped.run_upscale(released, large), *shipped.run_upscale(_CHECKOUT, large)) for _ in range(rounds)]
+    peer_s, peer_mb, ours_s, ours_mb = zip(*turns, strict=True)
+    return {
+        "ours_s": statistics.median(ours_s),
+        "peer_s": statistics.median(peer_s),
+        "speedup": statistics.median(peer / ours for peer, ours in zip(peer_s, ours_s, strict=True)),
+        "peak_mb": max(ours_mb),
+        "peer_peak_mb": max(peer_mb),
+    }
+
+
+def time_imdn(weights: Path, photos: Sequence[Image], size: tuple[int, int], rounds: int, folder: Path) -> Row:
+    """Medians for one image. The faster of ONNX Runtime's two formats for int8 counts."""
+    from benchmarks.backbone_speed.one_image import open_peers
+
+    low = read_image(shipped.write_mosaic(folder / "timed.jpg", photos, size))
+    peers = open_peers(SourceImdn(weights), [_to_source_input(low).contiguous()], folder)
+    del peers["float32"]
+    ours = partial(load_network(str(weights)).build_enlarger(), low)
+    timings = timing.time_in_turns({"ours": ours, **peers}, rounds=rounds, passes=1)
+    medians_s = {name: statistics.median(timed.cpu_s) for name, timed in timings.items()}
+    best = min(peers, key=medians_s.__getitem__)
+    speedup = timing.ratio(timings[best], timings["ours"])
+    return {"ours_s": medians_s["ours"], "peer_s": medians_s[best], "speedup": speedup}
+
+
+def _to_source_input(low: Image) -> torch.Tensor:
+    return torch.tensor(low).movedim(2, 0)[None] / 255
+
+
+def model_energy(name: str, photos: Sequence[Image]) -> Row:
+    """Millijoules of a prediction for each megapixel written. The host's filters are not in them."""
+    network = load_network(name)
+    enlarger = network.build_enlarger()
+    row = dict.fromkeys((f"{chip}_mj" for chip in _CHIPS), 0.0)
+    for photo in photos:
+        result, trace = CountedNetwork(network).run(lambda _, low: enlarger(low), shrink(photo, enlarger.scale))
+        megapixels = result[..., 0].size / 1e6
+        for chip in _CHIPS:
+            row[f"{chip}_mj"] += 1e3 * prediction_cost(trace, Chip.load(chip)).energy_j / megapixels / len(photos)
+    return row
+
+
+def measure_networks(
+    ledger: Ledger, weights: Path, set5: Sequence[Image], photos: Sequence[Image], seeds: Sequence[int]
+) -> None:
+    """Add the rows of quality and energy."""
+    names = {"fast x4": FAST_NETWORKS[4], "fast x2": FAST_NETWORKS[2], "IMDN": str(weights)}
+    for title, name in names.items():
+        measure = partial(measure_quality, load_network(name).build_enlarger())
+        ledger.once({"variant": f"{title}, Set5, clean", "seed": 0}, partial(measure, set5, "clean", 0))
+        for kind in ("clean", NOISY_JPEG) if title == "IMDN" else DEGRADATIONS:
+            for seed in seeds if (title, kind) == ("fast x4", NOISY_JPEG) else seeds[:1]:
+                ledger.once({"variant": f"{title}, BSD, {kind}", "seed": seed}, partial(measure, photos, kind, seed))
+    source = SourceImdn(weights)
+    whole = PixelEnlarger(lambda low: 255 * source(_to_source_input(low))[0].movedim(0, 2).numpy(), 4, 4096, 0)
+    key = {"variant": "IMDN without spikes, Set5, clean", "seed": 0}
+    ledger.once(key, partial(measure_quality, whole, set5, "clean", 0))
+    for title, name in (names | {name: name for name in STUDENTS.values()}).items():
+        ledger.once({"variant": title, "seed": 0}, partial(model_energy, name, photos[:_ENERGY_PHOTOS]))
+
+
+def check_targets(rows: Sequence[Row]) -> list[Row]:
+    """The targets."""
+    mean = partial(mean_of, rows)
+    timed = [row for row in rows if "int8" in row["variant"]]
+    return [
+        must("fast network, Set5 x4, dB", mean("fast x4, Set5, clean", "psnr_db"), ">=", 30.95),
+        must("its gain on noisy JPEGs over bicubic, dB", mean(f"fast x4, BSD, {NOISY_JPEG}", "gain_db"), ">=", 0.32),
+        must(f"{_COMMAND}: speed over 11feaa6a", mean(_COMMAND, "speedup"), ">=", 3),
+        must(f"{_COMMAND}: peak memory, MB", mean(_COMMAND, "peak_mb"), "<=", 500),
+        *(must(f"{row['variant']}: speed", row["speedup"], ">=", 1) for row in timed),
+    ]
+
+
+def main() -> None:
+    """Run the benchmark."""
+    options = make_parser(__doc__)
+    options.add_argument("--released", type=Path, help="a checkout of commit 11feaa6a")
+    options.add_argument("--picture", type=Path, help="write the picture of the manual to this file")
+    given = options.parse_args()
+    torch.set_num_threads(1)
+    ledger = Ledger.open(given.keep)
+    if given.quick:
+        set5 = photos = [generate_leaves(0, 0, 64)]
+        seeds, side, sizes = shipped.SEEDS[:1], 32, {(32, 32): 1}
+    else:
+        set5 = list(iter_folder_recursively(data_folder() / "sr" / "Set5"))
+        photos = shipped.read_held_out_photos()
+        seeds, side, sizes = shipped.SEEDS, 1000, {(256, 256): 9, (640, 480): 3}
+    with tempfile.TemporaryDirectory() as work:
+        if given.released:  # this comes first, because the peak memory of a child is at least that of its parent
+            commands = partial(time_commands, given.released.resolve(), photos, side, len(seeds), Path(work))
+            ledger.once({"variant": _COMMAND, "seed": 0}, commands)
+        weights = find_weights(Path(work), quick=given.quick)
+        for size, rounds in sizes.items():
+            key = {"variant": f"IMDN on {size[0]}x{size[1]} pixels, beside int8", "seed": 0}
+            ledger.once(key, partial(time_imdn, weights, photos, size, rounds, Path(work)))
+        measure_networks(ledger, weights, set5, photos, seeds)
+    if given.picture:
+        shipped.write_picture(given.picture, load_network(FAST_NETWORKS[4]).build_enlarger())
+    rows = ledger.everything()
+    finish("pictures.integer", given, seeds, summarise(rows), check_targets(rows), ["onnxruntime"])
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,221 @@
+"""What the tasks of all networks share: their images, scores and samples, and how a model enlarges files."""
+
+from __future__ import annotations
+
+import hashlib
+import math
+from abc import abstractmethod
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+from functools import cached_property
+from pathlib import Path
+from typing import Any, TypeVar
+
+import numpy.typing as npt
+import torch
+
+from neuro_engine.network import SpikingNetwork
+from neurofed import metrics
+from neurofed.errors import ConfigError
+from neurofed.scoring.evaluation import Comparison
+from workloads.data.private.photos import PhotoReader
+from workloads.interpolation.solver import Progress, ignore_progress
+from workloads.own_data import KINDS, OwnData
+from workloads.prediction import FileAnswer
+from workloads.prediction.capture import capture_file
+from workloads.prediction.restoration import Restoration, compare_with_bicubic
+from workloads.prediction.scan import FileScan
+from workloads.samples import Sample
+from workloads.settings import data_folder, require
+from workloads.super_resolution.datasets import EvaluationPair, PatchSource, PrivatePatches, SharedPatches
+from workloads.super_resolution.inference import (
+    Enlarger,
+    build_file_upscaler,
+    upscale_file,
+)
+from workloads.super_resolution.networks.latent import BLOCK
+from workloads.super_resolution.networks.upsampling import Upsampler, upsample_bicubic
+from workloads.super_resolution.photos.images import Image
+from workloads.super_resolution.photos.pairs import PAIR_READER, fit_pair
+from workloads.super_resolution.photos.patches import downsample_bicubic
+from workloads.super_resolution.photos.resize import to_bytes
+from workloads.super_resolution.plots import plot_comparison
+from workloads.super_resolution.quality import MIN_TEST_SIDE, mean_scores, measure_psnr, score_image
+from workloads.super_resolution.settings import Settings
+from workloads.super_resolution.training.muon import Muon
+from workloads.task import BaseTask, FileUpscaler, RoundContext, Upscaler
+from workloads.training.optimizers import create_optimizer
+from workloads.training.parameters import load_state
+
+PSNR, QUALITY = "psnr-db", "quality"
+"""Names of the mean scores on the test images: `psnr-db`, and `quality/NAME` for all others. Scores of
+the baselines end with `/bicubic`, with `/shipped` or `/pretrained` for the network that a preset fine-tunes, and with
+`/teacher` if a loss uses its result."""
+GAIN = "psnr-db/gain"
+"""Our PSNR minus that of bicubic, in dB."""
+_MAX_SAMPLES = 6
+M = TypeVar("M", bound=SpikingNetwork)
+
+
+class UpscalingTask(BaseTask[Settings, M]):
+    """With data `own` it has no images until `use_own_data` is called, but its model can be built and calibrated."""
+
+    def __init__(self, settings: Settings, seed: int) -> None:
+        super().__init__(settings, seed)
+        self.epochs, self.precision = settings.local_epochs, settings.precision
+        self._patches: PatchSource = SharedPatches(settings, seed)
+        if settings.data == "own":
+            data_folder(settings.folder, settings.data, used=False)
+            self.use_own_data(OwnData(Path(), ()))
+        self._baselines: dict[bytes, dict[str, dict[str, float]]] = {}
+        self._shown: dict[bytes, dict[str, Image]] = {}
+
+    @abstractmethod
+    def enlarger(self, model: M, progress: Progress = ignore_progress) -> Enlarger:
+        """The function that enlarges a user's images."""
+
+    @cached_property
+    def _references(self) -> dict[str, Upsampler]:
+        """The network that the preset fine-tunes, by its name in scores. Training is only worth it if it beats this."""
+        return {}
+
+    def use_own_data(self, own: OwnData) -> None:
+        """Train and evaluate on these photos."""
+        self._patches = PrivatePatches(self.settings, self.seed, own)
+
+    def partition_sizes(self, partitions: int) -> list[int]:
+        """Number of patches in each partition."""
+        return self._patches.partition_sizes(partitions)
+
+    def batches_in_pass(self, partition: int, partitions: int) -> int:
+        return math.ceil(self.partition_sizes(partitions)[partition] / self.settings.batch_size)
+
+    @torch.no_grad()
+    def evaluate(self, model: M) -> dict[str, float]:
+        """Scores on the test images, for the student and the baselines. Empty if there are no test images."""
+        pairs = self._patches.test
+        if not pairs:
+            return {}
+        enlarge = self._build_test_enlarger(model)
+        student = mean_scores([score_image(enlarge(pair.low), pair.original) for pair in pairs])
+        baselines = [self._score_baselines(pair) for pair in pairs]
+        means = {"": student, **{f"/{name}": mean_scores([row[name] for row in baselines]) for name in baselines[0]}}
+        scores = {
+            (name if name == PSNR else f"{QUALITY}/{name}") + suffix: value
+            for suffix, method_scores in means.items()
+            for name, value in method_scores.items()
+        }
+        scores[GAIN] = student[PSNR] - means["/bicubic"][PSNR]
+        scores[metrics.LOSS] = 10.0 ** (-student["rgb-psnr-db"] / 10.0)
+        return scores
+
+    @torch.no_grad()
+    def samples(self, model: M) -> list[Sample]:
+        """A detail of each test image, see `plot_comparison`."""
+        enlarge = self._build_test_enlarger(model)
+        samples = []
+        for pair in self._patches.test[:_MAX_SAMPLES]:
+            key = _hash_pair(pair)
+            if key not in self._shown:
+                self._shown[key] = {name: to_bytes(before(pair.low)) for name, before in self._references.items()}
+            samples.append(plot_comparison(pair, enlarge(pair.low), **self._shown[key]))
+        return samples
+
+    def upscaler(self) -> Upscaler:
+        return self._load_upscaler
+
+    def _load_upscaler(self, arrays: Mapping[str, npt.NDArray[Any]]) -> FileUpscaler:
+        model = self.load_model(arrays)
+        suits_onnx = self.settings.integer_spikes or self.settings.upsampler == "bicubic"
+        return build_file_upscaler(self.enlarger(model), model if suits_onnx else None)
+
+    def upscale(self, arrays: Mapping[str, npt.NDArray[Any]], source: Path, target: Path) -> tuple[int, int]:
+        """Enlarge an image file with trained weights. Result and errors are as in `upscale_file` and `load_model`."""
+        return upscale_file(self.enlarger(self.load_model(arrays)), source, target)
+
+    def load_model(self, arrays: Mapping[str, npt.NDArray[Any]]) -> M:
+        """The model with these weights, in evaluation mode. Raises `ConfigError` if they belong to another model."""
+        model = self.build_model()
+        try:
+            load_state(model, arrays)
+        except RuntimeError as error:
+            reason = str(error).splitlines()[0]
+            raise ConfigError(f"this model does not belong to this workload and its settings: {reason}") from None
+        return model.eval()
+
+    def file_answer(self, scores: Mapping[str, float]) -> FileAnswer:
+        def enlarge(model: M, source: Path) -> bytes:
+            return capture_file(lambda target: upscale_file(self.enlarger(model), source, target), ".png")
+
+        standalone = replace(self.settings, data="own", folder="", teacher="", student="")
+        return FileAnswer(KINDS["images"], enlarge, standalone, compare=self._compare)
+
+    def _compare(self, model: M, scan: FileScan) -> Comparison:
+        """Score whole images, as the literature does. They are enlarged as in a prediction."""
+        enlarge = self.enlarger(model)
+        partners = {scan.folder / one.path: scan.folder / one.partner for one in scan.examples if one.partner}
+
+        def restore(path: Path) -> Restoration:
+            pair = _read_whole_pair(path, partners.get(path))
+            ours = enlarge(pair.low)
+            before = {name: reference(pair.low) for name, reference in self._references.items()}
+            return Restoration(
+                measure_psnr(ours, pair.original),
+                measure_psnr(upsample_bicubic(pair.low), pair.original),
+                plot_comparison(pair, ours, **before),
+                next((measure_psnr(result, pair.original) for result in before.values()), None),
+            )
+
+        reference = next(iter(self._references), "")
+        shown = f"bicubic, the {reference} model, this model" if reference else "bicubic, the model"
+        if partners:
+            inputs = "The small image of each pair is enlarged."
+        else:
+            inputs = "Each image is reduced bicubically to a quarter and enlarged again."
+        method = (
+            f"{inputs} PSNR is of the luma, without a border of {BLOCK} pixels. Plots show a detail of the input, "
+            f"{shown}, and the original."
+        )
+        return replace(compare_with_bicubic(scan, restore, method), shipped_name=reference or metrics.SHIPPED)
+
+    def _score_baselines(self, pair: EvaluationPair) -> dict[str, dict[str, float]]:
+        """Scores of the baselines for an image. They are the same in every round."""
+        key = _hash_pair(pair)
+        if key not in self._baselines:
+            methods = self._list_baselines().items()
+            self._baselines[key] = {name: score_image(enlarge(pair.low), pair.original) for name, enlarge in methods}
+        return self._baselines[key]
+
+    def _list_baselines(self) -> dict[str, Upsampler]:
+        return {metrics.BICUBIC: upsample_bicubic, **self._references}
+
+    def _build_test_enlarger(self, model: M) -> Upsampler:
+        return self.enlarger(model)
+
+    def _build_optimizer(self, groups: list[dict[str, Any]], context: RoundContext) -> torch.optim.Optimizer:
+        s = self.settings
+        lr = s.lr_in_round(context.round_number)
+        return Muon(groups, lr, s.weight_decay) if s.optimizer == "muon" else create_optimizer(groups, s, lr)
+
+    def _check_student(self, shape: Mapping[str, Any], keys: Sequence[str]) -> None:
+        """Raise a `ConfigError` unless the file of the setting `student` suits a run, and has these settings."""
+        scale = shape["scale"]
+        require(scale == BLOCK, f"setting 'student': a run needs one that enlarges by {BLOCK}, got one for {scale}")
+        for key in keys:
+            value = getattr(self.settings, key)
+            require(
+                shape[key] == value,
+                f"setting {key!r} is {value}, but the student's file has {shape[key]}; set workload.{key}={shape[key]}",
+            )
+
+
+def _hash_pair(pair: EvaluationPair) -> bytes:
+    return hashlib.sha256(pair.low.tobytes() + pair.original.tobytes()).digest()
+
+
+def _read_whole_pair(path: Path, partner: Path | None) -> EvaluationPair:
+    if partner:
+        return EvaluationPair(path.name, *fit_pair(PAIR_READER(path), PAIR_READER(partner)))
+    photo = PhotoReader(MIN_TEST_SIDE)(path)
+    original = photo[: photo.shape[0] // BLOCK * BLOCK, : photo.shape[1] // BLOCK * BLOCK]
+    return EvaluationPair(path.name, original, downsample_bicubic(original))

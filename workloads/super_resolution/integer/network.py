@@ -1,0 +1,77 @@
+"""What the networks with integer spikes share: they train in the engines, and predict in the integer kernel."""
+
+from __future__ import annotations
+
+import functools
+
+import numpy as np
+import numpy.typing as npt
+import torch
+import torch.nn.functional as F
+from torch import Tensor
+
+from neuro_engine.kernels.integer_check import choose_instructions
+from neuro_engine.models.pretrained.stages import suits_one_call
+from neuro_engine.network import SpikingNetwork
+from workloads.super_resolution.inference import PixelEnlarger
+from workloads.super_resolution.integer.graph import ConvGraph
+from workloads.super_resolution.integer.kernel import run_in_kernel
+from workloads.super_resolution.networks.latent import MID_GREY, to_pixels
+from workloads.super_resolution.photos.images import Image
+from workloads.super_resolution.photos.resize import enlarge
+
+
+class IntegerUpscaler(SpikingNetwork):
+    """Maps pixels from -1 to 1 (1, B, 3, h, w) to the block of the result for each of them (B, 3 scale^2, h, w).
+
+    Args:
+        graph: the part that runs on the core group.
+        scale: the factor on height and width.
+        reach: how many pixels of the input far it sees.
+        tile: rows and columns of the parts in which it enlarges an image, without that margin.
+    """
+
+    def __init__(self, graph: ConvGraph, scale: int, reach: int, tile: int) -> None:
+        super().__init__({"graph": graph})
+        self.scale = scale
+        self._reach = reach
+        self._tile = tile
+
+    @property
+    def graph(self) -> ConvGraph:
+        """The part that runs on the core group."""
+        graph = self.layers["graph"]
+        assert isinstance(graph, ConvGraph)
+        return graph
+
+    def run_graph(self, x: Tensor) -> Tensor:
+        """The graph's output for whole numbers (B, C, h, w)."""
+        predicts_on_cpu = not torch.is_grad_enabled() and next(self.parameters()).is_cpu
+        if predicts_on_cpu and suits_one_call(x[None]) and choose_instructions():
+            return run_in_kernel(self.graph, x)
+        current: Tensor = self.layers(x[None])
+        return current
+
+    def build_enlarger(self) -> PixelEnlarger:
+        """The network as a function that enlarges images of any size."""
+        return PixelEnlarger(self._enlarge_tile, self.scale, self._tile, self._reach)
+
+    @torch.no_grad()
+    def _enlarge_tile(self, low: Image) -> npt.NDArray[np.float32]:
+        blocks = self(to_pixels(low)[None]).add_(1).mul_(MID_GREY)
+        pixels: npt.NDArray[np.float32] = F.pixel_shuffle(blocks, self.scale)[0].movedim(0, 2).numpy()
+        return pixels
+
+
+def enlarge_bicubically(low: Tensor, scale: int) -> Tensor:
+    """The blocks (B, 3 scale^2, h, w) of the bicubic result for pixels (B, 3, h, w)."""
+    padded = F.pad(low, (2, 2, 2, 2), mode="replicate").contiguous(memory_format=torch.channels_last)
+    return F.conv2d(padded, build_bicubic_filters(scale).to(low))
+
+
+@functools.cache
+def build_bicubic_filters(scale: int) -> Tensor:
+    """The filters (3 scale^2, 3, 5, 5) of `enlarge_bicubically`."""
+    block = slice(2 * scale, 3 * scale)
+    taps = enlarge(np.eye(25).reshape(5, 5, 25), scale)[block, block].reshape(scale**2, 25)
+    return torch.from_numpy(np.kron(np.eye(3), taps)).float().view(-1, 3, 5, 5)

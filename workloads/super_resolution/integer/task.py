@@ -1,0 +1,59 @@
+"""The task of the presets `fast` and `pretrained`: fine-tunes all layers of a network with integer spikes."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import replace
+from functools import cached_property
+
+import torch
+
+from neurofed import metrics
+from workloads.base import Batch
+from workloads.interpolation.solver import Progress, ignore_progress
+from workloads.super_resolution.base_task import UpscalingTask
+from workloads.super_resolution.inference import PixelEnlarger
+from workloads.super_resolution.integer.fast import FastUpscaler, load_fast_network
+from workloads.super_resolution.integer.network import IntegerUpscaler
+from workloads.super_resolution.integer.source import open_backbone
+from workloads.super_resolution.losses import luma_psnr_loss
+from workloads.super_resolution.networks.latent import BLOCK, to_latent, to_pixels
+from workloads.super_resolution.networks.upsampling import Upsampler
+from workloads.super_resolution.pretrained import FAST_NETWORKS, resolve_path
+from workloads.task import Loss, RoundContext
+
+
+class IntegerSuperResolution(UpscalingTask[IntegerUpscaler]):
+    """Trains on the PSNR against the originals."""
+
+    def create_model(self) -> IntegerUpscaler:
+        """The converted backbone, whose parameters are 0, or a fast network."""
+        s = self.settings
+        return open_backbone(s) if s.backbone else FastUpscaler(s.width, s.blocks, BLOCK)
+
+    def calibrate(self, model: IntegerUpscaler) -> None:
+        """Load the setting `student`. Without one, a fast network starts as bicubic interpolation."""
+        if self.settings.student and not self.settings.backbone:
+            start = load_fast_network(resolve_path(self.settings.student, "student"))
+            self._check_student(start.shape, ("width", "blocks"))
+            model.load_state_dict(start.state_dict())
+
+    def epoch_batches(self, context: RoundContext, epoch: int) -> Iterator[Batch]:
+        """Small patches, with their originals in the latent as targets."""
+        for originals, lows in self._patches.iter_patches(context, epoch):
+            yield Batch(to_pixels(lows)[None], to_latent(originals))
+
+    def create_loss(self, model: IntegerUpscaler, context: RoundContext) -> Loss:
+        return luma_psnr_loss
+
+    def create_optimizer(self, model: IntegerUpscaler, context: RoundContext) -> torch.optim.Optimizer:
+        return self._build_optimizer([{"params": list(model.parameters())}], context)
+
+    def enlarger(self, model: IntegerUpscaler, progress: Progress = ignore_progress) -> PixelEnlarger:
+        return replace(model.build_enlarger(), progress=progress)
+
+    @cached_property
+    def _references(self) -> dict[str, Upsampler]:
+        if self.settings.backbone:
+            return {metrics.PRETRAINED: open_backbone(self.settings).build_enlarger()}
+        return {metrics.SHIPPED: load_fast_network(resolve_path(FAST_NETWORKS[BLOCK], "student")).build_enlarger()}

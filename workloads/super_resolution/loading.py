@@ -1,0 +1,43 @@
+"""Loads a network of any kind by the name that `upscale --student` takes."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from pathlib import Path
+
+from safetensors import SafetensorError, safe_open
+
+from neurofed.errors import ConfigError
+from workloads.super_resolution.integer.fast import is_fast_network, load_fast_network
+from workloads.super_resolution.integer.network import IntegerUpscaler
+from workloads.super_resolution.photo_student import PhotoStudent, load_student
+from workloads.super_resolution.pretrained import IMDN, resolve_path
+from workloads.super_resolution.settings import PRESETS
+
+
+def load_network(name: str) -> IntegerUpscaler | PhotoStudent:
+    """A shipped network, the file of a training, or IMDN, which is converted once.
+
+    Raises:
+        ConfigError: if there is no such network, or it cannot be converted.
+        DataError: if the file is damaged.
+    """
+    path = resolve_path(name, "student")
+    if is_fast_network(path):
+        return load_fast_network(path)
+    if name != IMDN and not _is_imdn_file(path):
+        return load_student(path)
+    from workloads.super_resolution.integer.source import open_backbone
+
+    try:
+        return open_backbone(replace(PRESETS["pretrained"], backbone=name)).eval()
+    except ConfigError as error:
+        raise ConfigError(str(error).replace("setting 'backbone'", "student", 1)) from None
+
+
+def _is_imdn_file(path: Path) -> bool:
+    try:
+        with safe_open(path, framework="pt") as file:
+            return "model.0.weight" in file.keys()  # noqa: SIM118
+    except (SafetensorError, OSError):
+        return path.suffix == ".pth"
