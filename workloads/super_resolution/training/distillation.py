@@ -43,7 +43,8 @@ def load_targets(teacher: Teacher, truth: Tensor, y: Tensor, seed: int) -> Disti
         Path(__file__), digest.hexdigest(), lambda _: make_targets(teacher, truth, y, seed).teacher.numpy()
     )
     noise = torch.randn(y.shape, generator=torch.Generator().manual_seed(seed))
-    return DistillationTargets(torch.from_numpy(results).contiguous(), truth, y, teacher.process.start(y, noise))
+    arranged = torch.empty_like(y).copy_(torch.from_numpy(results))  # the order in memory changes the last bits
+    return DistillationTargets(arranged, truth, y, teacher.process.start(y, noise))
 
 
 def one_step_enlarger(student: Teacher) -> Callable[[Tensor, Tensor], Tensor]:
