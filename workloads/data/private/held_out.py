@@ -31,6 +31,13 @@ class GroupName(str):
     __slots__ = ()
 
 
+class _PairPath(str):
+    """The path of a pair's large image. `Example` is a released tuple, so it can get no further field."""
+
+    __slots__ = ("partner",)
+    partner: str
+
+
 class Example(NamedTuple):
     """A file or a clip: its path in the folder, its class, whether it is held out, and its unit."""
 
@@ -39,13 +46,23 @@ class Example(NamedTuple):
     held_out: bool = False
     unit: str = ""
     """Its group, or else the file without its ending. A unit is held out as a whole."""
-    partner: str = ""
-    """If the file is the large image of a pair, the path of the small one."""
+
+    @property
+    def partner(self) -> str:
+        """If the file is the large image of a pair, the path of the small one. Otherwise empty."""
+        return self.path.partner if isinstance(self.path, _PairPath) else ""
 
     @property
     def group(self) -> str:
         """Equal for examples that depend on each other. A group spans classes, but files of the same name do not."""
         return self.unit if isinstance(self.unit, GroupName) else f"{self.label}/{self.unit}"
+
+
+def add_partner(example: Example, partner: str) -> Example:
+    """The example as the large image of a pair, whose small one has this path."""
+    path = _PairPath(example.path)
+    path.partner = partner
+    return example._replace(path=path)
 
 
 def is_held_out(unit: str) -> bool:

@@ -33,7 +33,7 @@ from workloads.data.private.class_names import normalize_name
 from workloads.data.private.frame_entries import find_frames, join_into_folders, label_by_folders
 from workloads.data.private.groups import assign_groups, describe_groups, find_leaking_groups
 from workloads.data.private.held_out import HELD_OUT as HELD_OUT  # noqa: PLC0414 (a released path)
-from workloads.data.private.held_out import SIDES_FILE, GroupName, balance_sides, read_sides
+from workloads.data.private.held_out import SIDES_FILE, GroupName, add_partner, balance_sides, read_sides
 from workloads.data.private.held_out import Example as Example  # noqa: PLC0414 (a released path)
 from workloads.data.private.held_out import is_held_out as is_held_out  # noqa: PLC0414 (a released path)
 from workloads.data.private.label_tables import apply_tables
@@ -449,8 +449,8 @@ def _add_partners(listing: Listing, partners: Mapping[str, str]) -> Listing:
     unused = {small: listing.left_out[large] for large, small in partners.items() if large in listing.left_out}
     return replace(
         listing,
-        examples=[example._replace(partner=partners[example.path]) for example in listing.examples],
-        validation=[example._replace(partner=partners[example.path]) for example in listing.validation],
+        examples=[add_partner(example, partners[example.path]) for example in listing.examples],
+        validation=[add_partner(example, partners[example.path]) for example in listing.validation],
         left_out={**listing.left_out, **unused},
     )
 

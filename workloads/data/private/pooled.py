@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from workloads.data.private.examples import DecodeCache, OwnData
+from workloads.data.private.held_out import Example, add_partner
 
 
 class PooledData(OwnData):
@@ -16,14 +17,11 @@ class PooledData(OwnData):
     """
 
     def __init__(self, folder: Path, parts: Sequence[OwnData], decoded: DecodeCache | None = None) -> None:
-        examples = (
-            example._replace(
-                path=f"{part.folder.name}/{example.path}",
-                unit=type(example.unit)(f"{part.folder.name}/{example.unit}"),
-                partner=example.partner and f"{part.folder.name}/{example.partner}",
-            )
-            for part in parts
-            for example in part.train
-        )
+        examples = (_move_into(part.folder.name, example) for part in parts for example in part.train)
         super().__init__(folder, examples, decoded)
         self.parts = parts
+
+
+def _move_into(folder: str, example: Example) -> Example:
+    moved = example._replace(path=f"{folder}/{example.path}", unit=type(example.unit)(f"{folder}/{example.unit}"))
+    return add_partner(moved, f"{folder}/{example.partner}") if example.partner else moved
