@@ -16,7 +16,8 @@ class Recommendation(NamedTuple):
 RECOMMENDATIONS: Final = (
     Recommendation("Videos whose classes differ in objects and scenes.", "videos", "pretrained"),
     Recommendation("Recordings of an event camera.", "videos", "events"),
-    Recommendation("Noisy or compressed photos to enlarge.", "super-resolution", "photos"),
+    Recommendation("Clean images, or pairs of small and large ones, to enlarge.", "super-resolution", "pretrained"),
+    Recommendation("Noisy or compressed photos to enlarge.", "super-resolution", "fast"),
     Recommendation("Everyday photos, also few of them.", "image-classification", "pretrained"),
     Recommendation("A thousand or more images unlike photos, such as cells.", "image-classification", "fine-tuned"),
     Recommendation("Cropped traffic signs, as in the paper.", "image-classification", "traffic-signs"),

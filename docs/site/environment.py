@@ -23,6 +23,7 @@ _WITHOUT_OPTION: Final = {
     "NEUROFED_FROZEN_CACHE": "Folder in which converted backbones are cached.",
     "NEUROFED_GRAPHS": "With 0, training on a GPU uses no CUDA graphs.",
     "NEUROFED_HEALTH_FILE": "A file that the process touches while it works, for a container's health check.",
+    "NEUROFED_IMDN_URL": "A mirror of `imdn_baseline.pth`, the pretrained network of super-resolution.",
     "NEUROFED_KERNELS": "With `reference`, torch replaces our kernels. With `fused`, those for GPUs are emulated.",
     "NEUROFED_LISTEN": "On Flower's engines: the `HOST:PORT` at which `neurofed monitor` can watch the run.",
     "NEUROFED_PROXY": "The HTTP proxy through which a machine reaches the aggregator, as `http://HOST:PORT`.",
