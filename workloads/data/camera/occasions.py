@@ -17,6 +17,8 @@ _MAX_PAUSE_S: Final = 30.0
 _MAX_CHANGED_SHARE: Final = 0.25
 _MAX_FILES: Final = 10
 """A busy scene never pauses. As one group, it could be neither held out in part nor tested against itself."""
+_HELD_OUT_EVERY: Final = round(1 / HELD_OUT)
+_FIRST_TRAINED: Final = 2
 
 
 class Scene(NamedTuple):
@@ -41,6 +43,7 @@ class OccasionTracker:
         self._last_frame: Thumbnail | None = None
         self._last_s = -math.inf
         self._occasions = Counter[Scene]()
+        self._until_held_out = _HELD_OUT_EVERY // 2
 
     def assign(self, thumbnail: Thumbnail, scene: Scene, time_s: float) -> str:
         """Take the next file, and return the name of its occasion. `workloads.data.private.groups` knows the form."""
@@ -60,7 +63,10 @@ class OccasionTracker:
     def _draw_name(self, scene: Scene) -> str:
         """The name decides whether a group is held out. By chance, that could take all first labels of a new scene."""
         self._occasions[scene] += 1
-        is_due = self._occasions[scene] % round(1 / HELD_OUT) == 0
+        self._until_held_out -= 1
+        is_due = self._until_held_out <= 0 and self._occasions[scene] > _FIRST_TRAINED
+        if is_due:
+            self._until_held_out = _HELD_OUT_EVERY
         while True:
             name = f"occasion-{secrets.token_hex(4)}"
             if is_held_out(name) == is_due:

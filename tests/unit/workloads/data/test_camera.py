@@ -259,7 +259,7 @@ def test_an_occasion_is_one_group_in_all_classes_and_each_tenth_is_held_out(tmp_
     examples = sorted(listing.examples, key=lambda example: Path(example.path).name)
     assert summary == ("images", 24, ("a", "b"))
     assert [len(list(group)) for _, group in itertools.groupby(e.group for e in examples)] == [10, 2, 3] + [1] * 9
-    assert [example for example in examples if example.held_out] == examples[-1:]
+    assert [example for example in examples if example.held_out] == [examples[16]]
 
 
 @pytest.mark.parametrize("noise", [0, 3, 8])
