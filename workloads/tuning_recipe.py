@@ -18,10 +18,12 @@ from workloads.notices import warn_once
 from workloads.pretrained.classifier import SummedClassifier
 from workloads.pretrained.fine_tuning import SAMPLE_IMAGES, create_tuning_optimizer
 from workloads.pretrained.whitened_adam import HEAD_LR_FACTOR, count_whitening_macs
+from workloads.settings import TrainSettings
 from workloads.task import Loss, RoundContext, evaluation_mode
 from workloads.training.balancing import create_tuning_loss
 
 _SAMPLE_STREAM = 104
+_WARM_UP_LR_FACTOR = 0.2
 _Task: TypeAlias = ClassificationTask[Any, Any]
 
 
@@ -33,11 +35,13 @@ class TuningRecipe:
         sample_examples: so many of a worker's examples show the optimizer the inputs of each layer.
         head_lr_factor: the learning rate of the head, relative to that of the stages.
         whitening_rank: see `WhitenedAdam`.
+        warms_up: whether round 1 has a low learning rate. The schedule of the settings then begins in round 2.
     """
 
     sample_examples: int = SAMPLE_IMAGES
     head_lr_factor: float = HEAD_LR_FACTOR
     whitening_rank: int = 0
+    warms_up: bool = False
 
     def create_optimizer(self, task: _Task, model: SummedClassifier, context: RoundContext) -> Optimizer:
         """See `create_tuning_optimizer`."""
@@ -46,8 +50,15 @@ class TuningRecipe:
         run_sample = None
         if examples := task.data.train.read(indices[: self.sample_examples].tolist()):
             run_sample = partial(model.compute_features, task.collate(examples, rng).inputs)
-        lr = task.settings.lr_in_round(context.round_number)
+        lr = self._choose_lr(task.settings, context.round_number)
         return create_tuning_optimizer(model, task.settings, lr, run_sample, self.head_lr_factor, self.whitening_rank)
+
+    def _choose_lr(self, settings: TrainSettings, round_number: int) -> float:
+        if not self.warms_up:
+            return settings.lr_in_round(round_number)
+        if round_number == 1:
+            return _WARM_UP_LR_FACTOR * settings.lr
+        return settings.lr_in_round(round_number - 1)
 
     def count_host_work(self, task: _Task, model: SummedClassifier) -> dict[str, float]:
         """The score that tells the host's multiply-adds in a step of the optimizer; empty if it does not whiten."""

@@ -61,6 +61,21 @@ def warp(images: Tensor, rng: np.random.Generator, mirror: bool) -> Tensor:
     return functional.grid_sample(images, grid, padding_mode="border", align_corners=False)
 
 
+def warp_or_shift(images: Tensor, rng: np.random.Generator, mirror: bool) -> Tensor:
+    """`warp` half of the images, and shift the others by whole pixels.
+
+    Warping blurs. A network that has seen only warped images mistakes the fine textures of sharp ones.
+    """
+    size = images.shape[-1]
+    margin = round(_MAX_SHIFT * size)
+    varied = warp(images, rng, mirror)
+    for index in np.flatnonzero(rng.random(len(images)) < 0.5).tolist():
+        top, left = rng.integers(2 * margin + 1, size=2)
+        shifted = functional.pad(images[index], (margin,) * 4, "reflect")[:, top : top + size, left : left + size]
+        varied[index] = shifted.flip(2) if mirror and rng.random() < 0.5 else shifted
+    return varied
+
+
 def _blur(images: Tensor, rng: np.random.Generator) -> Tensor:
     """Rows and columns get different amounts, as from a moving camera. Most images get little."""
     count, size = len(images), images.shape[-1]

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from workloads.backbones import BackbonePlugin
 from workloads.base import Workload
+from workloads.image_classification.rules import CONFLICTS, EARLIER_PRESETS, WORKER_NEEDS
 from workloads.image_classification.settings import PRESETS, Settings
 from workloads.pretrained.settings import CLIP_WARNING
 
@@ -27,6 +28,9 @@ WORKLOAD: Workload[Settings] = BackbonePlugin(
         "fedsnn-cifar10": "Repeats the FedSNN experiment with a spiking VGG9. It needs CIFAR-10, and a long time.",
         "traffic-signs": "A small network for cropped traffic signs, trained from random weights on the chip vcu128.",
     },
+    conflicts=CONFLICTS,
+    worker_needs=WORKER_NEEDS,
+    earlier_presets=EARLIER_PRESETS,
     suggested={"images": "pretrained"},
 )
 """The object that the entry point names."""

@@ -8,7 +8,7 @@ from torch import Tensor
 
 from neuro_engine.trace import Trace
 from workloads.data.dataset import Labelled, Splits
-from workloads.data.distortion import distort, warp
+from workloads.data.distortion import distort, warp, warp_or_shift
 from workloads.data.transforms import Pixels, as_tensor
 from workloads.image_classification.datasets import load_images
 from workloads.image_classification.inference import choose_samples, draw_samples
@@ -24,7 +24,10 @@ from workloads.tuning_recipe import TuningRecipe, trace_sums
 
 _CONTRAST_FLOOR = 5.0
 """Grey levels that are added to an image's standard deviation, so that a plain image stays plain."""
-_RECIPE = TuningRecipe()
+_RECIPES = {
+    "direct": TuningRecipe(),
+    "gradual": TuningRecipe(head_lr_factor=2.0, whitening_rank=18, warms_up=True),
+}
 
 
 class FineTunedClassification(BackboneClassification[TunedClassifier]):
@@ -48,7 +51,8 @@ class FineTunedClassification(BackboneClassification[TunedClassifier]):
             if s.distort:
                 pixels = as_tensor(distort(arrays, rng, mirror=mirror))
             else:
-                pixels = warp(pixels.movedim(3, 1).float(), rng, mirror).movedim(1, 3)
+                vary = warp_or_shift if s.recipe == "gradual" else warp
+                pixels = vary(pixels.movedim(3, 1).float(), rng, mirror).movedim(1, 3)
         return self.scale_images(pixels).flatten(2).half().float()
 
     def create_model(self) -> TunedClassifier:
@@ -62,12 +66,21 @@ class FineTunedClassification(BackboneClassification[TunedClassifier]):
             calibrate_statistics(model.statistics, size, lambda x: model.compute_features(self.encode(x.numpy())))
 
     def create_optimizer(self, model: TunedClassifier, context: RoundContext) -> torch.optim.Optimizer:
-        """See `TuningRecipe`."""
-        return _RECIPE.create_optimizer(self, model, context)
+        """See `TuningRecipe`. A head that no sums have set has nothing to keep, and far to go."""
+        recipe = _RECIPES[self.settings.recipe]
+        if not model.has_sums:
+            recipe = TuningRecipe(whitening_rank=recipe.whitening_rank)
+        return recipe.create_optimizer(self, model, context)
 
     def create_loss(self, model: TunedClassifier, context: RoundContext) -> Loss:
         """See `TuningRecipe`."""
-        return _RECIPE.create_loss(self, context)
+        return _RECIPES[self.settings.recipe].create_loss(self, context)
+
+    def evaluate(self, model: TunedClassifier) -> dict[str, float]:
+        """The scores on the test set, and the host's work for a step of the optimizer."""
+        if scores := super().evaluate(model):
+            scores.update(_RECIPES[self.settings.recipe].count_host_work(self, model))
+        return scores
 
     def trace_backbone(self, partition: int, partitions: int) -> Trace | None:
         """Two passes for each image, one in each round of sums."""

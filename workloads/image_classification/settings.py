@@ -23,7 +23,7 @@ from workloads.traits import Footprint
 _MAX_STAGES = 4
 _PHOTO_SIDE = 128
 """Rows and columns of an image in the preset `pretrained`."""
-_BACKBONE_SETTINGS = ("spikes", "stages", "train_stages", "fine_tune", "start")
+_BACKBONE_SETTINGS = ("spikes", "stages", "train_stages", "fine_tune", "recipe", "start")
 _SETTINGS_OF_SPIKING_HEAD = ("train_stages", "steps", "leak")
 _SETTINGS_WITHOUT_BACKBONE = ("model", "channels", "width", "norm", "local_contrast", "label_smoothing")
 
@@ -78,6 +78,9 @@ class Settings(ClassificationSettings):
     """Number of the last of these stages that are fine-tuned with the head."""
     fine_tune: bool = False
     """Whether all `stages` of the backbone train, on augmented images and with a linear head."""
+    recipe: Literal["direct", "gradual"] = "direct"
+    """How `fine_tune` trains. `gradual` keeps more of round 0: its first round and its head take smaller steps, and
+    half of the images stay sharp."""
     start: Literal["ridge", "random"] = "ridge"
     """The backbone's first head. `ridge`: a linear classifier of the workers' summed statistics. `random`: no sums."""
 
@@ -176,6 +179,7 @@ PRESETS: Mapping[str, Settings] = MappingProxyType(
             backbone=DEFAULT_BACKBONE,
             stages=3,
             fine_tune=True,
+            recipe="gradual",
             size=64,
             fit="stretch",
             mirror=False,

@@ -1,5 +1,8 @@
 """The preset that trains a converted backbone, with a tiny one."""
 
+import json
+from types import SimpleNamespace
+
 import numpy as np
 import pytest
 import torch
@@ -15,8 +18,12 @@ from neuro_engine.models.pretrained.trainable import list_trainable_convs
 from neuro_engine.trace import Engine, Trace
 from neurofed.errors import ConfigError
 from neurofed.options import spec
+from neurofed.options.earlier_presets import add_earlier_values
+from neurofed.transport import protocol
 from neurofed.transport.tensors import MAX_ABS
+from server.runs.outdated import describe_outdated, is_refused
 from worker.trainer import Trainer
+from workloads.data.distortion import warp_or_shift
 from workloads.image_classification import WORKLOAD
 from workloads.own_data import OwnData, list_examples
 from workloads.prediction import model_file
@@ -188,3 +195,37 @@ def test_updates_are_compressed_unless_the_run_rules_that_out(options, codec):
 def test_a_setting_without_effect_is_refused_by_name(name, value):
     with pytest.raises(ConfigError, match=f"setting '{name}'"):
         WORKLOAD.settings("fine-tuned", {name: value})
+
+
+@pytest.mark.parametrize(
+    ("version", "number", "rates"), [("0.4.0", 1, [1e-3, 7e-3]), ("0.5.0", 1, [2e-4, 4e-4]), ("0.5.0", 2, [1e-3, 2e-3])]
+)
+def test_a_stored_run_keeps_its_recipe(values, textures, version, number, rates):
+    trainer, model = open_trainer(add_earlier_values(WORKLOAD.name, "fine-tuned", version, values), textures)
+    optimizer = trainer.task.start_round(model.train(), 0, 1, number).optimizer
+    assert [group["lr"] for group in optimizer.param_groups] == pytest.approx(rates)
+
+
+@pytest.mark.parametrize(
+    ("settings", "note"), [({}, "recipe=direct"), ({"recipe": "direct"}, ""), ({"recipe": "gradual"}, "to take part")]
+)
+def test_an_older_worker_takes_part_unless_it_would_get_an_unknown_setting(settings, note):
+    run = neurofed.run_spec(WORKLOAD.name, preset="fine-tuned")
+    run.settings.update(settings)
+    worker = SimpleNamespace(name="old", version="0.4.0", capabilities=protocol.CAPABILITIES - {protocol.MODEL_BASES})
+    assert is_refused(run, worker) == ("recipe" in json.loads(spec.to_task_config(run)["settings"]))
+    assert note in describe_outdated(run, worker)
+    assert bool(note) == bool(describe_outdated(run, worker))
+
+
+def test_half_of_the_varied_images_stay_sharp():
+    images = torch.randint(2, (200, 3, 24, 24), generator=torch.Generator().manual_seed(0)).float()
+    varied = warp_or_shift(images, np.random.default_rng(0), mirror=True)
+    assert 80 < (varied == varied.round()).flatten(1).all(1).sum() < 120
+    assert (varied == images).flatten(1).all(1).sum() < 10
+
+
+def test_the_scores_have_the_hosts_work_for_the_optimizer(values, textures):
+    trainer, model = open_trainer(values, textures)
+    macs = sum(2 * conv.weight.numel() * (1 + conv.weight.shape[1]) for conv in list_trainable_convs(model))
+    assert trainer.task.evaluate(model)[f"{neurofed.metrics.HOST_MACS}/optimizer"] == macs
