@@ -43,7 +43,7 @@ SUBJECTS: Final[Mapping[str, str]] = {
     "Federated learning": "non_iid continual adaptation codecs aggregation simulate published published_board",
     "Privacy and attacks": "private_accuracy privacy private_workers byzantine decoder_fuzz",
     "The chip": "paper_chip chip_model",
-    "Speed": "train_step inference backbone_speed kernels predict round_overhead",
+    "Speed": "train_step preset_step inference backbone_speed kernels predict round_overhead",
     "Other libraries": "interoperability snn_libraries from_ann",
     "Deployment": "deploy board monitor chaos soak idle maintenance upgrade",
 }

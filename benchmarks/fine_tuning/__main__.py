@@ -1,4 +1,4 @@
-"""The preset `fine-tuned` on blood cells and traffic signs, beside `pretrained` and networks from random weights.
+"""The preset `fine-tuned` on blood cells and traffic signs, beside `pretrained`, its ReLU network and smaller ones.
 
 Five simulated workers hold out a tenth of their images. A run does not see the test images: the model that it hands
 over is scored on them afterwards. The signs are a seeded 3000 of GTSRB's training images, and each track belongs to one
@@ -43,7 +43,7 @@ NETWORKS: Mapping[str, Mapping[str, str]] = {
     "ReLU, quarter width": {"neuron": "relu", "steps": "1", "width": "0.25"},
 }
 """How each network from random weights differs from that of the preset `traffic-signs`."""
-_SIGNS, _SAMPLED_SIGNS, _MEMORY_STEPS = "signs", 3000, 10
+_SIGNS, _SAMPLED_SIGNS, _MEMORY_STEPS = "signs", 3000, 3
 _FIGURES = ("accuracy", "accuracy_of_round_0", "run_cpu_s", "training_j_modelled", "prediction_j_modelled")
 
 
@@ -88,9 +88,10 @@ def list_jobs(plan: Plan, folder: Path, ledger: Ledger) -> Iterator[tuple[Row, C
             return measure_run(run, plan.sets[0], split(plan.sets[0], seed), folder)
 
     def measure_memory() -> Row:
-        run = describe_run(TUNED, 0, {**plan.settings, "rounds": "2"})
+        run = describe_run(TUNED, 0, plan.settings)
         run.local_steps = _MEMORY_STEPS
-        return {"worker_peak_mib": run_in_processes(run, plan.sets[-1].split(0))["worker_peak_mib"]}
+        measured = run_in_processes(run, plan.sets[-1].split(0))
+        return {name: measured[name] for name in ("worker_peak_mib", "worker_bytes_down", "backbone_bytes")}
 
     def train_peer(photos: PhotoSet, seed: int, lr: float, *, tests: bool) -> Row:
         settings = registry.resolve_settings(describe_run(TUNED, seed, {**plan.settings, "lr": str(lr)}))
@@ -139,7 +140,7 @@ def list_targets(rows: Sequence[Row], plan: Plan) -> Iterator[Row]:
         return means.get((variant, photos.name), {}).get(figure)
 
     def find_largest(figure: str, *variants: str) -> float | None:
-        return max((row[figure] for row in rows if row["variant"] in variants), default=None)
+        return max((row[figure] for row in rows if row["variant"] in variants and figure in row), default=None)
 
     for photos, least in zip(plan.sets, (0.88, 0.95), strict=False):
         name, tuned = photos.name, get(TUNED, photos)
@@ -149,11 +150,22 @@ def list_targets(rows: Sequence[Row], plan: Plan) -> Iterator[Row]:
         ours_j, frozen_j = (get(variant, photos, "prediction_j_modelled") for variant in (TUNED, FROZEN))
         ratio = ours_j / frozen_j if ours_j and frozen_j else None
         yield must(f"{name}, modelled energy of a prediction, of {FROZEN}'s", ratio, "<=", 0.35)
+    for photos in dict.fromkeys((*plan.sets, plan.photos)):
+        seeds, lead = _compare_with_peer([row for row in rows if row["set"] == photos.name])
+        yield must(f"{photos.name}, accuracy minus the ReLU ResNet's, {seeds} of 3 seeds", lead, ">=", -0.003)
+    yield must("bytes that a worker receives in a run", find_largest("worker_bytes_down", MEMORY), "<=", 40e6)
     yield must("CPU s of a run", find_largest("run_cpu_s", TUNED, SKEWED), "<=", 900.0)
     yield must("bytes that a worker sends in a run", find_largest("worker_bytes_up", TUNED, SKEWED), "<=", 50e6)
     yield must("worker's peak memory, MiB", find_largest("worker_peak_mib", MEMORY), "<=", 700.0)
     gain = subtract(get(FROZEN, plan.photos), get(FROZEN, plan.photos, "accuracy_of_round_0"))
     yield must(f"{FROZEN} on {plan.photos.name}, final model minus round 0", gain, ">=", -0.003)
+
+
+def _compare_with_peer(rows: Sequence[Row]) -> tuple[int, float | None]:
+    """The number of seeds that both have run, and our mean lead in them."""
+    theirs = {row["seed"]: row["accuracy"] for row in rows if row["variant"] == PEER}
+    leads = [row["accuracy"] - theirs[row["seed"]] for row in rows if row["variant"] == TUNED and row["seed"] in theirs]
+    return len(leads), statistics.mean(leads) if leads else None
 
 
 def main() -> None:

@@ -1,6 +1,6 @@
 """What a user would do instead of `fine-tuned`: FedAvg in plain torch on the ReLU network, with its batch norms.
 
-It has the preset's stages, size, batches, rounds, augmentation and smoothed labels, and the same workers' images.
+It has the preset's stages, size, batches, rounds, warped images and smoothed labels, and the same workers' images.
 """
 
 from __future__ import annotations

@@ -68,6 +68,7 @@ def measure_run(run: RunSpec, photos: PhotoSet, parts: Path, folder: Path, *, ro
     row = {
         "accuracy": _score(task, finished.model(), test),
         "held_out_accuracy": final["accuracy"],
+        "held_out_by_round": [view.get("accuracy") for view in finished.report["rounds"]],
         "run_cpu_s": cpu_s,
         "worker_bytes_up": final["bytes_up"] / WORKERS,
         "training_j_modelled": final["energy_j"],

@@ -129,6 +129,9 @@ TABLES: Final[Mapping[str, Sequence[Table]]] = {
             show=units.percent,
         ),
     ),
+    "preset_step": (
+        Table("CPU time of a training step, ms: median", "measured", ("contestant",), {"cpu_ms": ""}, "net"),
+    ),
     "train_step": (
         Table(
             "CPU time of a training step, ms: median (quartiles)",

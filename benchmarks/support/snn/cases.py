@@ -22,6 +22,8 @@ from neuro_engine.surrogate import atan, rectangle, triangle
 from workloads import registry
 from workloads.data.distortion import normalize_contrast
 from workloads.image_classification.datasets import generate_calibration_images
+from workloads.tclsta.datasets import GeneratedClips
+from workloads.tclsta.settings import Settings as ClipSettings
 
 _BUSY_RATE = 0.2
 _SEVERAL_SPIKES_RATE = 0.42
@@ -56,6 +58,18 @@ def _build_default() -> SpeedCase:
     network, first = task.build_model(), next(iter(task.train_batches(0, 2, 1, 0)))
     task.calibrate(network)
     return SpeedCase(network, first.inputs, first.targets)
+
+
+def _build_events() -> SpeedCase:
+    """The preset `events`, with the events of generated clips."""
+    workload = registry.load("tclsta")
+    settings = workload.settings("events", {"classes": ",".join("abcdefghijk")})
+    task: Any = workload.prepare(settings, 0)
+    network = task.build_model()
+    task.calibrate(network)
+    clips = GeneratedClips(ClipSettings(frames=settings.frames, size=settings.size), 1, "calibration")
+    events = torch.stack([torch.as_tensor(clip[:, -2:]) for clip, _ in clips.read(range(settings.batch_size))])
+    return SpeedCase(network, task.encode(events), torch.arange(settings.batch_size))
 
 
 def _build_vgg() -> SpeedCase:
@@ -136,6 +150,7 @@ _BUILDERS: Mapping[str, Callable[[], SpeedCase]] = {
     "conv3": partial(_build_image_classifier, "conv3", 10, 4),
     "VGG-like": _build_vgg,
     "traffic-signs": partial(_build_image_classifier, "conv3_fc", 43, 2),
+    "events": _build_events,
     "MLP": _build_mlp,
     "recurrent": _build_recurrent,
     "two recurrent layers": _build_two_recurrent,
