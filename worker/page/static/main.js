@@ -72,7 +72,7 @@ function drawProgress({ labels, classes }) {
 
 function describePending({ new: changed, obstacle }, missing, classes) {
   const sentences = [changed ? `${changed} ${changed === 1 ? "change is" : "changes are"} not in the model yet.` : "No changes are waiting."];
-  if (missing) sentences.push(`Label at least ${missing} more: for privacy, this board sends its changes together.`);
+  if (missing) sentences.push(`Label at least ${missing} more: for privacy, this board’s sums wait for several changes. Until then, training learns them only in part.`);
   if (obstacle) sentences.push(`The last training was held back: ${obstacle}.`);
   if (changed && !missing && !obstacle && !listUnlearned(classes).length) sentences.push(`The next training takes ${changed === 1 ? "it" : "them"}.`);
   return sentences;
