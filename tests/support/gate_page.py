@@ -5,6 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Any
 
+from neurofed.errors import DataError
 from support.browser import Look
 from workloads.data.images import read_image
 
@@ -85,10 +86,16 @@ class GatePage:
             names = list(filter(self._is_night, self._list_frames(seen)))
         return names
 
+    def _read(self, name: str) -> Any:
+        try:
+            return read_image(self._folder / "unlabelled" / name)
+        except (DataError, OSError):  # on a slow machine, the queue fills up
+            return read_image(self._folder / "unlabelled" / ".replaced" / name)
+
     def _is_night(self, name: str) -> bool:
-        pixels = read_image(self._folder / "unlabelled" / name)
+        pixels = self._read(name)
         return bool((pixels.max(axis=2) - pixels.min(axis=2)).mean() < 5)  # it is grey
 
     def _look_at(self, name: str) -> str:
-        columns = read_image(self._folder / "unlabelled" / name)[105:125, 120:200].mean(axis=(0, 2))
+        columns = self._read(name)[105:125, 120:200].mean(axis=(0, 2))
         return "closed" if columns.min() < 0.6 * columns.max() else "open"

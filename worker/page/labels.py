@@ -17,7 +17,7 @@ from neurofed.options.own_data import MAX_CLASSES
 from neurofed.storage.files import make_folder, move_file
 from worker.page.keys import ClassKeys
 from workloads.data.camera.limits import KEEP_MAX_FILES, UNLABELLED_FOLDER
-from workloads.data.camera.unlabelled import delete_oldest, list_unlabelled, mark_unlabelled
+from workloads.data.camera.unlabelled import REPLACED_FOLDER, delete_oldest, list_unlabelled, mark_unlabelled
 from workloads.data.private.class_folders import ClassFolders, check_new_class, find_class_folders, find_class_path
 from workloads.data.private.class_names import normalize_name
 from workloads.data.private.layouts import Entry
@@ -203,6 +203,10 @@ class Labeller:
         return folder
 
     def _require_waiting(self, frames: Sequence[str]) -> None:
+        """A frame that has just made room for a new scene may still be selected on a page. It waits again."""
+        for path in (self._waiting / REPLACED_FOLDER).glob("*"):
+            if path.name in frames:
+                move_file(path, self._waiting / path.name)
         if missing := sorted(set(frames) - set(list_unlabelled(self._waiting))):
             raise RunStateError(f"no frame named {missing[0][:100]!r} waits: somebody else may have labelled it")
 

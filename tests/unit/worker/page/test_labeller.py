@@ -80,6 +80,11 @@ def test_old_discarded_frames_are_deleted_but_not_those_of_the_last_step(tmp_pat
     assert sorted(path.name for path in tmp_path.rglob("*.jpg")) == FRAMES[1:]
 
 
+def test_a_frame_that_was_replaced_while_it_was_selected_gets_its_label(tmp_path: Path) -> None:
+    make_labeller(tmp_path, "unlabelled/.replaced/d.jpg").label(["a.jpg", "d.jpg"], "cat")
+    assert read_files(tmp_path / "cat").keys() == {"a.jpg", "d.jpg"}
+
+
 def read_files(folder: Path) -> dict[str, str]:
     return {str(path.relative_to(folder)): path.read_text() for path in folder.rglob("*.jpg")}
 
