@@ -647,21 +647,45 @@ TABLES: Final[Mapping[str, Sequence[Table]]] = {
         ),
         Table("Energy over that of an ordinary network's", "modelled", ("variant",), {"energy_ratio": "student"}),
     ),
-    "adaptation": tuple(
+    "adaptation": (
+        *(
+            Table(
+                f"Accuracy in the {scene} scene",
+                "measured",
+                ("variant",),
+                {
+                    f"{scene}_before": "before the burst",
+                    f"{scene}_burst": "after it",
+                    f"{scene}_new_run": "a new run",
+                    f"{scene}_central": "central ridge head",
+                },
+                only={"seeds": 3},
+                show=units.percent,
+            )
+            for scene in ("new", "old")
+        ),
         Table(
-            f"Accuracy in the {scene} scene",
+            "Videos at night, before and after 20 labels",
             "measured",
             ("variant",),
             {
-                f"{scene}_before": "before the burst",
-                f"{scene}_burst": "after it",
-                f"{scene}_new_run": "a new run",
-                f"{scene}_central": "central ridge head",
+                "night_before_unknown": "unknown before",
+                "night_unknown": "unknown after",
+                "night_before_accuracy": "accuracy before",
+                "night_accuracy": "accuracy after",
+                "day_accuracy": "accuracy by day",
             },
             only={"seeds": 3},
             show=units.percent,
-        )
-        for scene in ("new", "old")
+        ),
+        Table(
+            "Share of a core for a camera with Motion JPEG",
+            "measured",
+            ("variant",),
+            {"cores": "a board", "cores_without_skipping": "without skipping frames"},
+            only={"seeds": 3},
+            show=units.percent,
+        ),
     ),
     "continual": tuple(
         Table(title, source, ("change", "method"), {key: ""}, across="seed")
