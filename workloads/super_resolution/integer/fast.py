@@ -16,7 +16,7 @@ import torch
 from safetensors import SafetensorError, safe_open
 from torch import Tensor, nn
 
-from neurofed.errors import DataError
+from neurofed.errors import ConfigError, DataError
 from workloads.super_resolution.integer.graph import INPUT, Channels, ConvGraph, ConvNode, GraphConv
 from workloads.super_resolution.integer.network import IntegerUpscaler, enlarge_bicubically
 from workloads.super_resolution.networks.bands import BANDS, measure_pixel_bands
@@ -62,7 +62,11 @@ class FastUpscaler(IntegerUpscaler):
 
     def forward(self, x: Tensor) -> Tensor:
         """See `IntegerUpscaler`."""
-        low = x[0]
+        whole, contrast = self.encode_input(x[0])
+        return enlarge_bicubically(x[0], self.scale).addcmul_(self.run_graph(whole), contrast)
+
+    def encode_input(self, low: Tensor) -> tuple[Tensor, Tensor]:
+        """The input of the core group for pixels (B, 3, h, w), and the factor on its output."""
         mean = local_mean(low)
         detail = low - mean
         contrast = local_contrast(detail)
@@ -75,7 +79,7 @@ class FastUpscaler(IntegerUpscaler):
             BAND_FACTOR * measure_pixel_bands(low),
         ]
         whole = torch.cat(inputs, dim=1).mul_(INPUT_GAIN).round_().clamp_(-INPUT_LIMIT, INPUT_LIMIT)
-        return enlarge_bicubically(low, self.scale).addcmul_(self.run_graph(whole), contrast)
+        return whole, contrast
 
 
 def _build_graph(width: int, blocks: int, scale: int) -> ConvGraph:
@@ -112,7 +116,9 @@ def is_fast_network(path: Path) -> bool:
 
 
 def load_fast_network(path: Path) -> FastUpscaler:
-    """Read a network, in evaluation mode. Raises `DataError` if there is no such network in the file."""
+    """Read a network, in evaluation mode. Errors are those of `load_student`."""
+    if not path.is_file():
+        raise ConfigError(f"the student's file {path} does not exist")
     try:
         weights, header = read_weights(path)
         shape = json.loads(header[_HEADER_KEY])
@@ -123,5 +129,5 @@ def load_fast_network(path: Path) -> FastUpscaler:
             network = FastUpscaler(**shape)
         network.graph.load_state_dict(weights)
     except (SafetensorError, OSError, RuntimeError, KeyError, TypeError, ValueError):
-        raise DataError(f"{path} is not a fast network's file; use the student.safetensors of `train-fast`") from None
+        raise DataError(f"{path} is not a fast network's file; use one of `train-fast`, or --preset photos") from None
     return network.eval()

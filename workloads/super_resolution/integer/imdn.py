@@ -75,7 +75,7 @@ class ConvertedConv(GraphConv):
     def __init__(self, name: str, node: ConvNode, tensors: Mapping[str, Tensor]) -> None:
         super().__init__(node)
         nn.init.zeros_(self.weight)
-        like = {"base_weight": self.weight, "base_bias": self.bias, "output_gain": self.bias}
+        like: dict[str, Tensor] = {"base_weight": self.weight, "base_bias": self.bias, "output_gain": self.bias}
         like |= {"input_mean": self.input_mean, "input_gain": self.input_mean}
         for key, model in like.items():
             tensor = tensors[f"{name}.{key}"]

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import math
-from dataclasses import asdict
+from dataclasses import asdict, replace
 from pathlib import Path
 
 import numpy as np
@@ -24,6 +24,7 @@ from workloads.super_resolution.photos.resize import shrink, to_bytes
 from workloads.super_resolution.training.loop import Progress, TrainingLoop
 from workloads.super_resolution.training.patch_dataset import PatchDataset
 from workloads.super_resolution.training.recipe import FastRecipe
+from workloads.super_resolution.training.revival import revive_channels
 from workloads.super_resolution.training.symmetry import tie_rotations
 
 STATE_FILE = "fast-training.safetensors"
@@ -50,10 +51,13 @@ def train_fast_network(
         torch.manual_seed(recipe.seed)
         network = FastUpscaler(recipe.width, recipe.blocks, recipe.scale).to(device)
     config = {**asdict(recipe), **dataset.describe(), "hash of student": ""}
+    del config["strength"]
     if start:
         _copy_weights(start, network)
         weights = b"".join(tensor.numpy().tobytes() for tensor in start.state_dict().values())
         config["hash of student"] = hashlib.sha256(weights).hexdigest()[:16]
+        sample, _ = _draw_batch(replace(recipe, clean=24, degraded=8), dataset, np.random.default_rng(recipe.seed))
+        revive_channels(network, sample.to(device), torch.Generator().manual_seed(recipe.seed))
     tie_rotations(network)
 
     def loss(step: int) -> Tensor:
@@ -63,7 +67,10 @@ def train_fast_network(
 
     loop = TrainingLoop(network, loss, recipe.steps, recipe.lr, muon=True)
     loop.run(folder / STATE_FILE, config, progress)
-    save_fast_network(folder / "student.safetensors", network, {**config, "cpu_s": round(loop.cpu_s)})
+    for parameter in network.graph.convs["exit"].parameters():
+        parameter.detach().mul_(recipe.strength)
+    about = {**config, "strength": recipe.strength, "cpu_s": round(loop.cpu_s)}
+    save_fast_network(folder / "student.safetensors", network, about)
 
 
 def _copy_weights(start: FastUpscaler, network: FastUpscaler) -> None:

@@ -91,5 +91,7 @@ class FastRecipe:
     """Rows and columns of a patch, in pixels. A multiple of the scale."""
     lr: Annotated[float, Range(0.0)] = 5e-3
     """Highest learning rate."""
+    strength: Annotated[float, Range(0.0, 1.0)] = 1.0
+    """As in `FineTuningRecipe`."""
     seed: Annotated[int, Range(0)] = 0
     """Seed of the initial weights, the patches and their degradation."""

@@ -6,7 +6,6 @@ four orientations, at the cost of one. The layers stay ordinary convolutions.
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from functools import partial
 
 import torch
@@ -21,14 +20,16 @@ TURNS = 4
 def tie_rotations(network: FastUpscaler) -> None:
     """Make the parameters symmetric, and all their later gradients. The width must be a multiple of `TURNS`."""
     for name, conv in network.graph.convs.items():
-        average = partial(_average_turns, partial(_turn, name, network.scale))
+        average = partial(average_turns, name, network.scale)
         for parameter in conv.parameters():
             symmetric = average(parameter)
             parameter.copy_(symmetric * (parameter.norm() / symmetric.norm().clamp_min(1e-20)))
-            parameter.register_hook(average)  # type: ignore[no-untyped-call]
+            parameter.register_hook(average)
 
 
-def _average_turns(turn: Callable[[Tensor], Tensor], x: Tensor) -> Tensor:
+def average_turns(layer: str, scale: int, x: Tensor) -> Tensor:
+    """The symmetric part of a layer's weights or bias."""
+    turn = partial(_turn, layer, scale)
     pair = x + turn(x)
     return (pair + turn(turn(pair))) / TURNS
 

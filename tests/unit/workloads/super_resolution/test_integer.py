@@ -32,6 +32,7 @@ from workloads.super_resolution.networks.latent import to_pixels
 from workloads.super_resolution.onnx_file import write_onnx
 from workloads.super_resolution.photos.images import generate_leaves
 from workloads.super_resolution.photos.resize import enlarge, to_bytes
+from workloads.super_resolution.training.revival import revive_channels
 from workloads.training.parameters import load_state, state_arrays
 
 LOW = generate_leaves(0, 0, 48)[:37, :42]
@@ -233,3 +234,17 @@ def test_a_trained_network_is_symmetric_and_starts_another_scale(tmp_path, capsy
         assert np.abs(enlarger(np.rot90(LOW)) - np.rot90(enlarger(LOW))).mean() < 0.05 * added
     assert main(["train-fast", str(x4.parent), *options, "--set=seed=1"]) != 0
     assert "began with seed=0" in capsys.readouterr().err
+
+
+def test_silent_channels_fire_again_and_the_result_stays():
+    with torch.random.fork_rng(devices=[]):
+        torch.manual_seed(0)
+        network = FastUpscaler(8, 1, 4)
+    silenced, low = network.graph.convs["block1a"], to_pixels(LOW)
+    silenced.bias.detach().fill_(-100)
+    network.graph.convs["block1b"].bias.detach().fill_(1)
+    before = network(low[None])
+    revive_channels(network, low, torch.Generator().manual_seed(0))
+    spikes = silenced(network.graph.convs["entry"](network.encode_input(low)[0][None]))
+    assert 0.25 < (spikes > 0).float().mean() < 0.75
+    torch.testing.assert_close(network(low[None]), before)
