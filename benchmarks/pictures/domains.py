@@ -120,8 +120,8 @@ def write_camera_pairs(folder: Path) -> None:
             rows, columns = (side // 4 for side in photo.shape[:2])
             large = photo[: 4 * rows, : 4 * columns]
             padded = np.pad(large, ((6, 6), (6, 6), (0, 0)), mode="reflect")
-            small = resize(fftconvolve(padded, kernel[..., None], "valid", axes=(0, 1)), rows, columns)
-            small = compress_jpeg(to_bytes(small + rng.normal(0, 2, small.shape)), 90)
+            blurred = resize(fftconvolve(padded, kernel[..., None], "valid", axes=(0, 1)), rows, columns)
+            small = compress_jpeg(to_bytes(blurred + rng.normal(0, 2, blurred.shape)), 90)
             for side, image in (("HR", large), ("LR", small)):
                 (folder / name / side).mkdir(parents=True, exist_ok=True)
                 Image.fromarray(image).save(folder / name / side / f"{index}.png", compress_level=1)

@@ -130,6 +130,7 @@ def main() -> None:
     given = options.parse_args()
     torch.set_num_threads(1)
     ledger = Ledger.open(given.keep)
+    seeds: Sequence[int]
     if given.quick:
         set5 = photos = [generate_leaves(0, 0, 64)]
         seeds, side, sizes = shipped.SEEDS[:1], 32, {(32, 32): 1}

@@ -17,10 +17,10 @@ def write_image(path, label, rng, side=48):
 
 
 def write_image_pair(path, label, rng):
-    """The same, and a quarter of its size."""
+    """The same, and a darker image of a quarter of its size."""
     write_image(path.with_name(f"{path.name}_HR"), label, rng)
     with Image.open(path.with_name(f"{path.name}_HR.png")) as large:
-        large.reduce(4).save(path.with_name(f"{path.name}_LR.png"))
+        large.reduce(4).point(lambda level: level // 2).save(path.with_name(f"{path.name}_LR.png"))
 
 
 def write_recording(path, label, rng):
