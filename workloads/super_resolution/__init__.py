@@ -27,7 +27,7 @@ WORKLOAD: Workload[Settings] = Plugin(
         "leaves": "Like small, on generated images.",
         "tiny": "For a quick test. It takes seconds, and learns little.",
     },
-    suggested={"images": "photos"},
+    suggested={"images": "fast"},
     conflicts=CONFLICTS,
     worker_needs=WORKER_NEEDS,
     earlier_presets=EARLIER_PRESETS,

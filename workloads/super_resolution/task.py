@@ -17,6 +17,7 @@ from neurofed import metrics
 from workloads.base import Batch
 from workloads.interpolation.solver import Progress, ignore_progress
 from workloads.prediction import FileAnswer
+from workloads.settings import require
 from workloads.super_resolution.base_task import GAIN as GAIN  # noqa: PLC0414 (a released path)
 from workloads.super_resolution.base_task import PSNR as PSNR  # noqa: PLC0414 (a released path)
 from workloads.super_resolution.base_task import QUALITY as QUALITY  # noqa: PLC0414 (a released path)
@@ -26,6 +27,7 @@ from workloads.super_resolution.inference import (
     TiledEnlarger,
     suppress_grain,
 )
+from workloads.super_resolution.integer.fast import is_fast_network
 from workloads.super_resolution.integer.task import IntegerSuperResolution
 from workloads.super_resolution.losses import DistillationTargets, LossWeights, total_loss
 from workloads.super_resolution.model import Student, student_input
@@ -73,7 +75,9 @@ class SuperResolution(UpscalingTask[Student]):
     def calibrate(self, model: Student) -> None:
         """Load the setting `student`, or set the gains on generated images that belong to no partition."""
         if self.settings.student:
-            pretrained = load_student(resolve_path(self.settings.student, "student"))
+            path = resolve_path(self.settings.student, "student")
+            require(not is_fast_network(path), f"setting 'student': {path.name} has integer spikes; use --preset fast")
+            pretrained = load_student(path)
             keys = ("width", "blocks", "bands") if pretrained.shape["bands"] else ("width", "blocks")
             self._check_student(pretrained.shape, keys)
             assert isinstance(model, PhotoStudent)

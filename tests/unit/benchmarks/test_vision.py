@@ -4,8 +4,9 @@ import sys
 
 import pytest
 from PIL import Image
+from support.common import need
 
-from benchmarks.pictures import outliers, shipped
+from benchmarks.pictures import integer, outliers, shipped
 from benchmarks.pictures.__main__ import main
 from workloads.super_resolution.photos.images import generate_leaves
 
@@ -33,3 +34,12 @@ def test_a_quick_run_measures_the_shipped_students(tmp_path, monkeypatch):
     rows = {row["variant"]: row for row in json.loads((tmp_path / "result.json").read_text())["rows"]}
     assert rows["x4, BSD, noise 10"]["gain_db"] > 0
     assert rows["12 megapixels"]["peak_mb"] > 100
+
+
+def test_a_quick_run_measures_the_networks_with_integer_spikes(tmp_path, monkeypatch):
+    need("onnxruntime", "onnx")
+    monkeypatch.setattr(sys, "argv", ["integer", "--quick", f"--json={tmp_path / 'result.json'}"])
+    integer.main()
+    rows = {row["variant"]: row for row in json.loads((tmp_path / "result.json").read_text())["rows"]}
+    assert min(rows[f"fast x{scale}, BSD, clean"]["gain_db"] for scale in (2, 4)) > 0.5
+    assert rows["fast x4"]["core20_28nm_mj"] > 0

@@ -21,7 +21,7 @@ def offer(folder, files, disclosure="classes"):
     ("files", "workload", "preset"),
     [
         ("a/1.png b/2.png", "image-classification", "pretrained"),
-        ("1.png 2.png", "super-resolution", "photos"),
+        ("1.png 2.png", "super-resolution", "fast"),
         ("a/1.mp4 b/2.mp4", "tclsta", "pretrained"),
         ("a/1.aedat b/2.aedat", "tclsta", "events"),
         ("1.mp4 captions.csv", "video-captioning", "pretrained"),

@@ -19,13 +19,14 @@ from neurofed.v1.monitor_pb2 import Event, RunSubmitted
 from workloads import registry
 from workloads.super_resolution import WORKLOAD
 from workloads.super_resolution.inference import enlarge_image, suppress_grain
+from workloads.super_resolution.loading import load_network
 from workloads.super_resolution.networks.latent import to_latent
 from workloads.super_resolution.networks.upsampling import upsample_bicubic
 from workloads.super_resolution.photo_student import load_student
 from workloads.super_resolution.photos import images
 from workloads.super_resolution.photos.degradation import compress_jpeg
 from workloads.super_resolution.photos.resize import enlarge, shrink, to_bytes
-from workloads.super_resolution.pretrained import PHOTOS, STUDENTS, resolve_path
+from workloads.super_resolution.pretrained import FAST_NETWORKS, PHOTOS, STUDENTS, resolve_path
 from workloads.super_resolution.quality import measure_psnr
 from workloads.super_resolution.teacher import load_teacher
 from workloads.training.parameters import state_arrays
@@ -84,7 +85,11 @@ def test_tiles_have_no_seams(scale, halve):
 
 
 @pytest.mark.parametrize(
-    ("option", "name"), [("--scale=4", STUDENTS[4]), ("--scale=2", STUDENTS[2]), (f"--student={PHOTOS}", PHOTOS)]
+    ("option", "name"),
+    [
+        *((f"--scale={scale}", name) for scale, name in FAST_NETWORKS.items()),
+        *((f"--student={name}", name) for name in (*STUDENTS.values(), PHOTOS)),
+    ],
 )
 def test_onnx_computes_the_same_picture(option, name):
     assert upscale("--onnx", "model.onnx", option).exit_code == 0
@@ -94,7 +99,7 @@ def test_onnx_computes_the_same_picture(option, name):
         (found,) = session.run(["enlarged"], {"image": low.transpose(2, 0, 1)[None].astype(np.float32) / 255})
         return 255 * found[0].transpose(1, 2, 0)
 
-    enlarger, low = load_student(resolve_path(name, "student")).build_enlarger(), LOW[:20, :28]
+    enlarger, low = load_network(name).build_enlarger(), LOW[:20, :28]
     assert run(LOW[:7, :9]).shape == (7 * enlarger.scale, 9 * enlarger.scale, 3)
     difference = np.abs(run(low) - enlarger(low).clip(0, 255))
     assert np.median(difference) < 1e-3, "rounding may flip single spikes"
@@ -151,8 +156,9 @@ def test_a_run_can_start_from_a_student_without_bands():
         assert np.median(np.abs(task.enlarger(model)(LOW) - earlier.build_enlarger()(LOW))) < 1e-3
 
 
-def test_the_model_of_such_a_run_leaves_as_a_file():
-    stored_run(Path("runs"), "mine", RunSpec(workload="super-resolution", preset="photos"))
+@pytest.mark.parametrize("preset", ["photos", "fast"])
+def test_the_model_of_such_a_run_leaves_as_a_file(preset):
+    stored_run(Path("runs"), "mine", RunSpec(workload="super-resolution", preset=preset))
     assert upscale("photo.jpg", "--run", "mine", "--onnx", "mine.onnx").exit_code == 0
     CliRunner().invoke(cli, ["export", "mine", "--model", "model"])
     assert neurofed.predict("photo.jpg", model="model")[0].png == Path("photo-x4.png").read_bytes()

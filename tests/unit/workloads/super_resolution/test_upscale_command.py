@@ -126,7 +126,7 @@ def test_python_gets_an_entry_for_each_image():
 
 def test_a_log_shows_progress(monkeypatch):
     monkeypatch.setattr(command, "_PROGRESS_LINE_S", 0.0)
-    save("wide.png", np.zeros((4, 200, 3), np.uint8))
+    save("wide.png", np.zeros((4, 300, 3), np.uint8))
     assert upscale("wide.png").stderr == "wide.png: 50 %\n"
 
 
