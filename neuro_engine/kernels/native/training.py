@@ -22,6 +22,8 @@ TENSORS = ("weight", "gain", "bias", "leak", "threshold", "recurrent", "running_
 LEARNED = 6
 """So many of the first of these have gradients."""
 NO_NORM, WEIGHT_NORM, BATCH_NORM = range(3)
+_VALUES_OF_TASK = 1 << 19
+"""With fewer outputs and weights for each thread, waking it for every kernel takes as long as it saves."""
 
 
 class TrainingStage(ctypes.Structure):
@@ -84,7 +86,8 @@ class TrainingChain:
         self._steps = stages[0].layer.steps * stages[0].layer.repeats
         self._output_shape = stages[-1].layer.steps, geometries[-1].n // stages[-1].layer.steps, geometries[-1].oc
         self._new_numbers = ctypes.c_int64 * (len(stages) * 2 * len(SynapseCounts._fields) * self._steps)
-        self._new_addresses, self._tasks = ctypes.c_void_p * len(shapes), self._first.n * self._first.oh
+        self._new_addresses = ctypes.c_void_p * len(shapes)
+        self._values = sum(outputs) + sum(map(math.prod, shapes))
         sizes = (ctypes.c_int64 * 2)()
         kernel("measure_training")(self._stages, self._count, sizes)
         self._record_shape, self._shared_shape = ((size,) for size in sizes)
@@ -99,7 +102,7 @@ class TrainingChain:
         call(
             kernel("train_forward"), self._stages, self._count, self._point(tensors, len(self._shapes)),
             pointer("input", x, self._dtype), address(record), address(shared), address(out), numbers,
-            ctypes.byref(invalid), tasks=self._tasks,
+            ctypes.byref(invalid), tasks=self._values // _VALUES_OF_TASK,
         )  # fmt: skip
         return None if invalid.value else ForwardPass(out, x, record, numbers[:])
 
@@ -117,7 +120,8 @@ class TrainingChain:
         call(
             kernel("train_backward"), self._stages, self._count, self._point(learned, self._learned),
             address(done.input), address(done.record), address(shared), pointer("gradient", grad, torch.float32),
-            self._new_addresses(*[x.data_ptr() for x in grads]), numbers, counting, tasks=self._tasks,
+            self._new_addresses(*[x.data_ptr() for x in grads]), numbers, counting,
+            tasks=self._values // _VALUES_OF_TASK,
         )  # fmt: skip
         return grads, numbers[:]
 

@@ -102,7 +102,8 @@ def test_results_and_counts_are_those_of_the_layers(seed, monkeypatch):
 
 
 @pytest.mark.parametrize("seed", range(6))
-def test_bits_depend_neither_on_threads_nor_on_counting(seed):
+def test_bits_depend_neither_on_threads_nor_on_counting(seed, monkeypatch):
+    monkeypatch.setattr("neuro_engine.kernels.native.training._VALUES_OF_TASK", 1)
     (network, x), before, results = draw_network(seed), torch.get_num_threads(), []
     network.set_precision("fp16")
     try:
