@@ -33,6 +33,8 @@ def render_evaluation(result: FolderEvaluation, draw: Callable[[ScoredFile], byt
     if result.selected:
         model += f", {SELECTED}"
     facts = [("model", model), ("workload", result.workload), ("folder", str(result.folder)), ("layout", result.layout)]
+    if result.actions:
+        facts.append(("actions in the whole videos", result.actions.describe()))
     facts += [("unknown", unknown)] if (unknown := result.describe_unknown()) else []
     header = (
         f"<header><h1>Evaluation</h1>{render_facts(facts)}"

@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from neurofed import metrics, units
+from neurofed.scoring.actions import ActionScores
 from neurofed.scoring.scores import Scores, ScoreWarning
 
 CIDER, PSNR = "cider", "psnr-db"
@@ -106,6 +107,8 @@ class FolderEvaluation:
         warnings: reasons not to trust the model or the scores.
         unknown: the scored files that are unlike the training data, the most unlike first. None if the model cannot
             tell.
+        actions: how well the model finds the labelled time ranges in their whole videos. None without such ranges,
+            or if the model does not find actions.
     """
 
     folder: Path
@@ -121,6 +124,7 @@ class FolderEvaluation:
     left_out: Mapping[str, str]
     warnings: Sequence[ScoreWarning]
     unknown: Sequence[str] | None = None
+    actions: ActionScores | None = None
 
     @property
     def examples(self) -> int:
@@ -179,6 +183,7 @@ class FolderEvaluation:
             **(self.scores.to_json() if self.scores else {}),
             **({"method": self.comparison.method} if self.comparison else {}),
             **({} if self.unknown is None else {"unknown": list(self.unknown)}),
+            **({"actions": self.actions.to_json()} if self.actions else {}),
             "warnings": [warning._asdict() for warning in self.warnings],
             "left_out": dict(self.left_out),
             "mistakes": [

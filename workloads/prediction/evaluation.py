@@ -21,6 +21,7 @@ from workloads.data.private.listing import Listing, read_folder
 from workloads.data.private.walk import Reason
 from workloads.own_data import KINDS, Example, Layout, describe_read_error
 from workloads.prediction import UNKNOWN_ABOVE, FileInput
+from workloads.prediction.action_evaluation import group_ranges, score_actions
 from workloads.prediction.model_file import TrainedModel
 from workloads.prediction.predictor import Predictor
 from workloads.prediction.scan import FileScan
@@ -56,10 +57,14 @@ def evaluate_folder(
     scores = comparison = None
     mistakes: Sequence[ScoredFile] = ()
     unknown_scores: Mapping[str, float] = {}
-    with progress(len(examples)) as advance, torch.no_grad():
+    actions = None
+    whole_videos = len(group_ranges(examples)) if predictor.finds_actions else 0
+    with progress(len(examples) + whole_videos) as advance, torch.no_grad():
         scan = FileScan(folder, examples, advance)
         if isinstance(reading, FileInput):
             scores, mistakes, unknown_scores = _classify(predictor.network, reading, scan)
+            if whole_videos:
+                actions = score_actions(predictor, scan, listing.examples)
         elif reading.compare:
             comparison = reading.compare(predictor.network, scan)
             mistakes = comparison.files
@@ -72,11 +77,12 @@ def evaluate_folder(
         round_number=model.round_number,
         selected=model.selected,
         layout=_describe_layout(listing),
-        scored=_describe_scored(listing, len(examples) - len(scan.failed)),
+        scored=_describe_scored(listing, sum(example.path not in scan.failed for example in examples)),
         scores=scores,
         comparison=comparison,
         mistakes=mistakes,
         unknown=unlike if unknown_scores else None,
+        actions=actions,
         left_out=unused | {e.path: f"the model has no class {e.label!r}" for e in unknown} | scan.failed,
         warnings=[
             *(scores.find_warnings(balances=describe_settings(model.settings).balance_classes) if scores else ()),

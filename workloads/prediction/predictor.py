@@ -16,7 +16,7 @@ from neuro_engine.chip import Chip
 from neuro_engine.trace import Trace
 from neurofed.errors import CheckpointError, ConfigError, DataError
 from workloads.base import FederatedTask
-from workloads.data.motion.actions import find_actions
+from workloads.data.motion.actions import ASSUMED_ACTION_S, find_actions
 from workloads.data.motion.change import FRAME_FORMAT
 from workloads.data.private.listing import is_archive
 from workloads.data.videos import Video, VideoWindow
@@ -146,7 +146,8 @@ class Predictor:
                 yield whole if window_s in (None, math.inf) else _add_warning(whole, advice)
                 return
             with windows.frames.open(file) as video:
-                too_long = window_s is None and is_long(video.length_s, self.clip_s)
+                assumed_s = ASSUMED_ACTION_S if self.finds_actions else ASSUMED_CLIP_S
+                too_long = window_s is None and is_long(video.length_s, self.clip_s or assumed_s)
                 if too_long and divide and self.finds_actions:
                     yield from self._predict_windows(file, self._iter_actions(file, video), draw, boxes)
                     return

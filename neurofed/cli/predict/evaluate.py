@@ -77,6 +77,8 @@ def _print_result(result: FolderEvaluation) -> None:
         if scores.sums.groups < scores.examples:
             say(f"The interval is over {scores.sums.groups} groups, such as people or recordings.", "dim")
         console.print(render_classes(scores, _MAX_ROWS))
+    if result.actions:
+        say(f"actions in the whole videos: {result.actions.describe()}, measured", "bold")
     if unknown := result.describe_unknown():
         say(f"unknown: {unknown}")
     if both := result.comparison:

@@ -14,7 +14,7 @@ from workloads.data.motion.change import MIN_STEP_S, ChangeMeter
 from workloads.data.opencv import import_opencv
 from workloads.data.videos import Bytes, Video
 
-_ASSUMED_ACTION_S: Final = 3.0
+ASSUMED_ACTION_S: Final = 3.0
 _PAUSE_S: Final = 0.38
 _HOLD_S: Final = 0.8
 _HALF_DONE_CLIPS: Final = 0.4
@@ -42,7 +42,7 @@ class ActionFinder:
     """
 
     def __init__(self, clip_s: float | None) -> None:
-        self._clip_s = clip_s or _ASSUMED_ACTION_S
+        self._clip_s = clip_s or ASSUMED_ACTION_S
         self._meter = ChangeMeter()
         self._shares = deque[float](maxlen=_IDLE_FRAMES)
         self._time_s = -math.inf
@@ -98,7 +98,7 @@ class ActionFinder:
         return max(_MIN_MOVING_SHARE + _IDLE_FACTOR * idle_share, _PEAK_SHARE * self._peak_share)
 
     def _is_over(self, action: TimeRange) -> bool:
-        is_half_done = action.end_s - action.start_s < _HALF_DONE_CLIPS * min(self._clip_s, _ASSUMED_ACTION_S)
+        is_half_done = action.end_s - action.start_s < _HALF_DONE_CLIPS * min(self._clip_s, ASSUMED_ACTION_S)
         return self._time_s + MIN_STEP_S - action.end_s >= (_HOLD_S if is_half_done else _PAUSE_S)
 
     def _cut_windows(self, action: TimeRange) -> list[TimeRange]:
