@@ -70,12 +70,11 @@ class ChangeReader:
         step_s = min(max(MIN_STEP_S, length_s / _MAX_FRAMES), length_s / _MIN_FRAMES)
         frames = video.scaler.remove_bars(video.read_spaced(step_s, window.start_s, window.end_s).frames)
         meter = ChangeMeter()
-        changes = [meter.measure(frame) for frame in frames]
-        return self.describe(np.stack(changes[1:] or changes))
-
-    def describe(self, changes: Bytes) -> Bytes:
-        """The views of the results of a `ChangeMeter` (T, H, W)."""
-        views = (changes, remove_passer_by(changes), remove_bystanders(changes))
+        changes = np.stack([meter.measure(frame) for frame in frames])
+        if len(frames) > 1:  # the first has no change
+            changes = changes[1:]
+            frames = frames[1:]
+        views = (changes, remove_passer_by(changes, frames), remove_bystanders(changes))
         return np.stack([self._condense(view) for view in views if view is not None])
 
     def _condense(self, changes: Bytes) -> Bytes:

@@ -31,16 +31,21 @@ _USUAL_QUANTILE: Final = 0.8
 _USUAL_FACTOR: Final = 1.2
 _HIDDEN_SHARE: Final = 0.1
 _SURROUNDING_PIXELS: Final = 15
+_NEAR_PIXELS: Final = 9
+_LIMB_SWING_PIXELS: Final = 13
+_OTHER_GREY_LEVELS: Final = 12
 _MIN_FRAMES: Final = 5
 _MIN_REST_SHARE: Final = 0.02
 _MIN_PERSON_SHARE: Final = 0.05
 _GAP_SHARE: Final = 0.1
 _MAX_GAP_DEPTH: Final = 0.65
 """Between two people, the change is at most this share of the peak of each."""
+_MAX_FURTHER_GAP_DEPTH: Final = 0.25
+"""A third person needs a clearer gap, because the two arms of one have a gap too."""
 
 
-def remove_passer_by(changes: Bytes) -> Bytes | None:
-    """Changes (T, H, W) without something that crosses the frame at a steady pace. None if nothing does."""
+def remove_passer_by(changes: Bytes, frames: Bytes) -> Bytes | None:
+    """Changes (T, H, W) without something that crosses their frames at a steady pace. None if nothing does."""
     cv2 = import_opencv()
     moving = (changes[:, ::_CELL_PIXELS, ::_CELL_PIXELS] > _MIN_MOVING_LEVELS).astype(np.uint8)
     path = _find_path(moving)
@@ -63,7 +68,23 @@ def remove_passer_by(changes: Bytes) -> Bytes | None:
         excess = cv2.addWeighted(change, 1, passing, -_USUAL_FACTOR, 0)
         solid = cv2.morphologyEx(excess, cv2.MORPH_OPEN, _make_kernel(3))
         kept.append(np.maximum(np.minimum(excess, places), np.minimum(solid, surroundings)))
-    return np.stack(kept)
+    # It also has the pixels that look neither like the scene nor like the passer-by
+    near = cv2.dilate(np.max(kept, 0), _make_kernel(_NEAR_PIXELS))
+    result: Bytes = np.maximum(kept, np.minimum(changes * _find_other_greys(frames, _CELL_PIXELS * path), near))
+    return result
+
+
+def _find_other_greys(frames: Bytes, path: NDArray[np.int64]) -> Bytes:
+    """1 where a frame, or the one before it, has neither the usual grey of its place nor that of the passer-by."""
+    cv2 = import_opencv()
+    scene = np.sort(frames, 0, kind="stable")[len(frames) // 2]
+    swing = _make_kernel(_LIMB_SWING_PIXELS)
+    masks = []
+    for frame, passer_by in zip(frames, _follow_path(frames, path, 0.5), strict=True):
+        expected = (scene, passer_by, cv2.dilate(passer_by, swing), cv2.erode(passer_by, swing))
+        is_other = np.min([cv2.absdiff(frame, grey) for grey in expected], 0) > _OTHER_GREY_LEVELS
+        masks.append(cv2.morphologyEx(is_other.astype(np.uint8), cv2.MORPH_OPEN, _make_kernel(3)))
+    return _dilate_each(np.maximum(masks, masks[:1] + masks[:-1]), 3)
 
 
 def _make_kernel(side: int) -> Bytes:
@@ -131,7 +152,7 @@ def remove_bystanders(changes: Bytes) -> Bytes | None:
     if not profile.any():
         return None
     profile = cv2.blur(profile[None], (int(_GAP_SHARE * len(profile)) | 1, 1))[0]
-    places = _split_at_gaps(profile, range(len(profile)))
+    places = _split_at_gaps(profile, range(len(profile)), _MAX_GAP_DEPTH)
     if len(places) == 1:
         return None
     central = min(places, key=lambda place: abs(np.average(place, weights=profile[place]) - len(profile) / 2))
@@ -140,12 +161,13 @@ def remove_bystanders(changes: Bytes) -> Bytes | None:
     return kept
 
 
-def _split_at_gaps(profile: NDArray[np.float32], columns: range) -> list[range]:
+def _split_at_gaps(profile: NDArray[np.float32], columns: range, max_depth: float) -> list[range]:
     part = profile[columns]
     lower_peak = np.minimum(np.maximum.accumulate(part), np.maximum.accumulate(part[::-1])[::-1])
     smaller_side = np.minimum(part.cumsum() - part, part.sum() - part.cumsum())
     depths = np.where(smaller_side > _MIN_PERSON_SHARE * profile.sum(), part / lower_peak.clip(1e-6), 1)
     gap = int(depths.argmin())
-    if depths[gap] > _MAX_GAP_DEPTH:
+    if depths[gap] > max_depth:
         return [columns]
-    return _split_at_gaps(profile, columns[:gap]) + _split_at_gaps(profile, columns[gap:])
+    sides = (columns[:gap], columns[gap:])
+    return [place for side in sides for place in _split_at_gaps(profile, side, _MAX_FURTHER_GAP_DEPTH)]

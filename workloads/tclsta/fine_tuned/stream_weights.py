@@ -20,7 +20,7 @@ _LEVELS_PER_NAT: Final = 1 << 10
 _WRONG_LABEL_SHARE: Final = 0.02
 """It bounds the loss of a clip, so that a few wrong labels do not decide."""
 _PRIOR_NATS: Final = 0.5
-"""The cost of a squared octave away from equal weights. It decides if the clips are few, or all of them are easy."""
+"""The cost of an octave away from equal weights. It decides if the clips are few, or all of them are easy."""
 
 
 def sum_losses(motion: Tensor, frozen: Tensor, labels: Tensor) -> Sums:
@@ -37,5 +37,5 @@ def fit_stream_weights(totals: Sums) -> Tensor:
     """The weights (2,) of motion and frozen streams. Raises `UpdateError` if no clips can have these totals."""
     if totals.min() < 0:
         raise UpdateError("no clips can have these totals, so a worker has sent wrong sums")
-    costs = torch.tensor(totals / _LEVELS_PER_NAT) + _PRIOR_NATS * _OCTAVES.square().sum(1)
+    costs = torch.tensor(totals / _LEVELS_PER_NAT) + _PRIOR_NATS * _OCTAVES.abs().sum(1)
     return _OCTAVES[costs.argmin()].exp2()

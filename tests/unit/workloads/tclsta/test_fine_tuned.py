@@ -1,0 +1,193 @@
+"""TCLSTA's presets `fine-tuned` and `fused`, with a tiny backbone, on drawn gestures."""
+
+import json
+import subprocess
+import sys
+from pathlib import Path
+
+import numpy as np
+import pytest
+import torch
+from support.backbones import write_tiny_resnet
+from support.common import need
+from support.gestures import CLASSES, add_walker, draw_gesture, draw_scene, draw_wall, to_bytes
+
+import neurofed
+from neurofed.api.trained_model import load_from_run
+from neurofed.errors import ConfigError, UpdateError
+from neurofed.local_fleet import LocalData
+from neurofed.simulation import run as simulation
+from workloads.data.motion.change import ChangeMeter
+from workloads.prediction import model_file
+from workloads.prediction.onnx_file import write_onnx
+from workloads.prediction.timeline import join_windows
+from workloads.tclsta import WORKLOAD
+from workloads.tclsta.fine_tuned.clips import ChangeReader
+from workloads.tclsta.fine_tuned.other_people import remove_bystanders, remove_passer_by
+from workloads.tclsta.fine_tuned.stream_weights import fit_stream_weights, sum_losses
+
+
+def write(path, frames):
+    need("av", "video")
+    from benchmarks.real_video.disturbances import write_grey
+
+    write_grey(path, frames)
+    return path
+
+
+def measure(frames):
+    meter = ChangeMeter()
+    return np.stack([meter.measure(frame) for frame in to_bytes(frames)][1:])
+
+
+@pytest.fixture(scope="module")
+def parts(tmp_path_factory):
+    folder = tmp_path_factory.mktemp("gestures") / "parts"
+    rng = np.random.default_rng(0)
+    for owner in ("worker-0", "worker-1", "worker-2", "test"):
+        for label in CLASSES:
+            for take in range(3):
+                write(folder / owner / label / f"{take}.mp4", draw_gesture(label, *rng.integers((60, 10), (100, 16))))
+    write_tiny_resnet(folder.with_name("tiny.safetensors"))
+    return folder
+
+
+def train(parts, preset, **settings):
+    settings |= {"backbone": str(parts.with_name("tiny.safetensors")), "size": "32"}
+    named = {f"workload.{name}": value for name, value in settings.items()}
+    run = neurofed.run_spec("tclsta", preset=preset, workers=3, rounds=1, data="own", settings=named)
+    data, options = LocalData("own", parts), simulation.SimulationOptions(3, (run.chip,))
+    simulation.train(simulation.begin(parts.with_name(preset), run, options, data), options, data=data)
+    return parts.with_name(preset)
+
+
+@pytest.fixture(scope="module")
+def motion(parts):
+    return train(parts, "fine-tuned")
+
+
+@pytest.fixture(scope="module")
+def fused(parts):
+    return train(parts, "fused", frozen_backbone=str(parts.with_name("tiny.safetensors")))
+
+
+def load(run):
+    return load_from_run(run.name, run.parent)
+
+
+@pytest.mark.parametrize(
+    ("preset", "name", "value"),
+    [
+        ("fine-tuned", "frames", "8"),
+        ("fine-tuned", "frames", "300"),
+        ("fine-tuned", "temporal", "mean"),
+        ("fine-tuned", "backbone", "hog"),
+        ("fine-tuned", "frozen_backbone", "true"),
+        ("fused", "start", "random"),
+        ("pretrained", "frozen_backbone", "hog"),
+        ("small", "fine_tune", "true"),
+    ],
+)
+def test_a_setting_that_cannot_work_is_refused(preset, name, value):
+    with pytest.raises(ConfigError, match=name):
+        WORKLOAD.settings(preset, {name: value})
+
+
+def test_a_passer_by_and_a_bystander_are_left_out_of_a_view():
+    gesture = draw_gesture("up")
+    alone = measure(gesture)
+    assert remove_passer_by(alone, to_bytes(gesture[1:])) is None
+    assert remove_bystanders(alone) is None
+    beside = measure(np.maximum(gesture, draw_gesture("down", left=20)))
+    np.testing.assert_array_equal(remove_bystanders(beside), alone)
+    crossed = add_walker(gesture)
+    kept = remove_passer_by(measure(crossed), to_bytes(crossed[1:]))
+    assert kept[alone > 0].sum() > 0.7 * max(alone.sum(), kept.sum())
+
+
+def test_the_stream_that_knows_the_labels_gets_the_weight():
+    generator = torch.Generator().manual_seed(0)
+    labels = torch.arange(200) % 4
+    noise = 2 * torch.randn(2, 200, 4, generator=generator)
+    informed = noise[0] + 4 * torch.eye(4)[labels]
+    totals = sum_losses(informed, noise[1], labels)
+    motion_weight, frozen_weight = fit_stream_weights(totals)
+    assert motion_weight > 4 * frozen_weight
+    assert fit_stream_weights(0 * totals).tolist() == [1, 1]
+    with pytest.raises(UpdateError):
+        fit_stream_weights(-totals)
+
+
+@pytest.mark.slow
+def test_the_engines_train_the_same_motion_stream_with_and_without_frozen_streams(motion, fused):
+    for run in (motion, fused):
+        final = neurofed.open_run(run).report["final"]
+        assert (final["accuracy"], final["round"]) == (1, 1)
+        assert all(final["cycles_by_engine"][engine] for engine in ("fp", "bp", "wg", "backbone"))
+    alone, together = load(motion).weights, load(fused).weights
+    for name in (name for name in alone if name.startswith("layers.stages")):
+        np.testing.assert_array_equal(alone[name], together[name])
+    assert together["linear.weight"].any()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("preset", ["motion", "fused"])
+def test_a_long_video_gets_a_line_for_each_action(preset, request, tmp_path):
+    run = request.getfixturevalue(preset)
+    frames, ranges = draw_scene(["up", "up", "down"])
+    video = write(tmp_path / "long.mp4", frames)
+    actions = list(neurofed.predict_timeline(video, run=run))
+    assert [action.label for action in actions] == ["up", "up", "down"]
+    np.testing.assert_allclose([(action.start_s, action.end_s) for action in actions], ranges, atol=0.15)
+    assert join_windows(*actions[:2]) is None
+    assert [window.start_s for window in neurofed.predict_timeline(video, run=run, window_s=4)] == [0, 4]
+    assert not list(neurofed.predict_timeline(write(tmp_path / "still.mp4", [draw_wall()] * 60), run=run))
+
+
+@pytest.mark.slow
+def test_evaluate_scores_the_actions_against_a_table(motion, tmp_path):
+    frames, ranges = draw_scene(["up", "down", "down", "up", "up"])
+    write(tmp_path / "long.mp4", frames)
+    labels = ["up", "down", "up", "a class that the model lacks"]  # the third is wrong, and the fifth is missing
+    lines = [f"long.mp4,{start},{end},{label}\n" for (start, end), label in zip(ranges, labels, strict=False)]
+    (tmp_path / "labels.csv").write_text("".join(["file,start,end,label\n", *lines]))
+    actions = neurofed.evaluate(tmp_path, run=motion).to_json()["actions"]
+    assert (actions["labelled"], actions["found"], actions["right"]) == (3, 4, 2)
+
+
+@pytest.mark.slow
+def test_the_model_looks_past_a_passer_by_and_does_not_know_a_still_clip(motion, tmp_path):
+    clips = {label: add_walker(draw_gesture(label)) for label in CLASSES} | {"still": [draw_wall()] * 8}
+    files = [write(tmp_path / f"{name}.mp4", frames) for name, frames in clips.items()]
+    *gestures, still = neurofed.predict(files, run=motion)
+    assert [(gesture.label, gesture.unknown) for gesture in gestures] == [(label, False) for label in CLASSES]
+    assert still.unknown
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("preset", ["motion", "fused"])
+def test_a_model_file_predicts_offline(preset, request, parts, tmp_path, monkeypatch):
+    run = request.getfixturevalue(preset)
+    clip = parts / "test/up/0.mp4"
+    (expected,) = neurofed.predict([clip], run=run)
+    model_file.write(load(run), tmp_path / "model.safetensors")
+    monkeypatch.setenv("HF_HUB_OFFLINE", "1")
+    monkeypatch.setenv("NEUROFED_FROZEN_CACHE", str(tmp_path / "empty"))
+    command = ["predict", clip, "--model", tmp_path / "model.safetensors", "--attention", tmp_path, "--json"]
+    answer = json.loads(subprocess.check_output([sys.executable, "-m", "neurofed", *command]))
+    assert answer["classes"][0] == {"class": "up", "confidence": pytest.approx(expected.confidence)}
+    assert Path(answer["picture"]).read_bytes().startswith(b"\x89PNG")
+
+
+@pytest.mark.slow
+def test_onnx_has_the_answers_of_the_motion_stream(motion, fused, parts, tmp_path):
+    runtime = need("onnxruntime", "onnx")
+    write_onnx(model := load(motion), path := tmp_path / "model.onnx")
+    files = sorted(parts.glob("test/*/*.mp4"))
+    changes = np.stack([ChangeReader.from_settings(model.settings)(file)[0] for file in files])
+    confidences, unknown_scores = runtime.InferenceSession(path).run(None, {"changes": changes})
+    expected = neurofed.predict(files, run=motion)
+    np.testing.assert_allclose(confidences[:, 1], [dict(one.scores)["up"] for one in expected], atol=0.02)
+    np.testing.assert_allclose(unknown_scores, [one.unknown_score for one in expected], rtol=0.1)
+    with pytest.raises(ConfigError, match="--preset fine-tuned"):
+        write_onnx(load(fused), path)
