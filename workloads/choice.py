@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
 from neurofed.errors import ConfigError
@@ -33,8 +33,12 @@ def takes_private_data(workload: str, preset: str) -> bool:
     return registry.find_layout(registry.load(workload).presets.get(preset)) is not None
 
 
-def choose_workload(data_name: str, all_offers: Sequence[DataOffer]) -> WorkloadChoice:
+def choose_workload(
+    data_name: str, all_offers: Sequence[DataOffer], settings: Mapping[str, str] | None = None
+) -> WorkloadChoice:
     """Choose for the most frequent kind of examples that workers offer under a name.
+
+    `settings` are those of the workload that the user has changed.
 
     Raises:
         ConfigError: if no worker offers these data, or the offers do not show what can be learnt from them.
@@ -69,5 +73,21 @@ def choose_workload(data_name: str, all_offers: Sequence[DataOffer]) -> Workload
             "each class, or add --workload"
         )
     preset = registry.suggest_preset(registry.load(workload), kind)
+    if preset == "fused" and _is_meant_for_frozen_streams(workload, settings or {}):
+        preset = "pretrained"
     workers = sum(offer.kind in (kind, "") for offer in offers)
     return WorkloadChoice(workload, preset, workers, content)
+
+
+def _is_meant_for_frozen_streams(workload: str, settings: Mapping[str, str]) -> bool:
+    """Version 0.4 chose `pretrained` for videos. Settings that `fused` would refuse or misread keep that meaning."""
+
+    def is_accepted_by(preset: str) -> bool:
+        try:
+            registry.load(workload).settings(preset, settings)
+        except ConfigError:
+            return False
+        return True
+
+    is_ambiguous = any(name in settings for name in ("backbone", "size", "frames"))
+    return is_accepted_by("pretrained") and (is_ambiguous or not is_accepted_by("fused"))

@@ -14,7 +14,8 @@ class Recommendation(NamedTuple):
 
 
 RECOMMENDATIONS: Final = (
-    Recommendation("Videos whose classes differ in objects and scenes.", "videos", "pretrained"),
+    Recommendation("Gestures and movements before a fixed camera.", "videos", "fine-tuned"),
+    Recommendation("Videos whose classes also differ in objects and scenes.", "videos", "fused"),
     Recommendation("Recordings of an event camera.", "videos", "events"),
     Recommendation("Clean images, or pairs of small and large ones, to enlarge.", "super-resolution", "pretrained"),
     Recommendation("Noisy or compressed photos to enlarge.", "super-resolution", "fast"),

@@ -108,8 +108,8 @@ def summarise(rows: Sequence[Row]) -> tuple[list[Row], list[Row]]:
     means: list[Row] = []
     targets = []
     for name, least in _LEAST_ACCURACY.items():
-        figures = {figure: mean(name, figure) for figure in ("accuracy", "round_0", OURS, FROZEN)}
-        means.append({"mean_of": FUSED, "set": name, "seeds": sum(row["set"] == name for row in rows), **figures})
+        figures = {figure: mean(name, figure) for figure in ("accuracy", "round_0", FUSED, OURS, FROZEN)}
+        means.append({"fusion_on": name, "seeds": sum(row["set"] == name for row in rows), **figures})
         targets.append(must(f"{name}, {FUSED}, accuracy", figures["accuracy"], ">=", least))
     validation = {}
     for preset in (FUSED, OURS, FROZEN):
@@ -117,4 +117,4 @@ def summarise(rows: Sequence[Row]) -> tuple[list[Row], list[Row]]:
         validation[preset] = statistics.mean(score for score in scores if score is not None)
     lead = validation[registry.suggest_preset(WORKLOAD, "clips")] - max(validation.values())
     targets.append(must("the preset of `run --data` minus the best one, on validation clips", lead, ">=", 0.0))
-    return [*means, {"mean_of": "validation clips", "set": "all four", **validation}, *rows], targets
+    return [*means, {"fusion_on": "validation clips, mean of the sets", **validation}, *rows], targets

@@ -193,7 +193,7 @@ def summarise(rows: Sequence[Row]) -> tuple[list[Row], list[Row]]:
     mean = partial(mean_of, rows)
     variants = [row["variant"] for row in rows if "accuracy" in row]
     means = [
-        {"mean_of": variant, "set": GESTURES, "seeds": variants.count(variant), "accuracy": mean(variant)}
+        {"gestures": variant, "set": GESTURES, "seeds": variants.count(variant), "accuracy": mean(variant)}
         for variant in dict.fromkeys(variants)
     ]
     ours_j, frozen_j = (mean(variant, "prediction_j_modelled") for variant in (OURS, FROZEN))

@@ -77,7 +77,7 @@ def submit(
     if needs_workload(options):
         data_name = require_data_name(options["data"])
         with AggregatorClient(address, security) as client:
-            options |= choose_options_for_boards(data_name, list_offers(client.workers()))
+            options |= choose_options_for_boards(data_name, list_offers(client.workers()), options["settings"])
     options["chip"] = pop_chip(options)
     run_spec = to_spec(options)
     require_portable_chip(run_spec.chip)

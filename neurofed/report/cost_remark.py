@@ -35,7 +35,8 @@ def _describe_backbone(backbone_j: float | None) -> str:
         return ""
     return (
         f"The energy includes {units.energy(backbone_j)} for the frozen backbone: one pass of each training example, "
-        "cached or not, and two if the backbone is fine-tuned. Not included are evaluation and the host's work, such "
+        "cached or not, and two of it and of its augmented copies if the backbone is fine-tuned. "
+        "Not included are evaluation and the host's work, such "
         "as decoding images, masking their statistics, and ridge regression."
     )
 

@@ -83,10 +83,12 @@ def resume_plan(inputs: PlanInputs, snapshot: Snapshot, origin: Lineage) -> RunP
         return stored if stored.skips_rounds else replace(stored, rounds=inputs.rounds)
     sums_in_bursts = _renews_in_bursts(inputs)
     sums_after_training = inputs.sums is not None and inputs.sums.after_training
+    # These versions had rounds for videos by default. A run that has begun them finishes them
+    skips_rounds = origin.hands_over and _skips_rounds(inputs) and not snapshot.rounds
     compares = origin.hands_over or (sums_in_bursts and not sums_after_training)
     return RunPlan(
         start=_find_start(inputs.run, origin),
-        rounds=0 if origin.hands_over and _skips_rounds(inputs) else inputs.rounds,
+        rounds=0 if skips_rounds else inputs.rounds,
         sums_in_bursts=sums_in_bursts,
         sums_after_training=sums_after_training,
         choice="best-score" if compares else "last",

@@ -49,7 +49,7 @@ def read_spec(body: bytes, offers: Sequence[DataOffer] = ()) -> RunSpec:
     except (ValueError, RecursionError, AttributeError, TypeError, ParseError) as error:
         raise ConfigError(f"the request is not a JSON object with fields of RunSpec: {error}") from None
     if run.data and "workload" not in fields and not takes_private_data(run.workload, run.preset):
-        choice = choose_workload(run.data, offers)
+        choice = choose_workload(run.data, offers, run.settings)
         run.workload = choice.workload
         if "preset" not in fields:
             run.preset = choice.preset

@@ -23,8 +23,8 @@ WORKLOAD: Workload[Settings] = BackbonePlugin(
         "small": "Two small streams, trained from random weights. For generated videos, and for folders that mix "
         "videos and event recordings.",
         "tiny": "For a quick test. It takes seconds, and learns little.",
-        "pretrained": "For real videos, also with few examples: the streams learn on a frozen ResNet-50, which is "
-        "downloaded once.",
+        "pretrained": "For real videos, without training: summed statistics set linear heads on optical flow and on a "
+        "frozen ResNet-50, which is downloaded once.",
         "clip": f"Like pretrained, on CLIP's ResNet-50, which is more accurate on varied scenes. {CLIP_WARNING}",
         "fine-tuned": "For gestures before a fixed camera: a small motion stream trains on the chip, and finds the "
         "actions in a continuous video. It ignores appearance, and needs the least energy.",
@@ -43,7 +43,7 @@ WORKLOAD: Workload[Settings] = BackbonePlugin(
     },
     codecs={"fine-tuned": "int8", "fused": "int8"},
     chips={"events": "core32_28nm"},
-    suggested={"clips": "pretrained", "recordings": "events"},
+    suggested={"clips": "fused", "recordings": "events"},
     conflicts=CONFLICTS,
     worker_needs=WORKER_NEEDS,
     earlier_presets=EARLIER_PRESETS,

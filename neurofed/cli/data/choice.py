@@ -50,7 +50,8 @@ def choose_options(options: Mapping[str, Any], folder: Path, *, named: bool, cou
     if needs_workload(options):
         if not count:
             find_worker_folders(data.name, folder, options["workers"])  # it raises the error
-        choice = choose_workload(data.name, _read_offers(data.name, data.list_folders(count)))
+        offers = _read_offers(data.name, data.list_folders(count))
+        choice = choose_workload(data.name, offers, _select_workload_settings(options["settings"]))
         content = f"{choice.content} in {content}"
         chosen = _select_open_options(workload=choice.workload, preset=choice.preset)
     if counts_workers and count not in (0, options["workers"]) and (chosen or not named or count < options["workers"]):
@@ -60,7 +61,7 @@ def choose_options(options: Mapping[str, Any], folder: Path, *, named: bool, cou
     return chosen
 
 
-def choose_options_for_boards(data_name: str, offers: Sequence[DataOffer]) -> dict[str, Any]:
+def choose_options_for_boards(data_name: str, offers: Sequence[DataOffer], settings: Sequence[str]) -> dict[str, Any]:
     """The options that the offers of an aggregator's workers decide. They are printed.
 
     Raises:
@@ -68,7 +69,7 @@ def choose_options_for_boards(data_name: str, offers: Sequence[DataOffer]) -> di
     """
     from workloads.choice import choose_workload
 
-    choice = choose_workload(data_name, offers)
+    choice = choose_workload(data_name, offers, _select_workload_settings(settings))
     chosen = _select_open_options(workload=choice.workload, preset=choice.preset, workers=choice.workers)
     _print_choice(f"{choice.content} on {format_quantity(choice.workers, 'worker')}", chosen)
     return chosen
@@ -103,6 +104,11 @@ def _read_offers(data_name: str, folders: Sequence[Path]) -> list[DataOffer]:
     if not offers:
         raise ConfigError(f"--data: found no images, videos or event recordings in {folders[0]}: check the folder")
     return offers
+
+
+def _select_workload_settings(settings: Sequence[str]) -> Mapping[str, str]:
+    pairs = (text.partition("=") for text in settings if text.startswith("workload."))
+    return {key.removeprefix("workload."): value for key, _, value in pairs}
 
 
 def _select_open_options(**values: Any) -> dict[str, Any]:

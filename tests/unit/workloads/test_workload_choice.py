@@ -22,7 +22,7 @@ def offer(folder, files, disclosure="classes"):
     [
         ("a/1.png b/2.png", "image-classification", "pretrained"),
         ("1.png 2.png", "super-resolution", "fast"),
-        ("a/1.mp4 b/2.mp4", "tclsta", "pretrained"),
+        ("a/1.mp4 b/2.mp4", "tclsta", "fused"),
         ("a/1.aedat b/2.aedat", "tclsta", "events"),
         ("1.mp4 captions.csv", "video-captioning", "pretrained"),
     ],
@@ -33,6 +33,19 @@ def test_the_page_and_its_route_choose_as_the_commands_do(tmp_path, files, workl
     assert list_choices(offers)[0].items() >= {"data": "own", "workload": workload, "preset": preset}.items()
     run = read_spec(b'{"data": "own"}', offers)
     assert (run.workload, run.preset, run.workers) == (workload, preset, 3)
+
+
+@pytest.mark.parametrize(
+    ("settings", "preset"),
+    [
+        ({"backbone": "resnet50.safetensors"}, "pretrained"),
+        ({"collaboration": "per-class"}, "pretrained"),
+        ({"lr": "0.002"}, "fused"),
+        ({"backbone": "resnet18.safetensors", "frozen_backbone": "hog"}, "fused"),
+    ],
+)
+def test_settings_of_the_frozen_video_preset_keep_their_meaning(tmp_path, settings, preset):
+    assert choose_workload("own", [offer(tmp_path, "a/1.mp4 b/2.mp4")], settings).preset == preset
 
 
 @pytest.mark.parametrize("disclosure", ["size", "name"])

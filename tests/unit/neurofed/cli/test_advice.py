@@ -116,7 +116,7 @@ def test_too_few_folders_and_a_folder_that_is_not_split():
     [
         ("png", ("cat", "dog"), "image-classification", "pretrained"),
         ("png", ("",), "super-resolution", "fast"),
-        ("mp4", ("walk", "run"), "tclsta", "pretrained"),
+        ("mp4", ("walk", "run"), "tclsta", "fused"),
         ("mp4", ("",), "video-captioning", "pretrained"),
         ("aedat4", ("left", "right"), "tclsta", "events"),
     ],

@@ -250,7 +250,7 @@ def test_the_workloads_to_choose_from(folder: Path) -> None:
     small, pretrained = (presets["image-classification"][name] for name in ("small", "pretrained"))
     assert small.items() >= {"rounds": 20, "takes_data": True, "data_kinds": ["images"], "suits": []}.items()
     assert pretrained["data_kinds"] == pretrained["suits"] == ["images"]
-    assert presets["tclsta"]["pretrained"]["suits"] == ["clips"]
+    assert presets["tclsta"]["fused"]["suits"] == ["clips"]
     assert presets["tclsta"]["events"]["suits"] == ["recordings"]
     assert [(name, preset) for name in presets for preset, one in presets[name].items() if not one["description"]] == []
 
