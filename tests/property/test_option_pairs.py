@@ -33,6 +33,7 @@ from support.pairs import (
     list_clip_rows,
     list_event_rows,
     list_example_privacy_rows,
+    list_motion_rows,
     list_new_class_rows,
     list_renewal_rows,
     list_upscaler_rows,
@@ -333,7 +334,7 @@ def assert_options_took_effect(row, run, done, models, task, network):
     trainings = [reply for reply in done.replies if reply.kind == "train"]
     precision = run.settings.get("precision", task.precision)
     assert {name for steps in done.steps.values() for _, name in steps} == {precision}
-    assert done.balanced == {row["balance"] == "yes" or row["image network"] == "fine-tuned"}
+    assert done.balanced == {row["balance"] == "yes" or row["image network"] in ("fine-tuned", "fused")}
     if run.local_steps:
         assert {len(steps) for steps in done.steps.values()} == {LOCAL_STEPS}
     for (number, worker), steps in done.steps.items():
@@ -405,24 +406,24 @@ def assert_sums_are_exact_or_left_out(row, run, done, models, task):
     if run.workload == "super-resolution":
         assert not any(reply.kind == "query.sums" for reply in done.replies)
         return
-    wanted = row["image network"] in ("backbone", "clip", "fine-tuned")
+    wanted = row["image network"] in ("backbone", "clip", "fine-tuned", "fused")
     possible = run.strategy in _BY_EXAMPLES and not run.privacy.startswith("dp") and not run.buffer
     summed = wanted and possible and not run.initial
     steps = 3 if run.workload == "video-captioning" else 2
-    renewed = row["image network"] == "fine-tuned" and possible
-    is_empty = renewed and bool(run.initial and run.data)  # too few examples for first sums after round 0
+    renewed = row["image network"] in ("fine-tuned", "fused") and possible
     queries = sum(reply.kind == "query.sums" for reply in done.replies)
-    if row["image network"] == "fine-tuned":
+    if row["image network"] in ("fine-tuned", "fused"):
         is_trained = any(
             not np.array_equal(models[ROUNDS][name], array)
             for name, array in state_arrays(task.build_model()).items()
             if name.startswith("layers.stages.")
         )
-        validated = renewed and bool(run.data) and not is_empty and is_trained
+        validated = renewed and bool(run.data) and is_trained
+        validated += summed and run.preset == "fused"
     else:
         validated = summed and run.workload != "video-captioning"
-    assert queries == run.workers * (steps * (summed + renewed) - is_empty + validated)
-    assert any("the sums are empty" in note for note in done.snapshot.notes) == is_empty
+    assert queries == run.workers * (steps * (summed + renewed) + validated)
+    assert not any("the sums are empty" in note for note in done.snapshot.notes)  # trusting boards sum few examples too
     noted = any(note.startswith("starts from random weights") for note in done.snapshot.notes)
     assert noted == (wanted and not possible and not run.initial)
     if "backbone" not in run.settings:
@@ -431,7 +432,8 @@ def assert_sums_are_exact_or_left_out(row, run, done, models, task):
     assert (statistics["threshold"] > 0) == (summed or (wanted and bool(run.initial)))
     if summed:
         sizes = _list_sizes(run) if run.data else task.partition_sizes(run.workers)
-        assert statistics["examples"] == sum(sizes)
+        copies = 5 if (run.workload, run.preset) == ("tclsta", "fine-tuned") else 1
+        assert statistics["examples"] == copies * sum(sizes)
 
 
 def assert_control_is_the_mean(run, done, folder):
@@ -551,6 +553,13 @@ def test_clip_for_images_meets_each_option(tmp_path, spy, sources):
 @pytest.mark.timeout(600)
 def test_clip_for_captions_meets_each_option(tmp_path, spy, sources):
     for index, row in enumerate(list_clip_caption_rows()):
+        check_noted_row(row, index, tmp_path, spy, sources)
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(600)
+def test_the_motion_stream_meets_each_option(tmp_path, spy, sources):
+    for index, row in enumerate(list_motion_rows()):
         check_noted_row(row, index, tmp_path, spy, sources)
 
 

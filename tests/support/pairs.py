@@ -73,6 +73,7 @@ FACTORS = {
 """For each option, its values and what they add to a run. The first value is the default."""
 _LEVELS = FACTORS | {"image network": FACTORS["image network"] | {"clip": {"preset": "clip", "settings": _BACKBONE}}}
 """The preset `clip` differs from `backbone` only in its features. So it has `list_clip_rows`, and not all pairs."""
+_LEVELS["image network"]["fused"] = {"settings": {"backbone": BACKBONE_FILE, "frozen_backbone": "hog", "size": "16"}}
 _DEFAULTS = {factor: next(iter(levels)) for factor, levels in FACTORS.items()}
 _NEEDED_UPDATES = {"krum": 5, "multi-krum": 5, "bulyan": 7}
 
@@ -94,6 +95,11 @@ def to_run(row):
         for name in ("train_clips", "test_clips", "schedule", *FACTORS["image network"]["varied images"]["settings"]):
             del run.settings[name]
         run.settings.update({"size": "16", "channels": "4"})
+    elif run.workload == "tclsta" and row["image network"] in ("fine-tuned", "fused"):
+        run.preset = row["image network"]
+        for name in ("train_clips", "test_clips", "schedule", "stages", "steps", "fit", "channels"):
+            run.settings.pop(name, None)
+        run.settings.update({"frames": "3", "rounds": str(ROUNDS)})
     elif run.workload == "tclsta" and row["image network"] != "conv3":
         run.preset = "clip" if row["image network"] == "clip" else "pretrained"
         for name in ("train_clips", "test_clips", "stages", "train_stages", "fit", "augment"):
@@ -253,6 +259,14 @@ def list_clip_rows():
 def list_clip_caption_rows():
     """Rows in which the preset `clip` of captioning meets each value of each option that it accepts."""
     return _list_rows_with({"workload": "video-captioning", "private data": "yes", "image network": "clip"})
+
+
+def list_motion_rows():
+    """Rows in which tclsta's preset `fine-tuned` meets each option. `fused` meets those near its sums."""
+    fixed = {"workload": "tclsta", "private data": "yes", "image network": "fine-tuned"}
+    fused = {**_DEFAULTS, **fixed, "image network": "fused", "balance": "yes", "replay": "yes"}
+    rules = ("fedavg", "fedprox", "scaffold", "median")  # one of each kind: the others meet the same layers in images
+    return [*_list_rows_with(fixed, lambda row: row["strategy"] in rules and _is_accepted(row)), fused]
 
 
 def list_event_rows():
