@@ -55,8 +55,10 @@ def get_fixed_weights() -> FixedWeights | None:
 
 
 class _Layer(Protocol):
-    synapse: Synapse
     precision: Precision
+
+    @property
+    def synapse(self) -> Synapse: ...
 
 
 class PreparedWeights(NamedTuple):

@@ -142,7 +142,7 @@ def _check_steps(steps: Sequence[ResidualStep]) -> None:
     g = steps[0].layer.forward
     shapes = [(g.n, g.h, g.w, g.c)]
     currents = set()
-    learning = set()
+    learning: set[int] = set()
     for number, step in enumerate(steps, 1):
         g = step.layer.forward
         shapes.append((g.n, g.oh, g.ow, g.oc))
