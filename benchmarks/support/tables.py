@@ -574,6 +574,24 @@ TABLES: Final[Mapping[str, Sequence[Table]]] = {
             {"psnr_db": "PSNR", "gain_db": "gain", "least_gain_db": "worst image", "gaining_percent": "% that gain"},
         ),
     ),
+    "pictures.integer": (
+        Table(
+            "Y-PSNR and its gain over bicubic, dB",
+            "measured",
+            ("variant",),
+            {"psnr_db": "PSNR", "gain_db": "gain", "least_gain_db": "worst image", "gaining_percent": "% that gain"},
+        ),
+        Table("CPU time, s", "measured", ("variant",), {"ours_s": "ours", "peer_s": "peer", "speedup": "our speed"}),
+        Table(
+            "Energy for a megapixel written, mJ",
+            "modelled",
+            ("variant",),
+            {"core20_28nm_mj": "core20_28nm", "core32_28nm_mj": "core32_28nm"},
+        ),
+    ),
+    "pictures.pretrained": (
+        Table("PSNR at x4, dB", "measured", ("variant",), {"domain_db": "domain", "set5_db": "Set5", "seeds": "seeds"}),
+    ),
     "pictures.federation": (
         Table("PSNR at x4 after fine-tuning, dB", "measured", ("variant",), {"domain_db": "domain", "set5_db": "Set5"}),
         Table(

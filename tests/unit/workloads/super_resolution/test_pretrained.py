@@ -140,6 +140,12 @@ def test_a_shipped_name_keeps_its_weights(kind, name, digest):
     assert hashlib.sha256(weights).hexdigest().startswith(digest), "new weights need a new name"
 
 
+@pytest.mark.parametrize(("scale", "digest"), [(2, "fec8634580efb201"), (4, "0010bcf28308fe61")])
+def test_a_fast_network_keeps_its_file(scale, digest):
+    content = resolve_path(FAST_NETWORKS[scale], "student").read_bytes()
+    assert hashlib.sha256(content).hexdigest().startswith(digest), "new weights need a new name"
+
+
 def test_a_run_of_version_0_2_keeps_the_weights_that_it_began_with():
     submitted = RunSubmitted(spec=RunSpec(workload="super-resolution", preset="photos"), version="0.2.0")
     task = WORKLOAD.prepare(registry.resolve_settings(fold_all([Event(seq=1, run_submitted=submitted)]).spec), 0)
