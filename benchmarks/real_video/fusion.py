@@ -114,7 +114,8 @@ def summarise(rows: Sequence[Row]) -> tuple[list[Row], list[Row]]:
     validation = {}
     for preset in (FUSED, OURS, FROZEN):
         scores = [mean(_VALIDATION, preset), *(mean(name, f"held_out_{preset}") for name in (FILMS, ACTIONS, TOPICS))]
-        validation[preset] = statistics.mean(score for score in scores if score is not None)
-    lead = validation[registry.suggest_preset(WORKLOAD, "clips")] - max(validation.values())
+        if None not in scores:
+            validation[preset] = statistics.mean(cast(list[float], scores))
+    lead = validation[registry.suggest_preset(WORKLOAD, "clips")] - max(validation.values()) if validation else None
     targets.append(must("the preset of `run --data` minus the best one, on validation clips", lead, ">=", 0.0))
     return [*means, {"fusion_on": "validation clips, mean of the sets", **validation}, *rows], targets
