@@ -32,7 +32,7 @@ class Scenery(NamedTuple):
 
     def draw(self, files: Sequence[Path]) -> Path:
         """One of the files."""
-        return files[self.rng.integers(len(files))]
+        return files[int(self.rng.integers(len(files)))]
 
 
 def read_grey(path: Path, most: int = 1000) -> Floats:
@@ -73,7 +73,7 @@ def shake(clip: Floats, scenery: Scenery) -> Floats:
     frames = []
     for frame in clip:
         transform = cv2.getRotationMatrix2D((width / 2, height / 2), scenery.rng.uniform(-0.5, 0.5), 1)
-        transform[:, 2] += scenery.rng.uniform(-2, 2, 2)
+        transform[:, 2] = transform[:, 2] + scenery.rng.uniform(-2, 2, 2)
         frames.append(cv2.warpAffine(frame, transform, (width, height), borderMode=cv2.BORDER_REFLECT))
     return np.array(frames, np.float32)
 
@@ -114,9 +114,9 @@ def resample(clip: Floats, rate: int) -> Floats:
     """The clip at another frame rate. A lower one drops frames, and a higher one blends them."""
     steps = np.arange(0, len(clip) - 1, RATE / rate)
     if rate < RATE:
-        return clip[steps.round().astype(int)]
+        return np.asarray(clip[steps.round().astype(int)], np.float32)
     shares = (steps % 1).astype(np.float32)[:, None, None]
-    return (1 - shares) * clip[steps.astype(int)] + shares * clip[steps.astype(int) + 1]
+    return np.asarray((1 - shares) * clip[steps.astype(int)] + shares * clip[steps.astype(int) + 1], np.float32)
 
 
 def join_clips(files: Sequence[Path], target: Path, scenery: Scenery) -> list[tuple[float, float]]:

@@ -71,7 +71,7 @@ def _train(parts: Path, seed: int, folder: Path, settings: Mapping[str, str]) ->
     report = simulate(run, parts, folder).report
     task, model = open_model(folder)
     fused = cast(FusedClassifier, model)
-    hits = defaultdict(list)
+    hits = defaultdict[str, list[bool]](list)
     for owner in (*workers, parts / "test"):
         if owner in workers:
             task.use_own_data(OwnData(owner, list_examples(owner, task.settings.takes)))

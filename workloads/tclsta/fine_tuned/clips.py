@@ -132,4 +132,4 @@ def _divide_time(amounts: Floats, steps: int) -> Floats:
     weights = amounts + _PAUSE_WEIGHT * amounts.mean()
     starts = weights.cumsum() - weights
     passed = (np.linspace(0, weights.sum(), steps + 1)[:, None] - starts) / weights
-    return np.diff(passed.clip(0, 1), axis=0).astype(np.float32)
+    return np.asarray(np.diff(passed.clip(0, 1), axis=0), np.float32)

@@ -80,7 +80,7 @@ def _warp_time(changes: Tensor, rng: np.random.Generator) -> Tensor:
     lengths = amounts + amounts.mean(2, keepdim=True) + 1e-6  # what is hidden takes less time, as in a reader's steps
     lengths = lengths / lengths.sum(2, keepdim=True)
     shares = ((times[..., None] - lengths.cumsum(2)) / lengths + 1).clamp(0, 1).diff(dim=1)
-    return (shares @ changes.flatten(2)).unflatten(2, changes.shape[2:])  # type: ignore[no-any-return, no-untyped-call]
+    return (shares @ changes.flatten(2)).unflatten(2, changes.shape[2:])  # type: ignore[no-any-return]
 
 
 def _warp_space(changes: Tensor, size: int, rng: np.random.Generator) -> Tensor:

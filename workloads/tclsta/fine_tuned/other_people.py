@@ -106,7 +106,7 @@ def _find_path(moving: Bytes) -> NDArray[np.int64] | None:
     steps = np.arange(frames)
     travels = width * np.geomspace(_MIN_TRAVEL_SHARE, _MAX_TRAVEL_SHARE, _SPEEDS)
     best_score = 0.0
-    path = None
+    path: NDArray[np.int64] | None = None
     for travel in (*travels, *-travels):
         offsets = np.rint(travel * steps / frames).astype(np.int64)
         paths = np.arange(-offsets.max(), width - offsets.min())[:, None] + offsets
