@@ -37,6 +37,8 @@ _OTHER_GREY_LEVELS: Final = 12
 _MIN_FRAMES: Final = 5
 _MIN_REST_SHARE: Final = 0.02
 _MIN_PERSON_SHARE: Final = 0.05
+_MAX_OFFSET_RATIO: Final = 0.67
+_MAX_SYNCHRONY: Final = 0.7
 _GAP_SHARE: Final = 0.1
 _MAX_GAP_DEPTH: Final = 0.65
 """Between two people, the change is at most this share of the peak of each."""
@@ -146,7 +148,7 @@ def _follow_path(maps: Bytes, path: NDArray[np.int64], quantile: float) -> Bytes
 
 
 def remove_bystanders(changes: Bytes) -> Bytes | None:
-    """Of changes (T, H, W) in places side by side, those nearest to the middle. None if there is only one place."""
+    """Of changes (T, H, W) in places side by side, those nearest to the middle. None if all may be one person's."""
     cv2 = import_opencv()
     profile = (changes > _MIN_MOVING_LEVELS).sum((0, 1), dtype=np.float32)
     if not profile.any():
@@ -155,10 +157,27 @@ def remove_bystanders(changes: Bytes) -> Bytes | None:
     places = _split_at_gaps(profile, range(len(profile)), _MAX_GAP_DEPTH)
     if len(places) == 1:
         return None
-    central = min(places, key=lambda place: abs(np.average(place, weights=profile[place]) - len(profile) / 2))
+    offsets = {place: abs(np.average(place, weights=profile[place]) - len(profile) / 2) for place in places}
+    central, second, *_ = sorted(places, key=offsets.__getitem__)
+    # Half of a gesture with two hands may look just like another class, so the model cannot decide this
+    if offsets[central] > _MAX_OFFSET_RATIO * offsets[second]:
+        return None
+    if _measure_synchrony(changes[..., central], changes[..., second]) > _MAX_SYNCHRONY:
+        return None
     kept = np.zeros_like(changes)
     kept[..., central.start : central.stop] = changes[..., central.start : central.stop]
     return kept
+
+
+def _measure_synchrony(first: Bytes, second: Bytes) -> float:
+    """From -1 to 1: whether two places (T, H, W) move at the same heights at the same times."""
+    patterns = []
+    for changes in (first, second):
+        rows = (changes > _MIN_MOVING_LEVELS).sum(2, dtype=np.float32)
+        rows = import_opencv().blur(rows, (_NEAR_PIXELS, 3))
+        varying = (rows - rows.mean(0)).ravel()
+        patterns.append(varying / max(float(np.linalg.norm(varying)), 1e-6))
+    return float(patterns[0] @ patterns[1])
 
 
 def _split_at_gaps(profile: NDArray[np.float32], columns: range, max_depth: float) -> list[range]:

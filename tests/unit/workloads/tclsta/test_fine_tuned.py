@@ -105,6 +105,12 @@ def test_a_passer_by_and_a_bystander_are_left_out_of_a_view():
     assert kept[alone > 0].sum() > 0.7 * max(alone.sum(), kept.sum())
 
 
+@pytest.mark.parametrize(("left", "other_label", "other_left"), [(82, "up", 20), (52, "down", 110)])
+def test_a_second_hand_is_no_bystander(left, other_label, other_left):
+    hands = np.maximum(draw_gesture("up", left), draw_gesture(other_label, other_left))
+    assert remove_bystanders(measure(hands)) is None
+
+
 def test_the_stream_that_knows_the_labels_gets_the_weight():
     generator = torch.Generator().manual_seed(0)
     labels = torch.arange(200) % 4
