@@ -76,7 +76,8 @@ def test_a_resumed_benchmark_shows_the_commits_and_dates_of_its_older_rows() -> 
     rows = [{"commit": "bbb"}, {"commits": ["aaa", "bbb"]}, {"commits": []}, {"mean": 1.0}]
     assert list_commits({"commit": "ccc", "rows": rows}) == ["bbb", "aaa", "ccc"]
     origins = {"bbb": {"date": "2026-01-03"}, "aaa": {"date": "2026-01-02", "recorded_in": "ddd"}}
-    text = report.render_markdown([{**report.load_results()[0], "origins": origins}])
+    first, *others = report.load_results()
+    text = report.render_markdown([{**first, "origins": origins}, *others])
     assert "| 2026-01-02 to 2026-01-03 |" in text
     assert "Commits: before ddd (2026-01-02), bbb (2026-01-03); seeds " in text
 
