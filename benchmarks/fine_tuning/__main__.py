@@ -127,7 +127,11 @@ def summarise(rows: Sequence[Row]) -> Iterator[Row]:
     """The means over the seeds, with the lowest and the highest accuracy."""
     for variant, name in dict.fromkeys((row["variant"], row["set"]) for row in rows if "accuracy" in row):
         mine = [row for row in rows if (row["variant"], row["set"]) == (variant, name)]
-        means = {figure: statistics.mean(row[figure] for row in mine) for figure in _FIGURES if figure in mine[0]}
+        means = {
+            figure: statistics.mean(row[figure] for row in mine if figure in row)
+            for figure in _FIGURES
+            if figure in mine[0]
+        }
         low, *_, high = sorted([row["accuracy"] for row in mine] * 2)
         yield {"mean_of": variant, "set": name, "seeds": len(mine), **means, "low": low, "high": high}
 
