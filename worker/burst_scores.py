@@ -77,7 +77,7 @@ def score_groups(
         evaluate: scores the model on the trainer's held-out examples.
     """
     name = choose_burst_score(trainer.run, whole)
-    found = {}
+    found: dict[str, float] = {}
     for group, is_member in ((OLD, ages > 0), (NEW, ages == 0)):
         members = [example for example, member in zip(own_data.test, is_member, strict=True) if member]
         scores = whole if len(members) == len(own_data.test) else _score_part(trainer, own_data, members, evaluate)

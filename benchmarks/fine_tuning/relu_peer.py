@@ -10,6 +10,7 @@ import dataclasses
 import time
 from collections.abc import Sequence
 from pathlib import Path
+from typing import Any
 
 import numpy as np
 import torch
@@ -39,7 +40,8 @@ class ReluClassifier(nn.Module):
         super().__init__()
         whole = load_relu_network(settings.backbone)
         by_stage = {name: x for name, x in dataclasses.asdict(whole.layout).items() if isinstance(x, tuple)}
-        layout = dataclasses.replace(whole.layout, **{name: x[: settings.stages] for name, x in by_stage.items()})
+        shortened: dict[str, Any] = {name: x[: settings.stages] for name, x in by_stage.items()}
+        layout = dataclasses.replace(whole.layout, **shortened)
         self.stages = ReluResNet(layout, whole.state_dict())
         self.head = nn.Linear(next(layout.blocks(settings.stages)).body[-1].outputs, classes)
         nn.init.zeros_(self.head.weight)

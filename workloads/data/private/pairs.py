@@ -87,7 +87,7 @@ def find_pairs(folder: Path, files: Sequence[str]) -> Pairing | None:
     for small in files:
         if _find_side(small) == SMALL_FOLDER:
             name = _name_pair(small)
-            for large in large_images.get(name) or large_images.get(_FACTOR_SUFFIX.sub("", name), ()):
+            for large in large_images.get(name) or large_images.get(_FACTOR_SUFFIX.sub("", name), []):
                 _try_pair(pairing, folder, small, large)
     return pairing
 
