@@ -266,7 +266,7 @@ class PredictionPrinter:
 
         if self._energy_j and not self._as_json:
             cost = f"{units.duration(self._time_s / self._count)} and {units.energy(self._energy_j / self._count)}"
-            click.echo(f"a prediction takes {cost} on the chip {self._chip} (modelled), in a batch of one", err=True)
+            click.echo(f"a prediction takes {cost} in a batch of one on the chip {self._chip} (modelled)", err=True)
             if remark := describe_adders(self._chip):
                 click.echo(remark, err=True)
 

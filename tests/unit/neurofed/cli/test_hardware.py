@@ -78,7 +78,7 @@ def test_batch_normalisation_costs_more_memory_traffic():
         (["vgg11", "--gradient-density", "-0.1"], ConfigError, "a fraction from 0 to 1"),
         (["vgg11", "--batch", "0"], ConfigError, "at least 1"),
         (["vgg11", "--chip", "core20_28nm,"], ConfigError, "--chip"),
-        (["workload:videos"], UnknownNameError, "video-classification"),
+        (["workload:video-clasification"], UnknownNameError, "video-classification"),
         (["workload:video-classification", "--preset", "huge"], UnknownNameError, "tiny"),
         (["workload:video-classification", "--steps", "3"], ConfigError, "--steps"),
         (["none.nir"], ConfigError, "none.nir"),
