@@ -216,7 +216,7 @@ def test_a_changed_table_of_captions_is_read_again(tmp_path):
 
 
 def test_without_sums_a_run_needs_a_file_of_words(values, parts, tmp_path):
-    refused = simulate(parts, values, tmp_path / "two", "--clients", "2", "--rounds", "1")
+    refused = simulate(parts, values, tmp_path / "robust", "--clients", "3", "--rounds", "1", "--strategy", "median")
     assert refused.exit_code != 0
     assert "set workload.vocabulary" in refused.output + str(refused.exception)
     Vocabulary(("the", "wall", "is", *COLOURS)).save(tmp_path / "words.json")
