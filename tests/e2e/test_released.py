@@ -14,6 +14,7 @@ from typing import Any
 import numpy as np
 import pytest
 import torch
+from click.testing import CliRunner
 from PIL import Image
 from safetensors.torch import load_file
 from support.common import need
@@ -22,6 +23,7 @@ from torch.utils.data import TensorDataset
 
 import neurofed
 from neuro_engine.layers import Readout, SpikingLinear
+from neurofed.cli import cli
 
 pytestmark = [pytest.mark.e2e, pytest.mark.timeout(170)]
 
@@ -138,6 +140,13 @@ def test_a_stored_model_predicts_as_it_did(stored: Any, files: str, source: str,
         assert now["modelled"].pop("chip") == then["modelled"].pop("chip")
         # The released costs include DRAM traffic for maps that fit the chip. test_chip_cost.py has the exact bytes
         assert all(0 < now["modelled"][name] <= 1.02 * cost for name, cost in then["modelled"].items())
+    with pytest.MonkeyPatch.context() as patch:
+        patch.chdir(stored.folder)
+        patch.setattr("workloads.prediction.chip_cost._keep_maps_on_chip", lambda trace, _chip: trace)
+        with_maps_in_dram = CliRunner().invoke(cli, ["predict", files, source, "--json"]).stdout.splitlines()
+    for now, then in zip(map(json.loads, with_maps_in_dram), map(json.loads, answers), strict=True):
+        del now["modelled"]["chip"], then["modelled"]["chip"]
+        assert now["modelled"] == pytest.approx(then["modelled"], rel=0.02)
 
 
 @pytest.mark.parametrize("commit", ["14e04a4f"])
