@@ -138,7 +138,7 @@ class _LayerTraffic:
             if self._spiking and self._chip.policy.membrane is MembranePolicy.MASK1:
                 spikes = self._counts[Engine.FP].writes[TensorClass.SPIKES]
                 reads[TensorClass.SPIKES] = self._size_bytes(TensorClass.SPIKES, spikes, written=True)
-            if self._gradient.elements and (values := self._counts[Engine.FP].writes.get(TensorClass.INPUT)):
+            if values := count.reads.get(TensorClass.INPUT):  # the outputs of ReLUs
                 reads[TensorClass.INPUT] = self._size_bytes(TensorClass.INPUT, values, written=True)
         if engine is Engine.WG:
             sums, chunks = writes.get(TensorClass.WEIGHT_GRADIENT, 0), self._orders[Engine.WG].weights

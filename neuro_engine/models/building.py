@@ -23,14 +23,17 @@ from neuro_engine.models.topology import BuildOptions, Norm
 from neuro_engine.network import SpikingNetwork
 from neuro_engine.neuron import LIF
 from neuro_engine.surrogate import Surrogate
-from neuro_engine.trace import Engine, values_written
+from neuro_engine.trace import Engine, EngineCount, values_written
 
 
 def run_relu(layer: SpikingConv2d | SpikingLinear, x: Tensor) -> Tensor:
-    """Run a layer with ReLUs in place of its neurons, and count the values that it writes."""
+    """Run a layer with ReLUs in place of its neurons, and count the values that FP writes and BP reads."""
     values = layer.current(x).relu()
-    if layer.trace is not None:
-        layer.trace.record(layer.name, Engine.FP, values_written(values.numel()))
+    if (trace := layer.trace) is not None:
+        written = values_written(values.numel())
+        trace.record(layer.name, Engine.FP, written)
+        if values.requires_grad:
+            values.register_hook(lambda _: trace.record(layer.name, Engine.BP, EngineCount(reads=written.writes)))
     return values
 
 

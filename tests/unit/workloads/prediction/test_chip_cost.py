@@ -58,6 +58,8 @@ def test_in_training_relus_write_their_maps_and_bp_reads_them():
     map_bytes = 2 * trace.geometry["conv2"].neurons
     assert layers["conv2", Engine.FP].dram_writes == {TensorClass.INPUT: map_bytes}
     assert layers["conv2", Engine.BP].dram_reads[TensorClass.INPUT] == map_bytes
+    trace += count("relu")  # a prediction has no BP
+    assert cost(trace, CHIP).layers["conv2", Engine.BP].dram_reads[TensorClass.INPUT] == map_bytes
 
 
 @pytest.mark.parametrize("neuron", ["lif", "relu"])
