@@ -20,7 +20,7 @@ from pathlib import Path
 import torch
 
 from benchmarks.fine_tuning.from_scratch import FROM_SCRATCH
-from benchmarks.fine_tuning.relu_peer import measure_peer
+from benchmarks.fine_tuning.relu_peer import RECIPES, measure_peer
 from benchmarks.fine_tuning.runs import SKEWED, measure_pooled, measure_run, split, take_sample
 from benchmarks.pretrained.federation import describe_run, run_in_processes, share_caches, write_tiny_backbone
 from benchmarks.pretrained.photos import PhotoSet
@@ -31,9 +31,7 @@ from workloads import registry
 
 TUNED, FROZEN, POOLED, MEMORY = "fine-tuned", "pretrained", "pooled", "memory"
 TRAINED_HEAD = "pretrained with five rounds"
-PEER, PEER_RATE = "ReLU ResNet, FedAvg", "rate of the ReLU ResNet"
-_PEER_RATES = (1e-3, 2e-3, 4e-3)
-"""The one with the lowest loss on the held-out photos is taken."""
+PEER, PEER_TRIAL = "ReLU ResNet, FedAvg", "recipe of the ReLU ResNet"
 NETWORKS: Mapping[str, Mapping[str, str]] = {
     "binary, 2 steps": {},
     "binary, 2 steps, half width, penalty": {"width": "0.5", "rate_weight": "4"},
@@ -93,17 +91,17 @@ def list_jobs(plan: Plan, folder: Path, ledger: Ledger) -> Iterator[tuple[Row, C
         measured = run_in_processes(run, plan.sets[-1].split(0))
         return {name: measured[name] for name in ("worker_peak_mib", "worker_bytes_down", "backbone_bytes")}
 
-    def train_peer(photos: PhotoSet, seed: int, lr: float, *, tests: bool) -> Row:
-        settings = registry.resolve_settings(describe_run(TUNED, seed, {**plan.settings, "lr": str(lr)}))
-        return {"lr": lr, **measure_peer(settings, photos, split(photos, seed), seed, tests=tests)}
+    def try_recipe(photos: PhotoSet, seed: int, name: str) -> Row:
+        def train() -> Row:
+            settings = registry.resolve_settings(describe_run(TUNED, seed, plan.settings))
+            return {"scores": measure_peer(settings, photos, split(photos, seed), seed, RECIPES[name])}
 
-    def try_rate(lr: float) -> Row:
-        key = {"variant": PEER_RATE, "set": plan.photos.name, "lr": lr}
-        return ledger.once(key, partial(train_peer, plan.photos, 0, lr, tests=False), needed=True)
+        key = {"variant": PEER_TRIAL, "set": photos.name, "seed": seed, "recipe": name}
+        return {"recipe": name, **ledger.once(key, train, needed=True)["scores"]}
 
     def train_tuned_peer(photos: PhotoSet, seed: int) -> Row:
-        best = min(map(try_rate, _PEER_RATES), key=lambda row: row["held_out_loss"])
-        return train_peer(photos, seed, best["lr"], tests=True)
+        best = min(RECIPES, key=lambda name: try_recipe(photos, plan.seeds[0], name)["held_out_loss"])
+        return try_recipe(photos, seed, best)
 
     sets = dict.fromkeys((*plan.sets, plan.photos))
     for seed in plan.seeds:

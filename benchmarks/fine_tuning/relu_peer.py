@@ -1,6 +1,7 @@
 """What a user would do instead of `fine-tuned`: FedAvg in plain torch on the ReLU network, with its batch norms.
 
-It has the preset's stages, size, batches, rounds, warped images and smoothed labels, and the same workers' images.
+It has the preset's stages, size, batches, rounds and smoothed labels, and the same workers' images. On each data set,
+the held-out images choose one of `RECIPES`.
 """
 
 from __future__ import annotations
@@ -10,7 +11,7 @@ import dataclasses
 import time
 from collections.abc import Sequence
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 import numpy as np
 import torch
@@ -20,24 +21,37 @@ from torch import Tensor, nn
 from benchmarks.pretrained.photos import Photos, PhotoSet
 from benchmarks.support.ledger import Row
 from neuro_engine.models.pretrained.relu_resnet import ReluResNet, load_relu_network
-from workloads.data.distortion import warp
+from workloads.data.distortion import warp_or_shift
 from workloads.data.transforms import SquareReader
 from workloads.image_classification.settings import Settings
 from workloads.own_data import Layout, list_examples
 
 _HEAD_LR_FACTOR = 5.0
 """The head starts from zeros."""
+_SHIFT_PIXELS = 4
+_CONTRAST_FLOOR = 5.0
 _SMOOTHING = 0.1
 _MEAN = torch.tensor([0.485, 0.456, 0.406]).view(3, 1, 1)
 _STD = torch.tensor([0.229, 0.224, 0.225]).view(3, 1, 1)
 _SCORED_AT_ONCE = 32
 
 
+class PeerRecipe(NamedTuple):
+    """A learning rate, and whether images are standardised and warped as in the preset, or only shifted."""
+
+    lr: float
+    preset_inputs: bool
+
+
+RECIPES = {"usual": PeerRecipe(2e-3, preset_inputs=False), "as the preset": PeerRecipe(4e-3, preset_inputs=True)}
+
+
 class ReluClassifier(nn.Module):
     """The first stages of a ResNet and a linear head: pixels (B, 3, S, S) up to 255 to logits."""
 
-    def __init__(self, settings: Settings, classes: int) -> None:
+    def __init__(self, settings: Settings, classes: int, *, preset_inputs: bool = False) -> None:
         super().__init__()
+        self.preset_inputs = preset_inputs
         whole = load_relu_network(settings.backbone)
         by_stage = {name: x for name, x in dataclasses.asdict(whole.layout).items() if isinstance(x, tuple)}
         shortened: dict[str, Any] = {name: x[: settings.stages] for name, x in by_stage.items()}
@@ -49,18 +63,24 @@ class ReluClassifier(nn.Module):
 
     def forward(self, pixels: Tensor) -> Tensor:
         """The logits (B, classes)."""
-        images = ((pixels / 255 - _MEAN) / _STD).contiguous(memory_format=torch.channels_last)
+        if self.preset_inputs:
+            std, mean = torch.std_mean(pixels.float(), (1, 2, 3), keepdim=True)
+            images = (pixels - mean) / (std + _CONTRAST_FLOOR)
+        else:
+            images = (pixels / 255 - _MEAN) / _STD
+        images = images.contiguous(memory_format=torch.channels_last)
         logits: Tensor = self.head(self.stages(images).mean((2, 3)))
         return logits
 
 
-def measure_peer(settings: Settings, photos: PhotoSet, parts: Path, seed: int, *, tests: bool = True) -> Row:
-    """Train at the rate of the settings. Score on the held-out images, and with `tests` on the test images."""
+def measure_peer(settings: Settings, photos: PhotoSet, parts: Path, seed: int, recipe: PeerRecipe) -> Row:
+    """Train, and score on the held-out images and on the test images."""
+    settings = dataclasses.replace(settings, lr=recipe.lr)
     began_s = time.process_time()
     reader = SquareReader.from_settings(settings)
     workers = sorted(parts.glob("worker-*"))
     shares = [_list_images([worker], photos.classes, held_out=False) for worker in workers]
-    model = ReluClassifier(settings, len(photos.classes))
+    model = ReluClassifier(settings, len(photos.classes), preset_inputs=recipe.preset_inputs)
     rng = np.random.default_rng(seed)
     images = sum(len(share.files) for share in shares)
     for round_number in range(1, settings.rounds + 1):
@@ -73,8 +93,7 @@ def measure_peer(settings: Settings, photos: PhotoSet, parts: Path, seed: int, *
         model.load_state_dict(mean)
     accuracy, loss = _score(model, _list_images(workers, photos.classes, held_out=True), reader)
     row = {"held_out_accuracy": accuracy, "held_out_loss": loss, "run_cpu_s": time.process_time() - began_s}
-    if tests:
-        row["accuracy"], _ = _score(model, photos.list_test(), reader)
+    row["accuracy"], _ = _score(model, photos.list_test(), reader)
     return row
 
 
@@ -103,9 +122,17 @@ def _train_epoch(
     steps = -(-len(labels) // settings.batch_size)
     for batch in torch.from_numpy(rng.permutation(len(labels))).tensor_split(steps):  # no tiny last batch
         optimizer.zero_grad()
-        logits = model(warp(pixels[batch].float(), rng, settings.mirror))
+        images = pixels[batch].float()
+        logits = model(warp_or_shift(images, rng, settings.mirror) if model.preset_inputs else _shift(images, rng))
         F.cross_entropy(logits, labels[batch], label_smoothing=_SMOOTHING).backward()
         optimizer.step()
+
+
+def _shift(images: Tensor, rng: np.random.Generator) -> Tensor:
+    size = images.shape[-1]
+    padded = F.pad(images, (_SHIFT_PIXELS,) * 4, "reflect")
+    corners = rng.integers(2 * _SHIFT_PIXELS + 1, size=(len(images), 2))
+    return torch.stack([padded[index, :, y : y + size, x : x + size] for index, (y, x) in enumerate(corners)])
 
 
 @torch.no_grad()
