@@ -18,7 +18,7 @@ import numpy as np
 
 from benchmarks.aggregation import random_model, random_updates
 from benchmarks.support.common import finish, must, parse_arguments
-from neurofed.secagg import fixed, messages
+from neurofed.secagg import fixed_point, messages
 from server.aggregation import rule
 from server.aggregation.base import Model, Rule, Update
 from server.privacy.central import DPSettings, add_privacy
@@ -68,7 +68,7 @@ def masked_round(updates: list[Update], gone: int) -> tuple[_CpuTimer, Model, di
     """One round of secure aggregation in which the last `gone` workers leave after the letters."""
     clock, count = _CpuTimer(), len(updates)
     threshold = compute_threshold(count)
-    aggregator = MaskedSum(threshold, _SESSION, fixed.count_vector_elements(updates[0].model))
+    aggregator = MaskedSum(threshold, _SESSION, fixed_point.count_vector_elements(updates[0].model))
     workers = [MaskedWorker(index, threshold, _SESSION) for index in range(count)]
     for index, worker in enumerate(workers):
         keys = clock.of("keys", worker.keys)
@@ -80,7 +80,7 @@ def masked_round(updates: list[Update], gone: int) -> tuple[_CpuTimer, Model, di
     letters = aggregator.finish_letters()
     for index, worker in enumerate(workers[: count - gone]):
         update = updates[index]
-        vector = clock.of("fixed point", fixed.encode_weighted, update.model, update.examples, count)
+        vector = clock.of("fixed point", fixed_point.encode_weighted, update.model, update.examples, count)
         masked = clock.of("mask", worker.mask, letters[index], vector)
         clock.of("aggregator", aggregator.add_vector, index, masked)
     arrived = aggregator.finish_vectors()

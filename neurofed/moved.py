@@ -154,6 +154,7 @@ MOVED: Mapping[str, str] = MappingProxyType(
         "neurofed.protocol": "neurofed.transport.protocol",
         "neurofed.records": "neurofed.transport.record_names",
         "neurofed.rope": "neurofed.transport.buffers",
+        "neurofed.secagg.fixed": "neurofed.secagg.fixed_point",
         "neurofed.rpc": "neurofed.link.channels",
         "neurofed.runstate": "neurofed.events.summary",
         "neurofed.security.diagnosis": "neurofed.link.handshake",

@@ -66,10 +66,10 @@ from worker.continual.replay import ReplayMemory
 from worker.disclosure import (
     CLASS_COUNTS,
     TRUSTS_AGGREGATOR,
-    allow_sums,
     disclose_progress,
     disclose_scores,
     disclose_training,
+    require_masked_sums,
     trusts_aggregator,
 )
 from worker.frozen_files_app import open_store, receive_piece
@@ -153,7 +153,9 @@ def build_app(
     def add_up(message: Message, context: Context) -> Message:
         allow_exact_reply(message, context)
         (config,) = flower.config_records(message.content).values()
-        allow_sums(restore_worker(context, config).threshold, config, trusts=trusts_aggregator(context.node_config))
+        require_masked_sums(
+            restore_worker(context, config).threshold, config, trusts=trusts_aggregator(context.node_config)
+        )
         with working_on(message):
             sums, cost = _compute_sums(message, config, context, trainers, report)
         return Message(RecordDict(mask_vector(context, config, sums.view(np.uint64), cost)), reply_to=message)

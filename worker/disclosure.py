@@ -58,7 +58,7 @@ def trusts_aggregator(node_config: Mapping[str, object]) -> bool:
     return node_config.get(TRUSTS_AGGREGATOR) is True
 
 
-def allow_sums(threshold: int, config: Mapping[str, object], *, trusts: bool = False) -> None:
+def require_masked_sums(threshold: int, config: Mapping[str, object], *, trusts: bool = False) -> None:
     """Check that sums will be hidden among those of other workers, and tell the worker's owner that they are sent.
 
     Raises:

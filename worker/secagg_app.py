@@ -15,7 +15,7 @@ from flwr.clientapp import ClientApp
 
 from neurofed import flower
 from neurofed.errors import UpdateError
-from neurofed.secagg import fixed, messages
+from neurofed.secagg import fixed_point, messages
 from neurofed.secagg.keystream import Words
 from neurofed.secagg.messages import Keys
 from neurofed.transport.record_names import CONFIG, METRICS
@@ -52,7 +52,7 @@ def restore_worker(context: Context, config: _Config) -> MaskedWorker:
 def mask_update(context: Context, config: _Config, model: Arrays, weight: int, metrics: Mapping[str, float]) -> Records:
     """The reply to a training task: the model, masked with its weight in the mean. See `mask_vector`."""
     large = frozenset(str(config.get(messages.LARGE, "")).split("\0"))
-    vector = fixed.encode_weighted(model, weight, restore_worker(context, config).workers, large)
+    vector = fixed_point.encode_weighted(model, weight, restore_worker(context, config).workers, large)
     return mask_vector(context, config, vector, metrics)
 
 

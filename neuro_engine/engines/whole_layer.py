@@ -159,7 +159,8 @@ def _prepare_layer(
         find_limit(VALUED, shapes.forward, values=True),
         find_limit(VALUED, shapes.backward, values=False),
     )
-    # Above a crossover that the user has set, a constant input goes to oneDNN: the released weights have its bits
+    # Above a crossover that the user has set, use oneDNN for a constant input,
+    # so that results equal those of earlier releases.
     multiply = precision.dense == torch.float32 and not constant
     return native.Layer(
         shapes.forward, shapes.backward, input_shape, shapes.output_shape, weight_shape,

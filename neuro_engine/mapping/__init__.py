@@ -8,8 +8,10 @@ cores. The caller provides the loads.
 from neuro_engine.mapping.closed_form import CycleEstimate, MappingSetup, best_split, estimate_cycles, refetch_fraction
 from neuro_engine.mapping.greedy import CoreMapping, Stage, map_layers
 from neuro_engine.mapping.optimum import greedy_mapping, search_mapping
-from neuro_engine.mapping.split import Split, busiest_share, core_shares
+from neuro_engine.mapping.split import Split, core_shares, largest_core_share
 from neuro_engine.mapping.work import ExchangedBytes, LayerWork, PerEngine, ResidentWeights, layer_work
+
+busiest_share = largest_core_share  # its name up to version 0.4
 
 __all__ = [
     "CoreMapping",
@@ -26,6 +28,7 @@ __all__ = [
     "core_shares",
     "estimate_cycles",
     "greedy_mapping",
+    "largest_core_share",
     "layer_work",
     "map_layers",
     "refetch_fraction",

@@ -18,7 +18,7 @@ from numpy.typing import NDArray
 from neuro_engine.chip import Chip
 from neuro_engine.chip.schema import Engines
 from neuro_engine.mapping.greedy import CoreMapping, Stage
-from neuro_engine.mapping.split import Split, busiest_share, input_fraction
+from neuro_engine.mapping.split import Split, input_fraction, largest_core_share
 from neuro_engine.mapping.work import LayerWork
 
 Array = NDArray[np.float64]
@@ -153,7 +153,7 @@ def best_split(layer: LayerWork, cores: int, setup: MappingSetup) -> Split:
     def cycles(split: Split) -> float:
         moved = (layer.exchanged.spikes + layer.exchanged.gradients) * input_fraction(layer.geometry, split)
         ring = 2 * (split.rows - 1) / split.rows * layer.exchanged.weight_gradients / split.channels
-        share = busiest_share(layer.geometry, split, layer.grain)
+        share = largest_core_share(layer.geometry, split, layer.grain)
         refetched = refetch_fraction(layer.resident.bytes / split.channels, setup) * sum(layer.resident.refetched)
         return (
             layer.load * share
@@ -195,7 +195,7 @@ def _trip_cycles(work: Work, splits: list[list[Split]], setup: MappingSetup) -> 
     """
     share = np.array(
         [
-            [busiest_share(layer_work.geometry, split, layer_work.grain) for split in row]
+            [largest_core_share(layer_work.geometry, split, layer_work.grain) for split in row]
             for layer_work, row in zip(work, splits, strict=True)
         ]
     )

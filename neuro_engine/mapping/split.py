@@ -50,7 +50,7 @@ def core_shares(geometry: Geometry, split: Split, grain: int = 1) -> tuple[float
     )
 
 
-def busiest_share(geometry: Geometry, split: Split, grain: int = 1) -> float:
+def largest_core_share(geometry: Geometry, split: Split, grain: int = 1) -> float:
     """The largest of `core_shares`."""
     units, rows = -(-geometry.out_channels // grain), geometry.out_size[0]
     return -(-units // split.channels) * -(-rows // split.rows) / (units * rows)

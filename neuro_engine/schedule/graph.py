@@ -14,8 +14,8 @@ from neuro_engine.mapping import (
     LayerWork,
     MappingSetup,
     Stage,
-    busiest_share,
     core_shares,
+    largest_core_share,
     refetch_fraction,
 )
 from neuro_engine.mapping.placement import locate_layers
@@ -180,7 +180,7 @@ class TaskGraph:
     def _cycles(self, layer: int, engine: Engine) -> float:
         index, position = locate_layers(self.mapping)[layer]
         work, split = self.work[layer], self.mapping.stages[index].splits[position]
-        return work.cycles[_PLACE[engine]] * busiest_share(work.geometry, split, work.grain)
+        return work.cycles[_PLACE[engine]] * largest_core_share(work.geometry, split, work.grain)
 
     def _add_replica(self, index: int, stage: Stage, replica: int) -> None:
         """Add FP, BP and WG of one replica, in the order of each array."""

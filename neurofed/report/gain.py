@@ -172,5 +172,5 @@ def format_change(name: str, before: float, after: float) -> str:
 
 
 def list_gain_lines(gain: Mapping[str, Any] | None) -> list[str]:
-    """The sentences of `summarize_gain`."""
+    """Describe what training added, as lines of text. `gain` is the result of `summarize_gain`."""
     return [line for line in (gain["text"], gain["advice"]) if line] if gain else []

@@ -13,11 +13,11 @@ Any t of n shares give the secret. In the sum of all y_u, the masks of pairs can
 the aggregator computes its masks from its masking key. It removes the other masks with the seeds. It never gets both
 secrets of the same worker.
 
-    keystream  masks from keys
-    keys       key pairs, common secrets, encryption
-    shamir     secret sharing
-    messages   the messages, as values and as bytes
-    fixed      models as vectors of integers
+    keystream    masks from keys
+    keys         key pairs, common secrets, encryption
+    shamir       secret sharing
+    messages     the messages, as values and as bytes
+    fixed_point  models as vectors of integers
 
 The two sides are `worker.secagg` and `server.privacy.secagg`. `worker.secagg_app` and `server.rounds.secagg_session`
 connect them by Flower's messages. `docs/explanation/privacy.md` describes the protection and its limits.

@@ -210,7 +210,7 @@ def compute_mean(total: Words, model: Model, workers: int, large: Collection[str
     """The mean model of a sum, the same, bit for bit, as without masks, and its number of examples.
 
     Args:
-        total: the sum of vectors from `neurofed.secagg.fixed.encode_weighted`.
+        total: the sum of vectors from `neurofed.secagg.fixed_point.encode_weighted`.
         model: the global model. Tensors that are not averaged are copied from it.
         workers: number of vectors in the sum.
         large: as for `encode_weighted`.

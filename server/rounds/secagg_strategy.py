@@ -9,7 +9,7 @@ from flwr.app import Message, RecordDict
 from flwr.serverapp import Grid
 
 from neurofed import flower, metrics
-from neurofed.secagg import fixed, messages
+from neurofed.secagg import fixed_point, messages
 from neurofed.transport.record_names import CONFIG
 from server.aggregation.base import Model, Update
 from server.privacy.secagg import compute_mean
@@ -45,12 +45,12 @@ class SecAggStrategy(RuleStrategy):
         """Exchange keys and letters, then request masked updates. Returns an iterator over the replies."""
         by_node = {task.metadata.dst_node_id: task for task in tasks}
         model = self._models[round_number]
-        size = fixed.count_vector_elements(model)
+        size = fixed_point.count_vector_elements(model)
         self._failures = []
         self._session = SecAggSession(self.create_pool(grid), round_number, self._threshold, size, self._failures)
         entries = self._session.exchange_keys(by_node)
-        large = fixed.find_large_tensors(model)
-        self._large = large if large and self._session.enlarge(fixed.count_vector_elements(model, large)) else []
+        large = fixed_point.find_large_tensors(model)
+        self._large = large if large and self._session.enlarge(fixed_point.count_vector_elements(model, large)) else []
         layout = {messages.LARGE: "\0".join(self._large)} if self._large else {}
         for node_id, own_entries in entries.items():
             flower.config_records(by_node[node_id].content)[CONFIG].update({**own_entries, **layout})

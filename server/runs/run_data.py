@@ -21,7 +21,7 @@ from server.own_data import (
     select_addable_classes,
 )
 from server.runs.outdated import describe_outdated, is_refused
-from server.runs.waiting import list_members
+from server.runs.waiting import list_eligible_workers
 from workloads.own_data import format_class_names
 
 
@@ -79,7 +79,7 @@ class RunDataTracker:
         if not self._run.new_classes:
             return False
         snapshot, _ = self._log.summary()
-        agreed, members = snapshot.data, list_members(snapshot, self.participants, self._fleet.roster())
+        agreed, members = snapshot.data, list_eligible_workers(snapshot, self.participants, self._fleet.roster())
         if added := select_addable_classes(agreed.classes, find_new_classes(agreed, members, self.participants)):
             agreed.classes.extend(added)
             agreed.settings[CLASSES_SETTING] = format_class_names(agreed.classes)

@@ -109,7 +109,7 @@ class WaitPolicy:
         return self._disk().has_room(_MODELS_PER_ROUND * snapshot.model_bytes)
 
     def _list_present(self, snapshot: Snapshot) -> list[Worker]:
-        return list_members(snapshot, self._participants, self._roster())
+        return list_eligible_workers(snapshot, self._participants, self._roster())
 
     def _count_examples(self, snapshot: Snapshot) -> dict[str, int]:
         """The examples so far of each board that can train now. Those of the others stay new until they can."""
@@ -132,7 +132,7 @@ def plan_retry(snapshot: Snapshot, error: NeuroFedError, now_s: float) -> RunPau
     return RunPaused(until_unix_s=now_s + wait_s, fault=one_line(str(error)))
 
 
-def list_members(snapshot: Snapshot, participants: Participants, roster: Iterable[Worker]) -> list[Worker]:
+def list_eligible_workers(snapshot: Snapshot, participants: Participants, roster: Iterable[Worker]) -> list[Worker]:
     """The workers that are there, have the run's data, and are not in quarantine."""
     quarantined = {worker.name for worker in snapshot.workers if worker.quarantined}
     members = filter(participants.include, roster)

@@ -4,7 +4,7 @@ from collections.abc import Mapping
 
 import numpy as np
 
-from neurofed.secagg import fixed, messages
+from neurofed.secagg import fixed_point, messages
 from neurofed.secagg.messages import Keys, Shares
 from server.privacy.secagg import MaskedSum
 from worker.secagg import MaskedWorker
@@ -25,7 +25,7 @@ class Round:
     def __init__(self, models, threshold, vanish: Mapping[int, str] | None = None, session=SESSION):
         self.models, self.vanish = models, vanish or {}
         like = next(iter(models.values()))[0]
-        self.aggregator = MaskedSum(threshold, session, fixed.count_vector_elements(like))
+        self.aggregator = MaskedSum(threshold, session, fixed_point.count_vector_elements(like))
         self.workers = {number: MaskedWorker(number, threshold, session) for number in models}
         self.sent: dict[int, np.ndarray] = {}
 
@@ -50,7 +50,7 @@ class Round:
     def send_vectors(self, letters):
         for number in self.still_there("vector"):
             model, examples = self.models[number]
-            vector = fixed.encode_weighted(model, examples, self.workers[number].workers)
+            vector = fixed_point.encode_weighted(model, examples, self.workers[number].workers)
             self.sent[number] = self.workers[number].mask(letters[number], vector).copy()
             self.aggregator.add_vector(number, self.sent[number].view(np.int64))
         return self.aggregator.finish_vectors()

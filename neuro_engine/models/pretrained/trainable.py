@@ -14,8 +14,8 @@ from neuro_engine.models.pretrained.convolution import ConvertedConv2d, Converte
 from neuro_engine.models.pretrained.grid import round_weights
 from neuro_engine.models.pretrained.spiking_resnet import INPUT_LIMIT, INPUT_STEP
 
-_MAX_PLACES = 4096
-"""Places in a batch's maps from which moments are estimated."""
+_MAX_SAMPLED_POSITIONS = 4096
+"""Positions in the feature maps of a batch from which moments are estimated."""
 _COLOURS = 3
 
 
@@ -37,10 +37,10 @@ def measure_inputs(convs: Sequence[ConvertedConv2d], forward: Callable[[], objec
     found: dict[ConvertedConv2d, InputMoments] = {}
 
     def measure(conv: ConvertedConv2d, x: Tensor) -> None:
-        places = x.movedim(2, -1).flatten(0, -2)
-        places = places[:: max(1, len(places) // _MAX_PLACES)].float()
-        mean = places.mean(0)
-        found[conv] = InputMoments(mean, (places - mean).T @ (places - mean) / len(places))
+        positions = x.movedim(2, -1).flatten(0, -2)
+        positions = positions[:: max(1, len(positions) // _MAX_SAMPLED_POSITIONS)].float()
+        mean = positions.mean(0)
+        found[conv] = InputMoments(mean, (positions - mean).T @ (positions - mean) / len(positions))
 
     for conv in convs:
         conv.observe_input = partial(measure, conv)

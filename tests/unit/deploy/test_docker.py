@@ -322,7 +322,7 @@ def test_validation_data_without_test_data_are_refused(tmp_path: Path) -> None:
     assert "set it too" in refusal.value.stderr
 
 
-def test_a_setting_of_the_hub_that_is_not_given_keeps_its_default() -> None:
+def test_compose_leaves_unset_hub_variables_unset() -> None:
     unset = [name for name in _HUB if name not in os.environ]
     assert set(map(_composed(service="aggregator")["environment"].get, unset)) == {None}
 

@@ -7,7 +7,7 @@ import pytest
 
 from neurofed.errors import UpdateError
 from neurofed.options.standing import MIN_NEW_EXAMPLES
-from worker.disclosure import allow_sums
+from worker.disclosure import require_masked_sums
 from worker.example_digests import ExampleDigest, hash_examples, hash_path
 from worker.state import State, StateStore
 from worker.summed_examples import SumsSelection, find_pending
@@ -42,7 +42,7 @@ def test_a_worker_that_joins_late_with_few_examples_adds_none_unless_it_trusts()
 
 def test_a_task_cannot_make_a_worker_trust():
     with pytest.raises(UpdateError, match="at least 3 workers"):
-        allow_sums(1, {"trust-aggregator": True})
+        require_masked_sums(1, {"trust-aggregator": True})
 
 
 def test_copies_are_one_content_and_time_ranges_are_several(tmp_path):

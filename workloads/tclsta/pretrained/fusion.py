@@ -81,7 +81,7 @@ class LinearHeads(nn.Module):
         return list(zip(statistics, self.weight.split(self._sizes, 1), strict=True))
 
     def forward(self, summaries: Sequence[Tensor]) -> Tensor:
-        """(B, K, E): by how much each head thinks a class more probable than its share."""
+        """Each head's class scores minus the class prior: (batch, classes, heads)."""
         scores = [scale(x) @ weight.T for (scale, weight), x in zip(self._heads, summaries, strict=True)]
         return torch.stack(scores, 2) * self.has_sums
 

@@ -39,7 +39,7 @@ _STATIC_SCALE = 0.1
 FINE_MOTION_FACTOR = 2.0
 """On the scores of the linear heads of motion. Least squares favours the surer stream more than accuracy does."""
 FINE_RIDGE = 1.0
-_ROOT_FLOOR, _COINCIDENCE_GAIN = 1e-3, 0.4
+_SQRT_EPSILON, _COINCIDENCE_GAIN = 1e-3, 0.4
 LOGITS_PER_SCORE = 10.0
 _SMOOTHING = 0.1
 """This share of a trained head's probability is spread over all classes, so that no head can veto a class."""
@@ -107,7 +107,7 @@ class CoincidenceHead(nn.Module):
         places = widen(spikes).transpose(1, 2).flatten(2)
         centred = places - (places * weights).sum(2, keepdim=True)
         covariance = (centred * weights @ centred.mT).flatten(1).index_select(1, self._pairs.to(spikes.device))
-        roots = covariance * (covariance.abs() + _ROOT_FLOOR).rsqrt()
+        roots = covariance * (covariance.abs() + _SQRT_EPSILON).rsqrt()
         return F.log_softmax(self.out(self.dropout(_COINCIDENCE_GAIN * F.layer_norm(roots, roots.shape[1:]))), 1)
 
 

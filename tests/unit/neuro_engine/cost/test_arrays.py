@@ -130,7 +130,7 @@ def test_the_samples_of_a_batch_share_the_lanes_of_a_linear_layer():
     assert work(Engine.FP, linear, everywhere(CHIP, mode="dense"), samples=20, batches=2).cycles == 200
 
 
-def test_weight_gradients_stay_over_time_and_batch():
+def test_wg_accumulates_in_the_array_over_time_and_batch():
     # 16 outputs x (8 inputs x 9 taps) = 1 x 5 tiles, each 16 pixels x 4 steps x 3 samples long.
     dense = everywhere(CHIP, mode="dense", **{"dataflow.feed": "systolic"})
     assert work(Engine.WG, SHAPE, dense, samples=3).cycles == 5 * (16 * 4 * 3 + 30)

@@ -19,10 +19,10 @@ from neuro_engine.mapping import (
     Split,
     Stage,
     best_split,
-    busiest_share,
     core_shares,
     estimate_cycles,
     greedy_mapping,
+    largest_core_share,
     layer_work,
     map_layers,
     search_mapping,
@@ -145,7 +145,7 @@ def test_shares_add_up_and_the_first_is_the_largest(channels, rows, a, b, grain)
     shares = core_shares(shape, Split(a, b), grain)
     assert len(shares) == a * b
     assert sum(shares) == pytest.approx(1)
-    assert max(shares) == shares[0] == pytest.approx(busiest_share(shape, Split(a, b), grain))
+    assert max(shares) == shares[0] == pytest.approx(largest_core_share(shape, Split(a, b), grain))
 
 
 def test_a_split_takes_rows_where_channels_do_not_divide():

@@ -22,7 +22,7 @@ def test_a_link_stays_and_its_target_is_written(tmp_path: Path) -> None:
     assert [path.name for path in (tmp_path / "real").iterdir()] == ["file"]
 
 
-def test_what_is_no_file_is_written_to() -> None:
+def test_write_atomically_writes_to_a_pipe() -> None:
     reader, writer = os.pipe()
     try:
         write_atomically(Path(f"/dev/fd/{writer}"), b"page")

@@ -6,7 +6,7 @@ import numpy as np
 import pytest
 
 from neurofed.errors import ConfigError, UpdateError
-from neurofed.secagg.fixed import encode_weighted, find_large_tensors
+from neurofed.secagg.fixed_point import encode_weighted, find_large_tensors
 from neurofed.transport.tensors import require_aggregable
 from server.aggregation import rule
 from server.aggregation.base import Update

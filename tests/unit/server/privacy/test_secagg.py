@@ -8,7 +8,7 @@ from scipy import stats
 from support.secagg import SESSION, STEPS, Round
 
 from neurofed.errors import ConfigError, NotEnoughWorkersError, UpdateError
-from neurofed.secagg import fixed, keys, messages, shamir
+from neurofed.secagg import fixed_point, keys, messages, shamir
 from neurofed.secagg.keystream import Keystream
 from neurofed.secagg.messages import Keys, Shares
 from server.aggregation import base, exact
@@ -70,16 +70,16 @@ def test_too_many_vanish(step):
 
 
 def test_vector_and_rule_have_the_same_fixed_point():
-    assert (fixed.FRACTION_BITS, fixed.MAX_ABS) == (exact.FRACTION_BITS, base.MAX_ABS)
-    assert base.most_examples(1) == fixed.MAX_EXAMPLES
+    assert (fixed_point.FRACTION_BITS, fixed_point.MAX_ABS) == (exact.FRACTION_BITS, base.MAX_ABS)
+    assert base.most_examples(1) == fixed_point.MAX_EXAMPLES
 
 
 def test_the_order_of_tensors_is_without_effect():
     """A model from a checkpoint has another one than a worker's own."""
     model = model_of(0.5)
     turned = dict(reversed(model.items()))
-    vector = fixed.encode_weighted(model, 3, 5)
-    np.testing.assert_array_equal(fixed.encode_weighted(turned, 3, 5), vector)
+    vector = fixed_point.encode_weighted(model, 3, 5)
+    np.testing.assert_array_equal(fixed_point.encode_weighted(turned, 3, 5), vector)
     mean, _ = compute_mean(vector, turned, 1)
     assert {n: mean[n].tobytes() for n in model} == {n: model[n].tobytes() for n in model}
 
@@ -98,7 +98,7 @@ def test_what_is_seen_of_an_update_is_uniform():
     workers = {n: MaskedWorker(n, 2, SESSION, seeded(n)) for n in (1, 2, 3)}
     roster = {n: worker.keys() for n, worker in workers.items()}
     sent = {n: worker.letters(roster) for n, worker in workers.items()}
-    seen = workers[2].mask({n: sent[n][2] for n in (1, 3)}, fixed.encode_weighted(model, 100, 3))
+    seen = workers[2].mask({n: sent[n][2] for n in (1, 3)}, fixed_point.encode_weighted(model, 100, 3))
     octets = np.bincount(seen.view(np.uint8), minlength=256)
     assert stats.chisquare(octets).pvalue > 0.001
     for bit in (0, 31, 40, 63):
@@ -248,7 +248,7 @@ def test_letters_and_vectors_that_do_not_fit_are_refused_and_the_round_goes_on()
 def test_a_vector_that_is_sent_twice_counts_once():
     rounds = Round(MODELS, THRESHOLD)
     letters = rounds.exchange_letters(rounds.exchange_keys())
-    vector = rounds.workers[1].mask(letters[1], fixed.encode_weighted(*MODELS[1], 5))
+    vector = rounds.workers[1].mask(letters[1], fixed_point.encode_weighted(*MODELS[1], 5))
     rounds.aggregator.add_vector(1, vector)
     with pytest.raises(UpdateError):
         rounds.aggregator.add_vector(1, vector)
@@ -301,30 +301,30 @@ def test_tables_that_do_not_come_out_even_are_refused():
 # -- bounds
 
 
-@pytest.mark.parametrize("examples", [0, -1, fixed.MAX_EXAMPLES + 1])
+@pytest.mark.parametrize("examples", [0, -1, fixed_point.MAX_EXAMPLES + 1])
 def test_examples_are_bounded(examples):
     with pytest.raises(UpdateError, match=r"expected 1 to 4194304 examples"):
-        fixed.encode_weighted(model_of(1.0), examples, 3)
+        fixed_point.encode_weighted(model_of(1.0), examples, 3)
 
 
 @pytest.mark.parametrize("value", [math.nan, math.inf, -math.inf, 64.5, -65.0])
 def test_values_are_bounded(value):
     with pytest.raises(UpdateError, match="expected values of at most 64"):
-        fixed.encode_weighted(model_of(value), 1, 3)
+        fixed_point.encode_weighted(model_of(value), 1, 3)
 
 
 def test_what_could_overflow_the_sum_is_not_sent_and_what_could_not_is():
     """Four vectors of 64 * 2^40 * 32767 are just below 2^63; with 32768 they would be -2^63."""
-    sent = fixed.encode_weighted(model_of(64.0), 32767, 4)
+    sent = fixed_point.encode_weighted(model_of(64.0), 32767, 4)
     assert 4 * int(sent[0]) < 2**63
     with pytest.raises(UpdateError, match="the sum of 4 masked updates"):
-        fixed.encode_weighted(model_of(64.0), 32768, 4)
-    fixed.encode_weighted(model_of(0.5), 32768, 4)
+        fixed_point.encode_weighted(model_of(64.0), 32768, 4)
+    fixed_point.encode_weighted(model_of(0.5), 32768, 4)
 
 
 def test_a_sum_that_cannot_be_one_of_models_is_refused():
     like = model_of(0.0)
-    none = np.zeros(fixed.count_vector_elements(like), np.uint64)
+    none = np.zeros(fixed_point.count_vector_elements(like), np.uint64)
     for examples in (0, 2, 2**31):
         none[-1] = examples
         with pytest.raises(UpdateError, match="expected 3 to 2147483647 examples"):

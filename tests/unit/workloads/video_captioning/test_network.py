@@ -86,9 +86,13 @@ def test_vlad_by_hand():
     assert vlad(maps)[0, 0].tolist() == pytest.approx((expected / expected.norm() * 2).tolist(), abs=1e-6)
 
 
-def test_soft_shares_sum_to_one_and_gru_states_stay_within():
+def test_soft_assignments_sum_to_one():
     x = torch.rand(4, 2, 2, 2, 3, generator=torch.Generator().manual_seed(0)) * 9
     assert SoftAssignment(3, 5)(x).sum(4).allclose(torch.ones(4, 2, 2, 2))
+
+
+def test_gru_states_are_bounded_by_one():
+    x = torch.rand(4, 2, 2, 2, 3, generator=torch.Generator().manual_seed(0)) * 9
     states = GruAssignment(3, 5)(x)
     assert states.shape == (4, 2, 2, 2, 5)
     assert states.abs().max() <= 1
