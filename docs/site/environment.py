@@ -15,16 +15,17 @@ ROOT: Final = Path(__file__).resolve().parents[2]
 PAGE: Final = ROOT / "docs/reference/environment.md"
 _WITHOUT_OPTION: Final = {
     "NEUROFED_CACHE": "Folder for compiled kernels and the other caches. Default: `neurofed` in the user's cache.",
-    "NEUROFED_CROSSOVER": "The density of spikes above which all kernels compute densely. It changes the last bits.",
+    "NEUROFED_CROSSOVER": "The density of spikes above which all kernels compute densely. It affects rounding.",
     "NEUROFED_DATA": "Folder with the real data of tests and benchmarks.",
     "NEUROFED_DATA_NAME": "In a worker's container: the name under which it offers `/data`.",
     "NEUROFED_EXAMPLE_CACHE": "Folder in which decoded examples and their features are cached.",
-    "NEUROFED_EXAMPLE_CACHE_MIB": "Size of that cache. Default: 2048. With 0, there is none.",
+    "NEUROFED_EXAMPLE_CACHE_MIB": "Size limit of the example cache in MiB. Default: 2048. 0 turns the cache off.",
     "NEUROFED_FROZEN_CACHE": "Folder in which converted backbones are cached.",
     "NEUROFED_GRAPHS": "With 0, training on a GPU uses no CUDA graphs.",
     "NEUROFED_HEALTH_FILE": "A file that the process touches while it works, for a container's health check.",
     "NEUROFED_IMDN_URL": "A mirror of `imdn_baseline.pth`, the pretrained network of super-resolution.",
-    "NEUROFED_KERNELS": "With `reference`, torch replaces our kernels. With `fused`, those for GPUs are emulated.",
+    "NEUROFED_KERNELS": "`reference` replaces our kernels by torch. `fused` with `TRITON_INTERPRET=1` runs the GPU "
+    "kernels on the CPU.",
     "NEUROFED_LISTEN": "On Flower's engines: the `HOST:PORT` at which `neurofed monitor` can watch the run.",
     "NEUROFED_PROXY": "The HTTP proxy through which a machine reaches the aggregator, as `http://HOST:PORT`.",
     "NEUROFED_RUNS": "On Flower's engines: the folder that holds the runs. Default: `runs`.",
