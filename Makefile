@@ -20,7 +20,7 @@ help:
 	@echo "make lint    format check, lint, types, import contracts, dependencies, protos"
 	@echo "make release wheels and scripts for boards, x86-64 and ARM, in build/release"
 	@echo "make docs    build the documentation as a site in build/site"
-	@echo "make bench   put the benchmarks' results into one report, benchmarks/report.md"
+	@echo "make bench   put the benchmarks' results into benchmarks/report.md, the README and the manual"
 	@echo "make protos  generate neurofed/v1 from proto/"
 	@echo "make format  format the code"
 
@@ -86,6 +86,7 @@ release: .venv/run
 bench: .venv/run
 	$(BIN)/python -m benchmarks.support.origins
 	$(BIN)/python -m benchmarks.report
+	$(BIN)/python -m benchmarks.support.manual_tables
 
 format: .venv/dev
 	$(BIN)/ruff format .

@@ -1,0 +1,11 @@
+"""Writes the tables into the manual, and prints the pages that have changed."""
+
+from __future__ import annotations
+
+from benchmarks.support.manual_tables.pages import render_stale_pages
+from neurofed.storage.files import write_atomically
+
+if __name__ == "__main__":
+    for page, text in render_stale_pages().items():
+        write_atomically(page, text.encode())
+        print(page)

@@ -1,0 +1,71 @@
+"""Fills the marked places of the manual with their tables."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Mapping
+from pathlib import Path
+from typing import Final
+
+from benchmarks import report
+from benchmarks.support.manual_tables import images, super_resolution, videos
+from benchmarks.support.manual_tables.grid import Benchmarks, Grid, Rows
+
+DOCS: Final = report.HERE.parent / "docs"
+TABLES: Final[Mapping[str, Callable[[Benchmarks], Grid]]] = {
+    "moving-digits": videos.tabulate_moving_digits,
+    "gestures": videos.tabulate_gestures,
+    "gesture-attention": videos.tabulate_attention,
+    "gesture-costs": videos.tabulate_gesture_costs,
+    "disturbances": videos.tabulate_disturbances,
+    "fusion": videos.tabulate_fusion,
+    "frozen-streams": videos.tabulate_frozen_streams,
+    "events": videos.tabulate_events,
+    "captions": videos.tabulate_captions,
+    "frozen-backbones": images.tabulate_frozen_backbones,
+    "backbone-energy": images.tabulate_backbone_energy,
+    "fine-tuning": images.tabulate_fine_tuning,
+    "fine-tuning-run": images.tabulate_fine_tuning_run,
+    "traffic-signs": images.tabulate_traffic_signs,
+    "dp-examples": images.tabulate_privacy,
+    "upscalers": super_resolution.tabulate_networks,
+    "upscaler-fine-tuning": super_resolution.tabulate_fine_tuning,
+}
+"""The function of each table, by the name in its marker."""
+
+_MARKED_TABLE: Final = re.compile(r"^<!-- table: (?P<name>\S+) -->\n(?:\|.*\n|\n)*(?P<end><!-- end -->)?", re.MULTILINE)
+
+
+def load_benchmarks() -> Benchmarks:
+    """The rows of all saved results."""
+    return {result["name"]: Rows(result["rows"]) for result in report.load_results()}
+
+
+def fill_tables(text: str, benchmarks: Benchmarks) -> str:
+    """The text of a page with current tables.
+
+    Raises:
+        ValueError: if a marker names no table, or if its end marker does not follow the table.
+    """
+
+    def render(marked: re.Match[str]) -> str:
+        name = marked["name"]
+        if name not in TABLES:
+            raise ValueError(f"unknown table {name!r}; choose from {', '.join(TABLES)}")
+        if not marked["end"]:
+            raise ValueError(f"the table {name!r} has no end; put <!-- end --> directly after it")
+        return f"<!-- table: {name} -->\n\n{TABLES[name](benchmarks).render()}\n\n{marked['end']}"
+
+    return _MARKED_TABLE.sub(render, text)
+
+
+def render_stale_pages(folder: Path = DOCS) -> dict[Path, str]:
+    """The new text of each page whose tables differ from the saved results."""
+    benchmarks = load_benchmarks()
+    stale = {}
+    for page in sorted(folder.rglob("*.md")):
+        text = page.read_text(encoding="utf-8")
+        filled = fill_tables(text, benchmarks)
+        if filled != text:
+            stale[page] = filled
+    return stale

@@ -1,0 +1,80 @@
+"""The manual's result tables say what the saved results say."""
+
+from __future__ import annotations
+
+import re
+import subprocess
+import sys
+from collections import defaultdict
+from pathlib import Path
+
+import pytest
+from support.common import need
+
+from benchmarks.support.manual_tables.grid import NOT_MEASURED, Cell, Grid, Rows
+from benchmarks.support.manual_tables.pages import DOCS, TABLES, fill_tables, render_stale_pages
+from benchmarks.support.manual_tables.videos import DISTURBANCE_LABELS
+
+
+def test_the_committed_tables_are_those_of_the_committed_results() -> None:
+    assert not list(render_stale_pages()), "run `make bench`"
+
+
+def test_every_table_is_on_one_page() -> None:
+    manual = "\n".join(page.read_text() for page in DOCS.rglob("*.md"))
+    assert sorted(re.findall(r"^<!-- table: (\S+) -->$", manual, re.MULTILINE)) == sorted(TABLES)
+
+
+def test_a_stale_table_is_replaced_and_the_prose_stays(tmp_path: Path) -> None:
+    page = tmp_path / "page.md"
+    page.write_text("Before.\n<!-- table: events -->\n| stale |\n<!-- end -->\nAfter.\n")
+    text = render_stale_pages(tmp_path)[page]
+    assert re.fullmatch(r"Before.\n<!-- table: events -->\n\n(\|.*\n)+\n<!-- end -->\nAfter.\n", text)
+    assert "stale" not in text
+
+
+@pytest.mark.parametrize(
+    ("text", "message"),
+    [
+        ("<!-- table: typo -->\n<!-- end -->", "unknown table 'typo'"),
+        ("<!-- table: events -->\nProse.\n<!-- table: fusion -->\n<!-- end -->", "'events' has no end"),
+    ],
+)
+def test_a_wrong_marker_is_refused(text: str, message: str) -> None:
+    with pytest.raises(ValueError, match=message):
+        fill_tables(text, {})
+
+
+@pytest.mark.parametrize("name", TABLES)
+def test_absent_rows_are_shown_as_not_measured(name: str) -> None:
+    grid = TABLES[name](defaultdict(lambda: Rows([])))
+    assert all(cells == [NOT_MEASURED] * (len(grid.head) - 1) for cells in grid.lines.values())
+
+
+def test_a_mean_counts_the_seeds_that_have_the_figure() -> None:
+    rows = Rows([{"seed": 0, "accuracy": 0.0}, {"seed": 1, "accuracy": 0.5}, {"seed": 2, "accuracy": None}])
+    assert rows.average() == Cell("25.0 %", 2)
+    assert Rows([{"seeds": 3, "accuracy": 0.5}]).average() == Cell("50.0 %", 3)
+
+
+def test_two_experiments_are_not_averaged() -> None:
+    with pytest.raises(ValueError, match="select one experiment"):
+        Rows([{"seed": 0, "accuracy": 0.1}, {"seed": 0, "accuracy": 0.9}]).average()
+
+
+def test_a_line_names_each_of_its_numbers_of_seeds() -> None:
+    grid = Grid(["", "a", "b", "c"], {"ours": [Cell("5", 3), Cell("6", 1), NOT_MEASURED]})
+    assert grid.render().endswith("| ours | 5 | 6 | not measured | 1 or 3 |")
+
+
+def test_every_disturbance_has_a_line() -> None:
+    need("av", "video")
+    need("cv2", "video")
+    from benchmarks.real_video.disturbances import DISTURBANCES
+
+    assert set(DISTURBANCE_LABELS) == set(DISTURBANCES)
+
+
+def test_the_command_does_not_import_torch() -> None:
+    code = "import sys, benchmarks.support.manual_tables.__main__; sys.exit('torch' in sys.modules)"
+    subprocess.run([sys.executable, "-c", code], cwd=DOCS.parent, check=True)
