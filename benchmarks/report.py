@@ -35,17 +35,16 @@ _ABOUT: Final = (
 _REPEAT: Final = "[Repeat the benchmarks](../docs/how-to/repeat-the-benchmarks.md) lists the data sets."
 
 SUBJECTS: Final[Mapping[str, str]] = {
-    "The main job": "main_job start",
-    "Images": "paper_federation pretrained clip fine_tuning backbone_conversion own_data evaluation transformer "
-    "attention",
-    "Videos and captions": "real_video video_classification video_captioning",
-    "Super-resolution and interpolation": "pictures tad_sr super_resolution interpolation",
+    "The main job": "main_job",
+    "Images": "paper_federation pretrained clip fine_tuning backbone_conversion own_data evaluation attention",
+    "Videos and captions": "real_video",
+    "Super-resolution and interpolation": "pictures tad_sr interpolation",
     "Federated learning": "non_iid continual adaptation codecs aggregation simulate published published_board",
     "Privacy and attacks": "private_accuracy privacy private_workers byzantine decoder_fuzz",
     "The chip": "paper_chip chip_model",
-    "Speed": "train_step preset_step inference backbone_speed kernels predict round_overhead",
+    "Speed": "train_step preset_step inference backbone_speed kernels round_overhead",
     "Other libraries": "interoperability snn_libraries from_ann",
-    "Deployment": "deploy board monitor chaos soak idle maintenance upgrade",
+    "Deployment": "deploy board monitor chaos soak maintenance upgrade",
 }
 """The benchmarks of each chapter, in order. A part, such as `board.port`, follows its benchmark."""
 

@@ -13,15 +13,17 @@ import numpy as np
 import torch
 from safetensors import safe_open
 
-from benchmarks.super_resolution import measure_layers
 from benchmarks.support.distillation import DistillationSettings, distil
+from benchmarks.support.energy import energy_ratios
 from benchmarks.support.ledger import Ledger, Row
+from neuro_engine.trace import Trace
 from workloads.super_resolution.__main__ import score_method
-from workloads.super_resolution.inference import Enlarge
+from workloads.super_resolution.inference import Enlarge, enlarge_image
 from workloads.super_resolution.losses import LossWeights
+from workloads.super_resolution.model import Student, student_input
 from workloads.super_resolution.photo_student import load_student
 from workloads.super_resolution.photos import images
-from workloads.super_resolution.photos.patches import make_latent_pairs
+from workloads.super_resolution.photos.patches import downsample_bicubic, make_latent_pairs
 from workloads.super_resolution.pretrained import PHOTOS, resolve_path
 from workloads.super_resolution.teacher import load_teacher
 from workloads.super_resolution.training.distillation import make_targets, multi_step_enlarger, one_step_enlarger
@@ -72,6 +74,15 @@ def measure(ledger: Ledger, sets: Mapping[str, list[images.Image]], album: Patch
     ledger.once(
         {"variant": "energy of the spiking student", "seed": 0}, lambda: measure_layers(student, student.shape["steps"])
     )
+
+
+def measure_layers(model: Student, steps: int) -> Row:
+    """Firing rate of each layer, and its modelled energy relative to a layer with real values, in one time step."""
+    trace = Trace()
+    y = images.generate_leaves(0, 1, 64)
+    with model.recording(trace), torch.no_grad():
+        enlarge_image(lambda noise, y: model(student_input(noise, y, steps)), downsample_bicubic(y))
+    return energy_ratios(trace, steps)
 
 
 def _training() -> Row:

@@ -1,20 +1,13 @@
-"""Rounds of a federation as in `neurofed run`, but in one process, and the duration of real rounds."""
+"""Rounds of a federation as in `neurofed run`, but in one process."""
 
 from __future__ import annotations
 
-import json
-import os
-import statistics
-import subprocess
-import sys
-import tempfile
 from collections.abc import Mapping
 from functools import cached_property, partial
 from typing import Any, Generic, TypeVar
 
 from torch.optim import Optimizer
 
-from benchmarks.support.ledger import Row
 from neuro_engine.network import SpikingNetwork
 from neurofed import metrics
 from neurofed.options import spec
@@ -27,10 +20,6 @@ from worker.trainer import Trainer
 from workloads.base import FederatedTask
 from workloads.task import AnyTask
 from workloads.training.parameters import state_arrays
-
-ROUND_ROW = "one round of neurofed run"
-"""Name of the row of `measure_round_wall`."""
-
 
 TaskT = TypeVar("TaskT", bound=FederatedTask | AnyTask)
 
@@ -97,13 +86,3 @@ def _correct_gradients(
     if correction:
         correction.attach(network, optimizer)
     add_proximal_term(optimizer, mu)
-
-
-def measure_round_wall(workload: str, preset: str, workers: int = 5) -> Row:
-    """Duration of a round of `neurofed run` on this machine, with evaluation: the median of the first three."""
-    with tempfile.TemporaryDirectory() as folder:
-        options = ("--workload", workload, "--preset", preset, "--workers", str(workers), "--rounds", "3")
-        command = [sys.executable, "-m", "neurofed", "run", *options, "--http", "off", "--out", folder, "--json"]
-        done = subprocess.run(command, capture_output=True, text=True, check=True)
-    walls = [view["wall_s"] for view in json.loads(done.stdout)["rounds"]]
-    return {"round_wall_s": statistics.median(walls), "cores": os.cpu_count()}

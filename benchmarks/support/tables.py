@@ -85,9 +85,6 @@ TABLES: Final[Mapping[str, Sequence[Table]]] = {
     "attention": (
         Table("CPU time of a training step, ms", "measured", ("contestant",), {"cpu_ms": ""}, "channels", show=_whole),
     ),
-    "transformer": (
-        Table("Accuracy on CIFAR-10 (JPEG)", "measured", ("network",), {"accuracy": ""}, "seed", show=units.percent),
-    ),
     "clip": (
         Table(
             "Accuracy on TrashNet",
@@ -393,16 +390,6 @@ TABLES: Final[Mapping[str, Sequence[Table]]] = {
             drawn=True,
         ),
     ),
-    "video_classification": (
-        Table(
-            "Accuracy on the test clips, mean over seeds",
-            "measured",
-            ("variant",),
-            {"accuracy": "both streams", "static": "static stream", "motion": "motion stream"},
-            show=units.percent,
-        ),
-        Table("Energy over that of an ordinary network's", "modelled", ("variant",), {"energy_ratio": "backbones"}),
-    ),
     "real_video": (
         Table(
             "TCLSTA: accuracy, mean of the seeds (95 % interval)",
@@ -483,34 +470,6 @@ TABLES: Final[Mapping[str, Sequence[Table]]] = {
                 ("clip", "captioning", {"repeated_share": "share of training captions"}),
                 ("pretrained", "captioning_pretrained", {}),
             )
-        ),
-    ),
-    "video_captioning": (
-        Table(
-            "MovingCaptions, test clips: means over seeds",
-            "measured",
-            ("variant",),
-            {
-                "bleu-4": "BLEU-4",
-                "cider": "CIDEr-D",
-                "detail/object": "object named",
-                "detail/action": "action named",
-                "detail/relation": "relation named",
-                "detail/compositional/cider": "CIDEr-D, unseen pairs",
-            },
-            show=_hundredths,
-        ),
-        Table(
-            "Links of real tubes that keep to the right person",
-            "measured",
-            ("variant",),
-            {
-                "boxes_forward": "boxes, forward",
-                "boxes_backward": "boxes, backward",
-                "appearance_forward": "with looks, forward",
-                "appearance_backward": "with looks, backward",
-            },
-            show=units.percent,
         ),
     ),
     "pictures": (
@@ -655,15 +614,6 @@ TABLES: Final[Mapping[str, Sequence[Table]]] = {
             across="measure",
             spread=("low", "high"),
         ),
-    ),
-    "super_resolution": (
-        Table(
-            "Set5, x4, clean bicubic protocol: means over images and seeds",
-            "measured",
-            ("variant",),
-            {"psnr-db": "PSNR, dB", "ssim": "SSIM", "gmsd": "GMSD (0 is best)", "hf-ratio": "high frequencies (1 is)"},
-        ),
-        Table("Energy over that of an ordinary network's", "modelled", ("variant",), {"energy_ratio": "student"}),
     ),
     "adaptation": (
         *(

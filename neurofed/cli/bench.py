@@ -17,6 +17,16 @@ from neurofed.errors import MachineError, UnknownNameError, nearest
 
 _ROOT = Path(__file__).resolve().parents[2]
 _NOT_BENCHMARKS = {"report", "support"}
+_SUCCESSORS = {
+    "idle": "monitor",
+    "predict": "inference",
+    "start": "main_job",
+    "super_resolution": "pictures.federation",
+    "transformer": "attention",
+    "video_captioning": "real_video",
+    "video_classification": "real_video",
+}
+"""The benchmark that runs in place of each retired one."""
 
 
 @click.command()
@@ -35,6 +45,7 @@ def bench(names: tuple[str, ...], quick: bool, as_json: bool) -> None:
             f"the package installed in {_ROOT} has no benchmarks; "
             "clone the repository, then run `make run` and `.venv/bin/neurofed bench` in it"
         )
+    names = _replace_retired(names)
     known = {module.name for module in pkgutil.iter_modules([str(folder)])} - _NOT_BENCHMARKS
     if unknown := next((name for name in names if name.partition(".")[0] not in known), None):
         raise UnknownNameError(f"unknown benchmark {unknown!r}: {nearest(unknown, known)}")
@@ -50,6 +61,20 @@ def bench(names: tuple[str, ...], quick: bool, as_json: bool) -> None:
         click.echo(json.dumps(results))
     if failed:
         raise MachineError(f"these benchmarks failed: {', '.join(failed)}; run `python -m benchmarks.NAME` to see why")
+
+
+def _replace_retired(names: tuple[str, ...]) -> tuple[str, ...]:
+    """Replace retired benchmarks by their successors, with a note on stderr. No successor is added twice."""
+    chosen: list[str] = []
+    for name in names:
+        successor = _SUCCESSORS.get(name)
+        if successor is None:
+            chosen.append(name)
+            continue
+        click.echo(f"The benchmark {name} is retired. Running its successor, {successor}.", err=True)
+        if successor not in (*names, *chosen):
+            chosen.append(successor)
+    return tuple(chosen)
 
 
 def _run_benchmark(name: str, quick: bool, verbose: bool) -> dict[str, Any] | None:

@@ -122,3 +122,26 @@ def test_bench_knows_every_benchmark_with_results_and_no_shared_part(monkeypatch
     result = CliRunner().invoke(cli, ["bench", "--json", *names])
     assert json.loads(result.output) == [{"name": name} for name in names]
     assert isinstance(CliRunner().invoke(cli, ["bench", "support"]).exception, UnknownNameError)
+
+
+@pytest.mark.parametrize(
+    ("retired", "successor"),
+    [
+        (["start"], "main_job"),
+        (["predict"], "inference"),
+        (["idle"], "monitor"),
+        (["transformer"], "attention"),
+        (["super_resolution"], "pictures.federation"),
+        (["video_classification", "video_captioning"], "real_video"),
+    ],
+)
+def test_bench_runs_the_successor_of_retired_benchmarks_once(
+    retired: list[str], successor: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(bench, "_run_benchmark", lambda name, *_, **__: {"name": name})
+    assert (report.HERE / "results" / f"{successor}.json").is_file()
+    notes = [f"The benchmark {name} is retired. Running its successor, {successor}." for name in retired]
+    for names in (retired, [*retired, successor]):
+        result = CliRunner().invoke(cli, ["bench", "--json", *names])
+        assert json.loads(result.stdout) == [{"name": successor}]
+        assert result.stderr.splitlines() == notes

@@ -9,17 +9,19 @@ import pytest
 import torch
 from safetensors import safe_open
 
+from benchmarks.support.common import data_folder
 from benchmarks.support.distillation import DistillationSettings, distil
 from neurofed.errors import ConfigError
-from workloads.super_resolution.__main__ import main
+from workloads.super_resolution.__main__ import main, score_method
 from workloads.super_resolution.diffusion import sample_one_step
 from workloads.super_resolution.losses import LossWeights, regression_loss
 from workloads.super_resolution.networks.unet import UNet
-from workloads.super_resolution.photos.images import generate_leaves
+from workloads.super_resolution.photos.images import generate_leaves, iter_folder
 from workloads.super_resolution.teacher import load_teacher
 from workloads.super_resolution.training.distillation import make_targets, multi_step_enlarger, one_step_enlarger
 from workloads.super_resolution.training.small_teacher import SmallTeacherRecipe, SmallTeacherTrainer, make_patch_pool
 
+SET5 = data_folder() / "sr" / "Set5"
 SHORT = SmallTeacherRecipe(steps=6, batch=4, patches=8, leaves=8, size=16, width=8, warm_up=2, seed=3)
 
 
@@ -90,6 +92,14 @@ def test_distillation_makes_one_call_of_many(teacher: UNet) -> None:
     calls.clear()
     multi_step_enlarger(teacher)(noise, y[:1])
     assert len(calls) == teacher.process.steps
+
+
+@pytest.mark.skipif(not SET5.is_dir(), reason="needs the images of Set5 in NEUROFED_DATA")
+def test_the_shipped_small_teacher_beats_bicubic_on_crops_of_set5() -> None:
+    crops = [image[96:160, 96:160] for _, image in iter_folder(SET5)]
+    teacher = score_method(multi_step_enlarger(load_teacher()), crops)
+    bicubic = score_method(None, crops)
+    assert teacher["psnr-db"] >= bicubic["psnr-db"] + 0.5
 
 
 def test_every_term_can_be_distilled_with(teacher: UNet) -> None:

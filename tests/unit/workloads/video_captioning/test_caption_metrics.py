@@ -6,7 +6,6 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from benchmarks.video_captioning import score_shuffled
 from workloads.video_captioning.text.meteor import align, meteor, stem
 from workloads.video_captioning.text.ngrams import (
     CaptionCorpus,
@@ -17,7 +16,7 @@ from workloads.video_captioning.text.ngrams import (
     count_ngrams,
     rouge_l,
 )
-from workloads.video_captioning.text.scores import find_best_constant
+from workloads.video_captioning.text.scores import find_best_constant, score_captions
 
 CAPTION = st.lists(
     st.sampled_from(["a", "man", "cat", "is", "playing", "plays", "the", "dog"]), min_size=1, max_size=7
@@ -114,10 +113,11 @@ def test_clips_without_references_are_refused():
 
 
 def test_the_best_constant_is_that_of_the_most_cider():
-    import numpy as np
-
     references = [[w("a cat runs")], [w("a cat runs")], [w("a dog sits")]]
     taught = [w("a dog sits"), w("a cat runs"), w("a cat runs")]
     assert find_best_constant(taught, references)[0] == w("a cat runs")
-    others = score_shuffled([[w("x y")], [w("z q")]], np.random.default_rng(0))
+
+
+def test_captions_of_other_videos_score_zero():
+    others = score_captions(CaptionCorpus([w("z q"), w("x y")], [[w("x y")], [w("z q")]]))
     assert others["cider"] == others["bleu-4"] == 0

@@ -1,13 +1,15 @@
 """The temporal graph: what regions have in common, orientation, and real tubes of people."""
 
 import functools
+import gzip
+import json
 
 import numpy as np
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from benchmarks.video_captioning import DATA, tubes
+from benchmarks.support.common import data_folder
 from workloads.video_captioning.graph import (
     CHAIN_BOX_SCALE,
     SimilarityWeights,
@@ -18,8 +20,28 @@ from workloads.video_captioning.graph import (
     scale_boxes,
 )
 
-TUBES = functools.cache(lambda: list(tubes()))
+DATA = data_folder() / "video"
+TUBES = functools.cache(lambda: list(read_tubes()))
 """Real tubes of people, read once."""
+
+
+def read_tubes(frames=20):
+    """Real boxes of people, 2 pixels off, noisy appearance and identities, in random order in each frame."""
+    rng = np.random.default_rng(0)
+    path = DATA / "ucf24_boxes" / "annotations.json.gz"
+    for clip in json.loads(gzip.decompress(path.read_bytes())).values():
+        people = clip["annotations"]
+        first, last = max(a["sf"] for a in people), min(a["ef"] for a in people)
+        if len(people) < 2 or last - first < 20:
+            continue
+        boxes = np.stack([np.asarray(a["boxes"], float)[first - a["sf"] : last - a["sf"]] for a in people][:5], 1)
+        boxes = boxes[np.linspace(0, len(boxes) - 1, frames).astype(int)]
+        boxes += rng.normal(0, 2, boxes.shape)
+        boxes[..., 2:] = boxes[..., :2] + np.clip(boxes[..., 2:], 4, None)
+        looks = rng.normal(size=(boxes.shape[1], 16)) + rng.normal(0, 0.9, (*boxes.shape[:2], 16))
+        order = np.stack([rng.permutation(boxes.shape[1]) for _ in range(frames)])
+        mixed = [np.take_along_axis(part, order[..., None], 1).astype(np.float32) for part in (boxes, looks)]
+        yield mixed[0], mixed[1], order
 
 
 def box(*sides):
