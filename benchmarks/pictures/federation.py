@@ -26,9 +26,10 @@ import torch
 
 import neurofed
 from benchmarks.pictures import domains
+from benchmarks.pictures.options import parse_options
 from benchmarks.pictures.shipped import DEGRADATIONS, NOISY_JPEG
 from benchmarks.support.common import data_folder, finish, must
-from benchmarks.support.ledger import Ledger, Row, make_parser, mean_of, subtract, summarise
+from benchmarks.support.ledger import Ledger, Row, mean_of, subtract, summarise
 from neurofed.local_fleet import LocalData
 from neurofed.simulation import run as simulation
 from workloads.super_resolution import WORKLOAD
@@ -138,11 +139,7 @@ def check_targets(rows: Sequence[Row]) -> list[Row]:
 
 def main() -> None:
     """Run the benchmark."""
-    options = make_parser(__doc__)
-    options.add_argument("--seeds", type=int, default=3, help="number of seeds")
-    options.add_argument("--validation", action="store_true", help="score on the validation images")
-    options.add_argument("--set", action="append", default=[], metavar="KEY=VALUE", help="change a setting")
-    given = options.parse_args()
+    given = parse_options(__doc__)
     torch.set_num_threads(1)
     settings = {**(_QUICK_SETTINGS if given.quick else {}), **dict(pair.split("=", 1) for pair in given.set)}
     writers = {"text": domains.write_text, **({} if given.quick else {"steel": domains.write_steel})}

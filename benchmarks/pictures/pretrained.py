@@ -29,8 +29,9 @@ import torch
 import neurofed
 from benchmarks.pictures import domains
 from benchmarks.pictures.imdn_source import find_weights
+from benchmarks.pictures.options import parse_options
 from benchmarks.support.common import data_folder, finish, must
-from benchmarks.support.ledger import Ledger, Row, make_parser, mean_of, subtract, summarise
+from benchmarks.support.ledger import Ledger, Row, mean_of, subtract, summarise
 from neuro_engine.chip import Chip
 from neuro_engine.core_group import CoreGroup
 from neurofed.options.spec import DEFAULT_CHIP
@@ -150,11 +151,7 @@ def check_targets(rows: Sequence[Row]) -> list[Row]:
 
 def main() -> None:
     """Run the benchmark."""
-    options = make_parser(__doc__)
-    options.add_argument("--seeds", type=int, default=3, help="number of seeds")
-    options.add_argument("--validation", action="store_true", help="score on the validation images")
-    options.add_argument("--set", action="append", default=[], metavar="KEY=VALUE", help="change a setting")
-    given = options.parse_args()
+    given = parse_options(__doc__)
     torch.set_num_threads(1)
     ledger = Ledger.open(given.keep)
     seeds = range(1 if given.quick else given.seeds)
