@@ -16,7 +16,7 @@ from typing import Any, Final
 
 from benchmarks.support.common import format_value
 from benchmarks.support.highlights import list_costs, list_quality, list_readme_costs
-from benchmarks.support.origins import NEXT_RELEASE, list_commits, load_origins
+from benchmarks.support.origins import NEXT_RELEASE, RELEASES, list_commits, load_origins
 from benchmarks.support.result_table import Table
 from benchmarks.support.tables import TABLES
 from neurofed.report import tables as html
@@ -28,9 +28,9 @@ HERE: Final = Path(__file__).parent
 README: Final = HERE.parent / "README.md"
 PAGE: Final = HERE.parent / "build" / "benchmarks.html"
 _ABOUT: Final = (
-    "Every aim that was set for a benchmark is here, met or MISSED. What comes from the model of a chip or of a "
-    "GPU is modelled; all else was measured or counted on the machine that is named. It did other work besides: times "
-    "vary, ratios less so."
+    "Figures from the model of a chip or GPU are modelled. All others were measured or counted on the named machine. "
+    "It also ran other jobs, so times vary more than their ratios. Each aim is marked as met or MISSED. "
+    '"Before" a commit means that this commit stored the result, and that the measured commit is not in the history.'
 )
 _REPEAT: Final = "[Repeat the benchmarks](../docs/how-to/repeat-the-benchmarks.md) lists the data sets."
 
@@ -47,6 +47,9 @@ SUBJECTS: Final[Mapping[str, str]] = {
     "Deployment": "deploy board monitor chaos soak maintenance upgrade",
 }
 """The benchmarks of each chapter, in order. A part, such as `board.port`, follows its benchmark."""
+
+_PASS_OR_FAIL: Final = ("board", "decoder_fuzz", "maintenance", "upgrade")
+"""Benchmarks that get one line, and a table only for the aims that they missed."""
 
 Result = Mapping[str, Any]
 
@@ -85,19 +88,27 @@ def render_markdown(found: Sequence[Result]) -> str:
             ]
             for r in results
         ]
-    lines += _table(["benchmark", "what it asks", "version", "date"], rows)
+    lines += _table(["benchmark", "subject", "version", "date"], rows)
     for subject, results in chapters:
         lines += ["", f"## {subject}", *(line for result in results for line in _render_result(result))]
     return "\n".join(lines) + "\n"
 
 
+def _is_pass_or_fail(result: Result) -> bool:
+    return result["name"].partition(".")[0] in _PASS_OR_FAIL
+
+
 def _render_result(result: Result) -> list[str]:
     name = result["name"]
     about = f"{_read_summary(name)} `python -m benchmarks.{name}`, [all rows](results/{name}.json)."
-    lines = ["", f"### {name}", "", about, "", _provenance(result)]
+    lines = ["", f"### {name}", ""]
+    if _is_pass_or_fail(result):
+        lines += [f"**Aims met: {_score(result)}.** {about}"]
+    else:
+        lines += [about, "", _provenance(result)]
     for table in TABLES.get(name, ()):
         columns, cells = _grid(table, result)
-        lines += ["", f"**{table.title}** ({table.source})", "", *_table(["", *columns], cells)]
+        lines += ["", f"**{table.title}** ({table.source})", "", *_table(["", *map(_name_releases, columns)], cells)]
     if aims := _aims(result):
         lines += ["", *_table(["aim", "", "got", ""], aims)]
     return lines
@@ -137,18 +148,19 @@ def _section(result: Result) -> str:
         [escape(name), escape(limit), escape(got), f'<span class="state {_STATES[verdict]}">{verdict}</span>']
         for name, limit, got, verdict in _aims(result)
     ]
-    parts = [html.render_table([("aim", ""), ("", ""), ("got", ""), ("", "")], rows)]
+    parts = [html.render_table([("aim", ""), ("", ""), ("got", ""), ("", "")], rows)] if rows else []
     drawings = []
     for table in TABLES.get(result["name"], ()):
         columns, cells = _grid(table, result)
         drawings += list(_draw_charts(table, columns, result)) if table.drawn else []
         escaped = [list(map(escape, row)) for row in cells]
-        head = [("", ""), *((column, table.source) for column in columns)]
+        head = [("", ""), *((_name_releases(column), table.source) for column in columns)]
         parts.append(
             f"<details open><summary>{escape(table.title)}</summary>{html.render_table(head, escaped)}</details>"
         )
     about = f"{_read_summary(result['name']).replace('`', '')} {_provenance(result)}"
-    return render_section(f"{result['name']}: {_score(result)} met", about, drawings, "".join(parts))
+    title = f"{result['name']}: {_score(result)} met" if result["must"] else result["name"]
+    return render_section(title, about, drawings, "".join(parts))
 
 
 _STATES: Final = {"met": "completed", "MISSED": "failed"}
@@ -173,13 +185,21 @@ def _grid(table: Table, result: Result) -> tuple[list[str], list[list[str]]]:
 def _aims(result: Result) -> list[list[str]]:
     return [
         [
-            entry["name"],
+            _name_releases(entry["name"]),
             f"{entry['op']} {format_value(entry['limit'])}",
             "not measured" if entry["value"] is None else format_value(entry["value"]),
             "met" if entry["met"] else "MISSED",
         ]
         for entry in result["must"]
+        if not (entry["met"] and _is_pass_or_fail(result))
     ]
+
+
+def _name_releases(label: str) -> str:
+    """Name the code that a label refers to by its version."""
+    for version, commit in RELEASES.items():
+        label = label.replace(commit, f"version {version}")
+    return "the measured commit" if label == "today" else label
 
 
 def _score(result: Result) -> str:

@@ -392,6 +392,25 @@ TABLES: Final[Mapping[str, Sequence[Table]]] = {
     ),
     "real_video": (
         Table(
+            "Gestures of MSR Action3D: `fine-tuned`, its baselines and simulated disturbances, mean of the seeds",
+            "measured",
+            ("gestures", "seeds"),
+            {"accuracy": "accuracy"},
+            show=units.percent,
+        ),
+        Table(
+            "Accuracy of `fused` and of the two models that it contains, mean of the seeds",
+            "measured",
+            ("fusion_on", "seeds"),
+            {
+                "fused": "fused",
+                "round_0": "fused, round 0",
+                "fine-tuned": "motion stream (fine-tuned)",
+                "pretrained": "frozen streams (pretrained)",
+            },
+            show=units.percent,
+        ),
+        Table(
             "TCLSTA: accuracy, mean of the seeds (95 % interval)",
             "measured",
             ("set",),
@@ -481,50 +500,6 @@ TABLES: Final[Mapping[str, Sequence[Table]]] = {
             {"mean_gain_db": "mean", "median_gain_db": "median", "least_gain_db": "worst photo"},
         ),
     ),
-    "board.alerts": (
-        Table(
-            "Faults of a standing run: 1 if the check has passed",
-            "counted",
-            ("fault",),
-            {
-                "page_raises": "page raises",
-                "page_clears": "page clears",
-                "prometheus_raises_and_clears": "Prometheus does both",
-                "trains_afterwards": "trains afterwards",
-            },
-        ),
-    ),
-    "board.certificates": (
-        Table(
-            "Predictions through ten lifetimes of certificates",
-            "counted",
-            ("worker",),
-            {"predictions": "asked", "failed": "failed", "certificates": "certificates shown"},
-        ),
-    ),
-    "board.camera": (
-        Table(
-            "20 minutes of stream while training: delay, s, and memory, MiB",
-            "measured",
-            ("process",),
-            {
-                "answers": "answers",
-                "models": "models",
-                "delay_s": "median delay",
-                "max_delay_s": "longest",
-                "delay_growth_s": "its growth",
-                "memory_mib": "memory",
-                "memory_growth_mib": "growth of memory",
-            },
-        ),
-        Table(
-            "Restarts",
-            "counted",
-            ("restarted",),
-            {"restarts": "restarts", "recoveries": "recoveries", "slowest_recovery_s": "slowest, s"},
-        ),
-    ),
-    "board.port": (Table("Requests that are answered, %", "counted", ("variant",), {"answered_percent": "answered"}),),
     "pictures.shipped": (
         Table(
             "Y-PSNR and its gain over bicubic, dB",

@@ -12,6 +12,7 @@ import pytest
 from click.testing import CliRunner
 
 from benchmarks import report
+from benchmarks.support.common import must
 from benchmarks.support.origins import find_origin, list_commits
 from benchmarks.support.result_table import Table
 from benchmarks.support.tables import TABLES
@@ -41,6 +42,27 @@ def test_every_missed_aim_is_in_the_report_and_on_the_page() -> None:
     assert missed > 0
     assert len(re.findall(r"\| MISSED \|$", report.render_markdown(found), re.MULTILINE)) == missed
     assert report.render_html(found).count(">MISSED</span>") == missed
+
+
+def test_a_pass_or_fail_benchmark_has_one_line_and_shows_only_missed_aims() -> None:
+    found = report.load_results()
+    upgrade = next(result for result in found if result["name"] == "upgrade")
+
+    def render_lines() -> list[str]:
+        section = report.render_markdown(found).partition("### upgrade\n")[2]
+        return section.partition("\n#")[0].strip().splitlines()
+
+    upgrade["must"][:] = [must("boards", 5, ">=", 5)]
+    (line,) = render_lines()
+    assert line.startswith("**Aims met: 1 of 1.**")
+    upgrade["must"].append(must("rounds", None, "==", 400))
+    assert render_lines()[4:] == ["| rounds | == 400 | not measured | MISSED |"]
+
+
+def test_the_report_and_the_page_have_no_empty_table() -> None:
+    found = report.load_results()
+    assert not re.search(r"--- \|\n(?!\|)", report.render_markdown(found))
+    assert "<tbody></tbody>" not in report.render_html(found)
 
 
 def test_every_table_has_rows() -> None:
