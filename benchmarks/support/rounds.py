@@ -36,13 +36,12 @@ class LocalFederation(Generic[TaskT]):
         task: the run's task, which builds and evaluates the model.
         rounds: the number of rounds.
         workers: the number of partitions of the training set.
-        trace: whether the workers count operations.
     """
 
-    def __init__(self, run: RunSpec, task: TaskT, rounds: int, workers: int, *, trace: bool = False) -> None:
+    def __init__(self, run: RunSpec, task: TaskT, rounds: int, workers: int) -> None:
         complete = spec.default_spec()
         complete.MergeFrom(run)
-        complete.trace = trace
+        complete.trace = False
         self.trainer = Trainer(spec.to_run_config(complete), complete.chip)
         self.task, self.rounds, self.workers = task, rounds, workers
 
