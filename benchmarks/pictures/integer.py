@@ -1,4 +1,4 @@
-"""The networks with integer spikes beside one with single spikes: quality, CPU time, memory and modelled energy.
+"""The networks with integer spikes beside those with single spikes: quality, CPU time, memory and modelled energy.
 
 Quality is measured as in `pictures.shipped`. The fast networks were trained once; the seeds are those of the noise.
 Neither Set5 nor the last 50 photos of BSD200 chose anything of them.
