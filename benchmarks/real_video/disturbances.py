@@ -154,6 +154,7 @@ class Disturbance(NamedTuple):
 DISTURBANCES = {
     "noise": Disturbance([add_noise], 0.05),
     "background": Disturbance([add_background], 0.05),
+    "changing light": Disturbance([change_light], 0.05),
     "changing light, before a background": Disturbance([add_background, change_light], 0.05),
     "8 frames a second": Disturbance([], 0.05, rate=8),
     "25 frames a second": Disturbance([], 0.05, rate=25),
