@@ -17,6 +17,7 @@ from neurofed.errors import MachineError, UnknownNameError, nearest
 
 _ROOT = Path(__file__).resolve().parents[2]
 _NOT_BENCHMARKS = {"report", "support"}
+_NEED_FOLDERS = ("pictures", "tad_sr")
 _SUCCESSORS = {
     "idle": "monitor",
     "predict": "inference",
@@ -51,7 +52,7 @@ def bench(names: tuple[str, ...], quick: bool, as_json: bool) -> None:
         raise UnknownNameError(f"unknown benchmark {unknown!r}: {nearest(unknown, known)}")
     results: list[dict[str, Any]] = []
     failed = []
-    for name in names or sorted(path.stem for path in (folder / "results").glob("*.json")):
+    for name in names or _list_reported(folder):
         result = _run_benchmark(name, quick, verbose=not as_json)
         if result is None:
             failed.append(name)
@@ -61,6 +62,13 @@ def bench(names: tuple[str, ...], quick: bool, as_json: bool) -> None:
         click.echo(json.dumps(results))
     if failed:
         raise MachineError(f"these benchmarks failed: {', '.join(failed)}; run `python -m benchmarks.NAME` to see why")
+
+
+def _list_reported(folder: Path) -> list[str]:
+    """The benchmarks of the report that need no options. A note on stderr names the others."""
+    for name in _NEED_FOLDERS:
+        click.echo(f"Skipping {name}, which needs folders: see `python -m benchmarks.{name} --help`.", err=True)
+    return sorted(path.stem for path in (folder / "results").glob("*.json") if path.stem not in _NEED_FOLDERS)
 
 
 def _replace_retired(names: tuple[str, ...]) -> tuple[str, ...]:

@@ -167,3 +167,14 @@ def test_bench_runs_the_successor_of_retired_benchmarks_once(
         result = CliRunner().invoke(cli, ["bench", "--json", *names])
         assert json.loads(result.stdout) == [{"name": successor}]
         assert result.stderr.splitlines() == notes
+
+
+def test_bench_without_names_says_which_benchmarks_need_options(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(bench, "_run_benchmark", lambda name, *_, **__: {"name": name})
+    result = CliRunner().invoke(cli, ["bench", "--json"])
+    ran = {one["name"] for one in json.loads(result.stdout)}
+    with_options = {
+        path.parent.name for path in report.HERE.glob("*/__main__.py") if "required=True" in path.read_text()
+    }
+    assert {path.stem for path in report.HERE.glob("results/*.json")} - ran == with_options
+    assert all(f"Skipping {name}," in result.stderr for name in with_options)
