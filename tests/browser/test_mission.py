@@ -130,6 +130,9 @@ def test_a_run_from_the_page_shows_samples_and_cost_and_gives_a_model(
     page.locator("#run-state").filter(has_text="completed").wait_for()
     page.locator("#samples img").first.scroll_into_view_if_needed()
     page.wait_for_function("document.querySelector('#samples img').naturalWidth > 0")
+    if workload == "super-resolution":
+        assert page.locator("#quality-title").inner_text() == "PSNR in dB"
+        page.wait_for_function("document.querySelector('#samples img').width >= 380")
     page.get_by_text("The chips in detail").click()
     page.locator("#energy", has_text=re.compile(r"\d\s.?J")).wait_for()
 

@@ -51,3 +51,7 @@ export const quality = (name) => (isFraction(name) ? (value) => percent(value) :
 export const onAxis = (name) => (isFraction(name) ? (value, apart) => percent(value, Number.isInteger(Number((100 * apart).toFixed(3))) ? 0 : 1) : (value) => String(Number(value.toPrecision(4))));
 /** The limits of an axis, and its smallest range, because an accuracy always varies by a few points. */
 export const scaleOf = (name) => (isFraction(name) ? { least: 0.1, limits: [0, 1] } : {});
+
+const TITLES = new Map([["psnr-db", "PSNR in dB"], ["cider", "CIDEr-D"]]);
+/** The heading of a metric's chart. */
+export const titleOf = (name) => TITLES.get(name) ?? name[0].toUpperCase() + name.slice(1);

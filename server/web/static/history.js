@@ -4,7 +4,7 @@ import { ofRun } from "./api.js";
 import { get } from "./shared/requests.js";
 import { Chart } from "./charts.js";
 import { at, h, redraw, text } from "./shared/dom.js";
-import { amount, bytes, day, duration, joules, MISSING, number, onAxis, percent, quality, scaleOf } from "./shared/format.js";
+import { amount, bytes, day, duration, joules, MISSING, number, onAxis, percent, quality, scaleOf, titleOf } from "./shared/format.js";
 import { conditionOf, entryOf, isEndless } from "./own.js";
 import { byFirst, rangeOf, summed } from "./state.js";
 
@@ -71,7 +71,7 @@ export async function compare() {
   const headline = runs[0].run.headline, numbers = [...new Set(runs.flatMap((run) => run.list.map((round) => round.round)))].sort((a, b) => a - b);
   at("comparison").hidden = false;
   text(at("comparison-title"), runs.map((run) => run.id).join(" and "));
-  text(at("compare-quality-title"), headline[0].toUpperCase() + headline.slice(1));
+  text(at("compare-quality-title"), titleOf(headline));
   charts?.forEach((chart) => chart.close());
   const series = runs.map((run, i) => ({ label: run.id, colour: `c${i}`, dash: i ? [6, 4] : undefined }));
   charts = [

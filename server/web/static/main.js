@@ -7,7 +7,7 @@ import { drawClasses, drawWarnings } from "./classes.js";
 import { drawCosts } from "./cost.js";
 import { drawAttention, drawBoards } from "./boards.js";
 import { at, h, redraw, show, text } from "./shared/dom.js";
-import { amount, BALANCED, duration, number, onAxis, quality, scaleOf } from "./shared/format.js";
+import { amount, BALANCED, duration, number, onAxis, quality, scaleOf, titleOf } from "./shared/format.js";
 import { compare, drawRuns } from "./history.js";
 import { offerInvitation } from "./invite.js";
 import { drawLog, redrawLog } from "./log.js";
@@ -61,7 +61,7 @@ function soon() {
 
 /** The charts of quality and loss. by: where the model is evaluated if the workers' scores are known, else "". */
 function makeCharts(name, shown, by, balanced, references) {
-  text(at("quality-title"), name[0].toUpperCase() + name.slice(1));
+  text(at("quality-title"), titleOf(name));
   charts?.quality.close();
   charts?.loss.close();
   const where = by === "workers" ? "the workers’ held-out examples" : "the test set", label = { workers: "mean of the workers", aggregator: "test set" }[by] ?? "global model";
@@ -124,11 +124,16 @@ function times(run, done, planned, steps) {
   return [state.over ? `took ${duration(spent)}` : `${duration(spent)} so far`, mean === null ? "" : `${duration(mean)} per round`, left ? `about ${duration(left)} left` : ""].filter(Boolean).join(" · ");
 }
 
+/** Several crops side by side need a wider column than a photo. */
+function markStrip({ target: image }) {
+  image.classList.toggle("strip", image.naturalWidth >= 3 * image.naturalHeight);
+}
+
 function drawSamples(run) {
   show(at("samples-panel"), run.samples.length > 0);
   text(at("samples-words"), run.samples.length ? `of the test set, round ${run.samples_round}` : "");
   redraw(at("samples"), [run.run_id, run.samples], () => run.samples.map((sample) => h("figure", {},
-    h("img", { src: ofRun(run.run_id, `samples/${encodeURIComponent(sample.file.split("/").pop())}`), alt: sample.caption }),
+    h("img", { src: ofRun(run.run_id, `samples/${encodeURIComponent(sample.file.split("/").pop())}`), alt: sample.caption, onload: markStrip }),
     h("figcaption", {}, sample.caption))));
 }
 
