@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from benchmarks.support.common import format_value
-from benchmarks.support.highlights import list_costs, list_quality, list_readme_costs
+from benchmarks.support.highlights import list_costs, list_quality, list_readme_costs, list_readme_quality
 from benchmarks.support.origins import NEXT_RELEASE, RELEASES, list_commits, load_origins
 from benchmarks.support.result_table import Table
 from benchmarks.support.tables import TABLES
@@ -127,7 +127,8 @@ def render_highlights(found: Sequence[Result]) -> str:
     """The README's tables: quality on real data, then energy and speed."""
     by_name = {result["name"]: result for result in found}
     quality = [
-        [f"[{one.subject}]({one.page})", one.spikes, one.ours, one.peer, one.theirs] for one in list_quality(by_name)
+        [f"[{one.subject}]({one.page})", one.spikes, one.ours, one.peer, one.theirs]
+        for one in list_readme_quality(by_name)
     ]
     costs = [
         [f"[{one.subject}](benchmarks/report.md#{one.benchmark})", one.ours, one.peer, one.theirs]

@@ -30,31 +30,52 @@ class Highlight(NamedTuple):
 
 def list_quality(results: Results) -> list[Highlight]:
     """A score for each task."""
-    rows = (_describe_videos, _describe_signs, _describe_fine_tuning, _describe_photos)
+    return [*list_readme_quality(results), _describe_photos(results)]
+
+
+def list_readme_quality(results: Results) -> list[Highlight]:
+    """The scores of the tasks in which all layers train on the chip."""
+    rows = (_describe_gestures, _describe_super_resolution, _describe_signs, _describe_fine_tuning)
     return [describe(results) for describe in rows]
 
 
 def list_readme_costs(results: Results) -> list[Highlight]:
     """An energy, and the speeds of training and prediction."""
-    return [_describe_energy(results), _describe_step(results), _describe_prediction(results)]
+    return [_describe_energy(results), _describe_tuning_step(results), _describe_prediction(results)]
 
 
 def list_costs(results: Results) -> list[Highlight]:
-    """Those of the README, and the speeds of backbones and simulations."""
-    return [*list_readme_costs(results), _describe_backbone(results), *_describe_simulation(results)]
+    """Those of the README, and the speeds of other networks, backbones and simulations."""
+    others = [_describe_step(results), _describe_backbone(results), *_describe_simulation(results)]
+    return [*list_readme_costs(results), *others]
 
 
-def _describe_videos(results: Results) -> Highlight:
-    ours = _find_row(results, "real_video", "accuracy", set="weizmann9", mean_of="pretrained")
-    central = _find_row(results, "real_video", "accuracy", set="weizmann9", variant="baseline")
+def _describe_gestures(results: Results) -> Highlight:
+    ours = _find_row(results, "real_video", "accuracy", gestures="fine-tuned")
+    alone = _find_row(results, "real_video", "accuracy", gestures="best worker alone")
     return Highlight(
         "real_video",
-        "nine actions in videos, frozen backbone",
+        "20 gestures in videos (MSR Action3D)",
         _format_percent(ours["accuracy"]),
-        "central ridge regression on ReLU features",
-        _format_percent(central["accuracy"]),
+        "best worker alone",
+        _format_percent(alone["accuracy"]),
         "integer",
-        "docs/explanation/workload-tclsta.md",
+        "docs/explanation/motion-stream.md",
+    )
+
+
+def _describe_super_resolution(results: Results) -> Highlight:
+    ours = _find_row(results, "pictures.pretrained", "domain_db", variant="text, five workers")
+    rows = results["pictures.pretrained"]["rows"]
+    alone_db = max(row["domain_db"] for row in rows if row["variant"].startswith("text, worker"))
+    return Highlight(
+        "pictures.pretrained",
+        "super-resolution of rendered text, x4 (PSNR)",
+        f"{ours['domain_db']:.1f} dB",
+        "best worker alone",
+        f"{alone_db:.1f} dB",
+        "integer",
+        "docs/explanation/workload-super-resolution.md",
     )
 
 
@@ -74,13 +95,13 @@ def _describe_signs(results: Results) -> Highlight:
 
 def _describe_fine_tuning(results: Results) -> Highlight:
     tuned = _find_row(results, "fine_tuning", "accuracy", mean_of="fine-tuned", set="blood")
-    frozen = _find_row(results, "fine_tuning", "accuracy", mean_of="pretrained", set="blood")
+    relu = _find_row(results, "fine_tuning", "accuracy", mean_of="ReLU ResNet, FedAvg", set="blood")
     return Highlight(
         "fine_tuning",
-        "blood cells, fine-tuned",
+        "blood cells",
         _format_percent(tuned["accuracy"]),
-        "frozen backbone",
-        _format_percent(frozen["accuracy"]),
+        "FedAvg on the ReLU network",
+        _format_percent(relu["accuracy"]),
         "integer",
         "docs/explanation/workload-image-classification.md#fine-tune-the-backbone-on-the-chip",
     )
@@ -104,11 +125,16 @@ def _describe_energy(results: Results) -> Highlight:
     row = _find_row(results, "pretrained", "spikes_j_modelled", chip="core32_28nm", batch=1)
     return Highlight(
         "pretrained",
-        "energy of ResNet-18 for one photo, modelled on the paper's chip `core32_28nm`",
+        "modelled energy of ResNet-18 for one image, on the chip `core32_28nm`",
         units.energy(row["spikes_j_modelled"]),
         "ReLUs, with multipliers",
         units.energy(row["relu_j_modelled"]),
     )
+
+
+def _describe_tuning_step(results: Results) -> Highlight:
+    row = _find_row(results, "preset_step", "our_speed", net="fine-tuned", contestant="torch")
+    return _compare_speed(results, "preset_step", "a fine-tuning step", [row["our_speed"]], "ReLUs in torch")
 
 
 def _describe_step(results: Results) -> Highlight:
@@ -121,8 +147,8 @@ def _describe_step(results: Results) -> Highlight:
 
 def _describe_prediction(results: Results) -> Highlight:
     ratios = [row["with_cost_over_onnx"] for row in results["inference"]["rows"]]
-    subject = f"a prediction of {len(ratios)} networks, with its cost"
-    return _compare_speed(results, "inference", subject, ratios, "the same in ONNX Runtime")
+    subject = f"a prediction, range of {len(ratios)} networks"
+    return _compare_speed(results, "inference", subject, ratios, "ONNX Runtime")
 
 
 def _describe_backbone(results: Results) -> Highlight:
@@ -163,4 +189,4 @@ def _format_range(ratios: Sequence[float]) -> str:
 
 
 def _format_percent(fraction: float) -> str:
-    return f"{100 * fraction:.0f} %"
+    return f"{100 * fraction:.1f} %"

@@ -1,8 +1,10 @@
-"""The README's picture: the totals and the samples of a run's page, as a browser shows them.
+"""The README's picture: parts of the web page for a run on gestures and for one on text, as a browser shows them.
 
-neurofed data split photos parts        # with train/ and test/; the README credits the images
-neurofed run --data parts --run-id first
-python docs/site/picture.py runs        # needs the extras `browser` and `images`, and Chromium
+    python docs/site/picture.py GESTURE_RUNS TEXT_RUNS
+
+Each folder holds one run with test data: tclsta's `fine-tuned` on MSR Action3D, and super-resolution's `pretrained` on
+`benchmarks.pictures.domains.write_text`. The gestures have no open licence, so the picture shows none of them.
+It needs the extras `browser` and `images`, and Chromium.
 """
 
 from __future__ import annotations
@@ -11,6 +13,7 @@ import io
 import shutil
 import sys
 import tempfile
+from collections.abc import Sequence
 from pathlib import Path
 
 from PIL import Image
@@ -20,12 +23,12 @@ from neurofed.local_fleet import LocalFleet
 
 PICTURE = Path(__file__).parents[1] / "pictures" / "run.webp"
 WINDOW: ViewportSize = {"width": 1280, "height": 900}
-PARTS = ("#tiles", "#samples-panel")
+CHART, SAMPLES = "figure:has(#chart-quality)", "#samples-panel"
 GAP_PIXELS = 14
 
 
-def main(runs: Path) -> None:
-    """Write the picture of the newest run in a folder."""
+def take_screenshots(runs: Path, selectors: Sequence[str]) -> list[Image.Image]:
+    """Parts of the page of the newest run in a folder."""
     with (
         tempfile.TemporaryDirectory() as logs,
         LocalFleet("127.0.0.1:0", runs, Path(logs), (), http="0") as fleet,
@@ -36,17 +39,23 @@ def main(runs: Path) -> None:
         page.goto(fleet.url)
         page.locator("#samples img").first.wait_for()
         page.wait_for_timeout(1000)  # until the images are loaded
-        parts = [Image.open(io.BytesIO(page.locator(part).screenshot())).convert("RGB") for part in PARTS]
+        parts = [Image.open(io.BytesIO(page.locator(part).screenshot())).convert("RGB") for part in selectors]
         browser.close()
-    width = max(part.width for part in parts) + 2 * GAP_PIXELS
-    height = sum(part.height + GAP_PIXELS for part in parts) + GAP_PIXELS
-    picture = Image.new("RGB", (width, height), parts[0].getpixel((0, 0)))  # a corner has the page's colour
-    top = GAP_PIXELS
-    for part in parts:
-        picture.paste(part, (GAP_PIXELS, top))
-        top += part.height + GAP_PIXELS
+    return parts
+
+
+def main(gesture_runs: Path, text_runs: Path) -> None:
+    """Write both charts side by side, above the samples of text."""
+    (accuracy,) = take_screenshots(gesture_runs, [CHART])
+    psnr, samples = take_screenshots(text_runs, [CHART, SAMPLES])
+    samples_top = max(accuracy.height, psnr.height) + 2 * GAP_PIXELS
+    size = samples.width + 2 * GAP_PIXELS, samples_top + samples.height + GAP_PIXELS
+    picture = Image.new("RGB", size, samples.getpixel((0, 0)))  # a corner has the page's colour
+    picture.paste(accuracy, (GAP_PIXELS, GAP_PIXELS))
+    picture.paste(psnr, (picture.width - GAP_PIXELS - psnr.width, GAP_PIXELS))
+    picture.paste(samples, (GAP_PIXELS, samples_top))
     picture.save(PICTURE, quality=88)
 
 
 if __name__ == "__main__":
-    main(Path(sys.argv[1]))
+    main(Path(sys.argv[1]), Path(sys.argv[2]))
