@@ -22,6 +22,8 @@ from PIL import Image
 from support.docker import ROOT, wait_until
 from support.pi import AGGREGATOR, PATIENCE_S, EmulatedPi
 
+from benchmarks.pictures.imdn_source import find_weights
+
 pytestmark = [
     pytest.mark.e2e,
     pytest.mark.timeout(4 * PATIENCE_S),
@@ -45,7 +47,7 @@ def write_data(folder):
     """Each worker gets the videos of one person, and the quarters of one photo. The board also gets two requests."""
     real = Path(os.environ.get("NEUROFED_DATA", "NEUROFED_DATA"))
     if not real.is_dir():
-        pytest.skip("needs video/weizmann9.tar and sr/Set5 in NEUROFED_DATA")
+        pytest.skip("needs video/weizmann9.tar, sr/Set5 and sr/imdn in NEUROFED_DATA")
     with tarfile.open(real / "video/weizmann9.tar") as archive:
         clips = {member.name: archive.extractfile(member).read() for member in archive if member.isfile()}
     photos = sorted((real / "sr/Set5").glob("*.png"))
@@ -92,11 +94,11 @@ def install(pi):
     wait_until(lambda: read_unit(pi, "StatusText").startswith("joined"), "the board's worker", PATIENCE_S)
 
 
-def train(federation, data_name):
-    """One round of the preset that `submit` chooses, which fails unless all five workers send an update."""
+def train(federation, data_name, *preset_options):
+    """One round of the workload that `submit` chooses, which fails unless all five workers send an update."""
     options = ["--address", federation.address, "--tls-dir", "pki/operator", "--data", data_name, "--run-id", data_name]
     options += ["--rounds=1", "--min-workers=5", f"--round-timeout-s={PATIENCE_S}", f"--stall-timeout-s={PATIENCE_S}"]
-    submitted = federation.command("submit", *options)
+    submitted = federation.command("submit", *options, *preset_options)
     assert submitted.returncode == 0, submitted.stderr
     show_progress(submitted.stderr.strip())
     wait_until(lambda: federation.events(data_name, "run_finished"), f"the run on {data_name}", PATIENCE_S)
@@ -127,6 +129,7 @@ def predict(pi):
 
 def test_a_pi_trains_on_videos_and_photos_and_answers_after_a_power_cut(federation, tmp_path):
     write_data(tmp_path)
+    imdn = find_weights(tmp_path, quick=False)
     show_progress("building the release and the system")
     build_release(tmp_path / "pi")
     workers = [f"--worker={name}" for name in OTHERS]
@@ -141,8 +144,10 @@ def test_a_pi_trains_on_videos_and_photos_and_answers_after_a_power_cut(federati
     with EmulatedPi(tmp_path, tmp_path / "pi", int(federation.address.rpartition(":")[2])) as pi:
         check_traits(pi)
         install(pi)
-        assert train(federation, "videos") == "tclsta"
-        assert train(federation, "photos") == "super-resolution"
+        assert train(federation, "videos", "--preset=fine-tuned") == "tclsta"
+        assert (
+            train(federation, "photos", "--preset=pretrained", f"--set=workload.backbone={imdn}") == "super-resolution"
+        )
         answers = predict(pi)
         assert answers["videos"]["classes"][0]["class"] == "walk"
         assert Image.open(io.BytesIO(base64.b64decode(answers["photos"]["png"]))).size == (128, 128)
