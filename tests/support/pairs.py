@@ -31,6 +31,7 @@ _PRIVACY_SETTINGS = {"dp": _NOISE, "dp-adaptive": _NOISE, EXAMPLE_PRIVACY: {"eps
 BACKBONE_FILE = "tiny-resnet.safetensors"
 _BACKBONE = {"backbone": BACKBONE_FILE, "augment": "false", "channels": "32", "fit": "stretch", "size": "16"}
 _VIDEO_BACKBONE = {"backbone": BACKBONE_FILE, "size": "32", "rounds": str(ROUNDS), "channels": "4", "hidden": "8"}
+_FINE_TUNING = {"fine_tune": "true", "recipe": "gradual", "augment": "true"}
 FACTORS = {
     "workload": {name: {"workload": name} for name in WORKLOADS},
     "strategy": {name: {"strategy": name} for name in spec.STRATEGIES},
@@ -60,7 +61,7 @@ FACTORS = {
         "last stage, random head": {
             "settings": {**_BACKBONE, "stages": "3", "train_stages": "1", "spikes": "7", "start": "random"}
         },
-        "fine-tuned": {"settings": {**_BACKBONE, "stages": "2", "fine_tune": "true", "augment": "true", "steps": "4"}},
+        "fine-tuned": {"settings": {**_BACKBONE, **_FINE_TUNING, "stages": "2", "steps": "4"}},
     },
     "norm": {"weight": {}, "batch": {"settings": {"norm": "batch"}}},
     "balance": {
@@ -97,7 +98,7 @@ def to_run(row):
         run.settings.update({"size": "16", "channels": "4"})
     elif run.workload == "tclsta" and row["image network"] in ("fine-tuned", "fused"):
         run.preset = row["image network"]
-        for name in ("train_clips", "test_clips", "schedule", "stages", "steps", "fit", "channels"):
+        for name in ("train_clips", "test_clips", "schedule", "stages", "steps", "fit", "channels", "recipe"):
             run.settings.pop(name, None)
         run.settings.update({"frames": "3", "rounds": str(ROUNDS)})
     elif run.workload == "tclsta" and row["image network"] != "conv3":
