@@ -7,6 +7,7 @@ title is a file.
 from __future__ import annotations
 
 import contextlib
+import itertools
 import os
 import re
 import shutil
@@ -20,8 +21,11 @@ from pathlib import Path
 
 import numpy as np
 import pytest
+from support import gestures
+from support.backbones import write_tiny_resnet
 from support.browser import Look, launch_browser
 from support.common import need
+from support.docker import copy_compose_files, need_engine
 from support.gate_page import GatePage
 
 from benchmarks.support.fleet.link import Link
@@ -245,6 +249,44 @@ def find_frames(frames: Sequence[Path], traffic: bytes) -> set[Path]:
         return bool((words.take(words.searchsorted(starts), mode="clip") == starts).any()) and piece in traffic
 
     return {path for path in frames if any(map(was_sent, pieces[path]))}
+
+
+def test_gestures(reader: Reader, port: int) -> None:
+    """deploy/ci/image.sh has built the images. Their engine reaches no hub, so the backbone is a tiny file."""
+    need_engine().close()
+    write_gestures(reader.folder / "neurofed/gestures")
+    copy_compose_files(reader.folder)
+    write_tiny_resnet(reader.folder / "tiny.safetensors").chmod(0o644)
+    reader.environment |= {"COMPOSE_PROJECT_NAME": "neurofed-gestures", "NEUROFED_PAGE": f"127.0.0.1:{free_port()}"}
+    here = {
+        "$HOME": str(reader.folder),
+        "docker compose build\n": "",
+        "--wait\n": "--wait\ndocker compose cp tiny.safetensors aggregator:/cache/\n",
+        "cli submit": "cli submit --rounds 1 --set workload.backbone=/cache/tiny.safetensors --set workload.size=32",
+        "python examples/": f"python {ROOT}/examples/",
+        "8554": str(port),
+        "--top 1\n": "--top 1 | head -n 3\n",
+    }
+    try:
+        said = reader.follow(page("gestures.md", here))
+    finally:
+        reader.follow("```sh\ndocker compose --profile '*' down --volumes\n```")
+    answers = re.findall(r"(up|down) [\d.]+ %", said.partition(" showing ")[2])
+    shown = re.findall(r"showing \S+/test/(\w+)/", said)
+    assert len(answers) == 3, said
+    assert " ".join(answers) in " ".join(shown), said
+
+
+def write_gestures(folder: Path) -> None:
+    """Six people train, and one tests."""
+    need("av", "video")
+    from benchmarks.real_video.disturbances import write_grey
+
+    rng = np.random.default_rng(0)
+    for person, label, take in itertools.product(range(7), gestures.CLASSES, range(3)):
+        frames = gestures.draw_gesture(label, *rng.integers((60, 10), (100, 16)))
+        frames = np.concatenate([[frames[0]] * gestures.RATE, frames])
+        write_grey(folder / ("train" if person else "test") / label / f"person{person}/{take}.mp4", frames)
 
 
 def test_every_tutorial_is_followed() -> None:
