@@ -168,7 +168,7 @@ class Predictor:
             is_still = False
             yield VideoWindow(video, *action)
         if is_still:
-            warn_once(f"{file}: nothing moves, so there is no action; --window SECONDS answers for each window")
+            warn_once(f"{file}: found no action, because too little moves; --window SECONDS answers for each window")
 
     def _predict_windows(
         self, file: Path, windows: Iterable[VideoWindow], draw: bool, boxes: Path | None

@@ -12,6 +12,7 @@ import numpy as np
 from workloads.data.clip_paths import TimeRange
 from workloads.data.motion.change import MIN_STEP_S, ChangeMeter
 from workloads.data.opencv import import_opencv
+from workloads.data.video_stream import ROUNDING_S
 from workloads.data.videos import Bytes, Video
 
 ASSUMED_ACTION_S: Final = 3.0
@@ -32,6 +33,11 @@ _IDLE_FACTOR: Final = 2.0
 _MAX_IDLE_SHARE: Final = 0.003
 """So much of the frame may move all the time, such as leaves or a screen. More is an activity."""
 _READ_S: Final = 4.0
+_HELD_FRAMES: Final = 3
+"""A frame that is shown for longer than this number of usual frames stands for a still scene."""
+_STUTTER_CHANGES: Final = 4
+_STUTTER_STEP_S: Final = 0.19
+"""With this step, a recording of 3 to 5 frames a second shows each frame at most twice, whatever the file's rate."""
 
 
 class ActionFinder:
@@ -39,6 +45,9 @@ class ActionFinder:
 
     Args:
         clip_s: the usual length of an action, if it is known. Movement without a pause gives windows of this length.
+
+    Attributes:
+        has_stuttered: whether several frames have changed without a pause, but too far apart to begin an action.
     """
 
     def __init__(self, clip_s: float | None) -> None:
@@ -50,6 +59,8 @@ class ActionFinder:
         self._action: TimeRange | None = None
         self._peak_share = 0.0
         self._is_activity = False
+        self._single_changes_s = deque([-math.inf] * _STUTTER_CHANGES, maxlen=_STUTTER_CHANGES)
+        self.has_stuttered = False
 
     @property
     def needed_from_s(self) -> float:
@@ -74,9 +85,18 @@ class ActionFinder:
             self._action = TimeRange(self._action.start_s if self._action else began_s, time_s + MIN_STEP_S)
             self._peak_share = max(self._peak_share, min(share, self._shares[-2]))
             return self._cut_windows(self._action)
+        if is_moving:
+            self._single_changes_s.append(time_s)
+            self.has_stuttered |= time_s - self._single_changes_s[0] < (_STUTTER_CHANGES - 1) * _PAUSE_S
         if self._action and not is_moving and self._is_over(self._action):
             return self.finish()
         return []
+
+    def hold(self, until_s: float) -> list[TimeRange]:
+        """Take the scene as still from the last frame to this time. Returns the action that this pause completes."""
+        self._time_s = until_s
+        self._moving.extend([(until_s, False)] * 2)
+        return self.finish() if self._action and self._is_over(self._action) else []
 
     def finish(self) -> list[TimeRange]:
         """End the current action, as the end of a video does. A twitch is none, nor is an activity's short rest."""
@@ -116,8 +136,23 @@ class ActionFinder:
 def find_actions(video: Video, clip_s: float | None) -> Iterator[TimeRange]:
     """The results of an `ActionFinder` for a video that is open in `FRAME_FORMAT`. Errors are those of `Video`."""
     finder = ActionFinder(clip_s)
+    has_actions = False
+    for action in _scan_video(video, finder, MIN_STEP_S):
+        has_actions = True
+        yield action
+    if finder.has_stuttered and not has_actions:  # a slow recording that was converted by repeating its frames
+        yield from _scan_video(video, ActionFinder(clip_s), _STUTTER_STEP_S)
+
+
+def _scan_video(video: Video, finder: ActionFinder, step_s: float) -> Iterator[TimeRange]:
+    """A video with a variable frame rate may store no frames during a pause."""
+    usual_s = max(video.frame_s, step_s)
+    previous_s = 0.0
     for window in video.iter_windows(_READ_S):
-        frames, times_s = video.read_spaced(MIN_STEP_S, window.start_s, window.end_s)
+        frames, times_s = video.read_spaced(step_s, window.start_s, window.end_s)
         for frame, time_s in zip(video.scaler.remove_bars(frames), times_s.tolist(), strict=True):
+            if time_s - previous_s > max(_PAUSE_S, _HELD_FRAMES * usual_s):
+                yield from finder.hold(time_s - usual_s - ROUNDING_S)
             yield from finder.add(frame, time_s)
+            previous_s = time_s
     yield from finder.finish()

@@ -11,8 +11,8 @@ from support.gestures import FRAMES, RATE, draw_gesture, draw_scene, draw_wall, 
 from neurofed.scoring.actions import Action, ActionScores, count_right
 from workloads.data.camera.action_clips import ActionBuffer
 from workloads.data.camera.connection import LiveFrame
-from workloads.data.motion.actions import ActionFinder
-from workloads.data.motion.change import ChangeMeter
+from workloads.data.motion.actions import ActionFinder, find_actions
+from workloads.data.motion.change import FRAME_FORMAT, ChangeMeter
 
 DISTURBANCES = {
     "none": lambda frame, rng: frame,
@@ -41,6 +41,35 @@ def test_actions_are_found_at_any_frame_rate(rate):
     frames, ranges = draw_scene(["up", "down"])
     shown = np.arange(0, len(frames), RATE / rate).astype(int)
     np.testing.assert_allclose(find(frames[shown], rate), ranges, atol=0.25)
+
+
+def find_in_file(path, frames, numbers):
+    """Each frame is shown from the time `number / RATE` on."""
+    av = need("av", "video")
+    with av.open(str(path), "w") as file:
+        stream = file.add_stream("ffv1", RATE)
+        stream.height, stream.width = frames[0].shape
+        for pixels, number in zip(to_bytes(frames), numbers, strict=True):
+            frame = av.VideoFrame.from_ndarray(pixels, "gray")
+            frame.pts, frame.time_base = number, Fraction(1, RATE)
+            file.mux(stream.encode(frame))
+        file.mux(stream.encode())
+    with FRAME_FORMAT.open(path) as video:
+        return list(find_actions(video, 1.0))
+
+
+@pytest.mark.parametrize("pause_frames", [8, 10 * RATE])
+def test_a_pause_without_stored_frames_separates_actions(tmp_path, pause_frames):
+    frames, ranges = draw_scene(["up", "down"], pause_frames)
+    numbers = [0, *(n for n in range(1, len(frames)) if (frames[n] != frames[n - 1]).any())]
+    np.testing.assert_allclose(find_in_file(tmp_path / "a.mkv", frames[numbers], numbers), ranges, atol=0.15)
+
+
+@pytest.mark.parametrize("repeats", [3, 4])
+def test_actions_are_found_in_a_file_that_repeats_each_frame(tmp_path, repeats):
+    frames, ranges = draw_scene(["up", "down"])
+    frames = frames[::repeats].repeat(repeats, 0)
+    np.testing.assert_allclose(find_in_file(tmp_path / "a.mkv", frames, range(len(frames))), ranges, atol=0.35)
 
 
 def test_movement_without_a_pause_gets_adjacent_windows():
