@@ -25,14 +25,20 @@ from workloads.data.private.walk import LeftOut, Reason, get_ending, remove_endi
 FACTOR: Final = 4
 """How much wider and higher the large image of a pair is."""
 SMALL_FOLDER, LARGE_FOLDER = "LR", "HR"
-_SMALL, _LARGE = r"lr(?:bic)?|lq|low[ _-]?res(?:olution)?", r"hr|hq|gt(?:mod)?|high[ _-]?res(?:olution)?"
-_SIDE = re.compile(rf"(?<![a-z])(?:(?P<small>{_SMALL})|{_LARGE})(?:x\d)?(?![a-z])", re.IGNORECASE)
+_SMALL, _LARGE = r"lr(?:bic?)?|lq|low[ _-]?res(?:olution)?", r"hr|hq|gt(?:mod)?|high[ _-]?res(?:olution)?"
+_WORD_START = r"(?:(?<![a-z])|(?-i:(?<=[a-z]{3})(?=[A-Z]{2})))"
+"""Capitals also begin a word, as in trainLR."""
+_FACTOR_WORD = r"x[2348](?!\d)|(?<!\d)[2348]x(?!\d)"
+_SIDE = re.compile(rf"{_WORD_START}(?:(?P<small>{_SMALL})|{_LARGE})(?:x\d)?(?![a-z])", re.IGNORECASE)
 _FOLDER_WORD = re.compile(
-    rf"(?<![a-z])(?:(?:{_SMALL}|{_LARGE})(?:x?\d+)?|x[2348](?!\d)|bicubic|unknown|mild|difficult|wild)(?![a-z])",
+    rf"{_WORD_START}(?:(?:{_SMALL}|{_LARGE})(?:x?\d+x?)?|{_FACTOR_WORD}|bicubic|unknown|mild|difficult|wild|(?<=_)sub$)"
+    r"(?![a-z])",
     re.IGNORECASE,
 )
-"""The side, and DIV2K's words for how the small images were made."""
-_FACTOR_SUFFIX = re.compile(r"(?:[_-]?x|_)[2348][mdw]?$", re.IGNORECASE)
+"""The side, DIV2K's words for how the small images were made, and BasicSR's suffix for folders of crops."""
+_FACTOR_FOLDER = re.compile(rf"(?:^|/)(?:{_FACTOR_WORD})/", re.IGNORECASE)
+"""A folder such as X4 has small images, unless the path names a side."""
+_FACTOR_SUFFIX = re.compile(r"(?:(?:[_-]?x|_)[2348][mdw]?|[_-][2348]x)$", re.IGNORECASE)
 
 
 @dataclass(slots=True)
@@ -94,11 +100,13 @@ def find_pairs(folder: Path, files: Sequence[str]) -> Pairing | None:
 
 def _try_pair(pairing: Pairing, folder: Path, small: str, large: str) -> None:
     sizes = []
-    for path in (small, large):
+    for path, partner in ((small, large), (large, small)):
         try:
             sizes.append(_read_size(folder / path, read_file_version(folder / path)))
         except DataError as error:
             pairing.left_out[path] = LeftOut(Reason.UNREADABLE, str(error).removeprefix(f"{folder / path}: "))
+            if partner in pairing.left_out:
+                pairing.left_out[partner] = LeftOut(Reason.NO_PARTNER, f"its partner {path} cannot be read")
             return
     small_size, large_size = sizes
     factor = find_factor(small_size, large_size)
@@ -139,7 +147,7 @@ def _read_size(path: Path, _version: tuple[int, ...]) -> tuple[int, int]:
 
 def _find_side(path: str) -> str:
     if not _SIDE.search(path):
-        return ""
+        return SMALL_FOLDER if _FACTOR_FOLDER.search(path) else ""
     *folders, name = path.split("/")
     for part in (*reversed(folders), name):
         sides = {SMALL_FOLDER if found["small"] else LARGE_FOLDER for found in _SIDE.finditer(part)}

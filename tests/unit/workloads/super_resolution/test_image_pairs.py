@@ -44,6 +44,11 @@ def prepare(own, **changed):
         ("LRbicx4/{}box2.png", "GTmod12/{}box2.png"),
         ("img_{}_SRF_4_LR.png", "img_{}_SRF_4_HR.png"),
         ("Canon_{}_LR4.png", "Canon_{}_HR.png"),
+        ("DIV2K_train_LR_bicubic/X4_sub/{}_s001.png", "DIV2K_train_HR_sub/{}_s001.png"),
+        ("LR_4x/{}_4x.png", "HR/{}.png"),
+        ("LR/{}_LRBI_x4.png", "HR/{}_HR_x4.png"),
+        ("trainLR/{}.png", "trainHR/{}.png"),
+        ("X4/{}.png", "HR/{}.png"),
         ("{}/lr.png", "{}/hr.png"),
     ],
 )
@@ -82,6 +87,12 @@ def test_what_is_no_pair_is_named(tmp_path):
     assert "without a partner (1): HR/02.png" in missing
     assert "HR/03.png (expected a factor of 4, got 10x13 and 52x40 pixels)" in wrong
     assert "HR/04.png (expected a factor of 4, got 2: 13x10 and 26x20 pixels)" in wrong
+
+
+def test_an_image_with_an_unreadable_partner_names_it(tmp_path):
+    write_pairs(tmp_path)
+    (tmp_path / "LR/02.png").write_text("no image")
+    assert "LR/02.png cannot be read" in read_folder(tmp_path, Settings.takes).left_out["HR/02.png"].detail
 
 
 def test_another_factor_and_two_partners_are_refused(tmp_path):
