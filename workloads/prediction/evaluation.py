@@ -178,7 +178,8 @@ def _describe_layout(listing: Listing) -> str:
 
 def _describe_scored(listing: Listing, count: int) -> str:
     has_clips = any(ClipPath.parse(example.path).source != example.path for example in listing.examples)
-    files = format_quantity(count, "clip" if has_clips else "file")
+    noun = "clip" if has_clips else "file"
+    files = format_quantity(count, "pair" if listing.examples[0].partner else noun)
     if not listing.divided:
         return f"{files} of the whole folder. If the model was trained on some of them, the scores are too high."
     examples = listing.test_examples()
@@ -211,7 +212,8 @@ def _warn_of_left_out(
     if unknown:
         counts = Counter(example.label for example in unknown)
         names = _list_names(f"{name!r} ({count})" for name, count in counts.most_common())
-        text = f"The scores leave out {len(unknown)} files of classes that the model does not have: {names}."
+        files = format_quantity(len(unknown), "file")
+        text = f"The scores leave out {files} of classes that the model does not have: {names}."
         yield ScoreWarning("unknown-classes", text)
     if failed:
         names = _list_names(f"{path} ({reason})" for path, reason in failed.items())

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 import shlex
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import replace
 from pathlib import Path
@@ -109,6 +109,21 @@ def check(
         print_report(report)
     if report.obstacle:
         raise ConfigError(f"{folder}: {report.obstacle}")
+    if not as_json:
+        remark = ", but see the findings above" if report.findings else "; the check found no problems"
+        click.echo(f"the workload {workload} can train on this folder{remark}")
+        run_options = ["--workload", workload, "--preset", preset, *(f"--set={pair}" for pair in pairs)]
+        click.echo(_describe_next_step(folder, run_options, read_pairs))
+
+
+def _describe_next_step(folder: Path, run_options: Sequence[str], read_pairs: Sequence[str]) -> str:
+    """The command that follows a check: `data split`, or `run` if the folder has been split already."""
+    for parts in (folder, folder.parent):
+        if (parts / "worker-0").is_dir() or (parts / "worker-1").is_dir():
+            return f"next, to train on this machine: neurofed run --data {shlex.join([str(parts), *run_options])}"
+    target = f"{folder.resolve()}-parts" if Path.cwd().is_relative_to(folder.resolve()) else f"{folder.name}-parts"
+    arguments = [str(folder), target, *(f"--read={pair}" for pair in read_pairs)]
+    return f"next, give it to a worker, or split it between several: neurofed data split {shlex.join(arguments)}"
 
 
 @data.command()

@@ -56,9 +56,10 @@ def print_layout(description: str, groups: str = "") -> None:
 
 
 def print_warnings(warnings: Sequence[str]) -> None:
-    """Print a line for each warning."""
+    """Print a line for each warning, except those that `print_left_out` prints."""
     for warning in warnings:
-        click.echo(f"warning: {one_line(warning, _MAX_LINE_CHARS)}")
+        if not warning.startswith("left out: "):
+            click.echo(f"warning: {one_line(warning, _MAX_LINE_CHARS)}")
 
 
 def print_left_out(listing: Listing) -> None:

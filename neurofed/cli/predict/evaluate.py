@@ -10,6 +10,7 @@ import click
 
 from neurofed.cli.ignored import warn_of_options
 from neurofed.cli.options import json_option, model_options, out_option, suggest_runs
+from neurofed.units import format_quantity
 
 if TYPE_CHECKING:
     from neurofed.scoring.evaluation import FolderEvaluation
@@ -48,6 +49,8 @@ def evaluate(folder: Path, run_id: str, model: str, html: Path | None, out: Path
         _print_result(result)
     if html:
         click.echo(f"page: {html}", err=as_json)
+    elif result.mistakes and not as_json:
+        click.echo("next, to see the worst results as images: add --html scores.html")
 
 
 def _print_result(result: FolderEvaluation) -> None:
@@ -75,7 +78,8 @@ def _print_result(result: FolderEvaluation) -> None:
         quality = ModelQuality(result.round_number, None, scores.accuracy, scores.balanced_accuracy, scores, "")
         say(f"{format_scores(quality)}, measured", "bold")
         if scores.sums.groups < scores.examples:
-            say(f"The interval is over {scores.sums.groups} groups, such as people or recordings.", "dim")
+            groups = format_quantity(scores.sums.groups, "group")
+            say(f"The interval is over {groups} of related examples, such as those of a person or a recording.", "dim")
         console.print(render_classes(scores, _MAX_ROWS))
     if result.actions:
         say(f"actions in the whole videos: {result.actions.describe()}, measured", "bold")
