@@ -50,7 +50,7 @@ from server.rounds.grid import FleetGrid
 from server.rounds.strategy import RoundPolicy, RuleStrategy
 from server.runs.joining import await_workers
 from server.runs.outdated import describe_outdated, is_refused
-from server.sums.collection import SumsCollector, create_totals_record
+from server.sums.collection import SumsCollector
 from workloads.own_data import parse_class_names
 from workloads.training.constants import restore_early_layers
 
@@ -239,7 +239,7 @@ class Relay:
             self._sums = SumsCollector(self._strategy.create_pool(self._grid), position=self._strategy.position)
         if self._sums is None:
             raise DataError("this relay has restarted during the round of sums")
-        return create_totals_record(self._sums.collect(config))
+        return self._sums.collect_as_relay(config)
 
     def _begin_run(self, run_id: str, run: RunSpec) -> None:
         flower.set_identity(LOCAL_RUN_NUMBER, flower.SERVER_NODE_ID)

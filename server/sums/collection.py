@@ -25,6 +25,7 @@ from neurofed.secagg.messages import MIN_WORKERS
 from neurofed.transport.record_names import CONFIG, MODEL_BYTES, SUMS, SUMS_QUERY, SUMS_SIZE
 from neurofed.transport.tensors import Array
 from neurofed.v1.control_pb2 import RunSpec
+from server.fleet.workers import WORKER_NAME
 from server.privacy import SecAggSettings, resolve_protection
 from server.privacy.secagg import compute_threshold
 from server.rounds.grid import LATE, FleetGrid
@@ -33,6 +34,11 @@ from server.rounds.secagg_session import ReplyHandler, SecAggSession, WorkerPool
 MAX_GROUP: Final = 20
 """The most workers in one secure sum. A worker computes a mask for each other one, so more workers form groups."""
 _ROUND: Final = 0
+_WORKERS_RECORD: Final = "sums-workers"
+"""The record of a relay's reply that has one of these states for each worker. Relays of version 0.4 send none."""
+_SUMMED, _TRUSTING, _ABSENT = "summed", "trusting", "absent"
+_PROTECTED: Final = "sums-protected"
+"""Entry of a relay's task: its part of `SumsCollector.protected`, separated by spaces."""
 
 
 class _Member(NamedTuple):
@@ -56,7 +62,8 @@ class SumsCollector:
         late: the failures so far of the workers that have reached a time limit.
         trusting: the workers that have said so far that they trust the aggregator.
         required: the workers without which no total is unmasked, each with the reason.
-        protects_others: whether earlier totals have a worker that does not trust. A small total would isolate it.
+        protected: the workers of earlier totals that do not trust. A small total without one would isolate it.
+            A worker behind a relay is `RELAY/WORKER`. A relay's own name stands for workers that it has not named.
     """
 
     def __init__(self, pool: WorkerPool, threshold: int = 0, position: tuple[int, int] = (0, 1)) -> None:
@@ -79,7 +86,8 @@ class SumsCollector:
         self.late: list[str] = []
         self.trusting: set[str] = set()
         self.required: Mapping[str, str] = {}
-        self.protects_others = False
+        self.protected: set[str] = set()
+        self._relayed_states: Mapping[str, str] = {}
 
     @property
     def contributors(self) -> list[str]:
@@ -89,7 +97,17 @@ class SumsCollector:
     @property
     def absent(self) -> list[str]:
         """The names of the invited workers that the totals lack."""
-        return sorted(set(self.invited) - set(self.contributors))
+        return sorted({*self.invited, *self.absent_behind_relays} - set(self.contributors))
+
+    @property
+    def relayed(self) -> dict[str, bool]:
+        """The workers behind relays that are in the totals, as `RELAY/WORKER`, and whether each trusts."""
+        return {path: state == _TRUSTING for path, state in self._relayed_states.items() if state != _ABSENT}
+
+    @property
+    def absent_behind_relays(self) -> set[str]:
+        """The workers that a relay knows, but that its totals lack."""
+        return {path for path, state in self._relayed_states.items() if state == _ABSENT}
 
     def _note_error(self, worker: str, error: Error) -> None:
         if error.code == flower.ERROR_LATE:
@@ -108,11 +126,13 @@ class SumsCollector:
         self._require_workers(self._members)
         totals = np.zeros(config[SUMS_SIZE], np.int64)
         summed = []
+        relayed_states: dict[str, str] = {}
 
         def add_relay(node_id: int, records: RecordDict) -> None:
             vector = read_vector(records, SUMS)
             if (vector.dtype, vector.shape) != (totals.dtype, totals.shape):
                 raise UpdateError(f"expected {totals.size} sums of 64 bits, got {vector.dtype} {vector.shape}")
+            relayed_states.update(_read_states(self._members[node_id].name, records))
             np.add(totals, vector, out=totals)
             summed.append(node_id)
 
@@ -136,7 +156,28 @@ class SumsCollector:
                     raise
         self._require_workers(summed)
         self._keep_members(summed)
+        self._relayed_states = dict(sorted(relayed_states.items()))
         return totals
+
+    def collect_as_relay(self, config: Mapping[str, Any]) -> RecordDict:
+        """A relay's reply to the upper aggregator's `collect`. Errors are those of `collect`."""
+        config = dict(config)
+        paths = config.pop(_PROTECTED, None)
+        if isinstance(paths, bytes):
+            self.protected = {path.partition("/")[2] for path in paths.decode(errors="replace").split()}
+        else:  # an aggregator of version 0.4 does not know which workers trust
+            self.protected = {""}
+        totals = self.collect(config)
+        states: dict[str, Any] = dict.fromkeys(self._pool.assigner.partitions.by_worker, _ABSENT)
+        states |= {name: _TRUSTING if name in self.trusting else _SUMMED for name in self.contributors}
+        for path, state in self._relayed_states.items():
+            states.pop(get_top_name(path), None)
+            states[path] = state
+        return RecordDict({**create_totals_record(totals), _WORKERS_RECORD: ConfigRecord(states)})
+
+    def _pack_protected(self, relay: int) -> bytes:
+        name = self._members[relay].name
+        return " ".join(sorted(path for path in self.protected if get_top_name(path) == name)).encode()
 
     def _request_sums(self, config: Mapping[str, Any], relays: Mapping[int, ReplyHandler]) -> list[SecAggSession]:
         """Exchange the keys of each group, and then let all compute their sums at the same time.
@@ -148,7 +189,8 @@ class SumsCollector:
         self._failures = []
         sessions = []
         by_node = dict[int, SecAggSession]()
-        entries: dict[int, dict[str, bytes]] = {node_id: {} for node_id in relays}
+        entries: dict[int, dict[str, bytes]] = {node: {_PROTECTED: self._pack_protected(node)} for node in relays}
+        protects_others = not self.protected.issubset(self.invited)
         for group, threshold in self._form_groups(nodes):
             session = SecAggSession(self._pool, _ROUND, threshold, config[SUMS_SIZE], self._failures)
             with contextlib.suppress(NotEnoughWorkersError):  # `_keep_members` decides whether enough are left
@@ -156,7 +198,7 @@ class SumsCollector:
                 by_node |= dict.fromkeys(group, session)
                 sessions.append(session)
             self.trusting |= {self._members[node_id].name for node_id in session.trusting_nodes}
-            if threshold < MIN_WORKERS and (self.protects_others or len(session.trusting_nodes) < len(group)):
+            if threshold < MIN_WORKERS and (protects_others or len(session.trusting_nodes) < len(group)):
                 raise NotEnoughWorkersError(
                     f"its secure aggregation needs at least {MIN_WORKERS} workers, but there are {len(group)}; fewer "
                     "are enough only if all workers in a run's sums have --trust-aggregator"
@@ -219,5 +261,20 @@ def create_collector(run: RunSpec, pool: WorkerPool) -> SumsCollector:
 
 
 def create_totals_record(totals: Array) -> RecordDict:
-    """A relay's reply to `SumsCollector.collect`."""
+    """The totals in a relay's reply."""
     return RecordDict({SUMS: flower.to_record({SUMS: totals})})
+
+
+def get_top_name(path: str) -> str:
+    """The relay of `RELAY/WORKER`. A plain name stays as it is."""
+    return path.partition("/")[0]
+
+
+def _read_states(relay: str, records: RecordDict) -> dict[str, str]:
+    """The state of each worker in a relay's reply, by `RELAY/WORKER`. Raises `UpdateError` if one is invalid."""
+    states = {}
+    for path, state in flower.config_records(records).get(_WORKERS_RECORD, ConfigRecord()).items():
+        if state not in (_SUMMED, _TRUSTING, _ABSENT) or not all(map(WORKER_NAME.fullmatch, path.split("/"))):
+            raise UpdateError(f"the relay's list of workers has the invalid entry {path!r}: {state!r}")
+        states[f"{relay}/{path}"] = str(state)
+    return states

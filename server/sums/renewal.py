@@ -8,11 +8,12 @@ They belong to a training round, and only its checkpoint stores their result. So
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
-from dataclasses import asdict, dataclass, replace
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import asdict, dataclass, field, replace
 from typing import Any
 
 from neurofed.errors import NotEnoughWorkersError, UpdateError
+from neurofed.events.preparation import join_names
 from neurofed.options.compatibility import find_sums_obstacle, is_masked
 from neurofed.options.plan import RunPlan
 from neurofed.options.standing import MIN_NEW_EXAMPLES
@@ -23,9 +24,11 @@ from server.rounds.checkpoint import SUMS_KEY, Checkpoint
 from server.rounds.evaluation import GlobalModel
 from server.rounds.grid import BaseGrid
 from server.rounds.model_parts import ModelParts
-from server.sums.collection import SumsCollector, create_collector
+from server.sums.collection import SumsCollector, create_collector, get_top_name
 from server.sums.steps import SumsRunner
 from workloads.training.parameters import load_state, state_arrays
+
+_WAIT_REASON = "a board that is away is waited for during one burst"
 
 
 class _NoSumsError(Exception):
@@ -42,6 +45,9 @@ class _SumsRecord:
         poll: the total of the poll that came before them. It changes with the workers' examples.
         members: the workers in them, and whether each trusts the aggregator. Version 0.4 has not stored them.
         waiting: the number of workers whose changes were too few, in the newest poll.
+        relayed: the workers behind relays in them, as `RELAY/WORKER`.
+        awaited: those of `relayed` that the newest poll lacked.
+        relayed_trust: whether each worker behind a relay trusts the aggregator, for all sums of the run.
     """
 
     round: int = 0
@@ -49,11 +55,16 @@ class _SumsRecord:
     poll: int | None = None
     members: Mapping[str, bool] | None = None
     waiting: int = 0
+    relayed: Sequence[str] = field(default_factory=list)
+    awaited: Sequence[str] = field(default_factory=list)
+    relayed_trust: Mapping[str, bool] = field(default_factory=dict)
 
 
 def describe_first_sums(collector: SumsCollector) -> dict[str, Any]:
     """The entry of the state of round 0."""
-    return {SUMS_KEY: asdict(_SumsRecord(members=_list_members(collector)))}
+    relayed = collector.relayed
+    record = _SumsRecord(members=_list_members(collector), relayed=list(relayed), relayed_trust=relayed)
+    return {SUMS_KEY: asdict(record)}
 
 
 def _list_members(collector: SumsCollector) -> dict[str, bool]:
@@ -109,6 +120,7 @@ class SumsRenewal:
             collector = self._create_collector()
             collector.required = self._list_required(in_use, round_number)
             poll = self._poll(collector, round_number)
+            self._wait_for_relayed(collector, in_use)
             if not self._has_changed(collector, in_use, poll):
                 self._report_unchanged(round_number, collector)
                 return in_use
@@ -148,9 +160,9 @@ class SumsRenewal:
         if obstacle := find_sums_obstacle(self._run):
             raise _NoSumsError(obstacle)
         collector = create_collector(self._run, self._pool)
-        collector.protects_others = any(
-            not trusts and name not in collector.invited for name, trusts in self._members.items()
-        )
+        relays = set(map(get_top_name, self._record.relayed))
+        trust = {**self._members, **self._record.relayed_trust}
+        collector.protected = {name for name, trusts in trust.items() if not trusts} - relays
         return collector
 
     @property
@@ -180,7 +192,7 @@ class SumsRenewal:
                     "--trust-aggregator: bring it back, or start a new run"
                 )
             elif can_wait and name not in removed and trained_in.get(name, 0) >= last_burst:
-                required[name] = "a board that is away is waited for during one burst"
+                required[name] = _WAIT_REASON
         return required
 
     def _poll(self, collector: SumsCollector, round_number: int) -> int:
@@ -197,14 +209,27 @@ class SumsRenewal:
             raise _NoSumsError("they would lack deleted examples, which --replay keeps")
         return int(poll)
 
+    def _wait_for_relayed(self, collector: SumsCollector, in_use: GlobalModel) -> None:
+        """Keep the sums for one burst if a board behind a relay is away. After that, the board counts as removed."""
+        earlier = self._record
+        missing = set(earlier.relayed) - collector.relayed.keys()
+        answering = set(collector.contributors)
+        away = sorted(path for path in missing if get_top_name(path) in answering)
+        self._record = replace(earlier, awaited=away)
+        if in_use.entries == earlier.constants and set(away) - set(earlier.awaited):
+            raise _NoSumsError(f"they would lack {join_names(away)}; {_WAIT_REASON}")
+
     def _has_changed(self, collector: SumsCollector, in_use: GlobalModel, poll: int) -> bool:
         members = self._members.keys()
         if set(collector.contributors) - members or members & self._list_removed():
+            return True
+        if collector.relayed.keys() - set(self._record.relayed) or self._record.awaited:
             return True
         return (in_use.entries, poll) != (self._record.constants, self._record.poll)
 
     def _report_unchanged(self, round_number: int, collector: SumsCollector) -> None:
         self._record = replace(self._record, members={**self._members, **_list_members(collector)})  # their trust
+        self._record = replace(self._record, relayed_trust={**self._record.relayed_trust, **collector.relayed})
         outcome = self._describe(round_number, collector)
         outcome.unchanged = True
         outcome.obstacle = "no training example has changed"
@@ -213,11 +238,19 @@ class SumsRenewal:
         self._runner.report(outcome)
 
     def _record_totals(self, round_number: int, model: GlobalModel, poll: int | None, collector: SumsCollector) -> None:
-        self._record = _SumsRecord(round_number, model.entries, poll, _list_members(collector), self._record.waiting)
+        self._record = _SumsRecord(
+            round_number,
+            model.entries,
+            poll,
+            _list_members(collector),
+            self._record.waiting,
+            relayed=list(collector.relayed),
+            relayed_trust={**self._record.relayed_trust, **collector.relayed},
+        )
         self._runner.report(self._describe(round_number, collector))
 
     def _describe(self, round_number: int, collector: SumsCollector) -> SumsFinished:
-        expected = set(collector.invited)
+        expected = {*collector.invited, *collector.absent_behind_relays}
         if self._run.data:  # else another worker has taken the partition of one that is away
             expected |= self._pool.assigner.state_rounds.keys() - self._list_removed()
         return SumsFinished(
