@@ -162,6 +162,8 @@ class RoundLoop:
         self._parts.discard((earlier, start, candidate), kept)
         if comparison and kept is earlier:
             self._refuse(round_number, self._evaluator.score(candidate) or comparison.candidate, began_s)
+            if self._renewal and start is not earlier:
+                self._renewal.report_refusal(round_number)
         else:
             self._accept(candidate, comparison, began_s)
         round_s = time.monotonic() - began_s

@@ -29,6 +29,10 @@ from server.sums.steps import SumsRunner
 from workloads.training.parameters import load_state, state_arrays
 
 _WAIT_REASON = "a board that is away is waited for during one burst"
+_PRIVACY_REASON = (
+    "totals with and without a board reveal its sums, which --privacy allows only if it had "
+    "--trust-aggregator: bring it back, or start a new run"
+)
 
 
 class _NoSumsError(Exception):
@@ -141,6 +145,10 @@ class SumsRenewal:
         round_number = trained.round_number
         try:
             collector = self._create_collector()
+            if self._plan.sums_in_bursts and is_masked(self._run) and self._members:
+                # As in `begin_burst`, which has admitted the newcomers that trust
+                collector.required = {name: _PRIVACY_REASON for name, trusts in self._members.items() if not trusts}
+                collector.leave_out(set(collector.invited) - self._members.keys())
             renewed = self._parts.divide(round_number, self._sum(collector, trained, round_number))
         except (_NoSumsError, NotEnoughWorkersError, UpdateError) as error:
             self._runner.report(SumsFinished(round=round_number, obstacle=str(error)))
@@ -152,6 +160,10 @@ class SumsRenewal:
     def forget_training(self) -> None:
         """Take back `end_training`, because the burst keeps the model that it began with."""
         self._record = self._record_before_training
+
+    def report_refusal(self, round_number: int) -> None:
+        """Report the changes as pending, because the run has refused the model with the sums of `begin_burst`."""
+        self._runner.report(SumsFinished(round=round_number, obstacle="--max-drop has refused the model with them"))
 
     def _create_collector(self) -> SumsCollector:
         if self._parts.personal:
@@ -187,10 +199,7 @@ class SumsRenewal:
         required = {}
         for name, trusts in self._members.items():
             if is_masked(self._run) and not trusts:
-                required[name] = (
-                    "totals with and without a board reveal its sums, which --privacy allows only if it had "
-                    "--trust-aggregator: bring it back, or start a new run"
-                )
+                required[name] = _PRIVACY_REASON
             elif can_wait and name not in removed and trained_in.get(name, 0) >= last_burst:
                 required[name] = _WAIT_REASON
         return required

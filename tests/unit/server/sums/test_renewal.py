@@ -240,3 +240,30 @@ def test_totals_that_would_isolate_a_removed_board_need_its_own_trust(tmp_path, 
     model, _ = boards.train(2)
     assert int(model.statistics.examples) == 12 * (count - trusts)
     assert ("--trust-aggregator" in find_sums_warnings(boards.run.snapshot).get("pending-sums", "")) != trusts
+
+
+@pytest.mark.parametrize("change", ["leaves", "joins"])
+def test_with_privacy_the_sums_after_fine_tuning_isolate_no_board(tmp_path, change):
+    options = {"preset": "fine-tuned", "privacy": "secure-aggregation", "join_timeout_s": 0.01}
+    boards = start_cameras(tmp_path, 4, min_workers=3, **options)
+    everyone = boards.grid.apps
+    others = {node: app for node, app in everyone.items() if node != 4}
+    before, after = (everyone, others) if change == "leaves" else (others, everyone)
+    boards.grid.apps = before
+    boards.train(1)
+    boards.grid.apps = after
+    boards.train(2)
+    assert boards.run.snapshot.sums.contributors == len(before)
+    assert "board-4" in " ".join(find_sums_warnings(boards.run.snapshot).values())
+
+
+def test_the_sums_of_a_refused_model_are_pending_until_a_later_burst(tmp_path, monkeypatch):
+    boards = start_cameras(tmp_path, max_drop=0.9)
+    boards.train(1)
+    write_night(tmp_path / "worker-0", 12, 1)
+    with monkeypatch.context() as patch:
+        patch.setattr("server.rounds.gate.ScoreComparison.is_worse", lambda *_: True)
+        assert int(boards.train(2)[0].statistics.examples) == 36
+    assert "--max-drop" in find_sums_warnings(boards.run.snapshot).get("pending-sums", "")
+    assert int(boards.train(3)[0].statistics.examples) == 36 + 2 * 12
+    assert not find_sums_warnings(boards.run.snapshot)
