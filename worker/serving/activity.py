@@ -60,7 +60,9 @@ class Activity:
     def notice_new_model(self) -> None:
         """End an alert for unknown answers. Where answers are rare, it would else blame the new model for an hour."""
         with self._lock:
-            if has_many_unknown(sum(bool(answer.unknown) for answer in self._recent), len(self._recent)):
+            now_s = self._clock()
+            recent = [answer for answer in self._recent if now_s - answer.time_s <= RECENT_S]
+            if has_many_unknown(sum(bool(answer.unknown) for answer in recent), len(recent)):
                 self._recent.clear()
 
     def describe(self, disclosure: Disclosure) -> BoardActivity:

@@ -166,8 +166,9 @@ class ServedModel:
             self._models = {**kept, data: held}
         else:
             return
+        if held.version[1] != version[1]:  # a burst can keep the weights that it began with
+            self.activity.notice_new_model()
         held.version = version
-        self.activity.notice_new_model()
         self._store(data)
 
     def predict(self, file: Path, name: str = "") -> tuple[Prediction, ModelInfo]:

@@ -78,3 +78,15 @@ def test_a_new_model_is_not_blamed_for_earlier_unknown_answers(unknown_score, le
         activity.add_answer(answer(unknown_score))
     activity.notice_new_model()
     assert activity.describe("size").answers == left
+
+
+def test_a_new_model_ends_the_alert_also_after_many_known_answers_that_have_expired():
+    now_s = 0.0
+    activity = Activity(lambda: now_s)
+    for _ in range(90):
+        activity.add_answer(answer(0.5))
+    now_s += 2 * RECENT_S
+    for _ in range(10):
+        activity.add_answer(answer(2))
+    activity.notice_new_model()
+    assert activity.describe("size").unknown == 0

@@ -447,3 +447,17 @@ def test_a_board_takes_no_model_that_its_camera_cannot_use(tmp_path, has_camera,
     assert model.in_use.run == kept
     restarted = ServedModel(tmp_path, ["camera"], has_camera=True)
     assert ("enlarges images" in restarted.describe_problem()) == (kept == "large")
+
+
+def test_a_round_that_keeps_the_weights_does_not_end_the_alert_for_unknown_answers(tmp_path):
+    config = spec.to_run_config(run_of(settings={}))
+    trainer = Trainer(config, spec.DEFAULT_CHIP)
+    weights = state_arrays(trainer.task.build_model())
+    model = ServedModel(tmp_path)
+    model.update(ReceivedModel("garden", 1, config, trainer, weights))
+    for _ in range(10):
+        model.activity.add_answer(SimpleNamespace(error="", unknown=True, label="red"))
+    model.update(ReceivedModel("garden", 2, config, trainer, weights))
+    assert model.activity.describe("size").unknown == 10
+    model.update(ReceivedModel("garden", 3, config, trainer, {name: array + 1 for name, array in weights.items()}))
+    assert model.activity.describe("size").unknown == 0
