@@ -173,8 +173,8 @@ class UpscalingTask(BaseTask[Settings, M]):
         else:
             inputs = "Each image is reduced bicubically to a quarter and enlarged again."
         method = (
-            f"{inputs} PSNR is of the luma, without a border of {BLOCK} pixels. Plots show a detail of the input, "
-            f"{shown}, and the original."
+            f"{inputs} PSNR is of the luma, without a border of {BLOCK} pixels. "
+            f"The page's images show a detail of the input, {shown}, and the original."
         )
         return replace(compare_with_bicubic(scan, restore, method), shipped_name=reference or metrics.SHIPPED)
 

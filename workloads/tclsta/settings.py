@@ -249,7 +249,7 @@ class Settings(ClassificationSettings):
             return ""
         return (
             f"the network sees these videos at {self.size}x{self.size} pixels, and starts from random weights: "
-            "--workload tclsta --preset pretrained usually learns much more from them"
+            "--workload tclsta --preset fused usually learns much more from them"
         )
 
     def estimate_footprint(self) -> Footprint:

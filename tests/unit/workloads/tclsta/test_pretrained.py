@@ -212,5 +212,5 @@ def test_a_published_set_is_divided_by_its_groups(values, clips, tmp_path):
 def test_other_presets_advise_this_one_for_videos(clips):
     examples = list_examples(clips, WORKLOAD.presets["small"].takes)
     advice = [registry.advise_on_files(WORKLOAD.presets[name], clips, examples) for name in ("small", "pretrained")]
-    assert "--preset pretrained" in advice[0]
+    assert "--preset fused" in advice[0]
     assert not advice[1]
