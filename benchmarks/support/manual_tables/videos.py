@@ -12,6 +12,7 @@ DISTURBANCE_LABELS: Final = {
     "background": "a still background from a real video",
     "changing light, before a background": "that background, and changing light",
     "shake, before a background": "that background, and camera shake of two pixels",
+    "changing light": "changing light without a background",
     "shake": "camera shake without a background",
     "8 frames a second": "8 frames a second instead of 15",
     "25 frames a second": "25 frames a second instead of 15",
