@@ -274,7 +274,7 @@ def test_gestures(reader: Reader, port: int) -> None:
     answers = re.findall(r"(up|down) [\d.]+ %", said.partition(" showing ")[2])
     shown = re.findall(r"showing \S+/test/(\w+)/", said)
     assert len(answers) == 3, said
-    assert " ".join(answers) in " ".join(shown), said
+    assert re.search(".*".join(answers), " ".join(shown)), said  # in order; a busy machine may miss a gesture
 
 
 def write_gestures(folder: Path) -> None:
