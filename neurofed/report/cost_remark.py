@@ -34,10 +34,9 @@ def _describe_backbone(backbone_j: float | None) -> str:
     if backbone_j is None:
         return ""
     return (
-        f"The energy includes {units.energy(backbone_j)} for the frozen backbone: one pass of each training example, "
-        "cached or not, and two of it and of its augmented copies if the backbone is fine-tuned. "
-        "Not included are evaluation and the host's work, such "
-        "as decoding images, masking their statistics, and ridge regression."
+        f"The energy includes {units.energy(backbone_j)} for computing features. A frozen backbone computes them once "
+        "for each training example, and a fine-tuned one before and after training. The energy leaves out evaluation "
+        "and the host's work, such as decoding images, masking their statistics, and ridge regression."
     )
 
 
