@@ -10,29 +10,29 @@ from typing import Any, Final, NamedTuple
 from neurofed import units
 
 
-class Cell(NamedTuple):
+class ResultCell(NamedTuple):
     """One figure, and the number of seeds behind it. That number is 0 if the results name no seed."""
 
     text: str
     seeds: int = 0
 
 
-NOT_MEASURED: Final = Cell("not measured")
+NOT_MEASURED: Final = ResultCell("not measured")
 
 
 @dataclass(frozen=True, slots=True)
-class Rows:
+class ResultRows:
     """Some rows of a results file."""
 
     rows: Sequence[Mapping[str, Any]]
 
-    def select(self, **values: object) -> Rows:
+    def select(self, **values: object) -> ResultRows:
         """The rows that have all these values."""
-        return Rows([row for row in self.rows if values.items() <= row.items()])
+        return ResultRows([row for row in self.rows if values.items() <= row.items()])
 
     def average(
         self, figure: str = "accuracy", show: Callable[[float], str] = units.percent, index: int | None = None
-    ) -> Cell:
+    ) -> ResultCell:
         """The mean of a figure over the seeds. If the figure is a list, `index` chooses its element.
 
         Raises:
@@ -46,18 +46,18 @@ class Rows:
             raise ValueError(f"{len(found)} rows of {len(seeds)} seeds have {figure!r}; select one experiment")
         mean = statistics.mean(row[figure] if index is None else row[figure][index] for row in found)
         summarised_seeds = found[0].get("seeds") or len(found[0].get(f"{figure}_by_seed", ()))
-        return Cell(show(mean), len(seeds) or summarised_seeds)
+        return ResultCell(show(mean), len(seeds) or summarised_seeds)
 
 
-Benchmarks = Mapping[str, Rows]
+Benchmarks = Mapping[str, ResultRows]
 """All rows by the name of their benchmark."""
 
 
-class Grid(NamedTuple):
+class ResultTable(NamedTuple):
     """The headings of a table, and the cells of each line by its label."""
 
     head: Sequence[str]
-    lines: Mapping[str, Sequence[Cell]]
+    lines: Mapping[str, Sequence[ResultCell]]
 
     def render(self) -> str:
         """The table as Markdown. A last column has the number of seeds, if any figure has one."""
@@ -69,7 +69,7 @@ class Grid(NamedTuple):
         return "\n".join(f"| {' | '.join(line)} |" for line in table)
 
 
-def _describe_seeds(cells: Sequence[Cell]) -> str:
+def _describe_seeds(cells: Sequence[ResultCell]) -> str:
     counts = sorted({cell.seeds for cell in cells if cell.seeds})
     return " or ".join(map(str, counts))
 

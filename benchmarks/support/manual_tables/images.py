@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from typing import Final
 
-from benchmarks.support.manual_tables.grid import Benchmarks, Grid, Rows, format_hundredths, format_whole
+from benchmarks.support.manual_tables.grid import Benchmarks, ResultRows, ResultTable, format_hundredths, format_whole
 from neurofed import units
 
 _SET_LABELS: Final = {"blood": "blood cells", "signs": "traffic signs", "trashnet": "photos of waste"}
 
 
-def tabulate_frozen_backbones(benchmarks: Benchmarks) -> Grid:
+def tabulate_frozen_backbones(benchmarks: Benchmarks) -> ResultTable:
     """The presets with a frozen backbone on TrashNet, beside their baselines."""
     waste = benchmarks["pretrained"].select(set="trashnet")
     models = {
@@ -24,10 +24,12 @@ def tabulate_frozen_backbones(benchmarks: Benchmarks) -> Grid:
         "frozen ReLU ResNet-18 with a central linear head": waste.select(variant="frozen ReLU ResNet-18"),
         "ReLU ResNet-18, fine-tuned with Flower's FedAvg": waste.select(variant="Flower"),
     }
-    return Grid(["model", "test accuracy (measured)"], {label: [rows.average()] for label, rows in models.items()})
+    return ResultTable(
+        ["model", "test accuracy (measured)"], {label: [rows.average()] for label, rows in models.items()}
+    )
 
 
-def tabulate_backbone_energy(benchmarks: Benchmarks) -> Grid:
+def tabulate_backbone_energy(benchmarks: Benchmarks) -> ResultTable:
     """The energy of ResNet-18 with spikes and with ReLUs."""
     lines = {}
     for chip in ("core20_28nm", "core32_28nm"):
@@ -35,14 +37,16 @@ def tabulate_backbone_energy(benchmarks: Benchmarks) -> Grid:
             rows = benchmarks["pretrained"].select(chip=chip, batch=batch)
             cells = [rows.average(figure, units.energy) for figure in ("spikes_j_modelled", "relu_j_modelled")]
             lines[f"`{chip}`, batch of {batch}"] = cells
-    return Grid(["energy of ResNet-18 for one image (modelled)", "integer spikes", "ReLUs, with multipliers"], lines)
+    return ResultTable(
+        ["energy of ResNet-18 for one image (modelled)", "integer spikes", "ReLUs, with multipliers"], lines
+    )
 
 
-def _select_fine_tuning(benchmarks: Benchmarks, variant: str) -> list[Rows]:
+def _select_fine_tuning(benchmarks: Benchmarks, variant: str) -> list[ResultRows]:
     return [benchmarks["fine_tuning"].select(variant=variant, set=name) for name in _SET_LABELS]
 
 
-def tabulate_fine_tuning(benchmarks: Benchmarks) -> Grid:
+def tabulate_fine_tuning(benchmarks: Benchmarks) -> ResultTable:
     """The preset `fine-tuned` beside its baselines."""
     figures = {
         "`pretrained`": ("pretrained", "accuracy"),
@@ -57,10 +61,10 @@ def tabulate_fine_tuning(benchmarks: Benchmarks) -> Grid:
     lines = {}
     for label, (variant, figure) in figures.items():
         lines[label] = [rows.average(figure) for rows in _select_fine_tuning(benchmarks, variant)]
-    return Grid(["test accuracy (measured)", *_SET_LABELS.values()], lines)
+    return ResultTable(["test accuracy (measured)", *_SET_LABELS.values()], lines)
 
 
-def tabulate_fine_tuning_run(benchmarks: Benchmarks) -> Grid:
+def tabulate_fine_tuning_run(benchmarks: Benchmarks) -> ResultTable:
     """The first rounds of `fine-tuned`, and its time, traffic, memory and energy."""
     lines = {}
     for index in range(3):
@@ -75,10 +79,10 @@ def tabulate_fine_tuning_run(benchmarks: Benchmarks) -> Grid:
     }
     for label, (variant, figure, show) in figures.items():
         lines[label] = [rows.average(figure, show) for rows in _select_fine_tuning(benchmarks, variant)]
-    return Grid(["`fine-tuned`", *_SET_LABELS.values()], lines)
+    return ResultTable(["`fine-tuned`", *_SET_LABELS.values()], lines)
 
 
-def tabulate_traffic_signs(benchmarks: Benchmarks) -> Grid:
+def tabulate_traffic_signs(benchmarks: Benchmarks) -> ResultTable:
     """The paper's federation, repeated on GTSRB."""
     rows = benchmarks["paper_federation"]
     lines = {
@@ -88,10 +92,10 @@ def tabulate_traffic_signs(benchmarks: Benchmarks) -> Grid:
         "a model trained on 32 of the 43 classes": [rows.average("all_classes_before_measured")],
         "that model after fine-tuning on all 43": [rows.average("all_classes_after_measured")],
     }
-    return Grid(["model", "accuracy on all classes (measured)"], lines)
+    return ResultTable(["model", "accuracy on all classes (measured)"], lines)
 
 
-def tabulate_privacy(benchmarks: Benchmarks) -> Grid:
+def tabulate_privacy(benchmarks: Benchmarks) -> ResultTable:
     """Accuracy and membership inference, without and with `dp-examples`."""
     levels = ("no privacy", "epsilon 3")
     runs = [benchmarks["private_accuracy"].select(variant=f"trashnet, {level}") for level in levels]
@@ -104,4 +108,4 @@ def tabulate_privacy(benchmarks: Benchmarks) -> Grid:
     lines = {"accuracy": [rows.average() for rows in runs]}
     for figure, label in labels.items():
         lines[label] = [rows.average(figure, format_hundredths) for rows in attacks]
-    return Grid(["measured", *levels], lines)
+    return ResultTable(["measured", *levels], lines)

@@ -9,10 +9,10 @@ from typing import Final
 
 from benchmarks import report
 from benchmarks.support.manual_tables import images, super_resolution, videos
-from benchmarks.support.manual_tables.grid import Benchmarks, Grid, Rows
+from benchmarks.support.manual_tables.grid import Benchmarks, ResultRows, ResultTable
 
 DOCS: Final = report.HERE.parent / "docs"
-TABLES: Final[Mapping[str, Callable[[Benchmarks], Grid]]] = {
+TABLES: Final[Mapping[str, Callable[[Benchmarks], ResultTable]]] = {
     "moving-digits": videos.tabulate_moving_digits,
     "gestures": videos.tabulate_gestures,
     "gesture-attention": videos.tabulate_attention,
@@ -38,7 +38,7 @@ _MARKED_TABLE: Final = re.compile(r"^<!-- table: (?P<name>\S+) -->\n(?:\|.*\n|\n
 
 def load_benchmarks() -> Benchmarks:
     """The rows of all saved results."""
-    return {result["name"]: Rows(result["rows"]) for result in report.load_results()}
+    return {result["name"]: ResultRows(result["rows"]) for result in report.load_results()}
 
 
 def fill_tables(text: str, benchmarks: Benchmarks) -> str:

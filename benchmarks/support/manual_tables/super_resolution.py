@@ -4,12 +4,19 @@ from __future__ import annotations
 
 from typing import Final
 
-from benchmarks.support.manual_tables.grid import Benchmarks, Cell, Grid, Rows, format_hundredths, format_whole
+from benchmarks.support.manual_tables.grid import (
+    Benchmarks,
+    ResultCell,
+    ResultRows,
+    ResultTable,
+    format_hundredths,
+    format_whole,
+)
 
 _DOMAINS: Final = ("text", "blood cells", "camera")
 
 
-def tabulate_networks(benchmarks: Benchmarks) -> Grid:
+def tabulate_networks(benchmarks: Benchmarks) -> ResultTable:
     """Quality and energy at x4. Each network was trained once: seeds only vary the test noise, and are left out."""
     integer = benchmarks["pictures.integer"]
     networks = {
@@ -26,7 +33,7 @@ def tabulate_networks(benchmarks: Benchmarks) -> Grid:
             integer.select(variant=energy_name).average("core20_28nm_mj", format_whole),
             integer.select(variant=energy_name).average("core32_28nm_mj", format_whole),
         ]
-        lines[label] = [Cell(cell.text) for cell in cells]
+        lines[label] = [ResultCell(cell.text) for cell in cells]
     head = [
         "network at x4",
         "Y-PSNR on Set5, dB (measured)",
@@ -34,14 +41,14 @@ def tabulate_networks(benchmarks: Benchmarks) -> Grid:
         "mJ on `core20_28nm` (modelled)",
         "mJ on `core32_28nm` (modelled)",
     ]
-    return Grid(head, lines)
+    return ResultTable(head, lines)
 
 
-def tabulate_fine_tuning(benchmarks: Benchmarks) -> Grid:
+def tabulate_fine_tuning(benchmarks: Benchmarks) -> ResultTable:
     """The converted IMDN before and after a federation on each kind of image."""
     rows = benchmarks["pictures.pretrained"]
 
-    def score(model: str, figure: str = "domain_db") -> list[Cell]:
+    def score(model: str, figure: str = "domain_db") -> list[ResultCell]:
         return [rows.select(variant=f"{domain}, {model}").average(figure, format_hundredths) for domain in _DOMAINS]
 
     lines = {
@@ -51,10 +58,10 @@ def tabulate_fine_tuning(benchmarks: Benchmarks) -> Grid:
         "**five workers**": score("five workers"),
         "the five workers' model, tested on Set5": score("five workers", "set5_db"),
     }
-    return Grid(["Y-PSNR at x4, dB (measured)", *_DOMAINS], lines)
+    return ResultTable(["Y-PSNR at x4, dB (measured)", *_DOMAINS], lines)
 
 
-def _score_best_worker(rows: Rows, domain: str) -> Cell:
+def _score_best_worker(rows: ResultRows, domain: str) -> ResultCell:
     alone = [row for row in rows.rows if row["variant"].startswith(f"{domain}, worker ")]
     alone.sort(key=lambda row: row["domain_db"])
-    return Rows(alone[-1:]).average("domain_db", format_hundredths)
+    return ResultRows(alone[-1:]).average("domain_db", format_hundredths)

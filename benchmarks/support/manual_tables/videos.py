@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from benchmarks.support.manual_tables.grid import Benchmarks, Grid, Rows, format_hundredths, format_whole
+from benchmarks.support.manual_tables.grid import Benchmarks, ResultRows, ResultTable, format_hundredths, format_whole
 from neurofed import units
 
 DISTURBANCE_LABELS: Final = {
@@ -22,18 +22,18 @@ DISTURBANCE_LABELS: Final = {
 _SET_LABELS: Final = {"jhmdb": "JHMDB, split 1", "weizmann9": "Weizmann, nine actions", "topics8": "MSVD, eight topics"}
 
 
-def tabulate_moving_digits(benchmarks: Benchmarks) -> Grid:
+def tabulate_moving_digits(benchmarks: Benchmarks) -> ResultTable:
     """The main job with and without the memory of its membranes."""
     labels = {"carried": "the default", "reset": "`workload.carry_state=false`"}
     lines = {label: [benchmarks["main_job"].select(variant=name).average()] for name, label in labels.items()}
-    return Grid(["five workers", "accuracy (measured)"], lines)
+    return ResultTable(["five workers", "accuracy (measured)"], lines)
 
 
-def _select_gestures(benchmarks: Benchmarks, variant: str) -> Rows:
+def _select_gestures(benchmarks: Benchmarks, variant: str) -> ResultRows:
     return benchmarks["real_video"].select(part="gestures", variant=variant)
 
 
-def tabulate_gestures(benchmarks: Benchmarks) -> Grid:
+def tabulate_gestures(benchmarks: Benchmarks) -> ResultTable:
     """The motion stream beside its baselines."""
     ours = _select_gestures(benchmarks, "fine-tuned")
     lines = {
@@ -42,17 +42,17 @@ def tabulate_gestures(benchmarks: Benchmarks) -> Grid:
         "the best worker alone": [_select_gestures(benchmarks, "best worker alone").average()],
         "the same network with ReLUs and batch norms": [_select_gestures(benchmarks, "ReLU twin").average()],
     }
-    return Grid(["model", "test accuracy (measured)"], lines)
+    return ResultTable(["model", "test accuracy (measured)"], lines)
 
 
-def tabulate_attention(benchmarks: Benchmarks) -> Grid:
+def tabulate_attention(benchmarks: Benchmarks) -> ResultTable:
     """The motion stream with and without attention."""
     labels = {"plain twin, on validation": "without attention", "attention twin, on validation": "with attention"}
     lines = {label: [_select_gestures(benchmarks, name).average()] for name, label in labels.items()}
-    return Grid(["motion stream", "validation accuracy (measured)"], lines)
+    return ResultTable(["motion stream", "validation accuracy (measured)"], lines)
 
 
-def tabulate_gesture_costs(benchmarks: Benchmarks) -> Grid:
+def tabulate_gesture_costs(benchmarks: Benchmarks) -> ResultTable:
     """The motion stream on a continuous video, and its time, memory and energy."""
     figures = {
         "F1 of the actions in a continuous video (measured)": ("continuous video", "f1", format_hundredths),
@@ -65,26 +65,28 @@ def tabulate_gesture_costs(benchmarks: Benchmarks) -> Grid:
     lines = {}
     for label, (variant, figure, show) in figures.items():
         lines[label] = [_select_gestures(benchmarks, variant).average(figure, show)]
-    return Grid(["`fine-tuned` on MSR Action3D", "result"], lines)
+    return ResultTable(["`fine-tuned` on MSR Action3D", "result"], lines)
 
 
-def tabulate_disturbances(benchmarks: Benchmarks) -> Grid:
+def tabulate_disturbances(benchmarks: Benchmarks) -> ResultTable:
     """The motion stream on disturbed test clips."""
     labels = {"fine-tuned": "none", **DISTURBANCE_LABELS}
     lines = {label: [_select_gestures(benchmarks, name).average()] for name, label in labels.items()}
-    return Grid(["disturbance", "accuracy of `fine-tuned` (measured)"], lines)
+    return ResultTable(["disturbance", "accuracy of `fine-tuned` (measured)"], lines)
 
 
-def tabulate_fusion(benchmarks: Benchmarks) -> Grid:
+def tabulate_fusion(benchmarks: Benchmarks) -> ResultTable:
     """The fused model beside its two parts."""
     lines = {}
     for name, label in {"msr-action3d": "MSR Action3D", **_SET_LABELS}.items():
         rows = benchmarks["real_video"].select(fusion_on=name)
         lines[label] = [rows.average(figure) for figure in ("fine-tuned", "pretrained", "round_0", "accuracy")]
-    return Grid(["test accuracy (measured)", "`fine-tuned`", "`pretrained`", "`fused`, round 0", "`fused`"], lines)
+    return ResultTable(
+        ["test accuracy (measured)", "`fine-tuned`", "`pretrained`", "`fused`, round 0", "`fused`"], lines
+    )
 
 
-def tabulate_frozen_streams(benchmarks: Benchmarks) -> Grid:
+def tabulate_frozen_streams(benchmarks: Benchmarks) -> ResultTable:
     """TCLSTA on frozen backbones, beside a central baseline."""
     rows = benchmarks["real_video"].select(part="classification")
     labels = {
@@ -99,10 +101,10 @@ def tabulate_frozen_streams(benchmarks: Benchmarks) -> Grid:
     lines = {
         labels[name]: [rows.select(set=name, variant=one).average() for one in variants] for name in sorted(labels)
     }
-    return Grid(["test accuracy (measured)", "`pretrained`", "`clip`", "central baseline"], lines)
+    return ResultTable(["test accuracy (measured)", "`pretrained`", "`clip`", "central baseline"], lines)
 
 
-def tabulate_events(benchmarks: Benchmarks) -> Grid:
+def tabulate_events(benchmarks: Benchmarks) -> ResultTable:
     """The network for event recordings beside a ReLU network."""
     names = ("events", "ReLU, time as channels")
     runs = [benchmarks["real_video"].select(part="events", variant=name) for name in names]
@@ -115,10 +117,10 @@ def tabulate_events(benchmarks: Benchmarks) -> Grid:
     energies = {"core32_28nm": "prediction_j_modelled", "core20_28nm": "prediction_with_multipliers_j_modelled"}
     for chip, figure in energies.items():
         lines[f"energy of a prediction on `{chip}` (modelled)"] = [rows.average(figure, units.energy) for rows in runs]
-    return Grid(["", "`events`", "ReLU network"], lines)
+    return ResultTable(["", "`events`", "ReLU network"], lines)
 
 
-def tabulate_captions(benchmarks: Benchmarks) -> Grid:
+def tabulate_captions(benchmarks: Benchmarks) -> ResultTable:
     """Both presets for real clips, beside ablations and baselines."""
     presets = [benchmarks["real_video"].select(part=part) for part in ("captioning", "captioning_pretrained")]
     figures: dict[str, tuple[str, str, int | None]] = {
@@ -133,4 +135,4 @@ def tabulate_captions(benchmarks: Benchmarks) -> Grid:
     lines = {}
     for label, (variant, figure, index) in figures.items():
         lines[label] = [rows.select(variant=variant).average(figure, format_hundredths, index) for rows in presets]
-    return Grid(["CIDEr-D (measured)", "`clip`", "`pretrained`"], lines)
+    return ResultTable(["CIDEr-D (measured)", "`clip`", "`pretrained`"], lines)

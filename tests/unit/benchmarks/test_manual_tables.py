@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 from support.common import need
 
-from benchmarks.support.manual_tables.grid import NOT_MEASURED, Cell, Grid, Rows
+from benchmarks.support.manual_tables.grid import NOT_MEASURED, ResultCell, ResultRows, ResultTable
 from benchmarks.support.manual_tables.pages import DOCS, TABLES, fill_tables, render_stale_pages
 from benchmarks.support.manual_tables.videos import DISTURBANCE_LABELS
 
@@ -47,23 +47,23 @@ def test_a_wrong_marker_is_refused(text: str, message: str) -> None:
 
 @pytest.mark.parametrize("name", TABLES)
 def test_absent_rows_are_shown_as_not_measured(name: str) -> None:
-    grid = TABLES[name](defaultdict(lambda: Rows([])))
+    grid = TABLES[name](defaultdict(lambda: ResultRows([])))
     assert all(cells == [NOT_MEASURED] * (len(grid.head) - 1) for cells in grid.lines.values())
 
 
 def test_a_mean_counts_the_seeds_that_have_the_figure() -> None:
-    rows = Rows([{"seed": 0, "accuracy": 0.0}, {"seed": 1, "accuracy": 0.5}, {"seed": 2, "accuracy": None}])
-    assert rows.average() == Cell("25.0 %", 2)
-    assert Rows([{"seeds": 3, "accuracy": 0.5}]).average() == Cell("50.0 %", 3)
+    rows = ResultRows([{"seed": 0, "accuracy": 0.0}, {"seed": 1, "accuracy": 0.5}, {"seed": 2, "accuracy": None}])
+    assert rows.average() == ResultCell("25.0 %", 2)
+    assert ResultRows([{"seeds": 3, "accuracy": 0.5}]).average() == ResultCell("50.0 %", 3)
 
 
 def test_two_experiments_are_not_averaged() -> None:
     with pytest.raises(ValueError, match="select one experiment"):
-        Rows([{"seed": 0, "accuracy": 0.1}, {"seed": 0, "accuracy": 0.9}]).average()
+        ResultRows([{"seed": 0, "accuracy": 0.1}, {"seed": 0, "accuracy": 0.9}]).average()
 
 
 def test_a_line_names_each_of_its_numbers_of_seeds() -> None:
-    grid = Grid(["", "a", "b", "c"], {"ours": [Cell("5", 3), Cell("6", 1), NOT_MEASURED]})
+    grid = ResultTable(["", "a", "b", "c"], {"ours": [ResultCell("5", 3), ResultCell("6", 1), NOT_MEASURED]})
     assert grid.render().endswith("| ours | 5 | 6 | not measured | 1 or 3 |")
 
 
