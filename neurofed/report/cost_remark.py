@@ -7,16 +7,30 @@ from collections.abc import Mapping
 from neurofed import metrics, units
 
 
-def describe_cost(backbone_j: float | None, scores: Mapping[str, float], link_j: float | None = None) -> str:
-    """A frozen backbone's share of the energy, and what links and host add. Empty for a run with none of these."""
-    parts = _describe_link(link_j), _describe_backbone(backbone_j), _describe_host(scores), _describe_optimizer(scores)
+def describe_cost(
+    backbone_j: float | None, scores: Mapping[str, float], link_j: float | None = None, frozen_bytes: int = 0
+) -> str:
+    """A backbone's share of the energy, and what files, links and host add. Empty for a run with none of these."""
+    parts = (
+        _describe_files(frozen_bytes),
+        _describe_link(link_j),
+        _describe_backbone(backbone_j),
+        _describe_host(scores),
+        _describe_optimizer(scores),
+    )
     return " ".join(filter(None, parts))
+
+
+def _describe_files(frozen_bytes: int) -> str:
+    if not frozen_bytes:
+        return ""
+    return f"Beside the bytes down, the workers received {units.data(frozen_bytes)} of weights as files (measured)."
 
 
 def _describe_link(link_j: float | None) -> str:
     if not link_j:
         return ""
-    return f"The boards' links need {units.energy(link_j)} beside the chips' energy (modelled)."
+    return f"The workers' network links need {units.energy(link_j)} beside the chips' energy (modelled)."
 
 
 def _describe_optimizer(scores: Mapping[str, float]) -> str:

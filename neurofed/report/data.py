@@ -112,7 +112,7 @@ def report_data(snapshot: Snapshot) -> JsonObject:
         "initial": initial,
         "rounds": rounds,
         "final": {
-            **summarize_rounds(initial, rounds, find_final_round(snapshot)),
+            **summarize_rounds(initial, rounds, find_final_round(snapshot), snapshot.frozen_bytes_down),
             **_break_down_costs(snapshot),
             "workers": _total_by_worker(rounds),
         },
@@ -210,13 +210,16 @@ def find_final_round(snapshot: Snapshot) -> int | None:
     return snapshot.model_round if snapshot.HasField("hand_over") else None
 
 
-def summarize_rounds(initial: JsonObject, rounds: Sequence[JsonObject], final_round: int | None = None) -> JsonObject:
+def summarize_rounds(
+    initial: JsonObject, rounds: Sequence[JsonObject], final_round: int | None = None, frozen_bytes: int = 0
+) -> JsonObject:
     """The figures of a run: its newest measurements, and its costs so far. All that show a run take them from here.
 
     Args:
         initial: the scores of the initial model, and the bytes of the round of sums that has set it.
         rounds: the rounds, as from `round_data`.
         final_round: the round whose scores are wanted in place of the newest.
+        frozen_bytes: the bytes of the frozen files that workers have received.
 
     Returns:
         Sums over all rounds; the scores of the newest evaluated model, of the round `round`, which is 0 for the initial
@@ -229,6 +232,7 @@ def summarize_rounds(initial: JsonObject, rounds: Sequence[JsonObject], final_ro
     totals = _compute_totals(rounds, together=sum)
     totals |= {name: totals[name] + initial.get(name, 0) for name in _BYTES}
     totals |= {name: initial[name] for name in _COSTS if name in initial}
+    totals["link_j"] = _estimate_link_j([initial, *rounds], totals["bytes_up"] + totals["bytes_down"] + frozen_bytes)
     digests = (row.get("model_sha256") for row in reversed(scored or [initial]))
     return {
         "rounds": len(finished),
@@ -236,7 +240,7 @@ def summarize_rounds(initial: JsonObject, rounds: Sequence[JsonObject], final_ro
         "accuracy_interval": newest.get("accuracy_interval"),
         "evaluated_by": find_evaluator(newest["metrics"]),
         **totals,
-        "cost_remark": describe_cost(totals["backbone_j"], newest["metrics"], totals["link_j"]),
+        "cost_remark": describe_cost(totals["backbone_j"], newest["metrics"], totals["link_j"], frozen_bytes),
         "wall_s": reduce_known(sum, (row["wall_s"] for row in rounds)),
         "updates": sum(row["updates"] for row in rounds),
         "privacy": next((row["privacy"] for row in reversed(rounds) if row["privacy"]), {}),
@@ -246,6 +250,16 @@ def summarize_rounds(initial: JsonObject, rounds: Sequence[JsonObject], final_ro
         "gradient_densities": traced["gradient_densities"] if traced else {},
         "model_sha256": next(filter(None, digests), ""),
     }
+
+
+def _estimate_link_j(rows: Sequence[JsonObject], moved_bytes: int) -> float | None:
+    """The energy of all transfers. Workers describe their links only with an update, so the rounds give the rate."""
+    known = [row for row in rows if row.get("link_j") is not None]
+    known_bytes = sum(row["bytes_up"] + row["bytes_down"] for row in known)
+    known_j = reduce_known(sum, (row["link_j"] for row in known))
+    if known_j is None or not known_bytes:
+        return known_j
+    return finite(known_j * (moved_bytes / known_bytes))
 
 
 def headline(snapshot: Snapshot) -> str:

@@ -61,7 +61,10 @@ def run_view(snapshot: Snapshot, rounds: Mapping[int, JsonObject]) -> JsonObject
     return {
         **identity,
         "figures": summarize_rounds(
-            identity["initial"], [rounds[round_number] for round_number in sorted(rounds)], find_final_round(snapshot)
+            identity["initial"],
+            [rounds[round_number] for round_number in sorted(rounds)],
+            find_final_round(snapshot),
+            snapshot.frozen_bytes_down,
         ),
         "gain": summarize_gain(snapshot),
         "headline": headline(snapshot),

@@ -258,7 +258,7 @@ def _cost_metrics(rounds: list[JsonObject]) -> Iterator[Metric]:
     ]
     yield counter("operations", "Synaptic operations, counted.", ops, ("engine", "kind"))
     for name, key, description in (
-        ("link_energy_joules", "link_j", "Energy of the emulated boards' links, modelled."),
+        ("link_energy_joules", "link_j", "Energy of the emulated links in the training rounds, modelled."),
         ("emulated_seconds", "emulated_s", "Time the emulated federation would take, modelled."),
     ):
         yield counter(name, description, sum(row[key] or 0.0 for row in rounds))

@@ -146,6 +146,14 @@ def test_a_round_waits_for_its_straggler(snapshot: m.Snapshot) -> None:
     assert [w["emulated_s"] for w in report["final"]["workers"]] == [18.0, 26.0]
 
 
+def test_the_energy_of_the_links_covers_sums_and_frozen_files(snapshot: m.Snapshot) -> None:
+    snapshot.sums_round.workers.add(name="a", bytes_up=300)
+    snapshot.frozen_bytes_down = 600
+    final = report_data(snapshot)["final"]
+    assert final["link_j"] == pytest.approx(8e-6)  # 1000 bytes, of which the rounds have 100, at 1000 pJ a bit
+    assert "received 600 B of weights as files" in final["cost_remark"]
+
+
 def test_the_run_sums_its_rounds(snapshot: m.Snapshot) -> None:
     final = report_data(snapshot)["final"]
     assert (final["rounds"], final["accuracy"], final["loss"]) == (2, 0.75, 0.5)
