@@ -32,3 +32,13 @@ def test_a_group_on_two_workers_is_a_warning_for_its_epsilon(tmp_path, caplog, p
     lines = check(tmp_path, ["cat/ann/a.png", "dog/ann/b.png"], privacy=privacy)
     assert "one group in all classes" in lines[1]
     assert ("such as 'ann'. If these belong together, epsilon does not hold" in caplog.text) == bool(privacy)
+
+
+def test_videos_without_captions_are_refused_for_a_captioner(tmp_path):
+    (tmp_path / "worker-0").mkdir()
+    (tmp_path / "worker-0/a.mp4").write_text("content")
+    run = RunSpec(workload="video-captioning", preset="clip", data="own", workers=1)
+    with pytest.raises(ConfigError, match=r"worker-0 has no captions\.csv"):
+        check_examples(LocalData("own", tmp_path), run)
+    (tmp_path / "worker-0/captions.csv").write_text("a.mp4,a cat sits down")
+    assert check_examples(LocalData("own", tmp_path), run)
