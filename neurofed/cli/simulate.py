@@ -31,6 +31,7 @@ from neurofed.report.best import advise_best_round
 from neurofed.report.data import headline
 from neurofed.report.lines import SnapshotChanges, format_round
 from neurofed.report.tables import format_references, get_metric_formatter
+from neurofed.scoring.best import get_score_title
 from neurofed.v1.monitor_pb2 import Event, Snapshot
 
 if TYPE_CHECKING:
@@ -193,7 +194,7 @@ def _print_summary(snapshot: Snapshot, outcome: Mapping[str, Any]) -> None:
     scores = kept.metrics if kept else snapshot.initial_metrics
     if (name := headline(snapshot)) in scores:
         parts = (
-            f"{name} {get_metric_formatter(name)(scores[name])}",
+            f"{get_score_title(name)} {get_metric_formatter(name)(scores[name])}",
             format_references(scores, name),
             "measured",
         )

@@ -12,7 +12,8 @@ from neurofed.v1.monitor_pb2 import FeatureView, Snapshot, SumsFinished
 
 RANDOM_START: Final = "starts from random weights, without a round of sums: "
 SUMS_DONE: Final = "round 0: the totals of "
-SUMS_RENEWED: Final = ' workers have renewed the head and "unknown"'
+SUMS_RENEWED: Final = " workers have renewed the classifier head and the detector of unknown inputs"
+_EARLIER_SUMS_RENEWED: Final = ' workers have renewed the head and "unknown"'
 SUMS_LACK: Final = "; they lack "
 """Parts of the note with which a round of sums ends. Logs of 0.4 and earlier have only this note."""
 _MAX_NAMES: Final = 4
@@ -22,12 +23,12 @@ _NAME_CHARS: Final = 24
 def describe_preparation(snapshot: Snapshot) -> str:
     """The preparation that the run waits for, as one line; empty if there is none."""
     if snapshot.preparing_file:
-        return f"the aggregator downloads or converts the {snapshot.preparing_file}"
+        return f"the aggregator downloads or converts the {snapshot.preparing_file.replace('_', ' ')}"
     workers = [worker for worker in snapshot.workers if worker.HasField("features")]
     if not workers:
         return ""
     slowest = max(workers, key=lambda one: (estimate_left_s(one.features) or 0, -compute_fraction(one.features)))
-    others = f", and {len(workers) - 1} more" if len(workers) > 1 else ""
+    others = f" (the slowest of {len(workers)} workers)" if len(workers) > 1 else ""
     return f"{one_line(slowest.name, _NAME_CHARS)} {describe_features(slowest.features)}{others}"
 
 
@@ -54,7 +55,9 @@ def describe_sums(sums: SumsFinished) -> str:
     if sums.obstacle and not sums.round:
         return RANDOM_START + sums.obstacle
     if sums.obstacle:
-        return f'round {sums.round}: no new sums, so the head and "unknown" are not renewed: {sums.obstacle}'
+        return (
+            f"round {sums.round}: no new sums, so head and detector of unknown inputs are not renewed: {sums.obstacle}"
+        )
     if sums.round:
         text = f"round {sums.round}: the totals of {sums.contributors}{SUMS_RENEWED}"
     else:
@@ -68,7 +71,7 @@ def parse_earlier_sums(note: str) -> SumsFinished | None:
     """The obstacle and the absent workers in a note of version 0.4 or earlier. None if it is not about sums."""
     if note.startswith(RANDOM_START):
         return SumsFinished(obstacle=note.removeprefix(RANDOM_START))
-    if note.startswith(SUMS_DONE) or SUMS_RENEWED in note:
+    if note.startswith(SUMS_DONE) or _EARLIER_SUMS_RENEWED in note:
         absent = note.partition(SUMS_LACK)[2]
         return SumsFinished(absent=absent.split(", ") if absent else ())
     return None

@@ -9,7 +9,7 @@ from neurofed.options.model_choice import BEST
 from neurofed.options.plan import read_plan
 from neurofed.options.standing import is_standing
 from neurofed.report.gain import list_gain_lines, summarize_gain
-from neurofed.scoring.best import SELECTED, find_best_round, format_score
+from neurofed.scoring.best import SELECTED, find_best_round, format_score, get_score_title
 from neurofed.v1.monitor_pb2 import RoundView, Snapshot
 
 
@@ -18,7 +18,12 @@ def summarize_best_round(snapshot: Snapshot) -> dict[str, Any] | None:
     if not snapshot.best_rounds:
         return None
     best, run = snapshot.best_rounds[-1], snapshot.spec
-    text = f"Best model: round {best.round}, {best.score} {format_score(best.score, best.value)}, {SELECTED}"
+    score = f"{get_score_title(best.score)} {format_score(best.score, best.value)}"
+    if read_plan(snapshot).choice_data == "validation":
+        score += " on the validation data"
+    elif read_plan(snapshot).choice_data == "workers":
+        score += " on the workers"
+    text = f"Best model: round {best.round}, {score}, {SELECTED}"
     scored_by_workers = run.data and find_evaluator(snapshot.initial_metrics) != EVALUATED_BY_AGGREGATOR
     scored_by_workers = scored_by_workers or read_plan(snapshot).choice_data == "workers"
     if scored_by_workers and not snapshot.HasField("hand_over") and run.selection not in ("", "all"):

@@ -6,12 +6,11 @@ from collections.abc import Mapping
 from statistics import fmean
 from typing import Any, Final
 
-from neurofed import units
 from neurofed.events.summary import finite, is_over, one_line
 from neurofed.options.compatibility import is_masked
 from neurofed.options.plan import RunPlan, read_plan
 from neurofed.options.standing import is_standing
-from neurofed.scoring.best import choose_score, format_score, is_fraction, rate
+from neurofed.scoring.best import choose_score, format_score, get_score_title, is_fraction, rate
 from neurofed.scoring.bursts import ALL
 from neurofed.scoring.verdict import ScorePair, judge_gain
 from neurofed.v1.monitor_pb2 import BurstScores, ModelsCompared, Snapshot
@@ -40,16 +39,17 @@ def summarize_gain(snapshot: Snapshot) -> dict[str, Any] | None:
     if before is None or after is None:
         return None
     kept = end.model_round if end.automatic else None
-    text = f"Round 0 has {name} {format_score(name, before)}."
+    title = get_score_title(name)
+    text = f"Round 0 has {title} {format_score(name, before)}."
     if round_number:
-        text = f"Training: {name} {format_change(name, before, after)} from round 0 to round {round_number}."
+        text = f"Training: {title} {format_change(name, before, after)} from round 0 to round {round_number}."
     is_compared = end.automatic and snapshot.HasField("comparison")
     if is_compared:
         text += " " + describe_comparison(snapshot.comparison, plan, shown=(before, after))
     elif round_number and kept == 0:
         text += " That is no gain beyond chance, so the run keeps the model of round 0."
     elif plan.skips_rounds:
-        text += " The sums have set the whole head, so the run has no training rounds. --rounds N adds some."
+        text = "The sums have set the whole head, so the run has no training rounds. --rounds N adds some."
     return {
         "score": name,
         "before": before,
@@ -113,8 +113,9 @@ def describe_worse_result(snapshot: Snapshot) -> str:
         return ""
     if rate(name, after) >= rate(name, before) - 1e-9:
         return ""
+    change = f"{get_score_title(name)} {format_change(name, before, after)}"
     return (
-        f"The model is worse than the one that the {subject} began with: {name} {format_change(name, before, after)}. "
+        f"The model is worse than the one that the {subject} began with: {change}. "
         "Use the earlier model, or train with a lower workload.lr or with --max-drop."
     )
 
@@ -134,7 +135,9 @@ def _summarize_burst(burst: BurstScores, *, has_counts: bool) -> dict[str, Any]:
         groups[group.name] = {"examples": examples, "before": finite(group.before), "after": finite(group.after)}
         parts.append(_describe_group(name, group, examples))
     rounds = f"round {burst.round}" if burst.round == burst.first_round else f"rounds {burst.first_round}–{burst.round}"
-    text = f"Burst of {rounds}: {name} {', '.join(parts) or 'not compared, because nothing is held out'}."
+    text = (
+        f"Burst of {rounds}: {get_score_title(name)} {', '.join(parts) or 'not compared, because nothing is held out'}."
+    )
     new_labels = None
     if count := burst.new_labels.examples:
         new_labels = {"examples": count, "before": finite(burst.new_labels.value)}
@@ -167,7 +170,7 @@ def _may_be_chance(name: str, before: float, after: float, examples: int) -> boo
 def format_change(name: str, before: float, after: float) -> str:
     """Two scores and their difference, such as `74.0 % → 85.3 % (+11.3 points)`."""
     change = after - before
-    size = f"{100 * abs(change):.1f} points" if is_fraction(name) else units.number(abs(change))
+    size = f"{100 * abs(change):.1f} points" if is_fraction(name) else format_score(name, abs(change))
     return f"{format_score(name, before)} → {format_score(name, after)} ({'-' if change < 0 else '+'}{size})"
 
 

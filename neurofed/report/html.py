@@ -32,6 +32,7 @@ from neurofed.report.page import (
 )
 from neurofed.report.tables import render_tag
 from neurofed.report.uncounted import describe_uncounted
+from neurofed.scoring.best import get_score_title
 from neurofed.scoring.scores import Scores, format_interval
 
 _T = TypeVar("_T")
@@ -135,8 +136,16 @@ def _render_summary_cards(report: JsonObject) -> str:
     if interval := final.get("accuracy_interval"):
         done = f"{format_interval(interval)} (95 %), {rounds}"
     executed, dense = (sum(final["ops"][kind].values()) for kind in ("executed", "dense"))
+    downloads = "whole run, to all workers"
+    if frozen_bytes := report.get("frozen_bytes_down"):
+        downloads = f"to all workers, beside {units.data(frozen_bytes)} as files"
     cards = [
-        (headline, tables.get_metric_formatter(headline)(final["metrics"].get(headline)), done, "measured"),
+        (
+            get_score_title(headline),
+            tables.get_metric_formatter(headline)(final["metrics"].get(headline)),
+            done,
+            "measured",
+        ),
         (
             "loss",
             units.number(final["loss"]),
@@ -144,7 +153,7 @@ def _render_summary_cards(report: JsonObject) -> str:
             "measured",
         ),
         ("bytes up", units.data(final["bytes_up"]), "whole run, from all workers", "measured"),
-        ("bytes down", units.data(final["bytes_down"]), "whole run, to all workers", "measured"),
+        ("bytes down", units.data(final["bytes_down"]), downloads, "measured"),
         ("energy", units.energy(final["energy_j"]), "whole run, all chips and DRAM", "modelled"),
         ("DRAM traffic", units.data(final["dram_bytes"]), "whole run, all workers", "modelled"),
         ("chip cycles", units.count(final["cycles"]), "slowest worker of each round", "modelled"),

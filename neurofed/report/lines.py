@@ -12,6 +12,7 @@ from neurofed.report.data import headline, round_data
 from neurofed.report.own_data import score_range
 from neurofed.report.quality import WARNING_TITLES, ModelQuality, find_warnings
 from neurofed.report.tables import format_references, get_metric_formatter
+from neurofed.scoring.best import get_score_title
 from neurofed.scoring.scores import ScoreWarning, format_interval
 from neurofed.v1.monitor_pb2 import RoundView, Snapshot
 
@@ -75,7 +76,7 @@ def format_round(snapshot: Snapshot, view: RoundView) -> str:
     scores = "not scored"
     if view.metrics:
         score = get_metric_formatter(name)(row["metrics"].get(name))
-        scores = f"{one_line(name, 20)} {score}{spread}, loss {units.number(row['loss'])}"
+        scores = f"{one_line(get_score_title(name), 20)} {score}{spread}, loss {units.number(row['loss'])}"
     return (
         f"round {view.round}/{snapshot.spec.rounds}: {scores},"
         f" up {units.data(row['bytes_up'])}, down {units.data(row['bytes_down'])},"
@@ -123,7 +124,12 @@ def format_score_range(scores: Mapping[str, float], name: str) -> str:
         name: the metric.
     """
     ends = score_range(scores, name)
-    return f"workers {'–'.join(map(get_metric_formatter(name), ends)).replace(' %–', '–')}" if ends else ""
+    if not ends:
+        return ""
+    lowest, highest = map(get_metric_formatter(name), ends)
+    if lowest == highest:
+        return f"workers {lowest}"
+    return f"workers {lowest.partition(' ')[0]}–{highest}"  # the unit stands once
 
 
 def _find_appended(old: list[str], new: list[str]) -> list[str]:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import math
 from collections.abc import Callable, Mapping, Sequence
+from functools import partial
 from html import escape
 from typing import Final
 
@@ -12,7 +13,7 @@ from neurofed import metrics, units
 from neurofed.events.summary import WORKER_SYMBOLS
 from neurofed.report.charts import sparkline
 from neurofed.report.data import JsonObject
-from neurofed.scoring.best import PSNR
+from neurofed.scoring.best import PSNR, format_score
 
 _TEXT_CELL: Final = ' class="text"'
 _MAX_MEDIUM_COLUMNS: Final = 7
@@ -33,12 +34,12 @@ def render_tag(provenance: str) -> str:
 
 
 def get_metric_formatter(name: str) -> Callable[[float | None], str]:
-    """The format of a metric: accuracy in percent, others as plain numbers."""
-    return units.percent if name in _FRACTIONS else units.number
+    """The format of a metric: accuracy in percent, PSNR in dB, others as plain numbers."""
+    return partial(format_score, name)
 
 
 def format_references(scores: Mapping[str, float | None], name: str) -> str:
-    """The score `name` of the methods that need no run, such as `bicubic 16.48`. Empty if there are none."""
+    """The score `name` of the methods that need no run, such as `bicubic 16.48 dB`. Empty if there are none."""
     found = {reference: scores.get(f"{name}/{reference}") for reference in metrics.REFERENCES}
     show = get_metric_formatter(name)
     return ", ".join(f"{reference} {show(score)}" for reference, score in found.items() if score is not None)

@@ -21,6 +21,7 @@ SELECTED: Final = "selected on the held-out data"
 PSNR: Final = "psnr-db"
 _HIGHER_IS_BETTER: Final = (metrics.ACCURACY, "cider", PSNR)
 """The main scores of classifiers, captions and images."""
+_TITLES: Final = {metrics.CIDER: "CIDEr-D", PSNR: "PSNR"}
 _REMEMBERED_ROUNDS: Final = 4
 """A restart can undo as many rounds as there are checkpoints. The best round before them must still be known."""
 _STANDARD_ERRORS_IN_INTERVAL: Final = 2 * 1.96
@@ -58,7 +59,14 @@ def is_fraction(name: str) -> bool:
 
 def format_score(name: str, value: float | None) -> str:
     """A score of `choose_score` as text."""
+    if name == PSNR and value is not None and math.isfinite(value):
+        return f"{value:.2f} dB"
     return units.percent(value) if is_fraction(name) else units.number(value)
+
+
+def get_score_title(name: str) -> str:
+    """The name that the literature has for a metric."""
+    return _TITLES.get(name, name)
 
 
 def record_best_round(snapshot: Snapshot, event: ModelEvaluated) -> None:

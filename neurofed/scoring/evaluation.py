@@ -7,13 +7,13 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Final
 
-from neurofed import metrics, units
+from neurofed import metrics
 from neurofed.scoring.actions import ActionScores
+from neurofed.scoring.best import format_score, get_score_title
 from neurofed.scoring.scores import Scores, ScoreWarning
 
 CIDER, PSNR = "cider", "psnr-db"
 _UNKNOWN_SHOWN: Final = 3
-_SCORE_NAMES: Final = {CIDER: ("CIDEr-D", "{:.3f}"), PSNR: ("PSNR", "{:.2f} dB")}
 
 
 @dataclass(frozen=True, slots=True)
@@ -76,7 +76,7 @@ class Comparison:
     @property
     def title(self) -> str:
         """The usual name of the metric."""
-        return _SCORE_NAMES.get(self.metric, (self.metric, ""))[0]
+        return get_score_title(self.metric)
 
     @property
     def baseline_title(self) -> str:
@@ -85,7 +85,7 @@ class Comparison:
 
     def format(self, value: float | None) -> str:
         """A score with its unit."""
-        return units.MISSING if value is None else _SCORE_NAMES.get(self.metric, ("", "{:.4g}"))[1].format(value)
+        return format_score(self.metric, value)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True, repr=False)

@@ -198,6 +198,9 @@ def _warn_of_comparison(comparison: Comparison) -> Iterator[ScoreWarning]:
     if c.score <= c.baseline:
         scores = f"{c.title} is {c.format(c.score)}, against {c.format(c.baseline)}"
         yield ScoreWarning("baseline", f"The model is no better than {c.baseline_title}: {scores}.")
+    if c.shipped is not None and round(c.score, 2) < round(c.shipped, 2):
+        scores = f"{c.title} is {c.format(c.score)}, against {c.format(c.shipped)}"
+        yield ScoreWarning("worse-than-start", f"On these files, the {c.shipped_name} model is better: {scores}.")
 
 
 def _warn_of_unlike(unlike: int, scored: int) -> Iterator[ScoreWarning]:

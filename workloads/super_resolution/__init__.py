@@ -13,7 +13,7 @@ from workloads.super_resolution.settings import PRESETS, Settings
 
 WORKLOAD: Workload[Settings] = Plugin(
     "super-resolution",
-    "four times larger images in one step: a spiking student of a diffusion teacher",
+    "four times larger images: a converted network, or a one-step student of a diffusion teacher",
     PRESETS,
     "workloads.super_resolution.task:create_task",
     file_reader="workloads.super_resolution.datasets:create_photo_reader",

@@ -79,7 +79,8 @@ def show_events(events: Iterable[Event], snapshot: Snapshot) -> Snapshot:
     if not view.prints_rounds:  # the live table is gone
         for line in (*snapshot.notes, *(burst["text"] for burst in summarize_bursts(snapshot)[-1:])):
             click.echo(line)
-    console.print(render_final_table(snapshot, rounds=not view.prints_rounds))
+    if snapshot.rounds or snapshot.initial_metrics or snapshot.HasField("hand_over"):
+        console.print(render_final_table(snapshot, rounds=not view.prints_rounds))
     print_quality(snapshot, console)
     if advice := advise_best_round(snapshot):
         click.echo(advice)

@@ -30,6 +30,7 @@ from neurofed.report.lines import SnapshotChanges, format_round, format_score_ra
 from neurofed.report.own_data import get_worker_scores
 from neurofed.report.quality import WARNING_TITLES, assess_model, find_warnings
 from neurofed.report.tables import format_references, get_metric_formatter
+from neurofed.scoring.best import get_score_title
 from neurofed.scoring.scores import format_interval
 from neurofed.v1.monitor_pb2 import Snapshot, WorkerRound
 
@@ -154,11 +155,12 @@ def render_final_table(snapshot: Snapshot, *, rounds: bool = True) -> Renderable
     """
     report = report_data(snapshot)
     name, final = report["headline"], report["final"]
+    title = one_line(get_score_title(name), 12)
     show = get_metric_formatter(name)
     has_totals = bool(report["rounds"]) or not snapshot.sums_round.workers  # else they would repeat the only row
     table = Table(box=box.SIMPLE_HEAD, pad_edge=False, padding=0, show_footer=has_totals, footer_style="bold")
     if final["evaluated_by"] == EVALUATED_BY_WORKERS:
-        table.caption = Text(f"{one_line(name, 12)} and loss: means over the workers' held-out examples")
+        table.caption = Text(f"{title} and loss: means over the workers' held-out examples")
 
     def format_cells(row: JsonObject) -> list[str]:
         return [
@@ -173,7 +175,7 @@ def render_final_table(snapshot: Snapshot, *, rounds: bool = True) -> Renderable
         ]
 
     costs = ("bytes\nup", "bytes\ndown", "energy\nmodelled", "DRAM\nmodelled", "cycles\nmodelled", "wall\ntime")
-    for head, foot in zip(("round", one_line(name, 12), "loss", *costs), ("all", *format_cells(final)), strict=True):
+    for head, foot in zip(("round", title, "loss", *costs), ("all", *format_cells(final)), strict=True):
         table.add_column(Text(head), Text(foot), justify="right", vertical="bottom", no_wrap=True)
     if snapshot.sums_round.workers:
         table.add_row("sums" if read_sums(snapshot) else "0", *format_cells(dict.fromkeys(final) | report["initial"]))
@@ -182,7 +184,7 @@ def render_final_table(snapshot: Snapshot, *, rounds: bool = True) -> Renderable
             table.add_row(str(row["round"]), *format_cells(row))
     remarks = [Text(final["cost_remark"], "dim")] if final["cost_remark"] else []
     if references := format_references(final["metrics"], name):
-        remarks.insert(0, Text(f"{one_line(name, 12)} {show(final['metrics'].get(name))}, {references}, measured"))
+        remarks.insert(0, Text(f"{title} {show(final['metrics'].get(name))}, {references}, measured"))
     return Group(table, *remarks) if remarks else table
 
 
@@ -192,7 +194,7 @@ def render_curve(snapshot: Snapshot, name: str, width: int = CURVE_CELLS) -> Tex
     seen = ([snapshot.initial_metrics] if len(views) < width else []) + [view.metrics for view in views]
     values = [found[name] for found in seen if name in found and math.isfinite(found[name])]
     newest = next((f"round {view.round}" for view in reversed(views) if name in view.metrics), "round 0")
-    text = _make_clipped_text(f"{one_line(name, 10):10} ", "")
+    text = _make_clipped_text(f"{one_line(get_score_title(name), 10):10} ", "")
     text.append(f"{get_metric_formatter(name)(values[-1] if values else None):>8}  ", "bold")
     text.append(f"{newest:8}  ", "dim")
     if spread := format_score_range(next((found for found in reversed(seen) if name in found), {}), name):
@@ -283,7 +285,7 @@ def _render_round_table(snapshot: Snapshot) -> RenderableType:
     for head in (
         "step",
         "loss",
-        f"own\n{one_line(name, 8)}" if own else "firing\nrate",
+        f"own\n{one_line(get_score_title(name), 8)}" if own else "firing\nrate",
         "bytes\nup",
         "bytes\ndown",
         "energy\nmodelled",

@@ -17,6 +17,7 @@ import neurofed
 from neurofed.api import trained_model
 from neurofed.cli import cli
 from neurofed.errors import ConfigError, DataError
+from neurofed.scoring.evaluation import Comparison, ScoredFile
 from neurofed.v1.control_pb2 import RunSpec
 from workloads.data.captions import split_words
 from workloads.own_data import Layout, OwnData, list_examples
@@ -173,3 +174,10 @@ def test_enlarged_images_get_psnr_beside_bicubic(workload):
     assert result.accuracy is None
     assert Path("page.html").read_text().count("<img") == 1
     assert " dB, bicubic " in run("data", "--run", "r").stdout
+
+
+@pytest.mark.parametrize(("psnr_db", "is_warned"), [(29.5, True), (29.999, False), (30.5, False)])
+def test_a_model_that_is_worse_than_the_pretrained_one_gets_a_warning(psnr_db, is_warned):
+    files = [ScoredFile("a.png", psnr_db, baseline=25.0, shipped=30.0)]
+    warnings = dict(evaluation._warn_of_comparison(Comparison("psnr-db", "bicubic", "", files, "pretrained")))
+    assert ("worse-than-start" in warnings) == is_warned

@@ -14,7 +14,7 @@ from support.own_data import own_run
 from neurofed.cli.live.follow import show_events
 from neurofed.cli.live.run_tables import LiveView, render_final_table, render_live_table, sparkline
 from neurofed.events.fold import fold, fold_all
-from neurofed.report.lines import format_round
+from neurofed.report.lines import format_round, format_score_range
 from neurofed.v1 import control_pb2 as c
 from neurofed.v1 import monitor_pb2 as m
 
@@ -90,6 +90,12 @@ def test_the_live_table_tells_what_happens() -> None:
         "no heartbeat",
     ):
         assert part in text
+
+
+def test_a_range_of_scores_has_one_unit_and_no_equal_ends() -> None:
+    scores = {"workers/psnr-db/least": 26.0, "workers/psnr-db/most": 26.5}
+    assert format_score_range(scores, "psnr-db") == "workers 26.00–26.50 dB"
+    assert format_score_range(dict.fromkeys(scores, 26.0), "psnr-db") == "workers 26.00 dB"
 
 
 def test_scores_of_workers_with_data_of_their_own() -> None:

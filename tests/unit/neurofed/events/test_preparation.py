@@ -28,7 +28,7 @@ def test_the_slowest_worker_is_shown_with_its_remaining_time_until_its_task_ends
     for time_unix_s, worker, done in ((100, "a", 0), (100, "b", 0), (105, "a", 50), (120, "b", 10)):
         shown = add(snapshot, time_unix_s, task_progress={"worker": worker, "features": {"done": done, "total": 100}})
         lines += changes.preparation(snapshot)
-    assert lines == [shown] == ["b prepares features: 10 %, about 3 min 00 s left, and 1 more"]
+    assert lines == [shown] == ["b prepares features: 10 %, about 3 min 00 s left (the slowest of 2 workers)"]
     assert add(snapshot, 121, task_failed={"worker": "b"}).startswith("a prepares features: 50 %")
     assert not add(snapshot, 122, scores_received={"worker": "a"})
 

@@ -101,7 +101,7 @@ def test_a_run_beats_the_shipped_student_and_says_so(tmp_path, monkeypatch):
     first, last = run.report["initial"]["metrics"], run.report["final"]["metrics"]
     assert first["psnr-db"] == pytest.approx(first["psnr-db/shipped"]) == last["psnr-db/shipped"]
     assert last["psnr-db"] > last["psnr-db/shipped"] + 0.5
-    references = f"bicubic {last['psnr-db/bicubic']:.4g}, shipped {last['psnr-db/shipped']:.4g}"
+    references = f"bicubic {last['psnr-db/bicubic']:.2f} dB, shipped {last['psnr-db/shipped']:.2f} dB"
     assert references in printed
     assert references in Path("runs/r/report.html").read_text()
     assert f"shipped model {last['psnr-db/shipped']:.2f} dB" in command("evaluate parts/test --run r")
