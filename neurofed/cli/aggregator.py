@@ -146,9 +146,8 @@ def _print_runs(entries: Sequence[RunEntry], if_none: str, *, as_json: bool) -> 
     if as_json:
         click.echo(json.dumps(table))
         return
-    width = max((len(row["run_id"]) for row in table), default=0)
     for row in table:
-        line = f"{row['run_id']:<{width}}  {row['state']:<9}  round {row['round']}/{row['rounds']}  {row['workload']}"
+        line = f"{row['run_id']}  {row['state']:<9}  round {row['round']}/{row['rounds']}  {row['workload']}"
         remarks = (row["waits"] and f"continues by itself, waits {row['waits']}", row["reason"])
         click.echo(f"{line}  {one_line('; '.join(filter(None, remarks)))}".rstrip())
     if if_none and not table:
