@@ -120,8 +120,9 @@ while [ $# -gt 0 ]; do
   shift
 done
 [ -z "$registry" ] || [ ${#machines[@]} = 2 ] || fail "expected no --only with a registry: each image is for both kinds"
-[ -z "$extras" ] || "$PYTHON" deploy/docker/requirements.py pyproject.toml "$extras" >/dev/null # refuses an unknown one
 [ -z "$registry" ] || check_engine
+command -v "$PYTHON" >/dev/null || fail "there is no $PYTHON: run 'make .venv/run' first, or set PYTHON"
+[ -z "$extras" ] || "$PYTHON" deploy/docker/requirements.py pyproject.toml "$extras" >/dev/null # refuses an unknown one
 revision=$(git rev-parse --short=12 HEAD || echo unknown)
 mkdir -p build/release
 work=$(mktemp -d build/release/.part-XXXXXX)
