@@ -46,7 +46,7 @@ from neurofed.report.in_use import list_board_models
 from neurofed.security.options import Security
 from neurofed.storage.run_folder import EVENTS_FILE
 from neurofed.system.terminal import exit_with_reader
-from neurofed.v1.control_pb2 import RunEntry
+from neurofed.v1.control_pb2 import RUN_STATE_COMPLETED, RunEntry
 from neurofed.v1.fleet_pb2 import DataOffer
 from neurofed.v1.monitor_pb2 import Snapshot
 
@@ -87,6 +87,14 @@ def submit(
         click.echo(json.dumps({"run_id": name}) if as_json else name)
         if run_spec.data:
             _warn_of_missing_data(run_spec.data, list_offers(client.workers()))
+    if not as_json:
+        target = name if is_default("address") else f"{address} {name}"
+        _suggest_next_step(f"to watch the run: neurofed monitor {target}")
+
+
+def _suggest_next_step(step: str) -> None:
+    if sys.stdout.isatty():  # scripts read these commands' output
+        click.echo(f"next, {one_line(step)}", err=True)
 
 
 def _warn_of_missing_data(data_name: str, offers: Sequence[DataOffer]) -> None:
@@ -219,6 +227,9 @@ def monitor(
             snapshot = follow_any_run(client, run_id, give_up_after_s)
     if snapshot.reason:
         click.echo(f"neurofed: {one_line(snapshot.reason)}", err=True)
+    elif not as_json and snapshot.state == RUN_STATE_COMPLETED:
+        command = f"neurofed export {snapshot.run_id} --model model.safetensors"
+        _suggest_next_step(f"to save the model on the aggregator's machine: {command}")
     sys.exit(snapshot.exit_code)
 
 
