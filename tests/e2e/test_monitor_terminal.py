@@ -77,6 +77,18 @@ def test_a_terminal_of_80_by_24_shows_the_run_and_takes_keys(stage: Stage, tmux:
     assert "field-trial" not in screen()  # the screen is given back as it was
 
 
+@pytest.mark.slow
+def test_a_terminal_gets_the_next_step_after_monitor_and_submit(stage, tmux):
+    stage.play("field-trial", m.RunFinished(state=c.RUN_STATE_COMPLETED))
+    neurofed = shlex.join([sys.executable, "-m", "neurofed"])
+    script = f"{neurofed} monitor {stage.address} --plain; {neurofed} submit --address {stage.address} --run-id second"
+    tmux("new-session", "-d", "-x", "160", "-y", "60", "sh", "-c", f"{script}; echo left with $?; exec sleep 100")
+    wait_until(lambda: "left with" in tmux("capture-pane", "-p"), "both commands")
+    shown = tmux("capture-pane", "-p")
+    assert "neurofed export field-trial --model" in shown
+    assert f"neurofed monitor {stage.address} second" in shown
+
+
 def test_the_lines_for_a_notebook_do_what_the_guide_says(stage: Stage) -> None:
     stage.play("field-trial", m.RunFinished(state=c.RUN_STATE_COMPLETED))
     guide = (ROOT / "docs" / "how-to" / "monitor-a-federation.md").read_text()
