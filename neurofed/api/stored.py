@@ -18,6 +18,7 @@ from neurofed.options.model_choice import parse_model_choice
 from neurofed.report.data import report_data
 from neurofed.report.notebook import render_run
 from neurofed.report.tables import get_metric_formatter
+from neurofed.scoring.best import get_score_title
 from neurofed.storage.run_folder import EVENTS_FILE, MODULE_FILE
 from neurofed.system.siblings import SIBLING_PACKAGES, import_siblings
 from neurofed.v1.monitor_pb2 import Event
@@ -245,7 +246,7 @@ class Run:
     def __repr__(self) -> str:
         name, final = self.report["headline"], self.report["final"]
         score = (
-            f", {one_line(name, 20)} {get_metric_formatter(name)(final['metrics'][name])}"
+            f", {one_line(get_score_title(name), 20)} {get_metric_formatter(name)(final['metrics'][name])}"
             if name in final["metrics"]
             else ""
         )

@@ -6,9 +6,9 @@ import math
 from collections.abc import Mapping
 from typing import Any, Final
 
-from neurofed import metrics, units
+from neurofed import metrics
 from neurofed.events.summary import finite, one_line
-from neurofed.scoring.best import choose_score, format_score, is_fraction, rate
+from neurofed.scoring.best import choose_score, format_score, get_score_title, is_fraction, rate
 from neurofed.v1.monitor_pb2 import Snapshot
 
 FEDERATED, POOLED = "federated", "pooled"
@@ -90,7 +90,8 @@ def _describe_result(snapshot: Snapshot, score: str, federated: _Json, alone: li
     against_pooled = f"is {_format_difference(score, gap)} {'ahead of' if gap > 0 else 'behind'}" if gap else "equals"
     no_noise = "; only the federation has differential privacy" if snapshot.spec.privacy.startswith("dp") else ""
     return (
-        f"The federation ({score} {format_score(score, federated['score'])}) {against_alone}{margin}, and "
+        f"The federation ({get_score_title(score)} {format_score(score, federated['score'])}) "
+        f"{against_alone}{margin}, and "
         f"{against_pooled} pooled training ({format_score(score, pooled['score'])}){no_noise}."
     )
 
@@ -99,4 +100,6 @@ def _format_difference(score: str, difference: float) -> str:
     if not math.isfinite(difference):  # the other model has diverged
         return "far"
     points = 100 * abs(difference)
-    return f"{points:.{1 if points >= 0.1 else 2}f} points" if is_fraction(score) else units.number(abs(difference))
+    if is_fraction(score):
+        return f"{points:.{1 if points >= 0.1 else 2}f} points"
+    return format_score(score, abs(difference))

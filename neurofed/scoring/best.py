@@ -22,6 +22,7 @@ PSNR: Final = "psnr-db"
 _HIGHER_IS_BETTER: Final = (metrics.ACCURACY, "cider", PSNR)
 """The main scores of classifiers, captions and images."""
 _TITLES: Final = {metrics.CIDER: "CIDEr-D", PSNR: "PSNR"}
+_FORMATS: Final = {metrics.CIDER: "{:.3f}", PSNR: "{:.2f} dB"}
 _REMEMBERED_ROUNDS: Final = 4
 """A restart can undo as many rounds as there are checkpoints. The best round before them must still be known."""
 _STANDARD_ERRORS_IN_INTERVAL: Final = 2 * 1.96
@@ -59,8 +60,8 @@ def is_fraction(name: str) -> bool:
 
 def format_score(name: str, value: float | None) -> str:
     """A score of `choose_score` as text."""
-    if name == PSNR and value is not None and math.isfinite(value):
-        return f"{value:.2f} dB"
+    if name in _FORMATS and value is not None and math.isfinite(value):
+        return _FORMATS[name].format(value)
     return units.percent(value) if is_fraction(name) else units.number(value)
 
 

@@ -17,7 +17,7 @@ from neurofed.local_fleet import LocalData, require_same_data
 from neurofed.options.compatibility import RunSetup
 from neurofed.report import write_report
 from neurofed.report.baselines import name_model
-from neurofed.scoring.best import choose_score, format_score
+from neurofed.scoring.best import choose_score, format_score, get_score_title
 from neurofed.simulation.baselines.plan import Progress, plan_baselines
 from neurofed.simulation.baselines.processes import train_in_processes
 from neurofed.storage.folders import request_baselines
@@ -95,4 +95,4 @@ def _format_progress(run: RunSpec, progress: Progress, fraction: float) -> str:
     round_number, scores = progress.curve[-1]
     name = choose_score(run, scores)
     earlier = f" in round {round_number}" if round_number != progress.round else ""
-    return f"{line}, {name} {format_score(name, scores.get(name))}{earlier}"
+    return f"{line}, {get_score_title(name)} {format_score(name, scores.get(name))}{earlier}"

@@ -160,7 +160,7 @@ def test_of_many_clients_the_busiest_train_alone_in_their_rounds(trained, monkey
             "loses to the best worker alone (a, 91.0 %) by 1.0 points, which is within",
         ),
         ("loss", (0.2, 0.3, 0.5, 0.4), "beats the best worker alone (b, 0.400) by 0.200, and is 0.100 ahead of pooled"),
-        ("psnr-db", (30, 30, float("nan"), 30), "only equals the best worker alone (b, 30), and equals pooled"),
+        ("psnr-db", (30, 30, float("nan"), 30), "only equals the best worker alone (b, 30.00 dB), and equals pooled"),
     ],
 )
 def test_the_verdict_is_one_sentence(score, values, verdict):
