@@ -22,13 +22,15 @@ services:
         target: /data
         read_only: true
         bind: {create_host_path: false}
-  aggregator-with-data-and-validation:
+  # Without test data there is no such service, and Compose's error shows the end of this name. A nested
+  # `${A:+${B:?}}` would not do: Compose 2 evaluates its inner part also without A
+  aggregator-with-data-and-validation-that-needs-NEUROFED_TEST_DATA:
     environment:
       NEUROFED_EXAMPLE_CACHE: /cache
       NEUROFED_DATA_FOLDERS: ${NEUROFED_WORKER_DATA_NAME:-own}=/data/test # the aggregator looks for `val` beside it
     volumes:
       - type: bind
-        source: ${NEUROFED_VALIDATION_DATA:+${NEUROFED_TEST_DATA:?set it too, or remove NEUROFED_VALIDATION_DATA}}
+        source: ${NEUROFED_TEST_DATA:-}
         target: /data/test
         read_only: true
         bind: {create_host_path: false}

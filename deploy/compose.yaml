@@ -38,7 +38,7 @@ services:
     <<: [*process, *server-image]
     extends:
       file: compose.worker-data.yaml
-      service: aggregator${NEUROFED_TEST_DATA:+-with-data}${NEUROFED_VALIDATION_DATA:+-and-validation}
+      service: aggregator${NEUROFED_TEST_DATA:+-with-data}${NEUROFED_VALIDATION_DATA:+-and-validation-that-needs-NEUROFED_TEST_DATA}
     # Only one service builds each image: parallel builds of one name can fail with "already exists"
     build: &build
       context: ..

@@ -319,7 +319,7 @@ def test_the_aggregator_gets_the_test_data_and_no_private_data(tmp_path: Path) -
 def test_validation_data_without_test_data_are_refused(tmp_path: Path) -> None:
     with pytest.raises(subprocess.CalledProcessError) as refusal:
         _read_services(NEUROFED_VALIDATION_DATA=str(tmp_path))
-    assert "set it too" in refusal.value.stderr
+    assert "needs-NEUROFED_TEST_DATA" in refusal.value.stderr
 
 
 def test_compose_leaves_unset_hub_variables_unset() -> None:
