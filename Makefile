@@ -84,9 +84,9 @@ release: .venv/run
 	deploy/release.sh
 
 bench: .venv/run
-	$(BIN)/python -m benchmarks.support.origins
+	$(BIN)/python -m benchmarks.report.origins
 	$(BIN)/python -m benchmarks.report
-	$(BIN)/python -m benchmarks.support.manual_tables
+	$(BIN)/python -m benchmarks.report.manual_tables
 
 format: .venv/dev
 	$(BIN)/ruff format .

@@ -11,9 +11,9 @@ from pathlib import Path
 import pytest
 from support.common import need
 
-from benchmarks.support.manual_tables.grid import NOT_MEASURED, ResultCell, ResultRows, ResultTable
-from benchmarks.support.manual_tables.pages import DOCS, TABLES, fill_tables, render_stale_pages
-from benchmarks.support.manual_tables.videos import DISTURBANCE_LABELS
+from benchmarks.report.manual_tables.grid import NOT_MEASURED, ResultCell, ResultRows, ResultTable
+from benchmarks.report.manual_tables.pages import DOCS, TABLES, fill_tables, render_stale_pages
+from benchmarks.report.manual_tables.videos import DISTURBANCE_LABELS
 
 
 def test_the_committed_tables_are_those_of_the_committed_results() -> None:
@@ -76,5 +76,5 @@ def test_every_disturbance_has_a_line() -> None:
 
 
 def test_the_command_does_not_import_torch() -> None:
-    code = "import sys, benchmarks.support.manual_tables.__main__; sys.exit('torch' in sys.modules)"
+    code = "import sys, benchmarks.report.manual_tables.__main__; sys.exit('torch' in sys.modules)"
     subprocess.run([sys.executable, "-c", code], cwd=DOCS.parent, check=True)

@@ -11,11 +11,11 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from benchmarks import report
+from benchmarks.report import writer
+from benchmarks.report.origins import find_origin, list_commits
+from benchmarks.report.result_table import Table
+from benchmarks.report.tables import TABLES
 from benchmarks.support.common import must
-from benchmarks.support.origins import find_origin, list_commits
-from benchmarks.support.result_table import Table
-from benchmarks.support.tables import TABLES
 from neurofed.cli import bench, cli
 from neurofed.errors import MachineError, UnknownNameError
 
@@ -29,27 +29,27 @@ TIMES = Table("Time", "measured", ("who",), {"cpu_ms": ""}, "size", spread=("low
 
 
 def test_the_committed_report_is_that_of_the_committed_results() -> None:
-    found = report.load_results()
-    assert report.render_markdown(found) == (report.HERE / "report.md").read_text(), "run `make bench`"
-    assert f"<!-- measured -->\n{report.render_highlights(found)}\n<!-- end -->" in report.README.read_text(), (
+    found = writer.load_results()
+    assert writer.render_markdown(found) == (writer.HERE / "report.md").read_text(), "run `make bench`"
+    assert f"<!-- measured -->\n{writer.render_highlights(found)}\n<!-- end -->" in writer.README.read_text(), (
         "run `make bench`"
     )
 
 
 def test_every_missed_aim_is_in_the_report_and_on_the_page() -> None:
-    found = report.load_results()
+    found = writer.load_results()
     missed = sum(not entry["met"] for result in found for entry in result["must"])
     assert missed > 0
-    assert len(re.findall(r"\| MISSED \|$", report.render_markdown(found), re.MULTILINE)) == missed
-    assert report.render_html(found).count(">MISSED</span>") == missed
+    assert len(re.findall(r"\| MISSED \|$", writer.render_markdown(found), re.MULTILINE)) == missed
+    assert writer.render_html(found).count(">MISSED</span>") == missed
 
 
 def test_a_pass_or_fail_benchmark_has_one_line_and_shows_only_missed_aims() -> None:
-    found = report.load_results()
+    found = writer.load_results()
     upgrade = next(result for result in found if result["name"] == "upgrade")
 
     def render_lines() -> list[str]:
-        section = report.render_markdown(found).partition("### upgrade\n")[2]
+        section = writer.render_markdown(found).partition("### upgrade\n")[2]
         return section.partition("\n#")[0].strip().splitlines()
 
     upgrade["must"][:] = [must("boards", 5, ">=", 5)]
@@ -60,13 +60,13 @@ def test_a_pass_or_fail_benchmark_has_one_line_and_shows_only_missed_aims() -> N
 
 
 def test_the_report_and_the_page_have_no_empty_table() -> None:
-    found = report.load_results()
-    assert not re.search(r"--- \|\n(?!\|)", report.render_markdown(found))
-    assert "<tbody></tbody>" not in report.render_html(found)
+    found = writer.load_results()
+    assert not re.search(r"--- \|\n(?!\|)", writer.render_markdown(found))
+    assert "<tbody></tbody>" not in writer.render_html(found)
 
 
 def test_every_table_has_rows() -> None:
-    by_name = {result["name"]: result["rows"] for result in report.load_results()}
+    by_name = {result["name"]: result["rows"] for result in writer.load_results()}
     assert set(TABLES) <= set(by_name)
     for name, tables in TABLES.items():
         for table in tables:
@@ -98,8 +98,8 @@ def test_a_resumed_benchmark_shows_the_commits_and_dates_of_its_older_rows() -> 
     rows = [{"commit": "bbb"}, {"commits": ["aaa", "bbb"]}, {"commits": []}, {"mean": 1.0}]
     assert list_commits({"commit": "ccc", "rows": rows}) == ["bbb", "aaa", "ccc"]
     origins = {"bbb": {"date": "2026-01-03"}, "aaa": {"date": "2026-01-02", "recorded_in": "ddd"}}
-    first, *others = report.load_results()
-    text = report.render_markdown([{**first, "origins": origins}, *others])
+    first, *others = writer.load_results()
+    text = writer.render_markdown([{**first, "origins": origins}, *others])
     assert "| 2026-01-02 to 2026-01-03 |" in text
     assert "Commits: before ddd (2026-01-02), bbb (2026-01-03); seeds " in text
 
@@ -140,7 +140,7 @@ def test_an_installed_package_says_where_the_benchmarks_are(tmp_path: Path, monk
 
 def test_bench_knows_every_benchmark_with_results_and_no_shared_part(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(bench, "_run_benchmark", lambda name, *_, **__: {"name": name})
-    names = [result["name"] for result in report.load_results()]
+    names = [result["name"] for result in writer.load_results()]
     result = CliRunner().invoke(cli, ["bench", "--json", *names])
     assert json.loads(result.output) == [{"name": name} for name in names]
     assert isinstance(CliRunner().invoke(cli, ["bench", "support"]).exception, UnknownNameError)
@@ -161,7 +161,7 @@ def test_bench_runs_the_successor_of_retired_benchmarks_once(
     retired: list[str], successor: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(bench, "_run_benchmark", lambda name, *_, **__: {"name": name})
-    assert (report.HERE / "results" / f"{successor}.json").is_file()
+    assert (writer.HERE / "results" / f"{successor}.json").is_file()
     notes = [f"The benchmark {name} is retired. Running its successor, {successor}." for name in retired]
     for names in (retired, [*retired, successor]):
         result = CliRunner().invoke(cli, ["bench", "--json", *names])
@@ -174,7 +174,7 @@ def test_bench_without_names_says_which_benchmarks_need_options(monkeypatch: pyt
     result = CliRunner().invoke(cli, ["bench", "--json"])
     ran = {one["name"] for one in json.loads(result.stdout)}
     with_options = {
-        path.parent.name for path in report.HERE.glob("*/__main__.py") if "required=True" in path.read_text()
+        path.parent.name for path in writer.HERE.glob("*/__main__.py") if "required=True" in path.read_text()
     }
-    assert {path.stem for path in report.HERE.glob("results/*.json")} - ran == with_options
+    assert {path.stem for path in writer.HERE.glob("results/*.json")} - ran == with_options
     assert all(f"Skipping {name}," in result.stderr for name in with_options)

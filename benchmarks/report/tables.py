@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Final
 
-from benchmarks.support.result_table import Table
+from benchmarks.report.result_table import Table
 from neurofed import units
 
 

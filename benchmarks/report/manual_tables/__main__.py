@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from benchmarks.support.manual_tables.pages import render_stale_pages
+from benchmarks.report.manual_tables.pages import render_stale_pages
 from neurofed.storage.files import write_atomically
 
 if __name__ == "__main__":

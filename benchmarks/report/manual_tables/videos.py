@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from benchmarks.support.manual_tables.grid import Benchmarks, ResultRows, ResultTable, format_hundredths, format_whole
+from benchmarks.report.manual_tables.grid import Benchmarks, ResultRows, ResultTable, format_hundredths, format_whole
 from neurofed import units
 
 DISTURBANCE_LABELS: Final = {

@@ -14,17 +14,17 @@ from itertools import groupby
 from pathlib import Path
 from typing import Any, Final
 
+from benchmarks.report.highlights import list_costs, list_quality, list_readme_costs, list_readme_quality
+from benchmarks.report.origins import NEXT_RELEASE, RELEASES, list_commits, load_origins
+from benchmarks.report.result_table import Table
+from benchmarks.report.tables import TABLES
 from benchmarks.support.common import format_value
-from benchmarks.support.highlights import list_costs, list_quality, list_readme_costs, list_readme_quality
-from benchmarks.support.origins import NEXT_RELEASE, RELEASES, list_commits, load_origins
-from benchmarks.support.result_table import Table
-from benchmarks.support.tables import TABLES
 from neurofed.report import tables as html
 from neurofed.report.charts import bar_chart
 from neurofed.report.page import render_figure, render_page, render_section
 from neurofed.storage.files import write_atomically
 
-HERE: Final = Path(__file__).parent
+HERE: Final = Path(__file__).parent.parent
 README: Final = HERE.parent / "README.md"
 PAGE: Final = HERE.parent / "build" / "benchmarks.html"
 _ABOUT: Final = (
@@ -258,7 +258,3 @@ def main() -> None:
     PAGE.parent.mkdir(exist_ok=True)
     write_atomically(PAGE, render_html(found).encode())
     print(f"{HERE / 'report.md'}\n{PAGE}")
-
-
-if __name__ == "__main__":
-    main()

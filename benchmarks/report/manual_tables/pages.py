@@ -7,11 +7,11 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Final
 
-from benchmarks import report
-from benchmarks.support.manual_tables import images, super_resolution, videos
-from benchmarks.support.manual_tables.grid import Benchmarks, ResultRows, ResultTable
+from benchmarks.report import writer
+from benchmarks.report.manual_tables import images, super_resolution, videos
+from benchmarks.report.manual_tables.grid import Benchmarks, ResultRows, ResultTable
 
-DOCS: Final = report.HERE.parent / "docs"
+DOCS: Final = writer.HERE.parent / "docs"
 TABLES: Final[Mapping[str, Callable[[Benchmarks], ResultTable]]] = {
     "moving-digits": videos.tabulate_moving_digits,
     "gestures": videos.tabulate_gestures,
@@ -38,7 +38,7 @@ _MARKED_TABLE: Final = re.compile(r"^<!-- table: (?P<name>\S+) -->\n(?:\|.*\n|\n
 
 def load_benchmarks() -> Benchmarks:
     """The rows of all saved results."""
-    return {result["name"]: ResultRows(result["rows"]) for result in report.load_results()}
+    return {result["name"]: ResultRows(result["rows"]) for result in writer.load_results()}
 
 
 def fill_tables(text: str, benchmarks: Benchmarks) -> str:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from benchmarks.support.manual_tables.grid import (
+from benchmarks.report.manual_tables.grid import (
     Benchmarks,
     ResultCell,
     ResultRows,
