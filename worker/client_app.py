@@ -29,32 +29,21 @@ from neurofed.flower import LOCAL_RUN_NUMBER
 from neurofed.options import spec
 from neurofed.options.compatibility import is_masked
 from neurofed.scoring.scores import Evaluation
-from neurofed.secagg.messages import SESSION
 from neurofed.transport.buffers import Rope
 from neurofed.transport.record_names import (
     ARRAYS,
-    BODY_FROM,
-    BURST_ROUND,
     CANDIDATE,
     CHANGE,
-    COMPLETED_DIGEST,
     CONTROL,
-    DIGEST,
     EVALUATE,
-    EVALUATED,
     FROZEN_PIECE,
     HAND_OUT,
     IN_USE,
     LACKS,
     METRICS,
-    MODEL_ROUND,
     NUMBERS,
     POLL_STEP,
-    POLL_WAITING,
-    PURPOSE,
     SUMS,
-    SUMS_OBSTACLE,
-    SUMS_STEP,
     UPDATE,
 )
 from neurofed.transport.tensors import Array
@@ -80,7 +69,14 @@ from worker.privacy.app import PrivateTasks
 from worker.privacy.budget import BUDGET, allow_plain_task
 from worker.secagg_app import add_secagg_queries, mask_update, mask_vector, restore_worker
 from worker.summed_examples import SumsSelection, store_obstacle
-from worker.task import RoundState, TaskConfig
+from worker.task import (
+    RoundState,
+    TaskConfig,
+    assigns_partition,
+    complete_flower_evaluation,
+    is_private_hand_out,
+    uses_private_data,
+)
 from worker.trainer import Arrays, LocalOptions, LocalResult, ProgressCallback, ReceivedModel, Trainer, run_key
 from worker.update_codec import DownloadDecoder, UpdateEncoder, estimate_activity
 from workloads import registry
@@ -131,9 +127,7 @@ def build_app(
     def allow_exact_reply(message: Message, context: Context) -> None:
         """Every task that can read examples without noise must pass here. A hand-out reads none."""
         for config in flower.config_records(message.content).values():
-            if not (
-                message.metadata.message_type == EVALUATE and config.get(PURPOSE) == HAND_OUT and config.get("data")
-            ):
+            if not (message.metadata.message_type == EVALUATE and is_private_hand_out(config)):
                 allow_plain_task(config, context.node_config)
                 private_tasks.forget()
 
@@ -170,16 +164,16 @@ def _compute_sums(
     task = TaskConfig.parse(config, context.node_config)
     trainer = trainers.get(config, context)
     own_data = None
-    step = int(config[SUMS_STEP])
+    step = task.sums_step
     state = RoundState(context, message, task)
     if task.data:
-        own_data = trainers.use_own_data(trainer, config, context, state, task.round_number)
+        own_data = trainers.use_own_data(trainer, task, context, state, task.round_number)
     method = trainer.task.sums()
     if own_data and method and method.in_bursts:
         trusts = trusts_aggregator(context.node_config)
         selection = SumsSelection(own_data, state.store, state.run_id, task.data, task.round_number, trusts=trusts)
         if step == POLL_STEP:
-            return selection.answer_poll(replays=trainer.run.replay > 0, tells_waiting=POLL_WAITING in config), {}
+            return selection.answer_poll(replays=trainer.run.replay > 0, tells_waiting=task.polls_waiting_examples), {}
         trainer.use_own_data(selection.select())
 
     def on_progress(done: int, total: int, _metrics: Mapping[str, float]) -> None:
@@ -196,27 +190,27 @@ def _evaluate(message: Message, context: Context, trainers: _TrainerCache, on_mo
     trainer = trainers.get(config, context)
     state = RoundState(context, message, task)
     received = _fit_to_network(received, trainer) if _is_plain_flower(message, config) else received
-    purpose = config.get(PURPOSE)
+    purpose = task.purpose
     if purpose:
-        arrays = _complete_model(received, config, trainer.build_initial_shared)
+        arrays = _complete_model(received, task, trainer.build_initial_shared)
     else:
-        arrays = _ModelExchange(config, state, task).decode_model(received, trainer.build_initial_shared)
+        arrays = _ModelExchange(state, task).decode_model(received, trainer.build_initial_shared)
     if arrays is None:
         return _reply_lacks_model(message, task)
     arrays = {**load_constants(config), **arrays}
     personal = state.load(_PERSONAL) if trainer.initial_personal else {}
     if purpose != CANDIDATE:
-        _pass_on_model(on_model, state, config, trainer, arrays, personal)
+        _pass_on_model(on_model, state, task, trainer, arrays, personal)
     if purpose == HAND_OUT:
         return Message(RecordDict({METRICS: MetricRecord({metrics.NUM_EXAMPLES: 0})}), reply_to=message)
     if task.data:
-        own_data = trainers.use_own_data(trainer, config, context, state, int(config[EVALUATED]))
+        own_data = trainers.use_own_data(trainer, task, context, state, task.evaluated_round)
         held_out = len(own_data.test)
         scores = trainer.evaluate(arrays, personal) if held_out else Evaluation({})
-        if BURST_ROUND in config and not is_masked(trainer.run):  # the groups' sizes would be revealed
+        if task.burst_round is not None and not is_masked(trainer.run):  # the groups' sizes would be revealed
             evaluate = partial(trainer.evaluate, arrays, personal)
-            burst_round = int(config[BURST_ROUND])
-            round_number = int(config[EVALUATED])
+            burst_round = task.burst_round
+            round_number = task.evaluated_round
             ages = burst_round - find_first_rounds(own_data, state, task.data, round_number)
             scores.update(score_groups(trainer, own_data, ages, scores, evaluate))
             labels = find_new_labels(own_data, state, task.data, round_number)
@@ -250,15 +244,15 @@ def _train(
     received = _fit_to_network(received, trainer) if _is_plain_flower(message, config) else received
     scaffold = None if control is None else ScaffoldCorrection(control, state.load(CONTROL))
     personal = state.load(_PERSONAL) if trainer.initial_personal else {}
-    exchange = _ModelExchange(config, state, task)
+    exchange = _ModelExchange(state, task)
     arrays = exchange.decode_model(received, trainer.build_initial_shared)
     if arrays is None:
         return _reply_lacks_model(message, task)
-    own_data = trainers.use_own_data(trainer, config, context, state, task.round_number) if config.get("data") else None
+    own_data = trainers.use_own_data(trainer, task, context, state, task.round_number) if task.data else None
     if own_data is not None and not own_data.train:
         raise PrivateError("this worker has no training examples of the run's classes")
     constants = load_constants(config)
-    _pass_on_model(on_model, state, config, trainer, {**constants, **arrays}, personal)
+    _pass_on_model(on_model, state, task, trainer, {**constants, **arrays}, personal)
 
     def prepare(network: nn.Module, optimizer: Optimizer) -> None:
         if scaffold:
@@ -281,7 +275,7 @@ def _train(
     if own_data is not None:
         result.metrics.update(compute_data_metrics(own_data, state.store.folder))
     records: dict[str, ArrayRecord | MetricRecord | ConfigRecord]
-    if SESSION in config:
+    if task.masks_update:
         weight = 1 if run.equal_weights else int(result.metrics[metrics.NUM_EXAMPLES])
         records = mask_update(context, config, result.arrays, weight, disclose_training(run, result.metrics))
     elif _is_plain_flower(message, config):
@@ -313,17 +307,16 @@ def _create_replay_memory(run: RunSpec, state: RoundState, task: TaskConfig) -> 
 
 
 def _pass_on_model(
-    on_model: ModelCallback, state: RoundState, config: _Config, trainer: Trainer, arrays: Arrays, personal: Model
+    on_model: ModelCallback, state: RoundState, task: TaskConfig, trainer: Trainer, arrays: Arrays, personal: Model
 ) -> None:
     """Pass the model of a task on for predictions, unless this worker has not trained its personal parts yet."""
     if personal or not trainer.initial_personal:
-        model_round = int(config.get(MODEL_ROUND, state.round_number - 1))
-        on_model(ReceivedModel(state.run_id, model_round, config, trainer, {**arrays, **personal}))
+        on_model(ReceivedModel(state.run_id, task.model_round, task.record, trainer, {**arrays, **personal}))
 
 
 def _hide_errors_if_private(message: Message) -> AbstractContextManager[None]:
     """Context manager that hides the text of errors if the task uses private data."""
-    private = any(config.get("data") for config in flower.config_records(message.content).values())
+    private = any(map(uses_private_data, flower.config_records(message.content).values()))
     return hide_private_errors() if private else nullcontext()
 
 
@@ -354,29 +347,29 @@ class _TrainerCache:
         return self._trainers[key]
 
     def use_own_data(
-        self, trainer: Trainer, config: _Config, context: Context, state: RoundState, round_number: int
+        self, trainer: Trainer, task: TaskConfig, context: Context, state: RoundState, round_number: int
     ) -> OwnData:
         """Let `trainer` use the run's private data, with the files that existed when the round first began."""
-        name = str(config["data"])
+        name = task.data
         node = context.node_config
         key = name, str(node.get(f"{FOLDER_PREFIX}{name}"))
         if key not in self._folders:
             self._folders[key] = OwnFolder(name, node, self._decode_cache)
-        initial = str(config.get("initial") or config.get(BODY_FROM, ""))
+        initial = task.initial_model
         own_data = self._folders[key].load_round(trainer.layout, state.store, state.run_id, round_number, initial)
         trainer.use_own_data(own_data)
-        if SUMS_OBSTACLE in config:
-            store_obstacle(state.store, state.run_id, name, round_number, str(config[SUMS_OBSTACLE]))
+        if task.sums_obstacle is not None:
+            store_obstacle(state.store, state.run_id, name, round_number, task.sums_obstacle)
         return own_data
 
 
-def _complete_model(received: Arrays, config: _Config, build_initial: Callable[[], Arrays]) -> Arrays | None:
+def _complete_model(received: Arrays, task: TaskConfig, build_initial: Callable[[], Arrays]) -> Arrays | None:
     """Add the tensors that a task leaves out (`server.rounds.model_bases`). None if this worker's differ from them."""
-    if COMPLETED_DIGEST not in config:
+    if task.completed_digest is None:
         return received
-    base = load_base(config) or build_initial()
-    model = {**omit_tensors(base, load_constants(config)), **received}
-    return model if digest(model) == config[COMPLETED_DIGEST] else None
+    base = load_base(task.record) or build_initial()
+    model = {**omit_tensors(base, load_constants(task.record)), **received}
+    return model if digest(model) == task.completed_digest else None
 
 
 def _reply_lacks_model(message: Message, task: TaskConfig) -> Message:
@@ -394,19 +387,18 @@ class _ModelExchange:
     """Decodes the received model and encodes the update, with the codecs of the run.
 
     Args:
-        config: the task's configuration.
         state: stores the last model, and the part of the updates that was not sent.
         task: the task's settings.
     """
 
-    def __init__(self, config: _Config, state: RoundState, task: TaskConfig) -> None:
-        self._codecs, self._seed = _choose_codecs_and_seed(run_key(config))
+    def __init__(self, state: RoundState, task: TaskConfig) -> None:
+        self._codecs, self._seed = _choose_codecs_and_seed(run_key(task.record))
         self._state = state
         self._round_number = task.round_number
         self._partition = task.partition
-        self._config = config
-        self._digest = config.get(DIGEST)
-        self._constants = load_constants(config)
+        self._task = task
+        self._digest = task.model_digest
+        self._constants = load_constants(task.record)
 
     def decode_model(self, received: Arrays, initial: Callable[[], Arrays]) -> Arrays | None:
         """The model to train. None if only a change was received, and the worker does not have its model."""
@@ -415,8 +407,8 @@ class _ModelExchange:
         decoder = DownloadDecoder(
             self._codecs.down, self._state.with_all_rounds(), lambda: omit_tensors(initial(), self._constants)
         )
-        if not isinstance(self._digest, bytes):
-            model = _complete_model(received, self._config, initial)
+        if self._digest is None:
+            model = _complete_model(received, self._task, initial)
             if model is not None:
                 decoder.save(model)
             return model
@@ -451,9 +443,8 @@ def _read_inputs(message: Message) -> tuple[dict[str, Any], dict[str, Any] | Non
         raise DataError(f"the task has {len(arrays)} array and {len(configs)} configuration records, not one each")
     (model,) = arrays.values()
     config: Mapping[str, Any] = configs[0]
-    if _is_from_flower(message) and message.metadata.message_type == EVALUATE and EVALUATED not in config:
-        evaluated = int(config["server-round"])  # our aggregator's task has the next round there
-        config = {**config, EVALUATED: evaluated, "server-round": evaluated + 1}
+    if _is_from_flower(message) and message.metadata.message_type == EVALUATE:
+        config = complete_flower_evaluation(config)
     return flower.to_numpy(model), None if control is None else flower.to_numpy(control), config
 
 
@@ -481,7 +472,7 @@ def _is_plain_flower(message: Message, config: _Config) -> bool:
 
 def _is_from_flower(message: Message) -> bool:
     """Whether one of Flower's strategies has sent a task in Flower's own ServerApp. Ours assigns the partitions."""
-    return not any("partition-id" in config for config in flower.config_records(message.content).values())
+    return not any(map(assigns_partition, flower.config_records(message.content).values()))
 
 
 def create_executor(

@@ -6,14 +6,31 @@ import copy
 import functools
 import math
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
 from flwr.app import Context, Message
 
 from neurofed.errors import DataError
-from neurofed.transport.record_names import BEGUN, LEARNING_RATE, PROXIMAL_MU, STATE_ROUND
+from neurofed.secagg.messages import SESSION
+from neurofed.transport.record_names import (
+    BEGUN,
+    BODY_FROM,
+    BURST_ROUND,
+    COMPLETED_DIGEST,
+    DIGEST,
+    EVALUATED,
+    HAND_OUT,
+    LEARNING_RATE,
+    MODEL_ROUND,
+    POLL_WAITING,
+    PROXIMAL_MU,
+    PURPOSE,
+    STATE_ROUND,
+    SUMS_OBSTACLE,
+    SUMS_STEP,
+)
 from worker.state import State, StateStore, default_folder
 
 
@@ -32,6 +49,7 @@ class TaskConfig:
         begun_unix_s: when the run was submitted, in seconds since 1970. It distinguishes runs with the same name. Older
             aggregators do not send it; then it is 0.
         lr: the learning rate that one of Flower's strategies has chosen; None keeps the run's.
+        record: the task's whole configuration. It also has the run's options.
     """
 
     partition: int
@@ -43,6 +61,7 @@ class TaskConfig:
     data: str
     begun_unix_s: float
     lr: float | None = None
+    record: Mapping[str, Any] = field(default_factory=dict, compare=False, repr=False)
 
     @classmethod
     def parse(cls, config: Mapping[str, Any], node: Mapping[str, Any]) -> TaskConfig:
@@ -72,7 +91,86 @@ class TaskConfig:
         state_round = config.get(STATE_ROUND, round_number - 1)
         if not isinstance(state_round, int) or not 0 <= state_round <= round_number:
             raise DataError(f"{STATE_ROUND}: expected a round from 0 to {round_number}, got {state_round!r}")
-        return cls(partition, partitions, round_number, state_round, work, mu, data, begun_unix_s, lr)
+        return cls(partition, partitions, round_number, state_round, work, mu, data, begun_unix_s, lr, config)
+
+    @property
+    def purpose(self) -> str:
+        """Why a model is sent for evaluation, such as `HAND_OUT`. Empty for the usual scores of a round."""
+        return str(self.record.get(PURPOSE, ""))
+
+    @property
+    def evaluated_round(self) -> int:
+        """In an evaluation: the round whose new model is evaluated."""
+        return int(self.record[EVALUATED])
+
+    @property
+    def burst_round(self) -> int | None:
+        """In an evaluation of a standing run: the first round of the burst. None in other tasks."""
+        return int(self.record[BURST_ROUND]) if BURST_ROUND in self.record else None
+
+    @property
+    def model_round(self) -> int:
+        """The round that produced the task's model."""
+        return int(self.record.get(MODEL_ROUND, self.round_number - 1))
+
+    @property
+    def model_digest(self) -> bytes | None:
+        """The digest of the model, if the task has only its change."""
+        value = self.record.get(DIGEST)
+        return value if isinstance(value, bytes) else None
+
+    @property
+    def completed_digest(self) -> bytes | None:
+        """The digest of the whole model, if the task leaves out tensors that the worker has."""
+        return self.record.get(COMPLETED_DIGEST)
+
+    @property
+    def initial_model(self) -> str:
+        """The stored model that the run started from; empty if there is none."""
+        return str(self.record.get("initial") or self.record.get(BODY_FROM, ""))
+
+    @property
+    def masks_update(self) -> bool:
+        """Whether the update is securely aggregated."""
+        return SESSION in self.record
+
+    @property
+    def sums_step(self) -> int:
+        """In a round of sums: the step whose sums are requested."""
+        return int(self.record[SUMS_STEP])
+
+    @property
+    def polls_waiting_examples(self) -> bool:
+        """Whether a poll also asks for the number of examples that wait for new sums."""
+        return POLL_WAITING in self.record
+
+    @property
+    def sums_obstacle(self) -> str | None:
+        """Why the model keeps its earlier sums; empty if nothing prevents new ones. None if the task does not say."""
+        return str(self.record[SUMS_OBSTACLE]) if SUMS_OBSTACLE in self.record else None
+
+
+def uses_private_data(config: Mapping[str, Any]) -> bool:
+    """Whether a task names private data. Unlike `TaskConfig.parse`, it accepts any configuration."""
+    return bool(config.get("data"))
+
+
+def is_private_hand_out(config: Mapping[str, Any]) -> bool:
+    """Whether a task only delivers the model of a run on private data. It accepts any configuration."""
+    return config.get(PURPOSE) == HAND_OUT and uses_private_data(config)
+
+
+def assigns_partition(config: Mapping[str, Any]) -> bool:
+    """Whether a task names the worker's partition, as those of our aggregator do."""
+    return "partition-id" in config
+
+
+def complete_flower_evaluation(config: Mapping[str, Any]) -> Mapping[str, Any]:
+    """Number the rounds of an evaluation from Flower's own ServerApp as ours does, which names the next round."""
+    if EVALUATED in config:
+        return config
+    evaluated = int(config["server-round"])
+    return {**config, EVALUATED: evaluated, "server-round": evaluated + 1}
 
 
 class RoundState:
