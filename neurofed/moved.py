@@ -231,6 +231,7 @@ MOVED: Mapping[str, str] = MappingProxyType(
         "server.rounds.beside": "server.rounds.evaluation",
         "server.rounds.hand_over": "server.rounds.final_model",
         "server.rounds.renewal": "server.sums.renewal",
+        "server.rounds.server_app": "server.training_app",
         "server.rounds.sums": "server.sums.collection",
         "server.rounds.late_updates": "server.rounds.collection",
         "server.rounds.parts": "server.rounds.scheduling",

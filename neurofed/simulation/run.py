@@ -32,9 +32,9 @@ from server.flower_runtime.grid import ObservedGrid
 from server.own_data import Participants, advise_on_data, agree_on_data
 from server.rounds.checkpoint import CheckpointStore
 from server.rounds.evaluation import InlineWork
-from server.rounds.server_app import run_app
 from server.runs.joining import describe_device_change
 from server.runs.run import Run
+from server.training_app import run_app
 from worker.local_splits import continue_splits
 from worker.offers import FolderWatch
 from workloads.training import device

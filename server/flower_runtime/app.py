@@ -30,10 +30,10 @@ from server.flower_runtime.grid import ObservedGrid
 from server.flower_runtime.monitor import serve_monitor
 from server.own_data import agree_on_data, lacks_classes
 from server.rounds.initial import check_initial, import_initial
-from server.rounds.server_app import AppServices, build_app, run_app
 from server.runs import validation
 from server.runs.joining import await_run
 from server.runs.run import Run
+from server.training_app import AppServices, build_app, run_app
 
 __all__ = ["AppServices", "app", "build_app", "new_run", "run_alone", "run_app"]
 app = ServerApp()

@@ -6,7 +6,7 @@ import time
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
 from functools import partial
-from typing import Any
+from typing import Any, Protocol
 
 from flwr.app import ConfigRecord
 from flwr.serverapp import Grid
@@ -35,7 +35,32 @@ from server.rounds.gate import ModelGate, ScoreComparison
 from server.rounds.judge import ModelJudge
 from server.rounds.model_parts import ModelParts
 from server.rounds.strategy import RuleStrategy
-from server.sums.renewal import SumsRenewal
+
+
+class Renewal(Protocol):
+    """Recomputes parts of the model before and after training. `server.sums.renewal` does so by rounds of sums."""
+
+    obstacle: str
+    """Why the model keeps its earlier sums; empty if nothing prevents new ones."""
+
+    @property
+    def state(self) -> dict[str, Any]:
+        """The entries for a checkpoint's state."""
+
+    def restore(self, checkpoint: Checkpoint) -> None:
+        """Continue after a checkpoint."""
+
+    def begin_burst(self, in_use: GlobalModel, round_number: int) -> GlobalModel:
+        """The model that a burst trains."""
+
+    def end_training(self, trained: GlobalModel) -> GlobalModel:
+        """The model of the last round of a run or a burst."""
+
+    def forget_training(self) -> None:
+        """Undo `end_training`."""
+
+    def report_refusal(self, round_number: int) -> None:
+        """Report that the run has refused the model of `begin_burst`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -79,7 +104,7 @@ class RoundLoop:
         grid: Grid,
         evaluator: Evaluator,
         hooks: LoopHooks,
-        renewal: SumsRenewal | None = None,
+        renewal: Renewal | None = None,
         parts: ModelParts = ModelParts(),  # noqa: B008 (frozen)
     ) -> None:
         self._run = run

@@ -38,13 +38,13 @@ from server.rounds.checkpoint import CheckpointStore
 from server.rounds.evaluation import BackgroundThread
 from server.rounds.grid import FleetGrid
 from server.rounds.pinning import pin_files
-from server.rounds.server_app import AppServices, run_app
 from server.runs.data_wait import DataWait
 from server.runs.health import StandingRunHealth, list_without_data
 from server.runs.joining import await_run, describe_device_change
 from server.runs.model_distribution import ModelDistributor
 from server.runs.run_data import RunDataTracker
 from server.runs.waiting import WaitPolicy, plan_retry
+from server.training_app import AppServices, run_app
 
 _LOG = logging.getLogger(__name__)
 _REPORTED_ROUNDS = 32

@@ -26,7 +26,7 @@ from neurofed import cli, local_fleet
 
 _SHARED = (
     *("neurofed.cli.aggregator", "neurofed.cli.serve", "neurofed.relay", "server.app", "server.runs.queue"),
-    *("server.runs.run", "server.rounds.server_app", "worker.app", "workloads.video_classification.task"),
+    *("server.runs.run", "server.training_app", "worker.app", "workloads.video_classification.task"),
     "torch.utils.flop_counter",
 )
 _FIRST_FOLDER, _FIRST_ENVIRONMENT = Path.cwd(), dict(os.environ)

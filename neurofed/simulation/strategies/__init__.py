@@ -20,8 +20,8 @@ from neurofed.simulation.strategies.randomness import StrategyRandomness
 from neurofed.storage.run_folder import CHECKPOINTS_FOLDER
 from neurofed.v1.control_pb2 import RunSpec
 from server.rounds.checkpoint import CheckpointStore
-from server.rounds.server_app import StrategyParts
 from server.rounds.strategy import RuleStrategy
+from server.training_app import StrategyParts
 
 __all__ = ["StrategyObject", "require_same_strategy"]
 

@@ -29,8 +29,8 @@ from server.aggregation.base import Array, Model, Rule
 from server.rounds.collection import RoundResult
 from server.rounds.evaluation import combine_scores
 from server.rounds.grid import BaseGrid
-from server.rounds.server_app import StrategyParts
 from server.rounds.strategy import RuleStrategy
+from server.training_app import StrategyParts
 from workloads import registry
 from workloads.torch_module.task import ModuleTask
 from workloads.traits import describe_settings

@@ -22,8 +22,8 @@ from server.flower_runtime.app import new_run
 from server.privacy import SecAggSettings, find_protection, protect_rule
 from server.privacy.central import AdaptiveDPSettings, DPSettings
 from server.rounds.checkpoint import CheckpointStore
-from server.rounds.server_app import AppServices, run_app
 from server.runs import validation
+from server.training_app import AppServices, run_app
 from worker.client_app import build_app
 
 

@@ -13,8 +13,8 @@ from neurofed.errors import ConfigError
 from neurofed.options import spec
 from neurofed.storage import state_file
 from server.rounds.checkpoint import CheckpointStore
-from server.rounds.server_app import AppServices, run_app
 from server.rounds.versions import load_versions, roll_back
+from server.training_app import AppServices, run_app
 from worker.client_app import build_app
 
 WORKERS = 2
