@@ -9,6 +9,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from functools import cached_property
 from pathlib import Path
+from statistics import fmean
 from typing import Any, TypeVar
 
 import numpy.typing as npt
@@ -33,6 +34,7 @@ from workloads.super_resolution.inference import (
     build_file_upscaler,
     upscale_file,
 )
+from workloads.super_resolution.losses import report_pixel_error
 from workloads.super_resolution.networks.latent import BLOCK
 from workloads.super_resolution.networks.upsampling import Upsampler, upsample_bicubic
 from workloads.super_resolution.photos.images import Image
@@ -43,7 +45,7 @@ from workloads.super_resolution.plots import plot_comparison
 from workloads.super_resolution.quality import MIN_TEST_SIDE, mean_scores, measure_psnr, score_image
 from workloads.super_resolution.settings import Settings
 from workloads.super_resolution.training.muon import Muon
-from workloads.task import BaseTask, FileUpscaler, RoundContext, Upscaler
+from workloads.task import BaseTask, FileUpscaler, LocalTraining, RoundContext, Upscaler
 from workloads.training.optimizers import create_optimizer
 from workloads.training.parameters import load_state
 
@@ -90,6 +92,21 @@ class UpscalingTask(BaseTask[Settings, M]):
     def batches_in_pass(self, partition: int, partitions: int) -> int:
         return math.ceil(self.partition_sizes(partitions)[partition] / self.settings.batch_size)
 
+    def start_round(
+        self, model: M, partition: int, partitions: int, round_number: int, *, local_steps: int = 0, work: float = 1.0
+    ) -> LocalTraining:
+        """See `BaseTask`. The round reports the loss that `evaluate` reports, so that both fit on one axis."""
+        training = super().start_round(model, partition, partitions, round_number, local_steps=local_steps, work=work)
+
+        def loss(outputs: torch.Tensor, targets: torch.Tensor) -> torch.Tensor:
+            return report_pixel_error(training.loss(outputs, targets), outputs, self._get_originals(targets))
+
+        return replace(training, loss=loss)
+
+    def _get_originals(self, targets: torch.Tensor) -> torch.Tensor:
+        """The original patches among the targets of a batch, in the latent."""
+        return targets
+
     @torch.no_grad()
     def evaluate(self, model: M) -> dict[str, float]:
         """Scores on the test images, for the student and the baselines. Empty if there are no test images."""
@@ -97,7 +114,8 @@ class UpscalingTask(BaseTask[Settings, M]):
         if not pairs:
             return {}
         enlarge = self._build_test_enlarger(model)
-        student = mean_scores([score_image(enlarge(pair.low), pair.original) for pair in pairs])
+        images = [score_image(enlarge(pair.low), pair.original) for pair in pairs]
+        student = mean_scores(images)
         baselines = [self._score_baselines(pair) for pair in pairs]
         means = {"": student, **{f"/{name}": mean_scores([row[name] for row in baselines]) for name in baselines[0]}}
         scores = {
@@ -106,7 +124,7 @@ class UpscalingTask(BaseTask[Settings, M]):
             for name, value in method_scores.items()
         }
         scores[GAIN] = student[PSNR] - means["/bicubic"][PSNR]
-        scores[metrics.LOSS] = 10.0 ** (-student["rgb-psnr-db"] / 10.0)
+        scores[metrics.LOSS] = fmean(10.0 ** (-image["rgb-psnr-db"] / 10.0) for image in images)
         return scores
 
     @torch.no_grad()

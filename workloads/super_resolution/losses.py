@@ -95,6 +95,15 @@ def luma_psnr_loss(z: Tensor, target: Tensor) -> Tensor:
     return torch.log1p(measure_luma_errors(z, target) / _ERROR_FLOOR).mean()
 
 
+def report_pixel_error(objective: Tensor, z: Tensor, target: Tensor) -> Tensor:
+    """A loss with the gradient of `objective`, whose value is the mean squared error of the pixels, with white at 1.
+
+    The objectives are logarithms or sums of terms, whose values cannot be compared with an error on test images.
+    """
+    error = F.mse_loss(z.detach().float().clamp(-1, 1) / 2, target.float() / 2)
+    return objective - objective.detach() + error
+
+
 def score_distillation_loss(
     z: Tensor,
     targets: DistillationTargets,

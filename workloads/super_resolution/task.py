@@ -167,6 +167,9 @@ class SuperResolution(UpscalingTask[Student]):
     def _build_test_enlarger(self, model: Student) -> Upsampler:
         return TiledEnlarger(self._wrap_student(model), upsampler=UPSAMPLERS[self.settings.upsampler], seed=self.seed)
 
+    def _get_originals(self, targets: Tensor) -> Tensor:
+        return DistillationTargets(*targets.unbind(1)).truth
+
     def _wrap_student(self, model: Student) -> Enlarge:
         return lambda noise, y: model(student_input(noise, y, self.settings.steps))
 

@@ -127,16 +127,25 @@ def test_the_shared_optimizer_settings_apply(checkpoint: Path) -> None:
 
 
 def test_a_round_is_not_changed_by_another_that_starts_later(checkpoint: Path) -> None:
-    def first_loss(task: SuperResolution, *other_rounds: int) -> float:
+    def first_gradient(task: SuperResolution, *other_rounds: int) -> torch.Tensor:
         model = task.build_model()
         training = task.start_round(model, 0, 1, 1)
         batch = next(iter(training.batches))
         for round_number in other_rounds:
             next(iter(task.start_round(task.build_model(), 0, 1, round_number).batches))
-        return training.loss(model(batch.inputs), batch.targets).item()
+        outputs = model(batch.inputs)
+        return torch.autograd.grad(training.loss(outputs, batch.targets), outputs)[0]
 
     task = make(checkpoint, distillation=0.5)
-    assert first_loss(task) == first_loss(task, 2)
+    assert torch.equal(first_gradient(task), first_gradient(task, 2))
+
+
+def test_a_round_reports_the_squared_error_of_the_pixels(checkpoint: Path) -> None:
+    task = make(checkpoint, hints=0.0, rate_weight=0.0)
+    training = task.start_round(task.build_model(), 0, 1, 1)
+    targets = torch.zeros_like(next(iter(training.batches)).targets)
+    a_tenth_of_white = torch.full_like(targets[:, 1], 0.2)
+    assert training.loss(a_tenth_of_white, targets).item() == pytest.approx(0.01)
 
 
 @pytest.mark.slow
