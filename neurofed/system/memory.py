@@ -48,6 +48,14 @@ def available_bytes(proc: Path = Path("/proc"), cgroups: Path = Path("/sys/fs/cg
     return max(0, min(candidates))
 
 
+def limit_growth(max_bytes: int) -> None:
+    """Let allocations fail once this process has grown by so much, or by most of the memory that is available now."""
+    with contextlib.suppress(OSError, KeyError, ValueError):  # only Linux says what the process has
+        used_bytes = _read_numbers(Path("/proc/self/status"))["VmData"] << 10
+        limit = used_bytes + min(max_bytes, int(available_bytes() * _USABLE_FRACTION))
+        resource.setrlimit(resource.RLIMIT_DATA, (limit, resource.getrlimit(resource.RLIMIT_DATA)[1]))
+
+
 @contextlib.contextmanager
 def reserve_memory(need_bytes: int, subject: str) -> Iterator[None]:
     """Context manager for decoding a large file. It waits while other threads hold the memory. Do not nest it.

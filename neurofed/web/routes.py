@@ -46,22 +46,22 @@ def build_page_routes(static: Path) -> list[BaseRoute]:
     ]
 
 
-async def read_body(request: Request, limit: int) -> bytes:
+async def read_body(request: Request, limit: int, timeout_s: float | None = None) -> bytes:
     """The body of a request.
 
     Raises:
         HTTPException: if it is longer than `limit` bytes, or too slow.
     """
-    body = b""
+    body, timeout_s = bytearray(), timeout_s or _BODY_S
     try:
-        async with asyncio.timeout(_BODY_S):
+        async with asyncio.timeout(timeout_s):
             async for piece in request.stream():
                 body += piece
                 if len(body) > limit:
                     raise HTTPException(413, f"the request is larger than {limit} bytes")
     except (TimeoutError, ClientDisconnect):
-        raise HTTPException(408, f"the request was not complete within {_BODY_S:g} s") from None
-    return body
+        raise HTTPException(408, f"the request was not complete within {timeout_s:g} s") from None
+    return bytes(body)
 
 
 async def _describe_session(request: Request) -> Response:

@@ -39,6 +39,7 @@ from server.web.live_run import Feed, StreamPosition
 from server.web.live_runs import Feeds
 from server.web.prometheus import exposition
 from server.web.submission import Estimator, find_similar_run, list_choices, list_workloads, read_spec
+from server.web.uploads import UploadPredictor
 
 STATIC: Final = Path(__file__).with_name("static")
 MAX_VIEWERS: Final = 256
@@ -77,6 +78,7 @@ def build_app(
         Route("/api/runs/{run_id}/model", handlers.model),
         Route("/api/runs/{run_id}/models", handlers.list_models),
         Route("/api/runs/{run_id}/use", handlers.choose_model, methods=["POST"]),
+        Route("/api/runs/{run_id}/predict", handlers.predict, methods=["POST"]),
         Route("/api/models/unpin", handlers.unpin_model, methods=["POST"]),
         Route("/api/runs/{run_id}/{action:str}", handlers.control, methods=["POST"]),
         Route("/api/workers", handlers.list_workers),
@@ -124,6 +126,7 @@ class _Handlers:
     ) -> None:
         self._runs, self._fleet, self._feeds, self._folder = runs, fleet, feeds, folder
         self._endpoint, self._estimator, self._exporter = endpoint, Estimator(), ModelExporter()
+        self._uploads = UploadPredictor()
         self._started_s = time.monotonic()
 
     async def healthz(self, _: Request) -> Response:
@@ -212,6 +215,11 @@ class _Handlers:
             raise HTTPException(403, "downloading a model needs a token with the role operator")
         feed = await self._feeds.get(request.path_params["run_id"])
         return await self._exporter.export(feed.run)
+
+    async def predict(self, request: Request) -> Response:
+        """The answer of a run's current model for an uploaded file."""
+        feed = await self._feeds.get(request.path_params["run_id"])
+        return await self._uploads.answer(request, feed.run.folder)
 
     async def list_models(self, request: Request) -> Response:
         """The stored models of a run."""

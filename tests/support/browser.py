@@ -85,6 +85,18 @@ def card(page: Any, name: str) -> Any:
     return page.locator("article.worker", has=page.get_by_role("heading", name=name, exact=True))
 
 
+def upload(page: Any, file: Path) -> str:
+    """Give a file to "Try the model" of an operator's page. Returns the class, the caption, or "Before After"."""
+    with page.expect_file_chooser() as chooser:
+        page.get_by_role("button", name="Choose a file").click()
+    with page.expect_response(lambda response: "/predict?" in response.url, timeout=200_000):
+        chooser.value.set_files(file)
+    page.locator("#try-answer:not(:empty), #try-error:not(:empty)").wait_for()
+    error = page.locator("#try-error").text_content()
+    assert not error, error
+    return " ".join(page.locator("#try-answer strong").all_inner_texts())
+
+
 def submit(client: AggregatorClient, run_id: str, rounds: int = 5000) -> None:
     """Queue a run that goes on until it is stopped."""
     run = spec.default_spec()

@@ -17,6 +17,7 @@ import { connection, offerLogin, offerThemes, toast } from "./shared/shell.js";
 import { offerStart } from "./start.js";
 import { finished, Fleet, rangeOf, referencesOf, RunState } from "./state.js";
 import { drawTiles } from "./tiles.js";
+import { offerUpload } from "./upload.js";
 
 const LOOK_MS = 5000;
 const fleet = new Fleet();
@@ -82,7 +83,9 @@ function drawHero(run, rounds, done) {
   text(at("run-data"), describeData(run));
   at("report-link").href = ofRun(run.run_id, "report");
   at("model-link").href = ofRun(run.run_id, "model");
-  show(at("model-link"), role === "operator" && (run.best?.round === 0 || !run.rounds_planned || rounds.some((round) => round.checkpointed)));
+  const mayUseModel = role === "operator" && (run.best?.round === 0 || !run.rounds_planned || rounds.some((round) => round.checkpointed));
+  show(at("model-link"), mayUseModel);
+  offerUpload(mayUseModel ? run.run_id : null);
   show(at("run-reason"), Boolean(entry.reason));
   text(at("run-reason"), entry.reason);
   const waits = waitsFor(run, fleet.boards);
