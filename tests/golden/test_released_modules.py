@@ -1,6 +1,6 @@
 """Programs and plug-ins import modules by the paths that they had when they were written."""
 
-import importlib
+import importlib.util
 import subprocess
 import sys
 from pathlib import Path
@@ -11,13 +11,16 @@ import neuro_engine.moved
 import neurofed.moved
 
 RELEASED = Path(__file__).with_name("released_modules.txt").read_text().splitlines()
-"""Every module of the commits bbfda05, 56632f8 and 14e04a4f."""
+"""Every module of versions 0.1 to 0.5, and those that were added since."""
 pytestmark = pytest.mark.filterwarnings("ignore:.* has moved:DeprecationWarning")
 
 
 def test_every_released_module_can_be_imported():
     for module in RELEASED:
-        importlib.import_module(module)
+        if module == "neurofed.__main__":  # its import runs the command
+            assert importlib.util.find_spec(module)
+        else:
+            importlib.import_module(module)
 
 
 @pytest.mark.parametrize("moved", [neuro_engine.moved.MOVED, neurofed.moved.MOVED], ids=["neuro_engine", "neurofed"])

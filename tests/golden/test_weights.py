@@ -4,6 +4,7 @@ import hashlib
 import json
 import os
 import platform
+import sys
 import tempfile
 from contextlib import suppress
 from pathlib import Path
@@ -12,6 +13,7 @@ import numpy as np
 import pytest
 import torch
 from support.common import AtOnce
+from support.families import TINY_RUNS, create_trainer, digest_weights, train_one_round
 from support.folders import WRITERS, write_parts, write_video
 
 from neurofed import open_run
@@ -23,7 +25,7 @@ from workloads.task import as_task
 from workloads.training.parameters import state_arrays
 
 GOLDEN = Path(__file__).with_name("weights.json")
-REWRITE = "PYTHONPATH=tests python tests/golden/test_weights.py"
+REWRITE = "PYTHONPATH=.:tests python tests/golden/test_weights.py [CASE...]"
 ENLARGING = {"local_epochs": "2", "images": "2"}
 CASES = {
     "super-resolution, first half of the rounds": ("super-resolution", ENLARGING, 1),
@@ -90,6 +92,11 @@ def digest_run(case, folder):
     return report["rounds"][-1]["model_sha256"]
 
 
+def digest_family(case, folder):
+    """Of the weights after the sums and one round of a model family."""
+    return digest_weights(train_one_round(create_trainer(case, folder)))
+
+
 def machine():
     """What rounding depends on."""
     lines = Path("/proc/cpuinfo").read_text().splitlines() if Path("/proc/cpuinfo").exists() else []
@@ -112,10 +119,10 @@ def same_rounding(monkeypatch):
 
 
 def assert_golden(case, found):
-    golden = json.loads(GOLDEN.read_text())
-    if golden["machine"] != machine():
-        pytest.skip(f"digests are of {golden['machine']}: another machine rounds differently")
-    assert found == golden["weights"][case], f"if the weights are meant to change, run {REWRITE}"
+    golden = json.loads(GOLDEN.read_text()).get(machine(), {})
+    if case not in golden:
+        pytest.skip(f"no digest is of {machine()}, and other machines round differently: add it with {REWRITE}")
+    assert found == golden[case], f"if the weights are meant to change, run {REWRITE}"
 
 
 @pytest.mark.parametrize("case", CASES)
@@ -131,11 +138,33 @@ def test_a_whole_run_ends_with_the_golden_weights(case, tmp_path):
     assert_golden(case, digest_run(case, tmp_path))
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize("case", TINY_RUNS)
+def test_each_model_family_trains_the_golden_weights(case, tmp_path):
+    assert_golden(case, digest_family(case, tmp_path))
+
+
+def compute_digest(case):
+    if case in CASES:
+        return digest(case)
+    with tempfile.TemporaryDirectory() as folder:
+        return (digest_run if case in RUNS else digest_family)(case, Path(folder))
+
+
+def rewrite_golden(cases):
+    """Store this machine's digests. If one changes, those of the same case on other machines are outdated."""
+    golden = json.loads(GOLDEN.read_text())
+    own = golden.setdefault(machine(), {})
+    for case in cases:
+        found = compute_digest(case)
+        if own.get(case, found) != found:
+            for digests in golden.values():
+                digests.pop(case, None)
+        own[case] = found
+        GOLDEN.write_text(json.dumps(golden, indent=2) + "\n")
+
+
 if __name__ == "__main__":
     torch.set_num_threads(1)
     os.environ["NEUROFED_CROSSOVER"] = CROSSOVER
-    weights = {case: digest(case) for case in CASES}
-    for case in RUNS:
-        with tempfile.TemporaryDirectory() as folder:
-            weights[case] = digest_run(case, Path(folder))
-    GOLDEN.write_text(json.dumps({"machine": machine(), "weights": weights}, indent=2) + "\n")
+    rewrite_golden(sys.argv[1:] or [*CASES, *RUNS, *TINY_RUNS])

@@ -1,0 +1,88 @@
+"""A tiny run of each model family, in this process: sums, one round, scores, samples and a prediction."""
+
+import hashlib
+from typing import NamedTuple
+
+import numpy as np
+
+from benchmarks.pictures.imdn_source import write_tiny_imdn
+from benchmarks.support.tiny_clip import write_tiny_clip
+from neurofed.options import spec
+from neurofed.v1.control_pb2 import RunSpec
+from server.sums.steps import apply_steps
+from support.backbones import write_tiny_resnet
+from support.folders import write_folder, write_image, write_image_pair, write_recording, write_video
+from worker.trainer import Trainer
+from workloads.own_data import OwnData, list_examples
+from workloads.training.parameters import load_state, state_arrays
+
+SOURCES = {
+    "RESNET": lambda folder: write_tiny_resnet(folder / "resnet.safetensors"),
+    "CLIP": write_tiny_clip,
+    "IMDN": lambda folder: write_tiny_imdn(folder / "imdn.safetensors"),
+}
+"""What writes the file for which a value in `TinyRun.settings` stands."""
+
+
+class TinyRun(NamedTuple):
+    preset: str
+    write: object
+    settings: str = ""
+
+
+CLASSES = "classes=left,right"
+TINY_RUNS = {
+    "image-classification from-scratch": TinyRun("traffic-signs", write_image, f"{CLASSES} partition=iid width=0.1"),
+    "image-classification pretrained": TinyRun("pretrained", write_image, f"{CLASSES} backbone=RESNET size=32"),
+    "image-classification fine-tuned": TinyRun("fine-tuned", write_image, f"{CLASSES} backbone=RESNET size=32"),
+    "super-resolution unet": TinyRun("tiny", write_image, "own_patches=1"),
+    "super-resolution photos": TinyRun("photos", write_image, "size=32"),
+    "super-resolution fast": TinyRun("fast", write_image, "size=32"),
+    "super-resolution pretrained": TinyRun("pretrained", write_image_pair, "size=32 backbone=IMDN"),
+    "tclsta two-streams": TinyRun("tiny", write_video, CLASSES),
+    "tclsta motion-only": TinyRun("tiny", write_recording, f"{CLASSES} streams=motion model=nmnist width=0.1"),
+    "tclsta events": TinyRun("events", write_recording, f"{CLASSES} channels=4"),
+    "tclsta pretrained": TinyRun("pretrained", write_video, f"{CLASSES} backbone=RESNET size=32 frames=4"),
+    "tclsta fine-tuned": TinyRun("fine-tuned", write_video, f"{CLASSES} backbone=RESNET size=32 frames=3"),
+    "tclsta fused": TinyRun("fused", write_video, f"{CLASSES} backbone=RESNET size=32 frames=3 frozen_backbone=hog"),
+    "video-captioning from-scratch": TinyRun("tiny", write_video),
+    "video-captioning pretrained": TinyRun("pretrained", write_video, "backbone=RESNET size=32 min_count=1"),
+    "video-captioning clip": TinyRun("clip", write_video, "backbone=CLIP text_tower=CLIP size=64 min_count=1"),
+}
+"""By workload and family."""
+
+
+def create_trainer(case, folder):
+    """A worker's trainer with four private training examples and two test examples."""
+    tiny = TINY_RUNS[case]
+    settings = dict(pair.split("=") for pair in tiny.settings.split())
+    settings |= {name: str(SOURCES[value](folder)) for name, value in settings.items() if value in SOURCES}
+    run = spec.default_spec()
+    run.MergeFrom(RunSpec(workload=case.split()[0], preset=tiny.preset, settings=settings, data="own"))
+    run.MergeFrom(RunSpec(seed=5, rounds=2, local_steps=2))
+    trainer = Trainer(spec.to_run_config(run), "core20_28nm")
+    write_folder(folder / "own", tiny.write, 4, 2)
+    trainer.use_own_data(OwnData(folder / "own", list_examples(folder / "own", trainer.layout)))
+    return trainer
+
+
+def train_one_round(trainer):
+    """The network after its sums and a round."""
+    task = trainer.task
+    network = task.build_model()
+    task.calibrate(network)
+
+    def collect(step, _size, tensors):
+        return trainer.compute_sums(tensors, step, 0, 1, lambda *_: None)
+
+    if task.sums():
+        apply_steps(task, network, collect, is_trained=False, validates=True)
+    load_state(network, trainer.train(state_arrays(network), 0, 1, 1, lambda *_: None).arrays)
+    return network
+
+
+def digest_weights(network):
+    digest = hashlib.sha256()
+    for name, array in sorted(state_arrays(network).items()):
+        digest.update(name.encode() + np.ascontiguousarray(array).tobytes())
+    return digest.hexdigest()
