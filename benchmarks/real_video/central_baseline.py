@@ -16,7 +16,7 @@ from benchmarks.support.ledger import Row
 from neuro_engine.models.pretrained import load_relu_network
 from workloads.data.events.frames import Floats
 from workloads.data.videos import Bytes, read_video
-from workloads.tclsta.decoding import compute_flow
+from workloads.tclsta.data.decoding import compute_flow
 
 _FLOW_SIDE, _FLOW_PAIRS, _CELLS, _DIRECTIONS = 96, 12, 6, 8
 

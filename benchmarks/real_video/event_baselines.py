@@ -18,7 +18,7 @@ from workloads.data.events.steps import POLARITIES
 from workloads.own_data import Array, OwnData, list_examples
 from workloads.plugin import Plugin
 from workloads.tclsta import WORKLOAD
-from workloads.tclsta.event_task import EventClassifier
+from workloads.tclsta.event_camera.task import EventClassifier
 from workloads.tclsta.settings import PRESETS
 
 _RIDGE = 0.01

@@ -27,8 +27,8 @@ from benchmarks.support.ledger import Ledger, Row, mean_of
 from workloads import registry
 from workloads.own_data import OwnData, list_examples
 from workloads.tclsta import WORKLOAD
-from workloads.tclsta.fine_tuned.fused_model import FusedClassifier
 from workloads.tclsta.fine_tuned.model import MotionClassifier
+from workloads.tclsta.fused.model import FusedClassifier
 
 FUSED = "fused"
 _VALIDATION = f"{GESTURES}, three people"

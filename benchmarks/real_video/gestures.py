@@ -33,9 +33,9 @@ from neurofed import metrics
 from neurofed.api.trained_model import load_from_run
 from workloads.own_data import OwnData, list_examples
 from workloads.tclsta import WORKLOAD
-from workloads.tclsta.fine_tuned.fused_task import FusedTask
 from workloads.tclsta.fine_tuned.model import MotionClassifier
 from workloads.tclsta.fine_tuned.task import MotionTask
+from workloads.tclsta.fused.task import FusedTask
 from workloads.training.parameters import load_state
 
 OURS, FROZEN = "fine-tuned", "pretrained"

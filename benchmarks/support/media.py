@@ -26,7 +26,7 @@ from neurofed.events.summary import is_over
 from neurofed.local_fleet import LocalFleet
 from neurofed.options.spec import default_spec
 from neurofed.storage.run_folder import REPORT_FILE
-from workloads.tclsta.decoding import read_pairs
+from workloads.tclsta.data.decoding import read_pairs
 
 Row = dict[str, Any]
 _IN_OPEN, _IN_ISDIR = 0x20, 0x40000000

@@ -74,7 +74,7 @@ from workloads.own_data import OwnData, listed
 from workloads.pretrained.example_sums import ADDED_WEIGHT
 from workloads.super_resolution.photos import images
 from workloads.task import as_task
-from workloads.tclsta import task as tclsta
+from workloads.tclsta.two_streams import task as tclsta
 from workloads.training import footprint
 from workloads.training.balancing import BalancedLoss
 from workloads.training.late_layers import find_frozen_names

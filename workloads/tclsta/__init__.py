@@ -17,8 +17,8 @@ WORKLOAD: Workload[Settings] = BackbonePlugin(
     "tclsta",
     "video classification by a static and a motion stream that collaborate; clips or event recordings",
     PRESETS,
-    "workloads.tclsta.motion_alone:create_task",
-    file_reader="workloads.tclsta.datasets:create_file_reader",
+    "workloads.tclsta.motion_only.task:create_task",
+    file_reader="workloads.tclsta.data.datasets:create_file_reader",
     descriptions={
         "small": "Two small streams, trained from random weights. For generated videos, and for folders that mix "
         "videos and event recordings.",

@@ -21,7 +21,7 @@ from workloads.own_data import Array, OwnData
 from workloads.prediction import FileInput, TensorInput, WindowInput, put_time_first
 from workloads.samples import Sample
 from workloads.task import AnyTask
-from workloads.tclsta.motion_alone import create_task as create_tclsta
+from workloads.tclsta.motion_only.task import create_task as create_tclsta
 from workloads.tclsta.settings import Settings as TclstaSettings
 from workloads.video_classification.settings import Settings
 

@@ -22,7 +22,7 @@ from neuro_engine.surrogate import atan, rectangle, triangle
 from workloads import registry
 from workloads.data.distortion import normalize_contrast
 from workloads.image_classification.datasets import generate_calibration_images
-from workloads.tclsta.datasets import GeneratedClips
+from workloads.tclsta.data.datasets import GeneratedClips
 from workloads.tclsta.settings import Settings as ClipSettings
 
 _BUSY_RATE = 0.2

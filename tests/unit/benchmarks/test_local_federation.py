@@ -1,7 +1,7 @@
 from benchmarks.support.rounds import LocalFederation
 from neurofed.v1.control_pb2 import RunSpec
 from workloads.tclsta import WORKLOAD
-from workloads.tclsta.task import Tclsta
+from workloads.tclsta.two_streams.task import Tclsta
 
 
 def test_a_round_in_this_process_averages_what_workers_return():

@@ -16,7 +16,7 @@ from neurofed.errors import ConfigError
 from workloads import registry
 from workloads.base import Batch
 from workloads.task import BaseTask, as_task, evaluation_mode
-from workloads.tclsta.stages import Stage
+from workloads.tclsta.two_streams.stages import Stage
 from workloads.video_classification.task import VideoClassification
 
 ROOT = Path(__file__).resolve().parents[3]

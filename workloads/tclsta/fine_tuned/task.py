@@ -28,11 +28,11 @@ from workloads.pretrained.settings import open_backbone
 from workloads.pretrained.statistics import Sums
 from workloads.samples import MAX_SAMPLES, Sample, png
 from workloads.task import Loss, RoundContext, SumsMethod, SumsValidation, ValidationQuery, evaluation_mode
+from workloads.tclsta.data.video_files import load_video_files
 from workloads.tclsta.fine_tuned.clips import MAX_VIEWS, ChangeReader
 from workloads.tclsta.fine_tuned.images import compose_images, compose_varied_images, draw_images
 from workloads.tclsta.fine_tuned.model import MotionClassifier
 from workloads.tclsta.settings import COLOURS, Settings
-from workloads.tclsta.video_files import load_video_files
 from workloads.tuning_recipe import TuningRecipe, trace_sums
 
 Progress = Callable[[int, int], None]

@@ -14,7 +14,7 @@ from neurofed.errors import DataError
 from workloads.data.fit import Fit
 from workloads.data.videos import Bytes, FrameFormat, VideoWindow
 from workloads.own_data import KINDS
-from workloads.tclsta.decoding import Motion, compute_flow, import_opencv
+from workloads.tclsta.data.decoding import Motion, compute_flow, import_opencv
 from workloads.tclsta.pretrained import motion
 from workloads.tclsta.pretrained.motion import SquareRegion
 from workloads.tclsta.settings import Features, Settings

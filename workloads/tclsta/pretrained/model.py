@@ -22,15 +22,15 @@ from workloads.pretrained.backbone import compute_maps
 from workloads.pretrained.family import Backbone
 from workloads.pretrained.network import WithBackbone
 from workloads.pretrained.statistics import DETECTOR_RIDGE
-from workloads.tclsta.collaboration import CollaborationOutput, Dropout
-from workloads.tclsta.heads import StreamOutput, create_output_layer
-from workloads.tclsta.model import ModelOutput, TwoStreams, build_heads
 from workloads.tclsta.pretrained.clips import LEVELS, ViewReader, split_vector
 from workloads.tclsta.pretrained.descriptors import MAX_CONTRAST
 from workloads.tclsta.pretrained.features import FeatureLayout, FineLayout, StaticFeatures, compute_hog, describe_spikes
 from workloads.tclsta.pretrained.fusion import EQUAL_WEIGHT, LinearHeads
 from workloads.tclsta.settings import Settings
-from workloads.tclsta.stages import Stage, StageClock
+from workloads.tclsta.two_streams.collaboration import CollaborationOutput, Dropout
+from workloads.tclsta.two_streams.heads import StreamOutput, create_output_layer
+from workloads.tclsta.two_streams.model import ModelOutput, TwoStreams, build_heads
+from workloads.tclsta.two_streams.stages import Stage, StageClock
 
 _MOTION_MEAN, _MOTION_STD, _FINE_MEAN, _FINE_STD = 0.08, 0.1, 0.7 / MAX_CONTRAST, 0.55 / MAX_CONTRAST
 """About those of the motion maps of real videos."""

@@ -12,7 +12,7 @@ import numpy as np
 
 from workloads.data.events.frames import Floats
 from workloads.data.videos import Bytes
-from workloads.tclsta.decoding import import_opencv
+from workloads.tclsta.data.decoding import import_opencv
 
 FLOW_SIDE: Final = 96
 """Rows and columns of the images between which the flow is computed."""

@@ -23,16 +23,16 @@ from workloads.pretrained.features import FeatureDataset
 from workloads.pretrained.statistics import Sums
 from workloads.samples import Sample, png
 from workloads.task import RoundContext, SumsMethod, SumsValidation, ValidationQuery
-from workloads.tclsta.model import TwoStreams
-from workloads.tclsta.plots import draw_key_frames, draw_views
+from workloads.tclsta.data.video_files import load_video_files
 from workloads.tclsta.pretrained import descriptors, features
 from workloads.tclsta.pretrained.clips import LEVELS, ClipViews
 from workloads.tclsta.pretrained.extractor import FeatureExtractor
 from workloads.tclsta.pretrained.fusion import EQUAL_WEIGHT, Session, fit_fusion
 from workloads.tclsta.pretrained.model import FeatureStreams, VideoClassifier
 from workloads.tclsta.settings import Settings
-from workloads.tclsta.task import StreamsTask
-from workloads.tclsta.video_files import load_video_files
+from workloads.tclsta.two_streams.model import TwoStreams
+from workloads.tclsta.two_streams.plots import draw_key_frames, draw_views
+from workloads.tclsta.two_streams.task import StreamsTask
 
 _CHANNEL_DROPOUT = 0.3
 _MAX_SESSION_CLIPS = 256

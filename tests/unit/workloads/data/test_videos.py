@@ -13,7 +13,7 @@ from neurofed.errors import DataError
 from workloads.data import video_stream, videos
 from workloads.data.video_stream import VideoStream
 from workloads.data.videos import Video, check_video, read_frames, read_video
-from workloads.tclsta.decoding import DECODED_SIDE, read_pairs
+from workloads.tclsta.data.decoding import DECODED_SIDE, read_pairs
 from workloads.video_captioning.datasets import read_clip
 
 av = need("av", "video")

@@ -9,8 +9,8 @@ from support.common import clip_inputs
 from workloads.data.events.frames import clips_to_inputs
 from workloads.data.synthetic.moving_actions import MovingActions
 from workloads.tclsta import WORKLOAD
-from workloads.tclsta.cameras import create_cameras
-from workloads.tclsta.datasets import load_splits
+from workloads.tclsta.data.cameras import create_cameras
+from workloads.tclsta.data.datasets import load_splits
 
 
 def settings(**overrides):

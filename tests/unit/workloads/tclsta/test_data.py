@@ -18,8 +18,8 @@ from workloads.data.events.frames import Events, clips_to_inputs, emulate_events
 from workloads.data.events.recordings import list_dvs_gesture, list_nmnist, read_aedat31, read_nmnist
 from workloads.data.synthetic.actions import ALL_MOTIONS, MOTIONS, Actions, draw_digit, trace_motion
 from workloads.tclsta import WORKLOAD
-from workloads.tclsta.datasets import load_splits
-from workloads.tclsta.spool import Spool
+from workloads.tclsta.data.datasets import load_splits
+from workloads.tclsta.data.spool import Spool
 
 HEADER = b"#!AER-DAT3.1\r\n#Format: RAW\r\n#Source 1: DVS128\r\n#!END-HEADER\r\n"
 

@@ -24,7 +24,7 @@ from workloads.prediction.timeline import join_windows
 from workloads.tclsta import WORKLOAD
 from workloads.tclsta.fine_tuned.clips import ChangeReader
 from workloads.tclsta.fine_tuned.other_people import remove_bystanders, remove_passer_by
-from workloads.tclsta.fine_tuned.stream_weights import fit_stream_weights, sum_losses
+from workloads.tclsta.fused.stream_weights import fit_stream_weights, sum_losses
 
 
 def write(path, frames):

@@ -6,9 +6,9 @@ import pytest
 import torch
 import torch.nn.functional as F
 
-from workloads.tclsta.collaboration import CoAttention, CollaborationHead, Dropout, Fusion, GuidedAttention
-from workloads.tclsta.heads import SpatialAttention, StreamHeads, TemporalAttention, weighted_pool
-from workloads.tclsta.stages import StageClock
+from workloads.tclsta.two_streams.collaboration import CoAttention, CollaborationHead, Dropout, Fusion, GuidedAttention
+from workloads.tclsta.two_streams.heads import SpatialAttention, StreamHeads, TemporalAttention, weighted_pool
+from workloads.tclsta.two_streams.stages import StageClock
 
 
 def keep(x):

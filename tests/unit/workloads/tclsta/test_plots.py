@@ -3,7 +3,7 @@ import torch
 
 from workloads.samples import MAX_PICTURE_BYTES, MAX_SAMPLES, ShowsSamples, encoded
 from workloads.tclsta import WORKLOAD
-from workloads.tclsta.plots import plot_confusion, plot_fusion
+from workloads.tclsta.two_streams.plots import plot_confusion, plot_fusion
 
 CLASSES = ("yes", "no")
 

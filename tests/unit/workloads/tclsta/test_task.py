@@ -19,8 +19,8 @@ from workloads.settings import override
 from workloads.task import as_task
 from workloads.tclsta import WORKLOAD
 from workloads.tclsta.settings import PRESETS, Settings
-from workloads.tclsta.stages import Stage, stage_in_round
-from workloads.tclsta.task import host_macs, predict_parts
+from workloads.tclsta.two_streams.stages import Stage, stage_in_round
+from workloads.tclsta.two_streams.task import host_macs, predict_parts
 from workloads.training.parameters import state_arrays
 
 SPATIAL, TEMPORAL, JOINT, COLLABORATION, TOGETHER = Stage

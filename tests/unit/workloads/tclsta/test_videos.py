@@ -16,8 +16,8 @@ from neuro_engine.core_group import CoreGroup
 from neurofed.errors import ConfigError, DataError
 from workloads.partition import by_group
 from workloads.tclsta import WORKLOAD
-from workloads.tclsta.datasets import load_splits
-from workloads.tclsta.videos import list_clips, parse_hmdb_group, parse_ucf_group
+from workloads.tclsta.data.datasets import load_splits
+from workloads.tclsta.data.videos import list_clips, parse_hmdb_group, parse_ucf_group
 
 CLIPS = Path(os.environ.get("NEUROFED_DATA", "../shared/data")) / "video" / "ucf101_clips"
 
@@ -155,7 +155,7 @@ def test_no_group_is_in_two_parts_and_no_clip_is_lost(groups, parts, seed):
 @pytest.mark.parametrize("method", ["dis", "farneback", "tvl1"])
 def test_flow_of_a_moved_picture_is_its_movement(method):
     need("cv2", "video")
-    from workloads.tclsta.decoding import compute_flow
+    from workloads.tclsta.data.decoding import compute_flow
 
     noise = np.random.default_rng(0).random((13, 13))
     import cv2

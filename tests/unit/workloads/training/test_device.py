@@ -18,8 +18,8 @@ from neurofed.options import spec
 from neurofed.v1.control_pb2 import RunSpec
 from worker.trainer import Trainer
 from workloads import registry
-from workloads.tclsta.collaboration import Dropout
-from workloads.tclsta.stages import StageClock
+from workloads.tclsta.two_streams.collaboration import Dropout
+from workloads.tclsta.two_streams.stages import StageClock
 from workloads.training import device
 from workloads.training.parameters import loaded_state, release, state_arrays
 

@@ -10,7 +10,7 @@ from neurofed import metrics
 from neurofed.errors import ConfigError, UnknownNameError, UnknownSettingError
 from workloads.base import Batch, evaluate_classifier
 from workloads.settings import override
-from workloads.tclsta.task import Tclsta
+from workloads.tclsta.two_streams.task import Tclsta
 from workloads.video_classification import WORKLOAD
 from workloads.video_classification.settings import PRESETS, Settings
 

@@ -24,16 +24,16 @@ from workloads.pretrained.features import FeatureDataset
 from workloads.pretrained.statistics import RidgeHead, Sums
 from workloads.samples import png
 from workloads.task import ValidationQuery
+from workloads.tclsta.data.video_files import load_video_files
 from workloads.tclsta.fine_tuned.clips import ChangeReader
-from workloads.tclsta.fine_tuned.fused_model import FusedClassifier, FusedNetwork
 from workloads.tclsta.fine_tuned.model import MotionClassifier
-from workloads.tclsta.fine_tuned.stream_weights import LOSS_SUMS_SIZE, fit_stream_weights, sum_losses
 from workloads.tclsta.fine_tuned.task import MotionTask, Progress
+from workloads.tclsta.fused.model import FusedClassifier, FusedNetwork
+from workloads.tclsta.fused.stream_weights import LOSS_SUMS_SIZE, fit_stream_weights, sum_losses
 from workloads.tclsta.pretrained.clips import LEVELS, ViewReader
 from workloads.tclsta.pretrained.extractor import FeatureExtractor
 from workloads.tclsta.pretrained.fusion import Session, fit_fusion
 from workloads.tclsta.settings import Settings
-from workloads.tclsta.video_files import load_video_files
 
 
 @dataclass(frozen=True, slots=True)

@@ -8,9 +8,9 @@ import torch
 import torch.nn.functional as F
 from torch import Tensor, nn
 
-from workloads.tclsta.heads import create_output_layer
 from workloads.tclsta.settings import Collaboration
-from workloads.tclsta.stages import StageClock
+from workloads.tclsta.two_streams.heads import create_output_layer
+from workloads.tclsta.two_streams.stages import StageClock
 
 _KEEP_PROBABILITY = 0.5
 

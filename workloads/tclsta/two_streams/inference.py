@@ -15,10 +15,10 @@ from workloads.data.videos import FrameFormat, VideoWindow
 from workloads.own_data import KINDS, format_class_names
 from workloads.prediction import FileInput, TensorInput, WindowInput
 from workloads.settings import require
-from workloads.tclsta import videos
-from workloads.tclsta.datasets import FileDecoder, needs_colour
-from workloads.tclsta.model import MOTION_CHANNELS
+from workloads.tclsta.data import videos
+from workloads.tclsta.data.datasets import FileDecoder, needs_colour
 from workloads.tclsta.settings import Settings
+from workloads.tclsta.two_streams.model import MOTION_CHANNELS
 
 _LEAST_SIDE = 27
 """Smaller frames of DVS128 Gesture have one event per spike in training, but several in other recordings."""

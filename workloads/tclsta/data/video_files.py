@@ -6,7 +6,7 @@ from workloads.data.dataset import Labelled, Splits, file_splits
 from workloads.dataset_task import parse_classes
 from workloads.own_data import Decode, Example, OwnData
 from workloads.settings import data_folder
-from workloads.tclsta import videos
+from workloads.tclsta.data import videos
 from workloads.tclsta.settings import Settings
 
 

@@ -26,7 +26,7 @@ from workloads.dataset_task import ClassificationTask
 from workloads.own_data import KINDS, Array, OwnData, format_class_names
 from workloads.prediction import FileInput, TensorInput, put_time_first
 from workloads.task import Loss, RoundContext
-from workloads.tclsta.datasets import EventSampler, GeneratedClips, load_splits
+from workloads.tclsta.data.datasets import EventSampler, GeneratedClips, load_splits
 from workloads.tclsta.settings import Settings
 
 _CALIBRATION_CLIPS, _CALIBRATION_RATE = 12, 0.02

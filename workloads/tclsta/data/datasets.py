@@ -32,13 +32,13 @@ from workloads.data.videos import FrameFormat, VideoWindow, is_video
 from workloads.dataset_task import parse_classes
 from workloads.own_data import OwnData, describe_read_error
 from workloads.settings import data_folder, require
-from workloads.tclsta import videos
-from workloads.tclsta.cameras import create_cameras
-from workloads.tclsta.decoding import DECODED_SIDE, Motion, pairs_to_input, read_input
+from workloads.tclsta.data import videos
+from workloads.tclsta.data.cameras import create_cameras
+from workloads.tclsta.data.decoding import DECODED_SIDE, Motion, pairs_to_input, read_input
+from workloads.tclsta.data.spool import Spool
 from workloads.tclsta.fine_tuned.clips import ChangeReader
 from workloads.tclsta.pretrained.clips import ViewReader
 from workloads.tclsta.settings import Settings
-from workloads.tclsta.spool import Spool
 
 _LOG = logging.getLogger(__name__)
 _CAMERA_NOISE_STREAM = 105

@@ -8,13 +8,13 @@ from neuro_engine.models import BuildOptions, Classifier, build_classifier, find
 from neuro_engine.network import SpikingNetwork
 from workloads.backbones import DEFAULT_MODEL, blame_setting
 from workloads.settings import require
-from workloads.tclsta.event_task import EventClassifier
-from workloads.tclsta.fine_tuned.fused_task import FusedTask
+from workloads.tclsta.event_camera.task import EventClassifier
 from workloads.tclsta.fine_tuned.task import MotionTask
-from workloads.tclsta.model import MOTION_CHANNELS, split_streams
+from workloads.tclsta.fused.task import FusedTask
 from workloads.tclsta.pretrained.task import PretrainedTclsta
 from workloads.tclsta.settings import Settings
-from workloads.tclsta.task import ClipClassifier, Tclsta
+from workloads.tclsta.two_streams.model import MOTION_CHANNELS, split_streams
+from workloads.tclsta.two_streams.task import ClipClassifier, Tclsta
 
 
 class MotionNetwork(SpikingNetwork):

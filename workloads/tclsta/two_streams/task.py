@@ -23,14 +23,14 @@ from workloads.prediction import FileInput, put_time_first
 from workloads.samples import Sample
 from workloads.settings import require
 from workloads.task import M, RoundContext, evaluation_mode
-from workloads.tclsta import videos
-from workloads.tclsta.datasets import GeneratedClips, load_splits
-from workloads.tclsta.decoding import DECODED_SIDE
-from workloads.tclsta.inference import describe_clips, describe_file_input
-from workloads.tclsta.model import TwoStreams, build
-from workloads.tclsta.plots import plot_attention, plot_clips, plot_confusion, plot_fusion
+from workloads.tclsta.data import videos
+from workloads.tclsta.data.datasets import GeneratedClips, load_splits
+from workloads.tclsta.data.decoding import DECODED_SIDE
 from workloads.tclsta.settings import Settings
-from workloads.tclsta.stages import Stage, StageClock, stage_in_round
+from workloads.tclsta.two_streams.inference import describe_clips, describe_file_input
+from workloads.tclsta.two_streams.model import TwoStreams, build
+from workloads.tclsta.two_streams.plots import plot_attention, plot_clips, plot_confusion, plot_fusion
+from workloads.tclsta.two_streams.stages import Stage, StageClock, stage_in_round
 from workloads.training.mac_counter import MacCounter
 from workloads.training.optimizers import create_optimizer
 
@@ -92,7 +92,7 @@ class ClipClassifier(ClassificationTask[Settings, M]):
 
 
 class StreamsTask(ClipClassifier[S]):
-    """Classifies clips with two streams. Training has stages, see `workloads.tclsta.stages`."""
+    """Classifies clips with two streams. Training has stages, see `workloads.tclsta.two_streams.stages`."""
 
     _host_work: dict[str, float] | None = None
     """The same in every evaluation, and slow to count."""

@@ -16,10 +16,10 @@ from neuro_engine.layers import follow
 from neuro_engine.models import BuildOptions, Norm, build_backbone, prepare_input
 from neuro_engine.network import SpikingNetwork
 from workloads.backbones import DEFAULT_MODEL, choose_video_channels, choose_width
-from workloads.tclsta.collaboration import CollaborationHead, CollaborationOutput
-from workloads.tclsta.heads import StreamHeads, StreamOutput
 from workloads.tclsta.settings import Collaboration, Neuron, Temporal
-from workloads.tclsta.stages import Stage, StageClock
+from workloads.tclsta.two_streams.collaboration import CollaborationHead, CollaborationOutput
+from workloads.tclsta.two_streams.heads import StreamHeads, StreamOutput
+from workloads.tclsta.two_streams.stages import Stage, StageClock
 
 MOTION_CHANNELS = 2
 """An input has F + 2 channels: a grey or RGB frame, then its ON and OFF events or its optical flow."""

@@ -12,8 +12,8 @@ from PIL import Image, ImageDraw
 from torch import Tensor
 
 from workloads.samples import Sample, describe_prediction, png
-from workloads.tclsta.heads import StreamOutput
-from workloads.tclsta.model import ModelOutput, TwoStreams, split_streams
+from workloads.tclsta.two_streams.heads import StreamOutput
+from workloads.tclsta.two_streams.model import ModelOutput, TwoStreams, split_streams
 
 Pixels = NDArray[np.uint8]
 

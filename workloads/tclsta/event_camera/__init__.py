@@ -1,0 +1,1 @@
+"""The preset `events`: one small network of binary spikes for event recordings."""

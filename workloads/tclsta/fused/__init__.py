@@ -1,0 +1,1 @@
+"""The preset `fused`: the motion stream of `fine_tuned`, together with the frozen streams of `pretrained`."""

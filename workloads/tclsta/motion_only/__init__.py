@@ -1,0 +1,1 @@
+"""The setting `streams=motion`: a published network classifies the motion stream alone."""
