@@ -38,10 +38,13 @@ class _MovedModuleFinder(MetaPathFinder, Loader):
 
     def __init__(self) -> None:
         self.new_paths: dict[str, str] = {}
+        self.emptied_packages: set[str] = set()
 
     def find_spec(
         self, fullname: str, path: Sequence[str] | None = None, target: ModuleType | None = None
     ) -> ModuleSpec | None:
+        if fullname in self.emptied_packages:
+            return ModuleSpec(fullname, None, is_package=True)
         return ModuleSpec(fullname, self) if fullname in self.new_paths else None
 
     def exec_module(self, module: ModuleType) -> None:
@@ -50,8 +53,14 @@ class _MovedModuleFinder(MetaPathFinder, Loader):
         sys.modules[old] = importlib.import_module(new)
 
 
-def redirect_imports(moved: Mapping[str, str]) -> None:
-    """Keep old import paths working. `moved` has the new path of each."""
+def redirect_imports(moved: Mapping[str, str], emptied_packages: Sequence[str] = ()) -> None:
+    """Keep old import paths working.
+
+    Args:
+        moved: the new path of each.
+        emptied_packages: the packages that are gone, because their modules have moved to several others.
+    """
+    _FINDER.emptied_packages.update(emptied_packages)
     _FINDER.new_paths.update(moved)
 
 

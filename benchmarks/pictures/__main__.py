@@ -22,7 +22,7 @@ from benchmarks.pictures import interpolating, upscaling
 from benchmarks.support.common import data_folder, finish, must
 from benchmarks.support.ledger import Ledger, Row, make_parser, mean_of, subtract, summarise
 from workloads.super_resolution.photos import images
-from workloads.super_resolution.training.patch_dataset import PatchDataset
+from workloads.super_resolution.photos.patch_dataset import PatchDataset
 
 
 def check_targets(rows: Sequence[Row]) -> list[Row]:

@@ -33,12 +33,12 @@ from benchmarks.support.ledger import Ledger, Row, mean_of, subtract, summarise
 from neurofed.local_fleet import LocalData
 from neurofed.simulation import run as simulation
 from workloads.super_resolution import WORKLOAD
-from workloads.super_resolution.networks.latent import BLOCK
-from workloads.super_resolution.networks.upsampling import Upsampler, upsample_bicubic
+from workloads.super_resolution.distilled.task import SuperResolution
 from workloads.super_resolution.photos import images
+from workloads.super_resolution.photos.latent import BLOCK
 from workloads.super_resolution.photos.patches import downsample_bicubic
-from workloads.super_resolution.quality import measure_psnr
-from workloads.super_resolution.task import SuperResolution
+from workloads.super_resolution.photos.quality import measure_psnr
+from workloads.super_resolution.photos.upsampling import Upsampler, upsample_bicubic
 
 _PRESET, _DATA = "photos", "domain"
 _ALONE_LR_FACTOR = 0.5

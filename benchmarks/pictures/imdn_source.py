@@ -12,7 +12,7 @@ from benchmarks.support.common import data_folder
 from workloads.super_resolution.integer.conversion import iter_source_currents, list_source_shapes
 from workloads.super_resolution.integer.imdn import build_block_means
 from workloads.super_resolution.integer.source import load_tensors
-from workloads.super_resolution.networks.latent import decode
+from workloads.super_resolution.photos.latent import decode
 
 
 def find_weights(folder: Path, *, quick: bool) -> Path:

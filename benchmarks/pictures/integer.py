@@ -29,11 +29,11 @@ from neuro_engine.chip import Chip
 from workloads.data.images import read_image
 from workloads.prediction.chip_cost import prediction_cost
 from workloads.prediction.counted_network import CountedNetwork
-from workloads.super_resolution.inference import PixelEnlarger
+from workloads.super_resolution.common.inference import PixelEnlarger
+from workloads.super_resolution.common.pretrained import FAST_NETWORKS, STUDENTS
 from workloads.super_resolution.loading import load_network
 from workloads.super_resolution.photos.images import Image, generate_leaves, iter_folder_recursively
 from workloads.super_resolution.photos.resize import shrink
-from workloads.super_resolution.pretrained import FAST_NETWORKS, STUDENTS
 
 _CHECKOUT = Path(__file__).parents[2]
 _CHIPS = ("core20_28nm", "core32_28nm")

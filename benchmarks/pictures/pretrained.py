@@ -38,14 +38,14 @@ from neurofed.options.spec import DEFAULT_CHIP
 from workloads.data.images import read_image
 from workloads.own_data import OwnData, list_examples
 from workloads.super_resolution import WORKLOAD
-from workloads.super_resolution.integer.network import IntegerUpscaler
+from workloads.super_resolution.integer.model import IntegerUpscaler
 from workloads.super_resolution.integer.task import IntegerSuperResolution
 from workloads.super_resolution.loading import load_network
-from workloads.super_resolution.networks.latent import BLOCK
-from workloads.super_resolution.networks.upsampling import Upsampler, upsample_bicubic
+from workloads.super_resolution.photos.latent import BLOCK
 from workloads.super_resolution.photos.pairs import ImagePair
 from workloads.super_resolution.photos.patches import downsample_bicubic
-from workloads.super_resolution.quality import measure_psnr
+from workloads.super_resolution.photos.quality import measure_psnr
+from workloads.super_resolution.photos.upsampling import Upsampler, upsample_bicubic
 from workloads.super_resolution.settings import Settings
 
 _WRITERS = {"text": domains.write_text, "blood cells": domains.write_blood, "camera": domains.write_camera_pairs}

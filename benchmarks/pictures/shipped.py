@@ -27,8 +27,9 @@ from PIL import Image as Pillow
 
 from benchmarks.support.common import data_folder, finish, must
 from benchmarks.support.ledger import Ledger, Row, make_parser, mean_of, summarise
-from workloads.super_resolution.inference import Enlarger
-from workloads.super_resolution.photo_student import load_student
+from workloads.super_resolution.common.inference import Enlarger
+from workloads.super_resolution.common.pretrained import PHOTOS, STUDENTS, resolve_path
+from workloads.super_resolution.distilled.photo_student import load_student
 from workloads.super_resolution.photos.degradation import blur_kernel, compress_jpeg, convolve
 from workloads.super_resolution.photos.images import (
     Image,
@@ -36,9 +37,8 @@ from workloads.super_resolution.photos.images import (
     iter_folder_recursively,
     iter_package_photos,
 )
+from workloads.super_resolution.photos.quality import measure_psnr
 from workloads.super_resolution.photos.resize import enlarge, shrink, to_bytes
-from workloads.super_resolution.pretrained import PHOTOS, STUDENTS, resolve_path
-from workloads.super_resolution.quality import measure_psnr
 
 SEEDS = (0, 1, 2)
 NOISY_JPEG = "noise 5, JPEG 60"

@@ -18,17 +18,17 @@ from benchmarks.support.energy import energy_ratios
 from benchmarks.support.ledger import Ledger, Row
 from neuro_engine.trace import Trace
 from workloads.super_resolution.__main__ import score_method
-from workloads.super_resolution.inference import Enlarge, enlarge_image
-from workloads.super_resolution.losses import LossWeights
-from workloads.super_resolution.model import Student, student_input
-from workloads.super_resolution.photo_student import load_student
+from workloads.super_resolution.common.inference import Enlarge, enlarge_image
+from workloads.super_resolution.common.pretrained import PHOTOS, resolve_path
+from workloads.super_resolution.distilled.distillation import make_targets, multi_step_enlarger, one_step_enlarger
+from workloads.super_resolution.distilled.losses import LossWeights
+from workloads.super_resolution.distilled.model import Student, student_input
+from workloads.super_resolution.distilled.photo_student import load_student
+from workloads.super_resolution.distilled.teacher import load_teacher
 from workloads.super_resolution.photos import images
+from workloads.super_resolution.photos.patch_dataset import PatchDataset
 from workloads.super_resolution.photos.patches import downsample_bicubic, make_latent_pairs
-from workloads.super_resolution.pretrained import PHOTOS, resolve_path
-from workloads.super_resolution.teacher import load_teacher
-from workloads.super_resolution.training.distillation import make_targets, multi_step_enlarger, one_step_enlarger
 from workloads.super_resolution.training.objectives import train_teacher
-from workloads.super_resolution.training.patch_dataset import PatchDataset
 from workloads.super_resolution.training.recipe import PhotoRecipe
 
 SEEDS = (0, 1, 2)

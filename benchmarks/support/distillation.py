@@ -14,9 +14,9 @@ import numpy as np
 import torch
 
 from workloads.settings import Range
-from workloads.super_resolution.losses import DistillationTargets, LossWeights, consistency_losses, total_loss
-from workloads.super_resolution.networks.denoiser import Teacher
-from workloads.super_resolution.networks.discriminator import ADAM_BETAS, Discriminator
+from workloads.super_resolution.distilled.denoiser import Teacher
+from workloads.super_resolution.distilled.discriminator import ADAM_BETAS, Discriminator
+from workloads.super_resolution.distilled.losses import DistillationTargets, LossWeights, consistency_losses, total_loss
 
 
 @dataclass(frozen=True, slots=True)

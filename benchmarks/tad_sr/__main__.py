@@ -22,11 +22,11 @@ from benchmarks.support.ledger import Ledger, Row
 from benchmarks.tad_sr.judge import MEASURES, estimate_interval
 from benchmarks.tad_sr.study import REGRESSION_ALONE, DistillationStudy, StudySizes
 from workloads.settings import require
-from workloads.super_resolution.inference import Enlarge
-from workloads.super_resolution.losses import LossWeights
-from workloads.super_resolution.photo_student import load_student
-from workloads.super_resolution.pretrained import STUDENTS, resolve_path
-from workloads.super_resolution.training.distillation import multi_step_enlarger, one_step_enlarger
+from workloads.super_resolution.common.inference import Enlarge
+from workloads.super_resolution.common.pretrained import STUDENTS, resolve_path
+from workloads.super_resolution.distilled.distillation import multi_step_enlarger, one_step_enlarger
+from workloads.super_resolution.distilled.losses import LossWeights
+from workloads.super_resolution.distilled.photo_student import load_student
 
 SEEDS, _TUNING_SEED = (1, 2, 3), 0
 BICUBIC, SHIPPED, FIRST_STEP, TEACHER = "bicubic", "shipped student", "teacher, first step", "teacher, all steps"

@@ -12,7 +12,7 @@ import torch.nn.functional as F
 from torch import Tensor
 
 from neuro_engine.models.pretrained import find_source, load_relu_network
-from workloads.super_resolution.networks.latent import decode
+from workloads.super_resolution.photos.latent import decode
 
 STAGES = 2
 """The distance is the mean over so many stages. The deeper ones prefer bicubic enlargement to a restored JPEG."""

@@ -8,10 +8,10 @@ from pathlib import Path
 import torch
 from torch import Tensor
 
-from workloads.super_resolution.losses import DistillationTargets, LossWeights, total_loss
-from workloads.super_resolution.networks.denoiser import Teacher
-from workloads.super_resolution.networks.discriminator import ADAM_BETAS, Discriminator
-from workloads.super_resolution.photo_student import PhotoStudent
+from workloads.super_resolution.distilled.denoiser import Teacher
+from workloads.super_resolution.distilled.discriminator import ADAM_BETAS, Discriminator
+from workloads.super_resolution.distilled.losses import DistillationTargets, LossWeights, total_loss
+from workloads.super_resolution.distilled.photo_student import PhotoStudent
 from workloads.super_resolution.training.loop import TrainingLoop
 
 _BATCH, _DISCRIMINATOR_LR = 2, 2e-3

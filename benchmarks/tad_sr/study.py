@@ -18,14 +18,14 @@ from benchmarks.tad_sr.teacher import fine_tune_teacher
 from neurofed.storage.files import write_atomically
 from workloads.data.images import read_image
 from workloads.settings import require
-from workloads.super_resolution.losses import DistillationTargets, LossWeights
-from workloads.super_resolution.networks.denoiser import Teacher
-from workloads.super_resolution.photo_student import PhotoStudent, load_student, save_student
+from workloads.super_resolution.common.pretrained import PHOTOS, resolve_path
+from workloads.super_resolution.distilled.denoiser import Teacher
+from workloads.super_resolution.distilled.distillation import make_targets
+from workloads.super_resolution.distilled.losses import DistillationTargets, LossWeights
+from workloads.super_resolution.distilled.photo_student import PhotoStudent, load_student, save_student
+from workloads.super_resolution.distilled.teacher import load_teacher
 from workloads.super_resolution.photos.images import Image
-from workloads.super_resolution.pretrained import PHOTOS, resolve_path
-from workloads.super_resolution.teacher import load_teacher
-from workloads.super_resolution.training.distillation import make_targets
-from workloads.super_resolution.training.patch_dataset import PatchDataset
+from workloads.super_resolution.photos.patch_dataset import PatchDataset
 
 REGRESSION_ALONE = LossWeights(distillation=0.0, adversarial=0.0, small_steps=1)
 """Of the teacher's four steps, only the last has little noise."""

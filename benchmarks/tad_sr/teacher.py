@@ -14,11 +14,11 @@ from torch import Tensor
 
 from benchmarks.tad_sr.feature_distance import FeatureDistance, compare_features
 from benchmarks.tad_sr.pairs import draw_pairs
-from workloads.super_resolution.diffusion import DiffusionProcess, sample
-from workloads.super_resolution.networks.latent import BLOCK, decode, encode
+from workloads.super_resolution.common.pretrained import PHOTOS, resolve_path
+from workloads.super_resolution.distilled.diffusion import DiffusionProcess, sample
+from workloads.super_resolution.distilled.teacher import load_teacher, save_teacher
 from workloads.super_resolution.photos.images import Image
-from workloads.super_resolution.pretrained import PHOTOS, resolve_path
-from workloads.super_resolution.teacher import load_teacher, save_teacher
+from workloads.super_resolution.photos.latent import BLOCK, decode, encode
 from workloads.super_resolution.training.loop import TrainingLoop
 from workloads.super_resolution.training.objectives import rmse_loss
 

@@ -144,9 +144,9 @@ def upscale_one(
 
 
 def _load_from_file(name: str, shipped_scale: int) -> tuple[FileUpscaler, int]:
-    from workloads.super_resolution.inference import build_file_upscaler
+    from workloads.super_resolution.common.inference import build_file_upscaler
+    from workloads.super_resolution.common.pretrained import FAST_NETWORKS
     from workloads.super_resolution.loading import load_network
-    from workloads.super_resolution.pretrained import FAST_NETWORKS
 
     network = load_network(name or FAST_NETWORKS[shipped_scale])
     enlarger = network.build_enlarger()

@@ -36,6 +36,13 @@ def test_an_old_path_warns_at_the_line_that_imports_it(old):
     assert done.stderr.startswith(f"<string>:1: DeprecationWarning: {old} has moved: import {new} instead")
 
 
+def test_a_package_whose_modules_moved_to_several_others_still_has_them():
+    from workloads.super_resolution.networks import bands, unet
+
+    assert bands.__name__ == "workloads.super_resolution.common.bands"
+    assert unet.__name__ == "workloads.super_resolution.distilled.unet"
+
+
 def test_packages_that_were_modules_still_have_their_names():
     from neurofed.cli.hardware import profile
     from neurofed.cli.hardware.commands import profile as profile_at_its_new_place

@@ -15,8 +15,8 @@ WORKLOAD: Workload[Settings] = Plugin(
     "super-resolution",
     "four times larger images: a converted network, or a one-step student of a diffusion teacher",
     PRESETS,
-    "workloads.super_resolution.task:create_task",
-    file_reader="workloads.super_resolution.datasets:create_photo_reader",
+    "workloads.super_resolution.distilled.task:create_task",
+    file_reader="workloads.super_resolution.photos.datasets:create_photo_reader",
     descriptions={
         "small": "Trains a small student from random weights, by regression on its teacher.",
         "full": "Like small, with the distillation and adversarial losses of TAD-SR.",

@@ -24,24 +24,24 @@ from neurofed.storage.files import write_atomically
 from neurofed.system.terminal import protect_streams
 from workloads.samples import png
 from workloads.settings import override, require
-from workloads.super_resolution.inference import Enlarge, enlarge_image
+from workloads.super_resolution.common.inference import Enlarge, enlarge_image
+from workloads.super_resolution.common.pretrained import PHOTOS, STUDENTS, resolve_path
+from workloads.super_resolution.distilled.denoiser import Teacher
+from workloads.super_resolution.distilled.distillation import multi_step_enlarger, one_step_enlarger
+from workloads.super_resolution.distilled.photo_student import load_student
+from workloads.super_resolution.distilled.teacher import load_teacher, save_teacher
 from workloads.super_resolution.integer.conversion import PATCH_SIDE, draw_calibration_patches
 from workloads.super_resolution.integer.fast import load_fast_network
-from workloads.super_resolution.networks.denoiser import Teacher
-from workloads.super_resolution.networks.latent import BLOCK
-from workloads.super_resolution.networks.perceptual import ImageScorer, load_pyiqa_scorer, score_nothing
-from workloads.super_resolution.networks.upsampling import Upsampler, upsample_bicubic
-from workloads.super_resolution.photo_student import load_student
 from workloads.super_resolution.photos import images
+from workloads.super_resolution.photos.latent import BLOCK
+from workloads.super_resolution.photos.patch_dataset import PatchDataset
 from workloads.super_resolution.photos.patches import downsample_bicubic
-from workloads.super_resolution.pretrained import PHOTOS, STUDENTS, resolve_path
-from workloads.super_resolution.quality import check_test_image, mean_scores, score_image
-from workloads.super_resolution.teacher import load_teacher, save_teacher
+from workloads.super_resolution.photos.quality import check_test_image, mean_scores, score_image
+from workloads.super_resolution.photos.upsampling import Upsampler, upsample_bicubic
 from workloads.super_resolution.training import fast_training, free_photos
-from workloads.super_resolution.training.distillation import multi_step_enlarger, one_step_enlarger
 from workloads.super_resolution.training.fine_tuning import STATE_FILE, fine_tune_student
 from workloads.super_resolution.training.objectives import train_student, train_teacher
-from workloads.super_resolution.training.patch_dataset import PatchDataset
+from workloads.super_resolution.training.perceptual import ImageScorer, load_pyiqa_scorer, score_nothing
 from workloads.super_resolution.training.recipe import FastRecipe, FineTuningRecipe, PhotoRecipe
 from workloads.super_resolution.training.small_teacher import SmallTeacherRecipe, SmallTeacherTrainer, make_patch_pool
 from workloads.super_resolution.training.symmetry import TURNS

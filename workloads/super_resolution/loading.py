@@ -8,10 +8,10 @@ from pathlib import Path
 from safetensors import SafetensorError, safe_open
 
 from neurofed.errors import ConfigError
+from workloads.super_resolution.common.pretrained import IMDN, resolve_path
+from workloads.super_resolution.distilled.photo_student import PhotoStudent, load_student
 from workloads.super_resolution.integer.fast import is_fast_network, load_fast_network
-from workloads.super_resolution.integer.network import IntegerUpscaler
-from workloads.super_resolution.photo_student import PhotoStudent, load_student
-from workloads.super_resolution.pretrained import IMDN, resolve_path
+from workloads.super_resolution.integer.model import IntegerUpscaler
 from workloads.super_resolution.settings import PRESETS
 
 

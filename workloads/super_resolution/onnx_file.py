@@ -14,12 +14,12 @@ import torch
 from neuro_engine.layers import SpikingConv2d
 from neurofed.errors import ConfigError
 from neurofed.storage.files import write_atomically
-from workloads.super_resolution.integer.network import IntegerUpscaler
+from workloads.super_resolution.common.onnx_builder import GraphBuilder, add_bands
+from workloads.super_resolution.distilled.model import Student
+from workloads.super_resolution.distilled.photo_student import CONTRAST_FLOOR, LOG_SHIFT, PhotoStudent, SpikingResNet
+from workloads.super_resolution.integer.model import IntegerUpscaler
 from workloads.super_resolution.integer.onnx_graph import add_network
-from workloads.super_resolution.model import Student
-from workloads.super_resolution.networks.latent import BLOCK
-from workloads.super_resolution.onnx_builder import GraphBuilder, add_bands
-from workloads.super_resolution.photo_student import CONTRAST_FLOOR, LOG_SHIFT, PhotoStudent, SpikingResNet
+from workloads.super_resolution.photos.latent import BLOCK
 from workloads.super_resolution.photos.resize import enlarge
 
 

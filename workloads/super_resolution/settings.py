@@ -10,8 +10,8 @@ from typing import Annotated, ClassVar, Literal
 from workloads.own_data import Layout
 from workloads.pretrained.frozen import FrozenFile, split_pin
 from workloads.settings import Count, Epochs, NonNegative, Range, Rounds, TrainSettings, require
-from workloads.super_resolution.networks.upsampling import UpsamplerName
-from workloads.super_resolution.pretrained import FAST_NETWORKS, IMDN, PHOTOS, STUDENTS
+from workloads.super_resolution.common.pretrained import FAST_NETWORKS, IMDN, PHOTOS, STUDENTS
+from workloads.super_resolution.photos.upsampling import UpsamplerName
 from workloads.traits import Footprint
 
 _BINARY_SETTINGS = (

@@ -20,10 +20,10 @@ from neuro_engine.spike_units import round_to_spikes
 from workloads.data.images import read_image
 from workloads.super_resolution.integer import imdn
 from workloads.super_resolution.integer.graph import INPUT, ConvNode, gather_channels
-from workloads.super_resolution.networks.latent import BLOCK, CHANNELS
 from workloads.super_resolution.photos.images import Image
+from workloads.super_resolution.photos.latent import BLOCK, CHANNELS
+from workloads.super_resolution.photos.patch_dataset import PatchDataset
 from workloads.super_resolution.photos.resize import shrink
-from workloads.super_resolution.training.patch_dataset import PatchDataset
 
 CALIBRATION_FILE = Path(__file__).parents[1] / "calibration.png"
 """The result of `draw_calibration_patches` for the free images."""

@@ -17,12 +17,12 @@ from safetensors import SafetensorError, safe_open
 from torch import Tensor, nn
 
 from neurofed.errors import ConfigError, DataError
+from workloads.super_resolution.common.bands import BANDS, measure_pixel_bands
+from workloads.super_resolution.common.pretrained import STUDENTS
+from workloads.super_resolution.common.weight_file import read_weights, write_weights
 from workloads.super_resolution.integer.graph import INPUT, Channels, ConvGraph, ConvNode, GraphConv
-from workloads.super_resolution.integer.network import IntegerUpscaler, enlarge_bicubically
-from workloads.super_resolution.networks.bands import BANDS, measure_pixel_bands
-from workloads.super_resolution.networks.latent import local_contrast, local_mean
-from workloads.super_resolution.networks.weight_file import read_weights, write_weights
-from workloads.super_resolution.pretrained import STUDENTS
+from workloads.super_resolution.integer.model import IntegerUpscaler, enlarge_bicubically
+from workloads.super_resolution.photos.latent import local_contrast, local_mean
 
 CONTRAST_FLOOR = 0.01
 """Added to the contrast before dividing by it: about one grey level."""

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
+from workloads.super_resolution.common.onnx_builder import GraphBuilder, add_bands
 from workloads.super_resolution.integer import fast, imdn
 from workloads.super_resolution.integer.graph import INPUT, ConvGraph
 from workloads.super_resolution.integer.kernel import round_conv
-from workloads.super_resolution.integer.network import IntegerUpscaler, build_bicubic_filters
-from workloads.super_resolution.networks.latent import MID_GREY
-from workloads.super_resolution.onnx_builder import GraphBuilder, add_bands
+from workloads.super_resolution.integer.model import IntegerUpscaler, build_bicubic_filters
+from workloads.super_resolution.photos.latent import MID_GREY
 
 
 def add_network(g: GraphBuilder, network: IntegerUpscaler, low: str) -> str:

@@ -18,9 +18,9 @@ from torch import Tensor
 from neurofed.storage.folders import expand_home
 from workloads.backbones import blame_setting
 from workloads.pretrained import frozen
+from workloads.super_resolution.common.pretrained import IMDN
 from workloads.super_resolution.integer.conversion import convert_imdn
 from workloads.super_resolution.integer.imdn import SpikingImdn, load_imdn
-from workloads.super_resolution.pretrained import IMDN
 from workloads.super_resolution.settings import Settings
 
 VERSION = 1

@@ -11,15 +11,15 @@ import torch
 from neurofed import metrics
 from workloads.base import Batch
 from workloads.interpolation.solver import Progress, ignore_progress
-from workloads.super_resolution.base_task import UpscalingTask
-from workloads.super_resolution.inference import PixelEnlarger
+from workloads.super_resolution.common.base_task import UpscalingTask
+from workloads.super_resolution.common.inference import PixelEnlarger
+from workloads.super_resolution.common.pretrained import FAST_NETWORKS, resolve_path
+from workloads.super_resolution.distilled.losses import luma_psnr_loss
 from workloads.super_resolution.integer.fast import FastUpscaler, load_fast_network
-from workloads.super_resolution.integer.network import IntegerUpscaler
+from workloads.super_resolution.integer.model import IntegerUpscaler
 from workloads.super_resolution.integer.source import open_backbone
-from workloads.super_resolution.losses import luma_psnr_loss
-from workloads.super_resolution.networks.latent import BLOCK, to_latent, to_pixels
-from workloads.super_resolution.networks.upsampling import Upsampler
-from workloads.super_resolution.pretrained import FAST_NETWORKS, resolve_path
+from workloads.super_resolution.photos.latent import BLOCK, to_latent, to_pixels
+from workloads.super_resolution.photos.upsampling import Upsampler
 from workloads.task import Loss, RoundContext
 
 

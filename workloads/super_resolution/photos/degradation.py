@@ -13,8 +13,8 @@ import numpy as np
 import numpy.typing as npt
 from PIL import Image as Pillow
 
-from workloads.super_resolution.networks.latent import BLOCK
 from workloads.super_resolution.photos.images import Image
+from workloads.super_resolution.photos.latent import BLOCK
 from workloads.super_resolution.photos.resize import resize, to_bytes
 
 _Float = npt.NDArray[np.float64]

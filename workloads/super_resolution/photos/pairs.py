@@ -9,9 +9,9 @@ import numpy as np
 from neurofed.errors import DataError
 from workloads.data.private.pairs import describe_misfit, find_factor
 from workloads.data.private.photos import WholePhotoReader
-from workloads.super_resolution.networks.latent import BLOCK
 from workloads.super_resolution.photos.images import Image
-from workloads.super_resolution.quality import MIN_TEST_SIDE
+from workloads.super_resolution.photos.latent import BLOCK
+from workloads.super_resolution.photos.quality import MIN_TEST_SIDE
 
 PAIR_READER = WholePhotoReader(MIN_TEST_SIDE // BLOCK)
 """Reads both images of a pair."""

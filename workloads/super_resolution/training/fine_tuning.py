@@ -11,15 +11,15 @@ import torch
 from torch import Tensor
 
 from workloads.settings import require
-from workloads.super_resolution.losses import measure_luma_errors
-from workloads.super_resolution.networks.denoiser import Teacher
-from workloads.super_resolution.networks.latent import BLOCK, to_latent
-from workloads.super_resolution.photo_student import PhotoStudent, save_student
+from workloads.super_resolution.distilled.denoiser import Teacher
+from workloads.super_resolution.distilled.losses import measure_luma_errors
+from workloads.super_resolution.distilled.photo_student import PhotoStudent, save_student
 from workloads.super_resolution.photos.degradation import degrade_mildly
+from workloads.super_resolution.photos.latent import BLOCK, to_latent
+from workloads.super_resolution.photos.patch_dataset import PatchDataset
 from workloads.super_resolution.photos.patches import vary_colours
 from workloads.super_resolution.photos.resize import enlarge, shrink
 from workloads.super_resolution.training.loop import Progress, TrainingLoop
-from workloads.super_resolution.training.patch_dataset import PatchDataset
 from workloads.super_resolution.training.recipe import FineTuningRecipe
 
 STATE_FILE = "fine-tuning.safetensors"

@@ -20,7 +20,7 @@ from torch import Tensor, nn
 from neurofed.errors import DataError
 from neurofed.storage.files import write_atomically
 from workloads.settings import require
-from workloads.super_resolution.training.muon import Muon
+from workloads.super_resolution.common.muon import Muon
 
 Progress = Callable[[int, float], None]
 """Function that is called with (finished steps, mean loss of the last steps)."""

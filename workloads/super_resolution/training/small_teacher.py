@@ -22,8 +22,8 @@ from torch import Tensor
 
 from neurofed.storage.files import write_atomically
 from workloads.settings import Range, require
-from workloads.super_resolution.diffusion import DiffusionProcess
-from workloads.super_resolution.networks.unet import UNet
+from workloads.super_resolution.distilled.diffusion import DiffusionProcess
+from workloads.super_resolution.distilled.unet import UNet
 from workloads.super_resolution.photos import images
 from workloads.super_resolution.photos.patches import build_pyramid, make_latent_pairs, random_crops, shuffle_channels
 

@@ -8,9 +8,9 @@ import numpy as np
 import pytest
 import torch
 
-from workloads.super_resolution.diffusion import DiffusionProcess
-from workloads.super_resolution.networks.unet import UNet
-from workloads.super_resolution.teacher import save_teacher
+from workloads.super_resolution.distilled.diffusion import DiffusionProcess
+from workloads.super_resolution.distilled.teacher import save_teacher
+from workloads.super_resolution.distilled.unet import UNet
 
 
 @pytest.fixture

@@ -10,13 +10,13 @@ import torch
 from neurofed.errors import ConfigError, DataError
 from workloads.data.images import read_image
 from workloads.settings import override
-from workloads.super_resolution.datasets import SharedPatches
-from workloads.super_resolution.networks.latent import to_image, to_latent
-from workloads.super_resolution.networks.unet import UNet
+from workloads.super_resolution.distilled import distillation
+from workloads.super_resolution.distilled.unet import UNet
 from workloads.super_resolution.photos import images
+from workloads.super_resolution.photos.datasets import SharedPatches
+from workloads.super_resolution.photos.latent import to_image, to_latent
 from workloads.super_resolution.photos.patches import build_pyramid, make_latent_pairs, random_crops, shuffle_channels
 from workloads.super_resolution.settings import PRESETS
-from workloads.super_resolution.training import distillation
 
 TINY = PRESETS["tiny"]
 

@@ -6,7 +6,7 @@ import pytest
 import torch
 from torch import Tensor
 
-from workloads.super_resolution.diffusion import DiffusionProcess, sample, sample_one_step, sqrt_etas
+from workloads.super_resolution.distilled.diffusion import DiffusionProcess, sample, sample_one_step, sqrt_etas
 
 PUBLISHED = [
     0.0200, 0.1172, 0.1763, 0.2336, 0.2916, 0.3510, 0.4124, 0.4759, 0.5417, 0.6099, 0.6807, 0.7540, 0.8300, 0.9086,

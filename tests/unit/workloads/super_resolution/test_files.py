@@ -11,7 +11,7 @@ from neurofed.errors import ConfigError, DataError
 from workloads.data import image_files
 from workloads.data.images import read_image
 from workloads.notices import collect_warnings
-from workloads.super_resolution.inference import upscale_file
+from workloads.super_resolution.common.inference import upscale_file
 from workloads.super_resolution.photos.resize import enlarge
 
 

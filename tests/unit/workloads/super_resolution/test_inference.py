@@ -4,8 +4,8 @@ import numpy as np
 import pytest
 import torch
 
-from workloads.super_resolution.inference import enlarge_image
-from workloads.super_resolution.model import Student, student_input
+from workloads.super_resolution.common.inference import enlarge_image
+from workloads.super_resolution.distilled.model import Student, student_input
 from workloads.super_resolution.photos.resize import enlarge
 
 

@@ -28,9 +28,9 @@ from workloads.super_resolution.integer import source
 from workloads.super_resolution.integer.fast import FastUpscaler, save_fast_network
 from workloads.super_resolution.integer.imdn import load_imdn
 from workloads.super_resolution.loading import load_network
-from workloads.super_resolution.networks.latent import to_pixels
 from workloads.super_resolution.onnx_file import write_onnx
 from workloads.super_resolution.photos.images import generate_leaves
+from workloads.super_resolution.photos.latent import to_pixels
 from workloads.super_resolution.photos.resize import enlarge, to_bytes
 from workloads.super_resolution.training.revival import revive_channels
 from workloads.training.parameters import load_state, state_arrays

@@ -6,8 +6,10 @@ import pytest
 import torch
 from torch import Tensor
 
-from workloads.super_resolution.diffusion import DiffusionProcess
-from workloads.super_resolution.losses import (
+from workloads.super_resolution.distilled.denoiser import RESIDUAL_VARIANCE
+from workloads.super_resolution.distilled.diffusion import DiffusionProcess
+from workloads.super_resolution.distilled.discriminator import Discriminator
+from workloads.super_resolution.distilled.losses import (
     DistillationTargets,
     LossWeights,
     adversarial_losses,
@@ -17,9 +19,7 @@ from workloads.super_resolution.losses import (
     score_distillation_loss,
     total_loss,
 )
-from workloads.super_resolution.networks.denoiser import RESIDUAL_VARIANCE
-from workloads.super_resolution.networks.discriminator import Discriminator
-from workloads.super_resolution.networks.unet import UNet
+from workloads.super_resolution.distilled.unet import UNet
 
 NOTHING = LossWeights(regression=0.0, truth=0.0, distillation=0.0, adversarial=0.0)
 

@@ -17,9 +17,9 @@ from workloads import registry
 from workloads.base import CountsBatches
 from workloads.own_data import OwnData, TakesOwnData, list_examples
 from workloads.super_resolution import WORKLOAD
-from workloads.super_resolution.networks.latent import to_image
+from workloads.super_resolution.distilled.task import GAIN, PSNR, SuperResolution
 from workloads.super_resolution.photos import images
-from workloads.super_resolution.task import GAIN, PSNR, SuperResolution
+from workloads.super_resolution.photos.latent import to_image
 
 SETTINGS = {"data": "own", "own_patches": "3", "local_epochs": "2"}
 

@@ -5,9 +5,9 @@ import numpy as np
 import pytest
 
 from neurofed.errors import ConfigError
-from workloads.super_resolution import quality
 from workloads.super_resolution.__main__ import main
-from workloads.super_resolution.networks import perceptual
+from workloads.super_resolution.photos import quality
+from workloads.super_resolution.training import perceptual
 
 ABSENT = importlib.util.find_spec("pyiqa") is None
 

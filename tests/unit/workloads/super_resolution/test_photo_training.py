@@ -11,16 +11,16 @@ from support.device import pretend
 
 from neurofed.errors import ConfigError, DataError
 from workloads.super_resolution.__main__ import main, score_method
-from workloads.super_resolution.photo_student import load_student
+from workloads.super_resolution.common.muon import orthogonalize
+from workloads.super_resolution.distilled.distillation import one_step_enlarger
+from workloads.super_resolution.distilled.photo_student import load_student
+from workloads.super_resolution.distilled.teacher import load_teacher
 from workloads.super_resolution.photos.images import generate_leaves
+from workloads.super_resolution.photos.patch_dataset import PatchDataset
+from workloads.super_resolution.photos.quality import measure_psnr
 from workloads.super_resolution.photos.resize import enlarge, shrink
-from workloads.super_resolution.quality import measure_psnr
-from workloads.super_resolution.teacher import load_teacher
-from workloads.super_resolution.training.distillation import one_step_enlarger
 from workloads.super_resolution.training.loop import TrainingLoop
-from workloads.super_resolution.training.muon import orthogonalize
 from workloads.super_resolution.training.objectives import train_student, train_teacher
-from workloads.super_resolution.training.patch_dataset import PatchDataset
 from workloads.super_resolution.training.recipe import PhotoRecipe
 
 SMALL = {"size": 32, "width": 16, "blocks": 1, "student_width": 16, "student_blocks": 1}

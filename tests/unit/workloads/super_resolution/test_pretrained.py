@@ -18,17 +18,17 @@ from neurofed.v1.control_pb2 import RunSpec
 from neurofed.v1.monitor_pb2 import Event, RunSubmitted
 from workloads import registry
 from workloads.super_resolution import WORKLOAD
-from workloads.super_resolution.inference import enlarge_image, suppress_grain
+from workloads.super_resolution.common.inference import enlarge_image, suppress_grain
+from workloads.super_resolution.common.pretrained import FAST_NETWORKS, PHOTOS, STUDENTS, resolve_path
+from workloads.super_resolution.distilled.photo_student import load_student
+from workloads.super_resolution.distilled.teacher import load_teacher
 from workloads.super_resolution.loading import load_network
-from workloads.super_resolution.networks.latent import to_latent
-from workloads.super_resolution.networks.upsampling import upsample_bicubic
-from workloads.super_resolution.photo_student import load_student
 from workloads.super_resolution.photos import images
 from workloads.super_resolution.photos.degradation import compress_jpeg
+from workloads.super_resolution.photos.latent import to_latent
+from workloads.super_resolution.photos.quality import measure_psnr
 from workloads.super_resolution.photos.resize import enlarge, shrink, to_bytes
-from workloads.super_resolution.pretrained import FAST_NETWORKS, PHOTOS, STUDENTS, resolve_path
-from workloads.super_resolution.quality import measure_psnr
-from workloads.super_resolution.teacher import load_teacher
+from workloads.super_resolution.photos.upsampling import upsample_bicubic
 from workloads.training.parameters import state_arrays
 
 LOW = images.generate_leaves(0, 0, 32)[:22, :30]

@@ -5,8 +5,8 @@ import pytest
 
 from workloads.super_resolution.photos.images import generate_leaves
 from workloads.super_resolution.photos.patches import downsample_bicubic
+from workloads.super_resolution.photos.quality import gmsd, hf_ratio, mean_scores, ms_ssim, score_image
 from workloads.super_resolution.photos.resize import enlarge
-from workloads.super_resolution.quality import gmsd, hf_ratio, mean_scores, ms_ssim, score_image
 
 
 def texture(side: int, seed: int = 0) -> np.ndarray:

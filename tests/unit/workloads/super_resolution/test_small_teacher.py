@@ -13,12 +13,12 @@ from benchmarks.support.common import data_folder
 from benchmarks.support.distillation import DistillationSettings, distil
 from neurofed.errors import ConfigError
 from workloads.super_resolution.__main__ import main, score_method
-from workloads.super_resolution.diffusion import sample_one_step
-from workloads.super_resolution.losses import LossWeights, regression_loss
-from workloads.super_resolution.networks.unet import UNet
+from workloads.super_resolution.distilled.diffusion import sample_one_step
+from workloads.super_resolution.distilled.distillation import make_targets, multi_step_enlarger, one_step_enlarger
+from workloads.super_resolution.distilled.losses import LossWeights, regression_loss
+from workloads.super_resolution.distilled.teacher import load_teacher
+from workloads.super_resolution.distilled.unet import UNet
 from workloads.super_resolution.photos.images import generate_leaves, iter_folder
-from workloads.super_resolution.teacher import load_teacher
-from workloads.super_resolution.training.distillation import make_targets, multi_step_enlarger, one_step_enlarger
 from workloads.super_resolution.training.small_teacher import SmallTeacherRecipe, SmallTeacherTrainer, make_patch_pool
 
 SET5 = data_folder() / "sr" / "Set5"

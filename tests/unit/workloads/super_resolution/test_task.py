@@ -13,10 +13,10 @@ from neurofed.errors import ConfigError
 from workloads import registry
 from workloads.samples import MAX_CAPTION_CHARS, MAX_PICTURE_BYTES, ShowsSamples, png
 from workloads.super_resolution import WORKLOAD
-from workloads.super_resolution.model import Student
-from workloads.super_resolution.networks.unet import UNet
-from workloads.super_resolution.task import GAIN, PSNR, SuperResolution
-from workloads.super_resolution.teacher import save_teacher
+from workloads.super_resolution.distilled.model import Student
+from workloads.super_resolution.distilled.task import GAIN, PSNR, SuperResolution
+from workloads.super_resolution.distilled.teacher import save_teacher
+from workloads.super_resolution.distilled.unet import UNet
 from workloads.training.parameters import state_arrays
 
 

@@ -4,8 +4,8 @@ import numpy as np
 import pytest
 import torch
 
-from workloads.super_resolution.networks.latent import to_image
-from workloads.super_resolution.networks.upsampling import UPSAMPLERS, UpsamplerName, upsample_to_latent
+from workloads.super_resolution.photos.latent import to_image
+from workloads.super_resolution.photos.upsampling import UPSAMPLERS, UpsamplerName, upsample_to_latent
 
 
 @pytest.mark.parametrize("method", UPSAMPLERS)

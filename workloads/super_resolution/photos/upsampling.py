@@ -11,8 +11,8 @@ from torch import Tensor
 
 from workloads.interpolation.api import interpolate
 from workloads.interpolation.options import Options
-from workloads.super_resolution.networks.latent import BLOCK, to_latent
 from workloads.super_resolution.photos.images import Image
+from workloads.super_resolution.photos.latent import BLOCK, to_latent
 from workloads.super_resolution.photos.resize import enlarge
 
 Upsampler = Callable[[Image], npt.NDArray[Any]]

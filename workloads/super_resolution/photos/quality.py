@@ -14,7 +14,7 @@ import numpy.typing as npt
 
 from workloads.data.image_metrics import Image, luma, psnr, ssim, ssim_terms
 from workloads.settings import require
-from workloads.super_resolution.networks.latent import BLOCK
+from workloads.super_resolution.photos.latent import BLOCK
 from workloads.super_resolution.photos.resize import to_bytes
 
 _Float = npt.NDArray[np.float64]

@@ -16,9 +16,9 @@ from torch import Tensor
 from torch.func import functional_call
 
 from workloads.settings import Range
-from workloads.super_resolution.diffusion import DiffusionProcess, Predictor
-from workloads.super_resolution.networks.denoiser import RESIDUAL_VARIANCE, Teacher
-from workloads.super_resolution.networks.discriminator import Discriminator
+from workloads.super_resolution.distilled.denoiser import RESIDUAL_VARIANCE, Teacher
+from workloads.super_resolution.distilled.diffusion import DiffusionProcess, Predictor
+from workloads.super_resolution.distilled.discriminator import Discriminator
 
 Reference: TypeAlias = Literal["teacher", "student"]
 """What score distillation compares phi(q(z)) with: phi(q(z')) as in TAD-SR, or z as in plain score distillation."""

@@ -19,6 +19,7 @@ FAST_NETWORKS = {2: "shipped:fast-x2", 4: "shipped:fast-x4"}
 """The networks with integer spikes that `neurofed upscale` uses by default, by factor."""
 IMDN = "imdn"
 """The published weights of IMDN. They are not shipped, but downloaded."""
+WEIGHTS_FOLDER = Path(__file__).parents[1]
 _PREFIX = "shipped:"
 _FILES = {
     "teacher": {PHOTOS: "photo_teacher"},
@@ -38,4 +39,4 @@ def resolve_path(name: str, kind: Literal["teacher", "student"]) -> Path:
         return expand_home(name)
     if name not in _FILES[kind]:
         raise ConfigError(f"there is no {kind} {name!r}: use a file, or one of {', '.join(_FILES[kind])}")
-    return Path(__file__).with_name(f"{_FILES[kind][name]}.safetensors")
+    return WEIGHTS_FOLDER / f"{_FILES[kind][name]}.safetensors"

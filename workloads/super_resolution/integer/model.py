@@ -13,11 +13,11 @@ from torch import Tensor
 from neuro_engine.kernels.integer_check import choose_instructions
 from neuro_engine.models.pretrained.stages import suits_one_call
 from neuro_engine.network import SpikingNetwork
-from workloads.super_resolution.inference import PixelEnlarger
+from workloads.super_resolution.common.inference import PixelEnlarger
 from workloads.super_resolution.integer.graph import ConvGraph
 from workloads.super_resolution.integer.kernel import run_in_kernel
-from workloads.super_resolution.networks.latent import MID_GREY, to_pixels
 from workloads.super_resolution.photos.images import Image
+from workloads.super_resolution.photos.latent import MID_GREY, to_pixels
 from workloads.super_resolution.photos.resize import enlarge
 
 

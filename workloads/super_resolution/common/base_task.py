@@ -28,23 +28,23 @@ from workloads.prediction.restoration import Restoration, compare_with_bicubic
 from workloads.prediction.scan import FileScan
 from workloads.samples import Sample
 from workloads.settings import data_folder, require
-from workloads.super_resolution.datasets import EvaluationPair, PatchSource, PrivatePatches, SharedPatches
-from workloads.super_resolution.inference import (
+from workloads.super_resolution.common.inference import (
     Enlarger,
     build_file_upscaler,
     upscale_file,
 )
-from workloads.super_resolution.losses import report_pixel_error
-from workloads.super_resolution.networks.latent import BLOCK
-from workloads.super_resolution.networks.upsampling import Upsampler, upsample_bicubic
+from workloads.super_resolution.common.muon import Muon
+from workloads.super_resolution.common.plots import plot_comparison
+from workloads.super_resolution.distilled.losses import report_pixel_error
+from workloads.super_resolution.photos.datasets import EvaluationPair, PatchSource, PrivatePatches, SharedPatches
 from workloads.super_resolution.photos.images import Image
+from workloads.super_resolution.photos.latent import BLOCK
 from workloads.super_resolution.photos.pairs import PAIR_READER, fit_pair
 from workloads.super_resolution.photos.patches import downsample_bicubic
+from workloads.super_resolution.photos.quality import MIN_TEST_SIDE, mean_scores, measure_psnr, score_image
 from workloads.super_resolution.photos.resize import to_bytes
-from workloads.super_resolution.plots import plot_comparison
-from workloads.super_resolution.quality import MIN_TEST_SIDE, mean_scores, measure_psnr, score_image
+from workloads.super_resolution.photos.upsampling import Upsampler, upsample_bicubic
 from workloads.super_resolution.settings import Settings
-from workloads.super_resolution.training.muon import Muon
 from workloads.task import BaseTask, FileUpscaler, LocalTraining, RoundContext, Upscaler
 from workloads.training.optimizers import create_optimizer
 from workloads.training.parameters import load_state

@@ -18,30 +18,30 @@ from workloads.base import Batch
 from workloads.interpolation.solver import Progress, ignore_progress
 from workloads.prediction import FileAnswer
 from workloads.settings import require
-from workloads.super_resolution.base_task import GAIN as GAIN  # noqa: PLC0414 (a released path)
-from workloads.super_resolution.base_task import PSNR as PSNR  # noqa: PLC0414 (a released path)
-from workloads.super_resolution.base_task import QUALITY as QUALITY  # noqa: PLC0414 (a released path)
-from workloads.super_resolution.base_task import UpscalingTask
-from workloads.super_resolution.inference import (
+from workloads.super_resolution.common.base_task import GAIN as GAIN  # noqa: PLC0414 (a released path)
+from workloads.super_resolution.common.base_task import PSNR as PSNR  # noqa: PLC0414 (a released path)
+from workloads.super_resolution.common.base_task import QUALITY as QUALITY  # noqa: PLC0414 (a released path)
+from workloads.super_resolution.common.base_task import UpscalingTask
+from workloads.super_resolution.common.inference import (
     Enlarge,
     TiledEnlarger,
     suppress_grain,
 )
+from workloads.super_resolution.common.pretrained import STUDENTS, resolve_path
+from workloads.super_resolution.distilled.denoiser import Teacher
+from workloads.super_resolution.distilled.discriminator import ADAM_BETAS, Discriminator
+from workloads.super_resolution.distilled.distillation import multi_step_enlarger
+from workloads.super_resolution.distilled.losses import DistillationTargets, LossWeights, total_loss
+from workloads.super_resolution.distilled.model import Student, student_input
+from workloads.super_resolution.distilled.photo_student import PhotoStudent, add_band_weights, load_student
+from workloads.super_resolution.distilled.teacher import load_teacher
 from workloads.super_resolution.integer.fast import is_fast_network
 from workloads.super_resolution.integer.task import IntegerSuperResolution
-from workloads.super_resolution.losses import DistillationTargets, LossWeights, total_loss
-from workloads.super_resolution.model import Student, student_input
-from workloads.super_resolution.networks.denoiser import Teacher
-from workloads.super_resolution.networks.discriminator import ADAM_BETAS, Discriminator
-from workloads.super_resolution.networks.latent import BLOCK
-from workloads.super_resolution.networks.upsampling import UPSAMPLERS, Upsampler
-from workloads.super_resolution.photo_student import PhotoStudent, add_band_weights, load_student
 from workloads.super_resolution.photos.images import generate_leaves
+from workloads.super_resolution.photos.latent import BLOCK
 from workloads.super_resolution.photos.patches import make_latent_pairs, random_crops
-from workloads.super_resolution.pretrained import STUDENTS, resolve_path
+from workloads.super_resolution.photos.upsampling import UPSAMPLERS, Upsampler
 from workloads.super_resolution.settings import Settings
-from workloads.super_resolution.teacher import load_teacher
-from workloads.super_resolution.training.distillation import multi_step_enlarger
 from workloads.task import Loss, RoundContext, Upscaler, adapt_upscale
 
 # Each stream of random numbers has a number of its own after the seed, so that no two streams are the same.

@@ -12,12 +12,13 @@ import torch
 from safetensors import SafetensorError
 
 from neurofed.errors import ConfigError, DataError
-from workloads.super_resolution.diffusion import DiffusionProcess
-from workloads.super_resolution.networks.denoiser import Teacher
-from workloads.super_resolution.networks.latent import BLOCK, CHANNELS
-from workloads.super_resolution.networks.resnet import ResNet
-from workloads.super_resolution.networks.unet import UNet
-from workloads.super_resolution.networks.weight_file import read_weights, write_weights
+from workloads.super_resolution.common.pretrained import WEIGHTS_FOLDER
+from workloads.super_resolution.common.weight_file import read_weights, write_weights
+from workloads.super_resolution.distilled.denoiser import Teacher
+from workloads.super_resolution.distilled.diffusion import DiffusionProcess
+from workloads.super_resolution.distilled.resnet import ResNet
+from workloads.super_resolution.distilled.unet import UNet
+from workloads.super_resolution.photos.latent import BLOCK, CHANNELS
 
 DEFAULT_FILE = "teacher.safetensors"
 """File in this package that is used if no other file is given."""
@@ -58,7 +59,7 @@ def load_teacher(path: Path | None = None) -> Teacher:
         ConfigError: if the file does not exist, or its teacher enlarges by another factor.
         DataError: if the file is not a checkpoint of a teacher.
     """
-    path = path or Path(__file__).with_name(DEFAULT_FILE)
+    path = path or WEIGHTS_FOLDER / DEFAULT_FILE
     if not path.is_file():
         raise ConfigError(f"there is no teacher's checkpoint {path}: train one, see the workload's documentation")
     try:

@@ -18,13 +18,19 @@ from torch import Tensor, nn
 
 from neuro_engine.layers import SpikingConv2d
 from neurofed.errors import ConfigError, DataError
-from workloads.super_resolution.inference import TiledEnlarger
-from workloads.super_resolution.model import CurrentReadout, SpikingBody, Student, average_steps, student_input
-from workloads.super_resolution.networks.bands import BANDS, measure_bands
-from workloads.super_resolution.networks.latent import BLOCK, CHANNELS, extract_detail, local_contrast
-from workloads.super_resolution.networks.weight_file import read_weights, write_weights
+from workloads.super_resolution.common.bands import BANDS, measure_bands
+from workloads.super_resolution.common.inference import TiledEnlarger
+from workloads.super_resolution.common.pretrained import STUDENTS
+from workloads.super_resolution.common.weight_file import read_weights, write_weights
+from workloads.super_resolution.distilled.model import (
+    CurrentReadout,
+    SpikingBody,
+    Student,
+    average_steps,
+    student_input,
+)
+from workloads.super_resolution.photos.latent import BLOCK, CHANNELS, extract_detail, local_contrast
 from workloads.super_resolution.photos.resize import enlarge
-from workloads.super_resolution.pretrained import STUDENTS
 
 CONTRAST_FLOOR = 0.01
 """Added to the contrast before dividing by it: about one grey level."""

@@ -19,13 +19,13 @@ from workloads.data.private.photos import PhotoReader
 from workloads.notices import warn_once
 from workloads.own_data import Example, OwnData
 from workloads.settings import data_folder, require
-from workloads.super_resolution.losses import DistillationTargets
-from workloads.super_resolution.networks.denoiser import Teacher
-from workloads.super_resolution.networks.latent import BLOCK, to_latent
-from workloads.super_resolution.networks.upsampling import UPSAMPLERS, upsample_to_latent
+from workloads.super_resolution.distilled.denoiser import Teacher
+from workloads.super_resolution.distilled.distillation import load_targets, make_targets
+from workloads.super_resolution.distilled.losses import DistillationTargets
 from workloads.super_resolution.photos import images
 from workloads.super_resolution.photos.degradation import MILD, REAL_ESRGAN, degrade_mildly, draw_worker_pipeline
 from workloads.super_resolution.photos.images import Image, Split
+from workloads.super_resolution.photos.latent import BLOCK, to_latent
 from workloads.super_resolution.photos.pairs import (
     PAIR_READER,
     ImagePair,
@@ -40,9 +40,9 @@ from workloads.super_resolution.photos.patches import (
     random_crops,
     random_resized_crop,
 )
-from workloads.super_resolution.quality import MIN_TEST_SIDE, check_test_image
+from workloads.super_resolution.photos.quality import MIN_TEST_SIDE, check_test_image
+from workloads.super_resolution.photos.upsampling import UPSAMPLERS, upsample_to_latent
 from workloads.super_resolution.settings import Settings
-from workloads.super_resolution.training.distillation import load_targets, make_targets
 from workloads.task import RoundContext
 
 # Each stream of random numbers has a number of its own after the seed, so that no two streams are the same.

@@ -6,13 +6,13 @@ import torch
 import torch.nn.functional as F
 from torch import Tensor, nn
 
-from workloads.super_resolution.diffusion import DiffusionProcess
-from workloads.super_resolution.networks.denoiser import (
+from workloads.super_resolution.distilled.denoiser import (
     Teacher,
     modulate,
     signal_noise_variances,
 )
-from workloads.super_resolution.networks.latent import CHANNELS
+from workloads.super_resolution.distilled.diffusion import DiffusionProcess
+from workloads.super_resolution.photos.latent import CHANNELS
 
 _GROUPS = 8
 
@@ -43,7 +43,7 @@ class ResidualBlock(nn.Module):
 
 
 class UNet(Teacher):
-    """Predicts x0; satisfies `workloads.super_resolution.diffusion.Predictor`.
+    """Predicts x0; satisfies `workloads.super_resolution.distilled.diffusion.Predictor`.
 
     Args:
         process: the schedule for `forward`. Training may use others.

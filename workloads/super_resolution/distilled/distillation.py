@@ -10,9 +10,9 @@ import torch
 from torch import Tensor
 
 from workloads.data.private.disk_cache import DiskCache
-from workloads.super_resolution.diffusion import sample, sample_one_step
-from workloads.super_resolution.losses import DistillationTargets
-from workloads.super_resolution.networks.denoiser import Teacher
+from workloads.super_resolution.distilled.denoiser import Teacher
+from workloads.super_resolution.distilled.diffusion import sample, sample_one_step
+from workloads.super_resolution.distilled.losses import DistillationTargets
 
 _TEACHER_BATCH = 32
 

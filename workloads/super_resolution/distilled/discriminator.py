@@ -8,7 +8,7 @@ import torch
 import torch.nn.functional as F
 from torch import Tensor, nn
 
-from workloads.super_resolution.networks.denoiser import embed_time, modulate
+from workloads.super_resolution.distilled.denoiser import embed_time, modulate
 
 ADAM_BETAS = (0.5, 0.99)
 """Betas of Adam for a discriminator. The student changes all the time, so old gradients must count less."""

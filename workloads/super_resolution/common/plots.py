@@ -8,10 +8,10 @@ import numpy as np
 import numpy.typing as npt
 
 from workloads.samples import Sample
-from workloads.super_resolution.datasets import EvaluationPair
-from workloads.super_resolution.networks.latent import BLOCK
+from workloads.super_resolution.photos.datasets import EvaluationPair
+from workloads.super_resolution.photos.latent import BLOCK
+from workloads.super_resolution.photos.quality import measure_psnr
 from workloads.super_resolution.photos.resize import enlarge, to_bytes
-from workloads.super_resolution.quality import measure_psnr
 
 _DETAIL_SIDE = 64
 _WHITE = 255

@@ -13,7 +13,7 @@ from abc import ABC, abstractmethod
 import torch
 from torch import Tensor, nn
 
-from workloads.super_resolution.diffusion import DiffusionProcess
+from workloads.super_resolution.distilled.diffusion import DiffusionProcess
 
 RESIDUAL_VARIANCE = 0.01
 """v, the variance of x0 - y in the latent. The value is close to that of photos at a factor of 4."""
@@ -42,7 +42,7 @@ def signal_noise_variances(eta: Tensor, kappa: Tensor) -> tuple[Tensor, Tensor]:
 
 
 class Teacher(nn.Module, ABC):
-    """Predicts x0; satisfies `workloads.super_resolution.diffusion.Predictor`.
+    """Predicts x0; satisfies `workloads.super_resolution.distilled.diffusion.Predictor`.
 
     Args:
         process: the schedule for `forward`. Training may use others.

@@ -23,10 +23,10 @@ from torch import Tensor
 from neurofed.system.memory import reserve_memory
 from workloads.data import image_files
 from workloads.interpolation.solver import Progress, ignore_progress
-from workloads.super_resolution.networks.latent import BLOCK, CHANNELS, extract_detail, local_contrast, to_image
-from workloads.super_resolution.networks.upsampling import Upsampler, upsample_bicubic, upsample_to_latent
 from workloads.super_resolution.photos.images import Image
+from workloads.super_resolution.photos.latent import BLOCK, CHANNELS, extract_detail, local_contrast, to_image
 from workloads.super_resolution.photos.resize import resize, to_bytes
+from workloads.super_resolution.photos.upsampling import Upsampler, upsample_bicubic, upsample_to_latent
 from workloads.task import FileUpscaler
 
 Enlarge = Callable[[Tensor, Tensor], Tensor]

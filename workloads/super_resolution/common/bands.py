@@ -9,7 +9,7 @@ import torch
 import torch.nn.functional as F
 from torch import Tensor
 
-from workloads.super_resolution.networks.latent import BLOCK, local_mean
+from workloads.super_resolution.photos.latent import BLOCK, local_mean
 
 BANDS = 4
 """Number of bands: luma along the diagonals, luma along the axes, and the same two of chroma."""

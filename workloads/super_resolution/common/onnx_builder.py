@@ -7,7 +7,7 @@ from typing import Any
 import torch
 
 from neurofed.plugins import import_extra
-from workloads.super_resolution.networks import bands
+from workloads.super_resolution.common import bands
 
 _OPSET, _IR_VERSION = 17, 8
 

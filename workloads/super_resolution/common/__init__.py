@@ -1,0 +1,1 @@
+"""What all families share: their base task, the enlarging of files, and the shipped weights."""

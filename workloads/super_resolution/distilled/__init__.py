@@ -1,0 +1,1 @@
+"""The students with single spikes, their diffusion teacher, and the losses of TAD-SR."""
