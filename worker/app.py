@@ -20,6 +20,7 @@ from neurofed.security.options import Security
 from neurofed.storage.disk import measure_disk
 from neurofed.storage.frozen_store import FrozenStore
 from neurofed.storage.temporary import add_spare_folder
+from neurofed.system.deployment import read_deployment
 from neurofed.telemetry.live import trace_work
 from neurofed.v1.fleet_pb2 import Heartbeat, WorkerStorage
 from worker import board, memory
@@ -138,7 +139,7 @@ def main(options: WorkerOptions) -> None:
         serves_data=tuple(options.data),
     )
     cooling = Cooling(options.max_temperature_c)
-    watch = FolderWatch(options.data, options.data_tells, state_dir)
+    watch = FolderWatch(options.data, options.data_tells, state_dir, may_be_empty=options.serves)
     watch.start()
     closing = contextlib.ExitStack()
     take, rest, describe_serving = _start_serving(options, state_dir, cooling, watch, closing)
@@ -174,7 +175,7 @@ def main(options: WorkerOptions) -> None:
         give_up_after_s=options.give_up_after_s,
         still_wanted=lambda: not options.parent_pid or os.getppid() == options.parent_pid,
         heartbeat=lambda: _make_heartbeat(
-            cooling, hours, describe_serving(), _describe_storage(state_dir, options.data)
+            cooling, hours, describe_serving(), _describe_storage(state_dir, options.data, watch)
         ),
         offers=lambda: watch.offers,
         frozen_store=FrozenStore(state_dir),
@@ -192,9 +193,15 @@ def _make_heartbeat(cooling: Cooling, hours: TrainingHours, serving: Heartbeat, 
     return heartbeat
 
 
-def _describe_storage(state_dir: Path, data_names: Iterable[str]) -> WorkerStorage:
+def _describe_storage(state_dir: Path, data_names: Iterable[str], watch: FolderWatch) -> WorkerStorage:
     disk = measure_disk(state_dir)
-    return WorkerStorage(free_bytes=disk.free_bytes, size_bytes=disk.size_bytes, data_names=data_names)
+    return WorkerStorage(
+        free_bytes=disk.free_bytes,
+        size_bytes=disk.size_bytes,
+        data_names=data_names,
+        deployment=read_deployment(),
+        faults=watch.faults,
+    )
 
 
 def _start_serving(

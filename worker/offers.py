@@ -10,12 +10,15 @@ from pathlib import Path
 from typing import Final, Literal
 
 from neurofed.errors import ConfigError
+from neurofed.options.data_faults import MAX_UNREADABLE_FRACTION
 from neurofed.options.own_data import is_class_name, limit_offer_size
-from neurofed.v1.fleet_pb2 import DataOffer
+from neurofed.v1 import fleet_pb2
+from neurofed.v1.fleet_pb2 import DataFault, DataOffer
 from worker.continual.turnover import DeletionCounter
+from worker.data_faults import count_unreadable, has_closed_folders, leave_out_unreadable
 from workloads.data.camera.limits import UNLABELLED_FOLDER
 from workloads.data.camera.unlabelled import list_unlabelled
-from workloads.data.private.listing import read_content
+from workloads.data.private.listing import Listing, read_content
 from workloads.offer import create_offer_of_all_kinds
 
 Disclosure = Literal["counts", "classes", "size", "name"]
@@ -31,28 +34,37 @@ _LOG = logging.getLogger(__name__)
 class FolderWatch:
     """Scans a worker's data folders regularly, and keeps `offers` up to date.
 
-    A missing folder is not an error, because its disk may be mounted later. A folder is offered as soon as it has
-    examples.
+    A missing folder is reported in `faults`, but is no error, because its disk may be mounted later. A folder is
+    offered as soon as it has examples that can be opened.
 
     Args:
         folders: the folders, by the name of their data.
         disclosure: what the aggregator learns about the data.
         state: folder in which the number of deleted examples survives a restart.
+        may_be_empty: whether a folder that has never had examples is in order, as on a board that only predicts.
 
     Attributes:
         offers: the current offers, sorted by name.
+        faults: the folders that lack all or many of their examples.
         waiting_frames: the number of frames that wait for a label, by the name of their data.
     """
 
     def __init__(
-        self, folders: Mapping[str, Path], disclosure: Disclosure = "classes", state: Path | None = None
+        self,
+        folders: Mapping[str, Path],
+        disclosure: Disclosure = "classes",
+        state: Path | None = None,
+        *,
+        may_be_empty: bool = False,
     ) -> None:
+        self._may_be_empty = may_be_empty
         self._turnover = {name: DeletionCounter(state and state / f"files-{name}.safetensors") for name in folders}
         self._folders, self._disclosure = folders, disclosure
         self._logged: dict[str, str] = {}
         self._kinds: dict[str, str] = {}
         self._changed = threading.Event()
         self.offers: tuple[DataOffer, ...] = ()
+        self.faults: tuple[DataFault, ...] = ()
         self.waiting_frames = dict.fromkeys(folders, 0)
 
     def start(self) -> None:
@@ -64,8 +76,9 @@ class FolderWatch:
     def look(self) -> float:
         """Scan the folders and update `offers`. Returns the CPU time of the scan, in seconds."""
         started_s = time.thread_time()
-        found = {name: self._scan_folder(name, folder) for name, folder in self._folders.items()}
-        self.offers = tuple(offer for _, offer in sorted(found.items()) if offer is not None)
+        found = [self._scan_folder(name, folder) for name, folder in sorted(self._folders.items())]
+        self.offers = tuple(offer for offer, _ in found if offer is not None)
+        self.faults = tuple(fault for _, fault in found if fault is not None)
         for name, folder in self._folders.items():
             self.waiting_frames[name] = len(list_unlabelled(folder / UNLABELLED_FOLDER))
         return time.thread_time() - started_s
@@ -90,16 +103,18 @@ class FolderWatch:
         while self._changed.wait(_CALM_S):
             self._changed.clear()
 
-    def _scan_folder(self, name: str, folder: Path) -> DataOffer | None:
+    def _scan_folder(self, name: str, folder: Path) -> tuple[DataOffer | None, DataFault | None]:
         try:
-            content = read_content(folder)
+            content = leave_out_unreadable(folder, read_content(folder))
             kind = content.find_usable_kind()
         except ConfigError as error:
             self._log(name, f"data {name}: {folder} is not offered, because {error}")
-            return None
+            return None, DataFault(data=name, kind=fleet_pb2.DATA_FAULT_KIND_LAYOUT)
         except OSError as error:
             self._log(name, f"data {name}: {folder} cannot be read ({error.strerror}), so it is not offered")
-            return None
+            if isinstance(error, PermissionError):
+                return None, DataFault(data=name, kind=fleet_pb2.DATA_FAULT_KIND_UNREADABLE)
+            return None, DataFault(data=name, kind=fleet_pb2.DATA_FAULT_KIND_MISSING)
         found = content.summarize(kind)
         listing = content.listings[kind]
         self._kinds[name] = kind
@@ -109,7 +124,7 @@ class FolderWatch:
         left_out = "".join(f"; left out: {line}" for line in (*listing.describe_left_out(), *unusable))
         if not found.examples:
             self._log(name, f"data {name}: {folder} has no examples yet{left_out}")
-            return None
+            return None, self._find_fault(name, listing)
         lines = [f"{found.examples} {kind}, {len(found.classes)} classes in {folder}", f"layout: {listing.description}"]
         if groups := listing.describe_groups():
             lines.append(f"groups: {groups}")
@@ -118,7 +133,21 @@ class FolderWatch:
         self._log(name, f"data {name}: {'; '.join(lines)}{left_out}")
         files = [f"{entry.label}/{entry.name}".lstrip("/") for entry in listing.entries.values()]
         offer = create_offer_of_all_kinds(name, folder, content)
-        return self._disclose(offer, self._turnover[name].count_deleted(files))
+        return self._disclose(offer, self._turnover[name].count_deleted(files)), self._find_fault(name, listing)
+
+    def _find_fault(self, name: str, listing: Listing) -> DataFault | None:
+        unreadable = count_unreadable(listing)
+        examples = len(listing.examples) + unreadable
+        if has_closed_folders(listing):
+            return DataFault(data=name, kind=fleet_pb2.DATA_FAULT_KIND_UNREADABLE)
+        if unreadable > MAX_UNREADABLE_FRACTION * examples:
+            fault = DataFault(data=name, kind=fleet_pb2.DATA_FAULT_KIND_UNREADABLE)
+            if self._disclosure != "name":
+                fault.unreadable, fault.examples = unreadable, examples
+            return fault
+        if listing.examples or (self._may_be_empty and not self._turnover[name].has_seen_files):
+            return None
+        return DataFault(data=name, kind=fleet_pb2.DATA_FAULT_KIND_EMPTY)
 
     def _disclose(self, found: DataOffer, deleted: int) -> DataOffer:
         """The part of a full offer that the aggregator may learn."""

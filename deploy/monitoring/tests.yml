@@ -247,6 +247,8 @@ tests:
         values: "9e9 9e9 0 0 0 9e9 9e9"
       - series: 'neurofed_worker_disk_size_bytes{instance="a", worker="w0"}'
         values: "1e10x6"
+      - series: 'neurofed_worker_data_fault{instance="a", worker="w0", data="own", problem="is missing", remedy="Mount it."}'
+        values: "_ _ 1 1 1 stale"
       - series: 'neurofed_worker_cannot_predict{instance="a", worker="w0"}'
         values: "0 0 1 1 1 0 0"
       - series: 'neurofed_worker_unknown_answers_ratio{instance="a", worker="w0"}'
@@ -277,6 +279,15 @@ tests:
               summary: "The disk is full, or nearly: w0"
               action: "Free space on the disk of the board's `--state-dir`. With a full or read-only disk, it cannot train."
       - {eval_time: 6m, alertname: NeuroFedWorkerDiskFull, exp_alerts: []}
+      - {eval_time: 2m, alertname: NeuroFedWorkerLacksData, exp_alerts: []}
+      - eval_time: 4m
+        alertname: NeuroFedWorkerLacksData
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: a, worker: w0, data: own, problem: is missing, remedy: Mount it.}
+            exp_annotations:
+              summary: "The folder of the data own is missing: w0"
+              action: "Mount it."
+      - {eval_time: 6m, alertname: NeuroFedWorkerLacksData, exp_alerts: []}
       - eval_time: 4m
         alertname: NeuroFedWorkerCannotPredict
         exp_alerts:

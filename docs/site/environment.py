@@ -18,6 +18,8 @@ _WITHOUT_OPTION: Final = {
     "NEUROFED_CROSSOVER": "The density of spikes above which all kernels compute densely. It affects rounding.",
     "NEUROFED_DATA": "Folder with the real data of tests and benchmarks.",
     "NEUROFED_DATA_NAME": "In a worker's container: the name under which it offers `/data`.",
+    "NEUROFED_DEPLOYMENT": "`compose`, `kubernetes` or `board`: how the process was started, so that its advice fits. "
+    "The files in `deploy` set it.",
     "NEUROFED_EXAMPLE_CACHE": "Folder in which decoded examples and their features are cached.",
     "NEUROFED_EXAMPLE_CACHE_MIB": "Size limit of the example cache in MiB. Default: 2048. 0 turns the cache off.",
     "NEUROFED_FROZEN_CACHE": "Folder in which converted backbones are cached.",

@@ -37,18 +37,18 @@ from neurofed.cli.options import (
 )
 from neurofed.cli.run_file import merge_settings, run_file_argument
 from neurofed.client import AggregatorClient
-from neurofed.errors import DataError, StorageError, UnreachableError
+from neurofed.errors import ConfigError, DataError, StorageError, UnreachableError
 from neurofed.events.fold import fold
 from neurofed.events.log import fold_log, to_json_line
 from neurofed.events.summary import energy_j, one_line, run_entry_to_dict, worker_condition, worker_state_name
-from neurofed.options.own_data import describe_missing_data, format_offer, list_offers, offer_to_dict, require_data_name
+from neurofed.options.data_faults import explain_missing_data, find_data_faults, format_data_faults, list_data_faults
+from neurofed.options.own_data import format_offer, list_offers, offer_to_dict, require_data_name
 from neurofed.report.in_use import list_board_models
 from neurofed.security.options import Security
 from neurofed.storage.run_folder import EVENTS_FILE
 from neurofed.system.terminal import exit_with_reader
 from neurofed.v1.control_pb2 import RUN_STATE_COMPLETED, RunEntry
-from neurofed.v1.fleet_pb2 import DataOffer
-from neurofed.v1.monitor_pb2 import Snapshot
+from neurofed.v1.monitor_pb2 import Snapshot, WorkerEntry
 
 
 @click.command(cls=RunCommand)
@@ -77,7 +77,10 @@ def submit(
     if needs_workload(options):
         data_name = require_data_name(options["data"])
         with AggregatorClient(address, security) as client:
-            options |= choose_options_for_boards(data_name, list_offers(client.workers()), options["settings"])
+            entries = client.workers()
+        if not _is_offered(data_name, entries):
+            raise ConfigError(f"--data: {explain_missing_data(data_name, entries)}")
+        options |= choose_options_for_boards(data_name, list_offers(entries), options["settings"])
     options["chip"] = pop_chip(options)
     run_spec = to_spec(options)
     require_portable_chip(run_spec.chip)
@@ -86,7 +89,7 @@ def submit(
         name = client.submit(run_spec, run_id)
         click.echo(json.dumps({"run_id": name}) if as_json else name)
         if run_spec.data:
-            _warn_of_missing_data(run_spec.data, list_offers(client.workers()))
+            _warn_of_missing_data(run_spec.data, client.workers())
     if not as_json:
         target = name if is_default("address") else f"{address} {name}"
         _suggest_next_step(f"to watch the run: neurofed monitor {target}")
@@ -97,9 +100,16 @@ def _suggest_next_step(step: str) -> None:
         click.echo(f"next, {one_line(step)}", err=True)
 
 
-def _warn_of_missing_data(data_name: str, offers: Sequence[DataOffer]) -> None:
-    if all(offer.name != data_name for offer in offers):
-        click.echo(f"warning: the run waits, because {describe_missing_data(data_name, offers)}", err=True)
+def _is_offered(data_name: str, entries: Sequence[WorkerEntry]) -> bool:
+    return any(offer.name == data_name for offer in list_offers(entries))
+
+
+def _warn_of_missing_data(data_name: str, entries: Sequence[WorkerEntry]) -> None:
+    if not _is_offered(data_name, entries):
+        click.echo(f"warning: the run waits, because {explain_missing_data(data_name, entries)}", err=True)
+        return
+    for line in format_data_faults(list_data_faults(data_name, entries)):
+        click.echo(f"warning: {line}", err=True)
 
 
 @click.command()
@@ -294,6 +304,7 @@ def workers(address: str, security: Security, as_json: bool) -> None:
             "temperature_c": entry.temperature_c if entry.HasField("temperature_c") else None,
             "rested_s": entry.rested_s,
             "data": [offer_to_dict(offer) for offer in entry.data],
+            "data_faults": [fault._asdict() for fault in find_data_faults(entry)],
             "models": list_board_models(entry),
         }
         for entry in entries
@@ -308,5 +319,7 @@ def workers(address: str, security: Security, as_json: bool) -> None:
         models = "".join(f"  predicts with {one_line(model.run_id)}@{model.round}" for model in entry.models)
         details = f"{entry.chip}{device}  neurofed {entry.version}{data}{models}"
         click.echo(f"{entry.name:<20} {row['condition']:<11} {age:>9} ago {memory:>9}  {details}")
+    for fault in (fault for entry in entries for fault in find_data_faults(entry)):
+        click.echo(f"warning: {fault}", err=True)
     if not table:
         click.echo("no workers yet: `neurofed worker join` starts one", err=True)

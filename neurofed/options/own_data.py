@@ -7,6 +7,7 @@ from collections.abc import Iterable, Sequence
 from typing import Any, Final
 
 from neurofed.errors import ConfigError, DataError, nearest
+from neurofed.system.deployment import read_deployment
 from neurofed.v1 import fleet_pb2
 from neurofed.v1.monitor_pb2 import WorkerEntry, WorkerState
 
@@ -23,13 +24,18 @@ _UNSAFE_CHARS = re.compile(r"[\x00-\x1f\x7f-\x9f\u2028-\u202e\u2066-\u2069\ud800
 _MAX_EXAMPLES = 1 << 40
 
 
+def is_data_name(name: str) -> bool:
+    """Whether a data set has a valid name."""
+    return bool(_DATA_NAME_PATTERN.fullmatch(name))
+
+
 def require_data_name(name: str) -> str:
     """Check the name of a data set.
 
     Raises:
         ConfigError: if the name has other characters or is too long.
     """
-    if not _DATA_NAME_PATTERN.fullmatch(name):
+    if not is_data_name(name):
         raise ConfigError(f"data: invalid name {name!r}: use 1 to 40 letters, digits, '_' or '-'")
     return name
 
@@ -94,6 +100,11 @@ def describe_missing_data(name: str, offers: Sequence[fleet_pb2.DataOffer]) -> s
     """Why none of the offers serves a run on the data `name`, and what to do."""
     if kinds := sorted({offer.kind for offer in offers if offer.name == name}):
         return f"the workload cannot read the data {name!r}, which are {kinds[0]!r}: choose another workload or preset"
+    if not offers and read_deployment() == "compose":
+        return (
+            f"no worker offers the data {name!r}: set NEUROFED_WORKER_DATA=FOLDER and "
+            f"NEUROFED_WORKER_DATA_NAME={name} in deploy/.env, and run `docker compose up --detach`"
+        )
     if not offers:
         return f"no worker offers the data {name!r}: start workers with --data {name}=FOLDER"
     return f"no worker offers the data {name!r}: {nearest(name, {offer.name for offer in offers})}"

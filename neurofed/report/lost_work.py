@@ -8,6 +8,7 @@ from typing import Final
 
 from neurofed import metrics
 from neurofed.events.summary import is_over, one_line
+from neurofed.options.data_faults import MAX_UNREADABLE_FRACTION
 from neurofed.options.standing import is_standing
 from neurofed.v1.monitor_pb2 import WORKER_STATE_DONE, RoundView, Snapshot
 
@@ -27,6 +28,7 @@ def find_lost_work(snapshot: Snapshot) -> dict[str, str]:
     return {
         "quarantine": _describe_workers("In quarantine, so the model no longer learns from their data", quarantined),
         "missing-workers": _describe_workers("The model lacks the updates of these workers", missing),
+        "unreadable-data": _describe_unreadable(rounds),
         "skipped-steps": _describe_skipped_steps(rounds),
     }
 
@@ -67,6 +69,22 @@ def _describe_workers(problem: str, reasons: Mapping[str, str]) -> str:
     shown = [f"{name} ({one_line(reasons[name], 220)})" for name in sorted(reasons)[:_NAMES_SHOWN]]
     more = len(reasons) - len(shown)
     return f"{problem}: {', '.join(shown)}{f' and {more} more' if more else ''}."
+
+
+def _describe_unreadable(rounds: Sequence[RoundView]) -> str:
+    """Only training finds damaged files, and older workers report their unreadable ones only with an update."""
+    newest = {w.name: w.metrics for view in rounds for w in view.workers if w.state == WORKER_STATE_DONE}
+    extents = {}
+    for name, reported in newest.items():
+        unreadable, trained, held_out = (
+            reported.get(f"{metrics.OWN}/{part}", 0) for part in ("unreadable", "examples", "held-out")
+        )
+        if unreadable > MAX_UNREADABLE_FRACTION * (trained + held_out):
+            extents[name] = f"at least {unreadable:.0f} of {trained + held_out:.0f}"
+    if not extents:
+        return ""
+    found = _describe_workers("The model lacks examples that these workers cannot read", extents)
+    return f"{found} Their logs name the files and the reasons."
 
 
 def _describe_skipped_steps(rounds: Sequence[RoundView]) -> str:

@@ -30,6 +30,7 @@ from neurofed.v1.monitor_pb2 import RoundView, Snapshot
 WARNING_TITLES: Final[Mapping[str, str]] = {
     "quarantine": "A worker is in quarantine",
     "missing-workers": "A worker's updates are missing",
+    "unreadable-data": "A worker cannot read many of its examples",
     "skipped-steps": "Training steps were skipped",
     "worse-than-start": "Training has made the model worse",
     "majority-class": "No better than the majority class",

@@ -48,6 +48,38 @@ LABEL_KIND_CAPTIONS: LabelKind.ValueType  # 3
 """LABEL_KIND_CAPTIONS means that the examples are videos with captions."""
 Global___LabelKind: _TypeAlias = LabelKind  # noqa: Y015
 
+class _DataFaultKind:
+    ValueType = _typing.NewType("ValueType", _builtins.int)
+    V: _TypeAlias = ValueType  # noqa: Y015
+
+class _DataFaultKindEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_DataFaultKind.ValueType], _builtins.type):
+    DESCRIPTOR: _descriptor.EnumDescriptor
+    DATA_FAULT_KIND_UNSPECIFIED: _DataFaultKind.ValueType  # 0
+    """DATA_FAULT_KIND_UNSPECIFIED is never sent."""
+    DATA_FAULT_KIND_MISSING: _DataFaultKind.ValueType  # 1
+    """DATA_FAULT_KIND_MISSING means that the folder does not exist, or that its disk fails."""
+    DATA_FAULT_KIND_EMPTY: _DataFaultKind.ValueType  # 2
+    """DATA_FAULT_KIND_EMPTY means that it has no examples."""
+    DATA_FAULT_KIND_UNREADABLE: _DataFaultKind.ValueType  # 3
+    """DATA_FAULT_KIND_UNREADABLE means that the worker cannot open the folder, a subfolder, or many files."""
+    DATA_FAULT_KIND_LAYOUT: _DataFaultKind.ValueType  # 4
+    """DATA_FAULT_KIND_LAYOUT means that its layout or its labels cannot be used."""
+
+class DataFaultKind(_DataFaultKind, metaclass=_DataFaultKindEnumTypeWrapper):
+    """DataFaultKind is what is wrong with a data folder."""
+
+DATA_FAULT_KIND_UNSPECIFIED: DataFaultKind.ValueType  # 0
+"""DATA_FAULT_KIND_UNSPECIFIED is never sent."""
+DATA_FAULT_KIND_MISSING: DataFaultKind.ValueType  # 1
+"""DATA_FAULT_KIND_MISSING means that the folder does not exist, or that its disk fails."""
+DATA_FAULT_KIND_EMPTY: DataFaultKind.ValueType  # 2
+"""DATA_FAULT_KIND_EMPTY means that it has no examples."""
+DATA_FAULT_KIND_UNREADABLE: DataFaultKind.ValueType  # 3
+"""DATA_FAULT_KIND_UNREADABLE means that the worker cannot open the folder, a subfolder, or many files."""
+DATA_FAULT_KIND_LAYOUT: DataFaultKind.ValueType  # 4
+"""DATA_FAULT_KIND_LAYOUT means that its layout or its labels cannot be used."""
+Global___DataFaultKind: _TypeAlias = DataFaultKind  # noqa: Y015
+
 @_typing.final
 class RenewCertificateRequest(_message.Message):
     """RenewCertificateRequest is empty: the TLS handshake has shown the certificate, and proved that the caller has its key."""
@@ -639,13 +671,23 @@ class WorkerStorage(_message.Message):
     FREE_BYTES_FIELD_NUMBER: _builtins.int
     SIZE_BYTES_FIELD_NUMBER: _builtins.int
     DATA_NAMES_FIELD_NUMBER: _builtins.int
+    DEPLOYMENT_FIELD_NUMBER: _builtins.int
+    FAULTS_FIELD_NUMBER: _builtins.int
     free_bytes: _builtins.int
     """free_bytes is the free space on the disk of its state folder."""
     size_bytes: _builtins.int
     """size_bytes is the size of that disk; 0 if it is not known."""
+    deployment: _builtins.str
+    """deployment is how the worker was started: `compose`, `kubernetes`, `board` or `manual`. Older workers leave it
+    out, and report no faults.
+    """
     @_builtins.property
     def data_names(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """data_names are the names of all its data folders, also of those that are missing or empty."""
+
+    @_builtins.property
+    def faults(self) -> _containers.RepeatedCompositeFieldContainer[Global___DataFault]:
+        """faults are those of its data folders."""
 
     def __init__(
         self,
@@ -653,14 +695,50 @@ class WorkerStorage(_message.Message):
         free_bytes: _builtins.int = ...,
         size_bytes: _builtins.int = ...,
         data_names: _abc.Iterable[_builtins.str] | None = ...,
+        deployment: _builtins.str = ...,
+        faults: _abc.Iterable[Global___DataFault] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["data_names", b"data_names", "free_bytes", b"free_bytes", "size_bytes", b"size_bytes"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["data_names", b"data_names", "deployment", b"deployment", "faults", b"faults", "free_bytes", b"free_bytes", "size_bytes", b"size_bytes"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___WorkerStorage: _TypeAlias = WorkerStorage  # noqa: Y015
+
+@_typing.final
+class DataFault(_message.Message):
+    """DataFault says why a worker lacks all or many examples of a data folder."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    DATA_FIELD_NUMBER: _builtins.int
+    KIND_FIELD_NUMBER: _builtins.int
+    UNREADABLE_FIELD_NUMBER: _builtins.int
+    EXAMPLES_FIELD_NUMBER: _builtins.int
+    data: _builtins.str
+    """data is the name of the data."""
+    kind: Global___DataFaultKind.ValueType
+    """kind is what is wrong."""
+    unreadable: _builtins.int
+    """unreadable is the number of examples that cannot be read; 0 if the worker does not know it, or does not report it."""
+    examples: _builtins.int
+    """examples is the number of all examples, with the unreadable ones. It is reported only with `unreadable`."""
+    def __init__(
+        self,
+        *,
+        data: _builtins.str = ...,
+        kind: Global___DataFaultKind.ValueType = ...,
+        unreadable: _builtins.int = ...,
+        examples: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["data", b"data", "examples", b"examples", "kind", b"kind", "unreadable", b"unreadable"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___DataFault: _TypeAlias = DataFault  # noqa: Y015
 
 @_typing.final
 class BoardModel(_message.Message):

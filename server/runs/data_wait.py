@@ -7,7 +7,7 @@ from collections.abc import Sequence
 
 from neurofed.errors import NotEnoughWorkersError
 from neurofed.events.log import EventLog
-from neurofed.options.own_data import describe_missing_data
+from neurofed.options.data_faults import explain_missing_data
 from neurofed.v1.monitor_pb2 import WorkersAwaited
 from server.fleet.workers import Worker
 from server.own_data import Participants
@@ -33,7 +33,7 @@ class DataWait:
         if any(map(Participants.from_run(run).include, workers)):
             return True
 
-        reason = describe_missing_data(run.data, [offer for worker in workers for offer in worker.data.values()])
+        reason = explain_missing_data(run.data, [worker.entry() for worker in workers])
         if not snapshot.reason:  # the run was just submitted or resumed
             self._since_s = time.monotonic()
         elif time.monotonic() - self._since_s > run.join_timeout_s:

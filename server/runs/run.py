@@ -413,6 +413,7 @@ class Run:
         def joined() -> list[str]:
             self._handle_requests()
             data.note_refused()
+            data.note_data_faults(fleet.workers())
             if self._distributor:
                 self._distributor.distribute()
             return [w.name for w in fleet.workers() if w.connected and data.takes_part(w)]
@@ -427,7 +428,8 @@ class Run:
         try:
             await_run(self.log, recent.spec, joined, fleet.await_change, begun=begun, without_data=without_data)
         except NotEnoughWorkersError as error:
-            raise NotEnoughWorkersError("; ".join([str(error), *data.note_refused()[:3]])) from None
+            reasons = [*data.note_refused(), *data.note_data_faults(fleet.workers())]
+            raise NotEnoughWorkersError("; ".join([str(error), *reasons[:3]])) from None
         for worker in fleet.workers():
             self._record_event(joined_event(worker, rejoined=False))
         if text := describe_device_change(before, _get_devices(self.recent_snapshot)):

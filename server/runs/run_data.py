@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+
 from google.protobuf.message import Message as Payload
 
 from neurofed import metrics
 from neurofed.events.log import EventLog
 from neurofed.events.summary import one_line
+from neurofed.options.data_faults import list_data_faults
 from neurofed.options.plan import RunPlan
 from neurofed.v1 import monitor_pb2
 from neurofed.v1.monitor_pb2 import Snapshot
@@ -41,6 +44,7 @@ class RunDataTracker:
         self._log, self._fleet = log, fleet
         self.participants = Participants.from_run(snapshot.spec)
         self._run, self._notes = snapshot.spec, set(snapshot.notes)
+        self._noted_faults: set[tuple[str, str]] = set()
         self._file_digests = _read_file_digests(snapshot)
 
     def takes_part(self, worker: Worker) -> bool:
@@ -54,6 +58,15 @@ class RunDataTracker:
         for line in lines:
             self._note_once(line)
         return lines
+
+    def note_data_faults(self, workers: Iterable[Worker]) -> list[str]:
+        """Tell the user which of these workers lack the run's data, once for each problem. Returns a line for each."""
+        faults = list_data_faults(self._run.data, (worker.entry() for worker in workers)) if self._run.data else []
+        for fault in faults:
+            if (fault.worker, fault.problem) not in self._noted_faults:
+                self._noted_faults.add((fault.worker, fault.problem))
+                self._note_once(str(fault))
+        return list(map(str, faults))
 
     def note_outdated(self, plan: RunPlan) -> None:
         """Tell the user which workers are too old for a part of the plan."""
@@ -93,6 +106,8 @@ class RunDataTracker:
             payload.lacks_data = worker is not None and not self.participants.include(worker)
             if worker and not payload.lacks_data:
                 self._note_once(describe_outdated(self._run, worker))
+        if isinstance(payload, monitor_pb2.ResultReceived) and self._run.data:
+            self.note_data_faults(worker for worker in self._fleet.roster() if worker.name == payload.worker)
         if isinstance(payload, monitor_pb2.ResultReceived) and payload.metrics.get(metrics.OUTDATED_WORKERS):
             self._note_once(f"the relay {payload.worker} has workers that are too old for this run: its log names them")
         if isinstance(payload, monitor_pb2.ResultReceived) and metrics.OWN_LIST in payload.metrics:

@@ -62,6 +62,13 @@ groups:
         annotations:
           summary: "The disk is full, or nearly: {{ $labels.worker }}"
           action: "Free space on the disk of the board's `--state-dir`. With a full or read-only disk, it cannot train."
+      - alert: NeuroFedWorkerLacksData
+        expr: neurofed_worker_data_fault == 1
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "The folder of the data {{ $labels.data }} {{ $labels.problem }}: {{ $labels.worker }}"
+          action: "{{ $labels.remedy }}"
       - alert: NeuroFedWorkerCannotPredict
         expr: neurofed_worker_cannot_predict == 1
         for: 1m

@@ -39,7 +39,7 @@ _JOIN_S: Final = 10.0
 
 
 class Alert(NamedTuple):
-    """The texts of an alert. In `summary`, a place between double braces stands for a worker or a value."""
+    """The texts of an alert. A place between double braces stands for a worker, a value or a remedy."""
 
     severity: str
     summary: str
@@ -54,7 +54,7 @@ def load_alerts() -> dict[str, Alert]:
 
 
 class ActiveAlert(NamedTuple):
-    """An alert that applies: its name, the values of its summary's places in their order, and a reason for the page."""
+    """An alert that applies: its name, the values of its texts' places in their order, and a reason for the page."""
 
     alert: str
     values: Sequence[str] = ()
@@ -91,6 +91,7 @@ def find_alerts(
     ]
     found = [
         *(ActiveAlert(name, [subject]) for name, subject in simple),
+        *_data_alerts(boards),
         *_unknown_alerts(boards),
         *_prediction_alerts(boards),
         *_missed_round_alerts(find_missed_rounds(boards, run, standing)),
@@ -101,8 +102,8 @@ def find_alerts(
 
 def _describe_finding(finding: ActiveAlert) -> JsonObject:
     alert, values = load_alerts()[finding.alert], iter(finding.values)
-    summary = _PLACEHOLDER.sub(lambda _: next(values), alert.summary)
-    return {"alert": finding.alert, **alert._asdict(), "summary": summary, "detail": finding.detail}
+    summary, action = (_PLACEHOLDER.sub(lambda _: next(values), text) for text in (alert.summary, alert.action))
+    return {"alert": finding.alert, **alert._asdict(), "summary": summary, "action": action, "detail": finding.detail}
 
 
 def find_missed_rounds(
@@ -160,6 +161,16 @@ def _board_alerts(boards: Sequence[JsonObject], quarantined: Collection[str]) ->
     for alert, concerned in found.items():
         if concerned:
             yield alert, _join_names(board["name"] for board in concerned)
+
+
+def _data_alerts(boards: Sequence[JsonObject]) -> Iterator[ActiveAlert]:
+    alike: dict[tuple[str, str, str], list[JsonObject]] = {}
+    for fault in (fault for board in boards for fault in board["data_faults"]):
+        alike.setdefault((fault["data"], fault["problem"], fault["remedy"]), []).append(fault)
+    for (data, problem, remedy), faults in alike.items():
+        detail = next((f"{fault['worker']}: {fault['extent']}" for fault in faults if fault["extent"]), "")
+        names = _join_names(fault["worker"] for fault in faults)
+        yield ActiveAlert("NeuroFedWorkerLacksData", [data, problem, names, remedy], detail)
 
 
 def _unknown_alerts(boards: Sequence[JsonObject]) -> Iterator[ActiveAlert]:

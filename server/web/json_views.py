@@ -11,6 +11,7 @@ from google.protobuf.message import Message
 from neurofed import metrics
 from neurofed.events.preparation import compute_fraction, describe_features, describe_preparation
 from neurofed.events.summary import WORKER_SYMBOLS, find_worker_states, samples_per_s, steps_per_s, worker_condition
+from neurofed.options.data_faults import find_data_faults
 from neurofed.report.data import (
     JsonObject,
     find_final_round,
@@ -170,6 +171,7 @@ def board_view(entry: WorkerEntry) -> JsonObject:
         "data": {offer.name: offer.examples for offer in entry.data},
         "data_kinds": {offer.name: offer.kind for offer in entry.data},
         "deleted": {offer.name: offer.deleted for offer in entry.data},
+        "data_faults": [fault._asdict() for fault in find_data_faults(entry)],
         "serves": entry.serves,
         "serving_problem": entry.serving_problem,
         "models": list_board_models(entry),

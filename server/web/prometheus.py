@@ -128,6 +128,9 @@ def _board_metrics(boards: list[JsonObject]) -> Iterator[Metric]:
     yield gauge("worker_other_version", "1 if a worker's version is not the aggregator's.", other, ("worker",))
     offered = [((board["name"], data), examples) for board in boards for data, examples in board["data"].items()]
     yield gauge("worker_examples", "Examples of a worker, by data set.", offered, ("worker", "data"))
+    labels = ("worker", "data", "problem", "remedy")
+    faults = [(tuple(fault[label] for label in labels), 1) for board in boards for fault in board["data_faults"]]
+    yield gauge("worker_data_fault", "1 for a folder that lacks all or many of its examples.", faults, labels)
 
 
 def _activity_metrics(boards: list[JsonObject]) -> Iterator[Metric]:

@@ -1,5 +1,7 @@
 """What `submit` takes from the workers, and what happens to a run whose data nobody has."""
 
+import time
+
 import pytest
 from click.testing import CliRunner
 from support.pictures import pictures
@@ -43,3 +45,33 @@ def test_the_workers_decide_the_run_and_a_misspelt_name_holds_up_no_other(federa
     join("camrea")
     report = federation.report("waits")
     assert (report["state"], report["reason"], report["workers"]) == ("completed", "", 1)
+
+
+def test_workers_that_lack_their_data_are_named_with_the_remedy(federation, tmp_path, monkeypatch):
+    def call(line):
+        return CliRunner().invoke(cli, [*line.split(), "--address", federation.address], catch_exceptions=False)
+
+    def join(name, words):
+        federation.start(
+            "worker", "join", federation.address, "--name", name, "--state-dir", name, f"--data=own={name}-data"
+        )
+        deadline_s = time.monotonic() + 100
+        while words not in call("workers").stderr:
+            assert time.monotonic() < deadline_s
+            time.sleep(0.2)
+
+    monkeypatch.setenv("NEUROFED_DEPLOYMENT", "compose")
+    (tmp_path / "late-data").mkdir()
+    federation.start_server()
+    join("late", "late: the folder of the data own has no examples")
+    with pytest.raises(ConfigError, match=r"late: the folder .* `docker compose restart worker`"):
+        call("submit --data own")
+
+    pictures(tmp_path / "broken-data", "blue green", 10)
+    for path in sorted((tmp_path / "broken-data").glob("*/*"))[::2]:
+        path.write_bytes(b"")
+    join("broken", "broken: the folder of the data own has unreadable files (10 of 20 examples)")
+    submitted = call("submit --data own --preset tiny --rounds 1 --run-id r").stderr
+    assert "10 images of 2 classes on 1 worker" in submitted
+    for shown in (submitted, call("monitor r").output):
+        assert shown.count("chmod -R o+rX") == shown.count("docker compose restart worker") == 1

@@ -35,6 +35,11 @@ class DeletionCounter:
             except (DataError, KeyError, TypeError) as error:
                 _LOG.warning("the count of deleted examples starts again: %s", error)
 
+    @property
+    def has_seen_files(self) -> bool:
+        """Whether the folder has ever had examples."""
+        return bool(len(self._name_digests) or self._deleted)
+
     def count_deleted(self, names: Iterable[str]) -> int:
         """The number of all files that have disappeared, given those that are there now."""
         digests = np.sort(np.fromiter((xxhash.xxh3_64_intdigest(os.fsencode(name)) >> 1 for name in names), np.int64))

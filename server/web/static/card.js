@@ -70,11 +70,13 @@ const drawFigure = ([label, value, kind, of, tone]) => h("div", { class: kind ??
 const isKnown = ([, value]) => Boolean(value) && value !== MISSING;
 
 function findReason({ board, inRun, state: now }, state) {
-  if (now === "no-data") return `does not have the data set ${state.run.data?.name ?? ""}`;
+  const [fault] = board?.data_faults ?? [];
+  const lack = fault && `the folder of the data ${fault.data} ${fault.problem}${fault.extent ? ` (${fault.extent})` : ""}`;
+  if (now === "no-data") return fault?.data === state.run.data?.name && lack ? lack : `does not have the data set ${state.run.data?.name ?? ""}`;
   if (now === "quarantined") return board?.quarantined || inRun?.worker.quarantined;
   if (now === "lost") return (inRun?.part?.state === "lost" && inRun.part.reason) || "the connection broke";
   if (board?.connected && board.serving_problem) return `cannot predict: ${board.serving_problem}`;
-  return ["failed", "rejected"].includes(now) ? inRun?.part?.reason ?? "" : "";
+  return ["failed", "rejected"].includes(now) ? inRun?.part?.reason ?? "" : lack ?? "";
 }
 
 /** The last answer, and the figures of the recent ones; null for a board that answers no predictions. */

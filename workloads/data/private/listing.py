@@ -50,7 +50,16 @@ from workloads.data.private.reading_options import (
     load_options,
 )
 from workloads.data.private.split_names import TEST_SPLITS, TRAIN, VALIDATION_SPLITS
-from workloads.data.private.walk import FolderTree, LeftOut, Reason, get_ending, get_parent, remove_ending, walk_folder
+from workloads.data.private.walk import (
+    BROKEN_LINK,
+    FolderTree,
+    LeftOut,
+    Reason,
+    get_ending,
+    get_parent,
+    remove_ending,
+    walk_folder,
+)
 
 KINDS: Final[Mapping[str, frozenset[str]]] = {
     "images": frozenset(images.ENDINGS),
@@ -358,7 +367,7 @@ def _find_file_problem(path: str) -> LeftOut | None:
         status = os.stat(path)  # noqa: PTH116  # `Path` would take longer than the call
     except OSError as error:
         if Path(path).is_symlink():
-            return LeftOut(Reason.LINK, f"its target cannot be opened: {error.strerror}")
+            return LeftOut(Reason.LINK, f"{BROKEN_LINK}: {error.strerror}")
         return LeftOut(Reason.UNREADABLE, error.strerror or str(error))
     if not stat.S_ISREG(status.st_mode):
         return LeftOut(Reason.UNREADABLE, "it is not a regular file")

@@ -29,6 +29,7 @@ _RUN_MARKS: Final = frozenset({EVENTS_FILE, CHECKPOINTS_FOLDER})
 UNLABELLED_MARK: Final = ".neurofed-unlabelled"
 """It marks a folder in which a camera keeps frames. Inside the data, such a folder is not a class."""
 _UNLABELLED: Final = f"it has a camera's unlabelled frames (marked by the file {UNLABELLED_MARK})"
+BROKEN_LINK: Final = "its target cannot be opened"
 
 
 class Reason(StrEnum):
@@ -56,6 +57,11 @@ class LeftOut(NamedTuple):
 
     reason: Reason
     detail: str = ""
+
+    @property
+    def is_broken_link(self) -> bool:
+        """Whether it is a link whose target cannot be opened."""
+        return self.reason == Reason.LINK and self.detail.startswith(BROKEN_LINK)
 
 
 @dataclass(slots=True)

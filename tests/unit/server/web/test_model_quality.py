@@ -199,6 +199,12 @@ def test_workers_and_steps_that_the_model_lacks_are_warnings():
     relayed = texts(*good[0], *_round_of(2, m.ResultReceived(worker="b", round=2, metrics=reported)))
     assert "2 of 10 training steps since round 1 were skipped, most by b" in relayed["skipped-steps"]
     assert "b (1 of this relay's workers" in relayed["missing-workers"]
+    own = {"own/examples": 7, "own/held-out": 1}
+    few, many = (
+        _round_of(1, m.ResultReceived(worker="b", round=1, metrics=own | {"own/unreadable": n})) for n in (2, 5)
+    )
+    assert "b (at least 5 of 8)" in texts(*many)["unreadable-data"]
+    assert texts(*few) == texts(*many, *good[1]) == {}
 
 
 def test_unknown_test_classes_warn_until_a_restart_finds_none():
