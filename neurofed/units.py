@@ -73,6 +73,8 @@ def number(value: float | None) -> str:
         return MISSING
     if value and abs(value) < 0.001:
         return f"{value:.1e}"
+    if value and abs(value) < 0.01:  # an upscaler's squared error is of this size
+        return f"{value:.4f}"
     return f"{value:.3f}" if abs(value) < 10 else f"{value:.4g}"
 
 

@@ -285,7 +285,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, instance: a, worker: w0, data: own, problem: is missing, remedy: Mount it.}
             exp_annotations:
-              summary: "The folder of the data own is missing: w0"
+              summary: "The data folder 'own' is missing: w0"
               action: "Mount it."
       - {eval_time: 6m, alertname: NeuroFedWorkerLacksData, exp_alerts: []}
       - eval_time: 4m

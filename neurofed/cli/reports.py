@@ -12,6 +12,7 @@ from neurofed.api.run_folder import find_event_log, find_model
 from neurofed.cli.completion import complete_runs
 from neurofed.cli.options import json_option, out_option
 from neurofed.errors import StorageError
+from neurofed.scoring.best import get_score_title
 from neurofed.storage.run_folder import EVENTS_FILE, REPORT_PAGE
 
 if TYPE_CHECKING:
@@ -113,7 +114,7 @@ def render_comparison_table(data: JsonObject) -> RenderableType:
 
     for name, values in data["different"].items():
         row(name, "differs", [format_setting(value) for value in values], "bold yellow")
-    row(f"{data['headline']} by round", "measured", [_render_trend(run) for run in runs], "cyan")
+    row(f"{get_score_title(data['headline'])} by round", "measured", [_render_trend(run) for run in runs], "cyan")
     for label, kind, cells in build_total_rows(data):
         row(label, kind, cells)
     if data["target"]:

@@ -28,19 +28,19 @@ _REMEDIES: Final = {
     "compose": _Remedies(
         "Mount or fill the folder of NEUROFED_WORKER_DATA, with a subfolder for each worker. If its disk was mounted "
         "late, run `docker compose restart worker`.",
-        "User 10001 must read them: run `chmod -R o+rX` on the folder of NEUROFED_WORKER_DATA. "
+        "If user 10001 may not read them, run `chmod -R o+rX` on the folder of NEUROFED_WORKER_DATA. "
         "`docker compose logs worker` names the files.",
     ),
     "board": _Remedies(
         "Mount or fill the folder on the board. If its disk was mounted late, run "
         "`sudo systemctl restart neurofed-worker` there.",
-        "The service has a user of its own: run `sudo chmod -R o+rX` on the board's folder. "
+        "If the service may not read them, run `sudo chmod -R o+rX` on the board's folder. "
         "`journalctl -u neurofed-worker` names the files.",
     ),
     "kubernetes": _Remedies(
         "Fill the pod's data volume. If its disk was mounted late, run "
         "`kubectl -n neurofed rollout restart statefulset/worker`.",
-        "User 10001 must read them: run `chmod -R o+rX` on the data volume. The pod's log names the files.",
+        "If user 10001 may not read them, run `chmod -R o+rX` on the data volume. The pod's log names the files.",
     ),
     "manual": _Remedies(
         "Mount or fill the folder, which the worker's log names. The worker then finds the examples by itself.",
@@ -76,7 +76,7 @@ class DataFault(NamedTuple):
 
     def __str__(self) -> str:
         extent = f" ({self.extent})" if self.extent else ""
-        return f"{self.worker}: the folder of the data {self.data} {self.problem}{extent}. {self.remedy}"
+        return f"{self.worker}: the data folder '{self.data}' {self.problem}{extent}. {self.remedy}"
 
 
 def find_data_faults(worker: WorkerEntry) -> list[DataFault]:

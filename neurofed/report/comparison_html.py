@@ -13,6 +13,7 @@ from neurofed.report.charts import ChartLine, filter_drawable, legend, line_char
 from neurofed.report.data import JsonObject
 from neurofed.report.page import PROVENANCE_LEGEND, render_figure, render_page, render_section
 from neurofed.report.tables import render_tag
+from neurofed.scoring.best import get_score_title
 
 Formatter = Callable[[float | None], str]
 
@@ -89,7 +90,8 @@ def build_total_rows(data: JsonObject) -> list[tuple[str, str, list[str]]]:
     headline, runs = data["headline"], data["runs"]
     rows = [(name, "", [str(run[name]) for run in runs]) for name in ("state", "rounds")]
     if headline not in (metrics.ACCURACY, metrics.LOSS):
-        rows.append((headline, "measured", [units.number(run["value"]) for run in runs]))
+        show = tables.get_metric_formatter(headline)
+        rows.append((get_score_title(headline), "measured", [show(run["value"]) for run in runs]))
     for name, (label, show) in TOTAL_FORMATS.items():
         values = [run["final"][name] for run in runs]
         if any(value is not None for value in values):
@@ -104,7 +106,7 @@ def _build_range_rows(data: JsonObject) -> list[tuple[str, str, list[str]]]:
         return []
     show = tables.get_metric_formatter(data["headline"])
     cells = [" to ".join(map(show, ends)) if ends else units.MISSING for ends in ranges]
-    return [(f"{data['headline']} of the workers", "measured", cells)]
+    return [(f"{get_score_title(data['headline'])} of the workers", "measured", cells)]
 
 
 def format_target(data: JsonObject) -> str:
@@ -132,13 +134,13 @@ def _render_charts(data: JsonObject) -> list[str]:
             continue
         drawn = line_chart(
             [line for line in lines if line.points],
-            f"{headline} {label}",
+            f"{get_score_title(headline)} {label}",
             show,
             on_axis,
             across,
             ceiling=tables.get_axis_ceiling(headline),
         )
-        title = f"{headline[:1].upper()}{headline[1:]} {label}"
+        title = f"{tables.format_heading(headline)} {label}"
         charts.append(render_figure(title, kind, drawn + legend([line.name for line in lines if line.points])))
     return charts
 

@@ -26,6 +26,7 @@ from neurofed.report.gain import summarize_bursts, summarize_gain
 from neurofed.report.own_data import count_trained_examples, summarize_private_data, summarize_standing_run
 from neurofed.report.privacy import summarize_guarantee
 from neurofed.report.quality import assess_model, compute_interval, find_warnings
+from neurofed.scoring.best import PSNR
 from neurofed.v1.control_pb2 import RunSpec
 from neurofed.v1.monitor_pb2 import RoundView, Snapshot, WorkerRound
 
@@ -78,6 +79,8 @@ CYCLES_RULE: Final = (
     "cycles of a round: the largest number of its workers, which run in parallel; of the run: the sum of its rounds; "
     "by engine: busy cycles, summed over workers and rounds"
 )
+_SCORE_OF_WORKLOAD: Final = {"super-resolution": PSNR, "interpolation": PSNR, "video-captioning": metrics.CIDER}
+"""The main metric of a run that has no score yet."""
 
 
 def report_data(snapshot: Snapshot) -> JsonObject:
@@ -267,9 +270,11 @@ def headline(snapshot: Snapshot) -> str:
     latest = next((v.metrics for v in reversed(snapshot.rounds) if v.metrics), snapshot.initial_metrics)
     names = {*latest} - {metrics.LOSS, metrics.CLIP_S}
     others = sorted(name for name in names if not name.startswith(f"{metrics.WORKERS}/"))
+    if not others:
+        return _SCORE_OF_WORKLOAD.get(snapshot.spec.workload, metrics.ACCURACY)
     if metrics.CIDER in others and metrics.ACCURACY not in others:
         return metrics.CIDER
-    return metrics.ACCURACY if metrics.ACCURACY in others or not others else others[0]
+    return metrics.ACCURACY if metrics.ACCURACY in others else others[0]
 
 
 def _describe_run(snapshot: Snapshot) -> JsonObject:

@@ -32,7 +32,7 @@ from neurofed.report.page import (
 )
 from neurofed.report.tables import render_tag
 from neurofed.report.uncounted import describe_uncounted
-from neurofed.scoring.best import get_score_title
+from neurofed.scoring.best import PSNR, get_score_title
 from neurofed.scoring.scores import Scores, format_interval
 
 _T = TypeVar("_T")
@@ -175,6 +175,7 @@ def _render_summary_cards(report: JsonObject) -> str:
 def render_curves(report: JsonObject) -> str:
     """The section with the main score and the losses by round."""
     headline = report["headline"]
+    title = get_score_title(headline)
     start = report["initial"]["metrics"]
     tested = [{"round": 0, "metrics": start}, *report["rounds"]]
     quality = filter_drawable((row["round"], row["metrics"].get(headline)) for row in tested)
@@ -191,21 +192,22 @@ def render_curves(report: JsonObject) -> str:
         ]
         show, on_axis = tables.get_metric_formatter(headline), tables.get_axis_formatter(headline)
         balanced = filter_drawable((row["round"], row["metrics"].get(metrics.BALANCED_ACCURACY)) for row in tested)
-        lines = [ChartLine(headline, quality), *([ChartLine("balanced accuracy", balanced)] if balanced else [])]
+        lines = [ChartLine(title, quality), *([ChartLine("balanced accuracy", balanced)] if balanced else [])]
         for name in metrics.REFERENCES:
             if points := filter_drawable((row["round"], row["metrics"].get(f"{headline}/{name}")) for row in tested):
                 lines.append(ChartLine(name, points))
         ceiling = tables.get_axis_ceiling(headline)
-        chart = line_chart(lines, f"{headline} by round", show, on_axis, band=spread, ceiling=ceiling)
+        chart = line_chart(lines, f"{title} by round", show, on_axis, band=spread, ceiling=ceiling)
         chart += legend([line.name for line in lines])
-        figures.append(render_figure(f"{headline[:1].upper()}{headline[1:]} by round", "measured", chart))
-    if losses:
-        chart = line_chart(losses, "loss by round", units.number, tables.get_axis_formatter(metrics.LOSS))
-        figures.append(render_figure("Loss by round", "measured", chart + legend([line.name for line in losses])))
+        figures.append(render_figure(f"{tables.format_heading(headline)} by round", "measured", chart))
+    # Interpolation trains on another quantity than it is tested on, and so did older upscalers
+    for group in filter(None, [[line] for line in losses] if headline == PSNR else [losses]):
+        chart = line_chart(group, "loss by round", units.number, tables.get_axis_formatter(metrics.LOSS))
+        figures.append(render_figure("Loss by round", "measured", chart + legend([line.name for line in group])))
     about = f"The global model on {_name_test_data(by_workers)} after each round"
     about += ": the mean over the workers." if by_workers else "; round 0 is the initial model."
     if any(score_range(row["metrics"], headline) for row in tested):
-        about += f" The band shows the range of the workers' {headline} on their held-out examples."
+        about += f" The band shows the range of the workers' {title} on their held-out examples."
     if best := report.get("best"):
         about += f" {best['text']}."
     return render_section("Quality of the global model", about, figures)
@@ -236,7 +238,9 @@ def _render_private_data(report: JsonObject) -> str:
     if names:
         about += f" Its {len(data['classes'])} classes are {', '.join(names)}{f' and {more} more' if more > 0 else ''}."
     if data["round"]:
-        about += f" {report['headline'].capitalize()} and weight are those of round {data['round']}:"
+        about += (
+            f" {tables.format_heading(report['headline'], unit=False)} and weight are those of round {data['round']}:"
+        )
         about += " the score on the worker's held-out examples, and the weight of its update in the model."
     if others := [worker["name"] for worker in report["fleet"] if worker["lacks_data"]]:
         about += f" Workers without this data set did not take part: {', '.join(others)}."

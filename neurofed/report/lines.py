@@ -12,7 +12,7 @@ from neurofed.report.data import headline, round_data
 from neurofed.report.own_data import score_range
 from neurofed.report.quality import WARNING_TITLES, ModelQuality, find_warnings
 from neurofed.report.tables import format_references, get_metric_formatter
-from neurofed.scoring.best import get_score_title
+from neurofed.scoring.best import PSNR, get_score_title
 from neurofed.scoring.scores import ScoreWarning, format_interval
 from neurofed.v1.monitor_pb2 import RoundView, Snapshot
 
@@ -109,10 +109,10 @@ def format_standing_run(snapshot: Snapshot) -> list[str]:
     refused = f", {snapshot.models_refused} refused so far" if snapshot.models_refused else ""
     lines = [f"current model: round {snapshot.model_round} since {format_utc(snapshot.model_since_unix_s)}{refused}"]
     name = headline(snapshot)
-    scale, unit = (100, ", points") if name == metrics.ACCURACY else (1, "")
+    scale, unit = (100, ", points") if name == metrics.ACCURACY else (1, ", dB" if name == PSNR else "")
     if drifts := sorted((worker.drift[name], worker.name) for worker in snapshot.workers if name in worker.drift):
         each = ", ".join(f"{worker} {scale * change:+.3g}" for change, worker in drifts)
-        lines.append(one_line(f"drift of {name}{unit}: {each}"))
+        lines.append(one_line(f"drift of {get_score_title(name)}{unit}: {each}"))
     return lines
 
 

@@ -15,6 +15,7 @@ from neurofed.report.gain import list_gain_lines
 from neurofed.report.html import render_curves
 from neurofed.report.page import read_style, render_section
 from neurofed.report.uncounted import describe_uncounted
+from neurofed.scoring.best import get_score_title
 
 _CELL_STYLE = (
     "& { max-width: 960px; margin: 0; padding: 14px 18px; border-radius: 10px; } h2 { margin: 22px 0 4px; } "
@@ -58,7 +59,12 @@ def render_run(title: str, report: JsonObject) -> str:
 def _render_rounds(report: JsonObject) -> str:
     """The columns of the report's table that fit a cell, for the last rounds."""
     headline, show = report["headline"], tables.get_metric_formatter(report["headline"])
-    head = [("round", ""), (headline, "measured"), ("training loss", "measured"), ("bytes up", "measured")]
+    head = [
+        ("round", ""),
+        (get_score_title(headline), "measured"),
+        ("training loss", "measured"),
+        ("bytes up", "measured"),
+    ]
     head += [("energy", "modelled"), ("DRAM", "modelled"), ("wall time", "measured")]
     rows = [
         [

@@ -13,7 +13,7 @@ from neurofed import metrics, units
 from neurofed.events.summary import WORKER_SYMBOLS
 from neurofed.report.charts import sparkline
 from neurofed.report.data import JsonObject
-from neurofed.scoring.best import PSNR, format_score
+from neurofed.scoring.best import PSNR, format_score, get_score_title
 
 _TEXT_CELL: Final = ' class="text"'
 _MAX_MEDIUM_COLUMNS: Final = 7
@@ -36,6 +36,12 @@ def render_tag(provenance: str) -> str:
 def get_metric_formatter(name: str) -> Callable[[float | None], str]:
     """The format of a metric: accuracy in percent, PSNR in dB, others as plain numbers."""
     return partial(format_score, name)
+
+
+def format_heading(name: str, *, unit: bool = True) -> str:
+    """A metric at the start of a sentence, or with its unit above a chart."""
+    title = get_score_title(name)
+    return title[:1].upper() + title[1:] + (" in dB" if unit and name == PSNR else "")
 
 
 def format_references(scores: Mapping[str, float | None], name: str) -> str:
@@ -110,7 +116,11 @@ def render_private_data(report: JsonObject) -> str:
     left_out = any(row["unreadable"] or row["other_classes"] for row in data["workers"])
     head = [("worker", ""), ("examples", "counted"), ("held out", "counted")]
     balanced = any(metrics.BALANCED_ACCURACY in row["scores"] for row in data["workers"])
-    head += [(headline, "measured"), *([("balanced", "measured")] if balanced else []), ("weight", "counted")]
+    head += [
+        (get_score_title(headline), "measured"),
+        *([("balanced", "measured")] if balanced else []),
+        ("weight", "counted"),
+    ]
     head += [("unreadable", "counted"), ("other classes", "counted")] if left_out else []
     rows = [
         [
@@ -131,7 +141,13 @@ def render_rounds(report: JsonObject) -> str:
     """One row for each round, and the totals."""
     headline, final = report["headline"], report["final"]
     show = get_metric_formatter(headline)
-    head = [("round", ""), (headline, "measured"), ("loss", "measured"), ("updates", "counted"), *_COST_COLUMNS]
+    head = [
+        ("round", ""),
+        (get_score_title(headline), "measured"),
+        ("loss", "measured"),
+        ("updates", "counted"),
+        *_COST_COLUMNS,
+    ]
     rows = [
         [
             str(row["round"]),

@@ -67,7 +67,7 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "The folder of the data {{ $labels.data }} {{ $labels.problem }}: {{ $labels.worker }}"
+          summary: "The data folder '{{ $labels.data }}' {{ $labels.problem }}: {{ $labels.worker }}"
           action: "{{ $labels.remedy }}"
       - alert: NeuroFedWorkerCannotPredict
         expr: neurofed_worker_cannot_predict == 1

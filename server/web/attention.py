@@ -168,7 +168,7 @@ def _data_alerts(boards: Sequence[JsonObject]) -> Iterator[ActiveAlert]:
     for fault in (fault for board in boards for fault in board["data_faults"]):
         alike.setdefault((fault["data"], fault["problem"], fault["remedy"]), []).append(fault)
     for (data, problem, remedy), faults in alike.items():
-        detail = next((f"{fault['worker']}: {fault['extent']}" for fault in faults if fault["extent"]), "")
+        detail = next((f"{fault['extent']} on {fault['worker']}" for fault in faults if fault["extent"]), "")
         names = _join_names(fault["worker"] for fault in faults)
         yield ActiveAlert("NeuroFedWorkerLacksData", [data, problem, names, remedy], detail)
 

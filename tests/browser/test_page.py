@@ -157,7 +157,7 @@ def start_standing_run(page: Any, folder: Path, pictures: Path) -> None:
     assert page.locator("#attention").is_hidden()
     folder.rename(folder.with_name("unmounted"))
     page.get_by_text("The data folder of run yard is gone or empty: worker-0").wait_for()
-    page.get_by_text("The folder of the data signs is missing: worker-0").wait_for()
+    page.get_by_text("The data folder 'signs' is missing: worker-0").wait_for()
     page.screenshot(path=pictures / "lost-folder.png")
 
 

@@ -5,7 +5,9 @@ from pathlib import Path
 import pytest
 from support.browser import NASTY, VIEWER, Look, guarded, wait_until, written_run
 from support.scores import ALL_DEER, scored_run
-from support.web import COMPLETED
+from support.web import COMPLETED, new_run
+
+from neurofed.v1 import monitor_pb2 as m
 
 pytestmark = [pytest.mark.e2e, pytest.mark.timeout(600)]
 
@@ -38,3 +40,29 @@ def test_scores_fit_the_screen_and_the_page_links_to_the_report(look: Look, tmp_
                     wait_until(view, lambda v=view: v.evaluate(OUT_OF_VIEW) == [], f"{name} to fit {width} pixels")
         assert page.evaluate("window.hacked") is None
         page.context.close()
+
+
+@pytest.mark.slow
+def test_an_upscaler_has_decibels_and_a_chart_for_each_loss(look: Look, tmp_path: Path) -> None:
+    (tmp_path / "runs").mkdir()
+    run = new_run(tmp_path / "runs", "scans")
+    run.log.emit(m.RoundAggregated(round=1, updates=1, train_metrics={"loss": 6.891}))
+    run.log.emit(m.ModelEvaluated(round=1, metrics={"psnr-db": 19.371, "loss": 0.0069}, wall_s=1.0))
+    run.log.emit(COMPLETED)
+    run.log.close()
+    with guarded(tmp_path) as url:
+        page = look.at(url)
+        page.get_by_label("Token").fill(VIEWER)
+        page.keyboard.press("Enter")
+        page.locator("#tiles").get_by_text("19.37 dB").wait_for()
+        legends = [page.locator(f"#chart-{name} .legend b").all_inner_texts() for name in ("loss", "training")]
+        assert legends == [["0.0069"], ["6.891"]]
+        assert "psnr-db" not in page.locator("body").inner_text()
+        report = page.request.get(f"{url}api/runs/scans/report").text()
+        assert (report.count("Loss by round"), report.count("PSNR in dB by round"), "psnr-db" in report) == (
+            2,
+            1,
+            False,
+        )
+        page.close()
+    look.complaints = [heard for heard in look.complaints if "401" not in heard]

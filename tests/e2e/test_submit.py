@@ -63,14 +63,14 @@ def test_workers_that_lack_their_data_are_named_with_the_remedy(federation, tmp_
     monkeypatch.setenv("NEUROFED_DEPLOYMENT", "compose")
     (tmp_path / "late-data").mkdir()
     federation.start_server()
-    join("late", "late: the folder of the data own has no examples")
-    with pytest.raises(ConfigError, match=r"late: the folder .* `docker compose restart worker`"):
+    join("late", "late: the data folder 'own' has no examples")
+    with pytest.raises(ConfigError, match=r"late: the data folder .* `docker compose restart worker`"):
         call("submit --data own")
 
     pictures(tmp_path / "broken-data", "blue green", 10)
     for path in sorted((tmp_path / "broken-data").glob("*/*"))[::2]:
         path.write_bytes(b"")
-    join("broken", "broken: the folder of the data own has unreadable files (10 of 20 examples)")
+    join("broken", "broken: the data folder 'own' has unreadable files (10 of 20 examples)")
     submitted = call("submit --data own --preset tiny --rounds 1 --run-id r").stderr
     assert "10 images of 2 classes on 1 worker" in submitted
     for shown in (submitted, call("monitor r").output):

@@ -14,7 +14,7 @@ from neurofed.cli.options import json_option, out_option, security_options
 from neurofed.errors import ConfigError, RunStateError
 from neurofed.options.model_choice import BEST, ModelChoice, parse_model_choice
 from neurofed.report.in_use import model_entry_to_dict
-from neurofed.scoring.best import SELECTED, find_best_entry
+from neurofed.scoring.best import SELECTED, find_best_entry, get_score_title
 from neurofed.security.options import Security
 from neurofed.storage.run_folder import CHECKPOINTS_FOLDER
 from neurofed.v1.control_pb2 import ModelEntry
@@ -65,7 +65,7 @@ def models(run_id: str, out: Path, address: str, security: Security, use: ModelC
     for row in rows:
         scores = (
             "  ".join(
-                f"{name} {get_metric_formatter(name)(value)}"
+                f"{get_score_title(name)} {get_metric_formatter(name)(value)}"
                 for name, value in row["metrics"].items()
                 if "/" not in name
             )

@@ -30,7 +30,7 @@ export const count = (value) => (known(value) ? Math.round(value).toLocaleString
 export function number(value) {
   if (!known(value)) return MISSING;
   if (value && Math.abs(value) < 0.001) return value.toExponential(1);
-  return Math.abs(value) < 10 ? fixed(value, 3) : String(Number(value.toPrecision(4)));
+  return Math.abs(value) < 10 ? fixed(value, value && Math.abs(value) < 0.01 ? 4 : 3) : String(Number(value.toPrecision(4)));
 }
 
 export function duration(seconds) {
@@ -43,15 +43,19 @@ export const clock = (unix) => new Date(unix * 1000).toLocaleTimeString([], { ho
 
 export const day = (unix) => (unix ? new Date(unix * 1000).toLocaleString("sv").slice(0, 16) : MISSING);
 
-export const BALANCED = "balanced-accuracy";
+export const BALANCED = "balanced-accuracy", PSNR = "psnr-db";
 const isFraction = (name) => name === "accuracy" || name === BALANCED;
 
-/** The format of a metric: accuracy in percent, others as plain numbers. */
-export const quality = (name) => (isFraction(name) ? (value) => percent(value) : number);
+const decibels = (value) => (known(value) ? `${fixed(value, 2)} dB` : MISSING);
+
+/** The format of a metric: accuracy in percent, PSNR in dB, others as plain numbers. */
+export const quality = (name) => (isFraction(name) ? (value) => percent(value) : name === PSNR ? decibels : number);
 export const onAxis = (name) => (isFraction(name) ? (value, apart) => percent(value, Number.isInteger(Number((100 * apart).toFixed(3))) ? 0 : 1) : (value) => String(Number(value.toPrecision(4))));
 /** The limits of an axis, and its smallest range, because an accuracy always varies by a few points. */
 export const scaleOf = (name) => (isFraction(name) ? { least: 0.1, limits: [0, 1] } : {});
 
-const TITLES = new Map([["psnr-db", "PSNR in dB"], ["cider", "CIDEr-D"]]);
-/** The heading of a metric's chart. */
-export const titleOf = (name) => TITLES.get(name) ?? name[0].toUpperCase() + name.slice(1);
+const NAMES = new Map([[PSNR, "PSNR"], ["cider", "CIDEr-D"]]);
+/** The name that the literature has for a metric. */
+export const scoreName = (name) => NAMES.get(name) ?? name;
+/** The heading of a metric's chart, whose axis has no unit. */
+export const titleOf = (name) => (name === PSNR ? "PSNR in dB" : scoreName(name)[0].toUpperCase() + scoreName(name).slice(1));

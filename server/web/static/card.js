@@ -71,7 +71,7 @@ const isKnown = ([, value]) => Boolean(value) && value !== MISSING;
 
 function findReason({ board, inRun, state: now }, state) {
   const [fault] = board?.data_faults ?? [];
-  const lack = fault && `the folder of the data ${fault.data} ${fault.problem}${fault.extent ? ` (${fault.extent})` : ""}`;
+  const lack = fault && `the data folder '${fault.data}' ${fault.problem}${fault.extent ? ` (${fault.extent})` : ""}`;
   if (now === "no-data") return fault?.data === state.run.data?.name && lack ? lack : `does not have the data set ${state.run.data?.name ?? ""}`;
   if (now === "quarantined") return board?.quarantined || inRun?.worker.quarantined;
   if (now === "lost") return (inRun?.part?.state === "lost" && inRun.part.reason) || "the connection broke";

@@ -4,7 +4,7 @@ import { ofRun } from "./api.js";
 import { get } from "./shared/requests.js";
 import { Chart } from "./charts.js";
 import { at, h, redraw, text } from "./shared/dom.js";
-import { amount, bytes, day, duration, joules, MISSING, number, onAxis, percent, quality, scaleOf, titleOf } from "./shared/format.js";
+import { amount, bytes, day, duration, joules, MISSING, number, onAxis, percent, quality, scaleOf, scoreName, titleOf } from "./shared/format.js";
 import { conditionOf, entryOf, isEndless } from "./own.js";
 import { byFirst, rangeOf, summed } from "./state.js";
 
@@ -22,7 +22,7 @@ export function drawRuns(list, state, open) {
     return h("tr", { class: run.run_id === current ? "current" : "" }, h("td", {}, box),
       h("th", { scope: "row" }, name), h("td", {}, h("span", { class: `pill ${conditionOf(run)}` }, conditionOf(run))),
       h("td", { class: "n", "data-label": "rounds" }, isEndless(run.standing, run.rounds) ? `${run.round}` : `${run.round} / ${run.rounds || MISSING}`), h("td", {}, run.workload),
-      h("td", { class: "n", "data-label": run.headline || "score" }, run.score === null ? MISSING : quality(run.headline)(run.score), run.headline && run.headline !== "accuracy" ? h("span", { class: "soft metric" }, ` ${run.headline}`) : ""),
+      h("td", { class: "n", "data-label": scoreName(run.headline) || "score" }, run.score === null ? MISSING : quality(run.headline)(run.score), run.score !== null && run.headline !== "accuracy" ? h("span", { class: "soft metric" }, ` ${scoreName(run.headline)}`) : ""),
       h("td", { class: "n", "data-label": "energy" }, joules(run.energy_j)), h("td", {}, day(run.started_unix_s)), h("td", { class: "soft remark" }, run.reason));
   }));
 }
@@ -45,7 +45,7 @@ const ROWS = [
   ["state", (r) => r.run.state], ["workload", (r) => `${r.run.workload}, ${r.run.preset}`], ["workers", (r) => r.run.workers_wanted],
   ["chips", (r) => r.run.chips.join(", ")], ["codec", (r) => r.run.codec], ["strategy", (r) => r.run.strategy], ["seed", (r) => r.run.seed],
   ["rounds done (counted)", ({ run }) => run.figures.rounds],
-  [null, ({ run }) => quality(run.headline)(run.figures.metrics[run.headline] ?? null)],
+  [null, ({ run }, headline) => quality(headline)(run.figures.metrics[headline] ?? null)],
   ["loss (measured)", ({ run }) => number(run.figures.loss)],
   ["energy (modelled)", ({ run }) => joules(run.figures.energy_j)],
   ["… FP, BP, WG, UPDATE (modelled)", (r) => { const parts = byFirst(summed(r.list, "energy_by_part")); return ["fp", "bp", "wg", "update"].map((key) => joules(parts[key] ?? null)).join(", "); }],
@@ -75,17 +75,18 @@ export async function compare() {
   charts?.forEach((chart) => chart.close());
   const series = runs.map((run, i) => ({ label: run.id, colour: `c${i}`, dash: i ? [6, 4] : undefined }));
   charts = [
-    new Chart(at("compare-quality"), { about: headline, shown: quality(headline), ticks: onAxis(headline), ...scaleOf(headline), series }),
+    new Chart(at("compare-quality"), { about: scoreName(headline), shown: quality(headline), ticks: onAxis(headline), ...scaleOf(headline), series }),
     new Chart(at("compare-loss"), { about: "loss", shown: number, ticks: onAxis("loss"), series }),
   ];
   const curve = (pick) => runs.map((run) => numbers.map((n) => { const round = run.list.find((one) => one.round === n); return round ? pick(round) ?? null : null; }));
   charts[0].show(numbers, curve((round) => round.metrics[headline]));
   charts[1].show(numbers, curve((round) => round.loss));
+  at("compare-loss").parentNode.hidden = runs[1].run.headline !== headline; // their losses are different quantities
   at("compare-head").replaceChildren(h("th", { scope: "col" }, ""), ...runs.map((run, i) => h("th", { scope: "col", class: `c${i} key` }, run.id)));
   const rows = runs.some((run) => run.run.data) ? [...ROWS, ...OWN_ROWS] : ROWS;
   at("compare-rows").replaceChildren(...rows.map(([label, shown]) => {
-    const values = runs.map((run) => String(shown(run)));
-    return h("tr", { class: values[0] === values[1] ? "same" : "" }, h("th", { scope: "row" }, label ?? `${headline} (measured)`), ...values.map((value) => h("td", {}, value)));
+    const values = runs.map((run) => String(shown(run, headline)));
+    return h("tr", { class: values[0] === values[1] ? "same" : "" }, h("th", { scope: "row" }, label ?? `${scoreName(headline)} (measured)`), ...values.map((value) => h("td", {}, value)));
   }));
   at("comparison-title").focus();
 }

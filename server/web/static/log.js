@@ -7,23 +7,24 @@ import { until } from "./own.js";
 const MAX_LINES = 300;
 const NOISE = new Set(["task_progress", "task_sent", "scores_received"]);
 const because = (event) => (event.reason ? `: ${event.reason}` : "");
+const many = (n, noun) => `${n ?? 0} ${noun}${n === 1 ? "" : "s"}`;
 
 const WORDS = {
   run_submitted: () => "run submitted",
-  workers_awaited: (e) => `waiting for ${e.wanted} workers, ${e.joined?.length ?? 0} have joined`,
+  workers_awaited: (e) => `waiting for ${many(e.wanted, "worker")}, ${e.joined?.length ?? 0} joined${because(e)}`,
   run_started: (e) => `training starts with round ${e.first_round}`,
   worker_joined: (e) => `${e.name} ${e.rejoined ? "rejoined" : "joined"}${e.chip ? ` on ${e.chip}` : ""}${e.lacks_data ? " without the run’s data" : ""}`,
   worker_lost: (e) => `${e.name} lost${because(e)}`,
   worker_quarantined: (e) => `${e.name} in quarantine${because(e)}`,
   worker_drained: (e) => `${e.name} leaves${because(e)}`,
-  round_started: (e) => `round ${e.round} starts with ${e.workers?.length ?? 0} workers`,
+  round_started: (e) => `round ${e.round} starts with ${many(e.workers?.length, "worker")}`,
   task_sent: (e) => `round ${e.round}: ${bytes(Number(e.bytes_down ?? 0))} to ${e.worker}`,
   task_progress: (e) => `round ${e.round ?? 0}: ${e.worker} ${e.steps ? `at step ${e.step ?? 0} of ${e.steps}` : "prepares features"}`,
   result_received: (e) => `round ${e.round}: update of ${e.worker}, ${bytes(Number(e.bytes_up ?? 0))}`,
   result_rejected: (e) => `round ${e.round}: update of ${e.worker} rejected${because(e)}`,
   task_failed: (e) => `round ${e.round}: ${e.worker} failed${because(e)}`,
   task_withdrawn: (e) => `round ${e.round}: task of ${e.worker} cancelled${because(e)}`,
-  round_aggregated: (e) => `round ${e.round}: ${e.updates ?? 0} updates aggregated`,
+  round_aggregated: (e) => `round ${e.round}: ${many(e.updates, "update")} aggregated`,
   model_evaluated: (e) => (e.round ? `round ${e.round} evaluated, it took ${duration(e.wall_s)}` : "initial model evaluated"),
   scores_received: (e) => `round ${e.round}: scores of ${e.worker} on ${e.examples ?? 0} held-out examples`,
   data_agreed: (e) => `data ${e.name}${e.classes ? ` with ${e.classes.length} classes` : ""}`,

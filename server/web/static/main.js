@@ -7,7 +7,7 @@ import { drawClasses, drawWarnings } from "./classes.js";
 import { drawCosts } from "./cost.js";
 import { drawAttention, drawBoards } from "./boards.js";
 import { at, h, redraw, show, text } from "./shared/dom.js";
-import { amount, BALANCED, duration, number, onAxis, quality, scaleOf, titleOf } from "./shared/format.js";
+import { amount, BALANCED, duration, number, onAxis, quality, scaleOf, scoreName, titleOf } from "./shared/format.js";
 import { compare, drawRuns } from "./history.js";
 import { offerInvitation } from "./invite.js";
 import { drawLog, redrawLog } from "./log.js";
@@ -16,7 +16,7 @@ import { conditionOf, describeData, entryOf, inUse, isEndless, until, waitsFor }
 import { connection, offerLogin, offerThemes, toast } from "./shared/shell.js";
 import { offerStart } from "./start.js";
 import { finished, Fleet, rangeOf, referencesOf, RunState } from "./state.js";
-import { drawTiles } from "./tiles.js";
+import { drawTiles, sharesLoss } from "./tiles.js";
 import { offerUpload } from "./upload.js";
 
 const LOOK_MS = 5000;
@@ -38,14 +38,20 @@ function draw() {
   const name = run.headline, shown = quality(name), train = rounds.map((round) => round.train_loss);
   const by = run.data && rounds.some((round) => rangeOf(round.metrics, name)) ? done.at(-1)?.evaluated_by ?? "workers" : "";
   const balanced = rounds.some((round) => BALANCED in round.metrics);
-  const references = referencesOf(run.figures.metrics, name), layout = JSON.stringify([name, by, balanced, references]);
-  if (charts?.layout !== layout) charts = { ...makeCharts(name, shown, by, balanced, references), layout };
+  const references = referencesOf(run.figures.metrics, name), together = sharesLoss(run), layout = JSON.stringify([name, by, balanced, references, together]);
+  if (charts?.layout !== layout) charts = { ...makeCharts(name, shown, by, balanced, references, together), layout };
   const begin = run.initial.loss !== null || Object.keys(run.initial.metrics).length > 0;
+  const unscored = done.length > 0 && !begin && rounds.every((round) => !Object.keys(round.metrics).length);
+  show(at("unscored"), unscored);
+  show(at("chart-quality").parentNode, !unscored);
+  show(at("chart-loss").parentNode, together || !unscored);
   const numbers = [...(begin ? [0] : []), ...rounds.map((round) => round.round)], from = (value) => (begin ? [value ?? null] : []);
   charts.quality.show(numbers, [(round) => round.metrics[name], ...(by ? [1, 0].map((end) => (round) => rangeOf(round.metrics, name)?.[end]) : []), ...(balanced ? [(round) => round.metrics[BALANCED]] : []),
     ...references.map((one) => (round) => round.metrics[`${name}/${one}`])]
     .map((pick) => [...from(pick(run.initial)), ...rounds.map((round) => pick(round) ?? null)]));
-  charts.loss.show(numbers, [[...from(run.initial.loss), ...rounds.map((round) => round.loss)], [...from(null), ...train]]);
+  const losses = [[...from(run.initial.loss), ...rounds.map((round) => round.loss)], [...from(null), ...train]];
+  charts.loss.show(numbers, together ? losses : [losses[0]]);
+  charts.training?.show(numbers, [losses[1]]);
   if (at("chip").open) drawCosts(state);
   drawSamples(run);
   drawRuns(runs, state, choose);
@@ -60,17 +66,22 @@ function soon() {
   if (document.hidden) setTimeout(draw, 1000); else requestAnimationFrame(draw);
 }
 
-/** The charts of quality and loss. by: where the model is evaluated if the workers' scores are known, else "". */
-function makeCharts(name, shown, by, balanced, references) {
+/** The charts of quality and loss. by: where the model is evaluated if the workers' scores are known, else "". together: see `sharesLoss`. */
+function makeCharts(name, shown, by, balanced, references, together) {
   text(at("quality-title"), titleOf(name));
   charts?.quality.close();
   charts?.loss.close();
+  charts?.training?.close();
+  show(at("chart-training").parentNode, !together);
+  const tested = { label: by === "workers" ? "held out" : "test", colour: "c1" }, trained = { label: "training", colour: "c4", dash: [5, 4] };
+  const lossChart = (id, about, series) => new Chart(at(id), { about, shown: number, ticks: onAxis("loss"), series });
   const where = by === "workers" ? "the workers’ held-out examples" : "the test set", label = { workers: "mean of the workers", aggregator: "test set" }[by] ?? "global model";
   const range = by ? [{ label: "highest worker", colour: "c0", kind: "edge" }, { label: "lowest", colour: "c0", kind: "edge" }] : [];
   return {
-    quality: new Chart(at("chart-quality"), { about: `${name} on ${where}`, shown, ticks: onAxis(name), ...scaleOf(name), band: by ? [1, 2] : null, series: [{ label, colour: "c6", kind: by ? "line" : "area" }, ...range, ...(balanced ? [{ label: "balanced", colour: "c3", dash: [5, 4] }] : []),
+    quality: new Chart(at("chart-quality"), { about: `${scoreName(name)} on ${where}`, shown, ticks: onAxis(name), ...scaleOf(name), band: by ? [1, 2] : null, series: [{ label, colour: "c6", kind: by ? "line" : "area" }, ...range, ...(balanced ? [{ label: "balanced", colour: "c3", dash: [5, 4] }] : []),
       ...references.map((one, i) => ({ label: one, colour: ["c7", "c1"][i], dash: [5, 4] }))] }),
-    loss: new Chart(at("chart-loss"), { about: "Loss", shown: number, ticks: onAxis("loss"), series: [{ label: by === "workers" ? "held out" : "test", colour: "c1" }, { label: "training", colour: "c4", dash: [5, 4] }] }) };
+    loss: lossChart("chart-loss", "Loss", together ? [tested, trained] : [tested]),
+    training: together ? null : lossChart("chart-training", "Training loss", [trained]) };
 }
 
 function drawHero(run, rounds, done) {
@@ -96,7 +107,7 @@ function drawHero(run, rounds, done) {
   const planned = run.rounds_planned || rounds.length, now = rounds.at(-1);
   const steps = now && now.wall_s === null && now.workers.length
     ? now.workers.reduce((sum, part) => sum + (part.state === "done" ? 1 : part.steps ? part.step / part.steps : 0), 0) / now.workers.length : 0;
-  const reached = done.length >= planned && planned ? `All ${planned} rounds finished` : `Round ${now?.round ?? 0}${endless || !planned ? "" : ` of ${planned}`}`;
+  const reached = done.length >= planned && planned ? (planned === 1 ? "1 round finished" : `All ${planned} rounds finished`) : `Round ${now?.round ?? 0}${endless || !planned ? "" : ` of ${planned}`}`;
   text(at("round-words"), [inUse(run), reached].filter(Boolean).join(" · "));
   text(at("run-best"), [run.gain?.text, run.bursts?.at(-1)?.text, run.gain?.advice, run.best?.round && `${run.best.text}.`, run.baselines?.verdict].filter(Boolean).join(" "));
   show(at("run-privacy"), Boolean(run.guarantee));

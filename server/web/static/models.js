@@ -3,7 +3,7 @@
 import { ofRun } from "./api.js";
 import { get, post } from "./shared/requests.js";
 import { at, h, redraw, show, text } from "./shared/dom.js";
-import { quality } from "./shared/format.js";
+import { quality, scoreName } from "./shared/format.js";
 
 const FOLLOW = "";
 let changed = () => {};
@@ -48,7 +48,7 @@ async function listRounds(model) {
   try {
     const { headline, models } = await get(ofRun(run, "models"));
     if (run !== at("choose-run").value) return;
-    const label = ({ round, best, metrics }) => [`Pin round ${round}`, headline in metrics && `${headline} ${quality(headline)(metrics[headline])}`, best && "best"].filter(Boolean).join(", ");
+    const label = ({ round, best, metrics }) => [`Pin round ${round}`, headline in metrics && `${scoreName(headline)} ${quality(headline)(metrics[headline])}`, best && "best"].filter(Boolean).join(", ");
     at("choose-round").replaceChildren(h("option", { value: FOLLOW }, "Follow its current model"),
       ...models.map((one) => h("option", { value: one.round, selected: model.pinned && run === model.run && one.round === model.round }, label(one))));
   } catch (error) {

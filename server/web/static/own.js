@@ -1,6 +1,6 @@
 // Runs on private data.
 
-import { BALANCED, count, day, MISSING, number, percent, quality } from "./shared/format.js";
+import { BALANCED, count, day, MISSING, percent, quality, scoreName } from "./shared/format.js";
 
 const MAX_CLASSES = 10, ENDLESS_ROUNDS = 10_000, MIN_SCORED = 10;
 
@@ -25,15 +25,15 @@ export function ownFigures({ run }, name, board) {
 
 /** A held-out score says little about a scene that has changed since, and little if it is of a few examples. */
 function describeScore(name, own, run, board) {
-  const score = quality(name)(own.scores[name] ?? null);
-  if (score === MISSING) return [name, score];
-  if (board?.many_unknown && board.models?.some((model) => model.data === run.data.name)) return [name, "outdated", "measured", `was ${score}`, "warn"];
-  return [name, score, "measured", own.held_out > 0 && own.held_out < MIN_SCORED && `of only ${own.held_out}`];
+  const score = quality(name)(own.scores[name] ?? null), label = scoreName(name);
+  if (score === MISSING) return [label, score];
+  if (board?.many_unknown && board.models?.some((model) => model.data === run.data.name)) return [label, "outdated", "measured", `was ${score}`, "warn"];
+  return [label, score, "measured", own.held_out > 0 && own.held_out < MIN_SCORED && `of only ${own.held_out}`];
 }
 
 function change(value, headline) {
   if (value === undefined) return MISSING;
-  return (value < 0 ? "−" : "+") + (headline === "accuracy" ? `${(100 * Math.abs(value)).toFixed(1)} points` : number(Math.abs(value)));
+  return (value < 0 ? "−" : "+") + (headline === "accuracy" ? `${(100 * Math.abs(value)).toFixed(1)} points` : quality(headline)(Math.abs(value)));
 }
 
 /** The examples of a board that wait for the next burst; null if that is not known. */

@@ -121,7 +121,7 @@ def test_each_worker_gets_the_remedy_of_its_deployment(folder, tmp_path):
     workers = [describe(watch, kind, f"w{number}") for number, kind in enumerate(kinds)]
     alerts = find_alerts(list(map(board_view, workers)), None, tmp_path)
     assert [alert["summary"].rpartition(": ")[2] for alert in alerts] == ["w0, w1", "w2", "w3", "w4", "w5"]
-    assert alerts[0]["summary"] == "The folder of the data own is missing: w0, w1"
+    assert alerts[0]["summary"] == "The data folder 'own' is missing: w0, w1"
     words = ("docker compose restart worker", "systemctl restart neurofed-worker", "kubectl", "by itself", "Its log")
     assert all(word in alert["action"] for word, alert in zip(words, alerts, strict=True))
     assert format_data_faults(list_data_faults("own", workers))[5:] == ["1 more worker lacks these data"]
@@ -138,7 +138,7 @@ def test_no_fault_without_a_reason():
 def test_a_report_of_a_later_or_faulty_worker_gives_plain_words():
     faults = [fleet_pb2.DataFault(data=name, kind=99) for name in ("own", "own", "a\nb")]
     (fault,) = find_data_faults(m.WorkerEntry(name="w", storage={"deployment": "\x1b", "faults": faults}))
-    assert str(fault).startswith("w: the folder of the data own cannot be used. The worker's log")
+    assert str(fault).startswith("w: the data folder 'own' cannot be used. The worker's log")
 
 
 def test_under_compose_the_advice_names_its_variables(monkeypatch):
