@@ -289,6 +289,10 @@ MOVED: Mapping[str, str] = MappingProxyType(
         "workloads.super_resolution.training.distillation": "workloads.super_resolution.distilled.distillation",
         "workloads.super_resolution.training.muon": "workloads.super_resolution.common.muon",
         "workloads.super_resolution.training.patch_dataset": "workloads.super_resolution.photos.patch_dataset",
+        "workloads.tclsta.rules": "workloads.tclsta.families",
+        "workloads.super_resolution.rules": "workloads.super_resolution.families",
+        "workloads.image_classification.rules": "workloads.image_classification.families",
+        "workloads.video_captioning.rules": "workloads.video_captioning.families",
     }
 )
 

@@ -22,6 +22,7 @@ from neurofed import plugins
 from neurofed.errors import ConfigError, UnknownNameError
 from neurofed.options import spec
 from neurofed.options.compatibility import EXAMPLE_PRIVACY_ROUNDS, RunSetup, find_conflicts, protects_examples
+from neurofed.options.settings import key_to_field
 from workloads.base import Workload
 from workloads.own_data import Decode, Example, Layout
 from workloads.rules import WorkerNeed, WorkloadConflict
@@ -122,7 +123,28 @@ def find_all_conflicts(run: RunSpec, setup: RunSetup, *, refused: bool) -> list[
     settings = resolve_settings(run)
     rows: Sequence[WorkloadConflict[Any]] = getattr(load(run.workload), "conflicts", ())
     own = [row.text.format(run=run) for row in rows if row.refused == refused and row.applies(run, settings, setup)]
+    if not refused:
+        own += [f"workload.{key} has no effect {reason}" for key, reason in find_unread_settings(run).items()]
     return [*find_conflicts(run, setup, refused=refused), *own]
+
+
+def find_unread_settings(run: RunSpec) -> dict[str, str]:
+    """The keys that a run sets although its model never reads them, each with that model.
+
+    A key that resets a value of the preset does not count, because it may be what chooses the model.
+    """
+    settings = resolve_settings(run)
+    unread = describe_settings(settings).unread_settings
+    found = {}
+    for key in sorted(run.settings):
+        name = key_to_field(key)
+        if name not in unread:
+            continue
+        default = getattr(type(settings), name)
+        preset_value = getattr(load(run.workload).presets[run.preset], name)
+        if getattr(settings, name) != default or preset_value == default:
+            found[key] = unread[name]
+    return found
 
 
 def require_no_conflict(run: RunSpec, setup: RunSetup) -> None:

@@ -69,6 +69,8 @@ class WorkloadTraits:
     """Number of those clients in a round."""
     unused_settings: Mapping[str, str] = dataclasses.field(default_factory=dict)
     """The settings that others leave without effect, each with the condition, such as `without workload.x=y`."""
+    unread_settings: Mapping[str, str] = dataclasses.field(default_factory=dict)
+    """The settings that the chosen model never reads, each with that model, such as `on the U-Net student`."""
     estimate_footprint: Callable[[], Footprint] | None = None
     advise_on_files: Callable[[Sequence[Path]], str] | None = None
     """Says what would suit these files better than the settings; empty if nothing is known."""

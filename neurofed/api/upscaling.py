@@ -15,7 +15,7 @@ from neurofed.errors import ConfigError, DataError
 if TYPE_CHECKING:
     from neurofed.api.options import StrPath
     from neurofed.api.stored import Run
-    from workloads.interpolation.solver import Progress
+    from workloads.progress import Progress
     from workloads.task import EnlargeFile, FileUpscaler
 
 SCALES = (2, 4)

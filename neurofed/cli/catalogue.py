@@ -24,7 +24,7 @@ _MAX_COLUMNS = 120
     "--preset",
     metavar="NAME",
     shell_complete=complete_presets,
-    help=f"Preset whose values are shown. Default: {DEFAULT_PRESET}.",
+    help=f"Preset whose settings are shown. Default: {DEFAULT_PRESET}.",
 )
 @json_option
 def workloads(workload: str | None, preset: str | None, as_json: bool) -> None:
@@ -36,7 +36,7 @@ def workloads(workload: str | None, preset: str | None, as_json: bool) -> None:
     table = {one: _describe_workload(one) for one in ([workload] if workload else registry.available())}
     preset = preset or DEFAULT_PRESET
     if workload:
-        table[workload]["settings"] = describe_settings_class(type(registry.load(workload).settings(preset, {})))
+        table[workload]["settings"] = _describe_read_settings(registry.load(workload).settings(preset, {}))
     if as_json:
         click.echo(json.dumps(table))
         return
@@ -46,6 +46,14 @@ def workloads(workload: str | None, preset: str | None, as_json: bool) -> None:
     else:
         _write_overview(text, table)
     click.echo(text.getvalue(), nl=False)
+
+
+def _describe_read_settings(settings: object) -> dict[str, str]:
+    """The meaning of each setting that the model of these settings reads."""
+    from workloads.traits import describe_settings
+
+    unread = describe_settings(settings).unread_settings
+    return {name: text for name, text in describe_settings_class(type(settings)).items() if name not in unread}
 
 
 def _write_overview(text: click.HelpFormatter, table: dict[str, Any]) -> None:

@@ -49,6 +49,7 @@ def warn_of_settings(run: RunSpec, *, simulated: bool = False) -> None:
         unused |= dict.fromkeys(divisions, "with --data: `neurofed data split` divides private data")
     with suppress(ConfigError):  # the checks of the run report it, and the workload may be on the aggregator only
         unused = {**describe_settings(registry.resolve_settings(run)).unused_settings, **unused}
+        unread = registry.find_unread_settings(run)
         for key in sorted(run.settings):
-            if reason := unused.get(key_to_field(key)):
+            if reason := unread.get(key) or unused.get(key_to_field(key)):
                 warn_of_no_effect(f"workload.{key}", reason)

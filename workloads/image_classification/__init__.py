@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from workloads.backbones import BackbonePlugin
 from workloads.base import Workload
-from workloads.image_classification.rules import CONFLICTS, EARLIER_PRESETS, WORKER_NEEDS
+from workloads.family import READER_OF_FAMILY, TASK_OF_FAMILY
+from workloads.image_classification.families import CONFLICTS, EARLIER_PRESETS, WORKER_NEEDS
 from workloads.image_classification.settings import PRESETS, Settings
 from workloads.pretrained.settings import CLIP_WARNING
 
@@ -12,8 +13,8 @@ WORKLOAD: Workload[Settings] = BackbonePlugin(
     "image-classification",
     "images by class: each worker's own folder (--data), or handwritten digits",
     PRESETS,
-    "workloads.image_classification.task:create_task",
-    file_reader="workloads.data.transforms:SquareReader.from_settings",
+    TASK_OF_FAMILY,
+    file_reader=READER_OF_FAMILY,
     chips={"traffic-signs": "vcu128"},
     codecs={"fine-tuned": "int8"},
     descriptions={

@@ -4,34 +4,26 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
-from pathlib import Path
 from types import MappingProxyType
 from typing import Annotated, ClassVar, Literal
 
-from neuro_engine.models import find_backbone
 from neuro_engine.models.pretrained import CLIP_BACKBONE, DEFAULT_BACKBONE, DEFAULT_SPIKES, MAX_SPIKES
-from neurofed.errors import ConfigError
-from workloads.backbones import choose_width
 from workloads.data.fit import Fit
+from workloads.family import FamilySettings, ModelFamily
+from workloads.image_classification.families import FAMILIES, PHOTO_SIDE
 from workloads.own_data import Layout
 from workloads.pretrained.frozen import FrozenFile
-from workloads.pretrained.settings import FROZEN_FILES, check_backbone_settings
-from workloads.settings import ClassificationSettings, Count, Range, Rounds, require
-from workloads.training.footprint import estimate_feature_classifier, estimate_image_classifier
-from workloads.traits import Footprint
+from workloads.pretrained.settings import FROZEN_FILES
+from workloads.settings import ClassificationSettings, Count, Range, Rounds
 
 _MAX_STAGES = 4
-_PHOTO_SIDE = 128
-"""Rows and columns of an image in the preset `pretrained`."""
-_BACKBONE_SETTINGS = ("spikes", "stages", "train_stages", "fine_tune", "recipe", "start")
-_SETTINGS_OF_SPIKING_HEAD = ("train_stages", "steps", "leak")
-_SETTINGS_WITHOUT_BACKBONE = ("model", "channels", "width", "norm", "local_contrast", "label_smoothing")
 
 
 @dataclass(frozen=True, kw_only=True)
-class Settings(ClassificationSettings):
+class Settings(FamilySettings, ClassificationSettings):
     """Settings for `--set workload.KEY=VALUE`. The defaults are those of the preset `small`."""
 
+    families: ClassVar[Sequence[ModelFamily[Settings]]] = FAMILIES
     takes: ClassVar[Layout] = Layout(("images",))
     """Workers may bring folders of images, one folder per class."""
     frozen_files: ClassVar[Mapping[str, FrozenFile]] = FROZEN_FILES
@@ -84,35 +76,6 @@ class Settings(ClassificationSettings):
     start: Literal["ridge", "random"] = "ridge"
     """The backbone's first head. `ridge`: a linear classifier of the workers' summed statistics. `random`: no sums."""
 
-    def __post_init__(self) -> None:
-        super().__post_init__()
-        check_backbone_settings(self, _BACKBONE_SETTINGS, _SETTINGS_WITHOUT_BACKBONE)
-        require(  # a class that a worker lacks has the probability 0 there, and must not be a target
-            not (self.label_smoothing and self.balance_classes),
-            "setting 'balance_classes' does not work with smoothed labels; set workload.label_smoothing=0",
-        )
-        if self.backbone:
-            self._check_backbone()
-
-    def _check_backbone(self) -> None:
-        if self.fine_tune:
-            for name in _SETTINGS_OF_SPIKING_HEAD:
-                if getattr(self, name) != getattr(Settings, name):
-                    raise ConfigError(
-                        f"setting {name!r} has no effect with fine_tune; remove it, or use --preset pretrained"
-                    )
-            return
-        if self.augment or self.distort:
-            name = "augment" if self.augment else "distort"
-            raise ConfigError(
-                f"setting {name!r}: a frozen backbone sees each image only once, so it cannot be varied; set "
-                f"workload.{name}=false, as --preset pretrained does, or use --preset fine-tuned"
-            )
-        require(
-            self.train_stages <= self.stages,
-            f"setting 'train_stages': expected at most workload.stages={self.stages}, got {self.train_stages}",
-        )
-
     @property
     def trained_stages(self) -> int:
         """Number of the backbone's stages that train, by `train_stages` or by `fine_tune`."""
@@ -123,45 +86,11 @@ class Settings(ClassificationSettings):
         """The first stage of the backbone that is not frozen, from 1. If all are, it is the one after the last."""
         return self.stages - self.trained_stages + 1
 
-    @property
-    def trusts_training(self) -> bool:
-        """See `WorkloadTraits`. On a frozen backbone, training rarely improves the head of the sums."""
-        return not self.backbone or self.trained_stages > 0
-
-    @property
-    def privacy_obstacle(self) -> str:
-        """See `WorkloadTraits`."""
-        if not self.backbone or self.trained_stages:
-            return (
-                "trains only the head of a frozen backbone, because its noise would drown the gradients of more "
-                "layers: use --preset pretrained, without workload.train_stages"
-            )
-        if self.balance_classes:
-            return "cannot balance classes, because each example's weight would depend on the others: leave that out"
-        return ""
-
-    def advise_on_files(self, paths: Sequence[Path]) -> str:
-        """See `workloads.registry.advise_on_files`: a small network that starts from nothing wastes large photos."""
-        from workloads.data.images import estimate_shorter_side
-
-        if self.backbone or find_backbone(self.model).weights or estimate_shorter_side(paths) < _PHOTO_SIDE:
-            return ""
-        return (
-            f"the network sees these photos at {self.size}x{self.size} pixels, and starts from random weights: "
-            "--preset pretrained usually learns much more from them"
-        )
-
-    def estimate_footprint(self) -> Footprint:
-        if self.backbone:  # its layers are not known before its file is read
-            return estimate_feature_classifier(self.size, self.steps, digits=self.data == "digits")
-        width = choose_width(self.model, self.channels, self.width)
-        return estimate_image_classifier(self.model, width, self.size, self.steps, digits=self.data == "digits")
-
 
 _PRETRAINED = Settings(
     rounds=5,
     backbone=DEFAULT_BACKBONE,
-    size=_PHOTO_SIDE,
+    size=PHOTO_SIDE,
     fit="stretch",
     leak=1.0,
     augment=False,

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from functools import partial
-from typing import TYPE_CHECKING, Any
 
 import numpy as np
 import torch
@@ -14,6 +13,7 @@ from workloads.data.dataset import Labelled, Splits
 from workloads.data.distortion import distort, normalize_contrast
 from workloads.data.transforms import MIN_STD, Pixels, as_tensor, augment, encode
 from workloads.dataset_task import ClassificationTask
+from workloads.family import create_task as create_task  # noqa: PLC0414 (a released path)
 from workloads.image_classification.datasets import generate_calibration_images, load_images
 from workloads.image_classification.inference import choose_samples, describe_file_input, draw_samples
 from workloads.image_classification.settings import Settings
@@ -22,9 +22,6 @@ from workloads.prediction import FileInput
 from workloads.samples import Sample
 from workloads.settings import require
 from workloads.task import Loss, RoundContext
-
-if TYPE_CHECKING:
-    from workloads.image_classification.on_backbone import BackboneClassification
 
 _TEST_FRAMES = 200
 """Number of images in a test batch times time steps. It limits the memory."""
@@ -96,16 +93,3 @@ class ImageClassification(ClassificationTask[Settings, Classifier]):
         if self.settings.local_contrast:
             return "RGB from 0 to 255 after workloads.data.distortion.normalize_contrast"
         return f"RGB from 0 to 255, minus its mean, divided by its standard deviation or at least {MIN_STD:g}"
-
-
-def create_task(settings: Settings, seed: int) -> ImageClassification | BackboneClassification[Any]:
-    """The task that trains a whole network, or the one on a pretrained backbone."""
-    if not settings.backbone:
-        return ImageClassification(settings, seed)
-    if settings.fine_tune:
-        from workloads.image_classification.fine_tuned import FineTunedClassification
-
-        return FineTunedClassification(settings, seed)
-    from workloads.image_classification.pretrained import PretrainedClassification
-
-    return PretrainedClassification(settings, seed)

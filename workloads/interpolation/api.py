@@ -13,8 +13,9 @@ from workloads.interpolation import blend
 from workloads.interpolation.options import Options
 from workloads.interpolation.prior import Prior
 from workloads.interpolation.selftest import STEP, estimate_model_weights, resize_weights
-from workloads.interpolation.solver import FACTORS, Progress, ignore_progress, solve
+from workloads.interpolation.solver import FACTORS, solve
 from workloads.interpolation.tiles import LARGE_PIXELS, enlarge_in_tiles
+from workloads.progress import Progress, ignore_progress
 
 _SOLVER_WHITE = 255.0
 """The value of white in the solver. Its options are in grey levels of 8 bits."""

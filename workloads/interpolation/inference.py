@@ -9,7 +9,7 @@ from workloads.data.image_files import enlarge_file
 from workloads.interpolation.api import interpolate, interpolate_with_kernel
 from workloads.interpolation.options import Options
 from workloads.interpolation.prior import Prior
-from workloads.interpolation.solver import Progress, ignore_progress
+from workloads.progress import Progress, ignore_progress
 
 
 class ImageShape(NamedTuple):

@@ -6,7 +6,7 @@ numbers. The memory is that of a few images of the result's size and one band of
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 
 import torch
 from torch import Tensor
@@ -17,16 +17,11 @@ from workloads.interpolation.matching import Band, find_matches, split_into_band
 from workloads.interpolation.options import Options
 from workloads.interpolation.prior import Prior
 from workloads.interpolation.regression import RegressionOptions, predict
+from workloads.progress import Progress
 
-Progress = Callable[[int, int], None]
-"""Function that is called with (finished steps, all steps): passes, tiles or rows."""
 FACTORS = (2, 3, 4)
 _ERROR_OFFSET = 4.0
 """Added to the mean squared error of a prediction. The weight of the prediction is one over this sum."""
-
-
-def ignore_progress(_done: int, _total: int) -> None:
-    """Default for `progress`: does nothing."""
 
 
 def patch_sides(factor: int) -> tuple[int, int]:

@@ -10,7 +10,7 @@ import torch
 
 from neuro_engine.threads import count_threads
 from workloads.data.image_files import Image
-from workloads.interpolation.solver import Progress
+from workloads.progress import Progress
 
 TILE, MARGIN = 384, 16
 """In known pixels. Both are multiples of 8, so that all tiles have the same grids of patches and cells."""

@@ -4,5 +4,5 @@ from neurofed.moved import old_names
 
 __getattr__ = old_names(
     "workloads.pretrained.settings",
-    *("FROZEN_FILES", "VIDEO_BACKBONE", "check_backbone_settings", "open_backbone", "plan_backbone"),
+    *("FROZEN_FILES", "VIDEO_BACKBONE", "open_backbone", "plan_backbone"),
 )

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import weakref
-from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any, Final
 
 from neuro_engine.models import pretrained
@@ -26,20 +25,6 @@ TEXT_TOWER_FILE: Final = frozen.FrozenFile("workloads.pretrained.settings:plan_t
 """The entry of `frozen_files` for a setting `text_tower`, which names a CLIP."""
 _open: weakref.WeakValueDictionary[str, Backbone] = weakref.WeakValueDictionary()
 """The backbones that this process uses, by digest."""
-
-
-def check_backbone_settings(settings: Any, with_backbone: Sequence[str], without_backbone: Sequence[str]) -> None:
-    """Check the name of the backbone, and that no setting was changed that only counts with it, or only without it.
-
-    Raises:
-        ConfigError: if one is wrong.
-    """
-    unused, has = (without_backbone, "with") if settings.backbone else (with_backbone, "without")
-    for name in unused:
-        if getattr(settings, name) != getattr(type(settings), name):
-            advice = "remove it, or use --preset " + ("small" if settings.backbone else "pretrained")
-            raise ConfigError(f"setting {name!r} has no effect {has} a backbone; {advice}")
-    check_backbone_name(settings, "backbone")
 
 
 def check_backbone_name(settings: Any, name: str) -> None:

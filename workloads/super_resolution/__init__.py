@@ -7,16 +7,17 @@ The method follows He et al., arXiv:2408.07476, whose code was never released.
 from __future__ import annotations
 
 from workloads.base import Workload
+from workloads.family import READER_OF_FAMILY, TASK_OF_FAMILY
 from workloads.plugin import Plugin
-from workloads.super_resolution.rules import CONFLICTS, EARLIER_PRESETS, WORKER_NEEDS
+from workloads.super_resolution.families import CONFLICTS, EARLIER_PRESETS, WORKER_NEEDS
 from workloads.super_resolution.settings import PRESETS, Settings
 
 WORKLOAD: Workload[Settings] = Plugin(
     "super-resolution",
     "four times larger images: a converted network, or a one-step student of a diffusion teacher",
     PRESETS,
-    "workloads.super_resolution.distilled.task:create_task",
-    file_reader="workloads.super_resolution.photos.datasets:create_photo_reader",
+    TASK_OF_FAMILY,
+    file_reader=READER_OF_FAMILY,
     descriptions={
         "small": "Trains a small student from random weights, by regression on its teacher.",
         "full": "Like small, with the distillation and adversarial losses of TAD-SR.",

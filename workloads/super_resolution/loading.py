@@ -9,8 +9,9 @@ from safetensors import SafetensorError, safe_open
 
 from neurofed.errors import ConfigError
 from workloads.super_resolution.common.pretrained import IMDN, resolve_path
+from workloads.super_resolution.common.weight_file import is_fast_network
 from workloads.super_resolution.distilled.photo_student import PhotoStudent, load_student
-from workloads.super_resolution.integer.fast import is_fast_network, load_fast_network
+from workloads.super_resolution.integer.fast import load_fast_network
 from workloads.super_resolution.integer.model import IntegerUpscaler
 from workloads.super_resolution.settings import PRESETS
 

@@ -2,33 +2,33 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from types import MappingProxyType
-from typing import Annotated, ClassVar, Literal
+from typing import Annotated, ClassVar, Literal, TypeAlias
 
+from workloads.family import FamilySettings, ModelFamily
 from workloads.own_data import Layout
-from workloads.pretrained.frozen import FrozenFile, split_pin
-from workloads.settings import Count, Epochs, NonNegative, Range, Rounds, TrainSettings, require
-from workloads.super_resolution.common.pretrained import FAST_NETWORKS, IMDN, PHOTOS, STUDENTS
-from workloads.super_resolution.photos.upsampling import UpsamplerName
-from workloads.traits import Footprint
+from workloads.pretrained.frozen import FrozenFile
+from workloads.settings import Count, Epochs, NonNegative, Range, Rounds
+from workloads.super_resolution.families import FAMILIES
+from workloads.super_resolution.families import IMDN as IMDN  # noqa: PLC0414 (the folders import only the settings)
 
-_BINARY_SETTINGS = (
-    *("upsampler", "teacher", "bands", "steps", "regression", "truth", "psnr", "distillation", "adversarial"),
-    *("time_aware", "reference", "hints", "rate_target", "rate_weight"),
-)
-"""The settings that only students with single spikes use."""
-_IMDN_LAYERS, _IMDN_WIDTH = 25, 64
-"""So many plain layers have about as many weights as the published IMDN."""
+PHOTOS = "shipped:photos"
+"""The teacher, and the student that learned from it on clean images. They stand wherever a path is expected."""
+STUDENTS = {2: "shipped:x2", 4: "shipped:x4"}
+"""The students with single spikes for clean and degraded images, by factor."""
+FAST_NETWORKS = {2: "shipped:fast-x2", 4: "shipped:fast-x4"}
+"""The networks with integer spikes that `neurofed upscale` uses by default, by factor."""
+UpsamplerName: TypeAlias = Literal["bicubic", "interpolation"]
 
 
 @dataclass(frozen=True, kw_only=True)
-class Settings(TrainSettings):
+class Settings(FamilySettings):
     """Settings for `--set workload.KEY=VALUE`. The defaults are those of the preset `small`."""
 
+    families: ClassVar[Sequence[ModelFamily[Settings]]] = FAMILIES
     enlarges_images: ClassVar[bool] = True
-    trusts_training: ClassVar[bool] = False
     takes: ClassVar[Layout] = Layout(("images",), by_class=False)
     """Workers may bring photos, in any folders, or pairs of small and large images."""
     frozen_files: ClassVar[Mapping[str, FrozenFile]] = {
@@ -110,48 +110,15 @@ class Settings(TrainSettings):
     partition: Literal["image", "iid"] = "image"
     """`image`: each worker gets whole images. `iid`: each worker gets patches of all images."""
 
-    def __post_init__(self) -> None:
-        super().__post_init__()
-        if self.backbone:
-            require(self.integer_spikes, "setting 'backbone' needs integer spikes; use --preset pretrained")
-            source = split_pin(self.backbone)[0]
-            require(
-                source == IMDN or source.endswith((".pth", ".safetensors")),
-                f"setting 'backbone': expected {IMDN}, or a .pth or .safetensors file, got {source!r}",
-            )
-        elif self.integer_spikes:
-            require(self.blocks > 0, "setting 'blocks': expected at least 1 with integer spikes; use --preset fast")
-
-    @property
-    def unused_settings(self) -> dict[str, str]:
-        """Also those of the other kinds of network."""
-        unused = super().unused_settings
-        if self.integer_spikes:
-            unused |= dict.fromkeys(_BINARY_SETTINGS, "with integer spikes")
-        if self.backbone:
-            unused |= dict.fromkeys(("student", "width", "blocks"), "with a backbone")
-        return unused
-
     @property
     def has_trained_start(self) -> bool:
         """See `WorkloadTraits`."""
-        return bool(self.student or self.backbone)
+        return bool(self.backbone or self.student)
 
     @property
     def needs_teacher_result(self) -> bool:
         """Whether a loss compares with the teacher's result, which takes all its steps for each patch."""
-        return bool(self.regression or self.distillation) and not self.integer_spikes
-
-    def estimate_footprint(self) -> Footprint:
-        layers = 2 * self.blocks or 12
-        width = self.width
-        maps = (2 * self.blocks or 5) * (1 if self.integer_spikes else self.steps)
-        if self.backbone:
-            layers, width, maps = _IMDN_LAYERS, _IMDN_WIDTH, 2 * _IMDN_LAYERS
-        activations = maps * width * (self.size // 4) ** 2
-        leaves = (self.data == "leaves") * self.images
-        data_bytes = 3 * (leaves * 160**2 + (self.data != "own") * self.patches * self.size**2)
-        return Footprint(9 * layers * width**2, activations, data_bytes, leaves * self.patches)
+        return bool(self.regression or self.distillation)
 
 
 PRESETS: Mapping[str, Settings] = MappingProxyType(

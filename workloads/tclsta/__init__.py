@@ -9,16 +9,17 @@ from __future__ import annotations
 
 from workloads.backbones import BackbonePlugin
 from workloads.base import Workload
+from workloads.family import READER_OF_FAMILY, TASK_OF_FAMILY
 from workloads.pretrained.settings import CLIP_WARNING
-from workloads.tclsta.rules import CONFLICTS, EARLIER_PRESETS, WORKER_NEEDS
+from workloads.tclsta.families import CONFLICTS, EARLIER_PRESETS, WORKER_NEEDS
 from workloads.tclsta.settings import PRESETS, Settings
 
 WORKLOAD: Workload[Settings] = BackbonePlugin(
     "tclsta",
     "video classification by a static and a motion stream that collaborate; clips or event recordings",
     PRESETS,
-    "workloads.tclsta.motion_only.task:create_task",
-    file_reader="workloads.tclsta.data.datasets:create_file_reader",
+    TASK_OF_FAMILY,
+    file_reader=READER_OF_FAMILY,
     descriptions={
         "small": "Two small streams, trained from random weights. For generated videos, and for folders that mix "
         "videos and event recordings.",

@@ -4,27 +4,24 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
-from pathlib import Path
 from types import MappingProxyType
-from typing import Annotated, ClassVar, Final, Literal, TypeAlias
+from typing import Annotated, ClassVar, Literal, TypeAlias
 
 from neuro_engine.models.pretrained import CLIP_BACKBONE, DEFAULT_BACKBONE, DEFAULT_SPIKES, MAX_SPIKES
-from neuro_engine.models.topology import Conv, Flatten, Layer, Pool, output_shape
-from workloads.backbones import choose_width
+from neuro_engine.models.topology import Conv, Flatten, Layer, Pool
 from workloads.data.fit import Fit
-from workloads.data.videos import is_video
+from workloads.family import FamilySettings, ModelFamily
 from workloads.own_data import Layout
 from workloads.pretrained.frozen import FrozenFile, Recipe, split_pin
 from workloads.pretrained.settings import (
     FROZEN_FILES,
     VIDEO_BACKBONE,
-    check_backbone_name,
-    check_backbone_settings,
     plan_backbone,
 )
-from workloads.settings import ClassificationSettings, Count, Epochs, NonNegative, Range, Rounds, require
-from workloads.training.footprint import BYTES_PER_LABEL, count_network, estimate_feature_classifier
-from workloads.traits import Footprint
+from workloads.settings import ClassificationSettings, Count, Epochs, NonNegative, Range, Rounds
+from workloads.tclsta.families import COLOURS as COLOURS  # noqa: PLC0414 (the folders import only the settings)
+from workloads.tclsta.families import FAMILIES
+from workloads.tclsta.families import HOG as HOG  # noqa: PLC0414
 
 Collaboration: TypeAlias = Literal["fixed", "global", "per-class", "co-attention", "both"]
 """How the scores of the streams are combined: with equal weights, with one learned weight, with a learned weight per
@@ -39,32 +36,12 @@ Neuron: TypeAlias = Literal["lif", "relu"]
 Features: TypeAlias = Literal["coarse", "fine"]
 """How a clip is described beside a backbone. `coarse` is the way of version 0.3."""
 
-HOG: Final = "hog"
-"""The value of the setting `backbone` that needs no weights."""
-_BACKBONE_SETTINGS = ("spikes", "start", "features", "fine_tune", "frozen_backbone")
-_SETTINGS_WITHOUT_FINE_TUNING = (
-    *("motion", "fit", "channels", "hidden", "carry_state", "leak", "weighted_pool", "temporal", "collaboration"),
-    *("schedule", "spatial_rounds", "temporal_rounds", "joint_rounds", "joint_lr_factor", "features"),
-)
-COLOURS: Final = 3
-"""With `fine_tune`, so many intervals of a clip are one image."""
-_MAX_INTERVALS = 36
-"""The size of the sums grows with the square of their number."""
-_SETTINGS_WITHOUT_BACKBONE = (
-    *("sensor", "cameras", "distractors", "shake", "noise", "drops", "cache", "train_clips", "test_clips", "colour"),
-    *("model", "streams", "width", "norm", "neuron", "event_threshold"),
-)
-_SETTINGS_WITHOUT_EVENTS = (
-    *("cameras", "distractors", "shake", "noise", "drops", "split", "motion", "cache", "train_clips", "test_clips"),
-    *("fit", "colour", "model", "width", "norm", "hidden", "event_threshold", "weighted_pool", "temporal"),
-    *("collaboration", "schedule", "spatial_rounds", "temporal_rounds", "joint_rounds", "joint_lr_factor"),
-)
-
 
 @dataclass(frozen=True, kw_only=True)
-class Settings(ClassificationSettings):
+class Settings(FamilySettings, ClassificationSettings):
     """Settings for `--set workload.KEY=VALUE`. The defaults are those of the preset `small`."""
 
+    families: ClassVar[Sequence[ModelFamily[Settings]]] = FAMILIES
     frozen_files: ClassVar[Mapping[str, FrozenFile]] = {
         "backbone": replace(FROZEN_FILES["backbone"], applies=lambda value: value not in ("", HOG)),
         "frozen_backbone": FrozenFile(
@@ -168,60 +145,6 @@ class Settings(ClassificationSettings):
     frozen_backbone: str = ""
     """With `fine_tune`: adds the frozen streams of the preset `pretrained`, on this backbone. They see appearance."""
 
-    def __post_init__(self) -> None:
-        super().__post_init__()
-        check_backbone_settings(self, _BACKBONE_SETTINGS, _SETTINGS_WITHOUT_BACKBONE)
-        if self.backbone:
-            require(
-                self.data in ("own", "ucf101", "hmdb51", "ucf50", "olympic"),
-                f"setting 'backbone' needs video files, but the data are {self.data!r}: use --data with your own "
-                "folders, or set workload.data to a published set of videos",
-            )
-            require(
-                self.fine_tune or self.motion != "events",
-                "setting 'backbone' needs optical flow: set workload.motion=dis",
-            )
-            require(
-                self.backbone != HOG or self.spikes == DEFAULT_SPIKES,
-                f"setting 'spikes' has no effect with workload.backbone={HOG}; remove it",
-            )
-        if self.fine_tune:
-            self._check_fine_tuning()
-        else:
-            require(
-                not self.frozen_backbone,
-                "setting 'frozen_backbone' has no effect without fine_tune; remove it, or use --preset fine-tuned",
-            )
-        if self.streams == "events":
-            require(
-                self.data in ("own", "nmnist", "dvs-gesture"),
-                f"the preset events needs event recordings, but the data are {self.data!r}: use --data with your own "
-                "folders, or set workload.data to nmnist or dvs-gesture",
-            )
-            for name in _SETTINGS_WITHOUT_EVENTS:
-                require(
-                    getattr(self, name) == getattr(Settings, name),
-                    f"setting {name!r} has no effect with workload.streams=events; remove it, or use --preset small",
-                )
-
-    def _check_fine_tuning(self) -> None:
-        require(self.backbone != HOG, f"setting 'backbone': {HOG} has no weights to fine-tune; use --preset pretrained")
-        for name in _SETTINGS_WITHOUT_FINE_TUNING:
-            require(
-                getattr(self, name) == getattr(Settings, name),
-                f"setting {name!r} has no effect with fine_tune; use --preset fine-tuned without it",
-            )
-        require(
-            self.frames % COLOURS == 0 and self.frames <= _MAX_INTERVALS,
-            f"setting 'frames': fine_tune needs a multiple of {COLOURS} up to {_MAX_INTERVALS}, got {self.frames}",
-        )
-        if self.frozen_backbone:
-            check_backbone_name(self, "frozen_backbone")
-            require(
-                self.start == "ridge",
-                "setting 'frozen_backbone': only sums set the frozen streams; remove workload.start=random",
-            )
-
     @property
     def frozen_streams(self) -> Settings:
         """The settings of the streams that `frozen_backbone` adds."""
@@ -230,49 +153,14 @@ class Settings(ClassificationSettings):
         return replace(preset, backbone=self.frozen_backbone, spikes=spikes)
 
     @property
-    def trusts_training(self) -> bool:
-        """See `WorkloadTraits`. On a frozen backbone, the rounds rarely improve the linear heads of the sums."""
-        return self.fine_tune
-
-    @property
     def takes(self) -> Layout:
-        """Workers may bring folders of event recordings and video clips, one folder per class."""
-        return Layout(("recordings",) if self.streams == "events" else ("recordings", "clips"))
+        """See `WorkloadTraits`."""
+        return self.family.takes
 
     @property
     def event_layers(self) -> tuple[Layer, ...]:
         """The layers of `streams=events` before the readout."""
         return Conv(self.channels, 5, 2), Pool(), Conv(2 * self.channels, 3, 2), Flatten()
-
-    def advise_on_files(self, paths: Sequence[Path]) -> str:
-        if self.backbone or not all(is_video(path) for path in paths):
-            return ""
-        return (
-            f"the network sees these videos at {self.size}x{self.size} pixels, and starts from random weights: "
-            "--workload tclsta --preset fused usually learns much more from them"
-        )
-
-    def estimate_footprint(self) -> Footprint:
-        if self.backbone:  # its layers are not known before its file is read
-            return estimate_feature_classifier(self.size, self.frames, digits=False)
-        if self.streams == "events":
-            features = self.frames * output_shape(self.event_layers, 2, self.size)[0]
-            return Footprint(18 * self.channels**2 + 2 * features, self.frames * self.channels * self.size**2 // 4)
-        width, alone = choose_width(self.model, self.channels, self.width), self.streams == "motion"
-        parameters, activations = count_network(self.model, width, self.size, head=alone)
-        if not alone:
-            squares = 4 * (self.temporal == "lstm") + 3 * (self.collaboration in ("co-attention", "both"))
-            parameters = 2 * (parameters + 9 * self.hidden + squares * self.hidden**2)
-            activations = 2 * (activations + self.hidden)
-        generated = self.data.startswith("actions")
-        data_bytes = BYTES_PER_LABEL * (self.train_clips + self.test_clips)
-        return Footprint(
-            parameters,
-            self.frames * activations,
-            generated * data_bytes,
-            generated * self.train_clips,
-            calibration_examples=48 if self.model == "conv3" else 4,
-        )
 
 
 def plan_frozen_backbone(settings: Settings) -> Recipe:

@@ -9,17 +9,18 @@ from __future__ import annotations
 
 from workloads.backbones import BackbonePlugin
 from workloads.base import Workload
+from workloads.family import READER_OF_FAMILY, TASK_OF_FAMILY
 from workloads.pretrained.settings import CLIP_WARNING
-from workloads.video_captioning.rules import CONFLICTS, WORKER_NEEDS
+from workloads.video_captioning.families import CONFLICTS, WORKER_NEEDS
 from workloads.video_captioning.settings import PRESETS, Settings, fit_sizes
 
 WORKLOAD: Workload[Settings] = BackbonePlugin(
     "video-captioning",
     "captions of clips, from trajectories of their objects; moving digits or folders of clips",
     PRESETS,
-    "workloads.video_captioning.task:create_task",
+    TASK_OF_FAMILY,
     fit_sizes,
-    file_reader="workloads.video_captioning.datasets:FrameSampler.from_settings",
+    file_reader=READER_OF_FAMILY,
     descriptions={
         "small": "A small network, trained from random weights. For generated videos of moving digits.",
         "tiny": "For a quick test. It takes seconds, and learns little.",

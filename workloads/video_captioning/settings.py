@@ -4,20 +4,19 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
-from pathlib import Path
 from types import MappingProxyType
 from typing import TYPE_CHECKING, Annotated, ClassVar, Literal, TypeAlias
 
 from neuro_engine.models import BackboneSpec
 from neuro_engine.models.pretrained import CLIP_BACKBONE, DEFAULT_SPIKES, MAX_SPIKES
-from workloads.backbones import choose_video_channels, choose_width
+from workloads.backbones import choose_video_channels
 from workloads.data.fit import Fit
+from workloads.family import FamilySettings, ModelFamily
 from workloads.own_data import Layout as OwnLayout
 from workloads.pretrained.frozen import FrozenFile
-from workloads.pretrained.settings import FROZEN_FILES, TEXT_TOWER_FILE, VIDEO_BACKBONE, check_backbone_settings
-from workloads.settings import Count, DatasetSettings, Epochs, NonNegative, Range, Rounds, require
-from workloads.training.footprint import BYTES_PER_LABEL, count_network, estimate_feature_classifier
-from workloads.traits import Footprint
+from workloads.pretrained.settings import FROZEN_FILES, TEXT_TOWER_FILE, VIDEO_BACKBONE
+from workloads.settings import Count, DatasetSettings, Epochs, NonNegative, Range, Rounds
+from workloads.video_captioning.families import FAMILIES
 
 if TYPE_CHECKING:
     from workloads.video_captioning.layout import Layout
@@ -33,16 +32,13 @@ _READINGS: Mapping[str, tuple[Reading, ...]] = {
     "forward-twice": ("forward", "forward"),
 }
 _MIN_THINNED_FRAMES, _MIN_THINNED_EMBEDDED_FRAMES = 8, 4
-_BACKBONE_SETTINGS = ("spikes", "vocabulary_size", "vlad", "attend", "word_prior", "text_tower")
-_SETTINGS_WITHOUT_BACKBONE = (
-    *("digits", "colour", "seen", "crop", "regions", "model", "width", "norm", "carry_state", "leak", "embedding"),
-)
 
 
 @dataclass(frozen=True, kw_only=True)
-class Settings(DatasetSettings):
+class Settings(FamilySettings, DatasetSettings):
     """Settings for `--set workload.KEY=VALUE`. The defaults are those of the preset `small`."""
 
+    families: ClassVar[Sequence[ModelFamily[Settings]]] = FAMILIES
     takes: ClassVar[OwnLayout] = OwnLayout(("clips",), by_class=False, captioned=True)
     """Workers may have clips of their own, in any folders, with captions in `captions.csv`."""
     frozen_files: ClassVar[Mapping[str, FrozenFile]] = {**FROZEN_FILES, "text_tower": TEXT_TOWER_FILE}
@@ -154,26 +150,6 @@ class Settings(DatasetSettings):
     """With CLIP as the `backbone`: the same name or file. The decoders then read CLIP's embedding of a clip, and also
     learn from those of its captions, which must be English. Only training needs the text tower."""
 
-    def __post_init__(self) -> None:
-        super().__post_init__()
-        check_backbone_settings(self, _BACKBONE_SETTINGS, _SETTINGS_WITHOUT_BACKBONE)
-        require(
-            not (self.backbone and self.data == "moving"),
-            "setting 'backbone' is for real videos, not for moving digits; use --preset pretrained with --data",
-        )
-        require(
-            not (self.backbone and self.augment),
-            "setting 'augment': a backbone sees each clip only once, so it cannot be varied; use --preset pretrained",
-        )
-        require(
-            not (self.sums_words and self.vocabulary_sha256),
-            "setting 'vocabulary_sha256' checks the file of workload.vocabulary; set that too, or remove it",
-        )
-        require(
-            not (self.backbone and self.partition == "own" and self.data != "own" and not self.vocabulary),
-            "setting 'partition': with 'own', all folders need one vocabulary; set workload.vocabulary, or use --data",
-        )
-
     @property
     def trained_frames(self) -> int:
         """With a `backbone`: the frames of a clip in a training step. They are every second one, if there are many."""
@@ -195,11 +171,6 @@ class Settings(DatasetSettings):
         """3 if the network sees RGB, and else 1."""
         return 3 if self.backbone else choose_video_channels(self.model, colour=self.colour)
 
-    def advise_on_files(self, _paths: Sequence[Path]) -> str:
-        if self.backbone or self.vocabulary:
-            return ""
-        return "without workload.vocabulary, the model has only the words of the moving digits: use --preset pretrained"
-
     @property
     def layout(self) -> Layout:
         """The layout of a batch. Imports torch."""
@@ -209,28 +180,6 @@ class Settings(DatasetSettings):
         return Layout(
             len(self.directions), self.seen, objects, self.crop, self.captions, self.max_words, self.image_channels
         )
-
-    def estimate_footprint(self) -> Footprint:
-        if self.backbone:  # its layers are not known before its file is read
-            frozen = estimate_feature_classifier(self.size, self.frames, digits=False)
-            per_word = len(self.directions) * (self.vocabulary_size + self.frames * self.objects * self.attention)
-            parameters = len(self.directions) * self.hidden * (2 * self.vocabulary_size + 10 * self.hidden)
-            return replace(frozen, parameters=parameters, activations=self.captions * self.max_words * per_word)
-        width, objects = choose_width(self.model, self.channels, self.width), (self.order != "frames") * self.objects
-        backbone, per_frame = count_network(self.model, width, self.seen, head=False)
-        per_frame += objects * count_network(self.model, width, self.crop, head=False)[1]
-        vlad, branches = self.descriptors * self.centres, len(self.directions)
-        decoder = self.hidden * (2 * vlad + 5 * self.hidden + 6 * self.attention + 3 * self.embedding)
-        words = self.captions * self.max_words
-        activations = self.frames * (branches * (per_frame + vlad + self.hidden + self.attention) + words)
-        generated = self.data == "moving"
-        data_bytes = (
-            4 * self.frames * self.size**2
-            + 4 * self.beam * (self.frames * self.hidden + 2 * self.max_words)
-            + generated * BYTES_PER_LABEL * (self.train_clips + self.validation_clips + self.test_clips)
-        )
-        examples = generated * self.train_clips
-        return Footprint(backbone + branches * decoder, activations, data_bytes, examples, min(48, self.train_clips))
 
 
 def fit_sizes(settings: Settings, spec: BackboneSpec) -> dict[str, int]:

@@ -18,6 +18,7 @@ from workloads.backbones import blame_setting
 from workloads.base import Batch
 from workloads.data.captions import Words, join_words
 from workloads.data.videos import FrameFormat, VideoWindow
+from workloads.family import create_task
 from workloads.own_data import KINDS, OwnData
 from workloads.prediction import FileAnswer, WindowAnswer, WindowCaption
 from workloads.prediction.capture import capture_file
@@ -42,8 +43,6 @@ from workloads.video_captioning.evaluation import compare_with_constant
 from workloads.video_captioning.host_macs import count_host_macs
 from workloads.video_captioning.inference import CaptionResult, CaptionWriter, load_clip
 from workloads.video_captioning.model import Captioner, build
-from workloads.video_captioning.pretrained.embedding_task import EmbeddingCaptioning
-from workloads.video_captioning.pretrained.task import PretrainedCaptioning
 from workloads.video_captioning.settings import Settings
 from workloads.video_captioning.streams import build_branch_inputs
 from workloads.video_captioning.text.vocabulary import SPECIALS
@@ -189,10 +188,3 @@ class VideoCaptioning(CaptioningTask[Captioner]):
         if dataset not in self._batches:
             self._batches[dataset] = list(self.test_batches(dataset))
         return self._batches[dataset]
-
-
-def create_task(settings: Settings, seed: int) -> CaptioningTask[Any]:
-    """The task with CLIP's embeddings, with a pretrained backbone alone, or with neither."""
-    if settings.text_tower:
-        return EmbeddingCaptioning(settings, seed)
-    return PretrainedCaptioning(settings, seed) if settings.backbone else VideoCaptioning(settings, seed)

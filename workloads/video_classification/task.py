@@ -17,11 +17,11 @@ from workloads.data.synthetic.moving_actions import CLASSES, MovingActions, Spli
 from workloads.data.transforms import as_tensor
 from workloads.data.videos import ENDINGS, FrameFormat, VideoWindow
 from workloads.dataset_task import ClassificationTask
+from workloads.family import create_task as create_tclsta
 from workloads.own_data import Array, OwnData
 from workloads.prediction import FileInput, TensorInput, WindowInput, put_time_first
 from workloads.samples import Sample
 from workloads.task import AnyTask
-from workloads.tclsta.motion_only.task import create_task as create_tclsta
 from workloads.tclsta.settings import Settings as TclstaSettings
 from workloads.video_classification.settings import Settings
 

@@ -28,7 +28,7 @@ from neurofed.cli.options import json_option, out_option
 from neurofed.errors import ConfigError, DataError
 
 if TYPE_CHECKING:
-    from workloads.interpolation.solver import Progress
+    from workloads.progress import Progress
 
 _PROGRESS_LINE_S = 10.0
 _FILE_TYPE = click.Path(dir_okay=False, path_type=Path)

@@ -20,12 +20,12 @@ from neurofed import metrics
 from neurofed.errors import ConfigError
 from neurofed.scoring.evaluation import Comparison
 from workloads.data.private.photos import PhotoReader
-from workloads.interpolation.solver import Progress, ignore_progress
 from workloads.own_data import KINDS, OwnData
 from workloads.prediction import FileAnswer
 from workloads.prediction.capture import capture_file
 from workloads.prediction.restoration import Restoration, compare_with_bicubic
 from workloads.prediction.scan import FileScan
+from workloads.progress import Progress, ignore_progress
 from workloads.samples import Sample
 from workloads.settings import data_folder, require
 from workloads.super_resolution.common.inference import (
@@ -33,9 +33,9 @@ from workloads.super_resolution.common.inference import (
     build_file_upscaler,
     upscale_file,
 )
+from workloads.super_resolution.common.losses import report_pixel_error
 from workloads.super_resolution.common.muon import Muon
 from workloads.super_resolution.common.plots import plot_comparison
-from workloads.super_resolution.distilled.losses import report_pixel_error
 from workloads.super_resolution.photos.datasets import EvaluationPair, PatchSource, PrivatePatches, SharedPatches
 from workloads.super_resolution.photos.images import Image
 from workloads.super_resolution.photos.latent import BLOCK
@@ -144,8 +144,11 @@ class UpscalingTask(BaseTask[Settings, M]):
 
     def _load_upscaler(self, arrays: Mapping[str, npt.NDArray[Any]]) -> FileUpscaler:
         model = self.load_model(arrays)
-        suits_onnx = self.settings.integer_spikes or self.settings.upsampler == "bicubic"
-        return build_file_upscaler(self.enlarger(model), model if suits_onnx else None)
+        return build_file_upscaler(self.enlarger(model), model if self._suits_onnx() else None)
+
+    def _suits_onnx(self) -> bool:
+        """Whether an ONNX graph can compute all that `enlarger` does."""
+        return True
 
     def upscale(self, arrays: Mapping[str, npt.NDArray[Any]], source: Path, target: Path) -> tuple[int, int]:
         """Enlarge an image file with trained weights. Result and errors are as in `upscale_file` and `load_model`."""

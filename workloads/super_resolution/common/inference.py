@@ -22,7 +22,7 @@ from torch import Tensor
 
 from neurofed.system.memory import reserve_memory
 from workloads.data import image_files
-from workloads.interpolation.solver import Progress, ignore_progress
+from workloads.progress import Progress, ignore_progress
 from workloads.super_resolution.photos.images import Image
 from workloads.super_resolution.photos.latent import BLOCK, CHANNELS, extract_detail, local_contrast, to_image
 from workloads.super_resolution.photos.resize import resize, to_bytes

@@ -10,15 +10,10 @@ from typing import Literal
 
 from neurofed.errors import ConfigError
 from neurofed.storage.folders import expand_home
+from workloads.super_resolution.settings import FAST_NETWORKS, IMDN, PHOTOS, STUDENTS
 
-PHOTOS = "shipped:photos"
-"""The teacher, and the student that learned from it on clean images. They stand wherever a path is expected."""
-STUDENTS = {2: "shipped:x2", 4: "shipped:x4"}
-"""The students with single spikes for clean and degraded images, by factor."""
-FAST_NETWORKS = {2: "shipped:fast-x2", 4: "shipped:fast-x4"}
-"""The networks with integer spikes that `neurofed upscale` uses by default, by factor."""
-IMDN = "imdn"
-"""The published weights of IMDN. They are not shipped, but downloaded."""
+__all__ = ["FAST_NETWORKS", "IMDN", "PHOTOS", "STUDENTS", "WEIGHTS_FOLDER", "resolve_path"]
+
 WEIGHTS_FOLDER = Path(__file__).parents[1]
 _PREFIX = "shipped:"
 _FILES = {

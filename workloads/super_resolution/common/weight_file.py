@@ -13,12 +13,14 @@ from collections.abc import Mapping
 from pathlib import Path
 
 import torch
-from safetensors import safe_open
+from safetensors import SafetensorError, safe_open
 from safetensors.torch import save
 from torch import Tensor
 
 from neurofed.storage.files import write_atomically
 
+FAST_HEADER_KEY = "fast-network"
+"""The entry of the header that marks a network with integer spikes."""
 _SHAPES = "packed-shapes"
 
 
@@ -53,6 +55,15 @@ def read_weights(path: Path) -> tuple[dict[str, Tensor], dict[str, str]]:
         return {name: part.view(shape) for (name, shape), part in zip(shapes.items(), parts, strict=True)}, header
     except (zlib.error, RuntimeError, KeyError, TypeError) as error:
         raise ValueError(f"its packed weights are damaged: {error}") from None
+
+
+def is_fast_network(path: Path) -> bool:
+    """Whether `save_fast_network` wrote this file."""
+    try:
+        with safe_open(path, framework="pt") as file:
+            return FAST_HEADER_KEY in (file.metadata() or {})
+    except (SafetensorError, OSError):
+        return False
 
 
 def _to_tensor(data: bytes) -> Tensor:

@@ -14,9 +14,8 @@ import torch
 from torch import Tensor, nn
 
 from workloads.super_resolution.distilled.diffusion import DiffusionProcess
+from workloads.super_resolution.photos.latent import RESIDUAL_VARIANCE
 
-RESIDUAL_VARIANCE = 0.01
-"""v, the variance of x0 - y in the latent. The value is close to that of photos at a factor of 4."""
 _LONGEST_PERIOD = 1e4
 _TIME_SCALE = 100.0
 _MIN_LOG_NOISE_TO_SIGNAL, _MAX_LOG_NOISE_TO_SIGNAL = -6.0, 3.0

@@ -16,16 +16,16 @@ from torch import Tensor
 from torch.func import functional_call
 
 from workloads.settings import Range
-from workloads.super_resolution.distilled.denoiser import RESIDUAL_VARIANCE, Teacher
+from workloads.super_resolution.common.losses import ERROR_FLOOR
+from workloads.super_resolution.common.losses import luma_psnr_loss as luma_psnr_loss  # noqa: PLC0414
+from workloads.super_resolution.common.losses import measure_luma_errors as measure_luma_errors  # noqa: PLC0414
+from workloads.super_resolution.distilled.denoiser import Teacher
 from workloads.super_resolution.distilled.diffusion import DiffusionProcess, Predictor
 from workloads.super_resolution.distilled.discriminator import Discriminator
+from workloads.super_resolution.photos.latent import RESIDUAL_VARIANCE
 
 Reference: TypeAlias = Literal["teacher", "student"]
 """What score distillation compares phi(q(z)) with: phi(q(z')) as in TAD-SR, or z as in plain score distillation."""
-_LUMA, _LUMA_SHARE = (0.299, 0.587, 0.114), 0.75
-"""The eye sees errors of luma far better than those of colour."""
-_ERROR_FLOOR = 0.01
-"""In units of v. A blank patch has almost no error, and would have an unbounded weight in `psnr_loss`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -79,29 +79,7 @@ def regression_loss(z: Tensor, target: Tensor) -> Tensor:
 
 def psnr_loss(z: Tensor, target: Tensor) -> Tensor:
     """Falls as the patches' mean PSNR rises. In a squared error, the grain of a few patches outweighs all others."""
-    return torch.log1p((z - target).square().mean((1, 2, 3)) / (_ERROR_FLOOR * RESIDUAL_VARIANCE)).mean()
-
-
-def measure_luma_errors(z: Tensor, target: Tensor) -> Tensor:
-    """The mean squared error of each patch in units of v, in which luma counts most."""
-    error = (z - target).unflatten(1, (3, -1)).flatten(2)
-    luma = (error * torch.tensor(_LUMA).to(error)[:, None]).sum(1)
-    mixed: Tensor = error.square().mean((1, 2)).lerp(luma.square().mean(1), _LUMA_SHARE) / RESIDUAL_VARIANCE
-    return mixed
-
-
-def luma_psnr_loss(z: Tensor, target: Tensor) -> Tensor:
-    """As `psnr_loss`, of `measure_luma_errors`."""
-    return torch.log1p(measure_luma_errors(z, target) / _ERROR_FLOOR).mean()
-
-
-def report_pixel_error(objective: Tensor, z: Tensor, target: Tensor) -> Tensor:
-    """A loss with the gradient of `objective`, whose value is the mean squared error of the pixels, with white at 1.
-
-    The objectives are logarithms or sums of terms, whose values cannot be compared with an error on test images.
-    """
-    error = F.mse_loss(z.detach().float().clamp(-1, 1) / 2, target.float() / 2)
-    return objective - objective.detach() + error
+    return torch.log1p((z - target).square().mean((1, 2, 3)) / (ERROR_FLOOR * RESIDUAL_VARIANCE)).mean()
 
 
 def score_distillation_loss(

@@ -23,9 +23,8 @@ from neuro_engine.neuron import LIF
 from neuro_engine.precision import FP32
 from neuro_engine.surrogate import triangle
 from neuro_engine.synapse import ConvSynapse
-from workloads.super_resolution.distilled.denoiser import RESIDUAL_VARIANCE
 from workloads.super_resolution.distilled.discriminator import Discriminator
-from workloads.super_resolution.photos.latent import CHANNELS
+from workloads.super_resolution.photos.latent import CHANNELS, RESIDUAL_VARIANCE
 
 _TRUNK_STD, _BRANCH_STD = 0.6, 0.2
 """Standard deviation to which calibration sets currents: those that neurons get alone, and those added to a skip."""

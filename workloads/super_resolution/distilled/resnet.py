@@ -12,9 +12,9 @@ import torch
 import torch.nn.functional as F
 from torch import Tensor, nn
 
-from workloads.super_resolution.distilled.denoiser import RESIDUAL_VARIANCE, Teacher, modulate, signal_noise_variances
+from workloads.super_resolution.distilled.denoiser import Teacher, modulate, signal_noise_variances
 from workloads.super_resolution.distilled.diffusion import DiffusionProcess
-from workloads.super_resolution.photos.latent import CHANNELS, extract_detail
+from workloads.super_resolution.photos.latent import CHANNELS, RESIDUAL_VARIANCE, extract_detail
 
 
 class _ResidualBlock(nn.Module):

@@ -15,8 +15,9 @@ from torch import Tensor
 from neuro_engine.regularisation import rate_penalty
 from neurofed import metrics
 from workloads.base import Batch
-from workloads.interpolation.solver import Progress, ignore_progress
+from workloads.family import create_task as create_task  # noqa: PLC0414 (a released path)
 from workloads.prediction import FileAnswer
+from workloads.progress import Progress, ignore_progress
 from workloads.settings import require
 from workloads.super_resolution.common.base_task import GAIN as GAIN  # noqa: PLC0414 (a released path)
 from workloads.super_resolution.common.base_task import PSNR as PSNR  # noqa: PLC0414 (a released path)
@@ -28,6 +29,8 @@ from workloads.super_resolution.common.inference import (
     suppress_grain,
 )
 from workloads.super_resolution.common.pretrained import STUDENTS, resolve_path
+from workloads.super_resolution.common.weight_file import is_fast_network
+from workloads.super_resolution.distilled.datasets import TeacherTargets
 from workloads.super_resolution.distilled.denoiser import Teacher
 from workloads.super_resolution.distilled.discriminator import ADAM_BETAS, Discriminator
 from workloads.super_resolution.distilled.distillation import multi_step_enlarger
@@ -35,24 +38,16 @@ from workloads.super_resolution.distilled.losses import DistillationTargets, Los
 from workloads.super_resolution.distilled.model import Student, student_input
 from workloads.super_resolution.distilled.photo_student import PhotoStudent, add_band_weights, load_student
 from workloads.super_resolution.distilled.teacher import load_teacher
-from workloads.super_resolution.integer.fast import is_fast_network
-from workloads.super_resolution.integer.task import IntegerSuperResolution
 from workloads.super_resolution.photos.images import generate_leaves
 from workloads.super_resolution.photos.latent import BLOCK
 from workloads.super_resolution.photos.patches import make_latent_pairs, random_crops
 from workloads.super_resolution.photos.upsampling import UPSAMPLERS, Upsampler
-from workloads.super_resolution.settings import Settings
 from workloads.task import Loss, RoundContext, Upscaler, adapt_upscale
 
 # Each stream of random numbers has a number of its own after the seed, so that no two streams are the same.
 _CALIBRATION_STREAM, _LOSS_STREAM = 421, 423
 _CALIBRATION_LEAF, _CALIBRATION_PATCHES, _CALIBRATION_SIZE = 20_000, 16, 64
 _ENTRY = "layers.unet.entry.weight"
-
-
-def create_task(settings: Settings, seed: int) -> SuperResolution | IntegerSuperResolution:
-    """The task for the kind of network in the settings."""
-    return IntegerSuperResolution(settings, seed) if settings.integer_spikes else SuperResolution(settings, seed)
 
 
 class SuperResolution(UpscalingTask[Student]):
@@ -63,11 +58,20 @@ class SuperResolution(UpscalingTask[Student]):
         """The frozen teacher. It is not part of the model."""
         return load_teacher(resolve_path(self.settings.teacher, "teacher") if self.settings.teacher else None)
 
+    @cached_property
+    def _targets(self) -> TeacherTargets:
+        return TeacherTargets(self.settings, self.seed, self.teacher)
+
     def create_model(self) -> Student:
         """The student, with the layers for hints and the discriminator if their losses have a weight."""
-        s, channels = self.settings, self.teacher.feature_channels
-        hints = (channels[0], channels[2]) if s.hints else None
-        student = PhotoStudent(s.width, s.blocks, s.steps, s.bands) if s.blocks else Student(s.width, None, hints)
+        s = self.settings
+        channels = self.teacher.feature_channels
+        student: Student
+        if s.blocks:
+            student = PhotoStudent(s.width, s.blocks, s.steps, s.bands)
+        else:
+            hint_channels = (channels[0], channels[2]) if s.hints else None
+            student = Student(s.width, None, hint_channels)
         if s.adversarial:
             student.discriminator = Discriminator(channels, s.time_aware)
         return student
@@ -91,13 +95,13 @@ class SuperResolution(UpscalingTask[Student]):
 
     def upgrade_weights(self, weights: Mapping[str, Any]) -> Mapping[str, Any]:
         """See `BaseTask`. A student without `bands` gets inputs for them."""
-        if not self.settings.bands or _ENTRY not in weights:
+        if not (self.settings.blocks and self.settings.bands) or _ENTRY not in weights:
             return weights
         return {**weights, _ENTRY: add_band_weights(torch.tensor(weights[_ENTRY])).numpy()}
 
     def epoch_batches(self, context: RoundContext, epoch: int) -> Iterator[Batch]:
         """Batches whose targets are (B, 4, 48, h, w): the teacher's result, the original, y and x_T."""
-        for targets, y in self._patches.iter_batches(context, epoch, self.teacher):
+        for targets, y in self._targets.iter_batches(self._patches, context, epoch):
             stacked = torch.stack([targets.teacher, targets.truth, targets.y, targets.start], dim=1)
             yield Batch(student_input(self._recover_noise(targets), y, self.settings.steps), stacked)
 
@@ -169,6 +173,9 @@ class SuperResolution(UpscalingTask[Student]):
 
     def _get_originals(self, targets: Tensor) -> Tensor:
         return DistillationTargets(*targets.unbind(1)).truth
+
+    def _suits_onnx(self) -> bool:
+        return self.settings.upsampler == "bicubic"
 
     def _wrap_student(self, model: Student) -> Enlarge:
         return lambda noise, y: model(student_input(noise, y, self.settings.steps))

@@ -13,13 +13,14 @@ from pathlib import Path
 from typing import Any
 
 import torch
-from safetensors import SafetensorError, safe_open
+from safetensors import SafetensorError
 from torch import Tensor, nn
 
 from neurofed.errors import ConfigError, DataError
 from workloads.super_resolution.common.bands import BANDS, measure_pixel_bands
 from workloads.super_resolution.common.pretrained import STUDENTS
-from workloads.super_resolution.common.weight_file import read_weights, write_weights
+from workloads.super_resolution.common.weight_file import FAST_HEADER_KEY, read_weights, write_weights
+from workloads.super_resolution.common.weight_file import is_fast_network as is_fast_network  # noqa: PLC0414
 from workloads.super_resolution.integer.graph import INPUT, Channels, ConvGraph, ConvNode, GraphConv
 from workloads.super_resolution.integer.model import IntegerUpscaler, enlarge_bicubically
 from workloads.super_resolution.photos.latent import local_contrast, local_mean
@@ -35,7 +36,6 @@ _INNER_SPIKES, _TRUNK_SPIKES = 63, 255
 _INNER_GAIN, _TRUNK_GAIN, _OUTPUT_GAIN = 8.0, 24.0, 0.25
 """The spikes, or the current, that an activation of 1 stands for."""
 _TILE = 256
-_HEADER_KEY = "fast-network"
 _HOST_REACH = 7
 """How many pixels far the host's filters see."""
 
@@ -102,17 +102,8 @@ def _build_graph(width: int, blocks: int, scale: int) -> ConvGraph:
 
 def save_fast_network(path: Path, network: FastUpscaler, metadata: Mapping[str, Any]) -> None:
     """Write a network with binary16 weights. Raises `StorageError` if it cannot be written."""
-    header = {_HEADER_KEY: json.dumps(network.shape), "about": json.dumps(dict(metadata))}
+    header = {FAST_HEADER_KEY: json.dumps(network.shape), "about": json.dumps(dict(metadata))}
     write_weights(path, network.graph.state_dict(), header, packed=False)
-
-
-def is_fast_network(path: Path) -> bool:
-    """Whether `save_fast_network` wrote this file."""
-    try:
-        with safe_open(path, framework="pt") as file:
-            return _HEADER_KEY in (file.metadata() or {})
-    except (SafetensorError, OSError):
-        return False
 
 
 def load_fast_network(path: Path) -> FastUpscaler:
@@ -121,7 +112,7 @@ def load_fast_network(path: Path) -> FastUpscaler:
         raise ConfigError(f"the student's file {path} does not exist")
     try:
         weights, header = read_weights(path)
-        shape = json.loads(header[_HEADER_KEY])
+        shape = json.loads(header[FAST_HEADER_KEY])
         fits = shape["width"] == len(weights["entry.bias"]) and f"block{shape['blocks']}b.bias" in weights
         if not fits or shape["scale"] not in STUDENTS or not all(x.isfinite().all() for x in weights.values()):
             raise ValueError

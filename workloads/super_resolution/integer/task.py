@@ -10,11 +10,11 @@ import torch
 
 from neurofed import metrics
 from workloads.base import Batch
-from workloads.interpolation.solver import Progress, ignore_progress
+from workloads.progress import Progress, ignore_progress
 from workloads.super_resolution.common.base_task import UpscalingTask
 from workloads.super_resolution.common.inference import PixelEnlarger
+from workloads.super_resolution.common.losses import luma_psnr_loss
 from workloads.super_resolution.common.pretrained import FAST_NETWORKS, resolve_path
-from workloads.super_resolution.distilled.losses import luma_psnr_loss
 from workloads.super_resolution.integer.fast import FastUpscaler, load_fast_network
 from workloads.super_resolution.integer.model import IntegerUpscaler
 from workloads.super_resolution.integer.source import open_backbone
@@ -33,7 +33,7 @@ class IntegerSuperResolution(UpscalingTask[IntegerUpscaler]):
 
     def calibrate(self, model: IntegerUpscaler) -> None:
         """Load the setting `student`. Without one, a fast network starts as bicubic interpolation."""
-        if self.settings.student and not self.settings.backbone:
+        if not self.settings.backbone and self.settings.student:
             start = load_fast_network(resolve_path(self.settings.student, "student"))
             self._check_student(start.shape, ("width", "blocks"))
             model.load_state_dict(start.state_dict())

@@ -9,8 +9,6 @@ from functools import cached_property
 from itertools import islice
 
 import numpy as np
-import torch
-from torch import Tensor
 
 from neurofed.errors import DataError
 from workloads.data.dataset import Indices
@@ -19,13 +17,10 @@ from workloads.data.private.photos import PhotoReader
 from workloads.notices import warn_once
 from workloads.own_data import Example, OwnData
 from workloads.settings import data_folder, require
-from workloads.super_resolution.distilled.denoiser import Teacher
-from workloads.super_resolution.distilled.distillation import load_targets, make_targets
-from workloads.super_resolution.distilled.losses import DistillationTargets
 from workloads.super_resolution.photos import images
 from workloads.super_resolution.photos.degradation import MILD, REAL_ESRGAN, degrade_mildly, draw_worker_pipeline
 from workloads.super_resolution.photos.images import Image, Split
-from workloads.super_resolution.photos.latent import BLOCK, to_latent
+from workloads.super_resolution.photos.latent import BLOCK
 from workloads.super_resolution.photos.pairs import (
     PAIR_READER,
     ImagePair,
@@ -41,12 +36,11 @@ from workloads.super_resolution.photos.patches import (
     random_resized_crop,
 )
 from workloads.super_resolution.photos.quality import MIN_TEST_SIDE, check_test_image
-from workloads.super_resolution.photos.upsampling import UPSAMPLERS, upsample_to_latent
 from workloads.super_resolution.settings import Settings
 from workloads.task import RoundContext
 
 # Each stream of random numbers has a number of its own after the seed, so that no two streams are the same.
-_CROP_STREAM, _DEGRADATION_STREAM, _NOISE_STREAM, _PARTITION_STREAM = 411, 412, 413, 414
+_CROP_STREAM, _DEGRADATION_STREAM, _PARTITION_STREAM = 411, 412, 414
 _TEST_STREAM, _PRIVATE_STREAM, _ORDER_STREAM = 415, 416, 422
 _PYRAMID_LEVELS = 3
 _LEAF_SIZE, _TEST_LEAVES, _FIRST_TEST_LEAF = 160, 4, 10_000
@@ -54,9 +48,6 @@ _MIN_TEST_STD = 1.0
 """In grey levels. An image of one colour is enlarged without error and has no PSNR."""
 _JPEG_SHARE = 0.25
 """Share of the training patches that `some-jpeg` degrades."""
-
-TrainingPairs = tuple[DistillationTargets, Tensor]
-"""Patches with their targets, and the student's y. The original stands for a teacher's result that no loss uses."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -69,12 +60,11 @@ class EvaluationPair:
 
 
 class PatchSource(ABC):
-    """The examples of a task. The seed decides patches, degradation and noise."""
-
-    _find_targets = staticmethod(make_targets)
+    """The examples of a task. The seed decides the patches and their degradation."""
 
     def __init__(self, settings: Settings, seed: int) -> None:
-        self._settings, self._seed = settings, seed
+        self._settings = settings
+        self._seed = seed
         self._patch_side = _round_patch_side(settings)
 
     @abstractmethod
@@ -82,29 +72,13 @@ class PatchSource(ABC):
         """Number of patches in each partition. Raises `ConfigError` if there are too few images or patches."""
 
     @abstractmethod
-    def iter_batches(self, context: RoundContext, epoch: int, teacher: Teacher) -> Iterator[TrainingPairs]:
-        """One epoch of a partition."""
-
-    @abstractmethod
     def iter_patches(self, context: RoundContext, epoch: int) -> Iterator[ImagePair]:
-        """As `iter_batches`, for a network without a teacher."""
+        """The batches of one epoch of a partition."""
 
     @property
     @abstractmethod
     def test(self) -> tuple[EvaluationPair, ...]:
         """The test images."""
-
-    def _add_targets(self, pairs: ImagePair, noise_seed: int, teacher: Teacher) -> TrainingPairs:
-        """The examples for stacks of patches. `noise_seed` is that of x_T."""
-        kind = self._settings.upsampler
-        patches, low_images = pairs
-        y = upsample_to_latent(low_images)  # the teacher was trained with bicubic images only
-        student_y = y if kind == "bicubic" else upsample_to_latent(low_images, UPSAMPLERS[kind])
-        truth = to_latent(patches)
-        if self._settings.needs_teacher_result:
-            return self._find_targets(teacher, truth, y, noise_seed), student_y
-        noise = torch.randn(y.shape, generator=torch.Generator().manual_seed(noise_seed))
-        return DistillationTargets(truth, truth, y, teacher.process.start(y, noise)), student_y
 
     def _cut_plain_patch(self, image: Image, rng: np.random.Generator) -> Image:
         """A random patch in the image's own scale and orientation. A smaller image is mirrored beyond its border."""
@@ -133,41 +107,21 @@ class PatchSource(ABC):
 
 
 class SharedPatches(PatchSource):
-    """Patches of images that all machines have. If the teacher enlarges them, they are the same in every epoch."""
-
-    _find_targets = staticmethod(load_targets)
-
-    def __init__(self, settings: Settings, seed: int) -> None:
-        super().__init__(settings, seed)
-        self._partitions: dict[tuple[int, int], TrainingPairs] = {}
+    """Patches of images that all machines have."""
 
     def partition_sizes(self, partitions: int) -> list[int]:
         return [len(indices) for indices in self._partition_indices(partitions)]
 
-    def iter_batches(self, context: RoundContext, epoch: int, teacher: Teacher) -> Iterator[TrainingPairs]:
-        if self._settings.needs_teacher_result:
-            targets, y = self.load_partition(context.partition, context.partitions, teacher)
-        else:
-            targets, y = self._make_partition(
-                context.partition, context.partitions, teacher, context.round_number, epoch
-            )
-        order = context.rng(_ORDER_STREAM, epoch).permutation(len(y))
-        for indices in torch.from_numpy(order).split(self._settings.batch_size):
-            yield targets.select(indices), y[indices]
-
     def iter_patches(self, context: RoundContext, epoch: int) -> Iterator[ImagePair]:
-        originals, lows = self._cut_partition(context.partition, context.partitions, context.round_number, epoch)
-        order = context.rng(_ORDER_STREAM, epoch).permutation(len(lows))
-        for start in range(0, len(order), self._settings.batch_size):
-            indices = order[start : start + self._settings.batch_size]
+        originals, lows = self.cut_partition(context.partition, context.partitions, context.round_number, epoch)
+        for indices in self.draw_batches(context, epoch, len(lows)):
             yield ImagePair(originals[indices], lows[indices])
 
-    def load_partition(self, partition: int, partitions: int, teacher: Teacher) -> TrainingPairs:
-        """All examples of a partition. They are made once and kept."""
-        key = partition, partitions
-        if key not in self._partitions:
-            self._partitions[key] = self._make_partition(*key, teacher)
-        return self._partitions[key]
+    def draw_batches(self, context: RoundContext, epoch: int, patches: int) -> Iterator[Indices]:
+        """The indices of each batch of an epoch over so many patches."""
+        order = context.rng(_ORDER_STREAM, epoch).permutation(patches)
+        for start in range(0, patches, self._settings.batch_size):
+            yield order[start : start + self._settings.batch_size]
 
     @cached_property
     def test(self) -> tuple[EvaluationPair, ...]:
@@ -207,13 +161,8 @@ class SharedPatches(PatchSource):
         parts = [np.sort(part) for part in np.array_split(order, partitions)]
         return parts if iid else [(part[:, None] * per_image + np.arange(per_image)).ravel() for part in parts]
 
-    def _make_partition(self, partition: int, partitions: int, teacher: Teacher, *draw: int) -> TrainingPairs:
-        noise_key = [self._seed, _NOISE_STREAM, partition, partitions, *draw]
-        noise_seed = np.random.SeedSequence(noise_key).generate_state(1)[0]
-        return self._add_targets(self._cut_partition(partition, partitions, *draw), int(noise_seed), teacher)
-
-    def _cut_partition(self, partition: int, partitions: int, *draw: int) -> ImagePair:
-        """The numbers `draw` choose other patches."""
+    def cut_partition(self, partition: int, partitions: int, *draw: int) -> ImagePair:
+        """All patches of a partition. The numbers `draw` choose other ones."""
         per_image, size = self._settings.patches, self._patch_side
         image_indices, crop_indices = np.divmod(self._partition_indices(partitions)[partition], per_image)
         patches = []
@@ -256,12 +205,8 @@ class PrivatePatches(PatchSource):
         """Each partition has all photos."""
         return [len(self._own.train) * self._settings.own_patches] * partitions
 
-    def iter_batches(self, context: RoundContext, epoch: int, teacher: Teacher) -> Iterator[TrainingPairs]:
-        for pairs, noise_seed in self._iter_seeded_patches(context, epoch):
-            yield self._add_targets(pairs, noise_seed, teacher)
-
     def iter_patches(self, context: RoundContext, epoch: int) -> Iterator[ImagePair]:
-        for pairs, _ in self._iter_seeded_patches(context, epoch):
+        for pairs, _ in self.iter_seeded_patches(context, epoch):
             yield pairs
 
     @cached_property
@@ -278,8 +223,8 @@ class PrivatePatches(PatchSource):
             pairs.append(EvaluationPair(example.unit, middle.original.copy(), middle.low.copy()))
         return tuple(pair for pair in pairs if pair.original.std(axis=(0, 1)).max() >= _MIN_TEST_STD)
 
-    def _iter_seeded_patches(self, context: RoundContext, epoch: int) -> Iterator[tuple[ImagePair, int]]:
-        """Batches, each with a seed for x_T. Each epoch has other patches. A batch has patches of several photos."""
+    def iter_seeded_patches(self, context: RoundContext, epoch: int) -> Iterator[tuple[ImagePair, int]]:
+        """Batches, each with a seed for noise. Each epoch has other patches. A batch has patches of several photos."""
         rng = context.rng(_PRIVATE_STREAM, epoch)
         patches = self._cut_patches(rng)
         while batch := list(islice(patches, self._settings.batch_size)):

@@ -20,6 +20,8 @@ BLOCK = 4
 CHANNELS = 3 * BLOCK**2
 """Channels of the latent of a colour image."""
 MID_GREY = 127.5
+RESIDUAL_VARIANCE = 0.01
+"""v, the variance of an original minus its enlarged small image, in the latent. Photos come close at a factor of 4."""
 
 
 def encode(pixels: Tensor) -> Tensor:

@@ -14,7 +14,7 @@ from PIL import Image as Pillow
 from torch import Tensor
 
 from workloads.settings import require
-from workloads.super_resolution.distilled.losses import measure_luma_errors
+from workloads.super_resolution.common.losses import measure_luma_errors
 from workloads.super_resolution.integer.fast import FastUpscaler, save_fast_network
 from workloads.super_resolution.photos.degradation import degrade_mildly
 from workloads.super_resolution.photos.images import Image

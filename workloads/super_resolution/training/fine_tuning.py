@@ -11,8 +11,8 @@ import torch
 from torch import Tensor
 
 from workloads.settings import require
+from workloads.super_resolution.common.losses import measure_luma_errors
 from workloads.super_resolution.distilled.denoiser import Teacher
-from workloads.super_resolution.distilled.losses import measure_luma_errors
 from workloads.super_resolution.distilled.photo_student import PhotoStudent, save_student
 from workloads.super_resolution.photos.degradation import degrade_mildly
 from workloads.super_resolution.photos.latent import BLOCK, to_latent

@@ -10,11 +10,12 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from workloads.super_resolution.distilled.denoiser import RESIDUAL_VARIANCE, Teacher
+from workloads.super_resolution.distilled.denoiser import Teacher
 from workloads.super_resolution.distilled.diffusion import DiffusionProcess
 from workloads.super_resolution.distilled.model import student_input
 from workloads.super_resolution.distilled.photo_student import PhotoStudent, save_student
 from workloads.super_resolution.distilled.teacher import build_teacher, save_teacher
+from workloads.super_resolution.photos.latent import RESIDUAL_VARIANCE
 from workloads.super_resolution.photos.patch_dataset import PatchDataset
 from workloads.super_resolution.photos.patches import make_latent_pairs, shuffle_channels
 from workloads.super_resolution.training.loop import Progress, TrainingLoop

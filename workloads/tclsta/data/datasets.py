@@ -24,20 +24,18 @@ from workloads.data.events.recordings import FORMATS, Recording
 from workloads.data.events.steps import sample_events
 from workloads.data.fit import Fit
 from workloads.data.private.disk_cache import DiskCache
-from workloads.data.private.examples import Decode
 from workloads.data.synthetic import moving_actions
 from workloads.data.synthetic.actions import ALL_MOTIONS, MOTIONS, Actions
 from workloads.data.synthetic.moving_actions import MovingActions, Split
 from workloads.data.videos import FrameFormat, VideoWindow, is_video
 from workloads.dataset_task import parse_classes
+from workloads.family import create_reader
 from workloads.own_data import OwnData, describe_read_error
 from workloads.settings import data_folder, require
 from workloads.tclsta.data import videos
 from workloads.tclsta.data.cameras import create_cameras
 from workloads.tclsta.data.decoding import DECODED_SIDE, Motion, pairs_to_input, read_input
 from workloads.tclsta.data.spool import Spool
-from workloads.tclsta.fine_tuned.clips import ChangeReader
-from workloads.tclsta.pretrained.clips import ViewReader
 from workloads.tclsta.settings import Settings
 
 _LOG = logging.getLogger(__name__)
@@ -50,41 +48,29 @@ def load_splits(settings: Settings, seed: int, own: OwnData | None = None) -> Sp
     """A worker's private files, CLASS/[SESSION/]FILE, or else the data that the setting `data` names.
 
     An example is (T, F + 2, S, S): the frames, and two channels of motion. F is 3 if files are read in colour, else 1.
-    With `streams=events` it is a sample of the events, see `EventSampler`.
 
     Raises:
         ConfigError: if a setting does not fit these data.
     """
-    s, private = settings, own is not None or settings.data == "own"
-    require(
-        not s.colour or s.streams == "both",
-        "setting 'colour': the motion stream has no colour; remove the setting, or set workload.streams=both",
-    )
-    folder = data_folder(s.folder, s.data, used=not private and s.data in {*videos.FORMATS, *FORMATS})
-    if private:
+    s = settings
+    is_private = own is not None or s.data == "own"
+    folder = data_folder(s.folder, s.data, used=not is_private and s.data in {*videos.FORMATS, *FORMATS})
+    if is_private:
         require(not s.cache, f"setting 'cache': private data have their own cache; remove {s.cache!r}")
-        decode = EventSampler.from_settings(s) if s.streams == "events" else FileDecoder.from_settings(s)
-        splits = file_splits(own, parse_classes(s.classes), decode)
+        splits = file_splits(own, parse_classes(s.classes), FileDecoder.from_settings(s))
     elif s.data in videos.FORMATS:
         classes = videos.list_clips(s.data, folder, "train", s.split)[0]
         splits = Splits(Videos(s, folder, "train"), Videos(s, folder, "test"), classes)
     elif s.data in FORMATS:
-        side = FORMATS[s.data].sensor
-        require(s.size <= side, f"setting 'size': expected at most {side} pixels, the sensor's size, got {s.size}")
-        splits = Splits(Recordings(s, folder, "train"), Recordings(s, folder, "test"), FORMATS[s.data].classes)
+        splits = Recordings.load_splits(s, folder)
     else:
         train = GeneratedClips(s, seed, "train")
         return Splits(train, GeneratedClips(s, seed, "test"), train.classes)
-    return splits if s.streams == "events" else replace(splits, train=RandomShift(splits.train))
+    return replace(splits, train=RandomShift(splits.train))
 
 
-def create_file_reader(settings: Settings) -> Decode:
-    """The function with which a task reads a private file."""
-    if settings.streams == "events":
-        return EventSampler.from_settings(settings)
-    if settings.fine_tune:
-        return ChangeReader.from_settings(settings)
-    return ViewReader.from_settings(settings) if settings.backbone else FileDecoder.from_settings(settings)
+create_file_reader = create_reader
+"""A released name."""
 
 
 def needs_colour(settings: Settings) -> bool:
@@ -175,6 +161,16 @@ class PublishedSplit(Dataset[Labelled]):
 class Recordings(PublishedSplit):
     """Event recordings. One file may hold several."""
 
+    @classmethod
+    def load_splits(cls, settings: Settings, folder: Path) -> Splits[Labelled]:
+        """Both splits of the data set that the setting `data` names."""
+        layout = FORMATS[settings.data]
+        require(
+            settings.size <= layout.sensor,
+            f"setting 'size': expected at most {layout.sensor} pixels, the sensor's size, got {settings.size}",
+        )
+        return Splits(cls(settings, folder, "train"), cls(settings, folder, "test"), layout.classes)
+
     def _decode_all(self) -> Iterator[tuple[Floats, int, str]]:
         layout = FORMATS[self._settings.data]
         by_file: dict[Path, list[Recording]] = {}
@@ -194,10 +190,7 @@ class Recordings(PublishedSplit):
                     self._skip(path, f"no events from {recording.start_us} to {recording.end_us} us")
 
     def _convert(self, events: Events, side: int) -> Floats:
-        s = self._settings
-        if s.streams == "events":
-            return sample_events(events, Sensor(side, side), EventSampler.from_settings(s).count).astype(np.float32)
-        return events_to_input(events, s.frames, side, s.size)
+        return events_to_input(events, self._settings.frames, side, self._settings.size)
 
 
 class Videos(PublishedSplit):

@@ -17,20 +17,39 @@ from neuro_engine.models import BuildOptions
 from neuro_engine.models.building import build_modules
 from neuro_engine.models.topology import output_shape
 from neuro_engine.network import SpikingNetwork
-from workloads.data.dataset import Dataset, Indices, Labelled, Splits
-from workloads.data.events.frames import Floats
+from workloads.data.dataset import Dataset, Indices, Labelled, Splits, file_splits
+from workloads.data.events import Sensor
+from workloads.data.events.frames import Events, Floats
 from workloads.data.events.recordings import FORMATS
-from workloads.data.events.steps import POLARITIES, count_in_steps, counts_to_spikes, vary_sample
+from workloads.data.events.steps import POLARITIES, count_in_steps, counts_to_spikes, sample_events, vary_sample
 from workloads.data.transforms import as_tensor
-from workloads.dataset_task import ClassificationTask
+from workloads.dataset_task import ClassificationTask, parse_classes
 from workloads.own_data import KINDS, Array, OwnData, format_class_names
 from workloads.prediction import FileInput, TensorInput, put_time_first
+from workloads.settings import data_folder
 from workloads.task import Loss, RoundContext
-from workloads.tclsta.data.datasets import EventSampler, GeneratedClips, load_splits
+from workloads.tclsta.data.datasets import EventSampler, GeneratedClips, Recordings
 from workloads.tclsta.settings import Settings
 
 _CALIBRATION_CLIPS, _CALIBRATION_RATE = 12, 0.02
 _LABEL_SMOOTHING = 0.1
+
+
+class SampledRecordings(Recordings):
+    """A published data set, each recording as a sample of its events."""
+
+    def _convert(self, events: Events, side: int) -> Floats:
+        count = EventSampler.from_settings(self._settings).count
+        return sample_events(events, Sensor(side, side), count).astype(np.float32)
+
+
+def load_samples(settings: Settings, own: OwnData | None) -> Splits[Labelled]:
+    """A worker's private recordings, or those of a published data set, as an `EventSampler` reads them."""
+    is_private = own is not None or settings.data == "own"
+    folder = data_folder(settings.folder, settings.data, used=not is_private)
+    if is_private:
+        return file_splits(own, parse_classes(settings.classes), EventSampler.from_settings(settings))
+    return SampledRecordings.load_splits(settings, folder)
 
 
 class SteppedRecordings(Dataset[Labelled]):
@@ -64,7 +83,7 @@ class EventClassifier(ClassificationTask[Settings, SpikingNetwork]):
     test_batch_size = 32
 
     def datasets(self, own: OwnData | None) -> Splits[Labelled]:
-        samples = load_splits(self.settings, self.seed, own)
+        samples = load_samples(self.settings, own)
         train, test = (SteppedRecordings(part, self.to_input) for part in (samples.train, samples.test))
         return replace(samples, train=train, test=test)
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import zlib
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from functools import cached_property
 from typing import Any, Final, NamedTuple
@@ -26,6 +26,7 @@ from workloads.pretrained.confidence import CONFIDENCE_SIZE, fit_logit_factor, s
 from workloads.pretrained.family import Backbone
 from workloads.pretrained.settings import open_backbone
 from workloads.pretrained.statistics import Sums
+from workloads.progress import Progress
 from workloads.samples import MAX_SAMPLES, Sample, png
 from workloads.task import Loss, RoundContext, SumsMethod, SumsValidation, ValidationQuery, evaluation_mode
 from workloads.tclsta.data.video_files import load_video_files
@@ -35,7 +36,6 @@ from workloads.tclsta.fine_tuned.model import MotionClassifier
 from workloads.tclsta.settings import COLOURS, Settings
 from workloads.tuning_recipe import TuningRecipe, trace_sums
 
-Progress = Callable[[int, int], None]
 _RECIPE: Final = TuningRecipe(sample_examples=8, head_lr_factor=1.0, whitening_rank=18)
 _VARIED_COPIES: Final = 4
 """The sums have so many augmented copies of each clip, because there are more features than clips."""

@@ -3,9 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from functools import partial
-from pathlib import Path
 from typing import Any, cast
 
 import numpy as np
@@ -22,33 +21,19 @@ from workloads.own_data import Array, OwnData
 from workloads.prediction import FileInput, WindowInput
 from workloads.pretrained.features import FeatureDataset
 from workloads.pretrained.statistics import RidgeHead, Sums
+from workloads.progress import Progress
 from workloads.samples import png
 from workloads.task import ValidationQuery
 from workloads.tclsta.data.video_files import load_video_files
-from workloads.tclsta.fine_tuned.clips import ChangeReader
 from workloads.tclsta.fine_tuned.model import MotionClassifier
-from workloads.tclsta.fine_tuned.task import MotionTask, Progress
+from workloads.tclsta.fine_tuned.task import MotionTask
+from workloads.tclsta.fused.clips import create_reader
 from workloads.tclsta.fused.model import FusedClassifier, FusedNetwork
 from workloads.tclsta.fused.stream_weights import LOSS_SUMS_SIZE, fit_stream_weights, sum_losses
-from workloads.tclsta.pretrained.clips import LEVELS, ViewReader
+from workloads.tclsta.pretrained.clips import LEVELS
 from workloads.tclsta.pretrained.extractor import FeatureExtractor
 from workloads.tclsta.pretrained.fusion import Session, fit_fusion
 from workloads.tclsta.settings import Settings
-
-
-@dataclass(frozen=True, slots=True)
-class _JointReader:
-    """Reads the vector of `frames`, followed by the views of `changes`."""
-
-    frames: ViewReader
-    changes: ChangeReader
-
-    @property
-    def cache_key(self) -> str:
-        return repr(self)
-
-    def __call__(self, path: Path) -> Array:
-        return np.append(self.frames(path), self.changes(path))
 
 
 class FusedTask(MotionTask):
@@ -63,7 +48,7 @@ class FusedTask(MotionTask):
         return self._extractor.layout.summary_sizes
 
     def datasets(self, own: OwnData | None) -> Splits[Labelled]:
-        clips = load_video_files(self.settings, own, _JointReader(self._extractor.reader, self.reader))
+        clips = load_video_files(self.settings, own, create_reader(self.settings))
         self._train = FeatureDataset(clips.train, self._summarise, self._extractor.key, batch_size=1)
         test = FeatureDataset(clips.test, self._summarise, self._extractor.key, batch_size=1)
         return replace(clips, train=self._train, test=test)

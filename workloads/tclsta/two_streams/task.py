@@ -12,9 +12,10 @@ import numpy as np
 import torch
 from torch import Tensor
 
+from neuro_engine.models import find_backbone
 from neurofed import metrics
 from neurofed.scoring.scores import Evaluation, Tally
-from workloads.backbones import blame_setting
+from workloads.backbones import DEFAULT_MODEL, blame_setting
 from workloads.data.dataset import Labelled, Splits
 from workloads.data.transforms import as_tensor
 from workloads.dataset_task import ClassificationTask
@@ -51,16 +52,19 @@ class ClipClassifier(ClassificationTask[Settings, M]):
 
     loss_is_cross_entropy = True
 
-    def __init__(self, settings: Settings, seed: int) -> None:
-        super().__init__(settings, seed)
-        self._published = settings.model != "conv3"
-        self._leak = settings.leak if settings.carry_state else 0.0
-        self._flow = settings.data in {"own", *videos.FORMATS} and settings.motion != "events"
-        if self._published:
-            self.test_batch_size = settings.batch_size
-            require(
-                settings.neuron == "lif", f"setting 'neuron': 'relu' needs workload.model=conv3, not {settings.model!r}"
-            )
+    @property
+    def _published(self) -> bool:
+        """Whether the streams have the backbone of a published network."""
+        return self.settings.model != DEFAULT_MODEL
+
+    @property
+    def _leak(self) -> float:
+        return self.settings.leak if self.settings.carry_state else 0.0
+
+    @property
+    def _flow(self) -> bool:
+        """Whether the motion stream gets optical flow, and not events."""
+        return self.settings.data in {"own", *videos.FORMATS} and self.settings.motion != "events"
 
     def datasets(self, own: OwnData | None) -> Splits[Labelled]:
         return load_splits(self.settings, self.seed, own)
@@ -163,6 +167,16 @@ class StreamsTask(ClipClassifier[S]):
 
 class Tclsta(StreamsTask[TwoStreams]):
     """Trains both streams from their pixels."""
+
+    def __init__(self, settings: Settings, seed: int) -> None:
+        name = settings.model
+        with blame_setting("model"):
+            spec = find_backbone(name)
+        require(bool(spec.layers), f"setting 'model': {name!r} needs workload.streams=motion")
+        super().__init__(settings, seed)
+        if self._published:
+            require(settings.neuron == "lif", f"setting 'neuron': 'relu' needs workload.model=conv3, not {name!r}")
+            self.test_batch_size = settings.batch_size
 
     def create_model(self) -> TwoStreams:
         """Both backbones and all heads."""

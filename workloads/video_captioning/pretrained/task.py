@@ -57,6 +57,7 @@ from workloads.video_captioning.evaluation import compare_with_constant
 from workloads.video_captioning.graph import Floats
 from workloads.video_captioning.host_macs import count_branch_macs
 from workloads.video_captioning.inference import CaptionResult, find_test_clip
+from workloads.video_captioning.layout import Layout
 from workloads.video_captioning.pretrained.features import CELLS, ClipInputs, FeatureReader, stack_features
 from workloads.video_captioning.pretrained.inference import describe_features, describe_frames
 from workloads.video_captioning.pretrained.model import FeatureCaptioner, PretrainedCaptioner
@@ -259,7 +260,9 @@ class PretrainedCaptioning(CaptioningTask[FeatureCaptioner]):
     def _count_host_macs(self, model: FeatureCaptioner) -> dict[str, int]:
         s, statistics = self.settings, model.statistics
         spikes = (s.channels, CELLS, CELLS)
-        macs = count_branch_macs(model, s.layout, (s.frames, s.trained_frames), spikes, spikes)
+        objects = 0 if s.order == "frames" else s.objects
+        layout = Layout(len(s.directions), s.size, objects, s.size, s.captions, s.max_words, s.image_channels)
+        macs = count_branch_macs(model, layout, (s.frames, s.trained_frames), spikes, spikes)
         prior_and_detector = model.lexicon.prior.numel() + statistics.whitening.numel()
         info = self.backbone.converted.info
         cells = math.ceil(s.size / info.stride(info.stages)) ** 2

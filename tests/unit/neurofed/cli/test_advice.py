@@ -218,6 +218,7 @@ def test_private_data_get_no_estimate_of_other_data():
         ("run --rounds 2 --set workload.rounds=3 --set workload.alpha=1", "workload.alpha workload.rounds"),
         ("run --set workload.partition=dirichlet --set workload.alpha=1", ""),
         (f"submit {IMAGES} --data a --set workload.partition=classes", "workload.partition"),
+        ("run --workload super-resolution --set workload.bands=true --set workload.hints=1", "workload.bands"),
         ("submit --local-steps 2 --set workload.local_epochs=2", "workload.local_epochs"),
         ("submit --workload elsewhere --set workload.momentum=0.5", ""),
         ("simulate --clients 3 --workers 2 --round-timeout-s 5", "--round-timeout-s --workers"),

@@ -33,7 +33,10 @@ def test_a_workload_is_explained_with_the_values_of_a_preset():
     assert "Choices: constant, cosine." in words
     assert f"rounds={registry.load('video-classification').presets['tiny'].rounds} Number of" in words
     entry = json.loads(_print("video-classification", "--preset", "full", "--json"))["video-classification"]
-    assert entry["settings"].keys() == entry["presets"]["full"].keys() != entry["presets"]["small"].keys()
+    assert entry["presets"]["full"].keys() - entry["settings"].keys() == {
+        *("backbone", "spikes", "start", "features", "fine_tune", "frozen_backbone")
+    }
+    assert entry["presets"]["small"].keys() < entry["settings"].keys()
 
 
 def test_the_list_has_purposes_and_its_json_all_values():

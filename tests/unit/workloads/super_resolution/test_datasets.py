@@ -11,6 +11,7 @@ from neurofed.errors import ConfigError, DataError
 from workloads.data.images import read_image
 from workloads.settings import override
 from workloads.super_resolution.distilled import distillation
+from workloads.super_resolution.distilled.datasets import TeacherTargets
 from workloads.super_resolution.distilled.unet import UNet
 from workloads.super_resolution.photos import images
 from workloads.super_resolution.photos.datasets import SharedPatches
@@ -102,29 +103,34 @@ def test_channels_are_exchanged_alike_in_both(image: np.ndarray) -> None:
     assert {tuple(sorted(c)) for c in colours} == {tuple(sorted(image[3, 5].tolist()))}
 
 
+def load_partition(settings, seed, partition, partitions, teacher):
+    return TeacherTargets(settings, seed, teacher).load_partition(SharedPatches(settings, seed), partition, partitions)
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize("partition", ["image", "iid"])
 def test_every_patch_belongs_to_one_part(partition: str, teacher: UNet) -> None:
-    source = SharedPatches(override(TINY, {"partition": partition}), 0)
+    settings = override(TINY, {"partition": partition})
+    source = SharedPatches(settings, 0)
     assert source.partition_sizes(3) == ([16, 8, 8] if partition == "image" else [11, 11, 10])
-    parts = [source.load_partition(part, 3, teacher)[0] for part in range(3)]
+    parts = [load_partition(settings, 0, part, 3, teacher)[0] for part in range(3)]
     patches = torch.cat([part.truth for part in parts]).flatten(1)
-    whole = source.load_partition(0, 1, teacher)[0].truth.flatten(1)
+    whole = load_partition(settings, 0, 0, 1, teacher)[0].truth.flatten(1)
     assert sorted(patches.sum(1).tolist()) == pytest.approx(sorted(whole.sum(1).tolist()), rel=1e-4, abs=1e-3)
 
 
 @pytest.mark.slow
 def test_parts_are_equal_on_every_machine(teacher: UNet) -> None:
-    one, other = (SharedPatches(TINY, 4).load_partition(1, 2, teacher)[0] for _ in range(2))
+    one, other = (load_partition(TINY, 4, 1, 2, teacher)[0] for _ in range(2))
     assert torch.equal(one.teacher, other.teacher)
     assert torch.equal(one.start, other.start)
-    assert not torch.equal(one.start, SharedPatches(TINY, 5).load_partition(1, 2, teacher)[0].start)
+    assert not torch.equal(one.start, load_partition(TINY, 5, 1, 2, teacher)[0].start)
 
 
 @pytest.mark.slow
 def test_the_students_own_upsampler_changes_nothing_for_the_teacher(teacher: UNet) -> None:
-    usual, other = (SharedPatches(override(TINY, {"upsampler": kind}), 0) for kind in ("bicubic", "interpolation"))
-    (examples, y), (same, interpolated) = (source.load_partition(0, 4, teacher) for source in (usual, other))
+    usual, other = (override(TINY, {"upsampler": kind}) for kind in ("bicubic", "interpolation"))
+    (examples, y), (same, interpolated) = (load_partition(one, 0, 0, 4, teacher) for one in (usual, other))
     assert y is examples.y
     assert torch.equal(same.y, y)
     assert torch.equal(same.teacher, examples.teacher)
@@ -140,7 +146,9 @@ def test_more_workers_than_images_are_refused() -> None:
 def test_degradation_is_shifted_from_worker_to_worker(teacher: UNet) -> None:
     pytest.importorskip("PIL")
     clean, shifted = (SharedPatches(override(TINY, {"degradation": kind}), 0) for kind in ("clean", "shifted"))
-    parts = [s.load_partition(0, 1, teacher)[0] for s in (clean, shifted)]
+    parts = [
+        load_partition(override(TINY, {"degradation": kind}), 0, 0, 1, teacher)[0] for kind in ("clean", "shifted")
+    ]
     assert torch.equal(parts[0].truth, parts[1].truth)
     assert not torch.allclose(parts[0].y, parts[1].y, atol=0.01)
     assert not np.array_equal(clean.test[0].low, shifted.test[0].low)
@@ -193,7 +201,7 @@ def test_a_second_process_reads_the_teachers_targets_from_the_disk(teacher, tmp_
     monkeypatch.setattr(distillation, "sample", lambda *arguments: calls.append(1) or sample(*arguments))
 
     def load_targets():
-        return SharedPatches(PRESETS["tiny"], 0).load_partition(0, 4, teacher)[0].teacher
+        return load_partition(PRESETS["tiny"], 0, 0, 4, teacher)[0].teacher
 
     first = load_targets()
     assert torch.equal(load_targets(), first)

@@ -6,7 +6,6 @@ import pytest
 import torch
 from torch import Tensor
 
-from workloads.super_resolution.distilled.denoiser import RESIDUAL_VARIANCE
 from workloads.super_resolution.distilled.diffusion import DiffusionProcess
 from workloads.super_resolution.distilled.discriminator import Discriminator
 from workloads.super_resolution.distilled.losses import (
@@ -20,6 +19,7 @@ from workloads.super_resolution.distilled.losses import (
     total_loss,
 )
 from workloads.super_resolution.distilled.unet import UNet
+from workloads.super_resolution.photos.latent import RESIDUAL_VARIANCE
 
 NOTHING = LossWeights(regression=0.0, truth=0.0, distillation=0.0, adversarial=0.0)
 

@@ -10,11 +10,11 @@ from safetensors.torch import save_file
 
 from neurofed.errors import ConfigError, DataError
 from workloads import super_resolution
-from workloads.super_resolution.distilled.denoiser import RESIDUAL_VARIANCE, embed_time, modulate
+from workloads.super_resolution.distilled.denoiser import embed_time, modulate
 from workloads.super_resolution.distilled.diffusion import DiffusionProcess
 from workloads.super_resolution.distilled.teacher import DEFAULT_FILE, load_teacher, save_teacher
 from workloads.super_resolution.distilled.unet import UNet
-from workloads.super_resolution.photos.latent import decode, encode
+from workloads.super_resolution.photos.latent import RESIDUAL_VARIANCE, decode, encode
 
 
 def about(path: Path) -> dict[str, object]:

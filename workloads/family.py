@@ -1,0 +1,157 @@
+"""A model family: one kind of network of a workload, with all that shared code must know about it.
+
+A workload lists its families in `families.py`, and its settings derive from `FamilySettings`. No torch is imported.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, replace
+from pkgutil import resolve_name
+from typing import TYPE_CHECKING, Any, ClassVar, Final, Generic, TypeVar, cast
+
+from neurofed.errors import ConfigError
+from workloads.own_data import Layout
+from workloads.rules import WorkerNeed, WorkloadConflict
+from workloads.settings import TrainSettings
+from workloads.traits import Footprint, WorkloadTraits
+
+if TYPE_CHECKING:
+    from pathlib import Path
+
+    from workloads.own_data import Decode
+    from workloads.task import AnyTask
+
+S = TypeVar("S", bound="FamilySettings")
+TASK_OF_FAMILY: Final = "workloads.family:create_task"
+"""The `Plugin.task` of a workload that has families."""
+READER_OF_FAMILY: Final = "workloads.family:create_reader"
+"""Its `Plugin.file_reader`."""
+_NO_PRIVATE_DATA: Final = Layout(())
+
+
+@dataclass(frozen=True, kw_only=True, eq=False)
+class ModelFamily(Generic[S]):
+    """One kind of network. Each function gets the workload's settings, which have the type `S`.
+
+    Attributes:
+        name: identifies it within its workload.
+        model: the network in a few words, to follow "has no effect on".
+        preset: a preset of this family, which messages suggest.
+        applies: whether settings choose this family, unless one before it in the list applies.
+        task: `MODULE:NAME` of the class that makes the task from settings and seed.
+        reader: `MODULE:NAME` of a function that makes, from settings, the task's reader of private files.
+        reads: the settings that have an effect on it. Any other one must keep its default.
+        tolerates: other settings that a released version accepted. They only get a warning, so stored runs resume.
+        estimate_footprint: the sizes of its network and data.
+        check: raises `ConfigError` if the settings do not suit each other.
+        takes: the private data that it reads, if the families of its workload differ in that.
+        trusts_training: see `WorkloadTraits`.
+        find_privacy_obstacle: see `WorkloadTraits.privacy_obstacle`.
+        advise_on_files: see `WorkloadTraits`.
+        conflicts: the options of a run that do not work with it.
+        worker_needs: what workers of older versions lack for it.
+    """
+
+    name: str
+    model: str
+    preset: str
+    applies: Callable[[S], object]
+    task: str
+    reader: str
+    reads: Sequence[str]
+    tolerates: Sequence[str] = ()
+    estimate_footprint: Callable[[S], Footprint]
+    check: Callable[[S], None] = lambda _settings: None
+    takes: Layout = _NO_PRIVATE_DATA
+    trusts_training: Callable[[S], bool] = lambda _settings: True
+    find_privacy_obstacle: Callable[[S], str] = lambda _settings: WorkloadTraits().privacy_obstacle
+    advise_on_files: Callable[[S, Sequence[Path]], str] = lambda _settings, _paths: ""
+    conflicts: Sequence[WorkloadConflict[S]] = ()
+    worker_needs: Sequence[WorkerNeed[S]] = ()
+
+
+class FamilySettings(TrainSettings):
+    """Lets the settings of a workload choose one of its families, and answer with that family's traits."""
+
+    families: ClassVar[Sequence[ModelFamily[Any]]]
+    """The first one that applies counts. The last one must apply to all settings."""
+
+    def __post_init__(self) -> None:
+        super().__post_init__()
+        for name in self.unread_settings:
+            is_changed = getattr(self, name) != getattr(type(self), name)
+            if is_changed and name not in self.family.tolerates:
+                raise ConfigError(self._describe_refusal(name))
+        self.family.check(self)
+
+    @property
+    def family(self) -> ModelFamily[Any]:
+        """The family that these settings choose."""
+        return next(family for family in self.families if family.applies(self))
+
+    @property
+    def unread_settings(self) -> dict[str, str]:
+        """See `WorkloadTraits`. The families do not know the settings that a subclass adds, so those count as read."""
+        family = self.family
+        declaring_class = next(kind for kind in type(self).__mro__ if "families" in vars(kind))
+        return {name: f"on {family.model}" for name in list_settings(declaring_class) if name not in family.reads}
+
+    @property
+    def trusts_training(self) -> bool:
+        """See `WorkloadTraits`."""
+        return self.family.trusts_training(self)
+
+    @property
+    def privacy_obstacle(self) -> str:
+        """See `WorkloadTraits`."""
+        return self.family.find_privacy_obstacle(self)
+
+    def advise_on_files(self, paths: Sequence[Path]) -> str:
+        """See `WorkloadTraits`."""
+        return self.family.advise_on_files(self, paths)
+
+    def estimate_footprint(self) -> Footprint:
+        """See `Footprint`."""
+        return self.family.estimate_footprint(self)
+
+    def _describe_refusal(self, name: str) -> str:
+        text = f"setting {name!r} has no effect on {self.family.model}; remove it"
+        for family in reversed(self.families):  # the plainest one is the last
+            if name in family.reads:
+                return f"{text}, or use --preset {family.preset}"
+        return text
+
+
+def list_settings(kind: type[Any]) -> tuple[str, ...]:
+    """The names of all settings of a class."""
+    return tuple(field.name for field in dataclasses.fields(kind))
+
+
+def create_task(settings: FamilySettings, seed: int) -> AnyTask:
+    """The task of the family that the settings choose. This imports torch, but no other family."""
+    return cast("AnyTask", resolve_name(settings.family.task)(settings, seed))
+
+
+def create_reader(settings: FamilySettings) -> Decode:
+    """The function with which that task reads a private file."""
+    return cast("Decode", resolve_name(settings.family.reader)(settings))
+
+
+def collect_conflicts(families: Sequence[ModelFamily[S]]) -> tuple[WorkloadConflict[S], ...]:
+    """The rows for `Plugin.conflicts`. Each applies only to the runs of its family."""
+    return tuple(
+        replace(row, applies=_restrict(row.applies, family)) for family in families for row in family.conflicts
+    )
+
+
+def collect_worker_needs(families: Sequence[ModelFamily[S]]) -> tuple[WorkerNeed[S], ...]:
+    """The rows for `Plugin.worker_needs`. Each applies only to the runs of its family."""
+    return tuple(
+        replace(row, applies=_restrict(row.applies, family)) for family in families for row in family.worker_needs
+    )
+
+
+def _restrict(applies: Callable[..., object], family: ModelFamily[S]) -> Callable[..., object]:
+    return lambda run, settings, *others: settings.family is family and applies(run, settings, *others)

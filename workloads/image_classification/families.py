@@ -1,0 +1,153 @@
+"""The model families of image classification."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from pathlib import Path
+from typing import TYPE_CHECKING, Final
+
+from neuro_engine.models import find_backbone
+from neurofed.options.earlier_presets import EarlierPreset
+from neurofed.options.settings import key_to_field
+from neurofed.transport.protocol import MODEL_BASES
+from workloads.backbones import choose_width
+from workloads.family import ModelFamily, collect_conflicts, collect_worker_needs, list_settings
+from workloads.pretrained.settings import check_backbone_name
+from workloads.rules import WorkerNeed
+from workloads.settings import ClassificationSettings, require
+from workloads.training.footprint import estimate_feature_classifier, estimate_image_classifier
+from workloads.traits import Footprint
+
+if TYPE_CHECKING:
+    from workloads.image_classification.settings import Settings
+
+PHOTO_SIDE: Final = 128
+"""Rows and columns of an image in the preset `pretrained`."""
+_READER: Final = "workloads.data.transforms:SquareReader.from_settings"
+_TOO_MANY_LAYERS_FOR_PRIVACY: Final = (
+    "trains only the head of a frozen backbone, because its noise would drown the gradients of more "
+    "layers: use --preset pretrained, without workload.train_stages"
+)
+
+# Groups of settings that several families read
+_IMAGES: Final = (*list_settings(ClassificationSettings), "data", "folder", "classes", "size", "fit")
+_BACKBONE: Final = ("backbone", "spikes", "stages", "start")
+
+
+def _check_from_scratch(settings: Settings) -> None:
+    require(  # a class that a worker lacks has the probability 0 there, and must not be a target
+        not (settings.label_smoothing and settings.balance_classes),
+        "setting 'balance_classes' does not work with smoothed labels; set workload.label_smoothing=0",
+    )
+
+
+def _estimate_from_scratch(settings: Settings) -> Footprint:
+    s = settings
+    width = choose_width(s.model, s.channels, s.width)
+    return estimate_image_classifier(s.model, width, s.size, s.steps, digits=s.data == "digits")
+
+
+def _advise_on_photos(settings: Settings, paths: Sequence[Path]) -> str:
+    """A small network that starts from random weights wastes large photos."""
+    from workloads.data.images import estimate_shorter_side
+
+    if find_backbone(settings.model).weights or estimate_shorter_side(paths) < PHOTO_SIDE:
+        return ""
+    return (
+        f"the network sees these photos at {settings.size}x{settings.size} pixels, and starts from random weights: "
+        "--preset pretrained usually learns much more from them"
+    )
+
+
+FROM_SCRATCH: ModelFamily[Settings] = ModelFamily(
+    name="from-scratch",
+    model="a network without a backbone",
+    preset="small",
+    applies=lambda _settings: True,
+    task="workloads.image_classification.task:ImageClassification",
+    reader=_READER,
+    reads=(
+        *_IMAGES,
+        *("model", "channels", "width", "norm", "steps", "leak"),
+        *("mirror", "distort", "local_contrast", "label_smoothing"),
+    ),
+    estimate_footprint=_estimate_from_scratch,
+    check=_check_from_scratch,
+    find_privacy_obstacle=lambda _settings: _TOO_MANY_LAYERS_FOR_PRIVACY,
+    advise_on_files=_advise_on_photos,
+)
+
+
+def _estimate_on_backbone(settings: Settings) -> Footprint:
+    """The backbone's layers are not known before its file is read."""
+    return estimate_feature_classifier(settings.size, settings.steps, digits=settings.data == "digits")
+
+
+def _check_pretrained(settings: Settings) -> None:
+    check_backbone_name(settings, "backbone")
+    require(
+        not settings.augment,
+        "setting 'augment': a frozen backbone sees each image only once, so it cannot be varied; set "
+        "workload.augment=false, as --preset pretrained does, or use --preset fine-tuned",
+    )
+    require(
+        settings.train_stages <= settings.stages,
+        f"setting 'train_stages': expected at most workload.stages={settings.stages}, got {settings.train_stages}",
+    )
+
+
+def _find_privacy_obstacle_of_head(settings: Settings) -> str:
+    if settings.train_stages:
+        return _TOO_MANY_LAYERS_FOR_PRIVACY
+    if settings.balance_classes:
+        return "cannot balance classes, because each example's weight would depend on the others: leave that out"
+    return ""
+
+
+# Workers of version 0.4 do not know the setting `recipe`
+_RECIPE_NEEDS: tuple[WorkerNeed[Settings], ...] = (
+    WorkerNeed(
+        MODEL_BASES,
+        lambda run, settings: settings.recipe == "gradual" and "recipe" in map(key_to_field, run.settings),
+        "does not know the setting recipe",
+        refused=True,
+    ),
+    # Both recipes train the same network, so their updates can be averaged
+    WorkerNeed(MODEL_BASES, lambda _, settings: settings.recipe == "gradual", "fine-tunes with recipe=direct"),
+)
+
+PRETRAINED: ModelFamily[Settings] = ModelFamily(
+    name="pretrained",
+    model="a spiking head on a frozen backbone",
+    preset="pretrained",
+    applies=lambda settings: settings.backbone,
+    task="workloads.image_classification.pretrained:PretrainedClassification",
+    reader=_READER,
+    reads=(*_IMAGES, *_BACKBONE, "train_stages", "steps", "leak"),
+    tolerates=("mirror", "recipe"),
+    estimate_footprint=_estimate_on_backbone,
+    check=_check_pretrained,
+    trusts_training=lambda settings: settings.train_stages > 0,  # training alone rarely improves the head of the sums
+    find_privacy_obstacle=_find_privacy_obstacle_of_head,
+    worker_needs=_RECIPE_NEEDS,
+)
+
+FINE_TUNED: ModelFamily[Settings] = ModelFamily(
+    name="fine-tuned",
+    model="a fine-tuned backbone",
+    preset="fine-tuned",
+    applies=lambda settings: settings.backbone and settings.fine_tune,
+    task="workloads.image_classification.fine_tuned:FineTunedClassification",
+    reader=_READER,
+    reads=(*_IMAGES, *_BACKBONE, "fine_tune", "recipe", "mirror", "distort"),
+    estimate_footprint=_estimate_on_backbone,
+    check=lambda settings: check_backbone_name(settings, "backbone"),
+    find_privacy_obstacle=lambda _settings: _TOO_MANY_LAYERS_FOR_PRIVACY,
+    worker_needs=_RECIPE_NEEDS,
+)
+
+FAMILIES: Final = (FINE_TUNED, PRETRAINED, FROM_SCRATCH)
+"""The first one that applies counts."""
+CONFLICTS: Final = collect_conflicts(FAMILIES)
+WORKER_NEEDS: Final = collect_worker_needs(FAMILIES)
+EARLIER_PRESETS = (EarlierPreset("fine-tuned", (0, 4), {"recipe": "direct"}, implied=("recipe",)),)

@@ -1,0 +1,170 @@
+"""The model families of super-resolution. The folders `distilled` and `integer` have two each."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import TYPE_CHECKING, Final
+
+from neurofed.options.earlier_presets import EarlierPreset, omits_changed_values
+from neurofed.transport.protocol import FROZEN_FILES, INTEGER_UPSCALERS
+from workloads.family import ModelFamily, collect_conflicts, collect_worker_needs, list_settings
+from workloads.pretrained.frozen import split_pin
+from workloads.rules import WorkerNeed, WorkloadConflict
+from workloads.settings import TrainSettings, require
+from workloads.traits import Footprint
+
+if TYPE_CHECKING:
+    from workloads.super_resolution.settings import Settings
+
+IMDN: Final = "imdn"
+"""The published weights of IMDN. They are not shipped, but downloaded."""
+_READER: Final = "workloads.super_resolution.photos.datasets:create_photo_reader"
+_IMDN_LAYERS: Final = 25
+_IMDN_WIDTH: Final = 64
+"""So many plain layers of this width have about as many weights as the published IMDN."""
+
+# Groups of settings that several families read
+_PATCHES: Final = (
+    *list_settings(TrainSettings),
+    *("data", "folder", "images", "patches", "own_patches", "size", "augment", "test_size", "test_images"),
+    *("degradation", "partition"),
+)
+_SHAPE: Final = ("student", "width", "blocks")
+_DISTILLATION: Final = (
+    *("upsampler", "teacher", "steps", "regression", "truth", "psnr", "distillation", "adversarial"),
+    *("time_aware", "reference", "rate_target", "rate_weight"),
+)
+
+
+def _never_trust(_settings: Settings) -> bool:
+    return False
+
+
+def _estimate(settings: Settings, *, layers: int, width: int, maps: int) -> Footprint:
+    """Of a network with so many convolutions, which compute so many maps for a patch."""
+    s = settings
+    leaves = s.images if s.data == "leaves" else 0
+    data_bytes = 3 * leaves * 160**2
+    if s.data != "own":
+        data_bytes += 3 * s.patches * s.size**2
+    return Footprint(9 * layers * width**2, maps * width * (s.size // 4) ** 2, data_bytes, leaves * s.patches)
+
+
+# -- students with single spikes, which have a teacher
+
+UNET: ModelFamily[Settings] = ModelFamily(
+    name="unet",
+    model="the U-Net student",
+    preset="small",
+    applies=lambda _settings: True,
+    task="workloads.super_resolution.distilled.task:SuperResolution",
+    reader=_READER,
+    reads=(*_PATCHES, *_SHAPE, *_DISTILLATION, "hints"),
+    tolerates=("bands",),
+    estimate_footprint=lambda s: _estimate(s, layers=12, width=s.width, maps=5 * s.steps),
+    trusts_training=_never_trust,
+    worker_needs=(
+        WorkerNeed(INTEGER_UPSCALERS, lambda run, _: run.data, "would take the small images of pairs for originals"),
+    ),
+)
+
+PHOTOS: ModelFamily[Settings] = replace(
+    UNET,
+    name="photos",
+    model="the student for photos",
+    preset="photos",
+    applies=lambda settings: settings.blocks,
+    reads=(*_PATCHES, *_SHAPE, *_DISTILLATION, "bands"),
+    tolerates=("hints",),
+    estimate_footprint=lambda s: _estimate(s, layers=2 * s.blocks, width=s.width, maps=2 * s.blocks * s.steps),
+    worker_needs=(
+        *UNET.worker_needs,
+        WorkerNeed(FROZEN_FILES, lambda _, s: s.bands, "cannot build a student with `bands`", refused=True),
+    ),
+)
+
+
+# -- networks with integer spikes
+
+
+def _check_fast(settings: Settings) -> None:
+    require(settings.blocks > 0, "setting 'blocks': expected at least 1 with integer spikes; use --preset fast")
+
+
+FAST: ModelFamily[Settings] = ModelFamily(
+    name="fast",
+    model="a network with integer spikes",
+    preset="fast",
+    applies=lambda settings: settings.integer_spikes,
+    task="workloads.super_resolution.integer.task:IntegerSuperResolution",
+    reader=_READER,
+    reads=(*_PATCHES, *_SHAPE, "integer_spikes"),
+    tolerates=(*_DISTILLATION, "bands", "hints"),
+    estimate_footprint=lambda s: _estimate(s, layers=2 * s.blocks, width=s.width, maps=2 * s.blocks),
+    check=_check_fast,
+    trusts_training=_never_trust,
+    worker_needs=(
+        WorkerNeed(INTEGER_UPSCALERS, lambda _run, _: True, "cannot enlarge images with integer spikes", refused=True),
+    ),
+)
+
+
+def _check_pretrained(settings: Settings) -> None:
+    require(settings.integer_spikes, "setting 'backbone' needs integer spikes; use --preset pretrained")
+    source = split_pin(settings.backbone)[0]
+    require(
+        source == IMDN or source.endswith((".pth", ".safetensors")),
+        f"setting 'backbone': expected {IMDN}, or a .pth or .safetensors file, got {source!r}",
+    )
+
+
+PRETRAINED: ModelFamily[Settings] = replace(
+    FAST,
+    name="pretrained",
+    model="a converted IMDN",
+    preset="pretrained",
+    applies=lambda settings: settings.backbone,
+    reads=(*_PATCHES, "integer_spikes", "backbone"),
+    tolerates=(*FAST.tolerates, *_SHAPE),
+    estimate_footprint=lambda s: _estimate(s, layers=_IMDN_LAYERS, width=_IMDN_WIDTH, maps=2 * _IMDN_LAYERS),
+    check=_check_pretrained,
+)
+
+FAMILIES: Final = (PRETRAINED, FAST, PHOTOS, UNET)
+"""The first one that applies counts."""
+CONFLICTS: tuple[WorkloadConflict[Settings], ...] = (
+    WorkloadConflict(
+        lambda _run, settings, setup: setup.baselines and settings.degradation == "shifted",
+        "--baselines cannot pool images that each worker degrades in its own way: choose another workload.degradation",
+    ),
+    *collect_conflicts(FAMILIES),
+)
+WORKER_NEEDS: tuple[WorkerNeed[Settings], ...] = (
+    *collect_worker_needs(FAMILIES),
+    WorkerNeed(
+        FROZEN_FILES,
+        lambda run, _settings: omits_changed_values(run, "0.2"),
+        "trains with its own, earlier values of the preset",
+    ),
+)
+EARLIER_PRESETS = (
+    EarlierPreset(
+        "photos",
+        (0, 2),
+        {
+            "student": "shipped:photos",
+            "bands": "false",
+            "optimizer": "adam",
+            "lr": "1e-4",
+            "regression": "1",
+            "truth": "1",
+            "psnr": "0",
+            "degradation": "clean",
+            "augment": "true",
+            "size": "64",
+            "batch_size": "16",
+            "patches": "64",
+            "own_patches": "8",
+        },
+    ),
+)
