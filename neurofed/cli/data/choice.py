@@ -75,6 +75,40 @@ def choose_options_for_boards(data_name: str, offers: Sequence[DataOffer], setti
     return chosen
 
 
+def choose_for_check(folder: Path, preset: str, settings: Sequence[str], stated: Mapping[str, Any]) -> tuple[str, str]:
+    """The workload and the preset that a run on a folder or on its parts would get. They are printed.
+
+    Args:
+        folder: has the examples, or a folder for each worker.
+        preset: the value of `--preset`. It stays if the user has named it.
+        settings: the values of `--set`.
+        stated: how the folder is read, from `--read`.
+
+    Raises:
+        ConfigError: if no workload can be chosen.
+    """
+    from workloads.choice import choose_workload
+    from workloads.data.private.listing import read_content
+    from workloads.offer import create_offer
+
+    data = LocalData("own", folder)
+    offers = []
+    for part in data.list_folders(data.count_workers()) or [folder]:
+        content = read_content(part, stated)
+        summary = content.summarize(content.find_main_kind())
+        if summary.examples:
+            offers.append(create_offer(data.name, part, summary))
+    if not offers:
+        raise ConfigError(f"{folder}: found no images, videos or event recordings; with --workload, the check says why")
+    try:
+        choice = choose_workload(data.name, offers, _select_workload_settings(settings))
+    except ConfigError as error:
+        raise ConfigError(f"{folder}: {str(error).removeprefix('--data: ')}") from None
+    chosen = {"workload": choice.workload, **_select_open_options(preset=choice.preset)}
+    _print_choice(choice.content, chosen, subject="the folder")
+    return choice.workload, chosen.get("preset", preset)
+
+
 def read_fleet_size(default: int) -> int:
     """The value of NEUROFED_WORKERS, which is the number of workers that Compose starts."""
     text = os.environ.get("NEUROFED_WORKERS", "")
@@ -115,6 +149,6 @@ def _select_open_options(**values: Any) -> dict[str, Any]:
     return {name: value for name, value in values.items() if is_default(name)}
 
 
-def _print_choice(content: str, chosen: Mapping[str, Any]) -> None:
+def _print_choice(content: str, chosen: Mapping[str, Any], subject: str = "--data") -> None:
     flags = " ".join(f"--{name} {value}" for name, value in chosen.items())
-    click.echo(f"--data has {content}: using {flags}", err=True)
+    click.echo(f"{subject} has {content}: using {flags}", err=True)

@@ -42,13 +42,17 @@ def data() -> None:
 
 @data.command()
 @_FOLDER_ARGUMENT
-@click.option("--workload", required=True, shell_complete=complete_workloads, help="Workload to train on the folder.")
+@click.option(
+    "--workload",
+    default="",
+    shell_complete=complete_workloads,
+    help="Workload to train on the folder. Default: the workload and the preset that `neurofed run` chooses for it.",
+)
 @click.option(
     "--preset",
     default=spec.DEFAULT_PRESET,
-    show_default=True,
     shell_complete=complete_presets,
-    help="Named group of workload settings.",
+    help=f"Named group of workload settings. Default with --workload: {spec.DEFAULT_PRESET}.",
 )
 @click.option(
     "--set",
@@ -66,6 +70,7 @@ def check(
 
     The exit code is 0 if the workload can train on the folder, else 10.
     """
+    from neurofed.cli.data.choice import choose_for_check
     from neurofed.cli.data.tables import print_report, report_json
     from neurofed.v1.control_pb2 import RunSpec
     from workloads import registry
@@ -73,20 +78,19 @@ def check(
     from workloads.data.private.inspection import inspect_files
     from workloads.data.private.listing import Layout, read_content, read_folder
     from workloads.data.private.reading_options import parse_options
-    from workloads.own_data import parse_class_names
 
     stated = parse_options(read_pairs)
     changed = spec.parse_settings(pairs)
     if others := [name for name in changed if not name.startswith("workload.")]:
         raise ConfigError(f"--set: {others[0]} has no effect on the check; give only settings workload.KEY=VALUE")
+    if not workload:
+        with _convert_read_errors(folder):
+            workload, preset = choose_for_check(folder, preset, pairs, stated)
     run = RunSpec(workload=workload, preset=preset, data=registry.OWN)
     run.settings.update(spec.settings_by_field(changed)["settings"])
     settings = registry.resolve_settings(run)
     layout = registry.find_layout(settings) or Layout(())
-    try:
-        classes = parse_class_names(run.settings.get("classes", ""))
-    except ValueError as error:
-        raise ConfigError(f"setting 'classes': {error}") from None
+    classes = _parse_classes(run.settings.get("classes", ""))
     with _convert_read_errors(folder):
         try:
             listing = read_folder(folder, layout, stated).balance()
@@ -114,6 +118,15 @@ def check(
         click.echo(f"the workload {workload} can train on this folder{remark}")
         run_options = ["--workload", workload, "--preset", preset, *(f"--set={pair}" for pair in pairs)]
         click.echo(_describe_next_step(folder, run_options, read_pairs))
+
+
+def _parse_classes(text: str) -> tuple[str, ...]:
+    from workloads.own_data import parse_class_names
+
+    try:
+        return parse_class_names(text)
+    except ValueError as error:
+        raise ConfigError(f"setting 'classes': {error}") from None
 
 
 def _describe_next_step(folder: Path, run_options: Sequence[str], read_pairs: Sequence[str]) -> str:

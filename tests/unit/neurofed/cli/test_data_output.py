@@ -1,12 +1,15 @@
 """`data check` and `data split` end with their result and the next step, and print nothing twice."""
 
 import shlex
+from pathlib import Path
 
 import pytest
 from click.testing import CliRunner
 from PIL import Image
+from support.folders import write_folder, write_image, write_parts, write_recording, write_video
 
 from neurofed.cli import cli
+from neurofed.errors import ConfigError
 
 
 def invoke(line):
@@ -37,6 +40,39 @@ def test_check_of_a_workers_folder_suggests_a_run():
     invoke("data split 'my pairs' parts")
     options = "--workload super-resolution --preset fast"
     assert invoke(f"data check parts/worker-0 {options}").endswith(f"neurofed run --data parts {options}\n")
+
+
+@pytest.mark.parametrize(
+    ("write", "arguments", "chosen"),
+    [
+        (write_image, "parts/worker-0", "--workload image-classification --preset pretrained"),
+        (write_image, "parts/worker-0 --preset tiny", "--workload image-classification --preset tiny"),
+        (write_recording, "parts/worker-1", "--workload tclsta --preset events"),
+        (write_video, "parts/worker-0", "--workload video-captioning --preset pretrained"),
+    ],
+)
+def test_check_without_a_workload_chooses_as_a_run_does(write, arguments, chosen):
+    write_parts(Path("parts"), write, (4, 4))
+    assert invoke(f"data check {arguments}").endswith(f"neurofed run --data parts {chosen}\n")
+
+
+def test_check_opens_videos_of_classes_for_all_streams_of_fused(monkeypatch):
+    write_folder(Path("clips"), write_video, 2, 2)
+    Path("clips/captions.csv").unlink()
+    opened = []
+    for reader in ("fine_tuned.clips.ChangeReader", "pretrained.clips.ViewReader"):
+        monkeypatch.setattr(f"workloads.tclsta.{reader}.__call__", lambda self, _: opened.append(type(self).__name__))
+    result = CliRunner().invoke(cli, ["data", "check", "clips"], catch_exceptions=False)
+    assert "the folder has 4 clips of 2 classes: using --workload tclsta --preset fused\n" in result.stderr
+    assert sorted(opened) == 4 * ["ChangeReader"] + 4 * ["ViewReader"]
+
+
+def test_check_says_why_it_cannot_choose():
+    Path("empty").mkdir()
+    with pytest.raises(ConfigError, match="empty: found no images, videos or event recordings"):
+        invoke("data check empty")
+    with pytest.raises(ConfigError, match="missing"):
+        invoke("data check missing")
 
 
 def test_split_names_an_image_without_a_partner_once():
