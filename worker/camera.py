@@ -207,7 +207,7 @@ class BoardCamera:
         if model and model.predictor.finds_actions:
             return self._camera.take_action(model.predictor.clip_s, _RETRY_S), None
         if model:
-            window_s = choose_window_s(ModelInput(model.predictor.reading.endings, model.predictor.clip_s), None)
+            window_s = choose_window_s(ModelInput(model.predictor.input_spec.endings, model.predictor.clip_s), None)
             if self._window_s and not window_s:
                 self._note("window", "--window has no effect, because the model in use reads images")
         elif self._window_s or self._has_clips():

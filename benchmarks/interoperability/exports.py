@@ -154,7 +154,7 @@ def measure_onnx(quick: bool) -> tuple[list[Row], list[Row]]:
             photos = PhotoSet.unpack("trashnet", Path(work)).folder if case.preset == "pretrained" else None
             data = {"data": "folder", "folder": str(photos)} if photos else {}
             model, examples = train_briefly(case, _STEPS, _TEST_INPUTS, **data)
-            model = model.make_standalone(model.predictor().reading)
+            model = model.make_standalone(model.predictor().input_spec)
         rows.append(row | compare_onnx(model, examples))
     agreeing = float(np.mean([row["equal_classes"] >= _MIN_AGREEMENT for row in rows]))
     name = "share of shipped classifiers with our class in ONNX Runtime on 99 % of inputs"

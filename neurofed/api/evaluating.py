@@ -56,7 +56,7 @@ def evaluate(
         from workloads.prediction.thumbnails import draw_thumbnail
 
         page = render_evaluation(
-            result, lambda file: file.draw() if file.draw else draw_thumbnail(folder / file.path, predictor.reading)
+            result, lambda file: file.draw() if file.draw else draw_thumbnail(folder / file.path, predictor.input_spec)
         )
         write_atomically(Path(html), page.encode(errors="replace"))
     return result

@@ -46,7 +46,7 @@ def predict(
     """
     predictor = _open_given(run, model, out, chip)
     given = [files] if isinstance(files, str | os.PathLike) else files
-    return [predictor.predict(file) for file in expand_paths(map(Path, given), predictor.reading.endings)]
+    return [predictor.predict(file) for file in expand_paths(map(Path, given), predictor.input_spec.endings)]
 
 
 def predict_timeline(
@@ -77,7 +77,7 @@ def predict_timeline(
     predictor = _open_given(run, model, out, chip)
     predictor.check_options(window_s)
     given = [files] if isinstance(files, str | os.PathLike) else files
-    paths = expand_paths(map(Path, given), predictor.reading.endings)
+    paths = expand_paths(map(Path, given), predictor.input_spec.endings)
     return (window for file in paths for window in predictor.predict_timeline(file, window_s))
 
 

@@ -59,7 +59,7 @@ def write(model: TrainedModel, path: Path, given: TensorInput | None = None) -> 
 
         write_nir(model, path, given)
     else:
-        model_file.write(model.make_standalone(model.predictor().reading), path)
+        model_file.write(model.make_standalone(model.predictor().input_spec), path)
 
 
 def read(path: Path) -> TrainedModel:

@@ -274,7 +274,7 @@ class Run:
                 away = [w.name for w in fleet.roster() if w.leaving and not w.connected]
                 if not away or not fleet.workers_return or plan_retry(self.recent_snapshot, error, time.time()):
                     raise
-                self.log.emit(monitor_pb2.RunNoted(text=f"rests until {', '.join(away)} are back: {error}"))
+                self.log.emit(monitor_pb2.RunNoted(text=f"the run waits for {', '.join(away)} to reconnect: {error}"))
 
     def _train_while_quorum(self, fleet: FleetService, run_number: int) -> None:
         """Train to the end, or until a round has too few workers."""
@@ -325,8 +325,8 @@ class Run:
 
     def _create_finished_event(self, error: NeuroFedError) -> RunFinished | None:
         error = self._storage_error or error
-        wanted = self._suspended or not self._stop_requested.is_set()
-        if wanted and not isinstance(error, StoppedError) and self._wait_after(error):
+        may_retry = self._suspended or not self._stop_requested.is_set()
+        if may_retry and not isinstance(error, StoppedError) and self._wait_after(error):
             return None
         stopped = isinstance(error, StoppedError)
         if stopped and self._suspended:

@@ -49,7 +49,7 @@ def answer_file(run_folder: Path, file: Path) -> dict[str, Any]:
         prediction, shown = _restore_centre(predictor, file)
     else:
         prediction = predictor.predict(file)
-        shown = b"" if prediction.error else draw_thumbnail(file, predictor.reading)
+        shown = b"" if prediction.error else draw_thumbnail(file, predictor.input_spec)
     if prediction.error:
         return {"error": prediction.error.replace(str(file), "the file")}
     view = prediction.view(predictor.chip.name, _CLASSES)
@@ -57,7 +57,7 @@ def answer_file(run_folder: Path, file: Path) -> dict[str, Any]:
 
 
 def _restores_images(predictor: Predictor) -> bool:
-    reading = predictor.reading
+    reading = predictor.input_spec
     return isinstance(reading, FileAnswer) and KINDS["images"].issuperset(reading.endings)
 
 

@@ -73,7 +73,7 @@ def test_a_folder_that_can_be_trained_on_is_counted(digits: Path) -> None:
     assert 40 < held_out < 80
 
 
-def test_what_would_harm_training_is_told_with_what_to_do(digits: Path, tmp_path: Path) -> None:
+def test_check_reports_duplicates_and_unreadable_files(digits: Path, tmp_path: Path) -> None:
     neurofed("split", digits, tmp_path / "parts", "--workers", 2)
     folder = tmp_path / "parts" / "worker-0"
     broken, *_, last = sorted((folder / "3").iterdir())

@@ -123,7 +123,7 @@ def test_a_run_rests_while_its_workers_are_away_for_longer_and_gives_the_same_we
         worker.send_signal(signal.SIGTERM)
     federation.wait_for("cut", "worker_lost", 2)
     note = federation.wait_for("cut", "run_noted").run_noted.text
-    assert note.startswith("rests until worker-0, worker-1 are back: round "), note
+    assert note.startswith("the run waits for worker-0, worker-1 to reconnect: round "), note
     federation.start_workers(2)
     assert _digests(federation, "cut") == whole[:3]
 

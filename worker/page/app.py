@@ -232,7 +232,7 @@ class _Page:
             return None
 
     def _list_model_classes(self) -> tuple[str, ...]:
-        reading = model.predictor.reading if (model := self._find_model()) else None
+        reading = model.predictor.input_spec if (model := self._find_model()) else None
         return reading.classes if isinstance(reading, FileInput) else ()
 
 

@@ -255,7 +255,7 @@ class ServedModel:
     def _create_predictor(self, model: TrainedModel) -> Predictor:
         predictor = model.predictor()
         if model.data == self._camera_data:
-            require_camera_model(model.settings, predictor.reading.endings)
+            require_camera_model(model.settings, predictor.input_spec.endings)
         return predictor
 
     def _note_fault(self, data: str, reason: str) -> None:

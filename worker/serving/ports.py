@@ -50,7 +50,7 @@ class _PredictService(PredictServiceServicer):
                 context.abort(grpc.StatusCode.NOT_FOUND, str(error))
             return DescribeModelResponse(missing_reason=str(error))
         return DescribeModelResponse(
-            endings=sorted(predictor.reading.endings),
+            endings=sorted(predictor.input_spec.endings),
             clip_s=predictor.clip_s or 0.0,
             finds_actions=predictor.finds_actions,
         )

@@ -49,7 +49,7 @@ def check_ending(model: ServedModel, ending: str, name: str = "") -> str:
     Raises:
         RequestError: if there is no model of this name, or it does not read such files.
     """
-    endings = find_model(model, name).predictor.reading.endings
+    endings = find_model(model, name).predictor.input_spec.endings
     ending = ending.lower() or (".mp4" if ".mp4" in endings else "")
     if ending and ending not in endings:
         raise RequestError(

@@ -45,7 +45,7 @@ def evaluate_folder(
         ConfigError: if the folder has no examples for this model, or the model has no scores.
         DataError: if none of the examples can be read.
     """
-    reading = predictor.reading
+    reading = predictor.input_spec
     if not isinstance(reading, FileInput) and reading.compare is None:
         raise ConfigError(f"a model of {model.workload!r} has no scores; give the `FileAnswer` of its task a `compare`")
     kinds = tuple(kind for kind, endings in KINDS.items() if not endings.isdisjoint(reading.endings))

@@ -36,14 +36,14 @@ class Predictor:
 
     Args:
         task: builds the network.
-        reading: how files become its input.
+        input_spec: how files become its input.
         weights: the trained model.
         chip: the chip whose time and energy are modelled.
         clip_s: usual length of the videos that the model was trained on, if it is known.
 
     Attributes:
         trained: the task's model, which has the weights. Change them only with `load_weights`.
-        network: the whole network, from what `reading` reads to the answer. Most tasks train all of it.
+        network: the whole network, from its input to the answer. Most tasks train all of it.
 
     Raises:
         CheckpointError: if the weights belong to another network.
@@ -52,18 +52,25 @@ class Predictor:
     def __init__(
         self,
         task: FederatedTask,
-        reading: FileInput | FileAnswer,
+        input_spec: FileInput | FileAnswer,
         weights: Mapping[str, npt.NDArray[Any]],
         chip: Chip,
         clip_s: float | None = None,
     ) -> None:
-        self.reading, self.chip, self.clip_s = reading, chip, clip_s
+        self.input_spec = input_spec
+        self.chip = chip
+        self.clip_s = clip_s
         self._costs = CostTable(chip)
         self.network = self.trained = task.build_model()
-        if reading.complete:
-            self.network = reading.complete(self.trained)
+        if input_spec.complete:
+            self.network = input_spec.complete(self.trained)
         self.network.eval()
         self.load_weights(weights)
+
+    @property
+    def reading(self) -> FileInput | FileAnswer:
+        """The released name of `input_spec`."""
+        return self.input_spec
 
     def load_weights(self, weights: Mapping[str, npt.NDArray[Any]]) -> None:
         """Replace the model by another one of the same network.
@@ -107,19 +114,19 @@ class Predictor:
         Raises:
             ConfigError: as `check_options`.
         """
-        self.check_options(window_s, attention=draw and isinstance(self.reading, FileInput))
+        self.check_options(window_s, attention=draw and isinstance(self.input_spec, FileInput))
         return self._predict_parts(file, window_s, draw, boxes, divide=True)
 
     @property
     def finds_actions(self) -> bool:
         """See `WindowInput`."""
-        return isinstance(self.reading.windows, WindowInput) and self.reading.windows.finds_actions
+        return isinstance(self.input_spec.windows, WindowInput) and self.input_spec.windows.finds_actions
 
     def predict_actions(self, file: Path) -> Iterator[Prediction]:
         """The timeline of a model that `finds_actions`, also for a short video."""
-        assert self.reading.windows
+        assert self.input_spec.windows
         try:
-            with self.reading.windows.frames.open(file) as video:
+            with self.input_spec.windows.frames.open(file) as video:
                 yield from self._predict_windows(file, self._iter_actions(file, video), False, None)
         except (ConfigError, DataError, OSError) as error:
             yield Prediction(file, (), describe_read_error(file, error))
@@ -127,20 +134,20 @@ class Predictor:
     def check_options(self, window_s: float | None = None, *, attention: bool = False) -> None:
         """Raise `ConfigError` if this model cannot read such windows, or cannot draw its attention."""
         check_window(window_s)
-        if attention and not (isinstance(self.reading, FileInput) and self.reading.attention):
+        if attention and not (isinstance(self.input_spec, FileInput) and self.input_spec.attention):
             raise ConfigError("--attention: this model has no attention; train one with --workload tclsta")
         if window_s not in (None, math.inf) and (
-            not self.reading.windows or KINDS["clips"].isdisjoint(self.reading.endings)
+            not self.input_spec.windows or KINDS["clips"].isdisjoint(self.input_spec.endings)
         ):
             raise ConfigError("--window: this model does not read windows of videos; remove the option")
 
     def _predict_parts(
         self, file: Path, window_s: float | None, draw: bool, boxes: Path | None, *, divide: bool
     ) -> Iterator[Prediction]:
-        windows, clips = self.reading.windows, KINDS["clips"]
+        windows, clips = self.input_spec.windows, KINDS["clips"]
         try:
             self._check_file_kind(file)
-            if not windows or not (file.suffix.lower() in clips or clips.issuperset(self.reading.endings)):
+            if not windows or not (file.suffix.lower() in clips or clips.issuperset(self.input_spec.endings)):
                 whole = self._add_cost(partial(self._run_on_file, file, draw))
                 advice = "only videos have windows: this answer is for the whole file"
                 yield whole if window_s in (None, math.inf) else _add_warning(whole, advice)
@@ -194,34 +201,34 @@ class Predictor:
         return replace(prediction, chip_s=cost.chip_s, energy_j=cost.energy_j)
 
     def _run_on_file(self, file: Path, draw: bool) -> _Counted:
-        if isinstance(self.reading, FileInput):
-            return self._classify(file, self.reading, self.reading.read(file), draw)
-        answer, trace = self._counted.run(self.reading.answer, file)
-        empty = Prediction(file, (), warning=self.reading.warning(file) if self.reading.warning else "")
+        if isinstance(self.input_spec, FileInput):
+            return self._classify(file, self.input_spec, self.input_spec.read(file), draw)
+        answer, trace = self._counted.run(self.input_spec.answer, file)
+        empty = Prediction(file, (), warning=self.input_spec.warning(file) if self.input_spec.warning else "")
         if isinstance(answer, str):
             return replace(empty, caption=answer), trace
         return replace(empty, png=answer), trace
 
     def _run_on_window(self, file: Path, window: VideoWindow, draw: bool, boxes: Path | None) -> _Counted:
-        reading = self.reading
-        if isinstance(reading, FileInput):
-            assert reading.windows
-            return self._classify(file, reading, reading.windows.read(window), draw)
-        assert reading.windows
-        caption, trace = self._counted.run(reading.windows.caption, window, boxes)
+        input_spec = self.input_spec
+        if isinstance(input_spec, FileInput):
+            assert input_spec.windows
+            return self._classify(file, input_spec, input_spec.windows.read(window), draw)
+        assert input_spec.windows
+        caption, trace = self._counted.run(input_spec.windows.caption, window, boxes)
         png = caption.draw() if draw else b""
         return Prediction(file, (), caption=caption.text, png=png, warning=caption.warning), trace
 
-    def _classify(self, file: Path, reading: FileInput, inputs: torch.Tensor, draw: bool) -> _Counted:
-        (outputs, (unknown_score,)), trace = self._counted.run(reading.apply, inputs)
+    def _classify(self, file: Path, input_spec: FileInput, inputs: torch.Tensor, draw: bool) -> _Counted:
+        (outputs, (unknown_score,)), trace = self._counted.run(input_spec.apply, inputs)
         confidences = outputs[0].softmax(0).tolist()
-        scores = sorted(zip(reading.classes, confidences, strict=True), key=lambda score: -score[1])
-        png = reading.attention(self.network, inputs) if draw and reading.attention else b""
+        scores = sorted(zip(input_spec.classes, confidences, strict=True), key=lambda score: -score[1])
+        png = input_spec.attention(self.network, inputs) if draw and input_spec.attention else b""
         return Prediction(file, tuple(scores), png=png, unknown_score=unknown_score), trace
 
     def _check_file_kind(self, file: Path) -> None:
         """Refuse folders and files of other kinds. An unknown ending is no reason, because people rename files."""
-        endings, ending = self.reading.endings, file.suffix.lower()
+        endings, ending = self.input_spec.endings, file.suffix.lower()
         kinds = " or ".join(kind for kind, kind_endings in KINDS.items() if kind_endings <= set(endings)) or "files"
         if file.is_dir():
             raise DataError(f"the folder has no {kinds} that end with {', '.join(sorted(endings))}")
@@ -229,7 +236,7 @@ class Predictor:
         if is_archive(file.name):
             raise DataError("this is an archive: unpack it, and use the new folder")
         if ending not in endings and any(ending in kind_endings for kind_endings in KINDS.values()):
-            verb = "reads" if isinstance(self.reading, FileAnswer) else "classifies"
+            verb = "reads" if isinstance(self.input_spec, FileAnswer) else "classifies"
             raise DataError(f"this model {verb} {kinds}, got a file that ends with {ending}")
 
 

@@ -1,7 +1,7 @@
 """Reports how far a task is with the features of its examples. It does not import torch.
 
-Features are computed when an example is first read. So the loops over examples give the position, and the backbone's
-callers give the signs of life. A task whose features are all cached reports nothing.
+Features are computed when an example is first read. The loops over examples record the position, and each call of the
+backbone reports progress. A task whose features are all cached reports nothing.
 """
 
 from __future__ import annotations
@@ -49,7 +49,8 @@ def set_position(done: int, total: int) -> None:
     """Record that a pass has read `done` of its `total` examples."""
     if (current := _current.get()) is None:
         return
-    current.done, current.total = done, total
+    current.done = done
+    current.total = total
     if current.has_computed:
         current.has_computed = done < total
         current.report((done, total) if done < total else None)
@@ -67,11 +68,13 @@ class FeatureCounter:
     """Counts the examples that go through a backbone, for `watch_features` and for the log.
 
     Args:
-        most: the size of their data set; 0 if it is not known.
+        dataset_size: the number of examples in their data set; 0 if it is not known.
     """
 
-    def __init__(self, most: int = 0) -> None:
-        self._examples, self._unlogged_s, self._of_most = 0, 0.0, f" of at most {most}" if most else ""
+    def __init__(self, dataset_size: int = 0) -> None:
+        self._examples = 0
+        self._unlogged_s = 0.0
+        self._log_suffix = f" of at most {dataset_size}" if dataset_size else ""
 
     @contextmanager
     def count(self, examples: int) -> Iterator[None]:
@@ -86,4 +89,4 @@ class FeatureCounter:
         self._unlogged_s += time.monotonic() - began_s
         if self._unlogged_s >= _LOG_INTERVAL_S:
             self._unlogged_s = 0.0
-            _LOG.info("the backbone has computed the features of %d%s examples", self._examples, self._of_most)
+            _LOG.info("the backbone has computed the features of %d%s examples", self._examples, self._log_suffix)

@@ -61,7 +61,8 @@ def train(args: argparse.Namespace) -> None:
 
 def _train_on_photos(args: argparse.Namespace, recipe: PhotoRecipe) -> None:
     require(recipe.width % 8 == 0, f"width: expected a multiple of 8, got {recipe.width}")
-    dataset, training_device = _open_dataset(args, recipe.size), choose_device(args.device)
+    dataset = _open_dataset(args, recipe.size)
+    training_device = choose_device(args.device)
     teacher = train_teacher(recipe, dataset, args.folder, training_device, partial(_report, "teacher", recipe.steps))
     if recipe.student_steps:
         train_student(recipe, dataset, args.folder, teacher, partial(_report, "student", recipe.student_steps))
@@ -73,7 +74,8 @@ def fine_tune(args: argparse.Namespace) -> None:
     require(recipe.scale in STUDENTS, f"scale: expected 2 or 4, got {recipe.scale}")
     source = resolve_path(args.student, "student")
     _protect_student(args.folder, STATE_FILE)
-    student, teacher = load_student(source), load_teacher(resolve_path(args.teacher, "teacher"))
+    student = load_student(source)
+    teacher = load_teacher(resolve_path(args.teacher, "teacher"))
     dataset = _open_dataset(args, recipe.size)
     teacher.to(choose_device(args.device))
     fine_tune_student(recipe, student, teacher, dataset, args.folder, partial(_report, "student", recipe.steps))

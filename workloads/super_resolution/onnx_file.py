@@ -61,7 +61,9 @@ def _add_student(g: GraphBuilder, student: PhotoStudent, low: str) -> str:
 def _add_bicubic(g: GraphBuilder, x: str, scale: int) -> str:
     """The enlarged image in the latent. ONNX's own Resize treats the border in another way than training did."""
     stride = BLOCK // scale
-    side, mirrored_end, block = stride + 4, [-1, -2, -3][: stride + 1], slice(2 * scale, 2 * scale + BLOCK)
+    side = stride + 4
+    mirrored_end = [-1, -2, -3][: stride + 1]
+    block = slice(2 * scale, 2 * scale + BLOCK)
     for axis in (2, 3):
         x = g("Concat", g("Gather", x, [1, 0], axis=axis), x, g("Gather", x, mirrored_end, axis=axis), axis=axis)
     impulses = enlarge(np.eye(side**2).reshape(side, side, -1), scale)[block, block]

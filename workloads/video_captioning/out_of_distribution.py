@@ -1,7 +1,7 @@
 """Tells whether a clip looks like those of the training, by four numbers of its pixels.
 
-Their means and mean squares over the held-out clips are scores of the run. Means of workers can be averaged, and they
-travel with the model.
+Their means and mean squares over the held-out clips are scores of the run. The workers' statistics are averaged
+and stored with the model.
 """
 
 from __future__ import annotations

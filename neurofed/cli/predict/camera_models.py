@@ -97,7 +97,7 @@ class LocalModel:
 
     def describe_input(self) -> ModelInput:
         predictor = self._predictor
-        return ModelInput(predictor.reading.endings, predictor.clip_s, finds_actions=predictor.finds_actions)
+        return ModelInput(predictor.input_spec.endings, predictor.clip_s, finds_actions=predictor.finds_actions)
 
     def predict(self, snapshot: CameraFile) -> ModelAnswer:
         if self._follower and (loaded := self._follower.reload()) is not None:

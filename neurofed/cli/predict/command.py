@@ -216,7 +216,9 @@ def _make_local_source(
         newest = follower.predictor if follower else predictor
         return newest.predict_timeline(file, window_s, draw=attention), newest.chip.name
 
-    return _PredictionSource(predictor.reading.endings, predict_file, follower.reload_before_each if follower else iter)
+    return _PredictionSource(
+        predictor.input_spec.endings, predict_file, follower.reload_before_each if follower else iter
+    )
 
 
 def _make_remote_source(address: str, security: Security, top: int, model: str) -> _PredictionSource:

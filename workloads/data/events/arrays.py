@@ -93,7 +93,7 @@ def _require_filters(path: Path, h5py: Any, table: Any) -> None:
 
 
 def _guess_order(table: Array) -> str:
-    """The order of four columns. The polarity has two values, and time rises more steadily than a place."""
+    """The order of four columns. The polarity has two values, and timestamps decrease less often than coordinates."""
     first, _, third, last = table.T
     if not np.isin(last, (-1, 0, 1)).all():
         return "xypt" if np.isin(third, (-1, 0, 1)).all() else "txyp"

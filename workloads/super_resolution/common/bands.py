@@ -27,7 +27,8 @@ quickly beside its many other inputs."""
 def build_band_filters() -> Tensor:
     """Filters (4 `BANDS`, 3, 5, 5) on RGB. The energy of a band is the mean square of the results of four of them."""
     high, all_pass = torch.tensor([[1.0, -4.0, 6.0, -4.0, 1.0], [0.0, 0.0, 16.0, 0.0, 0.0]]) / 16
-    diagonals, axes = [high.outer(high)] * 2, [all_pass.outer(high), high.outer(all_pass)]
+    diagonals = [high.outer(high)] * 2
+    axes = [all_pass.outer(high), high.outer(all_pass)]
     luma, blue, red = torch.tensor([[0.299, 0.587, 0.114], [-0.169, -0.331, 0.5], [0.5, -0.419, -0.081]])
     bands = [(colours, kernels) for colours in ((luma, luma), (blue, red)) for kernels in (diagonals, axes)]
     return torch.stack([c[:, None, None] * kernel for colours, kernels in bands for c in colours for kernel in kernels])

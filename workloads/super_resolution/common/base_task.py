@@ -64,7 +64,8 @@ class UpscalingTask(BaseTask[Settings, M]):
 
     def __init__(self, settings: Settings, seed: int) -> None:
         super().__init__(settings, seed)
-        self.epochs, self.precision = settings.local_epochs, settings.precision
+        self.epochs = settings.local_epochs
+        self.precision = settings.precision
         self._patches: PatchSource = SharedPatches(settings, seed)
         if settings.data == "own":
             data_folder(settings.folder, settings.data, used=False)

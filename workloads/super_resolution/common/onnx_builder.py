@@ -63,10 +63,8 @@ class GraphBuilder:
 def add_bands(g: GraphBuilder, colours: str) -> str:
     """See `bands.measure_pixel_bands`."""
     filters = bands.build_band_filters()
-    results, per_band = (
-        g("Conv", g("Pad", colours, [0, 0, 2, 2] * 2, mode="edge"), filters),
-        len(filters) // bands.BANDS,
-    )
+    results = g("Conv", g("Pad", colours, [0, 0, 2, 2] * 2, mode="edge"), filters)
+    per_band = len(filters) // bands.BANDS
     means = torch.full((bands.BANDS, per_band, 1, 1), 1 / per_band)
     energy = g.local_mean(g("Conv", g("Mul", results, results), means, group=bands.BANDS))
     levels = g.local_mean(g("Log", g("Add", energy, bands.ENERGY_FLOOR)), bands.WINDOW, bands.WINDOW)

@@ -48,7 +48,8 @@ def read_weights(path: Path) -> tuple[dict[str, Tensor], dict[str, str]]:
     if _SHAPES not in header:
         return tensors, header
     try:
-        shapes, low = dict(json.loads(header[_SHAPES])), tensors["low"]
+        shapes = dict(json.loads(header[_SHAPES]))
+        low = tensors["low"]
         high = zlib.decompressobj().decompress(tensors["high"].numpy().tobytes(), low.numel() + 1)
         values = torch.stack((low, _to_tensor(high)), dim=1).view(torch.float16).flatten()
         parts = values.split([math.prod(shape) for shape in shapes.values()])

@@ -50,7 +50,8 @@ class Teacher(nn.Module, ABC):
 
     def __init__(self, process: DiffusionProcess, width: int) -> None:
         super().__init__()
-        self.process, self.width = process, width
+        self.process = process
+        self.width = width
         time = 2 * width
         self.embed = nn.Sequential(nn.Linear(width, time), nn.SiLU(), nn.Linear(time, time), nn.SiLU())
 
@@ -81,7 +82,8 @@ class Teacher(nn.Module, ABC):
         At t = 0 the prediction of x0 is x0 itself, so the network's own output is not needed there. It is used for
         this.
         """
-        clean, kappa = torch.zeros(len(x0), 1, 1, 1), torch.tensor(self.process.kappa)
+        clean = torch.zeros(len(x0), 1, 1, 1)
+        kappa = torch.tensor(self.process.kappa)
         return self.process.start(y, self._correction(x0, y, clean, kappa))
 
     @abstractmethod

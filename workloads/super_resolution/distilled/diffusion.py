@@ -78,13 +78,16 @@ class DiffusionProcess:
 
     def posterior(self, t: int) -> tuple[float, float, float]:
         """Weights of x_t and of x0 in the mean of q(x_{t-1} | x_t, x0, y), and its variance."""
-        eta, previous_eta = float(self.etas[t]), float(self.etas[t - 1])
+        eta = float(self.etas[t])
+        previous_eta = float(self.etas[t - 1])
         return previous_eta / eta, (eta - previous_eta) / eta, self.kappa**2 * previous_eta / eta * (eta - previous_eta)
 
     def deterministic(self, t: int) -> tuple[float, float, float]:
         """Weights of x0, x_t and y in x_{t-1}, for SinSR's sampler (Wang et al., CVPR 2024) with the same marginals."""
-        eta, previous_eta = float(self.etas[t]), float(self.etas[t - 1])
-        keep, shift = math.sqrt(previous_eta / eta), math.sqrt(previous_eta * eta)
+        eta = float(self.etas[t])
+        previous_eta = float(self.etas[t - 1])
+        keep = math.sqrt(previous_eta / eta)
+        shift = math.sqrt(previous_eta * eta)
         return 1 - previous_eta + shift - keep, keep, previous_eta - shift
 
 

@@ -132,7 +132,8 @@ def adversarial_losses(
     Returns:
         -mean D(z), and mean relu(1 - D(x0)) + mean relu(1 + D(z)).
     """
-    process, y = teacher.process, targets.y
+    process = teacher.process
+    y = targets.y
 
     def extract_features(x: Tensor) -> tuple[Tensor, Tensor, Tensor]:
         return teacher.features(process.diffuse(x, y, t, noise), y, t)

@@ -130,12 +130,16 @@ class SpikingUNet(SpikingBody):
             return SpikingConv2d(inputs, outputs, 3, stride, 1, neuron=LIF(), surrogate=triangle(), analog_input=analog)
 
         self.entry = conv(2 * CHANNELS, width, analog=True)
-        self.down1a, self.down1b = conv(width, width), conv(width, width)
+        self.down1a = conv(width, width)
+        self.down1b = conv(width, width)
         self.shrink = conv(width, wide, stride=2)
-        self.down2a, self.down2b = conv(wide, wide), conv(wide, wide)
-        self.middle_a, self.middle_b = conv(wide, wide), conv(wide, wide)
+        self.down2a = conv(wide, wide)
+        self.down2b = conv(wide, wide)
+        self.middle_a = conv(wide, wide)
+        self.middle_b = conv(wide, wide)
         self.grow = conv(wide, width)
-        self.up1a, self.up1b = conv(width, width), conv(width, width)
+        self.up1a = conv(width, width)
+        self.up1b = conv(width, width)
         self.exit = CurrentReadout(width, CHANNELS)
 
     def forward(self, x: Tensor) -> Tensor:

@@ -103,7 +103,8 @@ class PhotoStudent(Student):
 
     def build_enlarger(self) -> TiledEnlarger:
         """The student as a function that enlarges images by its `scale`. The margin is as wide as it can see."""
-        scale, margin = self.shape["scale"], _HOST_REACH + 2 * self.shape["blocks"] + 2
+        scale = self.shape["scale"]
+        margin = _HOST_REACH + 2 * self.shape["blocks"] + 2
         return TiledEnlarger(self.enlarge, scale, partial(enlarge, factor=scale), tile=_TILE, margin=margin)
 
     def copy_weights(self, other: PhotoStudent) -> None:

@@ -68,7 +68,8 @@ class ResNet(Teacher):
 
     def _run_blocks(self, x: Tensor, y: Tensor, eta: Tensor, kappa: Tensor) -> tuple[list[Tensor], Tensor]:
         signal, noise = signal_noise_variances(eta, kappa)
-        time, estimate = self._embed_noise_level(signal, noise), (x - y) * (signal.sqrt() / (signal + noise))
+        time = self._embed_noise_level(signal, noise)
+        estimate = (x - y) * (signal.sqrt() / (signal + noise))
         first = self.entry(extract_detail(y) / math.sqrt(RESIDUAL_VARIANCE)) + self.noisy(
             torch.cat([estimate, y], dim=1)
         )

@@ -107,7 +107,8 @@ class SuperResolution(UpscalingTask[Student]):
 
     def create_loss(self, model: Student, context: RoundContext) -> Loss:
         """The terms of `total_loss`, the penalty on firing rates and, in the first half of the rounds, hints."""
-        s, teacher = self.settings, self.teacher
+        s = self.settings
+        teacher = self.teacher
         weights = LossWeights(
             s.regression, s.truth, s.distillation, s.adversarial,
             reference=s.reference, time_aware=s.time_aware, psnr=s.psnr,
@@ -144,7 +145,8 @@ class SuperResolution(UpscalingTask[Student]):
 
     def enlarger(self, model: Student, progress: Progress = ignore_progress) -> TiledEnlarger:
         """The function that enlarges a user's images."""
-        s, network = self.settings, self._wrap_student(model)
+        s = self.settings
+        network = self._wrap_student(model)
         if isinstance(model, PhotoStudent) and s.upsampler == "bicubic":
             return replace(model.build_enlarger(), progress=progress)
         network = network if s.blocks else suppress_grain(network)

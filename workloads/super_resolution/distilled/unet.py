@@ -28,7 +28,8 @@ class ResidualBlock(nn.Module):
 
     def __init__(self, channels_in: int, channels: int, time: int) -> None:
         super().__init__()
-        self.norm1, self.norm2 = nn.GroupNorm(_GROUPS, channels_in), nn.GroupNorm(_GROUPS, channels)
+        self.norm1 = nn.GroupNorm(_GROUPS, channels_in)
+        self.norm2 = nn.GroupNorm(_GROUPS, channels)
         self.conv1, self.conv2 = (nn.Conv2d(c, channels, 3, padding=1) for c in (channels_in, channels))
         self.time = nn.Linear(time, 2 * channels)
         self.skip = nn.Conv2d(channels_in, channels, 1) if channels_in != channels else nn.Identity()

@@ -151,7 +151,8 @@ def _fit_layers(
     nodes: Mapping[str, ConvNode], maps: dict[str, Tensor], target: Tensor, output_gain: Tensor
 ) -> dict[str, Tensor]:
     """The tensors of `ConvertedConv` for layers whose currents add up to the target."""
-    tensors, inputs = {}, []
+    tensors = {}
+    inputs = []
     for name, node in nodes.items():
         x = gather_channels(maps, node.sources).float()
         deviation = _measure_deviation(_to_rows(x))

@@ -89,7 +89,8 @@ class PatchSource(ABC):
     def _make_test_pair(self, index: int, name: str, image: Image) -> EvaluationPair:
         """The middle of a test image, in the size of the settings, with its low-resolution version."""
         height, width = (min(side, self._settings.test_size) // BLOCK * BLOCK for side in image.shape[:2])
-        top, left = (image.shape[0] - height) // 2, (image.shape[1] - width) // 2
+        top = (image.shape[0] - height) // 2
+        left = (image.shape[1] - width) // 2
         original = np.ascontiguousarray(image[top : top + height, left : left + width])
         rng = np.random.default_rng([self._seed, _TEST_STREAM, index])
         return EvaluationPair(name, original, self._degrade(original, rng, None))
@@ -151,7 +152,8 @@ class SharedPatches(PatchSource):
 
     def _partition_indices(self, partitions: int) -> list[Indices]:
         """For each partition, the indices of its patches. Those of image i begin at i times `patches`."""
-        per_image, count = self._settings.patches, len(self._train_images)
+        per_image = self._settings.patches
+        count = len(self._train_images)
         iid = self._settings.partition == "iid"
         units, unit = (per_image * count, "a patch") if iid else (count, "an image")
         require(
@@ -163,7 +165,8 @@ class SharedPatches(PatchSource):
 
     def cut_partition(self, partition: int, partitions: int, *draw: int) -> ImagePair:
         """All patches of a partition. The numbers `draw` choose other ones."""
-        per_image, size = self._settings.patches, self._patch_side
+        per_image = self._settings.patches
+        size = self._patch_side
         image_indices, crop_indices = np.divmod(self._partition_indices(partitions)[partition], per_image)
         patches = []
         for image in np.unique(image_indices):
@@ -199,7 +202,8 @@ class PrivatePatches(PatchSource):
 
     def __init__(self, settings: Settings, seed: int, own: OwnData) -> None:
         super().__init__(settings, seed)
-        self._own, self._reader = own, create_photo_reader(settings)
+        self._own = own
+        self._reader = create_photo_reader(settings)
 
     def partition_sizes(self, partitions: int) -> list[int]:
         """Each partition has all photos."""

@@ -74,7 +74,8 @@ class DegradationPipeline:
 
     def __call__(self, image: Image, rng: np.random.Generator) -> Image:
         """Reduce an image (H, W, 3) of 8 bits to a quarter of its height and width."""
-        height, width = image.shape[0] // BLOCK, image.shape[1] // BLOCK
+        height = image.shape[0] // BLOCK
+        width = image.shape[1] // BLOCK
         x = _apply_stage(image.astype(np.float64), self.first, rng)
         if rng.random() < self.again:
             x = _apply_stage(x, self.second, rng)
@@ -111,7 +112,9 @@ def draw_worker_pipeline(worker: int, seed: int) -> DegradationPipeline:
         seed: seed of the run.
     """
     rng = np.random.default_rng([seed, 401, worker])
-    sigma, deviation, quality = rng.uniform(0.2, 1.6), rng.uniform(0.0, 12.0), rng.uniform(50.0, 95.0)
+    sigma = rng.uniform(0.2, 1.6)
+    deviation = rng.uniform(0.0, 12.0)
+    quality = rng.uniform(50.0, 95.0)
     stage = DegradationStage(
         sinc=0.0, sigma=(sigma, sigma), directions=(0.0, 0.0, 1.0), gaussian=1.0, deviation=(deviation, deviation),
         grey=0.0, quality=(quality, quality),

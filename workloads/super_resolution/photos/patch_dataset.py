@@ -43,7 +43,9 @@ class PatchDataset:
     """
 
     def __init__(self, photos: Iterable[Image], size: int, folder: Path) -> None:
-        self._size, self.count, digest = size, 0, hashlib.sha256()
+        self._size = size
+        self.count = 0
+        digest = hashlib.sha256()
         self._levels: list[tuple[int, int, int]] = []
         with convert_write_errors(folder):
             make_folder(folder)

@@ -52,7 +52,8 @@ def score_image(image: Image, original: npt.NDArray[np.uint8]) -> dict[str, floa
         `psnr-db`, `ssim`, `rgb-psnr-db`, `gmsd` (0 is best), `hf-ratio` (1 is best), and for large images `ms-ssim`.
     """
     rounded = to_bytes(image)
-    y, reference = luma(rounded), luma(original)
+    y = luma(rounded)
+    reference = luma(original)
     inner = np.s_[BLOCK:-BLOCK, BLOCK:-BLOCK]
     scores = {
         "psnr-db": psnr(y, reference, BLOCK),
@@ -98,14 +99,16 @@ def ms_ssim(image: Image, original: Image) -> float:
     Raises:
         ValueError: if a side is below 176 pixels: the window of 11 pixels must fit into the fifth scale.
     """
-    a, b = image.astype(np.float64), original.astype(np.float64)
+    a = image.astype(np.float64)
+    b = original.astype(np.float64)
     if min(a.shape) < _MS_MIN_SIDE:
         raise ValueError(f"MS-SSIM: expected images of at least {_MS_MIN_SIDE}x{_MS_MIN_SIDE}, got {a.shape}")
     product = 1.0
     for scale, weight in enumerate(_MS_WEIGHTS):
         last = scale == len(_MS_WEIGHTS) - 1
         product *= max(ssim(a, b) if last else float(ssim_terms(a, b)[1].mean()), 0.0) ** weight
-        a, b = _halve(a), _halve(b)
+        a = _halve(a)
+        b = _halve(b)
     return product
 
 

@@ -41,10 +41,12 @@ def fine_tune_student(
 
     Errors are as in `TrainingLoop.run`. The teacher knows only a factor of 4; at 2 the originals are the targets.
     """
-    device, process = next(teacher.parameters()).device, teacher.process
+    device = next(teacher.parameters()).device
+    process = teacher.process
     student = _adapt_student(start, recipe).to(device)
     patch_weights = torch.tensor([_CLEAN_WEIGHT] * recipe.clean + [1.0] * recipe.degraded).to(device)
-    eta, kappa = process.eta(process.last(len(patch_weights))).to(device), torch.tensor(process.kappa).to(device)
+    eta = process.eta(process.last(len(patch_weights))).to(device)
+    kappa = torch.tensor(process.kappa).to(device)
 
     def loss(step: int) -> Tensor:
         rng = np.random.default_rng([recipe.seed, _STREAM, step])

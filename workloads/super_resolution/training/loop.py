@@ -42,7 +42,11 @@ class TrainingLoop:
     """
 
     def __init__(self, network: nn.Module, loss: Callable[[int], Tensor], steps: int, lr: float, muon: bool) -> None:
-        self._network, self._loss, self._steps, self._lr, self._steps_done = network, loss, steps, lr, 0
+        self._network = network
+        self._loss = loss
+        self._steps = steps
+        self._lr = lr
+        self._steps_done = 0
         self.cpu_s = 0.0
         others = [p for p in network.parameters() if p.ndim != 4 or not muon]
         self._optimizers: list[torch.optim.Optimizer] = [torch.optim.Adam(others, lr, (0.9, 0.99), fused=True)]
@@ -99,7 +103,8 @@ class TrainingLoop:
         try:
             with safe_open(path, framework="pt") as file:
                 metadata = file.metadata()
-                self._steps_done, self.cpu_s = int(metadata["done"]), float(metadata["cpu_s"])
+                self._steps_done = int(metadata["done"])
+                self.cpu_s = float(metadata["cpu_s"])
                 saved_config = json.loads(metadata["about"])
                 tensors = {name: file.get_tensor(name) for name in file.keys()}  # noqa: SIM118
         except (SafetensorError, KeyError, TypeError, ValueError) as error:

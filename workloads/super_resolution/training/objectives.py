@@ -60,14 +60,16 @@ def train_student(
 
     It learns the teacher's first prediction. The other steps cost 14 times as much and are no more exact.
     """
-    device, process = next(teacher.parameters()).device, teacher.process
+    device = next(teacher.parameters()).device
+    process = teacher.process
     with torch.random.fork_rng(devices=[]):
         torch.manual_seed(recipe.seed)
         student = PhotoStudent(recipe.student_width, recipe.student_blocks, recipe.time_steps)
     _, first, _ = _draw_batch(dataset, 16, [recipe.seed, _STUDENT_STREAM])
     student.unet.calibrate(student.encode_input(student_input(first, first, recipe.time_steps))[0])
     student.to(device)
-    eta, kappa = process.eta(process.last(recipe.student_batch)).to(device), torch.tensor(process.kappa).to(device)
+    eta = process.eta(process.last(recipe.student_batch)).to(device)
+    kappa = torch.tensor(process.kappa).to(device)
 
     def loss(step: int) -> Tensor:
         y = _draw_batch(dataset, recipe.student_batch, [recipe.seed, _STUDENT_STREAM, step])[1].to(device)

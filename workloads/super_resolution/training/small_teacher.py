@@ -99,7 +99,9 @@ class SmallTeacherTrainer:
     """
 
     def __init__(self, recipe: SmallTeacherRecipe, truth: Tensor, enlarged: Tensor) -> None:
-        self.recipe, self._truth, self._enlarged = recipe, truth, enlarged
+        self.recipe = recipe
+        self._truth = truth
+        self._enlarged = enlarged
         self.process = DiffusionProcess(kappa=recipe.kappa, temperature=recipe.temperature)
         with torch.random.fork_rng(devices=[]):
             torch.manual_seed(recipe.seed)
@@ -110,7 +112,8 @@ class SmallTeacherTrainer:
 
     def step(self) -> float:
         """Do one optimizer step. Returns its loss, the mean squared error of the prediction of x0."""
-        recipe, generator = self.recipe, torch.Generator()
+        recipe = self.recipe
+        generator = torch.Generator()
         generator.manual_seed(int(np.random.SeedSequence([recipe.seed, 2, self.done]).generate_state(1)[0]))
         indices = torch.randint(len(self._truth), (recipe.batch,), generator=generator)
         x0, y = shuffle_channels(self._truth[indices], self._enlarged[indices], generator)

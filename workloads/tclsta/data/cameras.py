@@ -57,13 +57,17 @@ class Camera:
 
 def create_cameras(settings: Settings, seed: int) -> list[Camera]:
     """The cameras of a task. If there is only one, it is a normal camera."""
-    s, cameras = settings, []
+    s = settings
+    cameras = []
     for number in range(s.cameras):
         rng = np.random.default_rng([seed, _CAMERA_STREAM, number])
         pace, contrast, noise = (0.7, 0.5, 0.0) + rng.random(3) * (0.5, 0.5, 0.08)
         squares = rng.random((_SQUARES, _SQUARES), dtype=np.float32) * np.float32(0.4)
         if s.cameras == 1:
-            pace, contrast, noise, squares = 1.0, 1.0, 0.0, np.zeros_like(squares)
+            pace = 1.0
+            contrast = 1.0
+            noise = 0.0
+            squares = np.zeros_like(squares)
         place = np.arange(s.size) * _SQUARES // s.size
         background = squares[place][:, place]
         cameras.append(Camera(pace, contrast, background, s.noise + noise, s.distractors, s.shake, s.drops))

@@ -85,10 +85,13 @@ class GeneratedClips(Dataset[Labelled]):
 
     def __init__(self, settings: Settings, seed: int, split: Split) -> None:
         s = self._settings = settings
-        self._cameras, self._seed, self._split = create_cameras(s, seed), seed, split
+        self._cameras = create_cameras(s, seed)
+        self._seed = seed
+        self._split = split
         self._generators: list[MovingActions] | list[Actions]
         if s.data == "actions12":
-            self.classes, self._labels_at = moving_actions.CLASSES, moving_actions.labels
+            self.classes = moving_actions.CLASSES
+            self._labels_at = moving_actions.labels
             self._generators = [MovingActions(seed, s.frames, s.size, camera.pace) for camera in self._cameras]
         else:
             motions = MOTIONS if s.data == "actions24" else ALL_MOTIONS
@@ -121,7 +124,9 @@ class PublishedSplit(Dataset[Labelled]):
     """
 
     def __init__(self, settings: Settings, folder: Path, split: Split) -> None:
-        self._settings, self._folder, self._split = settings, folder, split
+        self._settings = settings
+        self._folder = folder
+        self._split = split
         self.skipped: list[Path] = []
 
     @abstractmethod
@@ -142,7 +147,9 @@ class PublishedSplit(Dataset[Labelled]):
 
     @cached_property
     def _decoded(self) -> tuple[Spool, list[int], list[str]]:
-        inputs, labels, groups = Spool(), [], []
+        inputs = Spool()
+        labels = []
+        groups = []
         for example, label, group in self._decode_all():
             inputs.append(example)
             labels.append(label)
@@ -215,7 +222,8 @@ class Videos(PublishedSplit):
                     yield example, clip.label, clip.group
 
     def _read_clip(self, path: Path) -> Floats:
-        s, decode = self._settings, FileDecoder.from_settings(self._settings)
+        s = self._settings
+        decode = FileDecoder.from_settings(self._settings)
         if not s.cache:
             return self._disk.read(path, decode.cache_key, decode).astype(np.float32)
         cache = expand_home(s.cache)
@@ -251,7 +259,8 @@ class RandomShift(Dataset[Labelled]):
 
 
 def _shift(example: Floats, rng: np.random.Generator) -> Floats:
-    margin, size = _MAX_SHIFT_PIXELS, example.shape[-1]
+    margin = _MAX_SHIFT_PIXELS
+    size = example.shape[-1]
     top, left = margin - rng.integers(-margin, margin + 1, 2)
     padded = np.pad(example, ((0, 0), (0, 0), (margin, margin), (margin, margin)))
     return padded[:, :, top : top + size, left : left + size]

@@ -62,7 +62,8 @@ def compute_flow(before: Bytes, after: Bytes, method: Motion, *, fine: bool = Fa
         field = _import_scikit_image("skimage.registration").optical_flow_tvl1(before / 255.0, after / 255.0)
         return np.asarray(field[::-1], dtype=np.float32)
     cv2 = import_opencv()
-    before, after = np.ascontiguousarray(before), np.ascontiguousarray(after)
+    before = np.ascontiguousarray(before)
+    after = np.ascontiguousarray(after)
     if method == "dis":
         search = cv2.DISOpticalFlow_create(cv2.DISOPTICAL_FLOW_PRESET_FAST)
         if fine:

@@ -21,7 +21,8 @@ class Spool:
     def __init__(self, memory_bytes: int = CACHE_BYTES) -> None:
         self._file = tempfile.SpooledTemporaryFile(memory_bytes)  # noqa: SIM115 - closed with this object
         weakref.finalize(self, self._file.close)
-        self._offsets, self._lock = [0], threading.Lock()
+        self._offsets = [0]
+        self._lock = threading.Lock()
         self._shape: tuple[int, ...] = ()
 
     def __len__(self) -> int:
@@ -33,7 +34,8 @@ class Spool:
         Raises:
             StorageError: if the disk is full.
         """
-        self._shape, packed = example.shape, zlib.compress(example.astype(np.float16).tobytes(), 1)
+        self._shape = example.shape
+        packed = zlib.compress(example.astype(np.float16).tobytes(), 1)
         with self._lock, convert_write_errors(Path(tempfile.gettempdir())):
             self._offsets.append(self._file.seek(self._offsets[-1]) + self._file.write(packed))
 

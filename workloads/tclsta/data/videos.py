@@ -83,7 +83,9 @@ def list_ucf50(folder: Path, split: str, number: int) -> ClipList:
 
 def list_hmdb51(folder: Path, split: str, number: int) -> ClipList:
     """Clips of HMDB51. Arguments and errors are those of `list_clips`."""
-    flag, classes, found = {"train": "1", "test": "2"}[split], _list_classes(folder), []
+    flag = {"train": "1", "test": "2"}[split]
+    classes = _list_classes(folder)
+    found = []
     for name in classes:
         path = folder / "testTrainMulti_7030_splits" / f"{name}_test_split{number}.txt"
         for where, (file, value) in _read_entries(path, _HMDB_LINE, "NAME.avi and 0, 1 or 2"):
@@ -94,7 +96,8 @@ def list_hmdb51(folder: Path, split: str, number: int) -> ClipList:
 
 def list_olympic(folder: Path, split: str, _number: int) -> ClipList:
     """Clips of Olympic Sports, which has one split. Arguments and errors are those of `list_clips`."""
-    classes, found = _list_classes(folder), []
+    classes = _list_classes(folder)
+    found = []
     for name in classes:
         for where, (file,) in _read_entries(
             folder / "train_test_split" / split / f"{name}.txt", _OLYMPIC_LINE, "a name"

@@ -56,7 +56,8 @@ class SteppedRecordings(Dataset[Labelled]):
     """Makes the network's input of each sample of events in another data set. A variation changes the sample first."""
 
     def __init__(self, samples: Dataset[Labelled], to_input: Callable[[Floats], Array]) -> None:
-        self._samples, self._to_input = samples, to_input
+        self._samples = samples
+        self._to_input = to_input
 
     @cached_property
     def labels(self) -> Indices:  # type: ignore[override]

@@ -96,7 +96,8 @@ class ViewReader:
         before, after = (np.stack([cv2.cvtColor(rgb, cv2.COLOR_RGB2GRAY) for rgb in part]) for part in pairs)
         after = np.stack([motion.remove_camera_motion(*pair) for pair in zip(before, after, strict=True)])
         views = [[SquareRegion(0, 0, before.shape[-1])] * self.frames, motion.find_moving_regions(before, after)]
-        histograms, fine = [], self.features == "fine"
+        histograms = []
+        fine = self.features == "fine"
         for regions in views:
             for t, region in enumerate(regions):
                 first, second = (_resize(region.crop(grey[t]), motion.FLOW_SIDE) for grey in (before, after))

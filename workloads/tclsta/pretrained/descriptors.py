@@ -54,7 +54,8 @@ def summarise_moments(maps: Tensor) -> Tensor:
     places = maps.movedim(1, 0).flatten(1)
     mean = places @ weights
     covariance = (places - mean[:, None]) * weights @ (places - mean[:, None]).T
-    roots, order = covariance.sign() * covariance.abs().sqrt(), _MIRRORED_CHANNELS
+    roots = covariance.sign() * covariance.abs().sqrt()
+    order = _MIRRORED_CHANNELS
     rows, columns = torch.triu_indices(_CHANNELS, _CHANNELS)
     both = torch.cat([(roots + roots[order][:, order])[rows, columns], mean + mean[order]])
     return 0.5 + both / (2 * _SIGNED_RANGE)
@@ -62,8 +63,10 @@ def summarise_moments(maps: Tensor) -> Tensor:
 
 def vary(maps: Tensor, rng: np.random.Generator, *, mirrors: bool) -> Tensor:
     """Zoom, stretch and shift the maps (B, T, C, H, W) of each clip at random. `mirrors` also flips half of them."""
-    count, matrices = len(maps), np.zeros((len(maps), 2, 3), np.float32)
-    zoom, stretch = rng.uniform(*_LOG_ZOOMS, count), rng.uniform(-_MAX_LOG_STRETCH, _MAX_LOG_STRETCH, count)
+    count = len(maps)
+    matrices = np.zeros((len(maps), 2, 3), np.float32)
+    zoom = rng.uniform(*_LOG_ZOOMS, count)
+    stretch = rng.uniform(-_MAX_LOG_STRETCH, _MAX_LOG_STRETCH, count)
     matrices[:, 0, 0], matrices[:, 1, 1] = np.exp(zoom + stretch), np.exp(zoom)
     matrices[:, :, 2] = rng.uniform(-_MAX_SHIFT, _MAX_SHIFT, (count, 2))
     flips = mirrors & (rng.random(count) < 0.5)

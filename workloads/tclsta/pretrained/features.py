@@ -78,9 +78,11 @@ class FeatureLayout:
     @classmethod
     def create(cls, frames: int, size: int, backbone: BackboneShape | None) -> FeatureLayout:
         """The layout for a backbone, or for `compute_hog`."""
-        channels, side = _HOG_ORIENTATIONS, _HOG_CELLS
+        channels = _HOG_ORIENTATIONS
+        side = _HOG_CELLS
         if backbone:
-            channels, side = backbone.channels(backbone.stages), math.ceil(size / backbone.stride(backbone.stages))
+            channels = backbone.channels(backbone.stages)
+            side = math.ceil(size / backbone.stride(backbone.stages))
         static = (math.ceil(frames / STATIC_FRAME_STEP), channels, side, side)
         return cls(static, (frames, *HISTOGRAM_SHAPE), backbone is not None)
 
@@ -176,7 +178,9 @@ class FineLayout(FeatureLayout):
 
     @property
     def summary_sizes(self) -> list[int]:
-        static, grid, moments = self.embedding_size or self._static_summary_size, GRID_SIZE, MOMENTS_SIZE
+        static = self.embedding_size or self._static_summary_size
+        grid = GRID_SIZE
+        moments = MOMENTS_SIZE
         return [static, static, grid, grid, moments, moments, grid]
 
     def _describe_static(self, features: StaticFeatures) -> tuple[Tensor, Tensor]:
@@ -187,7 +191,8 @@ class FineLayout(FeatureLayout):
 
     def _describe_motion(self, histograms: Tensor) -> tuple[Tensor, Tensor]:
         whole, region = normalise(histograms)
-        (whole_grid, _), (region_grid, direction) = summarise_grid(whole), summarise_grid(region)
+        whole_grid, _ = summarise_grid(whole)
+        region_grid, direction = summarise_grid(region)
         summaries = (whole_grid, region_grid, summarise_moments(whole), summarise_moments(region), direction)
         steps = torch.stack([maps.square().mean(0).sqrt() for maps in region.split(_FINE_FLOWS_A_STEP)])
         return torch.cat(summaries), steps / MAX_CONTRAST
@@ -199,7 +204,8 @@ def _select_middles(frames: int) -> slice:
 
 def describe_spikes(maps: dict[int, Tensor], backbone: Backbone, *, embeds: bool) -> StaticFeatures:
     """Static features from the numbers of spikes of a backbone's stages, with the embeddings if it `embeds`."""
-    scaled, size = scale_spikes(maps, backbone.info), backbone.info.embedding_size
+    scaled = scale_spikes(maps, backbone.info)
+    size = backbone.info.embedding_size
     if not embeds:
         return StaticFeatures(scaled)
     return StaticFeatures(scaled, 0.5 + backbone.embed(maps[backbone.info.stages]) * math.sqrt(size) / _EMBEDDING_RANGE)

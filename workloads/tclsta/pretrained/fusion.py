@@ -63,7 +63,9 @@ class LinearHeads(nn.Module):
         self, sizes: Sequence[int], class_names: Sequence[str], *, balanced: bool, ridge: float = DETECTOR_RIDGE
     ) -> None:
         super().__init__()
-        self._sizes, self._classes, self._balanced = list(sizes), len(class_names), balanced
+        self._sizes = list(sizes)
+        self._classes = len(class_names)
+        self._balanced = balanced
         self.statistics = nn.ModuleList(FeatureStatistics(size, self._classes, 1.0, ridge) for size in sizes)
         self._checksum = checksum_classes(class_names)
         self.register_buffer("summed_classes", torch.zeros(1))
@@ -200,7 +202,8 @@ def fit_fusion(products: Tensor, kind: Literal["global", "per-class"]) -> Tensor
 def _solve_non_negative(products: Tensor, prior: Tensor, strength: float) -> Tensor:
     """Least squares with a pull to `prior`, by coordinate descent."""
     matrix = products[:, :-1, :-1] + strength * torch.eye(prior.shape[1])
-    right, weights = products[:, :-1, -1] + strength * prior, prior.clone()
+    right = products[:, :-1, -1] + strength * prior
+    weights = prior.clone()
     for _, n in itertools.product(range(_SWEEPS), range(prior.shape[1])):
         weights[:, n] += (right[:, n] - (matrix[:, n] * weights).sum(1)) / matrix[:, n, n]
         weights.clamp_min_(0)

@@ -98,7 +98,8 @@ class CoincidenceHead(nn.Module):
         super().__init__()
         rows, columns = torch.triu_indices(channels, channels)
         self._pairs = rows * channels + columns
-        self.dropout, self.out = Dropout(clock), create_output_layer(len(rows), classes)
+        self.dropout = Dropout(clock)
+        self.out = create_output_layer(len(rows), classes)
 
     def forward(self, spikes: Tensor, stream: StreamOutput) -> Tensor:
         """Map a stream's spikes (B, T, C, H, W) to log-probabilities (B, K)."""
@@ -122,7 +123,9 @@ class FeatureStreams(TwoStreams):
     """
 
     def __init__(self, layout: FeatureLayout, settings: Settings, class_names: Sequence[str]) -> None:
-        s, clock, classes = settings, StageClock(), len(class_names)
+        s = settings
+        clock = StageClock()
+        classes = len(class_names)
         layers = StreamLayers(layout, s.channels, s.leak if s.carry_state else 0.0)
         heads = build_heads(
             s.channels,
@@ -134,7 +137,9 @@ class FeatureStreams(TwoStreams):
             clock=clock,
         )
         super().__init__(layers, heads, clock)
-        self.layout, self._shapes, self._classes = layout, layers.shapes, classes
+        self.layout = layout
+        self._shapes = layers.shapes
+        self._classes = classes
         fine = isinstance(layout, FineLayout)
         ridge = FINE_RIDGE if fine else DETECTOR_RIDGE
         self.linear = LinearHeads(layout.summary_sizes, class_names, balanced=s.balance_classes, ridge=ridge)
@@ -169,17 +174,19 @@ class FeatureStreams(TwoStreams):
         shape = self._shapes[1]
         return math.prod(shape) * shape[1] + self.coincidences.out.weight.numel() if self.coincidences else 0
 
-    def view(self, x: Tensor, stage: Stage = Stage.TOGETHER) -> ModelOutput:
+    def compute_outputs(self, x: Tensor, stage: Stage = Stage.TOGETHER) -> ModelOutput:
         """See `TwoStreams`. The score of a stream is what the fusion gives without the other stream."""
         with nullcontext() if stage.trains_backbones else torch.no_grad():
             spikes = self.layers(x)
         maps = split_vector(spikes[0], self._shapes)
         trained = self.heads([part.transpose(0, 1) for part in maps], stage)
-        losses, motion_probability = [*trained.verdict.losses], trained.motion.probability
+        log_probabilities = [*trained.fused.log_probabilities]
+        motion_probability = trained.motion.probability
         if self.coincidences is not None:
-            losses.append(self.coincidences(maps[1], trained.motion))
-            motion_probability = (motion_probability + losses[-1].exp()) / 2
-        scores, weights = self.linear(self.layout.unpack(x[0]).summaries), self.fusion_weights
+            log_probabilities.append(self.coincidences(maps[1], trained.motion))
+            motion_probability = (motion_probability + log_probabilities[-1].exp()) / 2
+        scores = self.linear(self.layout.unpack(x[0]).summaries)
+        weights = self.fusion_weights
         streams = [self._smooth(probability) for probability in (trained.static.probability, motion_probability)]
         if not stage.trains_backbones:
             streams = [stream.detach() for stream in streams]
@@ -194,13 +201,13 @@ class FeatureStreams(TwoStreams):
 
         logits = fuse(weights)
         if self.heads.collaboration.coattention is not None:
-            logits = logits + find_trusts(weights).mean() * self._smooth(trained.verdict.probability)
+            logits = logits + find_trusts(weights).mean() * self._smooth(trained.fused.probability)
         alone = (weights.detach() * self.select_heads(name) for name in _STREAMS)
         static, motion = (fuse(part / part.sum(1, keepdim=True)).softmax(1) for part in alone)
         return ModelOutput(
             trained.static._replace(probability=static),
             trained.motion._replace(probability=motion),
-            CollaborationOutput(logits.softmax(1), [*losses, logits.log_softmax(1)]),
+            CollaborationOutput(logits.softmax(1), [*log_probabilities, logits.log_softmax(1)]),
         )
 
     def compute_linear_logits(self, scores: Tensor, weights: Tensor) -> Tensor:
@@ -217,7 +224,8 @@ class VideoClassifier(WithBackbone[FeatureStreams]):
     def __init__(self, backbone: Backbone | None, reader: ViewReader, trained: FeatureStreams) -> None:
         stages = backbone.network() if backbone else None
         super().__init__(stages.layers if stages else None, trained.eval())
-        self._reader, self._backbone = reader, backbone
+        self._reader = reader
+        self._backbone = backbone
         self._compute_maps = partial(compute_maps, stages, backbone, last=True) if stages and backbone else None
 
     def forward(self, x: Tensor) -> Tensor:
@@ -225,12 +233,13 @@ class VideoClassifier(WithBackbone[FeatureStreams]):
 
     def classify(self, x: Tensor) -> tuple[Tensor, Tensor | None]:
         """The log-probabilities, and the scores of `LinearHeads.compute_unknown_scores`."""
-        trained, features = self.trained, self._extract_features(x)
+        trained = self.trained
+        features = self._extract_features(x)
         summaries = trained.layout.unpack(features[0]).summaries
         return trained(features), trained.linear.compute_unknown_scores(summaries, trained.fusion_weights)
 
-    def view(self, x: Tensor) -> ModelOutput:
-        return self.trained.view(self._extract_features(x))
+    def compute_outputs(self, x: Tensor) -> ModelOutput:
+        return self.trained.compute_outputs(self._extract_features(x))
 
     def _extract_features(self, x: Tensor) -> Tensor:
         clips = map(self._reader.unpack, x[0])

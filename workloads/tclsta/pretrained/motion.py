@@ -48,7 +48,8 @@ class SquareRegion(NamedTuple):
 
 def remove_camera_motion(before: Bytes, after: Bytes) -> Bytes:
     """The grey frame `after`, as the camera of `before` would have seen it. It undoes shifts, rotation and zoom."""
-    cv2, side = import_opencv(), len(before)
+    cv2 = import_opencv()
+    side = len(before)
     axis = np.linspace(side / 16, side * 15 / 16, _TRACKED_POINTS_A_SIDE, dtype=np.float32)
     points = np.stack(np.meshgrid(axis, axis), -1).reshape(-1, 2)
     moved, status, _ = cv2.calcOpticalFlowPyrLK(before, after, points, None, winSize=(15, 15), maxLevel=3)
@@ -66,7 +67,8 @@ def remove_camera_motion(before: Bytes, after: Bytes) -> Bytes:
 
 def find_moving_regions(before: Bytes, after: Bytes) -> list[SquareRegion]:
     """For pairs of grey frames (T, S, S): squares of one size that follow the changes. Without any, the whole frame."""
-    cv2, side = import_opencv(), before.shape[-1]
+    cv2 = import_opencv()
+    side = before.shape[-1]
     changes = np.subtract(after, before, dtype=np.float32)
     for change in changes:
         np.abs(cv2.GaussianBlur(change, (0, 0), _BLUR_SHARE * side), out=change)
@@ -76,7 +78,8 @@ def find_moving_regions(before: Bytes, after: Bytes) -> list[SquareRegion]:
         return [SquareRegion(0, 0, side)] * len(before)
     changes += _CLIP_SHARE * changes.mean(0)
     # Quantiles, so that a clock in a corner does not pull the region away.
-    places, profiles = np.arange(side), (changes.sum(2), changes.sum(1))
+    places = np.arange(side)
+    profiles = (changes.sum(2), changes.sum(1))
     centres = np.array([[_find_quantile(places, frame, 0.5) for frame in profile] for profile in profiles])
     spread = max(
         _find_quantile(np.abs(places - centre[:, None]).ravel(), profile.ravel(), _SPREAD_QUANTILE)

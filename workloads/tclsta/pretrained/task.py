@@ -72,7 +72,8 @@ class PretrainedTclsta(StreamsTask[FeatureStreams]):
 
     def encode(self, arrays: Array | Tensor, rng: np.random.Generator | None = None) -> Tensor:
         """Features (B, ...) as one time step. Augmentation drops the backbone's channels, and varies fine motion."""
-        s, vectors = self.settings, torch.tensor(np.asarray(arrays)) / LEVELS
+        s = self.settings
+        vectors = torch.tensor(np.asarray(arrays)) / LEVELS
         if rng is not None and s.augment:
             _, static, motion = self._layout.unpack(vectors)
             if self._backbone:
@@ -103,7 +104,9 @@ class PretrainedTclsta(StreamsTask[FeatureStreams]):
 
     def count_host_work(self, model: TwoStreams) -> dict[str, float]:
         """See `StreamsTask`. Each pass also has the linear heads, and inference the backbone's attention pool."""
-        s, layout, inference = self.settings, self._layout, f"{metrics.HOST_MACS}/inference"
+        s = self.settings
+        layout = self._layout
+        inference = f"{metrics.HOST_MACS}/inference"
         more = len(self.classes) * sum(layout.summary_sizes) + cast(FeatureStreams, model).count_coincidence_macs()
         work = {name: count + more for name, count in super().count_host_work(model).items()}
         if self._backbone and layout.embeds:
@@ -161,8 +164,10 @@ class PretrainedTclsta(StreamsTask[FeatureStreams]):
         return sum_confidences(model.compute_linear_logits(scores, torch.tensor(arrays["fusion"])), labels)
 
     def _read_sessions(self, partition: int, partitions: int, report: Callable[[int, int], None]) -> list[Session]:
-        indices, groups = self.partition_indices(partitions)[partition].tolist(), self._train.groups or ()
-        sessions, done = list[Session](), 0
+        indices = self.partition_indices(partitions)[partition].tolist()
+        groups = self._train.groups or ()
+        sessions = list[Session]()
+        done = 0
         for members in group_by(indices, lambda index: (self._train.labels[index], groups[index])).values():
             summaries = []
             for index in members:
@@ -188,7 +193,7 @@ class PretrainedTclsta(StreamsTask[FeatureStreams]):
                 self._shown_clips[index] = self._test.read_source_batch([index])
             for example, clip in zip(self._test.read([index]), self._shown_clips[index], strict=False):
                 views = self._select_views(self._reader.unpack(torch.tensor(clip)))
-                image = draw_key_frames(*views, model.view(self.collate([example]).inputs))
+                image = draw_key_frames(*views, model.compute_outputs(self.collate([example]).inputs))
                 caption = self.describe_predictions(model, [example])[0]
                 samples.append(Sample(f"{caption} (frame, static attention, motion attention)", image))
         return samples
@@ -198,13 +203,16 @@ class PretrainedTclsta(StreamsTask[FeatureStreams]):
         return clip.whole.mean(3), clip.region.mean(3), self._layout.static_frames, self._layout.motion_frames
 
     def file_input(self) -> FileInput:
-        reader, backbone = self._reader, self._backbone
+        reader = self._reader
+        backbone = self._backbone
         return FileInput(
             self.classes,
             KINDS["clips"],
             lambda path: _to_input(reader(path)),
             replace(self.settings, data="own", folder="", classes=format_class_names(self.classes)),
-            attention=lambda network, x: png(draw_views(*self._select_views(reader.unpack(x[0, 0])), network.view(x))),
+            attention=lambda network, x: png(
+                draw_views(*self._select_views(reader.unpack(x[0, 0])), network.compute_outputs(x))
+            ),
             complete=lambda trained: VideoClassifier(backbone.converted if backbone else None, reader, trained),
             classify=VideoClassifier.classify,
             windows=WindowInput(reader.frame_format, lambda window: _to_input(reader.read_window(window))),

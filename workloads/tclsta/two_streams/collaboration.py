@@ -74,7 +74,8 @@ class CoAttention(nn.Module):
 
     def __init__(self, features: int, hidden: int, classes: int, clock: StageClock) -> None:
         super().__init__()
-        self.static_in, self.motion_in = nn.Linear(features, hidden), nn.Linear(features, hidden)
+        self.static_in = nn.Linear(features, hidden)
+        self.motion_in = nn.Linear(features, hidden)
         self.motion_self = GuidedAttention(hidden, clock, guided=False)
         self.static_by_motion = GuidedAttention(hidden, clock, guided=True)
         self.motion_by_static = GuidedAttention(hidden, clock, guided=True)
@@ -122,7 +123,7 @@ class CollaborationOutput(NamedTuple):
 
     probability: Tensor
     """(B, K): the final score."""
-    losses: list[Tensor]
+    log_probabilities: list[Tensor]
     """Log-probabilities (B, K) of each part with learned parameters. The loss of a part is the cross-entropy."""
 
 
@@ -149,12 +150,13 @@ class CollaborationHead(nn.Module):
 
         With both parts it is the mean of their probabilities.
         """
-        parts, losses = [], []
+        parts = []
+        log_probabilities = []
         if self.fusion is not None:
             parts.append(self.fusion(*probabilities))
             if self.fusion.logits is not None:
-                losses.append(parts[-1].clamp_min(torch.finfo(torch.float32).tiny).log())
+                log_probabilities.append(parts[-1].clamp_min(torch.finfo(torch.float32).tiny).log())
         if self.coattention is not None:
-            losses.append(F.log_softmax(self.coattention(*features)[0], 1))
-            parts.append(losses[-1].exp())
-        return CollaborationOutput(torch.stack(parts).mean(0), losses)
+            log_probabilities.append(F.log_softmax(self.coattention(*features)[0], 1))
+            parts.append(log_probabilities[-1].exp())
+        return CollaborationOutput(torch.stack(parts).mean(0), log_probabilities)

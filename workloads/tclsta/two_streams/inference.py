@@ -42,7 +42,8 @@ def describe_file_input(settings: Settings, classes: tuple[str, ...]) -> FileInp
             f"setting 'size': a model of single recordings needs frames of at least {_LEAST_SIDE} pixels, got {s.size}",
         )
         side = FORMATS[s.data].sensor
-        own, endings = replace(own, sensor=f"{side}x{side}", motion="events"), KINDS["recordings"]
+        own = replace(own, sensor=f"{side}x{side}", motion="events")
+        endings = KINDS["recordings"]
     decode = FileDecoder.from_settings(own)
     windows = WindowInput(decode.frame_format, lambda window: _to_batch(decode.read_window(window)))
     return FileInput(classes, endings, lambda path: _to_batch(decode(path)), own, windows=windows)
@@ -50,7 +51,8 @@ def describe_file_input(settings: Settings, classes: tuple[str, ...]) -> FileInp
 
 def describe_clips(settings: Settings, encode: Callable[[torch.Tensor], torch.Tensor], *, flow: bool) -> TensorInput:
     """The input of an exported model. The graph does not compute the motion, which needs more frames than it gets."""
-    s, from_files = settings, not settings.data.startswith("actions")
+    s = settings
+    from_files = not settings.data.startswith("actions")
     colour = from_files and needs_colour(s)
     motion = (
         f"the optical flow ({s.motion}) across and down, in twelfths of the frame's side, from -1 to 1"

@@ -86,7 +86,9 @@ class Heads(nn.Module):
 
     def __init__(self, static: StreamHeads, motion: StreamHeads, collaboration: CollaborationHead) -> None:
         super().__init__()
-        self.static, self.motion, self.collaboration = static, motion, collaboration
+        self.static = static
+        self.motion = motion
+        self.collaboration = collaboration
 
     def forward(self, maps: Iterable[Tensor], stage: Stage) -> ModelOutput:
         """Compute all scores from both streams' spikes (T, B, C, H, W). Only what the stage trains gets gradients."""
@@ -96,12 +98,12 @@ class Heads(nn.Module):
             for heads, part in zip((self.static, self.motion), maps, strict=True)
         )
         link = _identity if stage is Stage.TOGETHER else Tensor.detach
-        verdict = self.collaboration(
+        fused = self.collaboration(
             (link(static.features), link(motion.features)),
             # Detached: otherwise each stream would learn to rely on the other through the fusion weights.
             (static.probability.detach(), motion.probability.detach()),
         )
-        return ModelOutput(static, motion, verdict)
+        return ModelOutput(static, motion, fused)
 
 
 def _identity(x: Tensor) -> Tensor:
@@ -114,21 +116,21 @@ class ModelOutput:
 
     static: StreamOutput
     motion: StreamOutput
-    verdict: CollaborationOutput
+    fused: CollaborationOutput
 
-    def losses(self, stage: Stage) -> Tensor:
+    def trained_log_probabilities(self, stage: Stage) -> Tensor:
         """Log-probabilities (B, R, K) of the R heads that a stage trains."""
         heads: list[Tensor] = []
         for stream in (self.static, self.motion):
             heads += [stream.connection, stream.saliency] if stage.trains_backbones else []
             heads += [stream.temporal] if stage.trains_temporal else []
-        heads += self.verdict.losses if stage.trains_collaboration else []
+        heads += self.fused.log_probabilities if stage.trains_collaboration else []
         return torch.stack(heads, 1)
 
     @property
     def probability(self) -> Tensor:
         """(B, K): the final score."""
-        return self.verdict.probability
+        return self.fused.probability
 
 
 class TwoStreams(SpikingNetwork):
@@ -145,7 +147,8 @@ class TwoStreams(SpikingNetwork):
 
     def __init__(self, backbones: nn.Module, heads: Heads, clock: StageClock) -> None:
         super().__init__({"backbones": backbones})
-        self.heads, self.clock = heads, clock
+        self.heads = heads
+        self.clock = clock
 
     @property
     def backbones(self) -> Backbones:
@@ -167,16 +170,16 @@ class TwoStreams(SpikingNetwork):
     def forward(self, x: Tensor) -> Tensor:
         """Run the model on the input (T, B, F + 2, S, S): frames and their motion."""
         if not self.training:
-            return self.view(x).probability.clamp_min(torch.finfo(torch.float32).tiny).log()
+            return self.compute_outputs(x).probability.clamp_min(torch.finfo(torch.float32).tiny).log()
         stage = self.clock.stage
-        return self.view(x, stage).losses(stage)
+        return self.compute_outputs(x, stage).trained_log_probabilities(stage)
 
-    def view(self, x: Tensor, stage: Stage = Stage.TOGETHER) -> ModelOutput:
+    def compute_outputs(self, x: Tensor, stage: Stage = Stage.TOGETHER) -> ModelOutput:
         """Compute all outputs for an input (T, B, F + 2, S, S). Only the parts that the stage trains get gradients."""
         with nullcontext() if stage.trains_backbones else torch.no_grad():
             maps = self.layers(x)
-        view: ModelOutput = self.heads(maps, stage)
-        return view
+        outputs: ModelOutput = self.heads(maps, stage)
+        return outputs
 
 
 def build(

@@ -33,7 +33,9 @@ _KEY_SIDE = 84
 _ORANGE = (255, 140, 0)
 
 
-def plot_clips(inputs: Tensor, view: ModelOutput, classes: Sequence[str], targets: NDArray[np.int64]) -> list[Sample]:
+def plot_clips(
+    inputs: Tensor, outputs: ModelOutput, classes: Sequence[str], targets: NDArray[np.int64]
+) -> list[Sample]:
     """Make one video per clip.
 
     The frame is on the left. It is white where the static stream looks, and yellow elsewhere. The events are on the
@@ -43,15 +45,15 @@ def plot_clips(inputs: Tensor, view: ModelOutput, classes: Sequence[str], target
 
     Args:
         inputs: (T, B, F + 2, S, S).
-        view: the model's output for them.
+        outputs: the model's output for them.
         classes: names of the classes.
         targets: (B,) class numbers.
     """
-    confidence, predicted = view.probability.max(1)
+    confidence, predicted = outputs.probability.max(1)
     return [
         Sample(
             describe_prediction(classes[target], classes[int(predicted[n])], float(confidence[n])),
-            _draw_video(inputs[:, n], view, n),
+            _draw_video(inputs[:, n], outputs, n),
         )
         for n, target in enumerate(targets)
     ]
@@ -89,16 +91,16 @@ def _draw_names(classes: Sequence[str]) -> Pixels:
     return np.asarray(image)
 
 
-def _draw_video(clip: Tensor, view: ModelOutput, n: int) -> Pixels:
+def _draw_video(clip: Tensor, outputs: ModelOutput, n: int) -> Pixels:
     pixels, motion = split_streams(clip)
     frames = np.clip(pixels.mean(1).numpy(), 0, 1)
     shaded = np.repeat(frames[..., None], 3, axis=3)
     # Blue is dimmed where the stream does not look: it is white where it looks and yellow elsewhere.
-    shaded[..., 2] *= _scale_attention(view.static.spatial_attention[:, n].numpy(), frames.shape[-1])
+    shaded[..., 2] *= _scale_attention(outputs.static.spatial_attention[:, n].numpy(), frames.shape[-1])
     events = np.abs(motion.numpy())  # for optical flow, the size of its columns and rows
     motion_image = np.stack((events[:, 1], events[:, 0], np.zeros_like(frames)), axis=3)
     both = np.concatenate((shaded, motion_image), axis=2).repeat(_ZOOM, 1).repeat(_ZOOM, 2)
-    strips = [_draw_strip(stream, n, both.shape[2]) for stream in (view.static, view.motion)]
+    strips = [_draw_strip(stream, n, both.shape[2]) for stream in (outputs.static, outputs.motion)]
     video: Pixels = (np.concatenate((both, *strips), axis=1) * _FULL).astype(np.uint8)
     return video
 
@@ -122,31 +124,32 @@ def _draw_strip(stream: StreamOutput, n: int, width: int) -> NDArray[np.float32]
 
 def plot_attention(model: TwoStreams, inputs: Tensor) -> bytes:
     """A PNG file for an input (T, 1, F + 2, S, S): a row of frames for each stream, with its attention."""
-    view, (frames, motion) = model.view(inputs), split_streams(inputs[:, 0])
+    outputs = model.compute_outputs(inputs)
+    frames, motion = split_streams(inputs[:, 0])
     rows = (
-        _draw_row("static stream", frames.mean(1), view.static),
-        _draw_row("motion stream", motion.abs().sum(1), view.motion),
+        _draw_row("static stream", frames.mean(1), outputs.static),
+        _draw_row("motion stream", motion.abs().sum(1), outputs.motion),
     )
     return png(np.vstack([np.asarray(row) for row in rows]))
 
 
-def draw_views(whole: Tensor, region: Tensor, static: slice, motion: slice, view: ModelOutput) -> Pixels:
+def draw_views(whole: Tensor, region: Tensor, static: slice, motion: slice, outputs: ModelOutput) -> Pixels:
     """A clip's grey frames (T, S, S), and below them those of the region that each stream sees, with its attention."""
     side = _SIDE + _GAP
     rows = [Image.new("RGB", (len(whole) * side, side), "white")]
     for t, frame in enumerate(F.interpolate(255 * whole[:, None], (_SIDE, _SIDE), mode="area")[:, 0].byte()):
         rows[0].paste(Image.fromarray(frame.numpy()), (t * side, 0))
-    rows.append(_draw_row("static stream, on the moving region", region, view.static, static))
-    rows.append(_draw_row("motion stream, on the moving region", region, view.motion, motion))
+    rows.append(_draw_row("static stream, on the moving region", region, outputs.static, static))
+    rows.append(_draw_row("motion stream, on the moving region", region, outputs.motion, motion))
     return np.vstack([np.asarray(row) for row in rows])
 
 
-def draw_key_frames(whole: Tensor, region: Tensor, static: slice, motion: slice, view: ModelOutput) -> Pixels:
+def draw_key_frames(whole: Tensor, region: Tensor, static: slice, motion: slice, outputs: ModelOutput) -> Pixels:
     """A small `draw_views`: a frame, then for each stream the region to which it attends most, with its attention."""
     frame = F.interpolate(255 * whole[len(whole) // 2][None, None], (_KEY_SIDE, _KEY_SIDE), mode="area")[0, 0]
     regions = [
         _tint_frames(frames, stream, _KEY_SIDE)[int(stream.temporal_attention[:, 0].argmax())]
-        for frames, stream in ((region[static], view.static), (region[motion], view.motion))
+        for frames, stream in ((region[static], outputs.static), (region[motion], outputs.motion))
     ]
     return torch.cat([frame.byte()[..., None].expand(-1, -1, 3), *regions], 1).numpy()
 
@@ -170,7 +173,8 @@ def _draw_row(title: str, frames: Tensor, stream: StreamOutput, seen: slice = sl
     pen.text((2, 3), f"{title}. Orange: where it looked. Bars: when.", "black")
     for t, frame in enumerate(_tint_frames(frames[seen], stream, _SIDE)):
         column = range(columns)[seen][t]
-        left, top = column * (_SIDE + _GAP), _LINE + _SIDE + 2
+        left = column * (_SIDE + _GAP)
+        top = _LINE + _SIDE + 2
         row.paste(Image.fromarray(frame.numpy()), (left, _LINE))
         pen.rectangle((left, top, left + float(_SIDE * temporal[t] / temporal.max()), top + 10), _ORANGE)
         pen.text((left + 2, top + 13), f"frame {column + 1}: {100 * float(temporal[t]):.0f} %", "black")

@@ -120,7 +120,9 @@ class StreamsTask(ClipClassifier[S]):
     def evaluate(self, model: TwoStreams) -> dict[str, float]:
         """Scores of the final result, and of each part that it is made of, as `accuracy/PART`. Empty without clips."""
         correct: Counter[str] = Counter()
-        total, loss_sum, tally = 0, 0.0, Tally()
+        total = 0
+        loss_sum = 0.0
+        tally = Tally()
         with evaluation_mode(model):
             for batch in self.test_batches():
                 for name, probability in predict_parts(model, batch.inputs).items():
@@ -209,7 +211,7 @@ class Tclsta(StreamsTask[TwoStreams]):
         if not (examples := self.data.test.read(indices)):
             return []
         batch = self.collate(examples)
-        return plot_clips(batch.inputs, model.view(batch.inputs), self.classes, batch.targets.numpy())
+        return plot_clips(batch.inputs, model.compute_outputs(batch.inputs), self.classes, batch.targets.numpy())
 
     def count_host_work(self, model: TwoStreams) -> dict[str, float]:
         flow_pixels = self.settings.frames * max(self.settings.size, DECODED_SIDE) ** 2
@@ -222,9 +224,9 @@ class Tclsta(StreamsTask[TwoStreams]):
 
 def predict_parts(model: TwoStreams, inputs: Tensor) -> dict[str, Tensor]:
     """Probabilities (B, K) of the final score, under the name "", and of each part that it is made of."""
-    view = model.view(inputs)
-    parts = {"": view.probability, "static": view.static.probability, "motion": view.motion.probability}
-    for name, stream in (("static", view.static), ("motion", view.motion)):
+    outputs = model.compute_outputs(inputs)
+    parts = {"": outputs.probability, "static": outputs.static.probability, "motion": outputs.motion.probability}
+    for name, stream in (("static", outputs.static), ("motion", outputs.motion)):
         parts[f"{name}/connection"] = stream.connection
         parts[f"{name}/spatial"] = stream.saliency
         parts[f"{name}/temporal"] = stream.temporal
@@ -248,7 +250,7 @@ def host_macs(model: TwoStreams, frames: int, size: int) -> dict[str, int]:
     maps = model.create_blank_maps(frames, size)
     macs = {"inference": _count_macs(model, maps, Stage.TOGETHER, backward=False)}
     for stage in Stage:
-        if stage is Stage.COLLABORATION and not model.heads(maps, stage).verdict.losses:
+        if stage is Stage.COLLABORATION and not model.heads(maps, stage).fused.log_probabilities:
             continue
         macs[stage.value] = _count_macs(model, maps, stage, backward=True)
     return macs
@@ -256,9 +258,11 @@ def host_macs(model: TwoStreams, frames: int, size: int) -> dict[str, int]:
 
 def _count_macs(model: TwoStreams, maps: Sequence[Tensor], stage: Stage, *, backward: bool) -> int:
     with MacCounter() as counter, torch.set_grad_enabled(backward):
-        view = model.heads([part.clone().requires_grad_(backward and stage.trains_backbones) for part in maps], stage)
+        outputs = model.heads(
+            [part.clone().requires_grad_(backward and stage.trains_backbones) for part in maps], stage
+        )
         if backward:
-            losses = view.losses(stage)
+            log_probabilities = outputs.trained_log_probabilities(stage)
             parameters = [p for p in model.heads.parameters() if p.requires_grad]
-            torch.autograd.grad(losses.sum(), parameters, allow_unused=True)
+            torch.autograd.grad(log_probabilities.sum(), parameters, allow_unused=True)
     return int(counter.macs)

@@ -145,7 +145,7 @@ def test_code_that_a_trace_gets_wrong_is_refused(monkeypatch, leave_torch, reaso
 def test_nir_has_the_default_network_and_its_classes(caplog) -> None:
     export("m.nir")
     graph = nir.read("m.nir")
-    found = from_nir(graph)(open_predictor("r", "", RUNS).reading.read(Path("image.png")))[0].softmax(0).tolist()
+    found = from_nir(graph)(open_predictor("r", "", RUNS).input_spec.read(Path("image.png")))[0].softmax(0).tolist()
     assert dict(zip(json.loads(graph.metadata["classes"]), found, strict=True)) == pytest.approx(predict_image())
     assert (graph.metadata["steps"], "minus its mean" in graph.metadata["input"]) == (2, True)
     assert "has an LI node" in caplog.text

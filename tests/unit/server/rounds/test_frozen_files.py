@@ -175,7 +175,7 @@ def test_a_model_file_works_on_another_machine_and_hands_its_file_to_a_new_run(t
     source.unlink()
     new_machine("elsewhere")
     model = model_file.read(path)
-    assert model.predictor().reading.classes
+    assert model.predictor().input_spec.classes
     assert not any(name.startswith("frozen") for name in model.weights)
     new_machine("aggregator")
     (event,) = _pin(tmp_path / "new", _create_run(path.name, anchor=source))
@@ -208,7 +208,7 @@ def test_a_model_file_without_a_frozen_file_keeps_version_1(tmp_path, source):
 def test_the_model_of_a_board_needs_only_its_state_folder(tmp_path, source, new_machine):
     model_file.write(_create_model(_create_run(anchor=source)), tmp_path / "state" / "model", embed=False)
     new_machine("without the cache")
-    assert model_file.read(tmp_path / "state" / "model").predictor().reading.classes
+    assert model_file.read(tmp_path / "state" / "model").predictor().input_spec.classes
     new_machine("without the state")
     with pytest.raises(DataError, match="keep the worker's folder `frozen` beside it"):
         model_file.read((tmp_path / "state" / "model").rename(tmp_path / "model"))

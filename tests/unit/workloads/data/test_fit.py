@@ -55,7 +55,7 @@ def test_a_stored_model_reads_files_as_its_training_did(tmp_path, name, ending, 
     red, green = batch.inputs[0, 0, :2]
     assert ((red - green).max() > 0.5) == (fit == "pad")
     predictor = store_and_load(tmp_path, name, settings, task)
-    assert torch.equal(predictor.reading.read(path), batch.inputs)
+    assert torch.equal(predictor.input_spec.read(path), batch.inputs)
     assert predictor.predict(path).label in ("a", "b")
 
 

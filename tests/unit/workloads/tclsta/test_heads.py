@@ -227,7 +227,7 @@ def test_each_ablation_has_its_parts(kind, weights, attends, losses):
     assert (learned, head.coattention is not None) == (weights, attends)
     p, q = noise(2, 4).softmax(1), noise(2, 4, seed=2).softmax(1)
     verdict = head((noise(6, 2, 3), noise(6, 2, 3, seed=2)), (p, q))
-    assert len(verdict.losses) == losses
+    assert len(verdict.log_probabilities) == losses
     fused, uniform = (p + q) / 2, torch.full((2, 4), 0.25)
     expected = {"co-attention": uniform, "both": (fused + uniform) / 2}.get(kind, fused)
     torch.testing.assert_close(verdict.probability, expected)

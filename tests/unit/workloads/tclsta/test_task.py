@@ -147,7 +147,7 @@ def test_all_of_the_twins_operations_multiply():
     trace = Trace()
     model = calibrated(prepare(neuron="relu"))
     with model.recording(trace), torch.no_grad():
-        model.view(next(prepare().test_batches()).inputs)
+        model.compute_outputs(next(prepare().test_batches()).inputs)
     counts = {name: trace.count(name, Engine.FP) for name in trace.layers}
     # The first layer of the motion stream adds, since its events are spikes for the twin, too.
     assert {name for name, count in counts.items() if not count.multiplies} == {"backbones.motion.conv1"}
@@ -300,7 +300,7 @@ def test_state_is_carried_or_not():
         model = awake(calibrated(task)).eval()
         x = next(task.test_batches()).inputs
         with torch.no_grad():
-            there, back = (model.view(v).static.probability for v in (x, x.flip(0)))
+            there, back = (model.compute_outputs(v).static.probability for v in (x, x.flip(0)))
         return (there - back).abs().max().item()
 
     assert change_by_reversal(carry_state="false") < 1e-5
