@@ -10,7 +10,7 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 from itertools import islice
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from flwr.app import Context, RecordDict
 from flwr.serverapp import Grid, ServerApp
@@ -28,6 +28,7 @@ from neurofed.options.plan import RunPlan
 from neurofed.options.standing import ends_burst
 from neurofed.report.uncounted import MAX_UNCOUNTED_LAYERS, describe_uncounted
 from neurofed.scoring.best import find_best_round
+from neurofed.transport.record_names import HOLD_OUT
 from neurofed.transport.tensors import require_aggregable
 from neurofed.v1 import monitor_pb2
 from neurofed.v1.control_pb2 import RunSpec
@@ -52,7 +53,7 @@ from server.rounds.model_exchange import ModelExchange
 from server.rounds.model_parts import ModelParts
 from server.rounds.new_classes import extend_checkpoint, require_extensible
 from server.rounds.pinning import pin_files
-from server.rounds.planning import PlanInputs, find_sums, list_plan_notes, plan_run, resume_plan
+from server.rounds.planning import PlanInputs, find_sums, list_plan_notes, needs_held_out, plan_run, resume_plan
 from server.rounds.secagg_strategy import SecAggStrategy
 from server.rounds.selection import WorkerSelector, find_selection
 from server.rounds.strategy import BufferedStrategy, RoundPolicy, RuleStrategy
@@ -186,7 +187,7 @@ def _create_loop(grid: Grid, run: RunSpec, task: AnyTask, services: AppServices)
     frozen = find_frozen_names(network, run.late_layers).intersection(shared)
     policy = _create_policy(run, task, services, frozen)
     strategy = _create_strategy(grid, run, task, policy, inputs.rounds, origin, services)
-    config = {**origin.task_config(run, services.begun_unix_s), "num-server-rounds": inputs.rounds}
+    config = _create_task_config(inputs, origin, services)
     started = _create_started_event(grid, shared, start.round_number + 1, task, data.unknown_classes)
     started.uncounted_layers.extend(network.uncounted_layers()[:MAX_UNCOUNTED_LAYERS])
     services.emit(started)
@@ -217,6 +218,13 @@ def _create_loop(grid: Grid, run: RunSpec, task: AnyTask, services: AppServices)
     loop = RoundLoop(run, plan, config, strategy, grid, evaluator, hooks, renewal, parts)
     loop.start_at(start, services.evaluated_round if stored else -1)
     return loop
+
+
+def _create_task_config(inputs: PlanInputs, origin: Lineage, services: AppServices) -> dict[str, Any]:
+    config = {**origin.task_config(inputs.run, services.begun_unix_s), "num-server-rounds": inputs.rounds}
+    if needs_held_out(inputs):
+        config[HOLD_OUT] = True
+    return config
 
 
 def _load_newest_checkpoint(services: AppServices) -> Checkpoint | None:

@@ -51,6 +51,7 @@ from neurofed.v1 import records_pb2
 from neurofed.v1.control_pb2 import RunSpec
 from worker.backbone_cost import add_backbone_cost, compute_sums_cost
 from worker.burst_scores import find_first_rounds, find_new_labels, score_groups, score_new_labels
+from worker.comparison import pair_scores
 from worker.continual.replay import ReplayMemory
 from worker.disclosure import (
     CLASS_COUNTS,
@@ -203,10 +204,14 @@ def _evaluate(message: Message, context: Context, trainers: _TrainerCache, on_mo
         _pass_on_model(on_model, state, task, trainer, arrays, personal)
     if purpose == HAND_OUT:
         return Message(RecordDict({METRICS: MetricRecord({metrics.NUM_EXAMPLES: 0})}), reply_to=message)
+    paired = {}
     if task.data:
         own_data = trainers.use_own_data(trainer, task, context, state, task.evaluated_round)
-        held_out = len(own_data.test)
+        held_out = 0 if own_data.only_chooses and task.compared_model is None else len(own_data.test)
         scores = trainer.evaluate(arrays, personal) if held_out else Evaluation({})
+        if task.compared_model is not None and scores:
+            paired = pair_scores(trainer.run, own_data, scores, task.compared_model, state)
+            scores.update({metrics.KNOWN_GROUPS: 1.0} if own_data.only_chooses else {})
         if task.burst_round is not None and not is_masked(trainer.run):  # the groups' sizes would be revealed
             evaluate = partial(trainer.evaluate, arrays, personal)
             burst_round = task.burst_round
@@ -226,7 +231,7 @@ def _evaluate(message: Message, context: Context, trainers: _TrainerCache, on_mo
     table = disclose_scores(trainer.run, scores, held_out, by_class=by_class)
     if _is_from_flower(message):  # its strategies would average lists of counts
         table = {name: value for name, value in table.items() if not isinstance(value, list)}
-    return Message(RecordDict({METRICS: MetricRecord(dict(table))}), reply_to=message)
+    return Message(RecordDict({METRICS: MetricRecord({**table, **paired})}), reply_to=message)
 
 
 def _train(
@@ -356,7 +361,9 @@ class _TrainerCache:
         if key not in self._folders:
             self._folders[key] = OwnFolder(name, node, self._decode_cache)
         initial = task.initial_model
-        own_data = self._folders[key].load_round(trainer.layout, state.store, state.run_id, round_number, initial)
+        own_data = self._folders[key].load_round(
+            trainer.layout, state.store, state.run_id, round_number, initial, holds_out=task.holds_out
+        )
         trainer.use_own_data(own_data)
         if task.sums_obstacle is not None:
             store_obstacle(state.store, state.run_id, name, round_number, task.sums_obstacle)

@@ -39,6 +39,11 @@ def hash_examples(folder: Path, examples: Iterable[Example]) -> list[ExampleDige
     return digests
 
 
+def hash_contents(folder: Path, examples: Iterable[Example]) -> dict[str, int]:
+    """A digest of each example's content, by its path."""
+    return {example.path: _hash_content(folder, example.path) for example in examples}
+
+
 def hash_path(folder: Path, path: str) -> int:
     """The digest that version 0.4 has stored: of an example's path and size."""
     try:
@@ -60,7 +65,7 @@ def _hash_content(folder: Path, path: str) -> int:
     return digest.intdigest()
 
 
-@functools.lru_cache(maxsize=1 << 16)
+@functools.lru_cache(maxsize=1 << 18)
 def _hash_file(path: str, size_bytes: int, _inode: int, _changed_ns: int) -> bytes:
     digest = xxhash.xxh3_64(seed=size_bytes)
     with Path(path).open("rb") as file:

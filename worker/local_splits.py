@@ -44,6 +44,6 @@ def continue_splits(folder: Path, run: RunSpec, parts: Sequence[Path], *, resume
     for store, part in zip(stores, parts, strict=True):
         with contextlib.suppress(OSError, ConfigError):  # the worker reports these
             listing = read_folder(part, layout)
-            examples, _ = choose_examples(listing, store, folder.name, run.data, initial, is_late=False)
+            examples, _ = choose_examples(part, listing, store, folder.name, run.data, initial, is_late=False)
             if warning := describe_poor_split(listing, examples):
                 _LOG.warning("%s: %s", part.name, warning)

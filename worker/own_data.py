@@ -24,12 +24,13 @@ from neurofed import metrics
 from neurofed.errors import ConfigError, NeuroFedError, PrivateError
 from neurofed.storage.files import write_atomically
 from neurofed.system.memory import is_shortage
+from worker.example_digests import hash_contents
 from worker.jobs import TaskCancelled
 from worker.split_history import STATE_PREFIX, SplitHistory, find_history, read_history
 from worker.state import State, StateStore
 from workloads.data.frame_folders import list_source_files
 from workloads.data.private.groups import find_private_group
-from workloads.data.private.held_out import describe_imbalance, is_held_out, set_sides
+from workloads.data.private.held_out import describe_imbalance, is_held_out, set_sides, shares_groups
 from workloads.data.private.listing import Listing, read_folder
 from workloads.data.private.reading_options import advise_option
 from workloads.own_data import DecodeCache, Example, Layout, OwnData
@@ -37,7 +38,7 @@ from workloads.own_data import DecodeCache, Example, Layout, OwnData
 FOLDER_PREFIX: Final = "data-"
 """Prefix in a node's configuration: the value of `data-NAME` is the folder of the data `NAME`."""
 _KEY_FILE, _KEY_BYTES, _DIGEST_BYTES = "own.key", 32, 6  # events store the digest as a double, exact up to 53 bits
-_FILE_LIST = "list"
+_FILE_LIST, _HELD_OUT_LIST = "list", "held-out-list"
 _LOG = logging.getLogger(__name__)
 
 
@@ -64,27 +65,42 @@ class OwnFolder:
         self._warned = False
 
     def load_round(
-        self, layout: Layout, store: StateStore, run_id: str, round_number: int, initial: str = ""
+        self,
+        layout: Layout,
+        store: StateStore,
+        run_id: str,
+        round_number: int,
+        initial: str = "",
+        *,
+        holds_out: bool = False,
     ) -> OwnData:
         """The examples of a round, in a run that starts from the model `initial` if there is one.
 
         The first time, these are all examples in the folder, and their list is stored. If the round is repeated, files
-        that are not in the list are left out.
+        that are not in the list are left out. For `holds_out`, see `SplitHistory.choose_sides`.
         """
         listing = self._read_listing(layout)
         state = store.load(run_id, f"{STATE_PREFIX}{self._name}", round_number + 1)
         if state is None or state.round_number != round_number:
-            examples, history = choose_examples(listing, store, run_id, self._name, initial, is_late=round_number > 1)
-            state = State(round_number, {_FILE_LIST: _pack_paths(examples)})
+            examples, history = choose_examples(
+                self._folder, listing, store, run_id, self._name, initial, is_late=round_number > 1, holds_out=holds_out
+            )
+            held_out = [example for example in examples if example.held_out]
+            state = State(round_number, {_FILE_LIST: _pack_paths(examples), _HELD_OUT_LIST: _pack_paths(held_out)})
             store.save(run_id, f"{STATE_PREFIX}{self._name}", history.add_to(state) if history else state)
         else:
             first_paths = _unpack_paths(state.arrays[_FILE_LIST])
             examples = [e for e in _restore_sides(listing, SplitHistory.from_state(state)) if e.path in first_paths]
+            if _HELD_OUT_LIST in state.arrays:  # since version 0.6, a unit may have examples on both sides
+                held_paths = _unpack_paths(state.arrays[_HELD_OUT_LIST])
+                examples = [example._replace(held_out=example.path in held_paths) for example in examples]
         if not self._warned and (warning := describe_poor_split(listing, examples)):
             self._warned = True
             _LOG.warning("data %s: %s", self._name, warning)
         self._cache.forget_others(self._folder, {self._folder / example.path for example in examples})
-        return OwnData(self._folder, examples, self._cache)
+        own_data = OwnData(self._folder, examples, self._cache)
+        own_data.only_chooses = not listing.divided and shares_groups(examples)
+        return own_data
 
     def load_units(self, layout: Layout, store: StateStore, run_id: str) -> tuple[OwnData, bool]:
         """The training examples for differential privacy, and whether they have groups. Nothing is held out.
@@ -114,17 +130,27 @@ class OwnFolder:
 
 
 def choose_examples(
-    listing: Listing, store: StateStore, run_id: str, name: str, initial: str, *, is_late: bool
+    folder: Path,
+    listing: Listing,
+    store: StateStore,
+    run_id: str,
+    name: str,
+    initial: str,
+    *,
+    is_late: bool,
+    holds_out: bool = False,
 ) -> tuple[list[Example], SplitHistory | None]:
     """The examples of a run's next round with their sides, and the history after it. Nothing is stored.
 
     Args:
+        folder: the private data.
         listing: the folder as it is now.
         store: the worker's states.
         run_id: the run.
         name: name of the data.
         initial: the model that the run starts from, or "".
         is_late: whether the run has trained already. A worker without a state of it may then have lost the state.
+        holds_out: see `SplitHistory.choose_sides`.
     """
     states = store.folder / run_id / f"{STATE_PREFIX}{name}"
     if has_state := any(states.glob("round-*")):
@@ -135,8 +161,10 @@ def choose_examples(
         history = SplitHistory()
     if history is None:
         return _restore_sides(listing, None), None
-    examples = history.choose_sides(_apply_rules(listing, history), may_add=has_state or not is_late)
-    return examples, history.record(examples)
+    listing = _apply_rules(listing, history)
+    contents = {} if listing.divided else hash_contents(folder, listing.examples)
+    examples = history.choose_sides(listing, contents, may_add=has_state or not is_late, holds_out=holds_out)
+    return examples, history.record(examples, contents)
 
 
 def _apply_rules(listing: Listing, history: SplitHistory | None) -> Listing:

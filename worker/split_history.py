@@ -1,15 +1,17 @@
 """Remembers which of a worker's examples a model was trained on, so that they never enter its held-out set.
 
 The history is part of the state of each round. A run that starts from another run's model continues that run's history.
+It knows examples by their content too, so a file keeps its side if it is renamed, moved or relabelled.
 """
 
 from __future__ import annotations
 
 import contextlib
 import functools
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Collection, Container, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from pathlib import Path
+from types import MappingProxyType
 from typing import Final
 
 import numpy as np
@@ -20,12 +22,16 @@ from neurofed.errors import DataError
 from neurofed.storage import state_file
 from worker.state import State
 from workloads.data.private.class_names import normalize_name
-from workloads.data.private.held_out import Example, balance_sides, is_held_out, set_sides
+from workloads.data.private.held_out import Example, GroupName, balance_sides, is_held_out, set_sides, spare_examples
 from workloads.data.private.listing import Listing
 
 Digests = npt.NDArray[np.uint64]
 STATE_PREFIX: Final = "data-"
 """With the name of the data, the name of their state."""
+Contents = Mapping[str, int]
+"""A digest of each example's content, by its path."""
+_NO_CONTENTS: Final[Contents] = MappingProxyType({})
+_CONTENT_ARRAYS: Final = ("trained-contents", "held-out-contents")
 
 
 @dataclass(frozen=True, slots=True)
@@ -38,12 +44,16 @@ class SplitHistory:
         held_out: the units that were always held out.
         complete: False if it was also trained without a record. Then only what the names hold out is safe.
         earlier_rules: True if it has units of version 0.4 or earlier, see `Listing.apply_earlier_rules`.
+        trained_contents: the contents that it may have been trained on. Versions up to 0.5 did not record them.
+        held_out_contents: those that were held out. One is in both if the folder has copies on both sides.
     """
 
     trained: Digests = field(default_factory=lambda: _hash_units(()))
     held_out: Digests = field(default_factory=lambda: _hash_units(()))
     complete: bool = True
     earlier_rules: bool = False
+    trained_contents: Digests = field(default_factory=lambda: _hash_units(()))
+    held_out_contents: Digests = field(default_factory=lambda: _hash_units(()))
 
     @classmethod
     def from_state(cls, state: State) -> SplitHistory | None:
@@ -51,33 +61,69 @@ class SplitHistory:
         if "trained" not in state.arrays:
             return None
         earlier_rules = state.facts.get("earlier-rules", True)
-        return cls(state.arrays["trained"], state.arrays["held-out"], state.facts["complete"], earlier_rules)
+        contents = (state.arrays.get(name, _hash_units(())) for name in _CONTENT_ARRAYS)
+        return cls(state.arrays["trained"], state.arrays["held-out"], state.facts["complete"], earlier_rules, *contents)
 
     def add_to(self, state: State) -> State:
         """The state with this history."""
         arrays = {**state.arrays, "trained": self.trained, "held-out": self.held_out}
+        arrays.update(zip(_CONTENT_ARRAYS, (self.trained_contents, self.held_out_contents), strict=True))
         return State(state.round_number, arrays, {"complete": self.complete, "earlier-rules": self.earlier_rules})
 
-    def choose_sides(self, listing: Listing, *, may_add: bool = True) -> list[Example]:
-        """The examples of a folder, with the best held-out set that this history allows."""
+    def choose_sides(
+        self, listing: Listing, contents: Contents = _NO_CONTENTS, *, may_add: bool = True, holds_out: bool = False
+    ) -> list[Example]:
+        """The examples of a folder, with the best held-out set that this history allows.
+
+        Args:
+            listing: the folder.
+            contents: those of its examples.
+            may_add: False if the model may have been trained without a record.
+            holds_out: whether single examples are held out if no unit is, so that the run can choose its model.
+        """
         if listing.divided:
             return listing.examples
+        may_add = may_add and self.complete
+        seen = _select_paths(contents, self.trained_contents)
+        held = _select_paths(contents, self.held_out_contents)
+        unseen = held - seen
+        names = _select_units([_name_path(example) for example in listing.examples], self.trained)
+        seen = (seen - held) | ({e.path for e in listing.examples if _name_path(e) in names} - unseen)
+
         units = list({example.unit for example in listing.examples})
-        paths = _select_units([_name_path(example) for example in listing.examples], self.trained)
-        trained = _select_units(units, self.trained) | {e.unit for e in listing.examples if _name_path(e) in paths}
+        trained = _select_units(units, self.trained) | {e.unit for e in listing.examples if e.path in seen}
         proposed = {e.unit for e in listing.examples if e.held_out and (self.complete or is_held_out(e.unit))}
+        proposed |= {example.unit for example in listing.examples if example.path in unseen}
         examples = set_sides(listing.examples, (proposed | _select_units(units, self.held_out)) - trained)
-        return balance_sides(examples, {*trained, *listing.settled}, may_add=may_add and self.complete)
+        # A file outside of any group may have got the name of one that was trained on
+        examples = _hold_out(examples, {e.path for e in examples if not isinstance(e.unit, GroupName)} & unseen)
+        loose = {e.unit for e in examples if e.held_out and e.unit in trained}
+        balanced = balance_sides(
+            [e for e in examples if e.unit not in loose], {*trained, *listing.settled}, may_add=may_add
+        )
+        examples = sorted([*balanced, *(example for example in examples if example.unit in loose)])
+        if not holds_out or any(example.held_out for example in examples):
+            return examples
+        ranks = {path: digest for path, digest in contents.items() if may_add and path not in seen}
+        return spare_examples(_hold_out(examples, unseen), ranks)
 
     def restore_sides(self, examples: Sequence[Example]) -> list[Example]:
         """The examples with the sides that they had when they were last recorded."""
         return set_sides(examples, _select_units(list({example.unit for example in examples}), self.held_out))
 
-    def record(self, examples: Collection[Example]) -> SplitHistory:
+    def record(self, examples: Collection[Example], contents: Contents = _NO_CONTENTS) -> SplitHistory:
         """The history after a round with these examples."""
         held_out = _hash_units(example.unit for example in examples if example.held_out)
         trained = _hash_units(name for e in examples if not e.held_out for name in (e.unit, _name_path(e)))
-        return self.merge(SplitHistory(trained, held_out))
+        known = [example for example in examples if example.path in contents]
+        trained_now = np.array([contents[e.path] for e in known if not e.held_out], np.uint64)
+        held_now = np.array([contents[e.path] for e in known if e.held_out], np.uint64)
+        held_before = np.setdiff1d(self.held_out_contents, trained_now) if known else _hash_units(())
+        return replace(
+            self.merge(SplitHistory(trained, held_out)),
+            trained_contents=np.union1d(self.trained_contents, trained_now),
+            held_out_contents=np.union1d(held_before, held_now),
+        )
 
     def translate(self, listing: Listing) -> SplitHistory:
         """The history for a new run, in which a model of an earlier version meets today's groups."""
@@ -93,9 +139,31 @@ class SplitHistory:
         """The history of a model that has both."""
         trained = np.union1d(self.trained, other.trained)
         held_out = np.setdiff1d(np.union1d(self.held_out, other.held_out), trained)
-        return SplitHistory(
-            trained, held_out, self.complete and other.complete, self.earlier_rules or other.earlier_rules
-        )
+        trained_contents = np.union1d(self.trained_contents, other.trained_contents)
+        held_out_contents = np.union1d(self._list_copies(), other._list_copies())
+        if all(len(one.trained_contents) or not len(one.trained) for one in (self, other)):  # else some are not known
+            held = np.union1d(self.held_out_contents, other.held_out_contents)
+            held_out_contents = np.union1d(held_out_contents, np.setdiff1d(held, trained_contents))
+        complete = self.complete and other.complete
+        earlier_rules = self.earlier_rules or other.earlier_rules
+        return SplitHistory(trained, held_out, complete, earlier_rules, trained_contents, held_out_contents)
+
+    def _list_copies(self) -> Digests:
+        return np.intersect1d(self.trained_contents, self.held_out_contents)
+
+    def keep_trained(self) -> SplitHistory:
+        """The history of a model that may come from this one, or from a run without a record."""
+        contents = self.trained_contents, self._list_copies()
+        return SplitHistory(self.trained, _hash_units(()), False, False, *contents)
+
+
+def _hold_out(examples: Iterable[Example], paths: Container[str]) -> list[Example]:
+    return [example._replace(held_out=True) if example.path in paths else example for example in examples]
+
+
+def _select_paths(contents: Contents, digests: Digests) -> set[str]:
+    is_member = np.isin(np.fromiter(contents.values(), np.uint64), digests)
+    return {path for path, found in zip(contents, is_member, strict=True) if found}
 
 
 def _name_path(example: Example) -> str:
@@ -121,7 +189,7 @@ def find_history(runs: Mapping[str, Sequence[Path]], initial: str) -> SplitHisto
     if histories and all(histories):
         return functools.reduce(SplitHistory.merge, filter(None, histories))
     known = filter(None, _read_histories(folder for folders in runs.values() for folder in folders))
-    return SplitHistory(functools.reduce(SplitHistory.merge, known, SplitHistory()).trained, complete=False)
+    return functools.reduce(SplitHistory.merge, known, SplitHistory()).keep_trained()
 
 
 def _read_histories(runs: Iterable[Path]) -> list[SplitHistory | None]:

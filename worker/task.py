@@ -18,10 +18,12 @@ from neurofed.transport.record_names import (
     BEGUN,
     BODY_FROM,
     BURST_ROUND,
+    COMPARED,
     COMPLETED_DIGEST,
     DIGEST,
     EVALUATED,
     HAND_OUT,
+    HOLD_OUT,
     LEARNING_RATE,
     MODEL_ROUND,
     POLL_WAITING,
@@ -107,6 +109,16 @@ class TaskConfig:
     def burst_round(self) -> int | None:
         """In an evaluation of a standing run: the first round of the burst. None in other tasks."""
         return int(self.record[BURST_ROUND]) if BURST_ROUND in self.record else None
+
+    @property
+    def compared_model(self) -> int | None:
+        """In an evaluation for a comparison: the number of the model. None in other tasks."""
+        return int(self.record[COMPARED]) if COMPARED in self.record else None
+
+    @property
+    def holds_out(self) -> bool:
+        """Whether the run needs held-out examples of each worker, to choose its model."""
+        return HOLD_OUT in self.record
 
     @property
     def model_round(self) -> int:

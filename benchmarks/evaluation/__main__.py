@@ -7,12 +7,16 @@ that hardly changes the model.
 Chance: the answers of each round of one run of `fine-tuned` on TrashNet are resampled 2000 times, with random and with
 true labels, and judged as a run judges them. One worker also stands for the aggregator's validation data.
 
+Drawn answers: five workers with 20 held-out examples each, unless a row says otherwise. See `drawn_answers.py`.
+
 Rare classes: see `rare_classes.py`. With --quick, digits and a tiny backbone stand in everywhere.
+`--part NAME` measures one part, and leaves the others in the file of `--json` as they are.
 """
 
 from __future__ import annotations
 
 import itertools
+import json
 import tempfile
 from collections.abc import Sequence
 from functools import partial
@@ -23,12 +27,14 @@ import torch
 
 from benchmarks.evaluation.chance import measure_claims, record_answers
 from benchmarks.evaluation.confidence import measure_confidence, split_set, unpack_sets
+from benchmarks.evaluation.drawn_answers import SITUATIONS, measure_situation
 from benchmarks.evaluation.rare_classes import SEEDS, measure_balancing
 from benchmarks.pretrained.federation import share_caches, write_tiny_backbone
 from benchmarks.pretrained.photos import PhotoSet
 from benchmarks.support.common import finish, must
 from benchmarks.support.ledger import Ledger, Row, make_parser
 
+PARTS = ("drawn answers", "chance", "confidence", "rare classes")
 _FIGURES = ("accuracy", "mean_confidence", "expected_calibration_error", "kept_round")
 
 
@@ -51,7 +57,7 @@ def _measure_confidences(
     return rows, targets
 
 
-def _measure_chance(ledger: Ledger, work: Path, *, quick: bool) -> tuple[list[Row], Row]:
+def _measure_chance(ledger: Ledger, work: Path, *, quick: bool) -> tuple[list[Row], list[Row]]:
     photos = PhotoSet.unpack("digits" if quick else "trashnet", work)
     settings = {"backbone": write_tiny_backbone(work), "size": "16", "stages": "2", "rounds": "2"} if quick else {}
     recorded = ledger.once({"answers_of": photos.name}, partial(record_answers, photos, settings), needed=True)
@@ -61,13 +67,24 @@ def _measure_chance(ledger: Ledger, work: Path, *, quick: bool) -> tuple[list[Ro
         claims = measure_claims(recorded, examples, workers, draws, has_random_labels=labels == "random")
         rows.append({"labels": labels, "examples": examples, "judges": workers, **claims})
     worst = max(row["beats_chance"] for row in rows if row["labels"] == "random")
-    return rows, must("random labels: a later round is said to beat chance, %, worst case", 100 * worst, "<=", 10)
+    return rows, [must("random labels: a later round is said to beat chance, %, worst case", 100 * worst, "<=", 10)]
+
+
+def _measure_drawn_answers(*, quick: bool) -> tuple[list[Row], list[Row]]:
+    measured = [measure_situation(situation, 20 if quick else 4000) for situation in SITUATIONS]
+    return [row for row, _ in measured], [target for _, target in measured]
+
+
+def _measure_rare_classes(ledger: Ledger, *, quick: bool) -> tuple[list[Row], list[Row]]:
+    balancing = ledger.once({"part": "rare classes"}, partial(measure_balancing, quick=quick), needed=True)
+    return balancing["rows"], [balancing["target"]]
 
 
 def main() -> None:
-    """Measure all three."""
+    """Run the benchmark."""
     parser = make_parser(__doc__)
     parser.add_argument("--work", type=Path, help="folder that keeps the unpacked data and their features")
+    parser.add_argument("--part", choices=PARTS, action="append", help="measure only this part")
     options = parser.parse_args()
     seeds = SEEDS[:1] if options.quick else SEEDS
     ledger = Ledger.open(options.keep)
@@ -76,11 +93,23 @@ def main() -> None:
         work = (options.work or Path(temporary)).resolve()
         work.mkdir(parents=True, exist_ok=True)
         share_caches(work / "caches")
-        chance_rows, chance_target = _measure_chance(ledger, work, quick=options.quick)
-        confidence_rows, targets = _measure_confidences(ledger, work, seeds, quick=options.quick)
-        balancing = ledger.once({"part": "rare classes"}, partial(measure_balancing, quick=options.quick), needed=True)
-    rows = [*confidence_rows, *chance_rows, *balancing["rows"]]
-    finish("evaluation", options, seeds, rows, [*targets, chance_target, balancing["target"]])
+        measures = (
+            _measure_drawn_answers,
+            partial(_measure_chance, ledger, work),
+            partial(_measure_confidences, ledger, work, seeds),
+            partial(_measure_rare_classes, ledger),
+        )
+        stored = json.loads(options.json.read_text()) if options.part and options.json and options.json.exists() else {}
+        found: dict[str, list[Row]] = {"rows": [], "must": []}
+        for part, measure in zip(PARTS, measures, strict=True):
+            if part in (options.part or PARTS):
+                measured, targets = measure(quick=options.quick)
+                found["rows"] += [{"part": part, "commit": ledger.source, **row} for row in measured]
+                found["must"] += [{"part": part, **target} for target in targets]
+            else:
+                for name, rows in found.items():
+                    rows += [row for row in stored.get(name, ()) if row["part"] == part]
+    finish("evaluation", options, seeds, found["rows"], found["must"])
 
 
 if __name__ == "__main__":

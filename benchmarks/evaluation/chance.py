@@ -11,19 +11,17 @@ import numpy as np
 import torch
 
 import neurofed
+from benchmarks.evaluation.drawn_answers import create_judge, score_answers
 from benchmarks.fine_tuning.runs import split
 from benchmarks.pretrained.federation import describe_run
 from benchmarks.pretrained.photos import WORKERS, PhotoSet
 from benchmarks.support.ledger import Row
 from neurofed import metrics
 from neurofed.local_fleet import LocalData
-from neurofed.options.plan import RunPlan
 from neurofed.scoring.best import estimate_margin
 from neurofed.simulation import run as simulation
-from neurofed.v1.control_pb2 import RunSpec
 from neurofed.v1.monitor_pb2 import Event
-from server.rounds.evaluation import Evaluator, InlineWork, WorkerScores
-from server.rounds.judge import ModelJudge, NodeScores
+from server.rounds.judge import NodeScores
 from workloads.data.transforms import SquareReader
 from workloads.task import evaluation_mode
 from workloads.training.parameters import load_state
@@ -64,8 +62,7 @@ def measure_claims(recorded: Row, examples: int, workers: int, draws: int, *, ha
     answers = np.array(recorded["answers"])
     labels = np.array(recorded["labels"])
     last = len(answers) - 1
-    plan = RunPlan(start="sums", rounds=last, choice="compared", choice_data="workers")
-    judge = ModelJudge(RunSpec(), plan, Evaluator(None, print, InlineWork()), lambda _model, _purpose: {})
+    judge = create_judge(last)
     claims = kept = earlier_claims = 0
     for _ in range(draws):
         drawn = rng.integers(len(labels), size=examples)
@@ -74,7 +71,7 @@ def measure_claims(recorded: Row, examples: int, workers: int, draws: int, *, ha
         correct = is_correct.sum(1).tolist()
         scores = [_divide_scores(of_round, workers) for of_round in is_correct]
         compared = judge.compare_rounds(scores.__getitem__, last, int(np.argmax(correct)))
-        claims += compared.verdict == "better"
+        claims += compared.verdict in ("better", "better-for-one")
         kept += compared.keeps_trained
         first = correct[0]
         margin = estimate_margin(
@@ -90,4 +87,4 @@ def measure_claims(recorded: Row, examples: int, workers: int, draws: int, *, ha
 
 def _divide_scores(is_correct: np.ndarray, workers: int) -> NodeScores:
     shares = enumerate(np.array_split(is_correct, workers))
-    return {node: WorkerScores(len(share), {metrics.ACCURACY: float(share.mean())}) for node, share in shares}
+    return {node: score_answers(share.astype(int).tolist()) for node, share in shares}

@@ -548,6 +548,13 @@ TABLES: Final[Mapping[str, Sequence[Table]]] = {
             show=units.percent,
         ),
         Table(
+            "Drawn answers of five workers with 20 held-out examples each: how often in 4000 draws",
+            "measured",
+            ("trained_model",),
+            {"called_better": "it is called better", "kept": "it is kept"},
+            show=units.percent,
+        ),
+        Table(
             "Fine-tuning on TrashNet, judged with random and with true labels: how often in 2000 draws",
             "measured",
             ("labels", "examples", "judges"),

@@ -107,7 +107,7 @@ class Run:
         `report["gain"]` has both scores, and the round whose model the run has kept.
         """
         gain = self.report["gain"]
-        return float(gain["after"] - gain["before"]) if gain else None
+        return float(gain["after"] - gain["before"]) if gain and gain["before"] is not None else None
 
     def events(self) -> Iterator[Event]:
         """Everything that happened, in order."""

@@ -280,7 +280,8 @@ def _follow(client: AggregatorClient, local_run: LocalRun, progress: Progress) -
 def _report_progress(changes: SnapshotChanges, snapshot: Snapshot, progress: Progress) -> None:
     notes, rounds = changes.notes(snapshot), changes.rounds(snapshot)
     if progress is True:
-        for line in (*notes, *changes.preparation(snapshot), *(format_round(snapshot, view) for view in rounds)):
+        lines = [*notes, *changes.preparation(snapshot), *changes.start(snapshot)]
+        for line in (*lines, *(format_round(snapshot, view) for view in rounds)):
             _print_line(line)
     elif progress:
         for view in rounds:

@@ -181,6 +181,8 @@ def _print_progress(run: Run) -> None:
         if event.HasField("run_noted"):
             click.echo(f"neurofed: {event.run_noted.text}", err=True)
         if event.HasField("model_evaluated"):
+            for line in changes.start(snapshot):
+                click.echo(line)
             for view in changes.rounds(snapshot):
                 click.echo(format_round(snapshot, view))
 

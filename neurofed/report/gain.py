@@ -2,17 +2,20 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import fields
 from statistics import fmean
 from typing import Any, Final
 
-from neurofed.events.summary import finite, is_over, one_line
+from neurofed import metrics
+from neurofed.events.summary import EVALUATED_BY_AGGREGATOR, find_evaluator, finite, is_over, one_line
 from neurofed.options.compatibility import is_masked
 from neurofed.options.plan import RunPlan, read_plan
 from neurofed.options.standing import is_standing
 from neurofed.scoring.best import choose_score, format_score, get_score_title, is_fraction, rate
 from neurofed.scoring.bursts import ALL
-from neurofed.scoring.verdict import ScorePair, judge_gain
+from neurofed.scoring.scores import GroupSums
+from neurofed.scoring.verdict import ASSUMED_EXAMPLES, ScorePair, find_clear_changes, judge_gain
 from neurofed.v1.monitor_pb2 import BurstScores, ModelsCompared, Snapshot
 
 _MIN_COMPARED: Final = 10
@@ -22,7 +25,8 @@ _MIN_COMPARED: Final = 10
 def summarize_gain(snapshot: Snapshot) -> dict[str, Any] | None:
     """The main score of round 0 and of a trained model. None if round 0 has random weights or no score.
 
-    `kept_round` is the round whose model the run has handed over, and None before its end.
+    `kept_round` is the round whose model the run has handed over, and None before its end. If only the comparison
+    has scored the models, `before` and `after` are None.
     """
     run, end = snapshot.spec, snapshot.hand_over
     plan = read_plan(snapshot)
@@ -36,15 +40,18 @@ def summarize_gain(snapshot: Snapshot) -> dict[str, Any] | None:
         round_number, later = (view.round, view.metrics) if view else (0, earlier)
     name = choose_score(run, earlier)
     before, after = finite(earlier.get(name)), finite(later.get(name))
-    if before is None or after is None:
+    is_compared = end.automatic and snapshot.HasField("comparison")
+    if (before is None or after is None) and not is_compared:
         return None
     kept = end.model_round if end.automatic else None
     title = get_score_title(name)
     text = f"Round 0 has {title} {format_score(name, before)}."
-    if round_number:
+    if round_number and before is not None and after is not None:
         text = f"Training: {title} {format_change(name, before, after)} from round 0 to round {round_number}."
-    is_compared = end.automatic and snapshot.HasField("comparison")
-    if is_compared:
+    if is_compared and (before is None or after is None):
+        name, before, after = one_line(snapshot.comparison.score) or name, None, None
+        text = describe_comparison(snapshot.comparison, plan)
+    elif is_compared:
         text += " " + describe_comparison(snapshot.comparison, plan, shown=(before, after))
     elif round_number and kept == 0:
         text += " That is no gain beyond chance, so the run keeps the model of round 0."
@@ -64,11 +71,13 @@ def summarize_gain(snapshot: Snapshot) -> dict[str, Any] | None:
 
 
 def describe_comparison(
-    compared: ModelsCompared, plan: RunPlan, *, of_burst: bool = False, shown: tuple[float, float] | None = None
+    compared: ModelsCompared, plan: RunPlan, *, of_burst: bool = False, shown: tuple[float | None, ...] = ()
 ) -> str:
     """Why a run or a burst has kept its model, as a sentence. Scores that are already `shown` are left out."""
     kind = plan.choice_data if plan.choice_data in ("validation", "test") else "held-out"
     examples = f"The {compared.examples} {kind} examples" if compared.examples > 1 else f"The {kind} examples"
+    if compared.known_groups:
+        examples += " of people or sessions that also train"
     if shown != (compared.before, compared.after):
         before = format_score(compared.score, compared.before)
         after = format_score(compared.score, compared.after)
@@ -83,41 +92,101 @@ def describe_comparison(
         outcome = f"the run keeps the model of round {compared.round if compared.keeps_trained else 0}"
     if not compared.score:
         return f"No {kind} example was scored, so by default {outcome}."
-    if compared.verdict == "better":
-        return f"{examples} show a gain beyond chance, so {outcome}."
-    if compared.verdict == "not-better":
-        return f"{examples} show no gain, so {outcome}."
-    return f"{examples} are too few to decide, so by default {outcome}."
+    better = _join_names(compared.better_workers)
+    findings = {
+        "better": "show a gain beyond chance, so",
+        "better-for-one": f"show a gain beyond chance on {better}, and no loss on the others, so",
+        "not-better": "show no gain, so",
+    }
+    text = f"{examples} {findings.get(compared.verdict, 'are too few to decide, so by default')} {outcome}."
+    if compared.worse_workers:
+        text += f" The trained model is clearly worse on {_join_names(compared.worse_workers)}"
+        text += f", and clearly better on {better}." if better else "."
+    return text
+
+
+def _join_names(workers: Iterable[str]) -> str:
+    return ", ".join(map(one_line, workers))
 
 
 def describe_worse_result(snapshot: Snapshot) -> str:
-    """The warning of a run whose model is worse than its trained start, as after `--initial` or a stop; or empty."""
+    """The warning of a run whose model is worse than its trained start, on any data; or empty."""
     plan = read_plan(snapshot)
-    has_chosen = snapshot.HasField("hand_over") or (plan.choice != "last" and is_standing(snapshot.spec))
-    if has_chosen or not plan.has_trained_start:
+    if not plan.has_trained_start:
         return ""
-    gain = summarize_gain(snapshot)
-    if gain and is_over(snapshot.state):
-        subject = "run"
-        name, before, after = gain["score"], gain["before"], gain["after"]
-    elif snapshot.bursts and snapshot.bursts[-1].groups and snapshot.bursts[-1].round == snapshot.model_round:
-        subject = "burst"
-        burst = snapshot.bursts[-1]
-        name = burst.score
-        weights = [group.examples for group in burst.groups]
-        before = fmean([group.before for group in burst.groups], weights)
-        after = fmean([group.after for group in burst.groups], weights)
-        if not is_masked(snapshot.spec) and _may_be_chance(name, before, after, sum(weights)):
-            return ""
+    subject = "burst" if is_standing(snapshot.spec) else "run"
+    if snapshot.HasField("hand_over") or (plan.choice != "last" and is_standing(snapshot.spec)):
+        if change := _describe_clear_loss(snapshot):
+            subject = "run"
+        else:
+            change = _describe_workers_loss(snapshot)
+    elif is_standing(snapshot.spec):
+        change = _describe_burst_loss(snapshot)
     else:
+        change = _describe_final_loss(snapshot)
+    if not change:
         return ""
-    if rate(name, after) >= rate(name, before) - 1e-9:
-        return ""
-    change = f"{get_score_title(name)} {format_change(name, before, after)}"
     return (
         f"The model is worse than the one that the {subject} began with: {change}. "
         "Use the earlier model, or train with a lower workload.lr or with --max-drop."
     )
+
+
+def _describe_clear_loss(snapshot: Snapshot) -> str:
+    """After a comparison on other examples, or on too few. The workers' examples of a standing run change."""
+    view = next((view for view in reversed(snapshot.rounds) if view.round == snapshot.scored_round), None)
+    if view is None:
+        return ""
+    before, after = snapshot.initial_metrics, view.metrics
+    follows_workers = not is_standing(snapshot.spec) and not snapshot.comparison.score
+    name = choose_score(snapshot.spec, before)
+    sources: dict[str, tuple[str, Sequence[int]]] = {" on the validation data": (f"{metrics.VALIDATION}/{name}", ())}
+    if find_evaluator(before) == find_evaluator(after) == EVALUATED_BY_AGGREGATOR:
+        sources[" on the test data"] = name, snapshot.initial_sums
+    elif follows_workers:
+        sources[""] = name, snapshot.initial_sums
+    for place, (key, sums) in reversed(sources.items()):
+        if key in before and key in after:
+            counts = GroupSums(*sums) if len(sums) == len(fields(GroupSums)) else None
+            pair = ScorePair(before[key], after[key], counts.examples if counts else ASSUMED_EXAMPLES, counts=counts)
+            if find_clear_changes(name, [pair])[1]:
+                return _describe_change(name, pair.before, pair.after) + place
+    return ""
+
+
+def _describe_workers_loss(snapshot: Snapshot) -> str:
+    compared = snapshot.comparison
+    if compared.keeps_trained and compared.worse_workers and compared.round == snapshot.model_round:
+        return f"the held-out examples of {_join_names(compared.worse_workers)} show a clear loss"
+    return ""
+
+
+def _describe_final_loss(snapshot: Snapshot) -> str:
+    """Without a comparison, as after `--initial` or a stop."""
+    gain = summarize_gain(snapshot)
+    if gain and is_over(snapshot.state) and _is_loss(gain["score"], gain["before"], gain["after"]):
+        return _describe_change(gain["score"], gain["before"], gain["after"])
+    return ""
+
+
+def _describe_burst_loss(snapshot: Snapshot) -> str:
+    if not (snapshot.bursts and snapshot.bursts[-1].groups and snapshot.bursts[-1].round == snapshot.model_round):
+        return ""
+    burst = snapshot.bursts[-1]
+    weights = [group.examples for group in burst.groups]
+    before = fmean([group.before for group in burst.groups], weights)
+    after = fmean([group.after for group in burst.groups], weights)
+    if not is_masked(snapshot.spec) and _may_be_chance(burst.score, before, after, sum(weights)):
+        return ""
+    return _describe_change(burst.score, before, after) if _is_loss(burst.score, before, after) else ""
+
+
+def _is_loss(name: str, before: float, after: float) -> bool:
+    return rate(name, after) < rate(name, before) - 1e-9
+
+
+def _describe_change(name: str, before: float, after: float) -> str:
+    return f"{get_score_title(name)} {format_change(name, before, after)}"
 
 
 def summarize_bursts(snapshot: Snapshot) -> list[dict[str, Any]]:

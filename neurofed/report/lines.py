@@ -7,12 +7,13 @@ from collections.abc import Mapping
 from neurofed import metrics, units
 from neurofed.events.preparation import describe_preparation
 from neurofed.events.summary import is_finished, one_line
+from neurofed.options.plan import read_plan
 from neurofed.options.standing import format_utc, is_standing
 from neurofed.report.data import headline, round_data
 from neurofed.report.own_data import score_range
 from neurofed.report.quality import WARNING_TITLES, ModelQuality, find_warnings
 from neurofed.report.tables import format_references, get_metric_formatter
-from neurofed.scoring.best import PSNR, get_score_title
+from neurofed.scoring.best import PSNR, choose_score, format_score, get_score_title
 from neurofed.scoring.scores import ScoreWarning, format_interval
 from neurofed.v1.monitor_pb2 import RoundView, Snapshot
 
@@ -25,6 +26,7 @@ class SnapshotChanges:
     def __init__(self) -> None:
         self._notes: list[str] = []
         self._round = 0
+        self._knows_start = False
         self._warned: set[str] = set()
         self._preparation_unix_s = 0.0
 
@@ -45,6 +47,16 @@ class SnapshotChanges:
         if is_first or is_due:
             self._preparation_unix_s = now_s + _PREPARATION_INTERVAL_S
         return [line] if is_due else []
+
+    def start(self, snapshot: Snapshot) -> list[str]:
+        """A line with the score of a trained round 0, when that has become known."""
+        scores = snapshot.initial_metrics
+        if self._knows_start or not scores or not read_plan(snapshot).has_trained_start:
+            return []
+        self._knows_start = True
+        name = choose_score(snapshot.spec, scores)
+        score = f"{get_score_title(name)} {format_score(name, scores.get(name))}"
+        return [", ".join(filter(None, (f"before training: {score}", format_references(scores, name))))]
 
     def rounds(self, snapshot: Snapshot) -> list[RoundView]:
         """The rounds that have finished since the last call. A repeated round is returned again."""

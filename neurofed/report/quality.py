@@ -21,7 +21,7 @@ from neurofed.options.standing import is_standing
 from neurofed.report.best import is_selected
 from neurofed.report.gain import describe_worse_result
 from neurofed.report.lost_work import find_lost_work
-from neurofed.scoring.best import SELECTED, balances_classes
+from neurofed.scoring.best import PSNR, SELECTED, balances_classes, format_score, get_score_title
 from neurofed.scoring.score_counts import unpack_counts
 from neurofed.scoring.scores import Scores, ScoreWarning, find_warnings_without_counts
 from neurofed.v1.control_pb2 import RunState
@@ -34,6 +34,7 @@ WARNING_TITLES: Final[Mapping[str, str]] = {
     "skipped-steps": "Training steps were skipped",
     "worse-than-start": "Training has made the model worse",
     "majority-class": "No better than the majority class",
+    "baseline": "No better than a method without a model",
     "never-predicted": "A class is never predicted",
     "rare-classes": "Rare classes are often missed",
     "random-start": "Started from random weights, without a round of sums",
@@ -47,6 +48,11 @@ WARNING_TITLES: Final[Mapping[str, str]] = {
 _MIN_GAIN, _MIN_GAINED_EXAMPLES = 0.01, 3
 """A smaller gain of accuracy is no rise."""
 _NAMES_SHOWN: Final = 5
+_BASELINES: Final = (
+    (metrics.CIDER, metrics.CONSTANT_CIDER, "a constant caption"),
+    (PSNR, f"{PSNR}/{metrics.BICUBIC}", "bicubic"),
+)
+"""A score, the metric with its baseline, and the baseline in words."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -132,6 +138,7 @@ def find_warnings(snapshot: Snapshot) -> list[ScoreWarning]:
         texts = dict(means) | texts
     texts |= find_sums_warnings(snapshot)
     texts["worse-than-start"] = describe_worse_result(snapshot)
+    texts["baseline"] = _describe_baseline(snapshot)
     texts["unknown-classes"] = _describe_unknown_classes(snapshot.unknown_test_classes)
     texts["still-rising"] = _describe_rise(snapshot, scores.examples if scores else 0)
     texts |= find_lost_work(snapshot)
@@ -171,6 +178,22 @@ def _describe_missing_counts(snapshot: Snapshot, scores: Scores | None, *, by_wo
         return "A worker, relay or aggregator is of an older version. So there is no interval and no score by class."
     if by_workers and snapshot.confusion_round <= snapshot.scored_round:  # else a restart has undone the newest round
         return f"The workers keep their counts by class. {allow} allows precision, recall and the confusion matrix."
+    return ""
+
+
+def _describe_baseline(snapshot: Snapshot) -> str:
+    """Whether captions or enlarged images are no better than those that need no model."""
+    view = next((view for view in reversed(snapshot.rounds) if view.round == snapshot.scored_round), None)
+    if view is None and not read_plan(snapshot).has_trained_start:
+        return ""
+    scores = view.metrics if view else snapshot.initial_metrics
+    for name, key, title in _BASELINES:
+        if name in scores and key in scores and scores[name] <= scores[key]:
+            ours, theirs = format_score(name, scores[name]), format_score(name, scores[key])
+            return (
+                f"The model is no better than {title}: {get_score_title(name)} is {ours}, against {theirs}. "
+                "Train for more --rounds, on more examples, or from a pretrained model."
+            )
     return ""
 
 

@@ -1,7 +1,7 @@
 """The scores of a classifier, and the warnings that follow from them. Every view takes them from here.
 
 Everything is computed from counts that can be added. So the scores of several workers combine without any data about
-single examples.
+single examples. Those stay where they were measured, for the comparison of two models.
 """
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ import math
 import operator
 from collections import Counter
 from collections.abc import Hashable, Iterable, Mapping, Sequence
-from dataclasses import asdict, astuple, dataclass, fields, replace
+from dataclasses import asdict, astuple, dataclass, field, fields, replace
 from typing import Any, Final, NamedTuple
 
 from neurofed import metrics, units
@@ -86,6 +86,27 @@ class GroupSums:
         n, c = self.examples, self.correct
         ordered = c <= self.correct_squared <= self.products <= self.examples_squared <= n * n
         return ordered and 1 <= self.groups <= n and c <= n and n * n <= self.groups * self.examples_squared
+
+
+class PairedSums(NamedTuple):
+    """How the scores of two models differ on the same examples.
+
+    With a difference d for each example, and their sum D for each group, the fields are the sums of 1 over both, of
+    d * d, and of D * D.
+    """
+
+    examples: float
+    groups: float
+    squares: float
+    group_squares: float
+
+
+class Answer(NamedTuple):
+    """One example: the indices of its class and of its group, and whether its class was predicted."""
+
+    label: int
+    group: int
+    is_correct: bool
 
 
 class ClassScore(NamedTuple):
@@ -230,11 +251,13 @@ class Scores:
         balanced_accuracy: mean recall of the classes. If some workers keep their counts by class, it is the mean of the
             workers' values, weighted by their examples.
         confusion: the counts by class, of the workers that disclose them. None if there are none.
+        answers: one for each example, in their order. Empty except where they were measured.
     """
 
     sums: GroupSums
     balanced_accuracy: float
     confusion: Confusion | None = None
+    answers: Sequence[Answer] = field(default=(), compare=False, repr=False)
 
     @property
     def examples(self) -> int:
@@ -277,7 +300,7 @@ class Scores:
         """
         if not metrics.parts(values, metrics.SUMS):
             return None
-        sums = GroupSums(*(_read_count(values, _sum_name(field.name)) for field in fields(GroupSums)))
+        sums = GroupSums(*(_read_count(values, _sum_name(part.name)) for part in fields(GroupSums)))
         balanced = values.get(metrics.BALANCED_ACCURACY)
         if not sums._is_possible() or not isinstance(balanced, int | float) or not 0 <= balanced <= 1:
             raise ValueError(f"impossible scores: {sums}, balanced accuracy {balanced!r}")
@@ -317,11 +340,25 @@ class Scores:
 
 
 class Evaluation(dict[str, float]):
-    """The metrics of a model by name. Those of a classifier also carry its `scores`."""
+    """The metrics of a model by name.
 
-    def __init__(self, values: Mapping[str, float], scores: Scores | None = None) -> None:
+    Attributes:
+        scores: those of a classifier.
+        by_example: for other workloads, the values whose mean is a metric. They make a comparison more precise.
+        paired: the sums that a worker has reported for a comparison, see `neurofed.scoring.paired.name_pair`.
+    """
+
+    def __init__(
+        self,
+        values: Mapping[str, float],
+        scores: Scores | None = None,
+        by_example: Mapping[str, Sequence[float]] | None = None,
+        paired: Mapping[str, PairedSums] | None = None,
+    ) -> None:
         super().__init__(values)
         self.scores = scores
+        self.by_example = by_example or {}
+        self.paired = paired or {}
 
 
 class Tally:
@@ -331,6 +368,8 @@ class Tally:
         self._cells: Counter[tuple[int, int]] = Counter()
         self._examples: Counter[Hashable] = Counter()
         self._correct: Counter[Hashable] = Counter()
+        self._groups: dict[Hashable, int] = {}
+        self._answers: list[Answer] = []
 
     def add(self, true: Sequence[int], predicted: Sequence[int], groups: Sequence[Hashable] | None = None) -> None:
         """Count examples by the indices of their classes. Without `groups`, they are independent."""
@@ -338,6 +377,7 @@ class Tally:
             self._cells[label, guess] += 1
             self._examples[group] += 1
             self._correct[group] += label == guess
+            self._answers.append(Answer(label, self._groups.setdefault(group, len(self._groups)), label == guess))
 
     def compute_scores(self, classes: Sequence[str]) -> Scores | None:
         """None if there are no examples, or if an index is not that of a class."""
@@ -345,7 +385,7 @@ class Tally:
             return None
         confusion = Confusion.from_cells(classes, self._cells)
         sums = GroupSums.from_groups((count, self._correct[group]) for group, count in self._examples.items())
-        return Scores(sums, confusion.balanced_accuracy, confusion)
+        return Scores(sums, confusion.balanced_accuracy, confusion, tuple(self._answers))
 
 
 def combine(workers: Iterable[Scores]) -> Scores | None:

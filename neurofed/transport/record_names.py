@@ -13,6 +13,10 @@ PURPOSE, IN_USE, CANDIDATE, HAND_OUT = "purpose", "in-use", "candidate", "hand-o
 - CANDIDATE: score a model that may still be refused, and do not answer predictions with it.
 - HAND_OUT: answer predictions with the model, and do not score it.
 """
+COMPARED = "compared-model"
+"""Entry of a CANDIDATE: its number in a comparison, which begins with 0. It asks for paired sums."""
+HOLD_OUT = "hold-out"
+"""Entry: true if the workers' examples choose the run's model. Each worker then holds some out."""
 BURST_ROUND = "burst-round"
 """In an evaluation of a standing run: the first round of its burst. It asks for scores on old and new examples."""
 MODEL_ROUND = "model-round"

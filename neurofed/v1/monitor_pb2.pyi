@@ -1635,10 +1635,13 @@ class ModelsCompared(_message.Message):
     BEFORE_FIELD_NUMBER: _builtins.int
     AFTER_FIELD_NUMBER: _builtins.int
     EXAMPLES_FIELD_NUMBER: _builtins.int
+    BETTER_WORKERS_FIELD_NUMBER: _builtins.int
+    WORSE_WORKERS_FIELD_NUMBER: _builtins.int
+    KNOWN_GROUPS_FIELD_NUMBER: _builtins.int
     round: _builtins.int
     """round made the trained model."""
     verdict: _builtins.str
-    """verdict is `better`, `not-better`, or `undecided` if the examples are too few."""
+    """verdict is `better`, `better-for-one` worker, `not-better`, or `undecided` if the examples are too few."""
     keeps_trained: _builtins.bool
     """keeps_trained is true if the run has kept the trained model."""
     score: _builtins.str
@@ -1649,6 +1652,16 @@ class ModelsCompared(_message.Message):
     """after is the mean score of the trained model."""
     examples: _builtins.int
     """examples is their number; 0 if it is not known."""
+    known_groups: _builtins.bool
+    """known_groups is true if some examples are of groups that also train. The scores then say little about new groups."""
+    @_builtins.property
+    def better_workers(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """better_workers are the first workers whose own examples show a clear gain."""
+
+    @_builtins.property
+    def worse_workers(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """worse_workers are the first workers whose own examples show a clear loss."""
+
     def __init__(
         self,
         *,
@@ -1659,10 +1672,13 @@ class ModelsCompared(_message.Message):
         before: _builtins.float = ...,
         after: _builtins.float = ...,
         examples: _builtins.int = ...,
+        better_workers: _abc.Iterable[_builtins.str] | None = ...,
+        worse_workers: _abc.Iterable[_builtins.str] | None = ...,
+        known_groups: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["after", b"after", "before", b"before", "examples", b"examples", "keeps_trained", b"keeps_trained", "round", b"round", "score", b"score", "verdict", b"verdict"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["after", b"after", "before", b"before", "better_workers", b"better_workers", "examples", b"examples", "keeps_trained", b"keeps_trained", "known_groups", b"known_groups", "round", b"round", "score", b"score", "verdict", b"verdict", "worse_workers", b"worse_workers"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -1695,18 +1711,24 @@ class BaselinesPlanned(_message.Message):
         def WhichOneof(self, oneof_group: _Never) -> None: ...
 
     STEPS_FIELD_NUMBER: _builtins.int
+    EQUAL_STEPS_FIELD_NUMBER: _builtins.int
+    equal_steps: _builtins.bool
+    """equal_steps is true if each may take the steps of all workers, and keeps its best model on validation data.
+    Up to version 0.5, a worker alone took its own steps, and each model was that of the last round.
+    """
     @_builtins.property
     def steps(self) -> _containers.ScalarMap[_builtins.str, _builtins.int]:
-        """steps are the training steps of each model: of `pooled`, and of each worker alone, by its name."""
+        """steps are the most training steps of each model: of `pooled`, and of each worker alone, by its name."""
 
     def __init__(
         self,
         *,
         steps: _abc.Mapping[_builtins.str, _builtins.int] | None = ...,
+        equal_steps: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["steps", b"steps"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["equal_steps", b"equal_steps", "steps", b"steps"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -1741,10 +1763,13 @@ class BaselineEvaluated(_message.Message):
     NAME_FIELD_NUMBER: _builtins.int
     ROUND_FIELD_NUMBER: _builtins.int
     METRICS_FIELD_NUMBER: _builtins.int
+    STEPS_FIELD_NUMBER: _builtins.int
     name: _builtins.str
-    """name is a worker, `pooled`, or `federated` for the run's own last model."""
+    """name is a worker, `pooled`, or `federated` for the run's own model."""
     round: _builtins.int
     """round is the round."""
+    steps: _builtins.int
+    """steps are those that it has taken. Only the event of the run's last round has them, and the kept model's scores."""
     @_builtins.property
     def metrics(self) -> _containers.ScalarMap[_builtins.str, _builtins.float]:
         """metrics are the main scores, on the same test data for all models."""
@@ -1755,10 +1780,11 @@ class BaselineEvaluated(_message.Message):
         name: _builtins.str = ...,
         round: _builtins.int = ...,
         metrics: _abc.Mapping[_builtins.str, _builtins.float] | None = ...,
+        steps: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["metrics", b"metrics", "name", b"name", "round", b"round"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["metrics", b"metrics", "name", b"name", "round", b"round", "steps", b"steps"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -80,7 +80,7 @@ class BurstStart:
             return candidate
         start = replace(trained, arrays=flower.to_record({name: tensors[name] for name in trained.arrays}))
         before = judge.score(start)
-        after = judge.score(candidate)
+        after = judge.score(candidate, 1)
         compared = judge.compare(before, after, candidate.round_number)
         if self._plan.choice == "best-score":
             compared.verdict = judge_burst_as_before(judge.run, before, after)

@@ -15,6 +15,7 @@ from flwr.app import ArrayRecord
 from google.protobuf.message import Message as Payload
 
 from neurofed import flower, metrics
+from neurofed.scoring.paired import unpack_pairs
 from neurofed.scoring.score_counts import pack_counts, unpack_counts
 from neurofed.scoring.scores import Evaluation, combine
 from neurofed.scoring.scores import Scores as ClassifierScores
@@ -192,12 +193,13 @@ def read_scores(reported: Mapping[str, Any], classes: Sequence[str] = ()) -> Wor
             raise ValueError(f"expected {name} from 0 to 1, got {scores[name]:g}")
     sums = reported.get(metrics.SUMS)
     cells = reported.get(metrics.CONFUSION, [])
+    paired = unpack_pairs(reported, examples)
     if not isinstance(sums, list) or not isinstance(cells, list):
-        return WorkerScores(examples, scores)
+        return WorkerScores(examples, Evaluation(scores, paired=paired))
     counts = unpack_counts(sums, cells, scores.get(metrics.BALANCED_ACCURACY, math.nan), classes)
     if counts.examples != examples:
         raise ValueError(f"the counts are of {counts.examples} examples, not of {examples}")
-    return WorkerScores(examples, Evaluation(scores, counts))
+    return WorkerScores(examples, Evaluation(scores, counts, paired=paired))
 
 
 def combine_scores(workers: Iterable[WorkerScores]) -> Evaluation:

@@ -9,6 +9,7 @@ from typing import NamedTuple
 
 from google.protobuf.message import Message as Payload
 
+from neurofed import metrics
 from neurofed.events.log import read_evaluation
 from neurofed.events.summary import EVALUATED_BY_WORKERS, find_evaluator
 from neurofed.scoring.best import beats_baseline, find_best_round
@@ -80,7 +81,7 @@ class FinalModel:
         )
 
     def _compare(self, snapshot: Snapshot, stored: Mapping[int, Checkpoint]) -> _Outcome:
-        score_round = functools.cache(lambda round_number: self._score(stored[round_number]))
+        score_round = functools.cache(lambda round_number: self._score(stored[round_number], round_number))
         best = find_best_round(snapshot)
         best_scores = self.judge.plan.select_choosing_scores(self._read_evaluation(best or 0).metrics)
         compared = self.judge.compare_rounds(score_round, max(stored), best if best in stored else None, best_scores)
@@ -88,7 +89,8 @@ class FinalModel:
         before: Scores = snapshot.initial_metrics
         after: Scores = self._read_evaluation(compared.round).metrics
         if compared.score and find_evaluator(before) == EVALUATED_BY_WORKERS:  # these are of the same examples
-            before, after = combine_common_scores(score_round(0), score_round(compared.round))
+            shown = {node: one for node, one in score_round(0).items() if metrics.KNOWN_GROUPS not in one.scores}
+            before, after = combine_common_scores(shown, score_round(compared.round))
         return _Outcome(compared.round, compared.keeps_trained, before, after)
 
     def _take_best_score(self, snapshot: Snapshot, stored: Mapping[int, Checkpoint]) -> _Outcome:
@@ -104,8 +106,8 @@ class FinalModel:
         is_unscored = not (has_baseline and scores)
         return _Outcome(trained, trained == best or is_unscored, snapshot.initial_metrics, scores)
 
-    def _score(self, checkpoint: Checkpoint) -> NodeScores:
-        return self.judge.score(self.parts.divide(checkpoint.model_round, checkpoint.model))
+    def _score(self, checkpoint: Checkpoint, number: int = 0) -> NodeScores:
+        return self.judge.score(self.parts.divide(checkpoint.model_round, checkpoint.model), number)
 
     def _read_evaluation(self, round_number: int) -> ModelEvaluated:
         return read_evaluation(self.store.folder.parent / EVENTS_FILE, round_number)

@@ -5,16 +5,17 @@ from __future__ import annotations
 import math
 from collections import Counter
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Final
 
 from neurofed import metrics
 from neurofed.options.compatibility import is_masked
 from neurofed.options.plan import RunPlan
-from neurofed.scoring.best import choose_score
-from neurofed.scoring.scores import Evaluation
-from neurofed.scoring.verdict import ScorePair, judge_gain
-from neurofed.transport.record_names import CANDIDATE
+from neurofed.scoring.best import choose_score, is_fraction
+from neurofed.scoring.paired import list_example_scores, name_pair, sum_differences
+from neurofed.scoring.scores import Evaluation, PairedSums
+from neurofed.scoring.verdict import ASSUMED_EXAMPLES, ScorePair, find_clear_changes, judge_gain
+from neurofed.transport.record_names import CANDIDATE, COMPARED
 from neurofed.v1.control_pb2 import RunSpec
 from neurofed.v1.monitor_pb2 import ModelsCompared
 from server.rounds.evaluation import Evaluator, GlobalModel, Scores, WorkerScores, combine_common_scores
@@ -24,8 +25,7 @@ NodeScores = Mapping[int, WorkerScores]
 ScoreAtWorkers = Callable[[GlobalModel, str], NodeScores]
 """Lets the workers of a round score a model for a purpose, such as `CANDIDATE`."""
 _AGGREGATOR: Final = 0
-_ASSUMED_EXAMPLES: Final = 20
-"""Stands for a number of examples that is not known, as a worker's under secure aggregation."""
+_MAX_NAMES: Final = 10
 
 
 @dataclass(frozen=True, slots=True)
@@ -37,46 +37,51 @@ class ModelJudge:
         plan: names the examples.
         evaluator: has the aggregator's examples.
         score_at_workers: asks the workers.
+        name_worker: the name of a node's worker.
     """
 
     run: RunSpec
     plan: RunPlan
     evaluator: Evaluator
     score_at_workers: ScoreAtWorkers
+    name_worker: Callable[[int], str] = str
 
     @property
     def _asks_workers(self) -> bool:
         return self.plan.choice_data not in ("validation", "test")
 
-    def score(self, model: GlobalModel) -> NodeScores:
-        """Score a model now, because the workers' examples may have changed since its round."""
+    def score(self, model: GlobalModel, number: int = 0) -> NodeScores:
+        """Score a model now, because the workers' examples may have changed since its round.
+
+        A comparison begins with the `number` 0. Workers pair each further model with those that they scored before it.
+        """
         if self._asks_workers:
-            return self.score_at_workers(model, CANDIDATE)
+            return self.score_at_workers(replace(model, entries={**model.entries, COMPARED: str(number)}), CANDIDATE)
         found = self.evaluator.score_for_choice(model, on_validation_data=self.plan.choice_data == "validation")
         return {_AGGREGATOR: found} if found.scores else {}
 
-    def compare(self, before: NodeScores, after: NodeScores, round_number: int, candidates: int = 1) -> ModelsCompared:
+    def compare(
+        self, before: NodeScores, after: NodeScores, round_number: int, candidates: int = 1, before_number: int = 0
+    ) -> ModelsCompared:
         """Judge the model of a round, which has the scores `after`. It may be the best of several `candidates`."""
         nodes = sorted(before.keys() & after.keys())
         # By majority, so that no worker decides with a score that only it reports
         names = Counter(choose_score(self.run, before[node].scores) for node in nodes)
         name = max(sorted(names), key=names.__getitem__, default="")
-        pairs = [
-            ScorePair(
-                before[node].scores.get(name, math.nan),
-                after[node].scores.get(name, math.nan),
-                self._count_effective_examples(before[node], name),
-            )
-            for node in nodes
-        ]
+        pairs = [self._pair(before[node], after[node], name, before_number) for node in nodes]
         verdict = judge_gain(name, pairs, candidates)
-        keeps_trained = verdict == "better" or (verdict == "undecided" and self.plan.trusts_training)
+        keeps_trained = self.plan.trusts_training if verdict == "undecided" else verdict != "not-better"
         compared = ModelsCompared(round=round_number, verdict=verdict, keeps_trained=keeps_trained)
+        if len(nodes) > 1:
+            better, worse = find_clear_changes(name, pairs)
+            compared.better_workers.extend(sorted(self.name_worker(nodes[index]) for index in better)[:_MAX_NAMES])
+            compared.worse_workers.extend(sorted(self.name_worker(nodes[index]) for index in worse)[:_MAX_NAMES])
         mean_before, mean_after = combine_common_scores(before, after)
         if name in mean_before:
             compared.score = name
             compared.before = mean_before[name]
             compared.after = mean_after.get(name, math.nan)
+            compared.known_groups = metrics.KNOWN_GROUPS in mean_before
             if all(self._knows_count(before[node]) for node in nodes):
                 compared.examples = min(sum(before[node].examples for node in nodes), 2**63 - 1)
         return compared
@@ -86,34 +91,55 @@ class ModelJudge:
     ) -> ModelsCompared:
         """Judge the last round against round 0. The round with the best score takes its place if it beats both.
 
-        With `best_scores` from the log, workers get the model of that round again only if it can win.
+        `score_round` numbers each model by its round. With `best_scores` from the log, workers get the model of that
+        round again only if it may win.
         """
         compared = self.compare(score_round(0), score_round(last), last)
         if not best or best == last:
             return compared
         if compared.keeps_trained and best_scores and compared.score in best_scores:
-            examples = sum(self._count_effective_examples(one, compared.score) for one in score_round(last).values())
+            examples = sum(self._count_examples(one) for one in score_round(last).values())
             logged = ScorePair(compared.after, best_scores[compared.score], examples)
+            if is_fraction(compared.score):  # at best, no other answer has changed
+                changes = abs(logged.after - logged.before) * examples
+                logged = logged._replace(paired=PairedSums(examples, examples, changes, changes))
             if judge_gain(compared.score, [logged], candidates=last) != "better":
                 return compared
         against_start = self.compare(score_round(0), score_round(best), best, candidates=last)
-        against_last = self.compare(score_round(last), score_round(best), best, candidates=last)
+        against_last = self.compare(score_round(last), score_round(best), best, candidates=last, before_number=last)
         if against_start.verdict == "better" and (against_last.verdict == "better" or not compared.keeps_trained):
             return against_start
         return compared
+
+    def _pair(self, before: WorkerScores, after: WorkerScores, name: str, before_number: int) -> ScorePair:
+        pair = ScorePair(
+            before.scores.get(name, math.nan), after.scores.get(name, math.nan), self._count_examples(before)
+        )
+        if paired := _find_paired_sums(before.scores, after.scores, name, before_number):
+            return pair._replace(paired=paired)
+        counts = before.scores.scores if isinstance(before.scores, Evaluation) else None
+        if counts is None:
+            return pair
+        if name == metrics.BALANCED_ACCURACY and counts.confusion:  # the rare classes limit its precision
+            sizes = [size for size in counts.confusion.rows if size]
+            effective = len(sizes) ** 2 / sum(1 / size for size in sizes)
+            if effective < counts.sums.effective_examples:
+                return pair._replace(examples=effective)
+        return pair._replace(counts=counts.sums)
 
     def _knows_count(self, found: WorkerScores) -> bool:
         if self._asks_workers:
             return not is_masked(self.run)
         return found.examples > 1  # see `Evaluator.score_for_choice`
 
-    def _count_effective_examples(self, found: WorkerScores, name: str) -> float:
-        """The number of independent examples that would give the score as precisely."""
-        counts = found.scores.scores if isinstance(found.scores, Evaluation) else None
-        if counts is None:
-            return found.examples if self._knows_count(found) else _ASSUMED_EXAMPLES
-        examples = counts.sums.effective_examples
-        if name == metrics.BALANCED_ACCURACY and counts.confusion:  # the rare classes limit its precision
-            sizes = [size for size in counts.confusion.rows if size]
-            examples = min(examples, len(sizes) ** 2 / sum(1 / size for size in sizes))
-        return examples
+    def _count_examples(self, found: WorkerScores) -> int:
+        return found.examples if self._knows_count(found) else ASSUMED_EXAMPLES
+
+
+def _find_paired_sums(before: Scores, after: Scores, name: str, before_number: int) -> PairedSums | None:
+    """The aggregator has the scores of its own examples. A worker reports the sums with its later model."""
+    earlier = list_example_scores(before, name)
+    later = list_example_scores(after, name)
+    if earlier and later:
+        return sum_differences(earlier.values, later)
+    return after.paired.get(name_pair(name, before_number)) if isinstance(after, Evaluation) else None

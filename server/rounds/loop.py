@@ -34,6 +34,7 @@ from server.rounds.evaluation import (
 from server.rounds.gate import ModelGate, ScoreComparison
 from server.rounds.judge import ModelJudge
 from server.rounds.model_parts import ModelParts
+from server.rounds.planning import describe_blind_choice
 from server.rounds.strategy import RuleStrategy
 
 
@@ -140,7 +141,7 @@ class RoundLoop:
             with self._evaluator.thread:
                 is_unscored = self._first_round == 1 and self._published_round < 0
                 if is_unscored and self._plan.has_trained_start and self._run.data and self._strategy.workers_evaluate:
-                    self._score_everywhere(self._in_use, time.monotonic(), get_round_timeout_s(self._run))
+                    self._score_start()
                 self._publish(self._first_round - 1, 0.0)
                 for round_number in range(self._first_round, last_round + 1):
                     self._run_round(round_number)
@@ -157,6 +158,14 @@ class RoundLoop:
         """Let the workers score any model on their held-out examples of a round. Returns the scores by node."""
         config = {**self._create_score_config(round_number, model), PURPOSE: purpose, MODEL_ROUND: model.round_number}
         return self._strategy.score_at_workers(round_number, model.arrays, config, self._grid)
+
+    def _score_start(self) -> None:
+        """Score round 0. If no worker has examples to choose on, tell the user before the training."""
+        plan = self._plan
+        found = self._score_everywhere(self._in_use, time.monotonic(), get_round_timeout_s(self._run))
+        workers_choose = plan.chooses_final_model(self._run) and plan.choice_data == "workers"
+        if workers_choose and plan.rounds and not found and not self._create_judge(0).score(self._in_use):
+            self._hooks.emit(RunNoted(text=describe_blind_choice(plan)))
 
     def _run_round(self, round_number: int) -> None:
         began_s = time.monotonic()
@@ -222,7 +231,8 @@ class RoundLoop:
         return chosen
 
     def _create_judge(self, round_number: int) -> ModelJudge:
-        return ModelJudge(self._run, self._plan, self._evaluator, partial(self.score_at_workers, round_number))
+        score_at_workers = partial(self.score_at_workers, round_number)
+        return ModelJudge(self._run, self._plan, self._evaluator, score_at_workers, self._strategy.name_worker)
 
     def _send_whole(self, model: GlobalModel) -> None:
         """Workers get all of a model that sums have set. A lossy codec would send its constants, but not its head."""
@@ -264,8 +274,8 @@ class RoundLoop:
         if self._strategy.workers_evaluate:
             self._score_everywhere(model, began_s, max(MIN_WAIT_S, time.monotonic() - began_s))
 
-    def _score_everywhere(self, model: GlobalModel, began_s: float, limit_s: float) -> None:
-        """Write the scores of the run's model to the log: the workers', and those on the test data."""
+    def _score_everywhere(self, model: GlobalModel, began_s: float, limit_s: float) -> Scores:
+        """Write the scores of the run's model to the log: those on the test data, and the workers'. Returns these."""
         round_number = model.round_number
         evaluating_s = time.monotonic()
         tasks = self._strategy.configure_evaluate(
@@ -275,6 +285,7 @@ class RoundLoop:
         scores = merge_scores(workers, self._evaluator.score(model))
         now_s = time.monotonic()
         self._emit_scores(round_number, scores, now_s - began_s, now_s - evaluating_s, workers=workers)
+        return workers
 
     def _emit_scores(
         self,

@@ -95,6 +95,23 @@ def resume_plan(inputs: PlanInputs, snapshot: Snapshot, origin: Lineage) -> RunP
     )
 
 
+def needs_held_out(inputs: PlanInputs) -> bool:
+    """Whether the workers' examples will choose the final model. Workers must know it before the round of sums."""
+    run = inputs.run
+    if run.initial or is_standing(run) or inputs.has_personal_layers or _choose_data(inputs) != "workers":
+        return False
+    return inputs.traits.has_trained_start or (inputs.sums is not None and not _skips_rounds(inputs))
+
+
+def describe_blind_choice(plan: RunPlan) -> str:
+    """The note of a run that has no examples to choose its model on."""
+    kept = "its last model, even if that is worse" if plan.trusts_training else "round 0, whatever the training gains"
+    return (
+        f"no worker has scored a held-out example, so the run will keep {kept}: give the workers more examples, or the "
+        "aggregator a folder `val`"
+    )
+
+
 def is_trained(snapshot: Snapshot, checkpoint: Checkpoint) -> bool:
     """Whether the model of a run's checkpoint can be used."""
     if checkpoint.model_round:

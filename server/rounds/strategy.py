@@ -163,6 +163,10 @@ class RuleStrategy(Strategy):
         """See `ModelExchange.bases`."""
         return self._exchange.bases
 
+    def name_worker(self, node_id: int) -> str:
+        """The name of a node's worker."""
+        return self._assigner.worker_name(node_id)
+
     def create_pool(self, grid: Grid) -> WorkerPool:
         """The workers, for a secure sum."""
         return WorkerPool(grid, self._assigner, self._quarantine, self._emit, self._policy.timeout_s)
@@ -323,8 +327,9 @@ class RuleStrategy(Strategy):
         self, round_number: int, arrays: ArrayRecord, config: Mapping[str, Any], grid: Grid
     ) -> dict[int, WorkerScores]:
         """Let the workers of the round score a model, which is sent without a codec. Returns the scores by node."""
-        arrays, entries = self._policy.frozen.leave_out(round_number, arrays, grid)
-        content = TaskContent(round_number, {**config, **entries}, {}, arrays)
+        task_round = max(1, round_number)  # before the training, the workers have the files of round 1
+        arrays, entries = self._policy.frozen.leave_out(task_round, arrays, grid)
+        content = TaskContent(task_round, {**config, **entries}, {}, arrays)
         nodes = frozenset(self._assigner.assigned_nodes) or None  # all, if this process has trained no round
         tasks = self._assigner.create_evaluation_tasks(content, grid, round_number, nodes)
         return self._read_scores(round_number, grid.send_and_receive(tasks, timeout=self._policy.timeout_s))

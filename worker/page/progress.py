@@ -8,6 +8,7 @@ from typing import Any
 
 from neurofed.errors import DataError
 from neurofed.options.standing import MIN_NEW_EXAMPLES
+from worker.example_digests import hash_contents
 from worker.split_history import STATE_PREFIX, SplitHistory, read_history
 from worker.summed_examples import find_pending
 from workloads.data.private.listing import Listing
@@ -33,7 +34,8 @@ class LabelProgress:
         progress = None
         with contextlib.suppress(DataError, OSError):  # a round may be replacing the state
             history = read_history(self._state_dir / run / f"{STATE_PREFIX}{self._data}") or SplitHistory()
-            training = [example for example in history.choose_sides(listing) if not example.held_out]
+            examples = history.choose_sides(listing, hash_contents(self._folder, listing.examples))
+            training = [example for example in examples if not example.held_out]
             pending = find_pending(self._state_dir / run, self._data, self._folder, training)
             if pending:
                 needed = 0 if self._trusts else (pending.changed + pending.needed or MIN_NEW_EXAMPLES)

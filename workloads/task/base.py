@@ -279,7 +279,8 @@ class BaseTask(ABC, Generic[S, M]):
         if scores and scores.confusion and len(scores.confusion.classes) == len(classes := self.classes):
             scores = replace(scores, confusion=replace(scores.confusion, classes=tuple(classes)))
         clip_s = self.measure_clip_s() if values else None
-        return Evaluation({**values, metrics.CLIP_S: clip_s} if clip_s else values, scores)
+        by_example = values.by_example if isinstance(values, Evaluation) else None
+        return Evaluation({**values, metrics.CLIP_S: clip_s} if clip_s else values, scores, by_example)
 
     def start_round(
         self, model: M, partition: int, partitions: int, round_number: int, *, local_steps: int = 0, work: float = 1.0

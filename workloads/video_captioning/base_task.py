@@ -15,6 +15,7 @@ from numpy.typing import NDArray
 from torch import Tensor
 
 from neurofed import metrics
+from neurofed.scoring.scores import Evaluation
 from workloads.base import Batch
 from workloads.data.captions import Words
 from workloads.dataset_task import DatasetTask, RandomStreams
@@ -25,7 +26,7 @@ from workloads.video_captioning.decoder import EncodedClips
 from workloads.video_captioning.inference import CaptionResult, CaptionWriter
 from workloads.video_captioning.model import CaptionNetwork
 from workloads.video_captioning.settings import Settings
-from workloads.video_captioning.text.ngrams import CaptionCorpus, cider
+from workloads.video_captioning.text.ngrams import CaptionCorpus, cider, prepare_cider
 from workloads.video_captioning.text.scores import DETAIL, find_best_constant, score_captions, score_facts
 from workloads.video_captioning.text.vocabulary import BLANK, Vocabulary
 
@@ -133,7 +134,7 @@ class CaptioningTask(DatasetTask[Settings, N, CaptionedClip]):
                 for name, value in self._score(compositional, self.write_captions(model, compositional)).items():
                     scores[f"{DETAIL}/compositional/{name.removeprefix(f'{DETAIL}/')}"] = value
         self._macs = self._macs or self._count_host_macs(model)
-        return {
+        values = {
             **scores,
             **self._describe_data(),
             metrics.CONSTANT_CIDER: self._score_constant(test.references()),
@@ -142,6 +143,7 @@ class CaptioningTask(DatasetTask[Settings, N, CaptionedClip]):
             FUSION: weights[-1] if len(weights) > 1 else 0.0,
             **{f"{metrics.HOST_MACS}/{name}": float(count) for name, count in self._macs.items()},
         }
+        return Evaluation(values, by_example={metrics.CIDER: prepare_cider(test.references()).scores(written)})
 
     def write_captions(self, model: N, dataset: CaptionDataset) -> list[Words]:
         """The caption of each clip of a split."""

@@ -95,7 +95,8 @@ class LiveView:
             self._print_changes(snapshot)
 
     def _print_changes(self, snapshot: Snapshot) -> None:
-        for line in (*self._changes.notes(snapshot), *self._changes.preparation(snapshot)):
+        changes = self._changes
+        for line in (*changes.notes(snapshot), *changes.preparation(snapshot), *changes.start(snapshot)):
             self._print(line)
         for view in self._changes.rounds(snapshot):
             self._print(format_round(snapshot, view))

@@ -136,6 +136,48 @@ def test_a_local_run_continues_the_split_of_its_initial_model(folder, tmp_path, 
     assert _held(_load(folder, runs / "second/state/worker-0", "second", 1, initial.partition("@")[0])) == held
 
 
+def _write_distinct(folder, paths):
+    for path in paths:
+        (folder / path).parent.mkdir(parents=True, exist_ok=True)
+        (folder / path).write_text(path)
+
+
+def _read_sides(own):
+    return [{(own.folder / example.path).read_text() for example in side} for side in (own.train, own.test)]
+
+
+@pytest.mark.parametrize(
+    ("paths", "held_out", "only_chooses"),
+    [
+        ([f"cat/{name}.png" for name in KEPT[:3]], 1, False),
+        ([f"cat/{name}.png" for name in KEPT[:2]], 0, False),
+        ([f"class{label}/{KEPT[0]}/{take}.png" for label in range(20) for take in range(3)], 6, True),
+    ],
+)
+def test_a_worker_spares_a_tenth_if_its_examples_must_choose(tmp_path, paths, held_out, only_chooses):
+    _write_distinct(folder := tmp_path / "data", paths)
+    assert not _load(folder, tmp_path / "state", "other", 1).test
+    board, store = OwnFolder("camera", {"data-camera": str(folder)}), StateStore(tmp_path / "state")
+    first, *later = (board.load_round(IMAGES, store, "run", number, holds_out=True) for number in (1, 1, 2, 3, 3))
+    assert (len(first.test), len({one.label for one in first.test})) == (held_out, held_out)
+    assert all((own.test, own.only_chooses) == (first.test, only_chooses) for own in (first, *later))
+
+
+@pytest.mark.parametrize("session", ["", "monday/"])
+@pytest.mark.parametrize(("run", "number", "initial"), [("run", 2, ""), ("next", 1, "run")])
+def test_an_example_keeps_its_side_under_any_name_and_label(tmp_path, session, run, number, initial):
+    folder, units = tmp_path / "data", [HELD[0], *KEPT[:5]]
+    _write_distinct(folder, [f"cat/{unit}/{n}.png" if session else f"cat/{unit}.png" for unit in units for n in (1, 2)])
+    sides = _read_sides(_load(folder, tmp_path / "state", "run", 1))
+    (folder / "dog").mkdir()
+    for index, path in enumerate(sorted((folder / "cat").iterdir())):
+        is_held = path.stem == HELD[0]
+        name = (KEPT[9] if session else KEPT[0]) if is_held else HELD[index]
+        path.rename(folder / "dog" / path.with_stem(name).name)
+    for later in (number, number, number + 1):
+        assert _read_sides(_load(folder, tmp_path / "state", run, later, initial)) == sides
+
+
 def test_a_task_names_the_initial_model_also_if_its_last_layer_is_new():
     run = spec.default_spec()
     run.workload, run.initial = "image-classification", "first"

@@ -86,6 +86,7 @@ class OwnData:
         added: in a round of sums, the paths of the training examples that the run's first sums did not have.
         unreadable: paths of examples that could not be read.
         other_classes: number of examples whose class the run does not have.
+        only_chooses: whether the held-out examples are of groups that also train. Their scores are not shown.
     """
 
     def __init__(self, folder: Path, examples: Iterable[Example], decoded: DecodeCache | None = None) -> None:
@@ -96,6 +97,7 @@ class OwnData:
         self.added: frozenset[str] = frozenset()
         self.unreadable: set[str] = set()
         self.other_classes = 0
+        self.only_chooses = False
 
     def keep_classes(self, classes: Collection[str]) -> None:
         """Remove the examples of all other classes, and count them. The label `7` is the class `00007`."""

@@ -131,6 +131,30 @@ def balance_sides(examples: Sequence[Example], fixed: Container[str] = (), *, ma
     return set_sides(examples, tally.held_units)
 
 
+def spare_examples(examples: Sequence[Example], ranks: Mapping[str, int]) -> list[Example]:
+    """Hold out single examples, also of groups that train, until a tenth is. Each class keeps two thirds.
+
+    `ranks` has the paths that may be taken. The lowest rank comes first.
+    """
+    sizes = Counter(example.label for example in examples)
+    held = Counter(example.label for example in examples if example.held_out)
+    taken = set()
+    candidates = [example for example in examples if example.path in ranks and not example.held_out]
+    for example in sorted(candidates, key=lambda example: ranks[example.path]):
+        if held.total() >= max(1, round(HELD_OUT * len(examples))):
+            break
+        if held[example.label] + 1 <= _MAX_SHARE * sizes[example.label]:
+            held[example.label] += 1
+            taken.add(example.path)
+    return [example._replace(held_out=True) if example.path in taken else example for example in examples]
+
+
+def shares_groups(examples: Collection[Example]) -> bool:
+    """Whether a group has both held-out and training examples."""
+    grouped = [example for example in examples if isinstance(example.unit, GroupName)]
+    return not {e.unit for e in grouped if e.held_out}.isdisjoint(e.unit for e in grouped if not e.held_out)
+
+
 def set_sides(examples: Iterable[Example], held_units: Container[str]) -> list[Example]:
     """The examples, of which exactly these units are held out."""
     return [e._replace(held_out=not e.held_out) if e.held_out != (e.unit in held_units) else e for e in examples]

@@ -19,6 +19,7 @@ from neuro_engine.network import SpikingNetwork
 from neurofed import metrics
 from neurofed.errors import ConfigError
 from neurofed.scoring.evaluation import Comparison
+from neurofed.scoring.scores import Evaluation
 from workloads.data.private.photos import PhotoReader
 from workloads.own_data import KINDS, OwnData
 from workloads.prediction import FileAnswer
@@ -126,7 +127,7 @@ class UpscalingTask(BaseTask[Settings, M]):
         }
         scores[GAIN] = student[PSNR] - means["/bicubic"][PSNR]
         scores[metrics.LOSS] = fmean(10.0 ** (-image["rgb-psnr-db"] / 10.0) for image in images)
-        return scores
+        return Evaluation(scores, by_example={PSNR: [image[PSNR] for image in images]})
 
     @torch.no_grad()
     def samples(self, model: M) -> list[Sample]:

@@ -15,6 +15,7 @@ from neurofed import flower, metrics
 from neurofed.options import spec
 from neurofed.options.plan import read_plan
 from neurofed.report.data import report_data
+from neurofed.report.lines import SnapshotChanges
 from neurofed.transport.record_names import SUMS_QUERY
 from neurofed.v1.control_pb2 import RunSpec, RunState
 from server.flower_runtime.app import new_run, run_app
@@ -23,6 +24,7 @@ from server.rounds.versions import load_version
 from server.runs.run import Run
 from worker import client_app
 from workloads import registry
+from workloads.own_data import is_held_out
 
 pytestmark = pytest.mark.slow
 SHIPPED = {"has_trained_start": "true"}
@@ -45,6 +47,17 @@ class Fleet:
     def swap_labels(self, name):
         for old, new in (("left", "other"), ("right", "left"), ("other", "right")):
             (self.folder / name / "test" / old).rename(self.folder / name / "test" / new)
+
+    def write_undivided(self, examples, session=""):
+        """No name of these files or sessions is held out."""
+        rng = np.random.default_rng(0)
+        names = [name for name in map(str, range(99)) if not is_held_out(name)]
+        for node in (2, 3, 4):
+            shutil.rmtree(self.folder / str(node))
+            for label in ("left", "right"):
+                (folder := self.folder / str(node) / label / session).mkdir(parents=True)
+                for name in names[:examples]:
+                    write_image(folder / name, label, rng, side=16)
 
     @property
     def tests(self):
@@ -101,6 +114,57 @@ def test_a_run_keeps_its_trained_start_if_training_harms(fleet, settings, start)
     assert (report["final"]["round"], report["final"]["accuracy"], report["best"]["round"]) == (0, 1, 0)
     assert "The 24 held-out examples" in report["gain"]["text"]
     assert (report["gain"]["verdict"], report["quality"]["selected"]) == ("not-better", False)
+
+
+def test_workers_pair_their_answers_and_older_ones_take_part(fleet):
+    paired = []
+
+    def record(records):
+        paired.extend(value for key, value in records["metrics"].items() if key.startswith("paired/"))
+        return records
+
+    def answer_as_before(records):
+        for key in [key for key in records["metrics"] if key.startswith("paired/")]:
+            del records["metrics"][key]
+        return records
+
+    fleet.changes |= {("evaluate", 2): record, ("evaluate", 3): answer_as_before}
+    assert fleet.train(HELPFUL)["gain"]["verdict"] == "better"
+    assert paired[0] == [8, 8, 8, 8]
+    assert len(fleet.run.snapshot.comparison.better_workers) == 3
+
+
+def test_an_outvoted_worker_is_named_in_a_warning(fleet):
+    fleet.swap_labels("3")
+    report = fleet.train(HELPFUL)
+    (worse,) = fleet.run.snapshot.comparison.worse_workers
+    assert report["final"]["round"] == 2
+    assert f"clearly worse on {worse}, and clearly better on" in report["gain"]["text"]
+    assert f"examples of {worse} show a clear loss" in report["warnings"][0]["text"]
+
+
+@pytest.mark.parametrize("has_test_data", [False, True])
+def test_the_clips_of_a_workers_only_person_choose_but_are_no_accuracy(fleet, has_test_data):
+    fleet.write_undivided(15, "anna")
+    if not has_test_data:
+        shutil.rmtree(fleet.folder / "test")
+    report = fleet.train(HARMFUL | {"trusts_training": "true"})
+    assert report["gain"]["kept_round"] == 0
+    assert "The 9 held-out examples of people or sessions that also train" in report["gain"]["text"]
+    assert report["final"]["accuracy"] == (1 if has_test_data else None)
+    assert not any(name.startswith("workers/") for name in fleet.run.snapshot.initial_metrics)
+    assert not any("no worker has scored" in note for note in report["notes"])
+
+
+def test_without_examples_to_spare_the_run_says_what_it_will_keep_and_warns(fleet, caplog):
+    fleet.write_undivided(2)
+    report = fleet.train(SHIPPED | HARMFUL | {"trusts_training": "true"})
+    log = (fleet.run.folder / "events.jsonl").read_text()
+    assert "failed" not in caplog.text
+    assert log.index("the run will keep its last model") < log.index("round_started")
+    assert report["final"]["round"] == 2
+    assert "100.0 % → 0.0 % (-100.0 points) on the test data" in report["warnings"][0]["text"]
+    assert SnapshotChanges().start(fleet.run.snapshot) == ["before training: accuracy 100.0 %"]
 
 
 def test_a_plug_in_gets_privacy_for_examples(fleet):

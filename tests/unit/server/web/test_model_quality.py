@@ -173,6 +173,21 @@ def test_warnings_clear_and_describe_the_model_in_use():
     assert assess_model(fold(*good[:-1], m.RoundStarted(round=2))).round_number == 1, "a crash has undone round 2"
 
 
+@pytest.mark.parametrize(
+    ("scores", "text"),
+    [
+        ({"cider": 0.19, "detail/constant-cider": 0.52}, "than a constant caption: CIDEr-D is 0.190, against 0.520"),
+        ({"psnr-db": 28.0, "psnr-db/bicubic": 28.4}, "than bicubic: PSNR is 28.00 dB, against 28.40 dB"),
+        ({"cider": 0.53, "detail/constant-cider": 0.52}, ""),
+    ],
+)
+def test_captions_and_images_must_beat_a_method_without_a_model(scores, text):
+    events = m.RunSubmitted(run_id="r"), m.RoundStarted(round=1), m.ModelEvaluated(round=1, metrics=scores)
+    warnings = dict(find_warnings(fold(*events)))
+    assert list(warnings) == (["baseline"] if text else [])
+    assert text in warnings.get("baseline", "")
+
+
 def _round_of(number, *outcomes):
     """A round in which `a` sends an update, and `b` has these events."""
     started, done = m.RoundStarted(round=number, workers=["a", "b"]), m.ResultReceived(worker="a", round=number)
