@@ -5,15 +5,17 @@ processes, without the conversion, which is done once. Each worker holds out one
 Scores are Y-PSNR at x4 on test images that no run has seen. With `--validation`, they are on the images that settings
 are chosen on. All data but the text, and the weights, are in `NEUROFED_DATA`.
 
-A worker alone takes the steps that it takes in the federation, and its last model is scored. All five train with the
-first seed. The best on the test images also trains at half the learning rate, and with the other seeds.
+The best worker alone may take as many steps as the five together. The validation images choose its model, and stop it
+when it no longer improves. They also choose the worker and its learning rate, in trials with a fifth of the steps.
+`--only-alone` measures only this baseline, and keeps the other rows in the file of `--json`.
 
 python -m benchmarks.pictures.pretrained [--quick] [--json FILE] [--keep FILE] [--seeds N] [--validation]
-    [--set KEY=VALUE]
+    [--set KEY=VALUE] [--only-alone]
 """
 
 from __future__ import annotations
 
+import json
 import os
 import statistics
 import subprocess
@@ -35,6 +37,7 @@ from benchmarks.support.ledger import Ledger, Row, mean_of, subtract, summarise
 from neuro_engine.chip import Chip
 from neuro_engine.core_group import CoreGroup
 from neurofed.options.spec import DEFAULT_CHIP
+from neurofed.simulation.baselines.stopping import has_stalled, is_best
 from workloads.data.images import read_image
 from workloads.own_data import OwnData, list_examples
 from workloads.super_resolution import WORKLOAD
@@ -49,6 +52,9 @@ from workloads.super_resolution.photos.upsampling import Upsampler, upsample_bic
 from workloads.super_resolution.settings import Settings
 
 _WRITERS = {"text": domains.write_text, "blood cells": domains.write_blood, "camera": domains.write_camera_pairs}
+ALONE = "text, best worker alone"
+_LEAD = "text: gain over the best worker alone, dB"
+_EVALUATIONS = 10
 _QUICK_SETTINGS = {"rounds": "1", "size": "32", "batch_size": "20", "test_size": "32"}
 
 
@@ -76,6 +82,7 @@ class PairDomain:
     preset: str
     settings: Mapping[str, str]
     test_sets: Mapping[str, Sequence[ImagePair]]
+    validation: Sequence[ImagePair] = ()
 
     def score(self, enlarge: Upsampler) -> Row:
         """The mean PSNR on each set."""
@@ -95,10 +102,14 @@ class PairDomain:
             assert isinstance(model, IntegerUpscaler)
             return {**self.score(model.build_enlarger()), "run_cpu_s": cpu_s}
 
-    def train_alone(self, worker: int, lr_factor: float, seed: int) -> Row:
-        """Train on one worker's folder, in this process."""
-        lr = lr_factor * WORKLOAD.settings(self.preset, self.settings).lr
-        settings = WORKLOAD.settings(self.preset, {**self.settings, "data": "own", "lr": str(lr)})
+    def train_alone(self, worker: int, lr_factor: float, seed: int, *, is_trial: bool = False) -> Row:
+        """Train on one worker's folder, in this process. A trial is short, and sees only the validation images."""
+        preset = WORKLOAD.settings(self.preset, self.settings)
+        rounds = preset.rounds * (1 if is_trial else domains.WORKERS)
+        changes = {"data": "own", "lr": str(lr_factor * preset.lr), "rounds": str(rounds)}
+        settings = WORKLOAD.settings(self.preset, {**self.settings, **changes})
+        interval = rounds if is_trial else max(1, rounds // _EVALUATIONS)
+        ratings, best = [], {}
         task = IntegerSuperResolution(settings, seed)
         folder = self.parts / f"worker-{worker}"
         task.use_own_data(OwnData(folder, list_examples(folder, settings.takes)))
@@ -109,24 +120,44 @@ class PairDomain:
             training = task.start_round(model, worker, domains.WORKERS, round_number)
             for batch in training.batches:
                 cores.train_step(batch.inputs, batch.targets, training.loss, training.optimizer)
-        return self.score(model.build_enlarger())
+            if (rounds - round_number) % interval:
+                continue
+            enlarge = model.build_enlarger()
+            ratings.append([score_pairs(enlarge, self.validation)])
+            if is_best(ratings):
+                best = {"validation_db": ratings[-1][0], "kept_round": round_number}
+                best |= {} if is_trial else self.score(enlarge)
+            if has_stalled(ratings):
+                break
+        return best
 
 
 def measure(ledger: Ledger, found: Mapping[str, PairDomain], start: Upsampler, seeds: Sequence[int]) -> None:
-    """Add all rows, seed after seed."""
-
-    def train_alone(worker: int, lr_factor: float = 1.0, seed: int = 0) -> float:
-        key = {"variant": f"text, worker {worker} alone, rate x{lr_factor:g}", "seed": seed}
-        work = partial(found["text"].train_alone, worker, lr_factor, seed)
-        return float(ledger.once(key, work, needed=True)["domain_db"])
-
+    """Add the rows of the federations, seed after seed."""
     for seed in seeds:
         for name, domain in found.items():
             ledger.once({"variant": f"{name}, bicubic", "seed": 0}, partial(domain.score, upsample_bicubic))
             ledger.once({"variant": f"{name}, round 0", "seed": 0}, partial(domain.score, start))
             ledger.once({"variant": f"{name}, five workers", "seed": seed}, partial(domain.federate, seed))
-        best = max(range(domains.WORKERS), key=train_alone)
-        train_alone(best, max((1.0, 0.5), key=partial(train_alone, best)), seed)
+
+
+def measure_alone(ledger: Ledger, text: PairDomain, seeds: Sequence[int]) -> None:
+    """Add the trials, and the best worker alone."""
+
+    def try_alone(worker: int, lr_factor: float) -> float:
+        key = {"variant": f"text, trial of worker {worker}, rate x{lr_factor:g}", "seed": 0}
+        work = partial(text.train_alone, worker, lr_factor, 0, is_trial=True)
+        return float(ledger.once(key, work, needed=True)["validation_db"])
+
+    best = max(range(domains.WORKERS), key=partial(try_alone, lr_factor=0.5))
+    lr_factor = max((0.5, 1.0), key=partial(try_alone, best))
+    for seed in seeds:
+        ledger.once({"variant": ALONE, "seed": seed}, partial(text.train_alone, best, lr_factor, seed))
+
+
+def _check_lead(rows: Sequence[Row]) -> Row:
+    lead_db = subtract(*(mean_of(rows, variant, "domain_db") for variant in ("text, five workers", ALONE)))
+    return must(_LEAD, lead_db, ">=", 0.5)
 
 
 def check_targets(rows: Sequence[Row]) -> list[Row]:
@@ -136,12 +167,11 @@ def check_targets(rows: Sequence[Row]) -> list[Row]:
         return subtract(*(mean_of(rows, f"{domain}, {model}", "domain_db") for model in ("five workers", "round 0")))
 
     text = mean_of(rows, "text, five workers", "domain_db")
-    alone = max(row["domain_db"] for row in summarise(rows) if "alone" in row["variant"])
     return [
         must("round 0 on Set5, dB", mean_of(rows, "text, round 0", "set5_db"), ">=", 32.0),
         must("text: five workers, dB", text, ">=", 20.7),
         must("text: gain over round 0, dB", gain("text"), ">=", 1.1),
-        must("text: gain over the best worker alone, dB", subtract(text, alone), ">=", 0.5),
+        _check_lead(rows),
         must("Set5 after the training on text, dB", mean_of(rows, "text, five workers", "set5_db"), ">=", 31.5),
         must("blood cells: gain over round 0, dB", gain("blood cells"), ">=", 0.4),
         must("pairs of a camera: gain over round 0, dB", gain("camera"), ">=", 0.6),
@@ -151,7 +181,7 @@ def check_targets(rows: Sequence[Row]) -> list[Row]:
 
 def main() -> None:
     """Run the benchmark."""
-    given = parse_options(__doc__)
+    given = parse_options(__doc__, has_baseline=True)
     torch.set_num_threads(1)
     ledger = Ledger.open(given.keep)
     seeds = range(1 if given.quick else given.seeds)
@@ -161,14 +191,24 @@ def main() -> None:
         settings = {"backbone": weights, **(_QUICK_SETTINGS if given.quick else {})}
         settings |= dict(pair.split("=", 1) for pair in given.set)
         found = {}
-        for name in ["text"] if given.quick else _WRITERS:
+        for name in ["text"] if given.quick or given.only_alone else _WRITERS:
             folder = Path(work, name)
             _WRITERS[name](folder)
             scored = read_pairs(folder / ("validation" if given.validation else "test"))
-            found[name] = PairDomain(folder / "parts", "pretrained", settings, {"domain": scored, **others})
-        measure(ledger, found, load_network(weights).build_enlarger(), seeds)
+            validation = read_pairs(folder / "validation") if name == "text" else ()
+            found[name] = PairDomain(folder / "parts", "pretrained", settings, {"domain": scored, **others}, validation)
+        if not given.only_alone:
+            measure(ledger, found, load_network(weights).build_enlarger(), seeds)
+        measure_alone(ledger, found["text"], seeds)
     rows = ledger.everything()
-    finish("pictures.pretrained", given, seeds, summarise(rows), check_targets(rows))
+    if not given.only_alone:
+        finish("pictures.pretrained", given, seeds, summarise(rows), check_targets(rows))
+        return
+    stored = json.loads(given.json.read_text())
+    table = [row for row in stored["rows"] if "alone" not in row["variant"] and "trial" not in row["variant"]]
+    table += summarise([row for row in rows if row["variant"] == ALONE or "trial" in row["variant"]])
+    targets = [_check_lead(table) if target["name"] == _LEAD else target for target in stored["must"]]
+    finish("pictures.pretrained", given, seeds, table, targets)
 
 
 if __name__ == "__main__":

@@ -1,7 +1,12 @@
-"""The preset `fine-tuned` on MSR Action3D, with one person on each of five real workers. It takes 40 CPU minutes.
+"""The preset `fine-tuned` on MSR Action3D, with one person on each of five real workers. It takes an hour of CPU.
 
-Each model also meets simulated disturbances and a continuous video. The test clips choose nothing: no worker holds
-clips out, so a run keeps its last model. Attention is tried on two of the training people. --quick leaves this out.
+The test clips choose nothing. By default, each worker holds out a tenth of its clips, which choose the model. A second
+run holds nothing out, and its model also meets simulated disturbances and a continuous video.
+
+The best worker alone may take as many steps as the five together. The clips of the other four people choose its model,
+and stop it when it no longer improves. They also choose the worker, in trials with a fifth of the steps.
+
+Attention is tried on two of the training people. --quick leaves all this out.
 """
 
 from __future__ import annotations
@@ -24,7 +29,7 @@ from benchmarks.pretrained.federation import describe_run, read_usage, run_in_pr
 from benchmarks.real_video import clip_sets
 from benchmarks.real_video.clip_sets import GESTURES, TOPICS
 from benchmarks.real_video.disturbances import DISTURBANCES, Scenery, join_clips
-from benchmarks.real_video.motion_twins import ATTENTION, PLAIN, RELU, train_twin
+from benchmarks.real_video.motion_twins import ATTENTION, PLAIN, RELU, train_alone, train_twin
 from benchmarks.support.cameras import wait_for_port
 from benchmarks.support.common import must
 from benchmarks.support.fleet.processes import free_port
@@ -39,11 +44,13 @@ from workloads.tclsta.fused.task import FusedTask
 from workloads.training.parameters import load_state
 
 OURS, FROZEN = "fine-tuned", "pretrained"
+WHOLE = "nothing held out"
 ALONE, CONTINUOUS, CAMERA = "best worker alone", "continuous video", "camera"
 VALIDATORS = ("person03", "person07")
 _MOCK_CAMERA = Path(__file__).parents[2] / "examples/gesture_camera.py"
 _CAMERA_ACTIONS = 8
 _ENERGY_CLIPS = 20
+_EVALUATIONS = 5
 
 
 def measure(ledger: Ledger, work: Path, seeds: Sequence[int], quick: bool) -> tuple[list[Row], list[Row]]:
@@ -51,7 +58,20 @@ def measure(ledger: Ledger, work: Path, seeds: Sequence[int], quick: bool) -> tu
     if quick:
         return [], []
     rows = [ledger.once(key, job, needed=True) for key, job in list_jobs(work, seeds)]
-    return summarise(rows)
+    return summarise([*rows, *_measure_alone(ledger, work / "people", seeds)])
+
+
+def _measure_alone(ledger: Ledger, parts: Path, seeds: Sequence[int]) -> list[Row]:
+    trials = {}
+    for worker in sorted(parts.glob("worker-*")):
+        key = {"variant": f"trial of {worker.name}", "set": GESTURES, "seed": seeds[0]}
+        trials[worker] = ledger.once(key, partial(_train_alone, worker, seeds[0], is_trial=True), needed=True)
+    best = max(trials, key=lambda worker: trials[worker]["validation_accuracy"])
+    keys = [{"variant": ALONE, "set": GESTURES, "seed": seed} for seed in seeds]
+    return [
+        *trials.values(),
+        *(ledger.once(key, partial(_train_alone, best, key["seed"]), needed=True) for key in keys),
+    ]
 
 
 def list_jobs(work: Path, seeds: Sequence[int]) -> Iterator[tuple[Row, Callable[[], Row]]]:
@@ -62,10 +82,10 @@ def list_jobs(work: Path, seeds: Sequence[int]) -> Iterator[tuple[Row, Callable[
     for seed in seeds:
         run = work / "runs" / f"gestures-{seed}"
         jobs = {
-            OURS: partial(_train, parts, seed, run),
+            OURS: partial(_train, parts, seed, run.with_name(f"gestures-default-{seed}")),
+            WHOLE: partial(_train, _hold_out_nothing(parts), seed, run),
             **{name: partial(_score_disturbed, name, run, work) for name in DISTURBANCES},
             CONTINUOUS: partial(_find_actions, run, work),
-            ALONE: partial(_train_alone, parts, seed, work),
             RELU: partial(_train_twin, RELU, parts, seed),
         }
         if seed == seeds[0]:
@@ -75,6 +95,17 @@ def list_jobs(work: Path, seeds: Sequence[int]) -> Iterator[tuple[Row, Callable[
                 jobs[f"{twin}, on validation"] = partial(_train_twin, twin, validation, seed)
         for variant, job in jobs.items():
             yield {"variant": variant, "set": GESTURES, "seed": seed}, job
+
+
+def _hold_out_nothing(parts: Path) -> Path:
+    """The same parts, with an empty folder `test` on each worker."""
+    target = parts.with_name(f"{parts.name}, {WHOLE}")
+    shutil.rmtree(target, ignore_errors=True)
+    shutil.copytree(parts / "test", target / "test", symlinks=True)
+    for worker in parts.glob("worker-*"):
+        shutil.copytree(worker, target / worker.name / "train", symlinks=True)
+        (target / worker.name / "test").mkdir()
+    return target
 
 
 def open_model(run: Path) -> tuple[MotionTask, MotionClassifier]:
@@ -99,8 +130,9 @@ def _score(task: MotionTask, model: MotionClassifier, folder: Path) -> Row:
 
 def _train(parts: Path, seed: int, run: Path) -> Row:
     row = run_in_processes(describe_run(OURS, seed, {}, WORKLOAD.name), parts, keep=run)
-    round_0 = neurofed.open_run(run).report["initial"][metrics.ACCURACY]
-    return {**row, "round_0": round_0, **_measure_energy(run, parts)}
+    report = neurofed.open_run(run).report
+    choice = {"round_0": report["initial"][metrics.ACCURACY], "kept_round": report["gain"]["kept_round"]}
+    return {**row, **choice, **_measure_energy(run, parts)}
 
 
 def _train_frozen(parts: Path, run: Path) -> Row:
@@ -123,15 +155,32 @@ def _train_twin(variant: str, parts: Path, seed: int) -> Row:
     return _score(MotionTask(settings, seed), train_twin(variant, settings, parts, seed), parts / "test")
 
 
-def _train_alone(parts: Path, seed: int, work: Path) -> Row:
+def _train_alone(worker: Path, seed: int, *, is_trial: bool = False) -> Row:
+    """A trial has the worker's own steps, and does not see the test clips."""
+    parts = worker.parent
+    preset = WORKLOAD.settings(OURS, _list_classes(parts))
+    clips = {folder: list_examples(folder, preset.takes) for folder in sorted(parts.glob("worker-*"))}
+    rounds = preset.rounds if is_trial else preset.rounds * sum(map(len, clips.values())) // len(clips[worker])
+    settings = WORKLOAD.settings(OURS, {**_list_classes(parts), "rounds": str(rounds)})
+    others = [
+        example._replace(path=f"{folder.name}/{example.path}", held_out=True)
+        for folder, examples in clips.items()
+        for example in examples
+        if folder != worker
+    ]
+    validator = MotionTask(settings, seed)
+    validator.use_own_data(OwnData(parts, others))
     accuracies = []
-    for worker in sorted(parts.glob("worker-*")):
-        shutil.rmtree(work / "alone", ignore_errors=True)
-        shutil.copytree(worker, work / "alone/worker-0", symlinks=True)
-        settings = WORKLOAD.settings(OURS, _list_classes(parts))
-        model = train_twin(PLAIN, settings, work / "alone", seed)
-        accuracies.append(_score(MotionTask(settings, seed), model, parts / "test")["accuracy"])
-    return {"accuracy": max(accuracies), "mean_accuracy": statistics.mean(accuracies)}
+
+    def validate(model: MotionClassifier) -> list[float]:
+        scores = validator.evaluate(model)
+        accuracies.append(scores[metrics.ACCURACY])
+        return [scores[metrics.ACCURACY], -scores[metrics.LOSS]]
+
+    model = train_alone(settings, worker, seed, validate, 1 if is_trial else _EVALUATIONS)
+    if is_trial:
+        return {"validation_accuracy": max(accuracies)}
+    return {**_score(MotionTask(settings, seed), model, parts / "test"), "validation_curve": accuracies}
 
 
 def _create_scenery(work: Path) -> Scenery:
@@ -200,6 +249,7 @@ def summarise(rows: Sequence[Row]) -> tuple[list[Row], list[Row]]:
     name = f"{GESTURES}, {OURS}"
     targets = [
         must(f"{name}, accuracy", mean(OURS), ">=", 0.91),
+        must(f"{name}, loss by what is held out", subtract(mean(WHOLE), mean(OURS)), "<=", 0.01),
         must(f"{name}, CPU seconds of all processes", mean(OURS, "run_cpu_s"), "<=", 300.0),
         must(f"{name}, minus its round 0", subtract(mean(OURS), mean(OURS, "round_0")), ">=", 0.03),
         must(f"{name}, minus the best worker alone", subtract(mean(OURS), mean(ALONE)), ">=", 0.08),
@@ -209,5 +259,5 @@ def summarise(rows: Sequence[Row]) -> tuple[list[Row], list[Row]]:
         must(f"{name}, a worker's peak memory in MiB", mean(OURS, "worker_peak_mib"), "<=", 500.0),
     ]
     for kind, disturbance in DISTURBANCES.items():
-        targets.append(must(f"{name}, loss by {kind}", subtract(mean(OURS), mean(kind)), "<=", disturbance.most_loss))
+        targets.append(must(f"{name}, loss by {kind}", subtract(mean(WHOLE), mean(kind)), "<=", disturbance.most_loss))
     return [*means, *rows], targets

@@ -7,7 +7,8 @@ from __future__ import annotations
 
 import copy
 import dataclasses
-from collections.abc import Sequence
+import math
+from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import cast
 
@@ -20,6 +21,7 @@ from neuro_engine.models.pretrained.relu_resnet import ReluResNet, load_relu_net
 from neuro_engine.models.pretrained.stages import run_stages
 from neuro_engine.models.pretrained.trained_stages import compute_place_moments
 from neurofed.options.spec import DEFAULT_CHIP
+from neurofed.simulation.baselines.stopping import Rating, has_stalled, is_best
 from workloads.own_data import OwnData, list_examples
 from workloads.pretrained.family import Backbone
 from workloads.task import RoundContext, evaluation_mode
@@ -93,6 +95,30 @@ def train_twin(variant: str, settings: Settings, parts: Path, seed: int) -> Moti
         _train_round(model, workers, round_number)
     _set_head(model, workers, steps=2)
     return model
+
+
+def train_alone(
+    settings: Settings, folder: Path, seed: int, validate: Callable[[MotionClassifier], Rating], evaluations: int
+) -> MotionClassifier:
+    """Train the plain twin on one folder. `validate` chooses its model, and stops it if it no longer improves."""
+    worker = _TwinTask(settings, seed)
+    worker.use_own_data(OwnData(folder, list_examples(folder, settings.takes)))
+    best = model = worker.build_model()
+    _set_head(model, [worker], steps=1)
+    interval = math.ceil(settings.rounds / evaluations)
+    ratings = []
+    for round_number in range(1, settings.rounds + 1):
+        _train_round(model, [worker], round_number)
+        if (settings.rounds - round_number) % interval:
+            continue
+        candidate = copy.deepcopy(model)
+        _set_head(candidate, [worker], steps=2)
+        ratings.append(validate(candidate))
+        if is_best(ratings):
+            best = candidate
+        if has_stalled(ratings):
+            break
+    return best
 
 
 def _set_head(model: MotionClassifier, workers: Sequence[MotionTask], steps: int) -> None:

@@ -20,7 +20,7 @@ baselines_option = click.option(
     "--baselines",
     is_flag=True,
     help="Afterwards, train each worker alone and one model on all data, and compare the federation with them. "
-    "It takes about three times as long. With --resume, it adds them to a run.",
+    "Each may train as long as the whole run. With --resume, it adds them to a run.",
 )
 
 

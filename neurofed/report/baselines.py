@@ -27,7 +27,7 @@ def name_model(name: str) -> str:
 def summarize_baselines(snapshot: Snapshot) -> _Json | None:
     """The entry `baselines` of `report.json`. None if the run has none.
 
-    It compares the models after the last round, because the best round of each would be selected on the test data.
+    The event of the last round has the model that each baseline has kept.
     """
     if not snapshot.HasField("baselines"):
         return None
@@ -39,7 +39,7 @@ def summarize_baselines(snapshot: Snapshot) -> _Json | None:
         events = [event for event in snapshot.baseline_scores if event.name == name]
         return {
             "name": name,
-            "steps": steps.get(name, steps.get(POOLED)),
+            "steps": (events[-1].steps if events else 0) or steps.get(name, steps.get(POOLED)),
             "score": finite(final.get(name, {}).get(score)),
             "metrics": {key: finite(value) for key, value in sorted(final.get(name, {}).items())},
             "curve": [[event.round, finite(event.metrics.get(score))] for event in events],
@@ -58,6 +58,7 @@ def summarize_baselines(snapshot: Snapshot) -> _Json | None:
     return {
         "score": score,
         "complete": complete,
+        "equal_steps": snapshot.baselines.equal_steps,
         "federated": federated["score"],
         "pooled": pooled["score"],
         "best_alone": {key: alone[0][key] for key in ("name", "score")} if complete else None,
@@ -88,11 +89,13 @@ def _describe_result(snapshot: Snapshot, score: str, federated: _Json, alone: li
     else:
         against_alone = f"only equals {rival}"
     against_pooled = f"is {_format_difference(score, gap)} {'ahead of' if gap > 0 else 'behind'}" if gap else "equals"
-    no_noise = "; only the federation has differential privacy" if snapshot.spec.privacy.startswith("dp") else ""
+    remarks = "; only the federation has differential privacy" if snapshot.spec.privacy.startswith("dp") else ""
+    if not snapshot.baselines.equal_steps and workers > 1:
+        remarks += "; a worker alone took only its own share of the steps, as up to version 0.5"
     return (
         f"The federation ({get_score_title(score)} {format_score(score, federated['score'])}) "
         f"{against_alone}{margin}, and "
-        f"{against_pooled} pooled training ({format_score(score, pooled['score'])}){no_noise}."
+        f"{against_pooled} pooled training ({format_score(score, pooled['score'])}){remarks}."
     )
 
 

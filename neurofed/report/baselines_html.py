@@ -24,10 +24,17 @@ def render_baselines(report: JsonObject) -> str:
         return ""
     by_workers = report["final"]["evaluated_by"] == EVALUATED_BY_WORKERS
     tested_on = "the held-out examples of all workers" if by_workers else "the same test data"
-    method = (
-        f"All models start from the same weights, and are scored on {tested_on} after the last round. A worker alone "
-        "takes as many steps as it did in the federation, and the pooled model as many as all workers together."
-    )
+    method = f"All models start from the same weights, and are scored on {tested_on}. "
+    if baselines.get("equal_steps"):
+        method += (
+            "A baseline may take as many steps as all workers together. Validation or held-out examples choose its "
+            "model, and stop it when it no longer improves; without any, its last model counts."
+        )
+    else:
+        method += (
+            "A worker alone took as many steps as it did in the federation, and the pooled model as many as all "
+            "workers together. The models of the last round count."
+        )
     if by_workers and report["spec"]["selection"] not in ("", "all"):
         method += " The federated curve has only the scores of each round's workers."
     figures = [_render_chart(baselines, report["initial"]["metrics"]), f"<div>{_render_scores(baselines)}</div>"]

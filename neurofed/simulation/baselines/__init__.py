@@ -65,11 +65,13 @@ def train_baselines(
         def record(progress: Progress) -> None:
             for round_number, scores in progress.curve:
                 if (progress.name, round_number) not in known:
-                    log.emit(BaselineEvaluated(name=progress.name, round=round_number, metrics=scores))
+                    steps = progress.steps if round_number == snapshot.spec.rounds else 0
+                    log.emit(BaselineEvaluated(name=progress.name, round=round_number, metrics=scores, steps=steps))
                     known.add((progress.name, round_number))
-            done[progress.name] = progress.steps
+            is_finished = (progress.name, snapshot.spec.rounds) in known
+            done[progress.name] = planned.steps.get(progress.name, 0) if is_finished else progress.steps
             line = _format_progress(snapshot.spec, progress, done.total() / max(1, sum(planned.steps.values())))
-            show(line, (progress.name, snapshot.spec.rounds) in known)
+            show(line, is_finished)
 
         try:
             if processes:

@@ -21,11 +21,14 @@ from neurofed.options import spec
 from neurofed.options.model_choice import split_model_choice
 from neurofed.options.plan import read_plan
 from neurofed.report.baselines import ACCURACY_HIGH, ACCURACY_LOW, FEDERATED, POOLED
+from neurofed.scoring.best import choose_score, rate
+from neurofed.scoring.scores import Evaluation
 from neurofed.simulation.baselines.plan import Baseline, Progress
+from neurofed.simulation.baselines.stopping import Rating, has_stalled, is_best
 from neurofed.storage import frozen_store, state_file
 from neurofed.storage.run_folder import BASELINES_FOLDER, CHECKPOINTS_FOLDER, EVENTS_FILE, STATE_FOLDER
 from neurofed.transport.tensors import Array, select_prefixed
-from server.own_data import load_test_data
+from server.own_data import load_test_data, load_validation_data
 from server.rounds.checkpoint import SUMS_KEY, CheckpointStore
 from server.rounds.evaluation import WorkerScores, combine_scores, read_scores
 from server.rounds.initial import load_initial, transfer_weights
@@ -37,6 +40,7 @@ from worker.disclosure import disclose_scores
 from worker.own_data import choose_examples
 from worker.state import StateStore
 from worker.trainer import Arrays, LocalOptions, Trainer
+from workloads.data.private.held_out import shares_groups
 from workloads.data.private.listing import read_folder
 from workloads.data.private.pooled import PooledData
 from workloads.own_data import DecodeCache, OwnData
@@ -48,6 +52,8 @@ MAX_EVALUATIONS: Final = 8
 """Most rounds after which a baseline is scored. With large test data, every round would cost more than the training."""
 _TRAINING_OPTIONS: Final = ("workload", "preset", "rounds", "seed", "data", "late_layers", "warm_up", "replay")
 """With the workload's settings, the options that decide how a worker trains. The others are about the federation."""
+_WORST_RATING: Final = -1e300
+"""Stands for a score that is not finite, which JSON cannot store."""
 _CACHE_BYTES: Final = 256 << 20
 _PROGRESS_INTERVAL_S: Final = 1.0
 _ARRAY_GROUPS: Final = ("model", "personal", "replay")
@@ -56,17 +62,20 @@ _LOG = logging.getLogger(__name__)
 
 @dataclass(slots=True)
 class _State:
-    """A baseline after a round."""
+    """A baseline after a round. `ratings` are on validation data; `best_scores` are the best one's test scores."""
 
     model: Arrays
     personal: Arrays = field(default_factory=dict)
     replay: Arrays = field(default_factory=dict)
     round: int = 0
     curve: list[tuple[int, Mapping[str, float]]] = field(default_factory=list)
+    ratings: list[Rating] = field(default_factory=list)
+    best_scores: Mapping[str, float] = field(default_factory=dict)
 
     def save(self, path: Path) -> None:
         arrays = {f"{group}/{name}": array for group in _ARRAY_GROUPS for name, array in getattr(self, group).items()}
-        state_file.write(path, arrays, {"round": self.round, "curve": self.curve})
+        facts = {"round": self.round, "curve": self.curve, "ratings": self.ratings, "best-scores": self.best_scores}
+        state_file.write(path, arrays, facts)
 
     @classmethod
     def load(cls, path: Path) -> _State | None:
@@ -77,7 +86,8 @@ class _State:
                 _LOG.warning("a baseline starts again: %s", error)
             return None
         model, personal, replay = (dict(select_prefixed(arrays, f"{group}/")) for group in _ARRAY_GROUPS)
-        return cls(model, personal, replay, facts["round"], facts["curve"])
+        ratings, best_scores = facts.get("ratings", []), facts.get("best-scores", {})
+        return cls(model, personal, replay, facts["round"], facts["curve"], ratings, best_scores)
 
 
 class BaselineTrainer:
@@ -103,7 +113,7 @@ class BaselineTrainer:
         device.place(self._test_network)
 
     def train(self, baseline: Baseline, report: Callable[[Progress], object]) -> None:
-        """Train a baseline from its last saved round to the end.
+        """Train a baseline from its last saved round, until it stops improving or has taken all its steps.
 
         Raises:
             ConfigError: if there are no test data, or the initial model of the run has changed.
@@ -111,7 +121,7 @@ class BaselineTrainer:
         """
         rounds = self._run.rounds
         if baseline.name == FEDERATED:
-            report(Progress(FEDERATED, rounds, 0, [(rounds, self._score_federated())]))
+            report(Progress(FEDERATED, rounds, 0, [(rounds, self._score_federated(baseline.model_round))]))
             return
         path = self._folder / BASELINES_FOLDER / f"{baseline.name}.safetensors"
         state = _State.load(path) or _State(self._create_first_model(baseline))
@@ -123,28 +133,49 @@ class BaselineTrainer:
                 reported_s = time.monotonic()
                 report(Progress(baseline.name, state.round, done + step, state.curve))
 
-        while state.round < rounds:
+        if baseline.keeps_best and not state.round and read_plan(self._beginning).has_trained_start:
+            self._rate_model(state, state.model)
+        while state.round < rounds and not has_stalled(state.ratings[-len(state.curve) :]):  # without round 0
             steps, state.round = baseline.steps[state.round], state.round + 1
             is_scored = (rounds - state.round) % interval == 0
             if steps:
                 self._train_round(baseline, state, steps, on_step)
                 done += steps
-            if state.round == rounds:
-                state.model = self._renew_sums(baseline, state.model)
             if is_scored:
-                is_idle = not any(baseline.steps[state.round - interval : state.round])
-                unchanged = (
-                    state.curve
-                    and is_idle
-                    and not (state.round == rounds and read_plan(self._beginning).sums_after_training)
-                )
-                scores = state.curve[-1][1] if unchanged else self._score(state.model, lambda _: state.personal)
-                state.curve.append((state.round, scores))
+                self._evaluate(baseline, state)
             if steps or is_scored:
                 state.save(path)
             if is_scored and state.round < rounds:
                 report(Progress(baseline.name, state.round, done, state.curve))
-        report(Progress(baseline.name, rounds, done, state.curve))
+        earlier = [(round_number, scores) for round_number, scores in state.curve if round_number < rounds]
+        report(Progress(baseline.name, rounds, done, [*earlier, (rounds, state.best_scores or state.curve[-1][1])]))
+
+    def _evaluate(self, baseline: Baseline, state: _State) -> None:
+        """Each model that may be kept gets the sums with which the run has ended."""
+        may_be_kept = baseline.keeps_best or state.round == self._run.rounds
+        model = self._renew_sums(baseline, state.model) if may_be_kept else state.model
+        scores = self._score(model, lambda _: state.personal)
+        state.curve.append((state.round, scores))
+        if baseline.keeps_best:
+            self._rate_model(state, model, scores)
+
+    def _rate_model(self, state: _State, model: Arrays, test_scores: Mapping[str, float] | None = None) -> None:
+        """Score a model on the examples that choose. Without any, a baseline takes all its steps and keeps the last."""
+        if not self._data:
+            return
+        if self._validation_data:
+            scores: Mapping[str, float] = self._score_here(self._validation_data, {**model, **state.personal})
+        elif test_scores and not self._test_data and not any(own.only_chooses for own in self._workers.values()):
+            scores = test_scores
+        else:
+            found = (self._score_at_worker(own, {**model, **state.personal}) for own in self._workers.values())
+            scores = combine_scores(filter(None, found))
+        if not scores:
+            return
+        names = (choose_score(self._run, scores), metrics.LOSS)
+        state.ratings.append([max(rate(name, scores.get(name, math.nan)), _WORST_RATING) for name in names])
+        if is_best(state.ratings):
+            state.best_scores = test_scores or self._score(model, lambda _: state.personal)
 
     def _train_round(
         self, baseline: Baseline, state: _State, steps: int, on_step: Callable[[int, int, Mapping[str, float]], None]
@@ -175,11 +206,16 @@ class BaselineTrainer:
 
     def _renew_sums(self, baseline: Baseline, model: Arrays) -> Arrays:
         """If the run's last round ended with sums, so does a baseline's."""
-        checkpoint = load_version(self._folder)
-        if checkpoint is None or checkpoint.state.get(SUMS_KEY, {}).get("round") != self._run.rounds:
+        if not self._ends_with_sums:
             return model
         load_state(network := self._task.build_model(), model)
         return self._apply_own_sums(baseline, network, is_trained=True)
+
+    @functools.cached_property
+    def _ends_with_sums(self) -> bool:
+        last = load_versions(CheckpointStore(self._folder / CHECKPOINTS_FOLDER)).get(self._run.rounds)
+        checkpoints = filter(None, (last, load_version(self._folder)))
+        return any(one.state.get(SUMS_KEY, {}).get("round") == self._run.rounds for one in checkpoints)
 
     def _apply_own_sums(self, baseline: Baseline, network: SpikingNetwork, *, is_trained: bool) -> Arrays:
         self._use_data_of(baseline)
@@ -226,8 +262,12 @@ class BaselineTrainer:
         """The examples have the sides that they had in the run."""
         listing, store = read_folder(path, self._trainer.layout), StateStore(self._folder / STATE_FOLDER / worker)
         initial, _ = split_model_choice(self._run.initial)
-        examples, _ = choose_examples(listing, store, self._beginning.run_id, self._run.data, initial, is_late=True)
-        return OwnData(path, examples, self._cache)
+        examples, _ = choose_examples(
+            path, listing, store, self._beginning.run_id, self._run.data, initial, is_late=True, holds_out=True
+        )
+        own = OwnData(path, examples, self._cache)
+        own.only_chooses = not listing.divided and shares_groups(examples)
+        return own
 
     @functools.cached_property
     def _pooled(self) -> OwnData:
@@ -240,11 +280,19 @@ class BaselineTrainer:
         folder = self._data.tests.get(self._data.name) if self._data else None
         return load_test_data(folder, self._run) if folder else None
 
+    @functools.cached_property
+    def _validation_data(self) -> OwnData | None:
+        folder = self._data.tests.get(self._data.name) if self._data else None
+        try:
+            return load_validation_data(folder, self._run) if folder else None
+        except ConfigError:  # the run has noted it
+            return None
+
     # -- scores
 
-    def _score_federated(self) -> dict[str, float]:
-        """Score the run's last model again, because its round may have been scored by only some of the workers."""
-        rounds = self._run.rounds
+    def _score_federated(self, model_round: int | None) -> dict[str, float]:
+        """Score the run's model again, because its round may have been scored by only some of the workers."""
+        rounds = self._run.rounds if model_round is None else model_round
         is_accepted = rounds in load_versions(CheckpointStore(self._folder / CHECKPOINTS_FOLDER))
         checkpoint = load_version(self._folder, rounds if is_accepted else None)  # not one that was selected
         if checkpoint is None:
@@ -266,13 +314,11 @@ class BaselineTrainer:
         `personal_of` gives the model's personal parts at a worker, or with "" at the aggregator.
         """
         if self._data and not self._test_data:
-            found = (self._score_at_worker(own, {**model, **personal_of(name)}) for name, own in self._workers.items())
+            shown = {name: own for name, own in self._workers.items() if not own.only_chooses}
+            found = (self._score_at_worker(own, {**model, **personal_of(name)}) for name, own in shown.items())
             scores = combine_scores(filter(None, found))
         else:
-            if self._test_data:
-                self._task.use_own_data(self._test_data)
-            load_state(self._test_network, {**self._trainer.initial_personal, **model, **personal_of("")})
-            scores = self._task.score(self._test_network)
+            scores = self._score_here(self._test_data, {**model, **personal_of("")})
         if not scores:
             raise ConfigError("--baselines: no example is held out, so models cannot be compared: add a folder `test`")
         main = {name: float(value) for name, value in scores.items() if "/" not in name and math.isfinite(value)}
@@ -280,6 +326,16 @@ class BaselineTrainer:
             main[metrics.BALANCED_ACCURACY] = scores.scores.balanced_accuracy
             main[ACCURACY_LOW], main[ACCURACY_HIGH] = scores.scores.interval
         return main
+
+    def _score_here(self, examples: OwnData | None, model: Arrays) -> Evaluation:
+        """The scores on a folder of the aggregator, or else on the workload's own test data."""
+        if examples:
+            self._task.use_own_data(examples)
+        load_state(self._test_network, {**self._trainer.initial_personal, **model})
+        scores = self._task.score(self._test_network)
+        if scores.scores:
+            scores[metrics.BALANCED_ACCURACY] = scores.scores.balanced_accuracy
+        return scores
 
     def _score_at_worker(self, own: OwnData, model: Arrays) -> WorkerScores | None:
         """What the aggregator would get from this worker. None without held-out examples."""

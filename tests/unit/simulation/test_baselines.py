@@ -7,12 +7,13 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 from support.folders import write_folder, write_image, write_parts
+from support.linear_plugin import WORKLOAD
 
 import neurofed
 from neuro_engine.core_group import CoreGroup
 from neurofed.cli import cli
 from neurofed.errors import ConfigError, RunStateError, StoppedError, UnknownNameError
-from neurofed.events.log import fold_log
+from neurofed.events.log import EventLog, fold_log
 from neurofed.local_fleet import LocalData
 from neurofed.options import spec
 from neurofed.report.baselines import summarize_baselines
@@ -21,6 +22,7 @@ from neurofed.simulation.baselines import plan, train_baselines, training
 from neurofed.v1.control_pb2 import RunSpec
 from neurofed.v1.monitor_pb2 import BaselineEvaluated, BaselinesPlanned, Snapshot
 from worker.trainer import Trainer
+from workloads import registry
 from workloads.image_classification.task import ImageClassification
 
 IMAGES = {"workload.size": 8, "workload.batch_size": 4}
@@ -90,12 +92,12 @@ def test_a_worker_alone_sees_only_its_folder_and_the_pooled_model_all(test_data,
 
     monkeypatch.setattr(CoreGroup, "train_step", record)
     train_baselines(folder, data)
-    assert (sorted(labels[:16]), labels[16:]) == ([0] * 8 + [1] * 8,) * 2
-    assert labels[:16] not in (labels[16:], labels[:15:-1]), "the pooled examples are shuffled"
+    assert (sorted(labels[:16]), labels[16:]) == ([0] * 8 + [1] * 8, [0] * 16 + [1] * 16)
+    assert labels[:16] not in (sorted(labels[:16]), sorted(labels[:16])[::-1]), "the pooled examples are shuffled"
     models = read_models(folder)
     assert models["federated"]["metrics"]["loss"] == neurofed.open_run(folder).metrics["loss"]
     assert models["federated"]["score"] == neurofed.open_run(folder).accuracy
-    assert models["pooled"]["steps"] == 2 * models["worker-0"]["steps"]
+    assert models["pooled"]["steps"] == models["worker-0"]["steps"] == 4
     assert "Federated, alone and pooled" in (folder / "report.html").read_text()
     assert not (folder / "baselines").exists()
 
@@ -130,11 +132,13 @@ def test_a_stopped_baseline_repeats_no_round_and_ends_with_the_same_scores(train
 
 
 @pytest.mark.slow
-def test_of_many_clients_the_busiest_train_alone_in_their_rounds(trained, monkeypatch):
+def test_baselines_that_version_0_5_has_begun_keep_their_steps(trained, monkeypatch):
     monkeypatch.setattr(plan, "MAX_ALONE", 2)
     monkeypatch.setattr(training, "MAX_EVALUATIONS", 2)
     folder = federate("r", workers=6, rounds=5, selection="uniform")
     federation = list(trained)
+    with EventLog(folder / "events.jsonl") as log:
+        log.emit(BaselinesPlanned(steps=plan.plan_baselines(folder, log.snapshot(), None)[0].steps))
     trained.clear()
     train_baselines(folder)
     alone = {partition for partition, partitions, _ in trained if partitions == 6}
@@ -142,7 +146,24 @@ def test_of_many_clients_the_busiest_train_alone_in_their_rounds(trained, monkey
     rounds = sorted(sum(call[0] == partition for call in federation) for partition in range(6))
     assert len(trained) == sum(rounds[-2:]) + 5
     assert [number for number, _ in read_models(folder)["pooled"]["curve"]] == [2, 5]
-    assert "the 2 busiest of 6 workers" in neurofed.open_run(folder).report["baselines"]["verdict"]
+    verdict = neurofed.open_run(folder).report["baselines"]["verdict"]
+    assert "the 2 busiest of 6 workers" in verdict
+    assert "only its own share of the steps" in verdict
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("settings", "rounds"), [({"learns_wrong": True}, 4), ({"starts_wrong": True}, 8)])
+def test_a_baseline_trains_until_it_stops_improving_and_keeps_its_best_model(trained, settings, rounds):
+    data = LocalData("c", write_parts(Path("parts"), write_image, [8, 8], test_data=True))
+    changed = {f"workload.{key}": value for key, value in {**settings, "has_trained_start": True}.items()}
+    with registry.provide(WORKLOAD):
+        folder = federate("r", data, workload="colours", preset="small", rounds=8, settings=changed)
+        trained.clear()
+        train_baselines(folder, data)
+        models = read_models(folder)
+    assert [number for *_, number in trained] == [*range(1, rounds + 1)] * 3
+    assert [model["score"] for model in models.values()] == [1] * 4
+    assert models["worker-0"]["steps"] == models["federated"]["steps"] * rounds // 8
 
 
 @pytest.mark.parametrize(
@@ -165,7 +186,8 @@ def test_of_many_clients_the_busiest_train_alone_in_their_rounds(trained, monkey
 )
 def test_the_verdict_is_one_sentence(score, values, verdict):
     snapshot = Snapshot(
-        spec=RunSpec(workers=2, rounds=1), baselines=BaselinesPlanned(steps={"pooled": 2, "a": 1, "b": 1})
+        spec=RunSpec(workers=2, rounds=1),
+        baselines=BaselinesPlanned(steps={"pooled": 2, "a": 2, "b": 2}, equal_steps=True),
     )
     for name, value in zip(("federated", "pooled", "a", "b"), values, strict=True):
         scores = {score: value, "accuracy/low": 0.85, "accuracy/high": 0.95}
