@@ -217,7 +217,9 @@ def _start_serving(
     from worker.serving.model import ServedModel
     from worker.serving.ports import serve
 
-    model = ServedModel(state_dir, tuple(options.data), has_camera=options.camera is not None)
+    model = ServedModel(
+        state_dir, tuple(options.data), has_camera=options.camera is not None, data_folders=options.data
+    )
     if options.serve:
         security = Security(options.serve_tls_dir, check_dates=False) if options.serve_tls_dir else options.security
         closing.callback(serve(model, options.serve, security).server.stop, None)

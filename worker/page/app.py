@@ -103,7 +103,9 @@ class _Page:
         try:
             sizes = self._labeller.count_examples()
             problem = ""
-            labels = model and board.progress.describe(self._labeller.list_examples(), model.run, model.round_number)
+            labels = model and board.progress.describe(
+                self._labeller.list_examples(), model.run, model.round_number, model.classes
+            )
         except ConfigError as error:
             sizes = {}
             problem = str(error)

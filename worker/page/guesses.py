@@ -11,7 +11,7 @@ from typing import Final, NamedTuple
 
 from neurofed.errors import ConfigError
 from worker.serving.model import ServedModel
-from workloads.prediction import Prediction
+from workloads.prediction import FileInput, Prediction
 
 _LOG = logging.getLogger(__name__)
 _REMEMBERED_VIEWS: Final = 4
@@ -26,6 +26,7 @@ class _Question(NamedTuple):
     inode: int
     run: str
     round_number: int
+    classes: tuple[str, ...]
 
 
 class Guesses:
@@ -46,10 +47,12 @@ class Guesses:
             model = self._model.find(self._data)
         except ConfigError:
             return {}
+        reading = model.predictor.reading
+        classes = tuple(reading.classes) if isinstance(reading, FileInput) else ()  # they can be renamed
         questions = []
         for path in frames:
             with contextlib.suppress(OSError):
-                questions.append(_Question(path, path.stat().st_ino, model.run, model.round_number))
+                questions.append(_Question(path, path.stat().st_ino, model.run, model.round_number, classes))
         with self._lock:
             earlier = self._views.pop(view, {})
             made = {question: earlier[question] for question in questions if question in earlier}

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import itertools
 import os
 import threading
@@ -22,6 +23,7 @@ from workloads.data.private.class_folders import ClassFolders, check_new_class, 
 from workloads.data.private.class_names import normalize_name
 from workloads.data.private.layouts import Entry
 from workloads.data.private.listing import Listing
+from workloads.data.private.renames import record_rename
 
 DISCARDED_FOLDER: Final = ".discarded"
 DELETED_FOLDER: Final = ".deleted"
@@ -142,7 +144,7 @@ class Labeller:
             self._move_to_deleted(Step(next(self._numbers), "delete"), files)
 
     def rename_class(self, label: str, name: str, known: Collection[str] = ()) -> None:
-        """Rename the folders of a class in all splits."""
+        """Rename the folders of a class in all splits. A run keeps the class, and its model gets the new name."""
         with self._lock:
             folders = self._list_class_folders(label)
             name = normalize_name(name.strip())
@@ -153,6 +155,7 @@ class Labeller:
                 raise ConfigError(f"there is already a folder {name!r}: to join two classes, relabel their examples")
             if name not in known:
                 _check_name(name, {*classes.folders, *known} - {label})
+            record_rename(self._folder, label, name)
             self._move(Step(next(self._numbers), "rename-class", name, label), moves)
             self.keys.swap(label, name)
 
@@ -171,11 +174,13 @@ class Labeller:
             missing = [target for _, target in step.moves if not os.path.lexists(target)]
             for source, target in step.moves:
                 if target not in missing:
+                    _remove_empty_folders(source)  # a later step has made them
                     _make_folders(source.parent)
                     move_file(target, source)
                     self._count(step, -1)
             self._steps.pop()
             if step.label and step.earlier_label:
+                record_rename(self._folder, step.label, step.earlier_label)
                 self.keys.swap(step.label, step.earlier_label)
             if missing:
                 raise RunStateError(f"{len(missing)} files are no longer in {missing[0].parent}, and cannot come back")
@@ -275,6 +280,12 @@ def _check_name(name: str, others: Collection[str]) -> None:
     if name == UNLABELLED_FOLDER:
         raise ConfigError(f"{name!r} is reserved for unlabelled frames: choose another name")
     check_new_class(name, others)
+
+
+def _remove_empty_folders(folder: Path) -> None:
+    for parent, _, _ in os.walk(folder, topdown=False):
+        with contextlib.suppress(OSError):  # it has files
+            Path(parent).rmdir()
 
 
 def _make_folders(folder: Path) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
@@ -12,6 +13,7 @@ from worker.example_digests import hash_contents
 from worker.split_history import STATE_PREFIX, SplitHistory, read_history
 from worker.summed_examples import find_pending
 from workloads.data.private.listing import Listing
+from workloads.data.private.renames import apply_renames
 
 
 class LabelProgress:
@@ -27,15 +29,21 @@ class LabelProgress:
         self._folder = folder
         self._last: tuple[Listing, str, int, dict[str, Any] | None] | None = None
 
-    def describe(self, listing: Listing, run: str, round_number: int) -> dict[str, Any] | None:
-        """The numbers of `new` changes and of all that are `needed`, and the `obstacle`. None without sums."""
+    def describe(
+        self, listing: Listing, run: str, round_number: int, classes: Sequence[str] = ()
+    ) -> dict[str, Any] | None:
+        """The numbers of `new` changes and of all that are `needed`, and the `obstacle`. None without sums.
+
+        `classes` are the model's own names, so that a renamed class is no change.
+        """
         if (last := self._last) and last[0] is listing and last[1:3] == (run, round_number):
             return last[3]
         progress = None
         with contextlib.suppress(DataError, OSError):  # a round may be replacing the state
             history = read_history(self._state_dir / run / f"{STATE_PREFIX}{self._data}") or SplitHistory()
             examples = history.choose_sides(listing, hash_contents(self._folder, listing.examples))
-            training = [example for example in examples if not example.held_out]
+            names = dict(zip(apply_renames(self._folder, classes), classes, strict=True))
+            training = [one._replace(label=names.get(one.label, one.label)) for one in examples if not one.held_out]
             pending = find_pending(self._state_dir / run, self._data, self._folder, training)
             if pending:
                 needed = 0 if self._trusts else (pending.changed + pending.needed or MIN_NEW_EXAMPLES)

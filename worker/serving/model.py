@@ -8,7 +8,7 @@ import logging
 import os
 import threading
 import time
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
@@ -23,7 +23,8 @@ from worker.serving.activity import Activity
 from worker.serving.model_files import MODEL_FILE, get_other_model_file
 from worker.trainer import ReceivedModel, run_key
 from workloads import registry
-from workloads.prediction import Prediction, model_file
+from workloads.data.private.renames import apply_renames
+from workloads.prediction import FileInput, Prediction, model_file
 from workloads.prediction.camera import require_camera_model
 from workloads.prediction.model_file import TrainedModel
 from workloads.prediction.predictor import Predictor
@@ -49,12 +50,14 @@ class ModelInfo:
         run: name of its run.
         round_number: the round after which it was the global model.
         data: name of the private data that it has learned from; empty if the run had none.
+        classes: the run's names of its classes. The predictor's follow the renames in the private data.
     """
 
     predictor: Predictor
     run: str
     round_number: int
     data: str = ""
+    classes: Sequence[str] = ()
 
 
 @dataclass(slots=True)
@@ -67,6 +70,7 @@ class _LoadedModel:
         loaded: the model whose weights the network has.
         run_key: the settings of the tasks that brought it; empty if it was read from its file.
         version: its round, and the digest of its weights.
+        classes: the names that the model has for its classes.
     """
 
     predictor: Predictor
@@ -74,9 +78,18 @@ class _LoadedModel:
     loaded: TrainedModel
     run_key: str = ""
     version: tuple[int, bytes] = (0, b"")
+    classes: Sequence[str] = ()
+
+    def follow_renames(self, folder: Path) -> None:
+        """Answer with the names that the classes have in the private data."""
+        reading = self.predictor.reading
+        if isinstance(reading, FileInput):
+            self.classes = self.classes or reading.classes
+            if (names := apply_renames(folder, self.classes)) != tuple(reading.classes):
+                self.predictor.reading = dataclasses.replace(reading, classes=names)
 
     def describe(self, model: TrainedModel) -> ModelInfo:
-        return ModelInfo(self.predictor, model.run, model.round_number, model.data or "")
+        return ModelInfo(self.predictor, model.run, model.round_number, model.data or "", self.classes)
 
 
 class ServedModel:
@@ -86,13 +99,21 @@ class ServedModel:
         folder: keeps the models, so that they answer at once after a restart, also without the aggregator.
         data_names: the worker's private data. If it has some, it ignores the models of all other runs.
         has_camera: whether the first of them has a camera. It then takes only models that a camera can use.
+        data_folders: their folders. A class that was renamed in one has its new name in the answers.
 
     Attributes:
         missing_reason: why there is no model.
         activity: the recent answers, for the heartbeats.
     """
 
-    def __init__(self, folder: Path | None = None, data_names: Sequence[str] = (), *, has_camera: bool = False) -> None:
+    def __init__(
+        self,
+        folder: Path | None = None,
+        data_names: Sequence[str] = (),
+        *,
+        has_camera: bool = False,
+        data_folders: Mapping[str, Path] | None = None,
+    ) -> None:
         self._camera_data = next(iter(data_names), "") if has_camera else None
         trained_on = f" on the data {' or '.join(data_names)}" if data_names else ""
         self.missing_reason = (
@@ -101,6 +122,7 @@ class ServedModel:
         self.activity = Activity()
         self._folder = folder
         self._data_names = tuple(data_names)
+        self._data_folders = data_folders or {}
         self._prediction_lock = threading.Lock()
         self._models: dict[str, _LoadedModel] = {}
         """By data name, the default first. Other threads read it, so it is replaced and never changed."""
@@ -207,6 +229,12 @@ class ServedModel:
             self._prediction_lock.release()
 
     def _find_loaded(self, name: str) -> _LoadedModel:
+        held = self._look_up(name)
+        if folder := self._data_folders.get(held.newest.data or ""):
+            held.follow_renames(folder)
+        return held
+
+    def _look_up(self, name: str) -> _LoadedModel:
         models = self._models
         if name and name in models:
             return models[name]

@@ -18,6 +18,7 @@ from neurofed.errors import DataError
 from workloads.data.private.class_names import create_class_matcher
 from workloads.data.private.disk_cache import CacheEntry, DiskCache, read_file_version
 from workloads.data.private.listing import Example
+from workloads.data.private.renames import apply_renames
 
 CACHE_BYTES: Final = 64 << 20
 """Most memory for decoded examples."""
@@ -98,13 +99,20 @@ class OwnData:
         self.unreadable: set[str] = set()
         self.other_classes = 0
         self.only_chooses = False
+        self._has_run_labels = False
 
     def keep_classes(self, classes: Collection[str]) -> None:
-        """Remove the examples of all other classes, and count them. The label `7` is the class `00007`."""
-        known, before = frozenset(classes), len(self.train) + len(self.test)
-        match_class = create_class_matcher(known)
+        """Remove the examples of all other classes, and count them.
+
+        The label `7` is the class `00007`. A class that was renamed on the board's page gets the run's name for it.
+        """
+        before = len(self.train) + len(self.test)
+        names = list(classes) if self._has_run_labels else apply_renames(self.folder, list(classes))
+        by_name = dict(zip(names, classes, strict=True))
+        self._has_run_labels = True
+        match_class = create_class_matcher(frozenset(by_name))
         self.train, self.test = (
-            [example._replace(label=label) for example in examples if (label := match_class(example.label)) in known]
+            [one._replace(label=by_name[name]) for one in examples if (name := match_class(one.label)) in by_name]
             for examples in (self.train, self.test)
         )
         self.other_classes += before - len(self.train) - len(self.test)

@@ -12,6 +12,7 @@ from worker.page import labels
 from worker.page.labels import Labeller
 from workloads.data.camera.unlabelled import mark_unlabelled
 from workloads.data.private.listing import scan_folder
+from workloads.data.private.renames import apply_renames
 
 FRAMES = ["a.jpg", "b.jpg", "c.jpg"]
 
@@ -124,6 +125,34 @@ def test_a_class_is_not_renamed_to_another_folder(tmp_path: Path, name: str) -> 
         with pytest.raises(RunStateError, match="no folder"):
             labeller.delete_class(name)
     assert labeller.count_examples() == {"cat": 1, "dog": 1}
+
+
+def test_a_deleted_class_comes_back_after_a_later_step_has_left_its_folders(tmp_path: Path) -> None:
+    labeller = make_labeller(tmp_path, "cat/1.jpg dog/monday/2.jpg fox/3.jpg")
+    before = read_files(tmp_path)
+    labeller.delete_class("cat")
+    labeller.relabel(["dog/monday/2.jpg"], "cat")
+    for _ in range(2):
+        labeller.undo(labeller.get_last_step().number)
+    assert read_files(tmp_path) == before
+
+
+@pytest.mark.parametrize(
+    ("renames", "model", "today"),
+    [
+        ("cat:lynx lynx:puma", "cat dog", "puma dog"),
+        ("cat:lynx lynx:puma", "dog lynx", "dog puma"),
+        ("cat:lynx", "cat dog lynx", "cat dog lynx"),
+        ("cat:lynx dog:cat", "cat dog", "lynx cat"),
+        ("cat:lynx dog:cat", "cat lynx", "cat lynx"),
+        ("cat:lynx dog:cat lynx:dog", "cat dog", "cat dog"),
+    ],
+)
+def test_a_model_gets_the_new_names_of_its_classes(tmp_path: Path, renames: str, model: str, today: str) -> None:
+    labeller = make_labeller(tmp_path, "set/train/cat/1.jpg set/train/dog/2.jpg set/test/dog/3.jpg")
+    for rename in renames.split():
+        labeller.rename_class(*rename.split(":"))
+    assert apply_renames(tmp_path, model.split()) == tuple(today.split())
 
 
 def test_keys_stay_with_their_classes(tmp_path: Path) -> None:
