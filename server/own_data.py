@@ -12,6 +12,7 @@ from neurofed import metrics
 from neurofed.errors import ConfigError
 from neurofed.local_fleet import TEST_FOLDER
 from neurofed.options.compatibility import is_masked, protects_examples
+from neurofed.options.earlier_presets import is_older
 from neurofed.options.own_data import MAX_CLASSES
 from neurofed.options.settings import key_to_field
 from neurofed.v1.control_pb2 import RunSpec
@@ -20,7 +21,7 @@ from neurofed.v1.monitor_pb2 import DataAgreed
 from workloads import registry
 from workloads.data.private.class_names import create_class_matcher
 from workloads.data.private.inspection import inspect_file
-from workloads.data.private.listing import Listing, read_folder
+from workloads.data.private.listing import Listing, read_as_earlier, read_folder
 from workloads.data.private.split import VALIDATION
 from workloads.data.private.walk import Reason
 from workloads.own_data import (
@@ -261,14 +262,17 @@ class EvaluationData(OwnData):
         self.notes = [f"test data left out: {line}" for line in listing.describe_left_out(_NOTED_REASONS)]
 
 
-def load_test_data(folder: Path, run: RunSpec) -> EvaluationData:
+def load_test_data(folder: Path, run: RunSpec, version: str = "") -> EvaluationData:
     """The aggregator's test examples. If the owner has divided the folder, only its test split is used.
+
+    `version` has begun the run. Up to 0.4, it reads the folder by that version's rules.
 
     Raises:
         ConfigError: if the layout is ambiguous, or there is no readable example of the run's classes.
     """
+    read_listing = read_as_earlier if is_older(version, (0, 5)) else read_folder
     try:
-        listing = read_folder(folder, _get_layout(run))
+        listing = read_listing(folder, _get_layout(run))
     except (OSError, ConfigError) as error:
         reason = error.strerror if isinstance(error, OSError) else error
         raise ConfigError(f"--data: cannot read the test data in {folder}: {reason}") from None

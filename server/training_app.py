@@ -153,7 +153,7 @@ def _run(grid: Grid, run: RunSpec, services: AppServices) -> None:
 def _create_loop(grid: Grid, run: RunSpec, task: AnyTask, services: AppServices) -> RoundLoop:
     """Prepare the rounds after the newest checkpoint. The first model's arrays are freed on return."""
     folder = services.checkpoints.folder.parent
-    data = AggregatorData(run, task, services.test_folder)
+    data = AggregatorData(run, task, services.test_folder, services.read_snapshot().version)
     if services.evaluated_round < 0:
         _emit_notes(data.notes, services)
     network = task.build_model()

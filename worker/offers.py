@@ -16,9 +16,10 @@ from neurofed.v1 import fleet_pb2
 from neurofed.v1.fleet_pb2 import DataFault, DataOffer
 from worker.continual.turnover import DeletionCounter
 from worker.data_faults import count_unreadable, has_closed_folders, leave_out_unreadable
+from worker.split_history import STATE_PREFIX, has_earlier_rules
 from workloads.data.camera.limits import UNLABELLED_FOLDER
 from workloads.data.camera.unlabelled import list_unlabelled
-from workloads.data.private.listing import Listing, read_content
+from workloads.data.private.listing import FolderContent, Listing, read_content
 from workloads.offer import create_offer_of_all_kinds
 
 Disclosure = Literal["counts", "classes", "size", "name"]
@@ -60,6 +61,7 @@ class FolderWatch:
         self._may_be_empty = may_be_empty
         self._turnover = {name: DeletionCounter(state and state / f"files-{name}.safetensors") for name in folders}
         self._folders, self._disclosure = folders, disclosure
+        self._state = state
         self._logged: dict[str, str] = {}
         self._kinds: dict[str, str] = {}
         self._changed = threading.Event()
@@ -105,8 +107,7 @@ class FolderWatch:
 
     def _scan_folder(self, name: str, folder: Path) -> tuple[DataOffer | None, DataFault | None]:
         try:
-            content = leave_out_unreadable(folder, read_content(folder))
-            kind = content.find_usable_kind()
+            content, kind = self._read_content(name, folder)
         except ConfigError as error:
             self._log(name, f"data {name}: {folder} is not offered, because {error}")
             return None, DataFault(data=name, kind=fleet_pb2.DATA_FAULT_KIND_LAYOUT)
@@ -148,6 +149,17 @@ class FolderWatch:
         if listing.examples or (self._may_be_empty and not self._turnover[name].has_seen_files):
             return None
         return DataFault(data=name, kind=fleet_pb2.DATA_FAULT_KIND_EMPTY)
+
+    def _read_content(self, name: str, folder: Path) -> tuple[FolderContent, str]:
+        """A stored run of version 0.4 must get its data, also if today's rules refuse their tables."""
+        try:
+            content = leave_out_unreadable(folder, read_content(folder))
+            return content, content.find_usable_kind()
+        except ConfigError:
+            if not (self._state and any(map(has_earlier_rules, self._state.glob(f"*/{STATE_PREFIX}{name}")))):
+                raise
+        content = leave_out_unreadable(folder, read_content(folder, as_earlier=True))
+        return content, content.find_usable_kind()
 
     def _disclose(self, found: DataOffer, deleted: int) -> DataOffer:
         """The part of a full offer that the aggregator may learn."""

@@ -26,12 +26,12 @@ from neurofed.storage.files import write_atomically
 from neurofed.system.memory import is_shortage
 from worker.example_digests import hash_contents
 from worker.jobs import TaskCancelled
-from worker.split_history import STATE_PREFIX, SplitHistory, find_history, read_history
+from worker.split_history import STATE_PREFIX, SplitHistory, find_history, has_earlier_rules, read_history
 from worker.state import State, StateStore
 from workloads.data.frame_folders import list_source_files
 from workloads.data.private.groups import find_private_group
 from workloads.data.private.held_out import describe_imbalance, is_held_out, set_sides, shares_groups
-from workloads.data.private.listing import Listing, read_folder
+from workloads.data.private.listing import Listing, read_as_earlier, read_folder
 from workloads.data.private.reading_options import advise_option
 from workloads.own_data import DecodeCache, Example, Layout, OwnData
 
@@ -79,7 +79,8 @@ class OwnFolder:
         The first time, these are all examples in the folder, and their list is stored. If the round is repeated, files
         that are not in the list are left out. For `holds_out`, see `SplitHistory.choose_sides`.
         """
-        listing = self._read_listing(layout)
+        is_earlier = has_earlier_rules(store.folder / run_id / f"{STATE_PREFIX}{self._name}")
+        listing = self._read_listing(layout, as_earlier=is_earlier)
         state = store.load(run_id, f"{STATE_PREFIX}{self._name}", round_number + 1)
         if state is None or state.round_number != round_number:
             examples, history = choose_examples(
@@ -121,9 +122,9 @@ class OwnFolder:
         units = [example._replace(unit=groups[example.path] or f"/{example.path}") for example in examples]
         return OwnData(self._folder, units, DecodeCache(0)), any(groups.values())
 
-    def _read_listing(self, layout: Layout) -> Listing:
+    def _read_listing(self, layout: Layout, *, as_earlier: bool = False) -> Listing:
         try:
-            return read_folder(self._folder, layout)
+            return (read_as_earlier if as_earlier else read_folder)(self._folder, layout)
         except (OSError, ConfigError) as error:
             _LOG.error("%s cannot be read: %s", self._folder, error)
             raise PrivateError(f"data {self._name!r} cannot be read now: see this worker's log") from error

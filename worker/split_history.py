@@ -192,6 +192,14 @@ def find_history(runs: Mapping[str, Sequence[Path]], initial: str) -> SplitHisto
     return functools.reduce(SplitHistory.merge, known, SplitHistory()).keep_trained()
 
 
+def has_earlier_rules(states: Path) -> bool:
+    """Whether a folder has the states of a run that version 0.4 or an earlier one has begun."""
+    if not any(states.glob("round-*")):
+        return False
+    history = read_history(states)
+    return history is None or history.earlier_rules
+
+
 def _read_histories(runs: Iterable[Path]) -> list[SplitHistory | None]:
     return [read_history(folder) for run in runs for folder in run.glob(f"{STATE_PREFIX}*")]
 

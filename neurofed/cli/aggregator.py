@@ -80,7 +80,7 @@ def submit(
             entries = client.workers()
         if not _is_offered(data_name, entries):
             raise ConfigError(f"--data: {explain_missing_data(data_name, entries)}")
-        options |= choose_options_for_boards(data_name, list_offers(entries), options["settings"])
+        options |= choose_options_for_boards(data_name, entries, options["settings"])
     options["chip"] = pop_chip(options)
     run_spec = to_spec(options)
     require_portable_chip(run_spec.chip)

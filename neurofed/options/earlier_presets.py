@@ -20,22 +20,29 @@ class EarlierPreset:
     """A preset as an earlier version had it. Its workload lists it in `Plugin.earlier_presets`.
 
     Attributes:
-        name: the name of the preset.
+        name: the name of the preset; empty for all.
         version: the major and minor version of NeuroFed.
         values: the settings that had another value in this version.
         implied: those of them that the version did not know. Its workers follow these values, but refuse the names.
+        only_with: if not empty, the values concern only the runs that set this setting.
     """
 
     name: str
     version: tuple[int, int]
     values: Mapping[str, str]
     implied: tuple[str, ...] = ()
+    only_with: str = ""
 
 
 def is_earlier_default_timeout(version: str, round_timeout_s: float) -> bool:
     """Whether a stored run's time limit is no choice of its user: before 0.4, each run stored the default as 600 s."""
+    return is_older(version, (0, 4)) and round_timeout_s == 600
+
+
+def is_older(version: str, other: tuple[int, int]) -> bool:
+    """Whether a version of NeuroFed is known, and is before another major and minor one."""
     number = _parse_version(version)
-    return number is not None and number < (0, 4) and round_timeout_s == 600
+    return number is not None and number < other
 
 
 def find_implied_values(workload: str, settings: Mapping[str, str]) -> dict[str, str]:
@@ -63,7 +70,10 @@ def add_earlier_values(workload: str, preset: str, version: str, settings: Mappi
         return complete
     given = set(map(key_to_field, settings))
     for earlier in _list_presets(workload):
-        if (earlier.name, earlier.version) == (preset, number):
+        is_concerned = not earlier.only_with or any(
+            value and key_to_field(key) == earlier.only_with for key, value in settings.items()
+        )
+        if earlier.name in (preset, "") and earlier.version == number and is_concerned:
             complete |= {name: value for name, value in earlier.values.items() if name not in given}
     return complete
 

@@ -32,7 +32,7 @@ class AggregatorData:
         notes: for the user.
     """
 
-    def __init__(self, run: RunSpec, task: AnyTask, test_folder: Path | None) -> None:
+    def __init__(self, run: RunSpec, task: AnyTask, test_folder: Path | None, version: str = "") -> None:
         self._task = task
         self._test: EvaluationData | None = None
         self._validation: EvaluationData | None = None
@@ -40,7 +40,7 @@ class AggregatorData:
         self.unknown_classes: Mapping[str, int] = {}
         self.notes: list[str] = []
         if run.data and test_folder and task.takes_own_data:
-            self._test = load_test_data(test_folder, run)
+            self._test = load_test_data(test_folder, run, version)
             task.use_own_data(self._test)
             self.unknown_classes = self._test.unknown_classes
             self.notes += self._test.notes

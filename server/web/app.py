@@ -149,17 +149,20 @@ class _Handlers:
     async def list_workloads(self, _: Request) -> Response:
         """The workloads that a run can train, and those that suit the workers' data."""
         workloads = await asyncio.to_thread(list_workloads)
-        return JSONResponse({"workloads": workloads, "choices": list_choices(list_offers(self._fleet.entries()))})
+        boards = self._fleet.entries()
+        return JSONResponse({"workloads": workloads, "choices": list_choices(list_offers(boards), boards)})
 
     async def estimate(self, request: Request) -> Response:
         """The modelled cost of a run before it starts."""
-        run = read_spec(await read_body(request, _MAX_SPEC_BYTES), list_offers(self._fleet.entries()))
+        boards = self._fleet.entries()
+        run = read_spec(await read_body(request, _MAX_SPEC_BYTES), list_offers(boards), boards)
         before = await asyncio.to_thread(find_similar_run, run, self._runs.entries(), self._folder)
         return JSONResponse({**await self._estimator.estimate(run), "earlier": before})
 
     async def submit(self, request: Request) -> Response:
         """Queue a run, as `neurofed submit` does."""
-        run = read_spec(await read_body(request, _MAX_SPEC_BYTES), list_offers(self._fleet.entries()))
+        boards = self._fleet.entries()
+        run = read_spec(await read_body(request, _MAX_SPEC_BYTES), list_offers(boards), boards)
         queued = await asyncio.to_thread(self._runs.submit, run, request.query_params.get("run_id", ""))
         return JSONResponse({"run_id": queued.run_id})
 

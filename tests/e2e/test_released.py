@@ -24,6 +24,10 @@ from torch.utils.data import TensorDataset
 import neurofed
 from neuro_engine.layers import Readout, SpikingLinear
 from neurofed.cli import cli
+from neurofed.events.log import fold_log
+from worker.page.labels import Labeller
+from worker.serving.model import MODEL_FILE, ServedModel
+from workloads.own_data import Layout, list_examples
 
 pytestmark = [pytest.mark.e2e, pytest.mark.timeout(170)]
 
@@ -50,6 +54,7 @@ def stored(federation: Any, commit: str) -> Any:
         ("11feaa6a", "tuned"),
         ("11feaa6a", "sr"),
         ("11feaa6a", "cut-private"),
+        ("4d13a6c4", "cut-motion"),
     ],
 )
 def test_a_stored_run_is_reported_as_it_was(stored: Any, name: str) -> None:
@@ -87,6 +92,41 @@ def test_a_stored_run_goes_on_to_its_end(stored: Any, arguments: list[str], roun
     assert ("model_chosen" in log) == (arguments[0] == "cut-tuned")
 
 
+@pytest.mark.parametrize("commit", ["4d13a6c4"])
+def test_a_stored_run_with_a_plan_goes_on_and_keeps_its_held_out_set(stored: Any) -> None:
+    need("av", "video")
+    done = stored.command("run", "--resume", "cut-motion", "--data", "camera=video-parts", "--json")
+    assert done.returncode == 0, done.stderr
+    report = json.loads(done.stdout)
+    assert (report["state"], [row["round"] for row in report["rounds"]]) == ("completed", [*range(1, 9)])
+    assert report["gain"]["chosen_on"] == "workers"
+    rounds = fold_log(stored.runs / "cut-motion" / "events.jsonl").rounds
+    assert len({frozenset((one.name, one.held_out) for one in view.workers) for view in rounds}) == 1
+
+
+@pytest.mark.parametrize("commit", ["4d13a6c4"])
+def test_stored_parts_with_pairs_are_read_whole(stored: Any) -> None:
+    for part in (stored.folder / "pair-parts").iterdir():
+        examples = list_examples(part, Layout(("images",), by_class=False))
+        assert [example.partner for example in examples] == [f"LR/{file.name}" for file in sorted(part.glob("LR/*"))]
+
+
+@pytest.mark.parametrize("commit", ["4d13a6c4"])
+def test_a_board_answers_with_the_new_name_of_a_renamed_class(stored: Any) -> None:
+    need("av", "video")
+    (stored.folder / "state").mkdir()
+    shutil.copy(stored.folder / "motion.safetensors", stored.folder / "state" / MODEL_FILE)
+    data, clip = stored.folder / "data", stored.folder / "new-clips" / "a.mp4"
+    labeller = Labeller(data, lambda: None)
+    data.mkdir()
+    labeller.add_class("down")
+    model = ServedModel(stored.folder / "state", ["camera"], data_folders={"camera": data, "": data})
+    labeller.rename_class("down", "sink")
+    assert model.predict(clip)[0].label == "sink"
+    labeller.undo(labeller.get_last_step().number)
+    assert model.predict(clip)[0].label == "down"
+
+
 @pytest.mark.parametrize("commit", ["bbfda05"])
 def test_a_stored_run_file_is_taken(stored: Any) -> None:
     done = stored.command("run", "run.toml", "--json")
@@ -102,6 +142,7 @@ def test_a_stored_run_file_is_taken(stored: Any) -> None:
         ("56632f8", "cut-replay", "stopped", 2),
         ("14e04a4f", "cut-photos", "stopped", 2),
         ("11feaa6a", "cut-tuned", "stopped", 2),
+        ("4d13a6c4", "cut-motion", "stopped", 2),
     ],
 )
 def test_a_stored_run_on_private_data_opens(stored: Any, name: str, state: str, rounds: int) -> None:
@@ -124,9 +165,11 @@ def test_a_stored_run_on_private_data_opens(stored: Any, name: str, state: str, 
         ("11feaa6a", "new", "--run=tuned", "answers-tuned.json"),
         ("11feaa6a", "new-clips", "--model=videos.safetensors", "answers-videos.json"),
         ("11feaa6a", "new-events", "--model=events.safetensors", "answers-events.json"),
+        ("4d13a6c4", "new-clips", "--model=motion.safetensors", "answers-motion.json"),
+        ("4d13a6c4", "new-clips", "--model=fused.safetensors", "answers-fused.json"),
     ],
 )
-def test_a_stored_model_predicts_as_it_did(stored: Any, files: str, source: str, recorded: str) -> None:
+def test_a_stored_model_predicts_as_it_did(stored: Any, commit: str, files: str, source: str, recorded: str) -> None:
     if files == "new-clips":
         need("av", "video")
     done = stored.command("predict", files, source, "--json")
@@ -142,7 +185,8 @@ def test_a_stored_model_predicts_as_it_did(stored: Any, files: str, source: str,
         assert all(0 < now["modelled"][name] <= 1.02 * cost for name, cost in then["modelled"].items())
     with pytest.MonkeyPatch.context() as patch:
         patch.chdir(stored.folder)
-        patch.setattr("workloads.prediction.chip_cost._keep_maps_on_chip", lambda trace, _chip: trace)
+        if commit != "4d13a6c4":  # since then, they stay on the chip
+            patch.setattr("workloads.prediction.chip_cost._keep_maps_on_chip", lambda trace, _chip: trace)
         with_maps_in_dram = CliRunner().invoke(cli, ["predict", files, source, "--json"]).stdout.splitlines()
     for now, then in zip(map(json.loads, with_maps_in_dram), map(json.loads, answers), strict=True):
         del now["modelled"]["chip"], then["modelled"]["chip"]
@@ -183,9 +227,14 @@ def test_a_project_of_a_released_init_trains(stored: Any, name: str, options: li
     assert report["final"]["accuracy"] > 0.6
 
 
-@pytest.mark.parametrize("commit", ["11feaa6a"])
 @pytest.mark.parametrize(
-    ("source", "recorded"), [("--run=sr", "large-sr.png"), ("--student=shipped:x4", "large-shipped.png")]
+    ("commit", "source", "recorded"),
+    [
+        ("11feaa6a", "--run=sr", "large-sr.png"),
+        ("11feaa6a", "--student=shipped:x4", "large-shipped.png"),
+        ("4d13a6c4", "--model=fast.safetensors", "large-fast.png"),
+        ("4d13a6c4", "--student=shipped:fast-x4", "large-shipped.png"),
+    ],
 )
 def test_a_stored_model_enlarges_as_it_did(stored: Any, source: str, recorded: str) -> None:
     done = stored.command("upscale", "small.png", "-o", "large.png", source)

@@ -150,4 +150,7 @@ FAMILIES: Final = (FINE_TUNED, PRETRAINED, FROM_SCRATCH)
 """The first one that applies counts."""
 CONFLICTS: Final = collect_conflicts(FAMILIES)
 WORKER_NEEDS: Final = collect_worker_needs(FAMILIES)
-EARLIER_PRESETS = (EarlierPreset("fine-tuned", (0, 4), {"recipe": "direct"}, implied=("recipe",)),)
+EARLIER_PRESETS = (
+    EarlierPreset("fine-tuned", (0, 4), {"recipe": "direct"}, implied=("recipe",)),
+    EarlierPreset("", (0, 4), {"tables": "0.4"}, implied=("tables",), only_with="folder"),
+)

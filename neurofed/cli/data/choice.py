@@ -14,8 +14,10 @@ from neurofed.cli.options import is_default
 from neurofed.errors import ConfigError
 from neurofed.local_fleet import LocalData, find_worker_folders
 from neurofed.options import spec
+from neurofed.options.own_data import list_offers
 from neurofed.units import format_quantity
 from neurofed.v1.fleet_pb2 import DataOffer
+from neurofed.v1.monitor_pb2 import WorkerEntry
 
 
 def needs_workload(options: Mapping[str, Any]) -> bool:
@@ -61,7 +63,7 @@ def choose_options(options: Mapping[str, Any], folder: Path, *, named: bool, cou
     return chosen
 
 
-def choose_options_for_boards(data_name: str, offers: Sequence[DataOffer], settings: Sequence[str]) -> dict[str, Any]:
+def choose_options_for_boards(data_name: str, boards: Sequence[WorkerEntry], settings: Sequence[str]) -> dict[str, Any]:
     """The options that the offers of an aggregator's workers decide. They are printed.
 
     Raises:
@@ -69,7 +71,7 @@ def choose_options_for_boards(data_name: str, offers: Sequence[DataOffer], setti
     """
     from workloads.choice import choose_workload
 
-    choice = choose_workload(data_name, offers, _select_workload_settings(settings))
+    choice = choose_workload(data_name, list_offers(boards), _select_workload_settings(settings), boards)
     chosen = _select_open_options(workload=choice.workload, preset=choice.preset, workers=choice.workers)
     _print_choice(f"{choice.content} on {format_quantity(choice.workers, 'worker')}", chosen)
     return chosen

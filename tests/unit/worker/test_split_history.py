@@ -1,5 +1,6 @@
 """A held-out set represents the classes, and never gets an example that the model was trained on."""
 
+import copy
 import os
 import random
 import shutil
@@ -7,16 +8,21 @@ from collections import Counter
 from pathlib import Path
 
 import pytest
+from support.folders import write_folder, write_image
 
 from benchmarks.support.archives import extract_archive
 from neurofed.errors import ConfigError
 from neurofed.options import spec
+from neurofed.options.earlier_presets import add_earlier_values
 from neurofed.v1.control_pb2 import RunSpec
+from server.own_data import load_test_data
 from server.rounds.lineage import Lineage
 from worker.local_splits import continue_splits
+from worker.offers import FolderWatch
 from worker.own_data import OwnFolder, _pack_paths
 from worker.split_history import _hash_units
 from worker.state import State, StateStore
+from workloads import registry
 from workloads.data.private.held_out import SIDES_FILE
 from workloads.data.private.listing import read_folder
 from workloads.data.private.split import partition_folder, write_partition
@@ -119,6 +125,48 @@ def test_a_new_run_holds_out_the_validation_split_and_a_stored_one_the_test_spli
     for _ in range(2):
         assert _held(_load(tmp_path / "data", tmp_path / "state", "new", 1)) == {"in val"}
         assert _held(_load(tmp_path / "data", tmp_path / "state", "old", 2)) == {"in test"}
+
+
+@pytest.mark.parametrize(
+    ("folders", "name", "titles", "row"),
+    [
+        (("cat", "dog"), "clips.csv", "file,label,start,end", "{file},{label},1,2"),
+        (("cat", "dog"), "clips.csv", "file,label,start,end", "{file},{label},soon,later"),
+        (("cat", "dog"), "clips.csv", "file,label", "{file},cat\n{file},dog\n{file},fox"),
+        (("cat", "dog"), "labels.xlsx", "", ""),
+        (("0", "1"), "clips.csv", "file,split", "{file},test"),
+        (("videos", "videos"), "labels.csv", "file,label,start,end", "{file},{label},1,2"),
+        (("videos", "videos"), "labels.csv", "file,label,start", "{file},{label},1"),
+    ],
+)
+def test_a_run_of_version_0_4_keeps_its_examples_whatever_its_table_has(tmp_path, folders, name, titles, row):
+    labels = zip(folders, ("cat", "dog"), strict=True)
+    files = {f"{folder}/{label}{number}.mp4": label for folder, label in labels for number in range(12)}
+    _write_distinct(data := tmp_path / "data", files)
+    (data / name).write_text("\n".join([titles, *(row.format(file=file, label=files[file]) for file in files)]))
+    store = StateStore(tmp_path / "state")
+    store.save("old", "data-camera", State(1, {"list": _pack_paths([])}))
+    watch = FolderWatch({"camera": data}, state=store.folder)
+    watch.look()
+    assert watch.offers
+    own = OwnFolder("camera", {"data-camera": str(data)}).load_round(Layout(("clips",)), store, "old", 2)
+    sides = {example.path: example.held_out for example in (*own.train, *own.test)}
+    assert sides == {file: is_held_out(Path(file).stem) for file in files}
+
+
+def test_a_run_of_version_0_4_ignores_a_table_of_splits_in_shared_folders(tmp_path):
+    write_folder(tmp_path, write_image, 8, 0)
+    files = sorted(path.relative_to(tmp_path / "train") for path in tmp_path.glob("train/*/*"))
+    rows = (f"{file},{'test' if number % 2 else 'train'}\n" for number, file in enumerate(files))
+    (tmp_path / "train/splits.csv").write_text("file,split\n" + "".join(rows))
+    run = RunSpec(
+        workload="image-classification", preset="tiny", settings={"data": "folder", "folder": f"{tmp_path}/train"}
+    )
+    for version, tested, held_out in (("0.4.0", 8, sum(is_held_out(file.stem) for file in files)), ("0.5.0", 4, 4)):
+        stored = copy.deepcopy(run)
+        stored.settings.update(add_earlier_values(run.workload, run.preset, version, run.settings))
+        assert len(load_test_data(tmp_path / "train", stored, version).test) == tested
+        assert len(registry.load(run.workload).prepare(registry.resolve_settings(stored), 0).data.test) == held_out
 
 
 def test_a_worker_that_has_lost_its_state_holds_out_nothing_new(folder, tmp_path):

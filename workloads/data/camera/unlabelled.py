@@ -21,8 +21,8 @@ from workloads.data.private.walk import UNLABELLED_MARK, may_be_data
 
 _MARK_TEXT: Final = b"A camera of NeuroFed fills this folder. With this file, the folder is not a class.\n"
 REPLACED_FOLDER: Final = ".replaced"
-_REPLACEABLE_NAME: Final = re.compile(r"(?P<day>\d{8})T\d{6}-[0-9a-f]{8}\.")
-"""The start of a file's name if the camera has kept it by itself."""
+_REPLACEABLE_NAME: Final = re.compile(r"(?P<day>\d{8})T\d{6}-[0-9a-f]{8}\.occasion-")
+"""The start of a file's name if the camera has kept it by itself. Up to version 0.4, the name does not tell."""
 _NEW_SCENE_SHARE: Final = 0.25
 """So much of a full folder can go to one scene in a day."""
 
@@ -110,7 +110,8 @@ class UnlabelledFolder:
         replaced = self.folder / REPLACED_FOLDER
         make_folder(replaced)
         move_file(self.folder / name, replaced / name)
-        delete_oldest(replaced, self.max_files)
+        by_hand = {path.name for path in replaced.iterdir() if not _REPLACEABLE_NAME.match(path.name)}
+        delete_oldest(replaced, self.max_files, by_hand)
         return True
 
     def _list_names(self) -> list[str]:

@@ -3,13 +3,17 @@
 from __future__ import annotations
 
 import itertools
+import math
+import re
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import Final
 
 from neurofed.errors import ConfigError, DataError
 from workloads.data import images, videos
+from workloads.data.clip_length import measure_median_length_s
 from workloads.data.private.labels.assignment import Match, TableReport, assign_rows, match_rows
 from workloads.data.private.labels.doubts import check_unread_labels
 from workloads.data.private.labels.file_index import FileIndex
@@ -30,6 +34,9 @@ from workloads.data.private.walk import LeftOut, Reason, get_ending, get_name, g
 _MAX_TABLES: Final = 64
 """Most files that are searched for labels, apart from those whose names promise some."""
 _MAX_TITLES: Final = 6
+_PROBED_CLIPS: Final = 9
+_LENGTH_TOLERANCE_S: Final = 0.5
+_DATE: Final = re.compile(r"[0-9]{4}[-/.][0-9]{1,2}[-/.][0-9]|[0-9]{1,2}[-/.][0-9]{1,2}[-/.][0-9]{2}|[0-9]{8}T")
 _MAX_LABELS_PER_CLIP: Final = 0.75
 
 
@@ -42,11 +49,13 @@ def apply_tables(
         ConfigError: if a file seems to have the labels but cannot be used, or the classes have two readings.
     """
     report = TableReport()
+    if options.earlier_rules:
+        tables = [path for path in tables if _is_earlier_table(path)]
     if not tables and not any(options.columns.values()):
         return list(entries), report
     index = FileIndex(entries)
     surveys = [survey_table(folder, path, index, options) for path in _choose_tables(tables, entries, options, report)]
-    if named_folders := _survey_folders(folder, surveys, entries, options):
+    if not options.earlier_rules and (named_folders := _survey_folders(folder, surveys, entries, options)):
         entries, surveys = named_folders
         report.names_folders = True
     read: dict[str, LabelTable] = {}
@@ -64,7 +73,7 @@ def apply_tables(
     labelling = {match.table.path for match in matches if match.row.label}
     if entries:
         _require_stated(surveys, read, options)
-    if "label" not in options.columns:
+    if "label" not in options.columns and not options.earlier_rules:
         covered = {match.entry.path for match in matches if match.row.label}
         unread = [replace(one, named=one.named - covered) for one in surveys if one.path not in labelling]
         twins = {remove_ending(path) for path, table in read.items() if table.rows}  # `train.json` beside `train.txt`
@@ -78,6 +87,11 @@ def apply_tables(
         else:
             report.left_out[survey.path] = _explain_unused(survey, survey.path in labelling)
     return assigned, report
+
+
+def _is_earlier_table(path: str) -> bool:
+    """Whether version 0.4 has read such a file."""
+    return get_ending(path) in CSV_ENDINGS or (get_ending(path) == ".txt" and has_label_name(path))
 
 
 def _is_lost(survey: TableSurvey, covered: set[str]) -> bool:
@@ -156,10 +170,9 @@ def _describes_classes(survey: TableSurvey, class_folders: Collection[str]) -> b
 def _read_matches(
     folder: Path, survey: TableSurvey, options: ReadingOptions, report: TableReport
 ) -> tuple[LabelTable, list[Match]]:
-    assert survey.stream is not None
     endings = set() if survey.index.has_folders else set(map(get_ending, survey.named))
     has_time = not endings or not endings.issubset(images.ENDINGS)
-    table = read_rows(folder, survey, survey.stream, options, has_time=has_time)
+    table = _read_table(folder, survey, options, has_time=has_time and not options.earlier_rules)
     rows = table.rows
     is_numbered = len(rows) > 1 and all(row.file.isdigit() and not row.time_range for row in rows)
     if endings and is_numbered and len({row.label for row in rows}) == len(rows):
@@ -172,6 +185,39 @@ def _read_matches(
         raise DataError(f"only videos have time ranges: to use whole files, {advise_option('start', '')}")
     report.unused_rows += unused
     return table, matches
+
+
+def _read_table(folder: Path, survey: TableSurvey, options: ReadingOptions, *, has_time: bool) -> LabelTable:
+    """Beside folders of classes, a table may only tell when or where its clips were recorded. That is not read."""
+    assert survey.stream is not None
+    read = partial(read_rows, folder, survey, survey.stream, options)
+    if not has_time or "start" not in survey.positions or options.columns.get("start") or survey.index.has_folders:
+        return read(has_time=has_time)
+    classes = {entry.label for cell in survey.cells for entry in survey.index.find(cell, survey.path)}
+    if len(classes - {""}) < 2:
+        return read(has_time=True)
+    if _has_dates(survey):
+        return read(has_time=False)
+    table = read(has_time=True)
+    return read(has_time=False) if _are_cut(folder, match_rows(survey, table)[0]) else table
+
+
+def _has_dates(survey: TableSurvey) -> bool:
+    assert survey.stream is not None
+    records = itertools.islice(survey.stream.iter_records(), _PROBED_CLIPS)
+    return any(_DATE.match(record.get(survey.positions["start"])) for record in records)
+
+
+def _are_cut(folder: Path, matches: Sequence[Match]) -> bool:
+    """Whether most ranges end after their clip does. They are then those of the recordings that it was cut from."""
+    ranges = [(one.entry.path, one.row.time_range.end_s) for one in matches if one.row.time_range]
+    if len(dict(ranges)) < len(ranges):  # a recording with several ranges
+        return False
+    beyond = []
+    for path, end_s in ranges[:: math.ceil(len(ranges) / _PROBED_CLIPS) or 1]:
+        if (length_s := measure_median_length_s([folder / path])) is not None:
+            beyond.append(end_s > length_s + _LENGTH_TOLERANCE_S)
+    return 2 * sum(beyond) > len(beyond)
 
 
 def _require_stated(surveys: Sequence[TableSurvey], read: Mapping[str, LabelTable], options: ReadingOptions) -> None:

@@ -138,7 +138,7 @@ class Listing:
         """The listing with the splits and units that the runs of version 0.4 and earlier have."""
         if self.read_again is None:
             return self
-        return self.read_again(replace(self.options, sessions="", tracks=None, earlier_rules=True))
+        return self.read_again(_select_earlier_rules(self.options))
 
     def hold_out_validation(self) -> Listing:
         """The listing of a worker. Its held-out examples choose the model, so a validation split replaces the test."""
@@ -252,6 +252,16 @@ def read_folder(folder: Path, layout: Layout, stated: Mapping[str, Any] | None =
     return read_tree(folder, tree, layout, load_options(folder, tree, stated))
 
 
+def read_as_earlier(folder: Path, layout: Layout) -> Listing:
+    """As `Listing.apply_earlier_rules`, also for a folder that `read_folder` refuses."""
+    tree = _find_files(folder)
+    return read_tree(folder, tree, layout, _select_earlier_rules(load_options(folder, tree)))
+
+
+def _select_earlier_rules(options: ReadingOptions) -> ReadingOptions:
+    return replace(options, sessions="", tracks=None, earlier_rules=True)
+
+
 def list_examples(folder: Path, layout: Layout) -> list[Example]:
     """The examples of a folder, sorted by path. Errors are those of `read_folder`."""
     return read_folder(folder, layout).examples
@@ -269,10 +279,12 @@ def scan_folder(folder: Path) -> tuple[FolderSummary, Listing]:
     return content.summarize(kind), content.listings[kind]
 
 
-def read_content(folder: Path, stated: Mapping[str, Any] | None = None) -> FolderContent:
+def read_content(folder: Path, stated: Mapping[str, Any] | None = None, *, as_earlier: bool = False) -> FolderContent:
     """Read each kind of data on its own, so that none hides another. Arguments and errors are as in `read_folder`."""
     tree = _find_files(folder)
     options = load_options(folder, tree, stated)
+    if as_earlier:
+        options = _select_earlier_rules(options)
     endings = Counter(map(get_ending, tree.files))
     files = {kind: sum(endings[ending] for ending in KINDS[kind]) for kind in KINDS}
     listings: dict[str, Listing] = {}

@@ -248,6 +248,19 @@ def test_a_full_folder_gives_a_new_scene_a_quarter(tmp_path: Path, grey, is_unkn
     assert len(list(tmp_path.glob(".replaced/*"))) == expected
 
 
+def test_frames_of_version_0_4_may_be_kept_by_hand_so_none_is_replaced_or_deleted(tmp_path: Path) -> None:
+    folder = UnlabelledFolder(tmp_path, 4)
+    paths = [folder.add(make_visit(150, place), NOW.replace(second=place)) for place in range(4)]
+    earlier = [path.rename(path.with_name(f"{path.name.partition('.')[0]}.jpg")) for path in paths[2:]]
+    (tmp_path / ".replaced").mkdir()
+    earlier += [tmp_path / ".replaced" / f"20200101T000000-0000000{number}.jpg" for number in range(5)]
+    for path in earlier[2:]:
+        path.write_bytes(b"moved there by version 0.5")
+    folder = UnlabelledFolder(tmp_path, 4, makes_room=True)
+    assert folder.add(make_visit(20, 20), NOW.replace(day=3))
+    assert all(path.exists() for path in earlier)
+
+
 def test_an_occasion_is_one_group_in_all_classes_and_each_tenth_is_held_out(tmp_path: Path) -> None:
     folder = UnlabelledFolder(tmp_path / "unlabelled", 99)
     shots = [(150, 0)] * 12 + [(20, 1)] * 3 + [(20, 60 * minute) for minute in range(1, 10)]

@@ -4,7 +4,9 @@ import json
 import re
 import tracemalloc
 
+import numpy as np
 import pytest
+from support.folders import write_video
 
 from neurofed.errors import ConfigError
 from workloads.data.private.class_folders import find_class_folders
@@ -216,6 +218,25 @@ def test_ranges_do_not_get_the_names_of_their_storage_folders(tmp_path):
     table = "file,start,end,label\na,0,1,sit\nb,0,1,fall"
     write(tmp_path, ["day1/a.mp4", "day2/b.mp4"], {"labels.csv": table})
     assert list(read_labels(tmp_path, CLIPS).values()) == ["sit", "fall"]
+
+
+@pytest.mark.parametrize(
+    ("titles", "times", "has_ranges"),
+    [
+        ("start,end", "2026-03-01T10:00:00,2026-03-01T10:00:05", False),
+        ("time_start,time_end", "30,40", False),
+        ("start,end", "10:15:00,10:15:05", False),
+        ("start,end", "0.2,0.9", True),
+    ],
+)
+def test_beside_class_folders_times_outside_of_the_clips_are_no_ranges(tmp_path, titles, times, has_ranges):
+    files = [f"{label}/{label}{number}.avi" for label in ("left", "right") for number in range(2)]
+    for file in files:
+        (tmp_path / file).parent.mkdir(exist_ok=True)
+        write_video(tmp_path / file, file.partition("/")[0], np.random.default_rng(0))
+    (tmp_path / "log.csv").write_text(f"file,{titles}\n" + "".join(f"{file},{times}\n" for file in files))
+    paths = [example.path for example in read_folder(tmp_path, Layout(("clips",))).examples]
+    assert paths == [f"{file}#t={times}" if has_ranges else file for file in files]
 
 
 def test_clips_of_kinetics_are_not_cut_again(tmp_path):

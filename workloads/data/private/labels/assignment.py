@@ -90,7 +90,7 @@ def assign_rows(
     names = _reconcile_classes(entries, [match for match in matches if match.row.label], options)
     by_entry: dict[str, list[Match]] = {}
     for match in matches:
-        if not (options.earlier_rules and match.entry.label):
+        if not options.earlier_rules or (match.row.label and not match.entry.label):
             row = match.row._replace(label=names.get(match.row.label, ""))
             by_entry.setdefault(match.entry.path, []).append(match._replace(row=row))
     assigned: list[Entry] = []
@@ -103,7 +103,7 @@ def assign_rows(
                 conflicts[entry.path] = LeftOut(Reason.NO_LABEL, f"two rows differ: {conflict}")
             else:
                 assigned.append(_apply_rows(entry, own, report))
-    if len(conflicts) > sum(bool(entry.label) for entry in assigned):
+    if not options.earlier_rules and len(conflicts) > sum(bool(entry.label) for entry in assigned):
         path, (_, detail) = next(iter(conflicts.items()))
         advice = "give each example one class, split and group"
         if len(useful) > 1:
@@ -122,7 +122,8 @@ def _reconcile_classes(entries: Sequence[Entry], matches: Sequence[Match], optio
     if not in_folders or options.layout:
         return names
     if not classes.isdisjoint(names.values()):
-        _require_agreement(in_folders, names)
+        if not options.earlier_rules:
+            _require_agreement(in_folders, names)
         return names
     pairs = {(match.entry.label, match.row.label) for match in in_folders}
     if "label" not in options.columns and _renames_folders(pairs, classes):
