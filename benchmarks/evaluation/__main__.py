@@ -18,7 +18,7 @@ from __future__ import annotations
 import itertools
 import json
 import tempfile
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from functools import partial
 from pathlib import Path
 from statistics import fmean
@@ -93,7 +93,7 @@ def main() -> None:
         work = (options.work or Path(temporary)).resolve()
         work.mkdir(parents=True, exist_ok=True)
         share_caches(work / "caches")
-        measures = (
+        measures: Sequence[Callable[..., tuple[list[Row], list[Row]]]] = (
             _measure_drawn_answers,
             partial(_measure_chance, ledger, work),
             partial(_measure_confidences, ledger, work, seeds),

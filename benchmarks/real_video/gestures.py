@@ -64,14 +64,14 @@ def measure(ledger: Ledger, work: Path, seeds: Sequence[int], quick: bool) -> tu
 def _measure_alone(ledger: Ledger, parts: Path, seeds: Sequence[int]) -> list[Row]:
     trials = {}
     for worker in sorted(parts.glob("worker-*")):
-        key = {"variant": f"trial of {worker.name}", "set": GESTURES, "seed": seeds[0]}
+        key: Row = {"variant": f"trial of {worker.name}", "set": GESTURES, "seed": seeds[0]}
         trials[worker] = ledger.once(key, partial(_train_alone, worker, seeds[0], is_trial=True), needed=True)
     best = max(trials, key=lambda worker: trials[worker]["validation_accuracy"])
-    keys = [{"variant": ALONE, "set": GESTURES, "seed": seed} for seed in seeds]
-    return [
-        *trials.values(),
-        *(ledger.once(key, partial(_train_alone, best, key["seed"]), needed=True) for key in keys),
-    ]
+    rows = list(trials.values())
+    for seed in seeds:
+        key = {"variant": ALONE, "set": GESTURES, "seed": seed}
+        rows.append(ledger.once(key, partial(_train_alone, best, seed), needed=True))
+    return rows
 
 
 def list_jobs(work: Path, seeds: Sequence[int]) -> Iterator[tuple[Row, Callable[[], Row]]]:
