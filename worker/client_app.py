@@ -169,6 +169,9 @@ def _compute_sums(
     state = RoundState(context, message, task)
     if task.data:
         own_data = trainers.use_own_data(trainer, task, context, state, task.round_number)
+        if own_data.only_chooses:  # a confidence that is calibrated on known people would be too high for others
+            own_data.test = []
+            trainer.use_own_data(own_data)
     method = trainer.task.sums()
     if own_data and method and method.in_bursts:
         trusts = trusts_aggregator(context.node_config)
