@@ -1,12 +1,12 @@
 """Non-IID data x aggregation rules: accuracy if each worker sees only a few classes, with an upper and a lower bound.
 
 This is real training in one process: each worker trains its part of the data on an emulated chip, as in `neurofed run`,
-and the aggregator's rule combines the models. Only the network is left out, which does not change any bit. All variants
-make the same number of passes over the training data. `video` is the workload video-classification. `N-MNIST` are real
+and the aggregator's rule combines the models. Only the network is left out, which does not change any bit. All models
+get the same number of training steps. `video` is the workload video-classification. `N-MNIST` are real
 event recordings of `NEUROFED_DATA` for the workload tclsta, with one fold for each seed.
 
     centralised   the upper bound: one worker has all clips. Its optimizer starts new in each round, as in the others
-    local-only    the lower bound: each worker trains alone and sends nothing. The mean accuracy of the workers
+    local-only    the lower bound: each worker trains alone, with the steps of all. The mean accuracy of the workers
 
 Accuracy is on the test data, which has all classes, after the last round: mean, minimum and maximum over the seeds. The
 rules' settings were not optimised, except `lr` of fedadam (three values on one seed). Other settings may be better. The

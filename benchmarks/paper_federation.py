@@ -1,11 +1,12 @@
 """The task of the paper's federation: five workers learn traffic signs, with the preset `traffic-signs`.
 
 The data are GTSRB (32 px, JPEG). `neurofed data split` divides the training tracks, and each worker holds out a tenth
-of its tracks. Every accuracy is that of the last round on all test images. The runs are those of `neurofed simulate`,
+of its tracks. Every accuracy is on all test images. The runs are those of `neurofed simulate`,
 whose weights equal those of `neurofed run`.
 
     federated     the preset, for each seed
-    baselines     `--baselines` for the first seed: each worker alone, and one model on all data
+    baselines     `--baselines` for the first seed: each worker alone, and one model on all data. Each may take the
+                  steps of all workers, and keeps its best model on their held-out tracks
     new classes   train on the first 32 classes, then fine-tune on all 43 with `--initial`. Both models are scored on
                   all test images, so the first gets every new sign wrong.
 
@@ -91,6 +92,7 @@ class Experiment:
             "federated_measured": baselines["federated"],
             "best_alone_measured": baselines["best_alone"]["score"],
             "pooled_measured": baselines["pooled"],
+            "equal_steps": baselines["equal_steps"],
             "models": baselines["models"],
         }
 

@@ -4,8 +4,8 @@ Each run has the preset `photos`, and is simulated in this process. Its CPU time
 scores are Y-PSNR at x4 on test images that no run has seen. `jpeg` is with noise of 5 grey levels and JPEG quality 60.
 `steel` and Set5 are in `NEUROFED_DATA`. With `--validation`, the scores are on the images that settings are chosen on.
 
-A worker alone takes the steps that it takes in the federation, at the learning rate that suits it better. All five
-train with the first seed, and the best on the test images also with the others.
+A worker alone takes the steps of all five, at the learning rate that suits it better, and its held-out images choose its
+model. All five train with the first seed, and the best on the test images also with the others.
 
 python -m benchmarks.pictures.federation [--quick] [--json FILE] [--keep FILE] [--seeds N] [--validation]
     [--set KEY=VALUE]
@@ -79,10 +79,11 @@ class ImageDomain:
 
     def train_alone(self, worker: int, seed: int) -> Row:
         """Train with one worker."""
-        lr = _ALONE_LR_FACTOR * WORKLOAD.settings(_PRESET, self.settings).lr
+        preset = WORKLOAD.settings(_PRESET, self.settings)
+        changes = {"lr": str(_ALONE_LR_FACTOR * preset.lr), "rounds": str(domains.WORKERS * preset.rounds)}
         with tempfile.TemporaryDirectory() as parts:
             shutil.copytree(self.folder / "parts" / f"worker-{worker}", Path(parts, "worker-0"))
-            enlarge, cpu_s = _simulate(Path(parts), seed, {**self.settings, "lr": str(lr)})
+            enlarge, cpu_s = _simulate(Path(parts), seed, {**self.settings, **changes})
         return {**self.score(enlarge, with_jpeg=False), "run_cpu_s": cpu_s}
 
 
@@ -133,7 +134,12 @@ def check_targets(rows: Sequence[Row]) -> list[Row]:
         must("text: gain over the shipped model, dB", gain_over("text", "shipped"), ">=", 0.8),
         must("steel: gain over the shipped model, dB", gain_over("steel", "shipped"), ">=", 0.2),
         must("text: gain over the best worker alone, dB", min(filter(None, over_alone), default=None), ">=", 0.01),
-        must("slowest run of five workers, CPU s", max(row.get("run_cpu_s", 0.0) for row in rows), "<=", 300),
+        must(
+            "slowest run of five workers, CPU s",
+            max(row["run_cpu_s"] for row in rows if "five workers" in row["variant"]),
+            "<=",
+            300,
+        ),
     ]
 
 

@@ -126,7 +126,7 @@ class PairDomain:
             ratings.append([score_pairs(enlarge, self.validation)])
             if is_best(ratings):
                 best = {"validation_db": ratings[-1][0], "kept_round": round_number}
-                best |= {} if is_trial else self.score(enlarge)
+                best |= {} if is_trial else {**self.score(enlarge), "equal_steps": 1}
             if has_stalled(ratings):
                 break
         return best
@@ -207,7 +207,7 @@ def main() -> None:
     stored = json.loads(given.json.read_text())
     table = [row for row in stored["rows"] if "alone" not in row["variant"] and "trial" not in row["variant"]]
     table += summarise([row for row in rows if row["variant"] == ALONE or "trial" in row["variant"]])
-    targets = [_check_lead(table) if target["name"] == _LEAD else target for target in stored["must"]]
+    targets = [_check_lead(table) if "alone" in target["name"] else target for target in stored["must"]]
     finish("pictures.pretrained", given, seeds, table, targets)
 
 

@@ -180,7 +180,11 @@ def _train_alone(worker: Path, seed: int, *, is_trial: bool = False) -> Row:
     model = train_alone(settings, worker, seed, validate, 1 if is_trial else _EVALUATIONS)
     if is_trial:
         return {"validation_accuracy": max(accuracies)}
-    return {**_score(MotionTask(settings, seed), model, parts / "test"), "validation_curve": accuracies}
+    return {
+        **_score(MotionTask(settings, seed), model, parts / "test"),
+        "validation_curve": accuracies,
+        "equal_steps": True,
+    }
 
 
 def _create_scenery(work: Path) -> Scenery:

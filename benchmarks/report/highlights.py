@@ -10,6 +10,7 @@ from collections.abc import Mapping, Sequence
 from statistics import fmean
 from typing import Any, NamedTuple
 
+from benchmarks.report.baseline_names import name_best_alone
 from neurofed import units
 
 Results = Mapping[str, Mapping[str, Any]]
@@ -57,7 +58,7 @@ def _describe_gestures(results: Results) -> Highlight:
         "real_video",
         "20 gestures in videos (MSR Action3D)",
         _format_percent(ours["accuracy"]),
-        "best worker alone",
+        name_best_alone(results["real_video"]["rows"]),
         _format_percent(alone["accuracy"]),
         "integer",
         "docs/explanation/motion-stream.md",
@@ -67,12 +68,12 @@ def _describe_gestures(results: Results) -> Highlight:
 def _describe_super_resolution(results: Results) -> Highlight:
     ours = _find_row(results, "pictures.pretrained", "domain_db", variant="text, five workers")
     rows = results["pictures.pretrained"]["rows"]
-    alone_db = max(row["domain_db"] for row in rows if row["variant"].startswith("text, worker"))
+    alone_db = max(row["domain_db"] for row in rows if "alone" in row["variant"])
     return Highlight(
         "pictures.pretrained",
         "super-resolution of rendered text, x4 (PSNR)",
         f"{ours['domain_db']:.1f} dB",
-        "best worker alone",
+        name_best_alone(rows),
         f"{alone_db:.1f} dB",
         "integer",
         "docs/explanation/workload-super-resolution.md",
@@ -86,7 +87,7 @@ def _describe_signs(results: Results) -> Highlight:
         "paper_federation",
         "traffic signs, from random weights",
         _format_percent(fmean(row["accuracy_measured"] for row in seeds)),
-        "best worker alone, one seed",
+        f"{name_best_alone([baselines])}, one seed",
         _format_percent(baselines["best_alone_measured"]),
         "binary",
         "docs/explanation/the-paper.md",

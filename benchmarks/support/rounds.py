@@ -16,7 +16,7 @@ from neurofed.v1.control_pb2 import RunSpec
 from server.aggregation.base import NOTHING, Model, Rule, Update
 from server.aggregation.fedavg import FEDAVG
 from worker.gradient_correction import ScaffoldCorrection, add_proximal_term
-from worker.trainer import Trainer
+from worker.trainer import LocalOptions, Trainer
 from workloads.base import FederatedTask
 from workloads.task import AnyTask
 from workloads.training.parameters import state_arrays
@@ -72,10 +72,15 @@ class LocalFederation(Generic[TaskT]):
         return model
 
     def train_alone(self, partition: int, partitions: int) -> Model:
-        """The last model of a worker that trains on one partition and never sends anything."""
+        """The last model of a worker that trains on one partition with the steps of all, and never sends anything."""
         model = dict(self.initial)
+        task = self.trainer.task
+        steps = task.epochs * sum(task.batches_in_pass(part, partitions) or 0 for part in range(partitions))
+        options = LocalOptions(steps=steps)
         for round_number in range(1, self.rounds + 1):
-            model = self.trainer.train(model, partition, partitions, round_number, ignore_progress).arrays
+            model = self.trainer.train(
+                model, partition, partitions, round_number, ignore_progress, options=options
+            ).arrays
         return model
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from benchmarks.report.baseline_names import name_best_alone
 from benchmarks.report.manual_tables.grid import Benchmarks, ResultRows, ResultTable, format_hundredths, format_whole
 from neurofed import units
 
@@ -87,7 +88,7 @@ def tabulate_traffic_signs(benchmarks: Benchmarks) -> ResultTable:
     rows = benchmarks["paper_federation"]
     lines = {
         "**five workers**": [rows.select(variant="federated").average("accuracy_measured")],
-        "the best worker alone": [rows.average("best_alone_measured")],
+        f"the {name_best_alone(rows.rows)}": [rows.average("best_alone_measured")],
         "all data pooled": [rows.average("pooled_measured")],
         "a model trained on 32 of the 43 classes": [rows.average("all_classes_before_measured")],
         "that model after fine-tuning on all 43": [rows.average("all_classes_after_measured")],

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from benchmarks.report.baseline_names import name_best_alone
 from benchmarks.report.manual_tables.grid import (
     Benchmarks,
     ResultCell,
@@ -54,7 +55,7 @@ def tabulate_fine_tuning(benchmarks: Benchmarks) -> ResultTable:
     lines = {
         "bicubic interpolation": score("bicubic"),
         "round 0, before fine-tuning": score("round 0"),
-        "the best worker alone": [_score_best_worker(rows, domain) for domain in _DOMAINS],
+        f"the {name_best_alone(rows.rows)}": [_score_best_worker(rows, domain) for domain in _DOMAINS],
         "**five workers**": score("five workers"),
         "the five workers' model, tested on Set5": score("five workers", "set5_db"),
     }
@@ -62,6 +63,6 @@ def tabulate_fine_tuning(benchmarks: Benchmarks) -> ResultTable:
 
 
 def _score_best_worker(rows: ResultRows, domain: str) -> ResultCell:
-    alone = [row for row in rows.rows if row["variant"].startswith(f"{domain}, worker ")]
+    alone = [row for row in rows.rows if row["variant"].startswith(f"{domain}, ") and "alone" in row["variant"]]
     alone.sort(key=lambda row: row["domain_db"])
     return ResultRows(alone[-1:]).average("domain_db", format_hundredths)

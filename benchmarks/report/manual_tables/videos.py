@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from benchmarks.report.baseline_names import name_best_alone
 from benchmarks.report.manual_tables.grid import Benchmarks, ResultRows, ResultTable, format_hundredths, format_whole
 from neurofed import units
 
@@ -39,7 +40,9 @@ def tabulate_gestures(benchmarks: Benchmarks) -> ResultTable:
     lines = {
         "**`fine-tuned`**": [ours.average()],
         "its round 0, before backpropagation": [ours.average("round_0")],
-        "the best worker alone": [_select_gestures(benchmarks, "best worker alone").average()],
+        f"the {name_best_alone(benchmarks['real_video'].rows)}": [
+            _select_gestures(benchmarks, "best worker alone").average()
+        ],
         "the same network with ReLUs and batch norms": [_select_gestures(benchmarks, "ReLU twin").average()],
     }
     return ResultTable(["model", "test accuracy (measured)"], lines)
