@@ -4,8 +4,8 @@ Each run has the preset `photos`, and is simulated in this process. Its CPU time
 scores are Y-PSNR at x4 on test images that no run has seen. `jpeg` is with noise of 5 grey levels and JPEG quality 60.
 `steel` and Set5 are in `NEUROFED_DATA`. With `--validation`, the scores are on the images that settings are chosen on.
 
-A worker alone takes the steps of all five, at the learning rate that suits it better, and its held-out images choose its
-model. All five train with the first seed, and the best on the test images also with the others.
+A worker alone takes the steps of all five, at the learning rate that suits it better, and its held-out images choose
+its model. All five train with the first seed, and the best on the test images also with the others.
 
 python -m benchmarks.pictures.federation [--quick] [--json FILE] [--keep FILE] [--seeds N] [--validation]
     [--set KEY=VALUE]

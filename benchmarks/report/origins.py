@@ -15,8 +15,8 @@ from typing import Any, Final
 from neurofed.storage.files import write_atomically
 
 _FILE: Final = Path(__file__).parent.parent / "origins.json"
-RELEASES: Final = {"0.1": "bbfda05", "0.2": "56632f8", "0.3": "14e04a4f", "0.4": "11feaa6a"}
-NEXT_RELEASE: Final = "0.5"
+RELEASES: Final = {"0.1": "bbfda05", "0.2": "56632f8", "0.3": "14e04a4f", "0.4": "11feaa6a", "0.5": "4d13a6c4"}
+NEXT_RELEASE: Final = "0.6"
 
 
 def load_origins() -> dict[str, dict[str, str]]:
