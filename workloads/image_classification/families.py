@@ -30,7 +30,7 @@ _TOO_MANY_LAYERS_FOR_PRIVACY: Final = (
 )
 
 # Groups of settings that several families read
-_IMAGES: Final = (*list_settings(ClassificationSettings), "data", "folder", "classes", "size", "fit")
+_IMAGES: Final = (*list_settings(ClassificationSettings), "data", "folder", "tables", "classes", "size", "fit")
 _BACKBONE: Final = ("backbone", "spikes", "stages", "start")
 
 
