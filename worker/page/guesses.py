@@ -47,8 +47,8 @@ class Guesses:
             model = self._model.find(self._data)
         except ConfigError:
             return {}
-        reading = model.predictor.reading
-        classes = tuple(reading.classes) if isinstance(reading, FileInput) else ()  # they can be renamed
+        spec = model.predictor.input_spec
+        classes = tuple(spec.classes) if isinstance(spec, FileInput) else ()  # they can be renamed
         questions = []
         for path in frames:
             with contextlib.suppress(OSError):

@@ -82,11 +82,11 @@ class _LoadedModel:
 
     def follow_renames(self, folder: Path) -> None:
         """Answer with the names that the classes have in the private data."""
-        reading = self.predictor.reading
-        if isinstance(reading, FileInput):
-            self.classes = self.classes or reading.classes
-            if (names := apply_renames(folder, self.classes)) != tuple(reading.classes):
-                self.predictor.reading = dataclasses.replace(reading, classes=names)
+        spec = self.predictor.input_spec
+        if isinstance(spec, FileInput):
+            self.classes = self.classes or spec.classes
+            if (names := apply_renames(folder, self.classes)) != tuple(spec.classes):
+                self.predictor.input_spec = dataclasses.replace(spec, classes=names)
 
     def describe(self, model: TrainedModel) -> ModelInfo:
         return ModelInfo(self.predictor, model.run, model.round_number, model.data or "", self.classes)
