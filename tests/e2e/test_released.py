@@ -232,7 +232,7 @@ def test_a_project_of_a_released_init_trains(stored: Any, name: str, options: li
     [
         ("11feaa6a", "--run=sr", "large-sr.png"),
         ("11feaa6a", "--student=shipped:x4", "large-shipped.png"),
-        ("4d13a6c4", "--model=fast.safetensors", "large-fast.png"),
+        ("4d13a6c4", "--student=fast.safetensors", "large-fast.png"),
         ("4d13a6c4", "--student=shipped:fast-x4", "large-shipped.png"),
     ],
 )
