@@ -4,20 +4,23 @@ from __future__ import annotations
 
 from dataclasses import replace
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 from safetensors import SafetensorError, safe_open
 
 from neurofed.errors import ConfigError
 from workloads.super_resolution.common.pretrained import IMDN, resolve_path
 from workloads.super_resolution.common.weight_file import is_fast_network
-from workloads.super_resolution.distilled.photo_student import PhotoStudent, load_student
 from workloads.super_resolution.integer.fast import load_fast_network
 from workloads.super_resolution.integer.model import IntegerUpscaler
 from workloads.super_resolution.settings import PRESETS
 
+if TYPE_CHECKING:
+    from workloads.super_resolution.distilled.photo_student import PhotoStudent
+
 
 def load_network(name: str) -> IntegerUpscaler | PhotoStudent:
-    """A shipped network, the file of a training, or IMDN, which is converted once.
+    """A shipped network, the file of a training, or IMDN, which is converted once. Only its own family is imported.
 
     Raises:
         ConfigError: if there is no such network, or it cannot be converted.
@@ -27,6 +30,8 @@ def load_network(name: str) -> IntegerUpscaler | PhotoStudent:
     if is_fast_network(path):
         return load_fast_network(path)
     if name != IMDN and not _is_imdn_file(path):
+        from workloads.super_resolution.distilled.photo_student import load_student
+
         return load_student(path)
     from workloads.super_resolution.integer.source import open_backbone
 

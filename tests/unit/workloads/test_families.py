@@ -150,7 +150,8 @@ def test_a_subclass_may_add_settings():
 
 @pytest.mark.slow
 def test_the_fast_network_loads_neither_teacher_nor_interpolation():
-    code = "import sys, workloads.super_resolution.integer.task; print(*sys.modules)"
+    code = "import sys, workloads.super_resolution.integer.task, workloads.super_resolution.loading as loading\n"
+    code += "loading.load_network('shipped:fast-x4'); print(*sys.modules)"
     modules = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True).stdout.split()
     others = ("workloads.super_resolution.distilled", "workloads.interpolation")
     assert "workloads.super_resolution.integer.fast" in modules
