@@ -29,6 +29,9 @@ CHOOSING = {"backbone", "fine_tune", "streams", "integer_spikes", "text_tower"}
 SHARED_DATA = {"partition", "alpha", "classes_per_worker", "clients", "per_round"}
 OTHER_SCHEDULES = {"rounds", "momentum", "lr_schedule", "lr_half_rounds"}
 NOT_IN_TINY_RUN = {
+    "image-classification from-scratch": {"tables"},
+    "image-classification pretrained": {"tables"},
+    "image-classification fine-tuned": {"tables"},
     "super-resolution unet": {"images", "patches"},
     "super-resolution photos": {"images", "patches", "rate_target"},
     "super-resolution fast": {"images", "patches"},
