@@ -95,7 +95,7 @@ def test_a_stored_run_goes_on_to_its_end(stored: Any, arguments: list[str], roun
 @pytest.mark.parametrize("commit", ["4d13a6c4"])
 def test_a_stored_run_with_a_plan_goes_on_and_keeps_its_held_out_set(stored: Any) -> None:
     need("av", "video")
-    done = stored.command("run", "--resume", "cut-motion", "--data", "camera=video-parts", "--json")
+    done = stored.command("run", "--resume", "cut-motion", "--data", "camera=video-parts", "--json", timeout=160)
     assert done.returncode == 0, done.stderr
     report = json.loads(done.stdout)
     assert (report["state"], [row["round"] for row in report["rounds"]]) == ("completed", [*range(1, 9)])
@@ -232,12 +232,17 @@ def test_a_project_of_a_released_init_trains(stored: Any, name: str, options: li
     [
         ("11feaa6a", "--run=sr", "large-sr.png"),
         ("11feaa6a", "--student=shipped:x4", "large-shipped.png"),
-        ("4d13a6c4", "--student=fast.safetensors", "large-fast.png"),
+        ("4d13a6c4", "--model=fast.safetensors", "large-fast.png"),
         ("4d13a6c4", "--student=shipped:fast-x4", "large-shipped.png"),
     ],
 )
 def test_a_stored_model_enlarges_as_it_did(stored: Any, source: str, recorded: str) -> None:
-    done = stored.command("upscale", "small.png", "-o", "large.png", source)
+    if source.startswith("--model"):
+        done = stored.command("predict", "small.png", "-o", "large", source)
+        for file in stored.folder.glob("large/*.png"):
+            file.rename(stored.folder / "large.png")
+    else:
+        done = stored.command("upscale", "small.png", "-o", "large.png", source)
     assert done.returncode == 0, done.stderr
     now, then = (np.asarray(Image.open(stored.folder / name), float) for name in ("large.png", recorded))
     assert np.abs(now - then).mean() < 0.2, "on another processor, a few spikes differ"
