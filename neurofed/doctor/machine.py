@@ -90,7 +90,7 @@ def check_torch(program: str = "import torch; print(torch.__version__)") -> Find
     return ok("torch", done.stdout.strip())
 
 
-def check_training(program: Sequence[str] = ("-m", "neuro_engine.self_test")) -> Finding:
+def check_training(program: Sequence[str] = ("-m", "worker.self_test")) -> Finding:
     """Train and predict one step, in another process. Only that shows what the system or the processor lacks."""
     command = [sys.executable, "-P", *program]
     try:
