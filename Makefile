@@ -93,7 +93,7 @@ format: .venv/dev
 	$(BIN)/ruff check --fix .
 
 protos: .venv/dev
-	$(BIN)/python -m grpc_tools.protoc -I proto --python_out=. --grpc_python_out=. --mypy_out=. --mypy_grpc_out=. proto/neurofed/v1/*.proto
+	PATH="$(BIN):$$PATH" $(BIN)/python -m grpc_tools.protoc -I proto --python_out=. --grpc_python_out=. --mypy_out=. --mypy_grpc_out=. proto/neurofed/v1/*.proto
 	rm neurofed/v1/records_pb2_grpc.py*
 	$(BIN)/python proto/write_option_lists.py
 
