@@ -20,8 +20,11 @@ labels:
       - {kind: StatefulSet, path: spec/selector/matchLabels, create: true}
     pairs:
       app.kubernetes.io/part-of: neurofed
+# Replace the registry and the tag with those that deploy/release.sh has pushed to
 images:
   - name: neurofed-server
-    newTag: latest
+    newName: registry.example/me/neurofed-server
+    newTag: VERSION
   - name: neurofed-worker
-    newTag: latest
+    newName: registry.example/me/neurofed-worker
+    newTag: VERSION
