@@ -1,8 +1,8 @@
 """Gives each build its own version, and compiles the kernels into wheels: an installation needs no compiler.
 
-Without a compiler the wheel has the C sources instead, and they are compiled at first use, or torch runs in their
-place. An editable installation always compiles at first use. Wheels also get type stubs for old import paths. For
-releases:
+Without a compiler the wheel has only the C sources, and they are compiled at first use, or torch runs in their place.
+An editable installation always compiles at first use. Wheels also get type stubs for old import paths, and the files
+that an aggregator needs to hand its own source to a board. For releases:
 
     NEUROFED_REQUIRE_KERNELS=1    a wheel without kernels is an error
     NEUROFED_MACHINE=aarch64      the processor that the wheel is for, with a compiler for it in CC
@@ -25,6 +25,8 @@ from typing import Any
 from hatchling.builders.hooks.plugin.interface import BuildHookInterface
 
 _LIBRARIES = "neuro_engine/kernels/lib"
+_PROJECT = "server/boards/project"
+_PROJECT_LIST = "server/boards/project_files.txt"
 _MOVED_TABLES = ("neurofed/moved.py", "neuro_engine/moved.py")
 _WITHOUT_KERNELS = """
 **********************************************************************
@@ -117,11 +119,11 @@ class WheelHook(BuildHookInterface[Any]):
             (folder / name).parent.mkdir(parents=True, exist_ok=True)
             (folder / name).write_text(text, "utf-8")
             build_data["force_include"][str(folder / name)] = name
-        build = _load_kernel_builder(root := Path(self.root))
-        self._add_kernels(build, folder, build_data)
-        if build_data.get("pure_python", True):
-            for sources in (build.ENGINES.sources, build.AGGREGATION.sources):
-                build_data["force_include"][str(sources)] = sources.relative_to(root).as_posix()
+        root = Path(self.root)
+        for pattern in (root / _PROJECT_LIST).read_text("utf-8").split():
+            for path in root.glob(pattern):
+                build_data["force_include"][str(path)] = f"{_PROJECT}/{path.relative_to(root).as_posix()}"
+        self._add_kernels(_load_kernel_builder(root), folder, build_data)
 
     def _add_kernels(self, build: ModuleType, folder: Path, build_data: dict[str, Any]) -> None:
         """Add the libraries of all levels of this kind of processor, and set the wheel's platform."""

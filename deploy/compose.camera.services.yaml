@@ -26,6 +26,7 @@ services:
       driver: json-file
       options: {max-size: 10m, max-file: "3"}
     environment:
+      NEUROFED_DEPLOYMENT: compose
       NEUROFED_WORKER_NAME: camera
       NEUROFED_DATA_NAME: ${NEUROFED_WORKER_DATA_NAME:-own}
       NEUROFED_PAGE: ${NEUROFED_CAMERA_PAGE:-127.0.0.1:8081}

@@ -1,6 +1,10 @@
 # What compose.yaml in the clone's root adds: the aggregator reaches outside, and its page is on the host's loopback.
+# With NEUROFED_PUBLIC_HOST, boards reach it too.
 services:
   aggregator:
+    extends:
+      file: compose.worker-data.yaml
+      service: aggregator${NEUROFED_PUBLIC_HOST:+-for-boards}
     networks: [fleet, workers, front]
     ports:
       - "${NEUROFED_PAGE:-127.0.0.1:8080}:8080"

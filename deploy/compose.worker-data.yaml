@@ -1,8 +1,14 @@
 # What compose.yaml adds to its services: nothing, or the folders of NEUROFED_WORKER_DATA, NEUROFED_TEST_DATA,
-# NEUROFED_VALIDATION_DATA and NEUROFED_FILES. Not a file for `--file`.
+# NEUROFED_VALIDATION_DATA and NEUROFED_FILES, and the ports for NEUROFED_PUBLIC_HOST. Not a file for `--file`.
+
+# SELinux would hide a user's folder. The option `z` would change the labels of its files for good
+x-without-labels: &without-labels
+  security_opt: ["label=disable"]
+
 services:
   worker: {}
   worker-with-data:
+    <<: *without-labels
     environment:
       NEUROFED_DATA_NAME: ${NEUROFED_WORKER_DATA_NAME:-own}
     volumes:
@@ -12,7 +18,14 @@ services:
         read_only: true
         bind: {create_host_path: false}
   aggregator: {}
+  aggregator-for-boards:
+    environment:
+      NEUROFED_PUBLIC_HOST: ${NEUROFED_PUBLIC_HOST:-}
+      NEUROFED_PUBLIC_PORTS: ${NEUROFED_PUBLIC_PORTS:-9050-9052}
+    ports:
+      - "${NEUROFED_PUBLIC_PORTS:-9050-9052}:9050-9052" # the fleet, enrolment and the installer
   aggregator-with-data:
+    <<: *without-labels
     environment:
       NEUROFED_EXAMPLE_CACHE: /cache # else a backbone would compute the test data's features again and again
       NEUROFED_DATA_FOLDERS: ${NEUROFED_WORKER_DATA_NAME:-own}=/data
@@ -25,6 +38,7 @@ services:
   # Without test data there is no such service, and Compose's error shows the end of this name. A nested
   # `${A:+${B:?}}` would not do: Compose 2 evaluates its inner part also without A
   aggregator-with-data-and-validation-that-needs-NEUROFED_TEST_DATA:
+    <<: *without-labels
     environment:
       NEUROFED_EXAMPLE_CACHE: /cache
       NEUROFED_DATA_FOLDERS: ${NEUROFED_WORKER_DATA_NAME:-own}=/data/test # the aggregator looks for `val` beside it
@@ -41,6 +55,7 @@ services:
         bind: {create_host_path: false}
   cli: {}
   cli-with-files:
+    <<: *without-labels
     # The entry point changes to the folder's owner before it runs a command, so that the results belong to that user
     user: "0:0"
     cap_add: [SETUID, SETGID]

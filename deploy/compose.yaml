@@ -26,9 +26,10 @@ services:
     healthcheck: {disable: true}
     environment:
       NEUROFED_WORKERS: "${NEUROFED_WORKERS:-5}"
-      NEUROFED_HOSTS: "${NEUROFED_HOSTS:-}"
+      NEUROFED_HOSTS: "${NEUROFED_HOSTS:-} ${NEUROFED_PUBLIC_HOST:-}"
     volumes:
       - pki:/pki
+      - runs:/runs:ro # has the certificates of invited boards, which it lists and revokes
       - aggregator-tls:/handout/aggregator
       - worker-tls:/handout/workers
       - operator-tls:/handout/operator
@@ -49,9 +50,10 @@ services:
     depends_on:
       provision: {condition: service_completed_successfully}
     mem_limit: ${NEUROFED_SERVER_MEMORY:-2g}
-    cpus: ${NEUROFED_SERVER_CPUS:-2}
+    cpus: ${NEUROFED_SERVER_CPUS:-0} # its threads limit it. An engine refuses more CPUs than its host has
     stop_grace_period: 30s
     environment:
+      - NEUROFED_DEPLOYMENT=compose
       - NEUROFED_SERVER_THREADS=${NEUROFED_SERVER_THREADS:-2}
       - NEUROFED_LOG_FORMAT=${NEUROFED_LOG_FORMAT:-text}
       - NEUROFED_SERVER_HTTP=0.0.0.0:8080
@@ -94,6 +96,7 @@ services:
     mem_limit: ${NEUROFED_WORKER_MEMORY:-2g}
     cpus: ${NEUROFED_WORKER_CPUS:-1}
     environment:
+      NEUROFED_DEPLOYMENT: compose
       NEUROFED_WORKER_JOIN_THREADS: "${NEUROFED_WORKER_THREADS:-}"
       NEUROFED_LOG_FORMAT: ${NEUROFED_LOG_FORMAT:-text}
       NEUROFED_WORKER_JOIN_SERVE: ${NEUROFED_WORKER_SERVE:-}
@@ -117,11 +120,13 @@ services:
     command: [--help]
     healthcheck: {disable: true}
     environment:
+      NEUROFED_DEPLOYMENT: compose
       HOME: /var/tmp
       TMPDIR: /var/tmp
       NEUROFED_WORKERS: "${NEUROFED_WORKERS:-5}"
       NEUROFED_TLS_DIR: /tls/operator
       NEUROFED_SUBMIT_ADDRESS: aggregator:9050
+      NEUROFED_INVITE_ADDRESS: aggregator:9050
       NEUROFED_WORKERS_ADDRESS: aggregator:9050
       NEUROFED_RUNS_ADDRESS: aggregator:9050
       NEUROFED_MONITOR_ADDRESS: aggregator:9050
@@ -174,9 +179,9 @@ services:
     cap_drop: [ALL]
     security_opt: ["no-new-privileges:true"]
     volumes:
-      - ./compose/prometheus.yml:/etc/neurofed/prometheus.yml:ro
-      - ./monitoring:/etc/neurofed/monitoring:ro
-      - ../server/web/alerts.yml:/etc/neurofed/alerts.yml:ro
+      - ./compose/prometheus.yml:/etc/neurofed/prometheus.yml:ro,z
+      - ./monitoring:/etc/neurofed/monitoring:ro,z
+      - ../server/web/alerts.yml:/etc/neurofed/alerts.yml:ro,z
       - monitoring-tls:/etc/neurofed/tls:ro
       - prometheus-data:/prometheus
 
@@ -194,8 +199,8 @@ services:
       GF_ANALYTICS_REPORTING_ENABLED: "false"
       GF_ANALYTICS_CHECK_FOR_UPDATES: "false"
     volumes:
-      - ./monitoring/grafana/provisioning:/etc/grafana/provisioning:ro
-      - ./monitoring/grafana/dashboards:/etc/grafana/dashboards:ro
+      - ./monitoring/grafana/provisioning:/etc/grafana/provisioning:ro,z
+      - ./monitoring/grafana/dashboards:/etc/grafana/dashboards:ro,z
       - grafana-data:/var/lib/grafana
 
 networks:

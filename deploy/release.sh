@@ -78,7 +78,7 @@ check_engine() {
 context() { # MACHINE BOARDS FOLDER
   local wheels=$3/wheels
   mkdir -p "$3/deploy" "$wheels/dependencies" "$wheels/package" "$3"/{neurofed,neuro_engine,server,worker,workloads}
-  cp -r deploy/docker "$3/deploy"
+  cp -r deploy/docker deploy/edge "$3/deploy"
   cp pyproject.toml hatch_build.py README.md LICENSE "$3"
   cp -l "$2/board-$1"/*.whl "$wheels/dependencies"
   dependencies "$1" "$wheels/dependencies" "privacy,video,$extras"
@@ -106,6 +106,7 @@ images() { # REGISTRY VERSION
     image=$1/neurofed-$target:${2//+/-}
     docker manifest create "${insecure[@]}" --amend "$image" "$image-amd64" "$image-arm64"
     docker manifest push "${insecure[@]}" --purge "$image"
+    echo "release.sh: pushed $image" >&2
   done
 }
 

@@ -164,6 +164,18 @@ class AggregatorClient:
         """Ask a worker to leave after its task. It gets no more tasks until it joins again."""
         self._call(self._control.DrainWorker, control_pb2.DrainWorkerRequest(name=name, reason=reason))
 
+    def invite(self, name: str, **options: str) -> control_pb2.InviteBoardResponse:
+        """The line that installs a worker on a board; with an empty name, the line that upgrades installed boards.
+
+        Args:
+            name: the name of the new worker.
+            **options: `data`, `extra`, `serve`, `camera` and `page`, as text.
+        """
+        request = control_pb2.InviteBoardRequest(name=name, options=options)
+        with self._require_new_aggregator("lines for boards"):
+            response: control_pb2.InviteBoardResponse = self._control.InviteBoard(request, timeout=_CALL_TIMEOUT_S)
+        return response
+
     def workers(self) -> list[monitor_pb2.WorkerEntry]:
         """The workers that have joined the aggregator, by name."""
         return list(self._workers().workers)

@@ -183,6 +183,7 @@ MOVED: Mapping[str, str] = MappingProxyType(
         "server.pace": "server.fleet.flow_control",
         "server.parts": "server.rounds.scheduling",
         "server.quarantine": "server.fleet.quarantine",
+        "server.web.invitation": "server.boards.invitation",
         "server.roster": "server.fleet.workers",
         "server.run": "server.runs.run",
         "server.samples": "server.rounds.samples",

@@ -1,4 +1,4 @@
-"""The aggregator's ports: the main port with TLS and access control, and the port for enrolment."""
+"""The aggregator's main port, with TLS and access control."""
 
 from __future__ import annotations
 
@@ -8,13 +8,11 @@ from pathlib import Path
 
 import grpc
 
-from neurofed.errors import ConfigError
 from neurofed.link import channels
 from neurofed.link.addresses import join_address, split_address
 from neurofed.security.file_names import REVOKED_FILE
 from neurofed.security.options import Security
 from neurofed.security.revocation import RevocationList
-from neurofed.v1.enrol_pb2_grpc import add_EnrolServiceServicer_to_server
 from server.fleet.certificates import FleetCertificates
 from server.fleet.service import FleetService
 
@@ -23,7 +21,7 @@ _DAY_S = 86400.0
 
 
 class AggregatorPorts:
-    """The ports of an aggregator.
+    """The main port of an aggregator or a relay.
 
     Args:
         listen: `HOST:PORT` of the main port; port 0 picks a free port.
@@ -43,7 +41,6 @@ class AggregatorPorts:
         self._host, self._port = split_address(listen)
         self._credentials = security.credentials(self._host)
         self._tasks: set[asyncio.Task[None]] = set()
-        self._enrolment: grpc.aio.Server | None = None
         self.interceptors: list[grpc.aio.ServerInterceptor] = []
         self.certificates: FleetCertificates | None = None
         if self._credentials and self._credentials.files:
@@ -75,35 +72,7 @@ class AggregatorPorts:
 
         self._tasks.add(asyncio.get_running_loop().create_task(warn_daily()))
 
-    async def open_enrolment(self, folder: Path, listen: str | None) -> None:
-        """Open a separate port where workers without a certificate can enrol.
-
-        Args:
-            folder: folder of the certificate authority.
-            listen: `HOST:PORT`; None uses the port after the main one.
-
-        Raises:
-            AddressInUseError: if the port is taken.
-            ConfigError: if the aggregator has no certificate.
-            CredentialsError: if the authority cannot be read.
-        """
-        if self._credentials is None:
-            raise ConfigError("--enrol-dir needs TLS; add --tls-dir")
-        from neurofed.security.pki import CaFolder
-        from server.enrolment import GRPC_OPTIONS, MAX_CALLS, EnrolService
-
-        host, port = split_address(listen or join_address(self._host, self._port + 1))
-        channels.require_free_port(host, port)
-        server = grpc.aio.server(options=GRPC_OPTIONS, maximum_concurrent_rpcs=MAX_CALLS)
-        add_EnrolServiceServicer_to_server(EnrolService(CaFolder(folder)), server)
-        port = server.add_secure_port(join_address(host, port), self._credentials.for_strangers())
-        await server.start()
-        self._enrolment = server
-        _LOG.info("enrolling workers at %s", join_address(host, port))
-
     async def close(self) -> None:
-        """Close the port for enrolment."""
+        """End the checks of certificates."""
         for task in self._tasks:
             task.cancel()
-        if self._enrolment:
-            await self._enrolment.stop(None)

@@ -7,22 +7,26 @@ import contextlib
 import logging
 import os
 import signal
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 import grpc
-from grpc_health.v1.health import aio as health_aio
 from grpc_reflection.v1alpha import reflection
 
 from neurofed.errors import ConfigError
 from neurofed.health import touch_health_file
 from neurofed.link import channels
+from neurofed.link.addresses import join_address, split_address
 from neurofed.security.options import Security
 from neurofed.storage.files import write_atomically
 from neurofed.transport import heap
 from server.access import AggregatorPorts
+from server.boards.invitation import BoardInviter
+from server.boards.ports import BoardPorts
+from server.enrolment import AuthorityRegistrar, IssuerRegistrar
+from server.fleet.certificates import FleetCertificates
 from server.fleet.roster_file import ROSTER_FILE
 from server.fleet.service import FleetService
 from server.runs.queue import RunManager
@@ -30,7 +34,6 @@ from server.runs.services import SERVICES, add_services
 from workloads.training import device
 
 if TYPE_CHECKING:
-    from server.web.invitation import JoinEndpoint
     from server.web.serve import WebServer
 
 _LOG = logging.getLogger(__name__)
@@ -55,12 +58,13 @@ class ServerOptions:
         parent_pid: end when this parent process ends; 0 to ignore it.
         security: certificate files.
         tls_revoked: the list of revoked certificates; None uses the one beside the certificate, if there is one.
-        enrol_dir: folder of the authority that signs certificates for join tokens; None for no enrolment.
+        enrol_dir: folder of the authority that signs certificates for join tokens; None uses the issuer.
         enrol_listen: `HOST:PORT` for enrolment; None uses the port after that of `listen`.
         http: `HOST:PORT` of the web page; None for no web page.
         http_token_file: file with the tokens of the web page; None lets all users of this machine control it.
-        http_enrol: whether operators of the web page may make join tokens.
+        http_enrol: whether operators of the web page may make join tokens with `enrol_dir`.
         data: folders of test data, by the name of the workers' data.
+        public_address: `HOST:PORT` that boards call; None uses a host of the certificate, and the port of `listen`.
     """
 
     listen: str
@@ -81,6 +85,7 @@ class ServerOptions:
     http_token_file: Path | None = None
     http_enrol: bool = False
     data: Mapping[str, Path] = field(default_factory=dict)
+    public_address: str | None = None
 
 
 async def serve(options: ServerOptions) -> None:
@@ -112,16 +117,17 @@ async def serve(options: ServerOptions) -> None:
         runs.recover()
     if options.resume is not None:
         runs.resume(options.resume)
-    server, health = await _create_grpc_server(fleet, runs, ports.interceptors)
+    server = grpc.aio.server(interceptors=ports.interceptors, options=channels.OPTIONS)
+    address = ports.open(server)
+    inviter = await _create_inviter(options, address, ports.certificates)
+    fleet.add_to(server)
+    health = await add_services(server, runs, fleet, inviter)
     if options.reflection:
         reflection.enable_server_reflection((*SERVICES[1:], reflection.SERVICE_NAME), server)
-    address = ports.open(server)
-    if options.enrol_dir:
-        await ports.open_enrolment(options.enrol_dir, options.enrol_listen)
     await server.start()
     runs.start()
     if web:
-        web.start(runs, fleet, options.out, _create_join_endpoint(options, address))
+        web.start(runs, fleet, options.out, inviter)
     if options.address_file:
         write_atomically(options.address_file, "\n".join((address, *((web.url,) if web else ()))).encode())
     _LOG.info("aggregator listening on %s, runs in %s", address, os.path.abspath(options.out))  # noqa: PTH100
@@ -138,6 +144,8 @@ async def serve(options: ServerOptions) -> None:
     await server.stop(_GRACE_S)
     fleet.save()
     await ports.close()
+    if inviter.ports:
+        await inviter.ports.close()
 
 
 def _create_web_server(options: ServerOptions) -> WebServer | None:
@@ -152,20 +160,19 @@ def _create_web_server(options: ServerOptions) -> WebServer | None:
     return WebServer(options.http, options.security, options.http_token_file)
 
 
-def _create_join_endpoint(options: ServerOptions, address: str) -> JoinEndpoint:
-    from server.web.invitation import JoinEndpoint
-
-    return JoinEndpoint.from_options(
-        address, options.security, options.enrol_dir, options.enrol_listen, makes_tokens=options.http_enrol
-    )
-
-
-async def _create_grpc_server(
-    fleet: FleetService, runs: RunManager, interceptors: Sequence[grpc.aio.ServerInterceptor]
-) -> tuple[grpc.aio.Server, health_aio.HealthServicer]:
-    server = grpc.aio.server(interceptors=interceptors, options=channels.OPTIONS)
-    fleet.add_to(server)
-    return server, await add_services(server, runs, fleet)
+async def _create_inviter(options: ServerOptions, address: str, certificates: FleetCertificates | None) -> BoardInviter:
+    if certificates is None:
+        if options.enrol_dir:
+            raise ConfigError("--enrol-dir needs TLS; add --tls-dir")
+        return BoardInviter(address, options.public_address, insecure=options.security.insecure)
+    host, port = split_address(address)
+    listen = options.enrol_listen or join_address(host, port + 1)
+    registrar = AuthorityRegistrar(options.enrol_dir) if options.enrol_dir else IssuerRegistrar(certificates)
+    ports = BoardPorts(listen, certificates.credentials, registrar, always_enrols=bool(options.enrol_dir))
+    await ports.start()
+    # Without logins, each user of this machine is an operator of the page
+    page_makes_tokens = options.http_enrol if options.enrol_dir else bool(options.http_token_file)
+    return BoardInviter(address, options.public_address, certificates.credentials, ports, page_makes_tokens)
 
 
 async def _await_shutdown(stopped: asyncio.Event, parent_pid: int) -> None:

@@ -9,6 +9,7 @@ from pathlib import Path
 LONGEST_FILES = (
     "property/test_option_pairs.py",
     "e2e/test_compose.py",
+    "e2e/test_three_uses.py",
     "e2e/test_compose_job.py",
     "e2e/test_board.py",
     "e2e/test_tutorials.py",

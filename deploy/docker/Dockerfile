@@ -27,6 +27,7 @@ COPY neuro_engine neuro_engine
 COPY server server
 COPY worker worker
 COPY workloads workloads
+COPY deploy/edge deploy/edge
 # For the version: the name of the commit, where the context is a clone
 COPY hatch_build.py .git*/HEAD .git*/packed-refs .git*/refs/heads git/
 # The sources, or the name of a wheel that was compiled for another processor

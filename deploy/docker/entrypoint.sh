@@ -1,7 +1,7 @@
 #!/bin/sh
 # What a container of the image does, by its first word. Any other word is a command of neurofed.
 #
-#   server      the aggregator, at NEUROFED_LISTEN
+#   server      the aggregator, at NEUROFED_LISTEN. Boards call NEUROFED_PUBLIC_HOST, at the first of NEUROFED_PUBLIC_PORTS
 #   worker      a worker of NEUROFED_AGGREGATOR, named NEUROFED_WORKER_NAME or, as replica N of a service, worker-N.
 #               With NEUROFED_DATA_NAME it offers the folder /data/WORKER under that name; see data_folder
 #   camera      a worker with its page and its port for predictions, which keeps its frames in /state/frames
@@ -17,6 +17,7 @@
 set -eu
 
 export NEUROFED_HEALTH_FILE=/tmp/healthy
+export NEUROFED_INVITATIONS="${NEUROFED_INVITATIONS:-/runs/.invitations}" # /tls is read-only
 aggregator=${NEUROFED_AGGREGATOR:-aggregator:9050}
 listen=${NEUROFED_LISTEN:-0.0.0.0:9050}
 
@@ -47,6 +48,15 @@ data_folder() { # WORKER
 # /tmp is small and counts as memory, but a round's updates or a worker's decoded videos can take gigabytes
 use_temporary_folder() { # FOLDER on a volume
   if [ -z "${TMPDIR:-}" ] && rm -rf "$1" 2>/dev/null && mkdir -p "$1" 2>/dev/null; then export TMPDIR="$1"; fi
+}
+
+use_public_address() {
+  [ -n "${NEUROFED_PUBLIC_HOST:-}" ] || return 0
+  host=$NEUROFED_PUBLIC_HOST
+  case $host in *:*) host="[$host]" ;; esac
+  ports=${NEUROFED_PUBLIC_PORTS:-9050-9052}
+  ports=${ports##*:}
+  export NEUROFED_SERVER_PUBLIC_ADDRESS="$host:${ports%-*}"
 }
 
 # Names that the aggregator's certificate has already stay, because boards may call it by them
@@ -85,6 +95,8 @@ provision() {
     command=$1
     shift
     neurofed provision "$command" $pki "$@"
+    [ "$command" != token ] ||
+      echo "entrypoint: this aggregator does not accept that token. For a board, run: docker compose run --rm cli invite NAME" >&2
   elif [ ! -d $pki ]; then
     for host in ${NEUROFED_HOSTS:-}; do set -- "$@" --host "$host"; done
     neurofed provision init $pki --host "${aggregator%:*}" "$@"
@@ -130,6 +142,7 @@ case ${1:-} in
   server)
     shift
     use_credentials server
+    use_public_address
     # Downloaded and converted backbones: on a volume of their own, or else beside the runs
     if [ -w /cache ]; then cache=/cache; else cache=/runs/.cache; fi
     export HF_HOME="${HF_HOME:-$cache/huggingface}" NEUROFED_FROZEN_CACHE="${NEUROFED_FROZEN_CACHE:-$cache}"

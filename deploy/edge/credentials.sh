@@ -1,7 +1,9 @@
 #!/bin/sh
 # Before the worker starts: what systemd hands over in CREDENTIALS_DIRECTORY goes to STATE_DIRECTORY, readable for the
-# worker's user alone. An empty file is none, and then what the worker has got by itself stays.
+# worker's user alone. An empty file is none, and then what the worker has got by itself stays. The arguments
+# are the worker's command, which replaces this script.
 set -eu
+worker_umask=$(umask)
 umask 077
 
 keep() { # FILE TARGET
@@ -24,3 +26,5 @@ if [ "$given" != "$(cat "$copied" 2>/dev/null)" ]; then
   sync "$STATE_DIRECTORY"/tls/* 2>/dev/null || true # else a power cut could leave the note without the files
   echo "$given" >"$copied"
 fi
+umask "$worker_umask" # with a camera, a group may change the frames
+exec "$@"

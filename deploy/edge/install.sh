@@ -3,14 +3,18 @@
 # On a board that is a worker already, it installs this version beside the one in use. If the worker does not join with
 # it, the version before is put back.
 #
+# The line of `neurofed invite` runs this script. Such a board keeps it as /opt/neurofed/install.sh. From a clone:
+#
 #   sudo deploy/edge/install.sh agg.example:9050 --token board-3.token
 #   sudo deploy/edge/install.sh agg.example:9050 --tls worker-board-3
 #   sudo deploy/edge/install.sh                       upgrade, or change an option
 #   sudo deploy/edge/install.sh --back                put the version before back
 #   deploy/edge/install.sh --check                    only look whether the board can be a worker
 #
-#   --token FILE     join token, as `neurofed provision token` makes it
+#   --token FILE     join token, as `neurofed provision token` makes it. The line gives -, and NAME:SECRET as input
 #   --tls FOLDER     or a folder with ca.crt, tls.crt and tls.key, as `neurofed provision issue` makes it
+#   --enrol-address HOST:PORT
+#                    where the token is exchanged, by default at the port after the aggregator's
 #   --wheels FOLDER  take packages from there: for a board without a way to a package index. By default the folder of
 #                    this script, if it has wheels
 #   --memory SIZE    limit of the worker, by default 1G
@@ -36,11 +40,13 @@ set -eu
 umask 022 # the worker's user reads what is installed
 
 here=$(cd "$(dirname "$0")" && pwd)
+source=$(cd "$here/../.." && pwd) # a clone, or what an aggregator has served. Only the latter has PKG-INFO
 root=/opt/neurofed # has two environments, a and b: one is in use, the other has the version before
 settings=/etc/neurofed
 dropins=/etc/systemd/system/neurofed-worker.service.d
 lock=/run/neurofed-install.lock
 token='' tls='' wheels='' memory='' rest_above='' chip='' device='' serve='' camera='' window='' page='' budget='' trust='' extras='' check='' back='' address=''
+enrol_address='' token_text=''
 data='' # NAME=FOLDER:NAME=FOLDER
 group=neurofed-data # may write to the folder of a camera
 if ls "$here"/neurofed-*.whl >/dev/null 2>&1; then wheels=$here; fi
@@ -63,6 +69,38 @@ add_data() { # NAME=FOLDER
     *[:%\"\\]* | *[[:cntrl:]]*) fail "expected a folder without : % \" \\ in its path for --data $name, got $folder: rename it" ;;
   esac
   data=${data:+$data:}$name=$folder
+}
+
+# Make $token_text, the content of a token's file, from the line's NAME:SECRET and the authority that came with this script
+read_token() {
+  [ -e "$here/ca.crt" ] || fail "expected a file for --token, got -: only the line of \`neurofed invite\` has that"
+  IFS=: read -r name secret || true
+  case $name,$secret in
+    ,* | *, | *[!A-Za-z0-9._,-]*) fail "expected NAME:SECRET as input for --token -, got another text: paste the whole line" ;;
+  esac
+  authority=$(awk '{printf "%s\\n", $0}' "$here/ca.crt")
+  token_text=$(printf '{"name": "%s", "secret": "%s", "expires": "", "ca": "%s"}' "$name" "$secret" "$authority")
+}
+
+find_python() {
+  for python in $candidates; do
+    if "$python" -c 'import ensurepip, sys, venv; sys.exit(sys.version_info < (3, 11))' 2>/dev/null; then return; fi
+  done
+  return 1
+}
+
+# One line has to be enough, so it installs what Debian and Ubuntu may lack
+install_system_packages() {
+  missing=''
+  find_python || missing=$packages
+  if ! echo '#include <omp.h>
+#include <math.h>' | gcc -E - >/dev/null 2>&1; then missing="$missing gcc libc6-dev"; fi
+  [ -n "$missing" ] || return 0
+  echo "install.sh: apt-get install $missing"
+  apt-get update -qq || true # one broken source need not matter
+  # shellcheck disable=SC2086 # one word each
+  DEBIAN_FRONTEND=noninteractive apt-get install -qq -y --no-install-recommends $missing ||
+    fail "expected that apt-get installs $missing, got the error above: install them, and paste the line again"
 }
 
 get_option() { sed -n "s/^$1=//p" $settings/worker.env 2>/dev/null || true; }
@@ -115,7 +153,7 @@ check_room() {
 
 # The extras that the package to install has, a line each. pip would only warn of an unknown one
 list_known_extras() {
-  "$python" - "$wheels" "$here/../../pyproject.toml" <<'PYTHON'
+  "$python" - "$wheels" "$source/pyproject.toml" <<'PYTHON'
 import sys, tomllib
 from importlib.metadata import distributions
 from pathlib import Path
@@ -143,11 +181,16 @@ choose_extras() {
   [ -z "$unknown" ] || fail "expected --extras of $(echo "$known" | paste -sd , -), got $unknown"
 }
 
-# Whether the environment in use has all that the wheels have
+# Whether the environment in use has all that the wheels or the served source have
 up_to_date() {
-  [ -n "$used" ] && [ -n "$wheels" ] &&
-    told=$("$used/bin/python" -m pip install --dry-run --upgrade --pre --no-index --find-links "$wheels" \
-      "neurofed${extras:+[$extras]}" ${new_device:+torch} 2>&1) &&
+  [ -n "$used" ] || return 1
+  if [ -z "$wheels" ]; then
+    [ -d "$used/source" ] && [ -z "$new_device" ] && [ "$extras" = "$(cat "$used/extras.txt")" ] &&
+      diff -rq -x __pycache__ "$source" "$used/source" >/dev/null
+    return
+  fi
+  told=$("$used/bin/python" -m pip install --dry-run --upgrade --pre --no-index --find-links "$wheels" \
+    "neurofed${extras:+[$extras]}" ${new_device:+torch} 2>&1) &&
     case $told in *'Would install'*) false ;; esac
 }
 
@@ -168,21 +211,42 @@ make_environment() {
   fi
 }
 
+# Only uv knows where the torch without CUDA is, which is a tenth in size, and which one fits the driver of a GPU
+install_torch_with_uv() { # BACKEND
+  $pip --quiet --force-reinstall uv &&
+    "$environment/bin/uv" pip install --python "$environment/bin/python" --constraint "$PIP_CONSTRAINT" \
+      --torch-backend "$1" ${new_device:+--reinstall-package torch} torch
+}
+
+has_own_index() {
+  "$environment/bin/python" -m pip config list | grep -qE "\.(index-url|find-links|no-index)='[^']"
+}
+
+# The pinned dependencies come from the board's package index, and its compiler builds the kernels
+install_source() (
+  export PIP_CONSTRAINT="$environment/constraints.txt"
+  cp "$source/constraints.txt" "$PIP_CONSTRAINT"
+  case $device,$(uname -m) in
+    cuda*) install_torch_with_uv auto || return 1 ;;
+    *,x86_64) has_own_index || install_torch_with_uv cpu || echo "install.sh: pip installs its own torch, which may have CUDA" >&2 ;;
+    *) sed -i 's/^torch==.*/torch==2.9.1/' "$PIP_CONSTRAINT" ;; # the last one for ARM without CUDA in the usual index
+  esac
+  $pip --quiet hatchling && $pip --no-build-isolation "$source${extras:+[$extras]}"
+)
+
 install_packages() {
-  pip="$environment/bin/python -m pip install --quiet"
+  pip="$environment/bin/python -m pip install"
   if [ -n "$wheels" ]; then
-    $pip --upgrade --pre --no-index --find-links "$wheels" "neurofed${extras:+[$extras]}" ${new_device:+torch} ||
+    $pip --quiet --upgrade --pre --no-index --find-links "$wheels" "neurofed${extras:+[$extras]}" ${new_device:+torch} ||
       fail "expected that the wheels in $wheels install, got the error above. If one is missing, make the folder again:
   deploy/release.sh${extras:+ --extras $extras}"
   else
-    # uv knows where the torch without CUDA is, which is a tenth in size, and which one fits the driver of a GPU
-    case $device in cuda*) backend=auto ;; *) backend=cpu ;; esac
-    $pip --force-reinstall uv
-    "$environment/bin/uv" pip install --quiet --python "$environment/bin/python" --torch-backend $backend \
-      ${new_device:+--reinstall-package torch} --reinstall-package neurofed "$(cd "$here/../.." && pwd)${extras:+[$extras]}"
+    install_source || fail "expected that the packages install, got the error above. The board needs a package index;
+  without one, install a folder of deploy/release.sh"
+    [ ! -e "$source/PKG-INFO" ] || cp -r "$source/." "$environment/source"
   fi
   install -m 755 "$here/credentials.sh" "$environment/bin/neurofed-credentials"
-  sed "s|/opt/neurofed/|$environment/|" "$here/neurofed-worker.service" >"$environment/neurofed-worker.service"
+  sed "s|/opt/neurofed/|$environment/|g" "$here/neurofed-worker.service" >"$environment/neurofed-worker.service"
 }
 
 set_option() { # NAME VALUE: a line of worker.env, which off removes. The others stay
@@ -250,13 +314,18 @@ write_settings() {
   for name in ca.crt tls.crt tls.key; do
     if [ -n "$tls" ]; then install -m 600 "$tls/$name" $settings/$name; fi
   done
-  if [ -n "$token" ]; then install -m 600 "$token" $settings/join.token; fi
+  if [ -n "$token_text" ]; then
+    printf '%s\n' "$token_text" | (umask 077 && cat >$settings/join.token)
+  elif [ -n "$token" ]; then
+    install -m 600 "$token" $settings/join.token
+  fi
   for name in join.token ca.crt tls.crt tls.key; do # an empty file is none
     [ -e $settings/$name ] || install -m 600 /dev/null $settings/$name
   done
   [ -e $settings/worker.env ] ||
     echo "# Read by neurofed-worker.service. Each line is an option of \`neurofed worker join\`." >$settings/worker.env
   set_option NEUROFED_AGGREGATOR "$address"
+  set_option NEUROFED_WORKER_JOIN_ENROL_ADDRESS "$enrol_address"
   set_option NEUROFED_WORKER_JOIN_CHIP "$chip"
   set_option NEUROFED_WORKER_JOIN_MAX_TEMPERATURE_C "$rest_above"
   set_option NEUROFED_WORKER_JOIN_DEVICE "$new_device"
@@ -282,10 +351,11 @@ write_settings() {
 while [ $# -gt 0 ]; do
   case $1 in
     --token | --tls | --wheels | --memory | --rest-above | --chip | --data | --device | --serve | --camera | --page | \
-      --window | --privacy-budget | --extras)
+      --window | --privacy-budget | --extras | --enrol-address)
       [ $# -gt 1 ] || fail "expected a value after $1"
       case $1 in
         --token) token=$2 ;;
+        --enrol-address) enrol_address=$2 ;;
         --tls) tls=$2 ;;
         --wheels) wheels=$2 ;;
         --memory) memory=$2 ;;
@@ -311,6 +381,9 @@ while [ $# -gt 0 ]; do
   esac
 done
 
+[ "$token" != - ] || read_token
+[ -z "$token_text" ] || enrol_address=${enrol_address:-off} # a line says all about its aggregator
+check_port --enrol-address "$enrol_address"
 new_device=$device
 [ -n "$device" ] || device=$(get_option NEUROFED_WORKER_JOIN_DEVICE)
 case $device in
@@ -348,20 +421,20 @@ case $(uname -m) in
   *) fail "expected x86-64 or 64-bit ARM, got $(uname -m): there is no torch for it" ;;
 esac
 [ "$(getconf LONG_BIT)" = 64 ] || fail "expected a 64-bit system, got a 32-bit one on $(uname -m): install a 64-bit one"
-python='' candidates='python3.13 python3.12 python3.11 python3' wanted='Python 3.11 or newer' packages='python3 python3-venv'
+candidates='python3.13 python3.12 python3.11 python3' wanted='Python 3.11 or newer' packages='python3 python3-venv'
+present=$(python3 -V 2>/dev/null | cut -d ' ' -f 2 | cut -d . -f 1,2)
+[ "$present" != 3.10 ] || packages='python3.11 python3.11-venv' # Ubuntu 22.04
 for torch in "$wheels"/torch-*-cp3??-*.whl; do # is for one version of Python
   [ -e "$torch" ] || continue
   minor=${torch##*-cp3}
   candidates=python3.${minor%%-*}
-  wanted="$candidates, as the wheels in $wheels," packages="$candidates-venv, or bring wheels for another version"
+  wanted="$candidates, as the wheels in $wheels,"
+  packages="$candidates-venv. If the system lacks it, build the folder with PYTHON_VERSION=${present:-3.13} deploy/release.sh"
 done
-for candidate in $candidates; do
-  if command -v "$candidate" >/dev/null && "$candidate" -c 'import ensurepip, sys, venv; sys.exit(sys.version_info < (3, 11))' 2>/dev/null; then
-    python=$candidate
-    break
-  fi
-done
-[ -n "$python" ] || fail "expected $wanted with venv, got none: apt-get install $packages"
+if [ -e "$source/PKG-INFO" ] && [ -z "$wheels$check$back" ] && [ "$(id -u)" = 0 ] && command -v apt-get >/dev/null; then
+  install_system_packages
+fi
+find_python || fail "expected $wanted with venv, got none: apt-get install $packages"
 # The environment in use, and the one that this script may change
 used=$(sed -n 's|^ExecStart=\([^ ]*\)/bin/.*|\1|p' /etc/systemd/system/neurofed-worker.service 2>/dev/null || true)
 case $used in */a) environment=$root/b ;; *) environment=$root/a ;; esac
@@ -416,7 +489,8 @@ systemctl daemon-reload
 systemctl enable --quiet neurofed-worker
 sync --file-system $settings # people unplug a board to carry it to its place
 if [ -z "$used" ] || [ "$environment" = "$used" ]; then
-  systemctl restart --no-block neurofed-worker # it waits for its aggregator, and this script does not
+  sh "$here/switch.sh" "$environment" start || exit 60
 fi
 echo "install.sh: journalctl -fu neurofed-worker shows what it does"
+[ ! -e $root/install.sh ] || echo "install.sh: to change an option, give it to: sudo $root/install.sh"
 [ "$page" = off ] || echo "install.sh: once it runs, the token of its page is in /var/lib/neurofed/state/page.token"

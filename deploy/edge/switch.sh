@@ -4,9 +4,11 @@
 # after a power cut, too, the board starts with the version before.
 #
 #   switch.sh /opt/neurofed/b
+#   switch.sh /opt/neurofed/a start    restart the version in use, and fail unless its worker runs
 set -eu
 
 environment=$1
+action=${2:-switch}
 root=/opt/neurofed
 unit=/etc/systemd/system/neurofed-worker.service
 trial=/run/systemd/system.control/neurofed-worker.service # systemd prefers it to $unit
@@ -29,18 +31,28 @@ restart() {
   systemctl reset-failed neurofed-worker 2>/dev/null || true # its restarts count from 0
   systemctl start --no-block neurofed-worker
   end_s=$(($(uptime_s) + join_s))
+  shown=''
   while [ "$(uptime_s)" -lt $end_s ]; do
-    case $(property ActiveState),$(property StatusText) in
+    status=$(property StatusText)
+    case $(property ActiveState),$status in
       active,joined*) return 0 ;;
       failed,*) got="exit code $(property ExecMainStatus)" && return 1 ;;
     esac
     case $(property SubState),$(property NRestarts) in # a single failure may have a cause that passes
       auto-restart,[1-9]*) got='one failure after the other' && return 1 ;;
     esac
+    if [ "$action" = start ] && [ "$status" != "$shown" ]; then
+      echo "install.sh: the worker says: $status"
+      shown=$status
+      case $status in
+        refused*) break ;;
+        'no a'*) aggregator_answers || break ;; # it is not there yet
+      esac
+    fi
     sleep 1
   done
-  got=$(property StatusText)
-  got=${got:-no answer}
+  got=${status:-no sign of life}
+  [ -n "$status" ] || return 1
   return 2
 }
 
@@ -79,9 +91,33 @@ keep() {
   printf '#!/bin/sh\nexec %s/bin/python -m neurofed "$@"\n' "$environment" >$root/bin/neurofed.new
   chmod 755 $root/bin/neurofed.new
   mv -f $root/bin/neurofed.new $root/bin/neurofed
-  rm -f $trial
+  rm -f $trial $root/install.sh
+  if [ -d "$environment/source" ]; then # a board that joined by its line has no other copy
+    printf '#!/bin/sh\nexec sh %s/source/deploy/edge/install.sh "$@"\n' "$environment" >$root/install.sh
+    chmod 755 $root/install.sh
+  fi
 }
 
+start() {
+  join_s=600 # there is no version to go back to, so a slow board may take its time
+  echo "install.sh: the worker starts, and joins $address"
+  result=0
+  restart || result=$?
+  if [ $result = 0 ]; then
+    echo "install.sh: the worker has joined"
+  elif [ $result = 2 ] && ! aggregator_answers; then
+    echo "install.sh: the worker runs, but nothing answers at $address. It joins as soon as the aggregator does" >&2
+  else
+    journalctl --unit neurofed-worker --lines 8 --output cat --no-pager >&2 || true
+    echo "install.sh: expected the worker to join $address, got $got. The lines above are the end of its log" >&2
+    exit 60
+  fi
+}
+
+if [ "$action" = start ]; then
+  start
+  exit
+fi
 if [ ! -e $unit ]; then # the first version: there is none to go back to
   keep
   exit

@@ -62,6 +62,8 @@ spec:
         - name: aggregator
           image: neurofed-server
           args: [server]
+          env:
+            - {name: NEUROFED_DEPLOYMENT, value: kubernetes}
           ports:
             - name: grpc
               containerPort: 9050

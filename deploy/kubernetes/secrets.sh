@@ -17,7 +17,9 @@ entry() { # KEY FILE
 
 for role in server viewer operator; do
   secret "neurofed-$role"
-  for file in "$pki/$role"/*; do entry "${file##*/}" "$file"; done
+  for file in "$pki/$role"/*; do
+    [ ! -f "$file" ] || entry "${file##*/}" "$file" # an aggregator keeps its invitations in a folder there
+  done
 done
 if [ -e "$pki/http/tokens" ]; then
   secret neurofed-http

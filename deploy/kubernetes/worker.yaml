@@ -61,6 +61,7 @@ spec:
           image: neurofed-worker
           args: [worker]
           env:
+            - {name: NEUROFED_DEPLOYMENT, value: kubernetes}
             - name: NEUROFED_WORKER_NAME
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
           # Ready is who can reach the aggregator by its own certificate. No startup or liveness probe: they would end the

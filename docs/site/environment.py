@@ -26,6 +26,8 @@ _WITHOUT_OPTION: Final = {
     "NEUROFED_GRAPHS": "With 0, training on a GPU uses no CUDA graphs.",
     "NEUROFED_HEALTH_FILE": "A file that the process touches while it works, for a container's health check.",
     "NEUROFED_IMDN_URL": "A mirror of `imdn_baseline.pth`, the pretrained network of super-resolution.",
+    "NEUROFED_INVITATIONS": "Folder in which the aggregator records the boards' lines. Default: `invitations` in its "
+    "`--tls-dir`.",
     "NEUROFED_KERNELS": "`reference` replaces our kernels by torch. `fused` with `TRITON_INTERPRET=1` runs the GPU "
     "kernels on the CPU.",
     "NEUROFED_LISTEN": "On Flower's engines: the `HOST:PORT` at which `neurofed monitor` can watch the run.",

@@ -1,7 +1,7 @@
 """Finds or compiles the shared libraries of the kernels: those of the engines, and those of the aggregator.
 
 The kernels are written in C, for any GCC or Clang and without Python's headers, so one library works with every version
-of Python. A wheel contains compiled libraries in place of their sources. In a checkout a library is compiled at first
+of Python. A wheel contains compiled libraries beside their sources. In a checkout a library is compiled at first
 use, once per version of the sources, and kept in the cache. Without a library, plain torch or numpy functions compute
 the same.
 

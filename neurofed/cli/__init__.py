@@ -34,6 +34,7 @@ _COMMAND_SECTIONS: dict[str, dict[str, tuple[str, str]]] = {
         "server": ("neurofed.cli.serve", "Start an aggregator."),
         "worker": ("neurofed.cli.serve", "Start a worker: worker join HOST:PORT."),
         "provision": ("neurofed.cli.provision", "Create certificates and join tokens for a federation."),
+        "invite": ("neurofed.cli.invite", "Print the line that adds a board, or upgrades one."),
         "submit": ("neurofed.cli.aggregator", "Submit a run to an aggregator."),
         "monitor": ("neurofed.cli.aggregator", "Watch a run in the terminal."),
         "runs": ("neurofed.cli.aggregator", "List the runs of an aggregator, or of this machine."),

@@ -45,6 +45,10 @@ EXAMPLES: Mapping[str, Mapping[str, str]] = {
         "Train on the workers' photos": "--workload image-classification --preset pretrained --data camera",
         "Take the options from a file": "run.toml",
     },
+    "invite": {
+        "Add a board with its videos": "board-1 --data camera=/srv/camera --tls-dir pki/operator",
+        "Upgrade the installed boards": "--upgrade --tls-dir pki/operator",
+    },
     "profile": {"Compare two chips on a network": "resnet18 --chip core20_28nm,core32_28nm"},
     "provision": {
         "Create the certificates of a federation": "init pki --host agg.example",

@@ -137,7 +137,7 @@ def revoke(folder: Path, names: tuple[str, ...], as_json: bool) -> None:
 @_FOLDER_ARGUMENT
 @json_option
 def list_certificates(folder: Path, as_json: bool) -> None:
-    """List the certificates that the CA has signed. Renewals of workers are in the aggregator's /metrics."""
+    """List the certificates of the CA and of invited boards. Renewals of workers are in the aggregator's /metrics."""
     from neurofed.security.pki import Pki
 
     _print_certificates(Pki(folder), as_json)
@@ -145,7 +145,7 @@ def list_certificates(folder: Path, as_json: bool) -> None:
 
 def _print_certificates(pki: Pki, as_json: bool) -> None:
     revoked = pki.list_revoked()
-    table = [{**_describe_certificate(peer), "revoked": peer.serial in revoked} for peer in pki.ca.list_issued()]
+    table = [{**_describe_certificate(peer), "revoked": peer.serial in revoked} for peer in pki.list_issued()]
     if as_json:
         click.echo(json.dumps({"ca_fingerprint": pki.ca.fingerprint, "certificates": table}))
         return

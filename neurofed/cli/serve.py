@@ -59,9 +59,20 @@ from workloads.data.camera.limits import MAX_WINDOW_S
     "--enrol-dir",
     type=click.Path(path_type=Path),
     envvar="NEUROFED_ENROL_DIR",
-    help="The folder ca/ of `neurofed provision`. It lets workers exchange a join token for a certificate.",
+    help="The folder ca/ of `neurofed provision`, for its join tokens. The lines of `neurofed invite` do not need it.",
 )
-@click.option("--enrol-listen", default=None, help="HOST:PORT for enrolment. Default: the port after --listen.")
+@click.option(
+    "--enrol-listen",
+    default=None,
+    help="HOST:PORT for enrolment. Boards download their installer at the next port. Default: the port after --listen.",
+)
+@click.option(
+    "--public-address",
+    default=None,
+    metavar="HOST:PORT",
+    help="Address for the lines of boards, if a router or a container forwards it to --listen. It must also forward "
+    "the next two ports. Default: the first host of the certificate, and the port of --listen.",
+)
 @click.option(
     "--http",
     default=None,
@@ -80,7 +91,7 @@ from workloads.data.camera.limits import MAX_WINDOW_S
     "--http-enrol",
     is_flag=True,
     envvar="NEUROFED_HTTP_ENROL",
-    help="Let operators of the web page make join tokens for new workers. Needs --enrol-dir and --http-token-file.",
+    help="With --enrol-dir, let operators of the web page make join tokens. Needs --http-token-file.",
 )
 @data_folders_option("Test data on the aggregator, for runs with --data NAME; repeatable.")
 @click.option(
@@ -96,10 +107,10 @@ from workloads.data.camera.limits import MAX_WINDOW_S
 @log_options
 def server(threads: int, **options: Any) -> None:
     """Start an aggregator. It waits for workers and for submitted runs."""
-    if not options["enrol_dir"]:
-        warn_of_options("enrol_listen", reason="without --enrol-dir")
+    if options["public_address"]:
+        split_address(options["public_address"])  # refuses a malformed one
     if not (options["security"].folder or options["security"].cert):
-        warn_of_options("tls_revoked", reason="without TLS: add --tls-dir")
+        warn_of_options("enrol_listen", "tls_revoked", reason="without TLS: add --tls-dir")
     from server.app import ServerOptions, main
 
     main(ServerOptions(torch_threads=threads, **options))

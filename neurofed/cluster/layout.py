@@ -18,7 +18,7 @@ ONE_OFF_LABEL = "com.docker.compose.oneoff"
 VOLUMES = ("pki", "aggregator-tls", "worker-tls", "operator-tls", "monitoring-tls", "runs", "cache", "worker-state")
 DATA_MOUNT, DATA_NAME_VARIABLE = "/data", "NEUROFED_DATA_NAME"
 """Folder of private data in a worker's container, and the environment variable with its name."""
-AGGREGATOR_COMMANDS = ("submit", "runs", "monitor", "workers", "models", "use", "stop", "pause", "resume")
+AGGREGATOR_COMMANDS = ("submit", "runs", "monitor", "invite", "workers", "models", "use", "stop", "pause", "resume")
 """Commands that need an aggregator, and get its address from the environment."""
 _NUMBERED_NAME = re.compile(r".*[-_](\d+)")
 
@@ -83,7 +83,8 @@ class ClusterLayout:
                     "operator-tls": "/handout/operator",
                     "monitoring-tls": "/handout/monitoring",
                 }
-            ),
+            )
+            | self._mounts({"runs": "/runs"}, "ro"),
         }
 
     def aggregator(self) -> dict[str, Any]:
@@ -95,8 +96,11 @@ class ClusterLayout:
             "image": self.server_image,
             "command": ["server"],
             "mem_limit": self.server_memory,
-            "nano_cpus": 2_000_000_000,
-            "environment": {"NEUROFED_SERVER_HTTP": "0.0.0.0:8080", "NEUROFED_HTTP_TOKEN_FILE": "/tls/http/tokens"},
+            "environment": {
+                "NEUROFED_DEPLOYMENT": "compose",  # only Compose can publish the ports for boards
+                "NEUROFED_SERVER_HTTP": "0.0.0.0:8080",
+                "NEUROFED_HTTP_TOKEN_FILE": "/tls/http/tokens",
+            },
             "volumes": self._mounts({"runs": "/runs", "cache": "/cache"})
             | self._mounts({"aggregator-tls": "/tls"}, "ro"),
         }

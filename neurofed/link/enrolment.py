@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import hashlib
+import itertools
 import logging
 import time
 from datetime import UTC, datetime
@@ -20,8 +20,9 @@ from neurofed.security.credentials import Credentials, read_certificate, read_ke
 from neurofed.security.file_names import CA_FILE, CERT_FILE, KEY_FILE
 from neurofed.security.identity import Role, build_subject, identify_peer
 from neurofed.security.private import read_file, write_private
-from neurofed.security.tokens import JoinToken
+from neurofed.security.tokens import NEW_TOKEN_ADVICE, JoinToken, hash_secret
 from neurofed.storage.files import convert_write_errors
+from neurofed.system.sdnotify import notify
 from neurofed.v1 import enrol_pb2
 from neurofed.v1.enrol_pb2_grpc import EnrolServiceStub
 
@@ -79,7 +80,7 @@ class EnrolmentClient:
                 return None
             # The port for enrolment may have been closed since. The board's own clock may be wrong
             if token.has_expired_at(get_issue_time(read_certificate(self._folder / CERT_FILE))):
-                raise TokenError(f"it expired at {token.expires}: create a new one with `neurofed provision token`")
+                raise TokenError(f"it expired at {token.expires}: {NEW_TOKEN_ADVICE}")
             try:
                 self._enrol(token, give_up_after_s=0)
             except TokenError:
@@ -128,7 +129,7 @@ class EnrolmentClient:
 
 
 def _hash_token(token: JoinToken) -> bytes:
-    return hashlib.sha256(token.secret.encode()).hexdigest().encode()
+    return hash_secret(token.secret).encode()
 
 
 def _read_or_create_key(path: Path) -> PrivateKey:
@@ -151,10 +152,12 @@ def _request_with_retries(
             if give_up_after_s is not None and time.monotonic() - started_s > give_up_after_s:
                 raise
             _LOG.info(
-                "no answer for enrolment at %s (it needs `neurofed server --enrol-dir`): trying again in %g s",
+                "no answer for enrolment at %s (a firewall must allow this port, and a token of `neurofed provision` "
+                "needs `neurofed server --enrol-dir`): trying again in %g s",
                 address,
                 _RETRY_DELAY_S,
             )
+            notify(STATUS=f"no answer for enrolment at {address}")
             time.sleep(_RETRY_DELAY_S)
 
 
@@ -168,14 +171,16 @@ def _request_certificate(address: str, credentials: Credentials, request: enrol_
 
 
 def _verify_certificate(pem: bytes, token: JoinToken, key: PrivateKey) -> bytes:
-    """Check the certificate, and return it."""
+    """Check the certificate, and its issuer if one follows it, and return both."""
     try:
-        certificate = x509.load_pem_x509_certificate(pem)
-        certificate.verify_directly_issued_by(x509.load_pem_x509_certificate(token.ca.encode()))
+        chain = [*x509.load_pem_x509_certificates(pem), x509.load_pem_x509_certificate(token.ca.encode())]
+        for signed, signer in itertools.pairwise(chain):
+            signed.verify_directly_issued_by(signer)
     except (ValueError, TypeError, InvalidSignature):
         raise CredentialsError(
             "enrolment failed: the aggregator's answer is not a certificate of the join token's CA"
         ) from None
+    certificate = chain[0]
     peer = identify_peer(certificate)
     if (
         peer is None

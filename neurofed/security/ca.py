@@ -1,7 +1,7 @@
 """The certificate authority: creates keys, and signs certificates.
 
-The authority signs the first certificate of each holder, and an issuer. The aggregator gets the issuer's key, and
-renews the certificates of workers with it. TLS accepts nothing else that the issuer signs.
+The authority signs the first certificate of each holder, and an issuer. The aggregator gets the issuer's key. With it,
+it enrols invited boards, and renews the certificates of workers. TLS accepts nothing else that the issuer signs.
 """
 
 from __future__ import annotations
@@ -148,11 +148,18 @@ class CertificateAuthority:
         names = [*map(_host_to_general_name, hosts)]
         return self._sign(build_subject(role, name), usage, key, names, days, backdate=role is not Role.WORKER)
 
+    def enrol(self, name: str, key: PublicKey) -> x509.Certificate:
+        """Sign the first certificate of a worker, as an issuer."""
+        return self._sign_worker(build_subject(Role.WORKER, name), name, key, LEAF_DAYS)
+
     def renew(self, peer: Peer, key: PublicKey, lifetime: timedelta) -> x509.Certificate:
         """Sign the next certificate of a worker."""
+        return self._sign_worker(build_renewed_subject(peer), peer.name, key, lifetime / _DAY)
+
+    def _sign_worker(self, subject: x509.Name, name: str, key: PublicKey, days: float) -> x509.Certificate:
         # Below name constraints, gRPC refuses a certificate without an alternative name
-        names = [x509.UniformResourceIdentifier(f"urn:neurofed:worker:{peer.name}")]
-        return self._sign(build_renewed_subject(peer), ExtendedKeyUsageOID.CLIENT_AUTH, key, names, lifetime / _DAY)
+        names = [x509.UniformResourceIdentifier(f"urn:neurofed:worker:{name}")]
+        return self._sign(subject, ExtendedKeyUsageOID.CLIENT_AUTH, key, names, days)
 
     def _sign(
         self,

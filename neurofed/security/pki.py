@@ -1,7 +1,7 @@
 """The folder of `neurofed provision`: an authority, and a folder of credentials for each party.
 
 ca/               the authority, the issued certificates and the join tokens; keep it where certificates are made
-server/           the aggregator's --tls-dir, with the issuer, and the list of revoked certificates
+server/           the aggregator's --tls-dir, with the issuer, the list of revoked certificates, and its invitations
 worker-NAME/      a worker's --tls-dir
 operator/ viewer/ the --tls-dir of users who start runs, and of users who watch them
 """
@@ -46,6 +46,7 @@ from neurofed.security.file_names import (
     REVOKED_FILE,
 )
 from neurofed.security.identity import NAME_PATTERN, Peer, Role, get_serial, identify_peer, read_hosts
+from neurofed.security.invitations import InvitationFolder
 from neurofed.security.private import make_folder, write_private
 from neurofed.security.revocation import read_serials
 from neurofed.security.tokens import TokenStore
@@ -339,7 +340,7 @@ class Pki:
         Raises:
             ConfigError: if there is no certificate for a name.
         """
-        issued, wanted = self.ca.list_issued(), list(names)
+        issued, wanted = self.list_issued(), list(names)
         for name in wanted:
             if not any(name in (peer.name, peer.serial) for peer in issued):
                 known = ", ".join(sorted({peer.name for peer in issued}))
@@ -355,6 +356,11 @@ class Pki:
         lines = [*old.removesuffix("\n").split("\n"), *(f"{peer.serial}  # {peer}" for peer in found)]
         write_private(path, "".join(f"{line}\n" for line in lines).encode())
         return found
+
+    def list_issued(self) -> list[Peer]:
+        """The holders of the authority's certificates, and after them the boards that the aggregator has enrolled."""
+        enrolled = map(identify_peer, InvitationFolder(self._root / "server").read_issued())
+        return [*self.ca.list_issued(), *filter(None, enrolled)]
 
     def list_revoked(self) -> frozenset[str]:
         """The serial numbers on the server's list."""

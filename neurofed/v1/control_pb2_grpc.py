@@ -72,6 +72,11 @@ class ControlServiceStub:
                 request_serializer=neurofed_dot_v1_dot_control__pb2.DrainWorkerRequest.SerializeToString,
                 response_deserializer=neurofed_dot_v1_dot_control__pb2.DrainWorkerResponse.FromString,
                 _registered_method=True)
+        self.InviteBoard = channel.unary_unary(
+                '/neurofed.v1.ControlService/InviteBoard',
+                request_serializer=neurofed_dot_v1_dot_control__pb2.InviteBoardRequest.SerializeToString,
+                response_deserializer=neurofed_dot_v1_dot_control__pb2.InviteBoardResponse.FromString,
+                _registered_method=True)
         self.ListModels = channel.unary_unary(
                 '/neurofed.v1.ControlService/ListModels',
                 request_serializer=neurofed_dot_v1_dot_control__pb2.ListModelsRequest.SerializeToString,
@@ -159,6 +164,14 @@ class ControlServiceServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def InviteBoard(self, request, context):
+        """InviteBoard makes the line that installs a worker on a board, or upgrades one. INVALID_ARGUMENT: an option is
+        wrong, or a connected worker has the name.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
     def ListModels(self, request, context):
         """ListModels lists the stored models of a run. NOT_FOUND: there is no such run.
         """
@@ -232,6 +245,11 @@ def add_ControlServiceServicer_to_server(servicer, server):
                     servicer.DrainWorker,
                     request_deserializer=neurofed_dot_v1_dot_control__pb2.DrainWorkerRequest.FromString,
                     response_serializer=neurofed_dot_v1_dot_control__pb2.DrainWorkerResponse.SerializeToString,
+            ),
+            'InviteBoard': grpc.unary_unary_rpc_method_handler(
+                    servicer.InviteBoard,
+                    request_deserializer=neurofed_dot_v1_dot_control__pb2.InviteBoardRequest.FromString,
+                    response_serializer=neurofed_dot_v1_dot_control__pb2.InviteBoardResponse.SerializeToString,
             ),
             'ListModels': grpc.unary_unary_rpc_method_handler(
                     servicer.ListModels,
@@ -451,6 +469,33 @@ class ControlService:
             '/neurofed.v1.ControlService/DrainWorker',
             neurofed_dot_v1_dot_control__pb2.DrainWorkerRequest.SerializeToString,
             neurofed_dot_v1_dot_control__pb2.DrainWorkerResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def InviteBoard(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/neurofed.v1.ControlService/InviteBoard',
+            neurofed_dot_v1_dot_control__pb2.InviteBoardRequest.SerializeToString,
+            neurofed_dot_v1_dot_control__pb2.InviteBoardResponse.FromString,
             options,
             channel_credentials,
             insecure,

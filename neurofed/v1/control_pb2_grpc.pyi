@@ -60,6 +60,10 @@ class ControlServiceStub:
     """DrainWorker asks a worker to leave. The worker gets no more tasks until it joins again. NOT_FOUND: no such worker
     is connected.
     """
+    InviteBoard: _grpc.UnaryUnaryMultiCallable[_control_pb2.InviteBoardRequest, _control_pb2.InviteBoardResponse]
+    """InviteBoard makes the line that installs a worker on a board, or upgrades one. INVALID_ARGUMENT: an option is
+    wrong, or a connected worker has the name.
+    """
     ListModels: _grpc.UnaryUnaryMultiCallable[_control_pb2.ListModelsRequest, _control_pb2.ListModelsResponse]
     """ListModels lists the stored models of a run. NOT_FOUND: there is no such run."""
     UseModel: _grpc.UnaryUnaryMultiCallable[_control_pb2.UseModelRequest, _control_pb2.UseModelResponse]
@@ -104,6 +108,10 @@ class ControlServiceAsyncStub(ControlServiceStub):
     DrainWorker: _aio.UnaryUnaryMultiCallable[_control_pb2.DrainWorkerRequest, _control_pb2.DrainWorkerResponse]  # type: ignore[assignment]
     """DrainWorker asks a worker to leave. The worker gets no more tasks until it joins again. NOT_FOUND: no such worker
     is connected.
+    """
+    InviteBoard: _aio.UnaryUnaryMultiCallable[_control_pb2.InviteBoardRequest, _control_pb2.InviteBoardResponse]  # type: ignore[assignment]
+    """InviteBoard makes the line that installs a worker on a board, or upgrades one. INVALID_ARGUMENT: an option is
+    wrong, or a connected worker has the name.
     """
     ListModels: _aio.UnaryUnaryMultiCallable[_control_pb2.ListModelsRequest, _control_pb2.ListModelsResponse]  # type: ignore[assignment]
     """ListModels lists the stored models of a run. NOT_FOUND: there is no such run."""
@@ -188,6 +196,16 @@ class ControlServiceServicer(metaclass=_abc_1.ABCMeta):
     ) -> _typing.Union[_control_pb2.DrainWorkerResponse, _abc.Awaitable[_control_pb2.DrainWorkerResponse]]:
         """DrainWorker asks a worker to leave. The worker gets no more tasks until it joins again. NOT_FOUND: no such worker
         is connected.
+        """
+
+    @_abc_1.abstractmethod
+    def InviteBoard(
+        self,
+        request: _control_pb2.InviteBoardRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_control_pb2.InviteBoardResponse, _abc.Awaitable[_control_pb2.InviteBoardResponse]]:
+        """InviteBoard makes the line that installs a worker on a board, or upgrades one. INVALID_ARGUMENT: an option is
+        wrong, or a connected worker has the name.
         """
 
     @_abc_1.abstractmethod

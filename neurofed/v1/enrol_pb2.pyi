@@ -52,7 +52,7 @@ class EnrolResponse(_message.Message):
 
     CERTIFICATE_FIELD_NUMBER: _builtins.int
     certificate: _builtins.bytes
-    """certificate is an X.509 certificate in PEM."""
+    """certificate is an X.509 certificate in PEM. If the aggregator's issuer has signed it, the issuer's follows."""
     def __init__(
         self,
         *,

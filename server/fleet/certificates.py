@@ -36,11 +36,13 @@ class FleetCertificates:
 
     Attributes:
         guard: checks the certificate of each call.
+        credentials: as given.
+        folder: as given.
     """
 
     def __init__(self, credentials: Credentials, folder: Path, revoked: RevocationList) -> None:
         self.guard = AccessGuard(revoked)
-        self._credentials, self._folder, self._revoked = credentials, folder, revoked
+        self.credentials, self.folder, self._revoked = credentials, folder, revoked
         self._holders: list[Peer] = []
         self._seen: object = None
         self._reported: set[str] = set()
@@ -71,11 +73,11 @@ class FleetCertificates:
         Raises:
             CredentialsError: if there is none, or if this aggregator would refuse what it signs.
         """
-        path, remedy = self._folder / ISSUER_CERT_FILE, "run `neurofed provision renew`, and use the whole new folder"
+        path, remedy = self.folder / ISSUER_CERT_FILE, "run `neurofed provision renew`, and use the whole new folder"
         if not path.exists():
-            raise CredentialsError(f"the aggregator has no {path} to renew the certificates of workers: {remedy}")
-        issuer = CertificateAuthority(read_certificate(path), read_key(self._folder / ISSUER_KEY_FILE))
-        above = [one for one in self._credentials.reload().authorities if accepts_issuer(one, issuer.certificate)]
+            raise CredentialsError(f"the aggregator has no {path} to sign the certificates of workers: {remedy}")
+        issuer = CertificateAuthority(read_certificate(path), read_key(self.folder / ISSUER_KEY_FILE))
+        above = [one for one in self.credentials.reload().authorities if accepts_issuer(one, issuer.certificate)]
         if not above or issuer.days_left < 0 or issuer.key.public_key() != issuer.certificate.public_key():
             raise CredentialsError(f"the aggregator's {path} has expired, or does not fit its key or the CA: {remedy}")
         return issuer, above[0]
@@ -91,14 +93,14 @@ class FleetCertificates:
         found = [
             *(CertificateExpiry(str(peer.role), peer.name, peer.expires) for peer in peers),
             *(read_expiry(one) for one in workers if (peer := identify_peer(one)) and not self._revoked.covers(peer)),
-            *list_own_expiries(self._credentials),
+            *list_own_expiries(self.credentials),
             *(CertificateExpiry(ISSUER, "workers", one.not_valid_after_utc) for one in self._read(ISSUER_CERT_FILE)),
         ]
         in_use = {(one.role, one.name): one for one in found}  # a certificate that was shown replaces the listed one
         return sorted(in_use.values(), key=lambda one: one.expires)
 
     def _reload_holders(self) -> None:
-        if (state := stat_files([self._folder / HOLDERS_FILE])) != self._seen:
+        if (state := stat_files([self.folder / HOLDERS_FILE])) != self._seen:
             if self._seen is not None:
                 self.guard.users.clear()  # they may have new certificates
             self._seen = state
@@ -106,10 +108,10 @@ class FleetCertificates:
 
     def _read(self, name: str) -> list[x509.Certificate]:
         try:
-            return read_certificates(self._folder / name)
+            return read_certificates(self.folder / name)
         except CredentialsError as error:
             # A folder of an earlier version, or of another CA, does not have the file
-            if (self._folder / name).exists() and name not in self._reported:
+            if (self.folder / name).exists() and name not in self._reported:
                 self._reported.add(name)
                 _LOG.warning("no alert announces the expiry of some certificates: %s", error)
             return []

@@ -22,6 +22,8 @@ from neurofed.v1.control_pb2 import RunEntry
 from neurofed.v1.control_pb2_grpc import ControlServiceServicer, add_ControlServiceServicer_to_server
 from neurofed.v1.monitor_pb2 import GetSnapshotRequest, GetSnapshotResponse, Snapshot
 from neurofed.v1.monitor_pb2_grpc import MonitorServiceServicer, add_MonitorServiceServicer_to_server
+from server.boards.invitation import BoardInviter, find_name_problem
+from server.boards.options import BoardOptions
 from server.fleet.service import FleetService
 from server.rounds import versions
 from server.runs.models_in_use import read_round_in_use
@@ -100,8 +102,8 @@ async def _run_in_thread(context: Context, action: Callable[P, T], *args: P.args
 class ControlService(ControlServiceServicer):
     """Starts, lists and stops runs; see control.proto."""
 
-    def __init__(self, runs: RunSource, fleet: FleetService) -> None:
-        self._runs, self._fleet = runs, fleet
+    def __init__(self, runs: RunSource, fleet: FleetService, inviter: BoardInviter | None = None) -> None:
+        self._runs, self._fleet, self._inviter = runs, fleet, inviter
 
     async def SubmitRun(  # noqa: N802
         self, request: control_pb2.SubmitRunRequest, context: Context
@@ -201,6 +203,21 @@ class ControlService(ControlServiceServicer):
             )
         return control_pb2.DrainWorkerResponse()
 
+    async def InviteBoard(  # noqa: N802
+        self, request: control_pb2.InviteBoardRequest, context: Context
+    ) -> control_pb2.InviteBoardResponse:
+        """Make the line for a board."""
+        try:
+            if self._inviter is None:
+                raise ConfigError("this run's engine takes no boards; use `neurofed server`")
+            if not request.name:
+                return await self._inviter.invite_upgrade()
+            if problem := find_name_problem(self._fleet, request.name):
+                raise ConfigError(problem)
+            return await self._inviter.invite(request.name, BoardOptions.parse(request.options))
+        except NeuroFedError as error:
+            await _abort_call(error, context)
+
 
 class MonitorService(MonitorServiceServicer):
     """Shows runs and workers; see monitor.proto."""
@@ -237,9 +254,11 @@ class MonitorService(MonitorServiceServicer):
         return monitor_pb2.ListWorkersResponse(workers=self._fleet.entries(), features=spec.FEATURES)
 
 
-async def add_services(server: grpc.aio.Server, runs: RunSource, fleet: FleetService) -> health_aio.HealthServicer:
+async def add_services(
+    server: grpc.aio.Server, runs: RunSource, fleet: FleetService, inviter: BoardInviter | None = None
+) -> health_aio.HealthServicer:
     """Serve control, monitor and health at `server`. The returned health service can announce the end."""
-    add_ControlServiceServicer_to_server(ControlService(runs, fleet), server)
+    add_ControlServiceServicer_to_server(ControlService(runs, fleet, inviter), server)
     add_MonitorServiceServicer_to_server(MonitorService(runs, fleet), server)
     health = health_aio.HealthServicer()
     for name in SERVICES:

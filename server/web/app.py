@@ -25,7 +25,10 @@ from neurofed.report.data import headline
 from neurofed.report.in_use import model_entry_to_dict, model_in_use_to_dict
 from neurofed.security.identity import Role
 from neurofed.storage.run_folder import SAMPLES_FOLDER
+from neurofed.v1.control_pb2 import InviteBoardResponse
 from neurofed.web.routes import ERROR_HANDLERS, build_page_routes, read_body
+from server.boards.invitation import BoardInviter, find_name_problem
+from server.boards.options import BoardOptions
 from server.fleet.service import FleetService
 from server.rounds import samples, versions
 from server.runs.queue import RunManager
@@ -33,7 +36,6 @@ from server.runs.services import DRAIN_REASON
 from server.runs.subscription import STALL_S
 from server.web.attention import find_alerts
 from server.web.downloads import ModelExporter, render_report
-from server.web.invitation import BoardOptions, JoinEndpoint
 from server.web.json_views import classes_view
 from server.web.live_run import Feed, StreamPosition
 from server.web.live_runs import Feeds
@@ -46,11 +48,11 @@ MAX_VIEWERS: Final = 256
 _MAX_SPEC_BYTES: Final = 16_384
 _REJOIN_S: Final = 30.0
 """After this time, the workers have joined a restarted aggregator again."""
-_LOCAL_ENDPOINT: Final = JoinEndpoint(f"127.0.0.1:{DEFAULT_PORT}")
+_LOCAL_INVITER: Final = BoardInviter(f"127.0.0.1:{DEFAULT_PORT}")
 
 
 def build_app(
-    runs: RunManager, fleet: FleetService, feeds: Feeds, folder: Path, endpoint: JoinEndpoint = _LOCAL_ENDPOINT
+    runs: RunManager, fleet: FleetService, feeds: Feeds, folder: Path, inviter: BoardInviter = _LOCAL_INVITER
 ) -> Starlette:
     """The application without access control, which `AccessControl` adds.
 
@@ -59,9 +61,9 @@ def build_app(
         fleet: the workers.
         feeds: the live views of the runs.
         folder: folder that holds the runs.
-        endpoint: where boards join.
+        inviter: makes the lines for boards.
     """
-    handlers = _Handlers(runs, fleet, feeds, folder, endpoint)
+    handlers = _Handlers(runs, fleet, feeds, folder, inviter)
     routes = [
         *build_page_routes(STATIC),
         Route("/healthz", handlers.healthz),
@@ -85,6 +87,7 @@ def build_app(
         Route("/api/workers/{name}/drain", handlers.drain, methods=["POST"]),
         Route("/api/workers/{name}/forget", handlers.forget, methods=["POST"]),
         Route("/api/workers/{name}/invite", handlers.invite, methods=["POST"]),
+        Route("/api/workers/upgrade", handlers.invite_upgrade, methods=["POST"]),
     ]
     return Starlette(
         routes=routes,
@@ -122,11 +125,11 @@ class _Handlers:
     """The request handlers."""
 
     def __init__(
-        self, runs: RunManager, fleet: FleetService, feeds: Feeds, folder: Path, endpoint: JoinEndpoint
+        self, runs: RunManager, fleet: FleetService, feeds: Feeds, folder: Path, inviter: BoardInviter
     ) -> None:
         self._runs, self._fleet, self._feeds, self._folder = runs, fleet, feeds, folder
-        self._endpoint, self._estimator, self._exporter = endpoint, Estimator(), ModelExporter()
         self._uploads = UploadPredictor()
+        self._inviter, self._estimator, self._exporter = inviter, Estimator(), ModelExporter()
         self._started_s = time.monotonic()
 
     async def healthz(self, _: Request) -> Response:
@@ -269,10 +272,18 @@ class _Handlers:
         return JSONResponse({"done": True})
 
     async def invite(self, request: Request) -> Response:
-        """The commands with which a new worker joins, with a join token if the page may make one."""
+        """The line with which a new board joins."""
         name = request.path_params["name"]
-        if any(worker.name == name and worker.connected for worker in self._fleet.roster()):
-            return JSONResponse({"error": f"a worker named {name!r} is already connected; choose another name"}, 409)
+        if problem := find_name_problem(self._fleet, name):
+            return JSONResponse({"error": problem}, 409)
         options = BoardOptions.parse(request.query_params)
-        steps = await asyncio.to_thread(self._endpoint.invite, name, options)
-        return JSONResponse({"steps": [step._asdict() for step in steps]})
+        return _format_invitation(await self._inviter.invite(name, options, for_page=True))
+
+    async def invite_upgrade(self, _: Request) -> Response:
+        """The line that upgrades installed boards."""
+        return _format_invitation(await self._inviter.invite_upgrade(for_page=True))
+
+
+def _format_invitation(invitation: InviteBoardResponse) -> Response:
+    steps = [{"words": step.words, "command": step.command} for step in invitation.steps]
+    return JSONResponse({"steps": steps, "problem": invitation.problem})

@@ -17,11 +17,11 @@ from neurofed.link import channels
 from neurofed.link.addresses import join_address, split_address
 from neurofed.security.options import Security, is_loopback
 from neurofed.web.gate import AccessControl, read_tokens
+from server.boards.invitation import BoardInviter
 from server.fleet.service import FleetService
 from server.runs.queue import RunManager
 from server.runs.subscription import STALL_S
 from server.web.app import build_app
-from server.web.invitation import JoinEndpoint
 from server.web.live_runs import Feeds
 
 _LOG = logging.getLogger(__name__)
@@ -89,19 +89,19 @@ class WebServer:
         address = join_address(self._host, self._socket.getsockname()[1])
         return f"{'https' if self._tls else 'http'}://{address}/"
 
-    def start(self, runs: RunManager, fleet: FleetService, folder: Path, endpoint: JoinEndpoint) -> None:
+    def start(self, runs: RunManager, fleet: FleetService, folder: Path, inviter: BoardInviter) -> None:
         """Start to serve. Call this in the event loop.
 
         Args:
             runs: the runs.
             fleet: the workers.
             folder: folder that holds the runs.
-            endpoint: where boards join.
+            inviter: makes the lines for boards.
         """
         logging.getLogger("uvicorn").setLevel(logging.WARNING)
         self._feeds = Feeds(runs, fleet)
         gate = AccessControl(
-            build_app(runs, fleet, self._feeds, folder, endpoint), self._tokens, frozenset({self._host, "localhost"})
+            build_app(runs, fleet, self._feeds, folder, inviter), self._tokens, frozenset({self._host, "localhost"})
         )
         config = uvicorn.Config(
             gate,

@@ -1,4 +1,4 @@
-"""A board as deploy/edge/install.sh makes it, under a real systemd: its certificate, training, and what goes wrong."""
+"""A board as deploy/edge/install.sh makes it, under the oldest systemd: certificate, training, and what goes wrong."""
 
 from __future__ import annotations
 
@@ -35,15 +35,20 @@ def board(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Board]:
         wheels = wheel_folders(given)
     except FileNotFoundError as error:
         pytest.skip(str(error))
-    _run(str(ROOT / "deploy/ci/board.sh"))
+    _run(str(ROOT / "deploy/ci/board.sh"), "old")
     _run(sys.executable, "-m", "neurofed", "provision", "init", f"{given}/pki", "--host", "127.0.0.1")
     _run(sys.executable, "-m", "neurofed", "provision", "token", f"{given}/pki", "board-1")
-    board = Board(engine, "neurofed-board-test", {**wheels, "/given": given, "/edge": ROOT / "deploy/edge"})
+    mounts = {**wheels, "/given": given, "/edge": ROOT / "deploy/edge"}
+    board = Board(engine, "neurofed-board-test", mounts, image="neurofed-board-old")
     try:
         board.wait_for_systemd()
         make_folders(board)
         board("sh", "-c", "printf '[install]\\ncompile = false\\n' >/etc/pip.conf")  # most modules are never imported
         board("cp", "-r", "/given/pki", "/srv/")
+        assert board("systemctl", "--version").startswith("systemd 247 ")
+        # As in Ubuntu 22.04's Python, 3.11.0rc1
+        lacking = "import sys\ndel sys.get_int_max_str_digits, sys.set_int_max_str_digits"
+        board("sh", "-c", f"echo '{lacking}' >/etc/python3.11/sitecustomize.py")
         yield board
     finally:
         board.container.remove(force=True, v=True)
@@ -67,6 +72,7 @@ def test_a_board_from_its_token_to_its_revoked_certificate(board: Board) -> None
     told = board(*install, *options)
     assert "journalctl -fu neurofed-worker" in told
     # Without an aggregator it waits, and the script has not waited with it
+    assert "the worker runs, but nothing answers at 127.0.0.1:9050" in told
     wait_until(
         lambda: "no answer for enrolment at 127.0.0.1:9051" in board("journalctl", "-u", UNIT), "the worker's word"
     )

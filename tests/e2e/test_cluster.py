@@ -99,6 +99,6 @@ def test_the_containers_are_those_that_compose_makes(engine: Any) -> None:
         assert ours["log_config"]["config"] == theirs["logging"]["options"]
         assert [f"{path}:{options}" for path, options in ours["tmpfs"].items()] == theirs["tmpfs"]
         assert int(ours["mem_limit"].rstrip("g")) << 30 == int(theirs["mem_limit"])
-        assert ours["nano_cpus"] == int(theirs["cpus"] * 1e9)
+        assert ours.get("nano_cpus", 0) == int(theirs.get("cpus", 0) * 1e9)
         mounts = {f"neurofed_{v['source']}": (v["target"], v.get("read_only", False)) for v in theirs["volumes"]}
         assert {n: (m["bind"], m["mode"] == "ro") for n, m in ours["volumes"].items()} == mounts

@@ -1,6 +1,7 @@
 """The commands of docs/how-to/deploy-with-compose.md, from a folder to an answer. Each test builds on the one before.
 
 deploy/ci/image.sh has run their `docker compose build`. The engine reaches no hub, so the backbone is a tiny file.
+These tests use the oldest Compose, and test_compose.py uses the newest.
 """
 
 import json
@@ -13,7 +14,14 @@ import pytest
 from PIL import Image
 from support.backbones import write_tiny_resnet
 from support.common import need, need_program
-from support.docker import ROOT, copy_compose_files, forward_published_port, need_engine, wait_until
+from support.docker import (
+    ROOT,
+    choose_oldest_compose,
+    copy_compose_files,
+    forward_published_port,
+    need_engine,
+    wait_until,
+)
 from support.folders import CLASSES, write_image, write_video
 
 from benchmarks.pictures.imdn_source import write_tiny_imdn
@@ -58,6 +66,7 @@ def shell(files, tmp_path_factory):
     need_engine().close()
     clone = copy_compose_files(tmp_path_factory.mktemp("clone"))
     environment = os.environ | {"COMPOSE_PROJECT_NAME": "neurofed-job", "NEUROFED_PAGE": f"127.0.0.1:{free_port()}"}
+    environment |= choose_oldest_compose()
 
     def run(commands):
         script = commands.replace("$HOME", str(files.parent)).replace("new.mp4", "new.avi")

@@ -50,7 +50,7 @@ def test_the_wheel_is_small_and_has_all_that_lies_beside_the_code(wheel: Path) -
         path.relative_to(ROOT).as_posix()
         for package in PACKAGES
         for path in (ROOT / package).rglob("*")
-        if path.is_file() and path.suffix not in (".pyc", ".so") and path.parent.name != "csrc"
+        if path.is_file() and path.suffix not in (".pyc", ".so")
     }
     assert {"workloads/super_resolution/teacher.safetensors", "neuro_engine/chips/core20_28nm.toml"} <= ours
     assert sorted(ours - packed) == []
@@ -61,7 +61,7 @@ def test_the_source_archive_has_nothing_that_merely_lies_in_the_checkout(dist: P
     with tarfile.open(archive) as opened:
         tops = {name.split("/")[1] for name in opened.getnames()}
     meta = {"pyproject.toml", "hatch_build.py", "README.md", "CHANGELOG.md", "LICENSE", "PKG-INFO", ".gitignore"}
-    assert tops == {*PACKAGES, *meta}
+    assert tops == {*PACKAGES, *meta, "deploy", "constraints.txt"}
 
 
 def _build(folder: Path, **variables: str) -> subprocess.CompletedProcess[str]:

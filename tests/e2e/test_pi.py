@@ -1,4 +1,4 @@
-"""A whole ARM system with a Raspberry Pi 5's traits becomes a worker. A check before a release, as root on Debian.
+"""A whole ARM system with a Raspberry Pi 5's traits joins by its line. A check before a release, as root on Debian.
 
     NEUROFED_PI=1 NEUROFED_DATA=FOLDER pytest -s tests/e2e/test_pi.py
 
@@ -6,6 +6,8 @@ It prints the board's kernel, page size and peak memory. Emulation shows nothing
 """
 
 import base64
+import functools
+import http.server
 import io
 import json
 import os
@@ -14,20 +16,22 @@ import shutil
 import subprocess
 import sys
 import tarfile
+import threading
 import time
 from pathlib import Path
 
 import pytest
 from PIL import Image
 from support.docker import ROOT, wait_until
-from support.pi import AGGREGATOR, PATIENCE_S, EmulatedPi
+from support.lines import free_ports
+from support.pi import AGGREGATOR, INDEX_PORT, PATIENCE_S, EmulatedPi
 
 from benchmarks.pictures.imdn_source import find_weights
 
 pytestmark = [
     pytest.mark.e2e,
     pytest.mark.timeout(4 * PATIENCE_S),
-    pytest.mark.skipif(not os.environ.get("NEUROFED_PI"), reason="takes half an hour: NEUROFED_PI=1 asks for it"),
+    pytest.mark.skipif(not os.environ.get("NEUROFED_PI"), reason="takes an hour: NEUROFED_PI=1 asks for it"),
 ]
 
 OTHERS = ("b", "c", "d", "e")
@@ -67,11 +71,22 @@ def write_data(folder):
         image.resize((32, 32)).save(folder / "pi/new.png")
 
 
-def build_release(folder):
+@pytest.fixture
+def index_port(tmp_path):
+    """A package index on the loopback interface. deploy/release.sh finds the dependencies for the board."""
     environment = {"TORCH_BACKEND": "", **os.environ, "PYTHON_VERSION": "3.13", "PYTHON": sys.executable}
     command = [ROOT / "deploy/release.sh", "--only", "aarch64", "--extras", "video"]
     made = subprocess.check_output(command, env=environment, text=True).split()[-1]
-    shutil.move(ROOT / made, folder)
+    folder = Path(shutil.move(ROOT / made, tmp_path / "index"))
+    (wheel,) = folder.glob("neurofed-*.whl")
+    wheel.unlink()
+    download = [sys.executable, "-m", "pip", "download", "-q", "-c", ROOT / "constraints.txt", "-d", folder]
+    subprocess.run([*download, "hatchling"], check=True)
+    handler = functools.partial(http.server.SimpleHTTPRequestHandler, directory=folder)
+    with http.server.ThreadingHTTPServer(("127.0.0.1", 0), handler) as server:
+        threading.Thread(target=server.serve_forever, daemon=True).start()
+        yield server.server_port
+        server.shutdown()
 
 
 def read_unit(pi, name):
@@ -86,12 +101,17 @@ def check_traits(pi):
     show_progress(pi.run("sh", "-c", facts))
 
 
-def install(pi):
-    command = ["/srv/board-aarch64/install.sh", f"{AGGREGATOR}:9050", "--token", "/srv/pi.token", "--serve", "8070"]
-    command += ["--data", "videos=/srv/videos", "--data", "photos=/srv/photos"]
+def install(pi, federation):
     # Emulated, compiling all modules would take most of the time
-    show_progress(pi.run("env", "PIP_COMPILE=0", *command))
-    wait_until(lambda: read_unit(pi, "StatusText").startswith("joined"), "the board's worker", PATIENCE_S)
+    index = f"no-index = true\nfind-links = http://{AGGREGATOR}:{INDEX_PORT}/\ntrusted-host = {AGGREGATOR}"
+    pi.run("sh", "-c", f"echo '[global]\n{index}\ntimeout = 600\n[install]\ncompile = false' >/etc/pip.conf")
+    operator = ("--address", federation.address, "--tls-dir", "pki/operator")
+    invited = federation.command("invite", "pi", *operator, "--serve=8070", "--data=videos=/srv/videos")
+    assert invited.returncode == 0, invited.stderr
+    told = pi.run("sh", "-c", f"{invited.stdout.strip()} --data photos=/srv/photos")
+    show_progress(told[told.rindex("Successfully installed") :])
+    assert "aarch64, built with the package" in told
+    assert read_unit(pi, "StatusText") == f"joined {AGGREGATOR}:9050 as pi"
 
 
 def train(federation, data_name, *preset_options):
@@ -127,23 +147,23 @@ def predict(pi):
     return answers
 
 
-def test_a_pi_trains_on_videos_and_photos_and_answers_after_a_power_cut(federation, tmp_path):
+def test_a_pi_trains_on_videos_and_photos_and_answers_after_a_power_cut(federation, index_port, tmp_path):
     write_data(tmp_path)
     imdn = find_weights(tmp_path, quick=False)
-    show_progress("building the release and the system")
-    build_release(tmp_path / "pi")
+    show_progress("building the system")
     workers = [f"--worker={name}" for name in OTHERS]
     federation.command("provision", "init", "pki", f"--host={AGGREGATOR}", *workers).check_returncode()
-    federation.command("provision", "token", "pki", "pi", "--hours=8", "--file=pi/pi.token").check_returncode()
-    server = federation.start_server("--tls-dir=pki/server", "--enrol-dir=pki/ca", "--grace-s=120")
+    port = free_ports()
+    options = ("--tls-dir=pki/server", f"--public-address={AGGREGATOR}:9050", "--grace-s=120")
+    server = federation.start_server(*options, listen=f"127.0.0.1:{port}")
     for name in OTHERS:
         options = [f"--tls-dir=pki/worker-{name}", f"--state-dir={name}/state"]
         options += [f"--data={data}={name}/{data}" for data in ("videos", "photos")]
         federation.wait_for_join(federation.start("worker", "join", federation.address, *options))
 
-    with EmulatedPi(tmp_path, tmp_path / "pi", int(federation.address.rpartition(":")[2])) as pi:
+    with EmulatedPi(tmp_path, tmp_path / "pi", port, index_port) as pi:
         check_traits(pi)
-        install(pi)
+        install(pi, federation)
         assert train(federation, "videos", "--preset=fine-tuned") == "tclsta"
         assert (
             train(federation, "photos", "--preset=pretrained", f"--set=workload.backbone={imdn}") == "super-resolution"

@@ -55,6 +55,12 @@ def need_engine() -> Any:
     (pytest.fail if required else pytest.skip)(reason)
 
 
+def choose_oldest_compose() -> dict[str, str]:
+    """The variables that make `docker compose` the oldest promised version, if deploy/ci/engine.sh has installed it."""
+    folder = os.environ.get("NEUROFED_OLDEST_DOCKER_CONFIG", "")
+    return {"DOCKER_CONFIG": folder} if folder and Path(folder, "cli-plugins/docker-compose").exists() else {}
+
+
 def wait_until(holds: Callable[[], bool], what: str, patience_s: float = PATIENCE_S) -> None:
     """Poll until something holds. A look that starts a process in a container is followed by a longer pause."""
     deadline_s = (began_s := time.monotonic()) + patience_s

@@ -10,6 +10,7 @@ SYSTEM_PROGRAMS = {
     "groupadd": ":",
     "chgrp": ":",
     "sync": ":",
+    "journalctl": ":",
     # The worker joins, but in the environment $BAD it has the properties $STATE
     "systemctl": """
 [ "$1" = show ] || exit 0

@@ -9,17 +9,18 @@ from support.docker import wait_until
 
 SCRIPTS = Path(__file__).resolve().parents[2] / "deploy/ci/pi"
 AGGREGATOR = "10.0.2.100"
-"""Exists only inside QEMU, which connects its ports 9050 and 9051 to this machine's loopback interface."""
+"""Exists only inside QEMU, which connects its ports 9050 to 9052, and `INDEX_PORT`, to this machine's loopback."""
+INDEX_PORT = 3141
 PATIENCE_S = 3600
 
 
 class EmulatedPi:
     """A new board. The files of `given` are in /srv."""
 
-    def __init__(self, folder, given, aggregator_port):
+    def __init__(self, folder, given, aggregator_port, index_port):
         self._system = Path(subprocess.check_output([SCRIPTS / "build.sh"], text=True).strip())
         self._folder = folder
-        self._aggregator_port = aggregator_port
+        self._ports = {9050 + offset: aggregator_port + offset for offset in range(3)} | {INDEX_PORT: index_port}
         self._ssh_port = free_port()
         self._qemu = None
         subprocess.run(["cp", "--sparse=always", self._system / "disk.img", folder], check=True)
@@ -41,9 +42,8 @@ class EmulatedPi:
 
     def switch_on(self):
         forward = f",hostfwd=tcp:127.0.0.1:{self._ssh_port}-:22"
-        for offset in (0, 1):
-            target = f"TCP:127.0.0.1:{self._aggregator_port + offset}"
-            forward += f",guestfwd=tcp:{AGGREGATOR}:{9050 + offset}-cmd:socat - {target}"
+        for inside, outside in self._ports.items():
+            forward += f",guestfwd=tcp:{AGGREGATOR}:{inside}-cmd:socat - TCP:127.0.0.1:{outside}"
         command = ["env", f"FORWARD={forward}", SCRIPTS / "boot.sh", self._system / "Image", "disk.img"]
         command += ["-drive", "if=none,id=given,format=raw,file=given.img", "-device", "virtio-blk-device,drive=given"]
         with (self._folder / "console.log").open("a") as log:

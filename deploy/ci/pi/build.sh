@@ -11,7 +11,7 @@ HERE=$(cd "$(dirname "$0")" && pwd)
 DIR=${NEUROFED_PI_DIR:-/var/tmp/neurofed-pi}
 SOURCE=linux-source-6.12
 TOOLS=(bc bison debootstrap e2fsprogs flex gcc gcc-aarch64-linux-gnu libc6-dev-arm64-cross make openssh-client qemu-system-arm socat xz-utils)
-PACKAGES=systemd-sysv,dropbear-bin,python3-venv,libgomp1
+PACKAGES=systemd-sysv,dropbear-bin,python3-venv,libgomp1,wget,sudo,gcc,libc6-dev # all but dropbear are in Raspberry Pi OS
 
 fail() {
   echo "build.sh: $*" >&2

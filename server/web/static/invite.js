@@ -1,4 +1,4 @@
-// "Add a board": the commands with which a new worker joins, with a join token if the page may make one.
+// "Add a board": the line that installs a worker on a board, or what to change before there can be one.
 
 import { post } from "./shared/requests.js";
 import { at, h, show, text } from "./shared/dom.js";
@@ -13,8 +13,7 @@ export function offerInvitation(boards, may) {
 }
 
 at("add").onclick = () => {
-  at("invite-steps").replaceChildren();
-  text(at("invite-error"), "");
+  clearAnswer();
   at("invite-name").value = freeName();
   at("invite-data").value = dataName;
   at("invite").showModal();
@@ -23,20 +22,31 @@ at("add").onclick = () => {
 
 at("invite-close").onclick = () => at("invite").close();
 
-at("invite-form").onsubmit = async (event) => {
+at("invite-upgrade").onclick = () => showAnswer("api/workers/upgrade");
+
+at("invite-form").onsubmit = (event) => {
   event.preventDefault();
-  text(at("invite-error"), "");
   const folder = at("invite-folder").value.trim();
   const options = new URLSearchParams({ data: folder && `${at("invite-data").value}=${folder}`, extra: at("invite-extra").value, serve: at("invite-serve").value,
     camera: at("invite-camera").value.trim(), page: at("invite-page").value });
+  showAnswer(`api/workers/${encodeURIComponent(at("invite-name").value)}/invite?${options}`);
+};
+
+function clearAnswer() {
+  for (const id of ["invite-error", "invite-problem", "invite-steps"]) at(id).replaceChildren();
+}
+
+async function showAnswer(path) {
+  clearAnswer();
   try {
-    const { steps } = await post(`api/workers/${encodeURIComponent(at("invite-name").value)}/invite?${options}`);
+    const { steps, problem } = await post(path);
+    at("invite-problem").replaceChildren(...problem.split("`").map((part, index) => (index % 2 ? h("code", {}, part) : part)));
     at("invite-steps").replaceChildren(...steps.map(({ words, command }) => h("li", {}, words, h("div", {}, h("pre", {}, h("code", {}, command)), copier(command, words)))));
+    at("invite-close").scrollIntoView({ block: "nearest" });
   } catch (error) {
-    at("invite-steps").replaceChildren();
     text(at("invite-error"), error.message);
   }
-};
+}
 
 /** The name after the last one with a number, such as board-3. */
 function freeName() {

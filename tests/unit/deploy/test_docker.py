@@ -17,7 +17,7 @@ from typing import Any
 import pytest
 from click.testing import CliRunner
 from support.common import need_program
-from support.docker import copy_compose_files, need_engine
+from support.docker import choose_oldest_compose, copy_compose_files, need_engine
 
 from neurofed import __version__
 from neurofed.cli import cli, set_environment
@@ -134,6 +134,16 @@ def test_who_has_joined_is_asked_where_the_environment_says(
 
 
 @pytest.mark.parametrize(
+    ("host", "ports", "address"),
+    [("", "", ""), ("agg.example", "", "agg.example:9050"), ("fd00::5", "[fd00::5]:9150-9152", "[fd00::5]:9150")],
+)
+def test_boards_call_the_public_host_at_the_first_published_port(tmp_path, entrypoint, host, ports, address) -> None:
+    (tmp_path / "neurofed").write_text('#!/bin/sh\necho "$NEUROFED_SERVER_PUBLIC_ADDRESS"\n')
+    (tmp_path / "neurofed").chmod(0o755)
+    assert entrypoint("server", NEUROFED_PUBLIC_HOST=host, NEUROFED_PUBLIC_PORTS=ports).stdout == f"{address}\n"
+
+
+@pytest.mark.parametrize(
     ("written", "offered"), [((0, 1, 2), (1, 2, 0, 4)), ((1, 2, 3), (1, 2, 3, 4)), ((0,), (0, 2, 3, 4))]
 )
 def test_each_folder_of_a_split_is_offered_by_one_worker(tmp_path, entrypoint, written, offered) -> None:
@@ -177,6 +187,14 @@ def _need_compose() -> None:
         pytest.skip("needs Docker's plugin `compose`")
 
 
+@pytest.fixture(params=["oldest", "installed"])
+def compose_version(request, monkeypatch):
+    if request.param == "oldest":
+        if not choose_oldest_compose():
+            pytest.skip("needs the oldest Compose: deploy/ci/engine.sh up")
+        monkeypatch.setenv("DOCKER_CONFIG", choose_oldest_compose()["DOCKER_CONFIG"])
+
+
 _HUB = ("HF_ENDPOINT", "HF_TOKEN", "HF_HUB_OFFLINE", "HF_HUB_DISABLE_XET", "HF_HUB_DOWNLOAD_TIMEOUT")
 _HUB += ("HF_HUB_ETAG_TIMEOUT", "HTTP_PROXY", "HTTPS_PROXY", "NO_PROXY")
 SETTINGS = {
@@ -205,6 +223,8 @@ SETTINGS = {
     "NEUROFED_HOSTS": ("agg.example 10.0.0.5", "provision.environment.NEUROFED_HOSTS"),
     "NEUROFED_PAGE": ("10.0.0.5:81", "aggregator.environment.NEUROFED_PAGE"),
     "NEUROFED_PUBLISH": ("0.0.0.0:9150",),
+    "NEUROFED_PUBLIC_HOST": ("boards.example", "provision.environment.NEUROFED_HOSTS"),
+    "NEUROFED_PUBLIC_PORTS": ("10.0.0.5:9250-9252",),
     "NEUROFED_CROSSOVER": ("0.25", "worker.environment.NEUROFED_CROSSOVER"),
     "NEUROFED_LOG_FORMAT": ("json", *(f"{name}.environment.NEUROFED_LOG_FORMAT" for name in ("worker", "aggregator"))),
     "NEUROFED_SERVER_IMAGE": ("my-server", "aggregator.image", "provision.image", "cli.image"),
@@ -228,6 +248,7 @@ def test_each_documented_setting_is_tested() -> None:
     assert listed | named - {"NEUROFED_ARM64"} == SETTINGS.keys()
 
 
+@pytest.mark.usefixtures("compose_version")
 @pytest.mark.parametrize("first", ["compose.yaml", "deploy/compose.yaml"])
 @pytest.mark.parametrize("more", [(), ("publish",), ("gpu",), ("camera",), ("publish", "gpu", "camera")], ids="+".join)
 @pytest.mark.parametrize("source", ["file", "file without folders", "shell"])
@@ -257,11 +278,26 @@ def test_each_setting_has_its_effect_with_each_combination_of_files(tmp_path, fi
             assert value in str(functools.reduce(dict.get, place.split("."), services)), name
     ports = sorted(f"{port['host_ip']}:{port['published']}" for port in services["aggregator"].get("ports", ()))
     page = [values["NEUROFED_PAGE"]] * (first == "compose.yaml" or "publish" in more)
-    assert ports == [values["NEUROFED_PUBLISH"]] * ("publish" in more) + page
+    for_boards = [f"10.0.0.5:{port}" for port in (9250, 9251, 9252)] * (first == "compose.yaml")
+    assert ports == sorted([values["NEUROFED_PUBLISH"]] * ("publish" in more) + page + for_boards)
+    assert ("NEUROFED_PUBLIC_HOST" in str(services["aggregator"]["environment"])) == bool(for_boards)
     worker = services["worker"]
     assert worker["environment"].get("NEUROFED_WORKER_JOIN_DEVICE_SHARERS") == ("17" if "gpu" in more else None)
     assert worker["environment"].keys().isdisjoint(_HUB)
     assert Path(worker["build"]["context"], worker["build"]["dockerfile"]) == clone / "deploy/docker/Dockerfile"
+
+
+@pytest.mark.usefixtures("compose_version")
+@pytest.mark.parametrize("more", ["", "publish", "gpu", "camera"])
+def test_without_settings_only_the_loopback_interface_is_used_and_one_cpu_is_enough(tmp_path, more) -> None:
+    _need_compose()
+    files = "compose.yaml" + (f":deploy/compose.{more}.yaml" if more else "")
+    environment = {name: value for name, value in os.environ.items() if name not in SETTINGS} | {"COMPOSE_FILE": files}
+    command = ["docker", "compose", "--profile=*", "config", "--format=json"]
+    config = subprocess.check_output(command, cwd=copy_compose_files(tmp_path), env=environment)
+    services = json.loads(config)["services"].values()
+    assert {port["host_ip"] for service in services for port in service.get("ports", ())} == {"127.0.0.1"}
+    assert max(float(service.get("cpus", 0)) for service in services) == 1
 
 
 def _read_services(*more: str, **environment: str) -> dict[str, dict[str, Any]]:
@@ -295,16 +331,19 @@ def test_the_camera_is_on_the_loopback_and_sees_nothing_of_the_other_workers(tmp
     camera = services["camera"]
     assert [port["host_ip"] for port in camera["ports"]] == ["127.0.0.1"] * 2
     assert {volume["source"] for volume in camera["volumes"]} == {"camera", "worker-tls"}
+    worker = _composed()
     for limit in ("read_only", "tmpfs", "cap_drop", "security_opt", "pids_limit", "mem_limit", "cpus", "logging"):
-        assert camera[limit] == services["worker"][limit]
+        assert camera[limit] == worker[limit]
 
 
+@pytest.mark.usefixtures("compose_version")
 def test_compose_mounts_the_workers_data_read_only(tmp_path: Path) -> None:
     folder = str(tmp_path / "my data")
     worker = _composed(NEUROFED_WORKER_DATA=folder, NEUROFED_WORKER_DATA_NAME="camera")
     (mount,) = (volume for volume in worker["volumes"] if volume["target"] == "/data")
     assert (mount["type"], mount["source"], mount["read_only"]) == ("bind", folder, True)
     assert worker["environment"]["NEUROFED_DATA_NAME"] == "camera"
+    assert set(worker["security_opt"]) == {"label=disable", "no-new-privileges:true"}
 
 
 def test_the_aggregator_gets_the_test_data_and_no_private_data(tmp_path: Path) -> None:
@@ -316,6 +355,7 @@ def test_the_aggregator_gets_the_test_data_and_no_private_data(tmp_path: Path) -
     assert aggregator["environment"]["NEUROFED_DATA_FOLDERS"] == "camera=/data"
 
 
+@pytest.mark.usefixtures("compose_version")
 def test_validation_data_without_test_data_are_refused(tmp_path: Path) -> None:
     with pytest.raises(subprocess.CalledProcessError) as refusal:
         _read_services(NEUROFED_VALIDATION_DATA=str(tmp_path))

@@ -87,7 +87,8 @@ def test_another_version_is_installed_beside_the_one_in_use(
     unit, command = tmp_path / "etc/systemd/system/neurofed-worker.service", tmp_path / "opt/neurofed/bin/neurofed"
     assert board("agg:9050", "--token", str(tmp_path / "token"), "--rest-above", "80").returncode == 0
     first = unit.read_text()
-    assert f"ExecStart={tmp_path}/opt/neurofed/a/bin/python -m neurofed worker join" in first
+    programs = f"{tmp_path}/opt/neurofed/a/bin"
+    assert f"ExecStart={programs}/neurofed-credentials {programs}/python -m neurofed worker join" in first
     done = board("--chip", "fpga_worker")
     assert done.returncode == 0, done.stderr
     assert unit.read_text() == first.replace("/neurofed/a/", "/neurofed/b/")
@@ -122,6 +123,34 @@ def test_a_version_that_does_not_start_leaves_the_one_before(
     assert "expected a version before this one" in board("--back").stderr
 
 
+@pytest.mark.parametrize(
+    ("state", "hint"),
+    [
+        ("ActiveState=failed ExecMainStatus=54", "got exit code 54"),
+        ("ActiveState=activating SubState=auto-restart NRestarts=1", "got one failure after the other"),
+    ],
+)
+def test_a_first_installation_fails_if_its_worker_does_not_run(tmp_path, board, state, hint) -> None:
+    done = board("agg:9050", "--token", str(tmp_path / "token"), bad="a", state=state)
+    assert done.returncode == errors.MachineError.exit_code
+    assert hint in done.stderr
+    assert "shows what it does" not in done.stdout
+
+
+@pytest.mark.parametrize(("machine", "has_pinned_torch"), [("x86_64", True), ("aarch64", False)])
+def test_a_board_gets_the_pinned_dependencies_and_on_arm_a_torch_without_cuda(
+    tmp_path, board, machine, has_pinned_torch
+) -> None:
+    (tmp_path / "bin/uname").write_text(f"#!/bin/sh\necho {machine}\n")
+    (tmp_path / "bin/uname").chmod(0o755)
+    assert board("agg:9050", "--token", str(tmp_path / "token")).returncode == 0
+    used = set((tmp_path / "opt/neurofed/a/constraints.txt").read_text().splitlines())
+    assert used - set((tmp_path / "constraints.txt").read_text().splitlines()) == (
+        set() if has_pinned_torch else {"torch==2.9.1"}
+    )
+    assert ("--torch-backend cpu" in (tmp_path / "calls").read_text()) == has_pinned_torch
+
+
 def test_a_version_that_is_not_fit_is_never_started(
     tmp_path: Path, board: Callable[..., subprocess.CompletedProcess[str]]
 ) -> None:
@@ -154,6 +183,7 @@ def test_a_half_made_environment_is_not_copied(
         ((), "expected HOST:PORT"),
         (("agg:9050",), "expected --token or --tls"),
         (("agg:9050", "--token"), "expected a value after --token"),
+        (("agg:9050", "--token", "-"), "only the line of `neurofed invite`"),
         (("agg:9050", "--tokn", "x"), "got --tokn"),
         *((("agg:9050", "--serve", port), "expected --serve PORT") for port in ("http", "a:", "a b:1", "1" * 20)),
         (("agg:9050", "--serve", "65535"), "expected a port below 65535"),
@@ -198,7 +228,8 @@ def board(tmp_path: Path) -> Callable[..., subprocess.CompletedProcess[str]]:
     The worker joins, but in the environment `bad` systemd finds it in `state`.
     """
     shutil.copytree(EDGE, tmp_path / "deploy" / "edge")
-    shutil.copy(EDGE.parents[1] / "pyproject.toml", tmp_path)
+    for name in ("pyproject.toml", "constraints.txt"):
+        shutil.copy(EDGE.parents[1] / name, tmp_path)
     make_board(tmp_path, tmp_path / "deploy" / "edge", {**SYSTEM_PROGRAMS, "python3.13": PYTHON})
     (tmp_path / "token").write_text("secret")
 
@@ -455,5 +486,6 @@ def test_secrets_are_handed_over_readable_for_their_owner_alone(tmp_path: Path) 
     (kept / "tls" / "tls.crt").write_text("renewed")
     subprocess.run(script, env=environment, check=True)
     assert (kept / "tls" / "tls.crt").read_text() == "renewed", "a restart does not bring the given one back"
+    assert subprocess.check_output([*script, "sh", "-c", "umask"], env=environment, umask=0o002) == b"0002\n"
     (kept / "join.token.new").symlink_to("/dev/full")
     subprocess.run(script, env=environment, check=True)  # a restart writes nothing, so a full disk does not stop it

@@ -36,6 +36,8 @@ from neurofed.security.private import write_private
 from neurofed.v1.fleet_pb2 import RenewCertificateRequest
 from neurofed.v1.fleet_pb2_grpc import FleetServiceStub
 from server.access import AggregatorPorts
+from server.boards.ports import BoardPorts
+from server.enrolment import AuthorityRegistrar
 from server.fleet.roster_file import encode_roster, load_roster
 from server.fleet.service import FleetService
 from server.web.attention import find_alerts
@@ -105,7 +107,11 @@ def _run(root: Path, act: Callable[[_Federation], Awaitable[None]]) -> None:
     async def main() -> None:
         federation = _Federation(root)
         await federation.server.start()
-        await federation.ports.open_enrolment(root / "ca", federation.enrol_address)
+        credentials = federation.ports.certificates.credentials
+        enrolment = BoardPorts(
+            federation.enrol_address, credentials, AuthorityRegistrar(root / "ca"), always_enrols=True
+        )
+        await enrolment.start()
         try:
             await asyncio.wait_for(act(federation), 45)
         finally:
@@ -114,6 +120,7 @@ def _run(root: Path, act: Callable[[_Federation], Awaitable[None]]) -> None:
             await asyncio.gather(*federation.workers, return_exceptions=True)
             await federation.server.stop(None)
             await federation.ports.close()
+            await enrolment.close()
 
     asyncio.run(main())
 

@@ -1,0 +1,41 @@
+"""The aggregator's record of the boards that it has invited, and enrolled with its issuer.
+
+tokens/    the hashes of their join tokens
+issued/    their first certificates, which `neurofed provision` needs to list and revoke them
+"""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+
+from cryptography import x509
+
+from neurofed.security.ca import cert_pem
+from neurofed.security.credentials import read_certificate
+from neurofed.security.identity import get_serial
+from neurofed.security.private import write_private
+from neurofed.security.tokens import TokenStore
+
+FOLDER_VARIABLE = "NEUROFED_INVITATIONS"
+
+
+class InvitationFolder:
+    """The record on disk. It is in the aggregator's --tls-dir, unless `FOLDER_VARIABLE` names another folder.
+
+    Args:
+        server_folder: the aggregator's --tls-dir.
+    """
+
+    def __init__(self, server_folder: Path) -> None:
+        self._folder = Path(os.environ.get(FOLDER_VARIABLE) or server_folder / "invitations")
+        self.tokens = TokenStore(self._folder / "tokens")
+
+    def record(self, certificate: x509.Certificate) -> None:
+        """Keep a copy of a certificate."""
+        write_private(self._folder / "issued" / f"{get_serial(certificate)}.crt", cert_pem(certificate))
+
+    def read_issued(self) -> list[x509.Certificate]:
+        """All certificates, in the order of their signing."""
+        certificates = map(read_certificate, self._folder.glob("issued/*.crt"))
+        return sorted(certificates, key=lambda one: one.not_valid_before_utc)

@@ -1,0 +1,92 @@
+"""The port at which a board downloads its installer.
+
+It has no TLS, because the board knows no certificate yet: the digest in the board's line protects the file. It is no
+uvicorn server, because wget shows only the status line of a refusal, and uvicorn cannot put a reason there.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import re
+from datetime import UTC, datetime
+
+from neurofed.errors import CredentialsError
+from server.boards.installer import Installer, build_installer
+from server.enrolment import Registrar
+
+_LOG = logging.getLogger(__name__)
+_REQUEST = re.compile(rb"GET /([0-9a-f]{64}) HTTP/1\.[01]\r\n")
+_MAX_REQUEST_BYTES = 8192
+_MAX_CONNECTIONS = 32
+_REQUEST_S = 10.0
+_CHUNK_BYTES = 1 << 16
+_CHUNK_S = 60.0
+
+
+class _RefusalError(Exception):
+    """Its text is the status and the reason of an HTTP response."""
+
+
+class DownloadServer:
+    """Answers `GET /HASH` with the installer, if HASH is that of a token that can still be used.
+
+    Args:
+        registrar: has the tokens.
+    """
+
+    def __init__(self, registrar: Registrar) -> None:
+        self._registrar = registrar
+        self._connections = 0
+
+    async def listen(self, host: str, port: int) -> asyncio.Server:
+        """Open the port."""
+        return await asyncio.start_server(self._serve, host, port, limit=_MAX_REQUEST_BYTES)
+
+    async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        self._connections += 1
+        try:
+            if self._connections <= _MAX_CONNECTIONS:
+                await self._answer(reader, writer)
+        except (OSError, asyncio.IncompleteReadError, asyncio.LimitOverrunError) as error:  # also a timeout
+            _LOG.debug("a download of the installer broke off: %r", error)
+        finally:
+            self._connections -= 1
+            writer.transport.abort()
+
+    async def _answer(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        request = await asyncio.wait_for(reader.readuntil(b"\r\n\r\n"), _REQUEST_S)
+        try:
+            installer = await asyncio.to_thread(self._find_installer, request)
+        except _RefusalError as refusal:
+            await _respond(writer, str(refusal), b"")
+            return
+        await _respond(writer, "200 OK", installer.content)
+        _LOG.info("%s has downloaded the installer", writer.get_extra_info("peername")[0])
+
+    def _find_installer(self, request: bytes) -> Installer:
+        found = _REQUEST.match(request)
+        download = self._registrar.tokens.find_download(found[1].decode()) if found else None
+        if download is None:
+            raise _RefusalError("404 This aggregator does not know the line. Make a new one")
+        if download.is_used:
+            raise _RefusalError("410 The token of this line was already used. Make a new line")
+        if download.expires < datetime.now(UTC):
+            raise _RefusalError("410 This line has expired. Make a new one")
+        try:
+            installer = build_installer(self._registrar.read_authority())
+        except CredentialsError as error:
+            _LOG.error("%s", error)
+            raise _RefusalError("500 The aggregator cannot enrol boards. See its log") from None
+        if installer.sha256 != download.sha256:
+            raise _RefusalError("410 The aggregator was updated after this line was made. Make a new line")
+        return installer
+
+
+async def _respond(writer: asyncio.StreamWriter, status: str, body: bytes) -> None:
+    """Send a response, and return when the kernel has all of it."""
+    writer.transport.set_write_buffer_limits(0)
+    writer.write(f"HTTP/1.1 {status}\r\nContent-Length: {len(body)}\r\nConnection: close\r\n\r\n".encode())
+    for start in range(0, len(body), _CHUNK_BYTES):
+        writer.write(body[start : start + _CHUNK_BYTES])
+        await asyncio.wait_for(writer.drain(), _CHUNK_S)

@@ -1,0 +1,75 @@
+"""What a new board does: the options that an operator gives for its line."""
+
+from __future__ import annotations
+
+import re
+import shlex
+from collections.abc import Mapping
+from typing import NamedTuple
+
+from neurofed.errors import ConfigError
+from neurofed.options.own_data import require_data_name
+from workloads.data.camera.address import parse_address
+
+_EXTRAS = ("video", "events", "heic")
+"""The extras that read data."""
+_LAST_SERVE_PORT = 65534
+
+
+class BoardOptions(NamedTuple):
+    """What a new board does. Empty means that it does not.
+
+    Attributes:
+        data: `NAME=FOLDER` of its private data.
+        extra: the extras that read them, with commas between them.
+        serve: its port for predictions.
+        camera: the address of its camera, without a password, or the path of a file with the address.
+        page: the port of its page, on all of its interfaces.
+    """
+
+    data: str = ""
+    extra: str = ""
+    serve: str = ""
+    camera: str = ""
+    page: str = ""
+
+    @classmethod
+    def parse(cls, values: Mapping[str, str]) -> BoardOptions:
+        """Check the parameters of a request.
+
+        Raises:
+            ConfigError: if one is unknown or invalid.
+        """
+        if unknown := sorted(set(values) - set(cls._fields)):
+            raise ConfigError(f"unknown parameter {unknown[0]!r}; use {', '.join(cls._fields)}")
+        data, extra, serve, camera, page = options = cls(**values)
+        if data:
+            name, _, folder = data.partition("=")
+            require_data_name(name)
+            if not folder.startswith("/") or not folder.isprintable():
+                raise ConfigError(f"invalid folder {folder!r}; use its full path on the board, such as /srv/camera")
+        if extra and not set(extra.split(",")) <= set(_EXTRAS):
+            raise ConfigError(f"unknown extra in {extra!r}; use some of {', '.join(_EXTRAS)}")
+        for port in filter(None, (serve, page)):
+            if not (re.fullmatch(r"[0-9]{1,5}", port) and 0 < int(port) <= _LAST_SERVE_PORT):
+                raise ConfigError(f"invalid port {port!r}; use a number from 1 to {_LAST_SERVE_PORT}, such as 8070")
+        if serve and page and int(page) - int(serve) in (0, 1):
+            raise ConfigError(f"predictions take the ports {serve} and {int(serve) + 1}; give the page another one")
+        if "@" in camera:
+            raise ConfigError("put a camera's address with a password into a file on the board, and give its full path")
+        if camera and not (camera.startswith("/") and camera.isprintable()):
+            parse_address(camera)
+        if (camera or page) and not data:
+            raise ConfigError("a camera and its page need a folder for the frames; give one, such as /srv/camera")
+        return options
+
+    @property
+    def extras(self) -> str:
+        """The extras to install, with commas between them."""
+        return ",".join(sorted({*self.extra.split(","), "video" if self.camera else ""} - {""}))
+
+    def format_arguments(self) -> str:
+        """The end of the command line of both `install.sh` and `worker join`."""
+        given = {"data": self.data, "serve": self.serve, "camera": self.camera}
+        given["page"] = self.page and f"0.0.0.0:{self.page}"
+        return "".join(f" --{name} {shlex.quote(value)}" for name, value in given.items() if value)

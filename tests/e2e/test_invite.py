@@ -1,0 +1,51 @@
+"""`neurofed invite` beside a native aggregator. The line on a real board: test_three_uses.py and test_pi.py."""
+
+import shutil
+
+import pytest
+from support.lines import HOST, free_ports, paste
+
+from neurofed.errors import AccessError, TokenError
+from neurofed.security.tokens import JoinToken
+
+pytestmark = [pytest.mark.e2e, pytest.mark.slow]
+
+
+def test_a_board_joins_without_the_authoritys_key_and_can_be_revoked(federation, tmp_path):
+    federation.command("provision", "init", "pki", "--host", HOST).check_returncode()
+    shutil.move(tmp_path / "pki/ca", tmp_path / "elsewhere")
+    port = free_ports()
+    options = ("--tls-dir=pki/server", f"--public-address={HOST}:{port}")
+    server = federation.start_server(*options, listen=f"127.0.0.1:{port}")
+
+    def invite(role):
+        return federation.command("invite", "board-1", "--address", federation.address, f"--tls-dir=pki/{role}")
+
+    assert invite("viewer").returncode == AccessError.exit_code
+    line = invite("operator").stdout
+    server.kill()
+    server.wait()
+    federation.start_server(*options, listen=federation.address)
+    assert paste(line, tmp_path / "board").returncode == 0, "a line outlasts a restart"
+
+    name, secret = (tmp_path / "board/input").read_text().strip().split(":")
+    JoinToken(name, secret, "", (tmp_path / "pki/server/ca.crt").read_text()).write(tmp_path / "token")
+    join = ("worker", "join", federation.address, "--token-file=token")
+    worker = federation.start(*join, "--tls-dir=tls", "--state-dir=state")
+    federation.wait_for_join(worker)
+    assert "already connected" in invite("operator").stderr
+
+    assert "already used" in paste(line, tmp_path / "second").stderr
+    assert federation.command(*join, "--tls-dir=other", "--state-dir=other").returncode == TokenError.exit_code
+
+    shutil.move(tmp_path / "elsewhere", tmp_path / "pki/ca")
+    assert "board-1" in federation.command("provision", "list", "pki").stdout
+    federation.command("provision", "revoke", "pki", "board-1").check_returncode()
+    assert worker.wait(100) == AccessError.exit_code
+
+
+def test_an_aggregator_on_the_loopback_interface_gives_advice_and_no_line(federation):
+    federation.start_server()
+    done = federation.command("invite", "board-1", "--address", federation.address)
+    assert (done.returncode, done.stdout) == (10, "")
+    assert "neurofed provision init" in done.stderr

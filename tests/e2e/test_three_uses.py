@@ -1,0 +1,197 @@
+"""The README's three uses together: Compose starts, a board joins by its line, and a browser asks the trained model.
+
+Each test builds on the one before. The videos are real if NEUROFED_DATA names them, and else generated. The board is a
+container with systemd, and without a compiler. Its package index is the mirror of deploy/ci/engine.sh.
+"""
+
+import json
+import os
+import re
+import subprocess
+import tarfile
+from pathlib import Path
+
+import numpy as np
+import pytest
+from support.backbones import write_tiny_resnet
+from support.browser import launch_browser, upload
+from support.common import need
+from support.docker import ROOT, choose_oldest_compose, copy_compose_files, forward_published_port, need_engine
+from support.folders import CLASSES, write_video
+
+from benchmarks.support.fleet.processes import free_port
+from benchmarks.upgrade import NEUROFED, Board
+
+pytestmark = [pytest.mark.e2e, pytest.mark.slow, pytest.mark.timeout(1800)]
+
+HOST = "172.17.0.1"
+"""The engine's own address, in the network of deploy/ci/engine.sh."""
+REMOVE_ALL = "docker compose --profile '*' down --volumes --remove-orphans"
+FOLDERS = (*(f"parts/worker-{number}" for number in range(1, 6)), "board")
+
+
+def read_commands(link):
+    """The README's block of commands after a link to the manual."""
+    return (ROOT / "README.md").read_text().split(f"(docs/how-to/{link}.md)")[1].split("```")[1]
+
+
+def write_real_videos(folder, archive_path):
+    """Each worker gets one person. Returns the class of a clip of another person, and the run's options."""
+    from huggingface_hub import hf_hub_download
+
+    with tarfile.open(archive_path) as archive:
+        clips = {member.name: archive.extractfile(member).read() for member in archive if member.isfile()}
+    for worker, person in zip(FOLDERS, (1, 2, 4, 5, 7, 8), strict=True):
+        for action in ("bend", "walk", "wave2"):
+            (folder / worker / action).mkdir(parents=True)
+            for name in sorted(name for name in clips if f"/{action}/p{person}/" in name)[:4]:
+                (folder / worker / action / Path(name).name).write_bytes(clips[name])
+    (folder / "new.mp4").write_bytes(clips[min(name for name in clips if "/walk/p3/" in name)])
+    backbone = Path(hf_hub_download("timm/resnet18.a1_in1k", "model.safetensors"))
+    (folder / "resnet.safetensors").write_bytes(backbone.read_bytes())
+    return "walk", "--preset fine-tuned"
+
+
+def write_generated_videos(folder):
+    rng = np.random.default_rng(0)
+    for worker in FOLDERS:
+        for label in CLASSES:
+            (folder / worker / label).mkdir(parents=True)
+            for number in range(7):
+                write_video(folder / worker / label / str(number), label, rng)
+    write_video(folder / "new", "right", rng)
+    write_tiny_resnet(folder / "resnet.safetensors").chmod(0o644)
+    return "right", "--set workload.size=48"
+
+
+@pytest.fixture(scope="module")
+def videos(tmp_path_factory):
+    need("av", "video")
+    need_engine().close()
+    folder = tmp_path_factory.mktemp("videos")
+    archive = Path(os.environ.get("NEUROFED_DATA", "NEUROFED_DATA"), "video/weizmann9.tar")
+    label, options = write_real_videos(folder, archive) if archive.exists() else write_generated_videos(folder)
+    return folder, label, options
+
+
+@pytest.fixture(scope="module")
+def shell(videos, tmp_path_factory):
+    """Runs commands in a clone. Returns their output."""
+    clone = copy_compose_files(tmp_path_factory.mktemp("clone"))
+    (clone / "deploy/.env").write_text(f"NEUROFED_WORKER_DATA={videos[0]}/parts\n")
+    environment = os.environ | {"COMPOSE_PROJECT_NAME": "neurofed-uses", "NEUROFED_PAGE": f"127.0.0.1:{free_port()}"}
+    environment |= choose_oldest_compose()
+
+    def run(commands):
+        done = subprocess.run(
+            ["bash", "-ec", commands], cwd=clone, env=environment, input="", capture_output=True, text=True, check=False
+        )
+        assert done.returncode == 0, done.stdout[-2000:] + done.stderr[-2000:]
+        return done.stdout
+
+    run(REMOVE_ALL)
+    yield run
+    run(REMOVE_ALL)
+
+
+@pytest.fixture(scope="module")
+def board(videos):
+    if os.geteuid() != 0:
+        pytest.skip("needs root")
+    subprocess.run([ROOT / "deploy/ci/board.sh"], check=True)
+    engine = need_engine()
+    engine.api.timeout = 1200  # a compiler says nothing for minutes
+    board = Board(engine, "neurofed-uses-board", {"/srv/videos": videos[0] / "board"}, "bridge")
+    try:
+        board.wait_for_systemd()
+        mirror = f"http://{HOST}:3141"
+        index = f"[global]\nno-index = true\nfind-links = {mirror}/wheels/\ntrusted-host = {HOST}"
+        board("sh", "-c", f"echo '{index}\n[install]\ncompile = false' >/etc/pip.conf")
+        board(
+            "sh",
+            "-c",
+            f"rm /etc/apt/sources.list.d/*; echo 'deb [trusted=yes] {mirror}/debs ./' >/etc/apt/sources.list",
+        )
+        yield board
+    finally:
+        board.container.remove(force=True, v=True)
+        engine.close()
+
+
+@pytest.fixture
+def page(shell):
+    """The aggregator's page, after the operator's login."""
+    show_page, _ = read_commands("monitor-a-federation").strip().splitlines()
+    _, url, _, token = shell(show_page).split()
+    with forward_published_port(int(url.rpartition(":")[2])), launch_browser() as browser:
+        page = browser.new_context(ignore_https_errors=True).new_page()
+        page.set_default_timeout(240_000)
+        page.goto(url)
+        page.get_by_label("Token").fill(token)
+        page.get_by_role("button", name="Log in").click()
+        yield page
+
+
+def test_compose_starts_five_workers(shell):
+    start, _ = read_commands("deploy-with-compose").strip().splitlines()
+    shell(start)
+    assert len(json.loads(shell("docker compose run --rm cli workers --json"))) == 5
+
+
+def test_the_dialog_says_what_to_change_until_the_host_has_a_name(page):
+    page.get_by_role("button", name="Add a board").click()
+    page.get_by_role("button", name="Make the line").click()
+    page.get_by_role("status").filter(has_text="NEUROFED_PUBLIC_HOST").wait_for()
+    assert page.locator("#invite-steps li").count() == 0
+
+
+def test_a_board_joins_by_its_line_and_only_once(shell, board):
+    line = shell(read_commands("run-a-worker-on-an-edge-board").replace("agg.example", HOST))
+
+    code, told = board.try_command("sh", "-c", line.replace(" && echo", ' && echo >>"$f" && echo', 1))
+    assert (code, "FAILED" in told) == (1, True), "a changed installer"
+    assert board.try_command("test", "-e", "/opt/neurofed")[0] == 1
+
+    told = board("sh", "-c", line)
+    assert "the worker has joined" in told
+    assert re.search("kernels .*built with the package", told)
+    assert board(NEUROFED, "--version") == shell("docker compose run --rm cli --version")
+    assert shell("docker compose exec aggregator find /tls /runs /pki -name ca.key") == ""
+
+    code, told = board.try_command("sh", "-c", line)
+    assert (code, "already used" in told) == (8, True)
+
+
+def test_all_six_train_a_round(shell, videos):
+    folder, _, options = videos
+    _, submit = read_commands("deploy-with-compose").strip().splitlines()
+    _, monitor = read_commands("monitor-a-federation").strip().splitlines()
+    shell(f"docker compose cp {folder}/resnet.safetensors aggregator:/cache/")
+    options += " --data own --run-id six --set workload.backbone=/cache/resnet.safetensors"
+    shell(f"{submit.replace('--rounds 3', '--rounds 1')} {options}")
+    shell(monitor)
+    report = json.loads(shell("docker compose exec aggregator cat /runs/six/report.json"))
+    trained = {worker["name"] for worker in report["rounds"][-1]["workers"] if worker["state"] == "done"}
+    assert trained == {"board-1", *(f"worker-{number}" for number in range(1, 6))}
+
+
+def test_a_browser_uploads_a_clip_and_gets_its_class(page, videos):
+    folder, label, _ = videos
+    (clip,) = folder.glob("new.*")
+    assert upload(page, clip).startswith(label)
+
+
+def test_the_dialog_gives_the_line_for_an_upgrade_which_keeps_a_changed_option(page, board):
+    board("/opt/neurofed/install.sh", "--memory", "900M")
+    page.get_by_role("button", name="Add a board").click()
+    page.get_by_role("button", name="Upgrade installed boards").click()
+    told = board("sh", "-c", page.locator("#invite-steps code").inner_text())
+    assert "has these packages" in told
+    assert board.unit("StatusText") == f"joined {HOST}:9050 as board-1"
+    assert board.unit("MemoryMax") == str(900 << 20)
+
+
+def test_the_board_can_be_revoked(shell, board):
+    assert "board-1" in shell("docker compose run --rm provision provision revoke board-1")
+    code, told = board.try_command("/opt/neurofed/install.sh")
+    assert (code, "is revoked" in told) == (60, True)

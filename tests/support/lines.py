@@ -1,0 +1,40 @@
+"""Pastes the line of `neurofed invite` into a shell of this machine, which installs nothing."""
+
+import os
+import shutil
+import socket
+import subprocess
+
+from benchmarks.support.fleet.processes import free_port
+from support.common import need_program
+
+HOST = "agg.example"
+
+
+def free_ports(count=3):
+    """The first of some free ports in a row."""
+    while True:
+        first = free_port()
+        if not any(is_open(first + offset) for offset in range(count)):
+            return first
+
+
+def is_open(port):
+    with socket.socket() as probe:
+        return probe.connect_ex(("127.0.0.1", port)) == 0
+
+
+def paste(line, folder, after_download=":"):
+    """`wget` finds `HOST` on the loopback interface. `sudo` keeps the installer, its arguments and its input."""
+    need_program("wget")
+    folder.mkdir()
+    programs = {
+        "wget": f'{shutil.which("wget")} --no-proxy "$1" "$2" "$3" "${{4/{HOST}/127.0.0.1}}" && {after_download}',
+        "sudo": 'cp "$2" installer; cat >input; printf "%s\\n" "${@:3}" >arguments',
+    }
+    for name, text in programs.items():
+        (folder / name).write_text(f"#!/bin/bash\n{text}\n")
+        (folder / name).chmod(0o755)
+    environment = os.environ | {"PATH": f"{folder}:{os.environ['PATH']}", "TMPDIR": str(folder)}
+    command = ["sh", "-c", line]
+    return subprocess.run(command, cwd=folder, env=environment, input="", capture_output=True, text=True, check=False)

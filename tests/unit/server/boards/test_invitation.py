@@ -1,0 +1,255 @@
+"""The line with which a board joins, on real ports. With real processes: tests/e2e/test_invite.py."""
+
+import asyncio
+import socket
+import subprocess
+from datetime import timedelta
+from pathlib import Path
+
+import pytest
+from support.lines import HOST, free_ports, is_open, paste
+
+from neurofed.errors import ConfigError, TokenError
+from neurofed.security.options import Security
+from neurofed.security.pki import Pki
+from server.access import AggregatorPorts
+from server.app import ServerOptions, _create_inviter, _create_web_server
+from server.boards.installer import build_installer
+from server.boards.invitation import BoardInviter
+from server.boards.options import BoardOptions
+from server.boards.reachability import UnreachableAggregatorError, choose_public_address
+
+CERTIFIED = [HOST, "10.0.0.5", "localhost", "127.0.0.1"]
+
+
+@pytest.fixture
+def pki(tmp_path):
+    Pki.create(tmp_path / "pki", [HOST], ())
+    return tmp_path / "pki"
+
+
+def serve(pki, act, port=0, **options):
+    """Call `act` with the inviter of an aggregator, and with its main port."""
+
+    async def main():
+        listen = f"127.0.0.1:{port or free_ports()}"
+        given = {"public_address": listen.replace("127.0.0.1", HOST), "security": Security(pki / "server")} | options
+        ports = AggregatorPorts(listen, given["security"])
+        inviter = await _create_inviter(ServerOptions(listen, pki, **given), listen, ports.certificates)
+        try:
+            return await act(inviter, int(listen.partition(":")[2]))
+        finally:
+            await inviter.ports.close()
+            await ports.close()
+
+    return asyncio.run(main())
+
+
+async def make_line(inviter, **board):
+    (step,) = (await inviter.invite("board-3", BoardOptions.parse(board))).steps
+    return step.command
+
+
+@pytest.mark.parametrize(
+    ("listen", "public", "called"),
+    [
+        ("0.0.0.0:9050", None, f"{HOST}:9050"),
+        ("10.0.0.5:1", None, "10.0.0.5:1"),
+        ("127.0.0.1:7", "10.0.0.5:9150", "10.0.0.5:9150"),
+    ],
+)
+def test_boards_call_a_name_that_the_certificate_has(listen, public, called):
+    assert choose_public_address(listen, public, "0.0.0.0", CERTIFIED) == called
+
+
+@pytest.mark.parametrize(
+    ("deployment", "listen", "public", "enrol_host", "certified", "advice"),
+    [
+        ("", "127.0.0.1:7", None, "127.0.0.1", CERTIFIED, "--listen 0.0.0.0:7"),
+        ("", "0.0.0.0:7", None, "127.0.0.1", CERTIFIED, "without --enrol-listen"),
+        ("", "0.0.0.0:7", None, "0.0.0.0", ["localhost"], "server --renew --host NAME"),
+        ("", "0.0.0.0:7", "new.example:7", "0.0.0.0", CERTIFIED, f"--host {HOST} --host 10.0.0.5 --host new.example"),
+        ("compose", "0.0.0.0:9050", None, "0.0.0.0", ["aggregator", HOST], "NEUROFED_PUBLIC_HOST=NAME"),
+        ("compose", "0.0.0.0:9050", "localhost:9050", "0.0.0.0", CERTIFIED, "is the board itself"),
+        ("kubernetes", "0.0.0.0:9050", None, "0.0.0.0", ["aggregator"], "--public-address"),
+    ],
+)
+def test_an_unreachable_aggregator_says_what_to_change(
+    monkeypatch, deployment, listen, public, enrol_host, certified, advice
+):
+    monkeypatch.setenv("NEUROFED_DEPLOYMENT", deployment)
+    with pytest.raises(UnreachableAggregatorError, match=advice):
+        choose_public_address(listen, public, enrol_host, certified)
+
+
+def test_an_aggregator_that_cannot_take_a_board_gives_no_command_and_opens_no_port(pki):
+    async def invite(inviter, port):
+        answer = await inviter.invite("board-3", BoardOptions())
+        assert (list(answer.steps), is_open(port + 1), is_open(port + 2)) == ([], False, False)
+        return answer.problem
+
+    assert "--listen 0.0.0.0:" in serve(pki, invite, public_address=None)
+    (pki / "server/issuer.crt").unlink()
+    assert "neurofed provision renew" in serve(pki, invite)
+
+
+@pytest.mark.slow
+def test_the_line_runs_the_installer_only_if_its_digest_matches(pki, tmp_path):
+    async def act(inviter, port):
+        options = {"data": "door=/srv/my $door", "extra": "heic", "camera": "http://cam/snap?a=1&b=2", "page": "8080"}
+        line = await make_line(inviter, **options)
+        changed = await asyncio.to_thread(paste, line, tmp_path / "changed", 'echo >>"$3"')
+        assert (changed.returncode, (tmp_path / "changed/arguments").exists()) == (1, False)
+        assert "FAILED" in changed.stdout
+        done = await asyncio.to_thread(paste, line, tmp_path / "board")
+        assert done.returncode == 0, done.stderr
+        return port
+
+    port = serve(pki, act)
+    assert (tmp_path / "board/arguments").read_text().splitlines() == [
+        *(f"{HOST}:{port}", "--token", "-", "--extras", "heic,video", "--data", "door=/srv/my $door"),
+        *("--camera", "http://cam/snap?a=1&b=2", "--page", "0.0.0.0:8080"),
+    ]
+    name, secret = (tmp_path / "board/input").read_text().strip().split(":")
+    assert name == "board-3"
+    assert all(secret.encode() not in path.read_bytes() for path in pki.rglob("*") if path.is_file())
+
+
+@pytest.mark.slow
+def test_the_installer_has_the_source_and_the_authority_and_is_always_the_same(pki, tmp_path):
+    authority = Pki(pki).ca.pem
+    installer = build_installer(authority)
+    build_installer.cache_clear()
+    assert build_installer(authority) == installer
+    (tmp_path / "installer").write_bytes(installer.content)
+    done = subprocess.run(["sh", "installer", "--check"], cwd=tmp_path, capture_output=True, text=True, check=False)
+    assert done.stdout.endswith(": fit\n"), done.stderr
+    listing = "LC_ALL=C sed '1,/^exit$/d' installer | tar -tz"
+    names = subprocess.check_output(["sh", "-c", listing], cwd=tmp_path, text=True).splitlines()
+    assert {"constraints.txt", "deploy/edge/ca.crt", "neuro_engine/kernels/csrc/simd.h"} <= set(names)
+    assert [name for name in names if name.endswith((".pyc", ".so", ".key"))] == []
+
+
+@pytest.mark.slow
+def test_a_line_that_cannot_work_any_more_says_why_before_anything_runs(pki, tmp_path, monkeypatch):
+    async def act(inviter, port):
+        async def refuse(line, name):
+            done = await asyncio.to_thread(paste, line, tmp_path / name)
+            assert done.returncode
+            assert not (tmp_path / name / "arguments").exists()
+            return done.stderr
+
+        line = await make_line(inviter)
+        assert "does not know the line" in await refuse(line.replace(f":{port + 2}/", f":{port + 2}/0"), "path")
+        with monkeypatch.context() as patch:
+            patch.setattr("server.boards.invitation.TOKEN_HOURS", -1)
+            assert "has expired" in await refuse(await make_line(inviter), "expired")
+        Pki(pki).ca.extend()
+        (pki / "server/ca.crt").write_bytes(Pki(pki).ca.pem)
+        assert "was updated" in await refuse(line, "updated")
+
+    serve(pki, act)
+
+
+@pytest.mark.slow
+def test_the_ports_are_open_only_while_a_line_is_valid(pki):
+    port = free_ports()
+
+    async def invite(inviter, _):
+        assert not is_open(port + 1)
+        assert not is_open(port + 2)
+        await inviter.ports.admit("board-2", timedelta(seconds=1))
+        while is_open(port + 1) or is_open(port + 2):
+            await asyncio.sleep(0.05)
+        await make_line(inviter)
+
+    async def check(*_):
+        assert is_open(port + 1)
+        assert is_open(port + 2)
+
+    serve(pki, invite, port)
+    serve(pki, check, port)
+
+
+def test_a_taken_port_is_named(pki):
+    async def act(inviter, port):
+        with socket.create_server(("127.0.0.1", port + 2)):
+            answer = await inviter.invite("board-3", BoardOptions())
+        assert f"127.0.0.1:{port + 2} is in use" in answer.problem
+        assert not answer.steps
+
+    serve(pki, act)
+
+
+@pytest.mark.slow
+def test_the_line_for_an_upgrade_has_no_token(pki, tmp_path):
+    async def act(inviter, _):
+        (step,) = (await inviter.invite_upgrade()).steps
+        assert (await asyncio.to_thread(paste, step.command, tmp_path / "board")).returncode == 0
+
+    serve(pki, act)
+    assert (tmp_path / "board/input").read_text() + (tmp_path / "board/arguments").read_text() == "\n"
+
+
+@pytest.mark.slow
+def test_with_the_authoritys_folder_its_tokens_are_used_and_valid_for_one_board(pki):
+    line = serve(pki, lambda inviter, _: make_line(inviter), enrol_dir=pki / "ca")
+    secret = line.split("echo board-3:")[1].split()[0]
+    with pytest.raises(TokenError, match="board-3"):
+        Pki(pki).ca.tokens.redeem(secret, "board-4", "key")
+    assert Pki(pki).ca.tokens.redeem(secret, "board-3", "key")
+
+
+@pytest.mark.parametrize("has_authority", [False, True])
+def test_a_page_without_the_right_names_the_command_that_makes_the_line(pki, has_authority):
+    async def act(inviter, _):
+        board = BoardOptions.parse({"data": "door=/srv/door", "page": "8080"})
+        return await inviter.invite("board-3", board, for_page=True)
+
+    before = sorted(pki.rglob("*"))
+    options = {"enrol_dir": pki / "ca", "http_token_file": Path("tokens")} if has_authority else {}
+    (step,) = serve(pki, act, **options).steps
+    assert step.command.startswith("neurofed invite board-3 --extras none --data door=/srv/door --page 8080 --address")
+    assert sorted(pki.rglob("*")) == before
+
+
+def test_without_tls_only_a_worker_that_is_started_by_hand_joins():
+    answer = asyncio.run(BoardInviter("127.0.0.1:9050").invite("board-3", BoardOptions(extra="video")))
+    (step,) = answer.steps
+    assert step.command == "pip install '.[video]'\nneurofed worker join 127.0.0.1:9050 --name board-3"
+    assert "neurofed provision init" in answer.problem
+    answer = asyncio.run(BoardInviter("10.0.0.5:9050", insecure=True).invite("board-3", BoardOptions()))
+    assert answer.steps[0].command == "neurofed worker join 10.0.0.5:9050 --name board-3 --insecure"
+
+
+def test_a_camera_has_no_password_and_needs_a_folder_and_its_own_port():
+    given = {"data": "door=/srv/door", "camera": "http://cam/snap", "page": "8080"}
+    wrong = {"into a file": {"camera": "rtsp://me:pw@cam"}, "need a folder": {"data": ""}, "another": {"serve": "8079"}}
+    for reason, change in wrong.items():
+        with pytest.raises(ConfigError, match=reason):
+            BoardOptions.parse(given | change)
+
+
+@pytest.mark.parametrize(
+    ("name", "value"),
+    [
+        *(("data", value) for value in ("door", "door=~/door", "a b=/srv", "door=/a\nb")),
+        *(("serve", value) for value in ("0", "65535", "80; reboot")),
+        ("extra", "video; reboot"),
+        ("port", "8070"),
+    ],
+)
+def test_a_wrong_option_of_a_board_is_refused(name: str, value: str) -> None:
+    with pytest.raises(ConfigError, match="use "):
+        BoardOptions.parse({name: value})
+
+
+def test_a_name_is_no_command():
+    with pytest.raises(ConfigError, match="use a name like board-1"):
+        asyncio.run(BoardInviter("127.0.0.1:9050").invite("x; reboot", BoardOptions()))
+
+
+def test_only_a_page_with_logins_makes_tokens(pki: Path, tmp_path: Path) -> None:
+    options = ServerOptions("127.0.0.1:0", tmp_path, http="0", http_enrol=True, enrol_dir=pki / "ca")
+    with pytest.raises(ConfigError, match="--http-token-file"):
+        _create_web_server(options)
