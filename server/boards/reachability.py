@@ -11,7 +11,7 @@ from neurofed.system.deployment import read_deployment
 _WILDCARD_HOSTS = ("0.0.0.0", "::", "")  # noqa: S104 (compared, not bound)
 _ADVICE_BY_DEPLOYMENT = {
     "compose": (
-        "Add the line NEUROFED_PUBLIC_HOST=NAME to deploy/.env, where NAME is this machine's name or address in the "
+        "Add `NEUROFED_PUBLIC_HOST=NAME` to deploy/.env, where NAME is this machine's name or address in the "
         "boards' network. Then run `docker compose up --detach --wait` in the root of the clone."
     ),
     "kubernetes": (

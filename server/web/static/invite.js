@@ -48,9 +48,9 @@ async function showAnswer(path) {
   }
 }
 
-/** The name after the last one with a number, such as board-3. */
+/** The name after the last one with a number, such as board-3. Compose needs the names worker-N for its containers. */
 function freeName() {
-  const numbers = names.map((name) => /^(.*?)(\d+)$/.exec(name)).filter(Boolean);
+  const numbers = names.filter((name) => !name.startsWith("worker-")).map((name) => /^(.*?)(\d+)$/.exec(name)).filter(Boolean);
   const last = numbers.sort((a, b) => Number(a[2]) - Number(b[2])).at(-1);
   return last ? `${last[1]}${Number(last[2]) + 1}` : "board-1";
 }
