@@ -94,7 +94,7 @@ install_system_packages() {
   missing=''
   find_python || missing=$packages
   if ! echo '#include <omp.h>
-#include <math.h>' | gcc -E - >/dev/null 2>&1; then missing="$missing gcc libc6-dev"; fi
+#include <math.h>' | gcc -E - >/dev/null 2>&1; then missing="${missing:+$missing }gcc libc6-dev"; fi
   [ -n "$missing" ] || return 0
   echo "install.sh: apt-get install $missing"
   apt-get update -qq || true # one broken source need not matter
@@ -219,7 +219,7 @@ install_torch_with_uv() { # BACKEND
 }
 
 has_own_index() {
-  "$environment/bin/python" -m pip config list | grep -qE "\.(index-url|find-links|no-index)='[^']"
+  "$environment/bin/python" -m pip config list | grep -E "\.(index-url|find-links|no-index)='[^']" >/dev/null
 }
 
 # The pinned dependencies come from the board's package index, and its compiler builds the kernels
