@@ -6,6 +6,7 @@ A workload lists its families in `families.py`, and its settings derive from `Fa
 from __future__ import annotations
 
 import dataclasses
+import functools
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from pkgutil import resolve_name
@@ -75,8 +76,8 @@ class ModelFamily(Generic[S]):
 class FamilySettings(TrainSettings):
     """Lets the settings of a workload choose one of its families, and answer with that family's traits."""
 
-    families: ClassVar[Sequence[ModelFamily[Any]]]
-    """The first one that applies counts. The last one must apply to all settings."""
+    family_list: ClassVar[str]
+    """`MODULE:NAME` of the families. It is a name, as their tasks are, because that module imports the settings."""
 
     def __post_init__(self) -> None:
         super().__post_init__()
@@ -87,6 +88,11 @@ class FamilySettings(TrainSettings):
         self.family.check(self)
 
     @property
+    def families(self) -> Sequence[ModelFamily[Any]]:
+        """The first one that applies counts. The last one must apply to all settings."""
+        return _load_families(self.family_list)
+
+    @property
     def family(self) -> ModelFamily[Any]:
         """The family that these settings choose."""
         return next(family for family in self.families if family.applies(self))
@@ -95,7 +101,7 @@ class FamilySettings(TrainSettings):
     def unread_settings(self) -> dict[str, str]:
         """See `WorkloadTraits`. The families do not know the settings that a subclass adds, so those count as read."""
         family = self.family
-        declaring_class = next(kind for kind in type(self).__mro__ if "families" in vars(kind))
+        declaring_class = next(kind for kind in type(self).__mro__ if "family_list" in vars(kind))
         return {name: f"on {family.model}" for name in list_settings(declaring_class) if name not in family.reads}
 
     @property
@@ -122,6 +128,11 @@ class FamilySettings(TrainSettings):
             if name in family.reads:
                 return f"{text}, or use --preset {family.preset}"
         return text
+
+
+@functools.cache
+def _load_families(name: str) -> Sequence[ModelFamily[Any]]:
+    return cast("Sequence[ModelFamily[Any]]", resolve_name(name))
 
 
 def list_settings(kind: type[Any]) -> tuple[str, ...]:

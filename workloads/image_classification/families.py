@@ -10,6 +10,7 @@ from neuro_engine.models import find_backbone
 from neurofed.options.earlier_presets import EarlierPreset
 from neurofed.options.settings import key_to_field
 from neurofed.transport.protocol import MODEL_BASES
+from workloads.backbone_constants import PHOTO_SIDE
 from workloads.backbones import choose_width
 from workloads.family import ModelFamily, collect_conflicts, collect_worker_needs, list_settings
 from workloads.pretrained.settings import check_backbone_name
@@ -21,8 +22,6 @@ from workloads.traits import Footprint
 if TYPE_CHECKING:
     from workloads.image_classification.settings import Settings
 
-PHOTO_SIDE: Final = 128
-"""Rows and columns of an image in the preset `pretrained`."""
 _READER: Final = "workloads.data.transforms:SquareReader.from_settings"
 _TOO_MANY_LAYERS_FOR_PRIVACY: Final = (
     "trains only the head of a frozen backbone, because its noise would drown the gradients of more "

@@ -2,15 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from dataclasses import dataclass, replace
 from types import MappingProxyType
 from typing import Annotated, ClassVar, Literal
 
 from neuro_engine.models.pretrained import CLIP_BACKBONE, DEFAULT_BACKBONE, DEFAULT_SPIKES, MAX_SPIKES
+from workloads.backbone_constants import PHOTO_SIDE
 from workloads.data.fit import Fit
-from workloads.family import FamilySettings, ModelFamily
-from workloads.image_classification.families import FAMILIES, PHOTO_SIDE
+from workloads.family import FamilySettings
 from workloads.own_data import Layout
 from workloads.pretrained.frozen import FrozenFile
 from workloads.pretrained.settings import FROZEN_FILES
@@ -23,7 +23,7 @@ _MAX_STAGES = 4
 class Settings(FamilySettings, ClassificationSettings):
     """Settings for `--set workload.KEY=VALUE`. The defaults are those of the preset `small`."""
 
-    families: ClassVar[Sequence[ModelFamily[Settings]]] = FAMILIES
+    family_list: ClassVar[str] = "workloads.image_classification.families:FAMILIES"
     takes: ClassVar[Layout] = Layout(("images",))
     """Workers may bring folders of images, one folder per class."""
     frozen_files: ClassVar[Mapping[str, FrozenFile]] = FROZEN_FILES

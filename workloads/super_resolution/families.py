@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Final
 
 from neurofed.options.earlier_presets import EarlierPreset, omits_changed_values
 from neurofed.transport.protocol import FROZEN_FILES, INTEGER_UPSCALERS
+from workloads.backbone_constants import IMDN
 from workloads.family import ModelFamily, collect_conflicts, collect_worker_needs, list_settings
 from workloads.pretrained.frozen import split_pin
 from workloads.rules import WorkerNeed, WorkloadConflict
@@ -16,8 +17,6 @@ from workloads.traits import Footprint
 if TYPE_CHECKING:
     from workloads.super_resolution.settings import Settings
 
-IMDN: Final = "imdn"
-"""The published weights of IMDN. They are not shipped, but downloaded."""
 _READER: Final = "workloads.super_resolution.photos.datasets:create_photo_reader"
 _IMDN_LAYERS: Final = 25
 _IMDN_WIDTH: Final = 64

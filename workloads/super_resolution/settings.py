@@ -2,17 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from dataclasses import dataclass
 from types import MappingProxyType
 from typing import Annotated, ClassVar, Literal, TypeAlias
 
-from workloads.family import FamilySettings, ModelFamily
+from workloads.backbone_constants import IMDN as IMDN  # noqa: PLC0414 (the folders import only the settings)
+from workloads.family import FamilySettings
 from workloads.own_data import Layout
 from workloads.pretrained.frozen import FrozenFile
 from workloads.settings import Count, Epochs, NonNegative, Range, Rounds
-from workloads.super_resolution.families import FAMILIES
-from workloads.super_resolution.families import IMDN as IMDN  # noqa: PLC0414 (the folders import only the settings)
 
 PHOTOS = "shipped:photos"
 """The teacher, and the student that learned from it on clean images. They stand wherever a path is expected."""
@@ -27,7 +26,7 @@ UpsamplerName: TypeAlias = Literal["bicubic", "interpolation"]
 class Settings(FamilySettings):
     """Settings for `--set workload.KEY=VALUE`. The defaults are those of the preset `small`."""
 
-    families: ClassVar[Sequence[ModelFamily[Settings]]] = FAMILIES
+    family_list: ClassVar[str] = "workloads.super_resolution.families:FAMILIES"
     enlarges_images: ClassVar[bool] = True
     takes: ClassVar[Layout] = Layout(("images",), by_class=False)
     """Workers may bring photos, in any folders, or pairs of small and large images."""

@@ -10,6 +10,7 @@ from neuro_engine.models.pretrained import DEFAULT_SPIKES
 from neuro_engine.models.topology import output_shape
 from neurofed.options.earlier_presets import EarlierPreset, omits_changed_values
 from neurofed.transport.protocol import LATER_SUMS, VALIDATED_SUMS
+from workloads.backbone_constants import COLOURS, HOG
 from workloads.backbones import choose_width
 from workloads.data.videos import is_video
 from workloads.family import ModelFamily, collect_conflicts, collect_worker_needs, list_settings
@@ -23,10 +24,6 @@ from workloads.traits import Footprint
 if TYPE_CHECKING:
     from workloads.tclsta.settings import Settings
 
-HOG: Final = "hog"
-"""The value of the setting `backbone` that needs no weights."""
-COLOURS: Final = 3
-"""With `fine_tune`, so many intervals of a clip are one image."""
 _MAX_INTERVALS: Final = 36
 """The size of the sums grows with the square of their number."""
 _VIDEOS_AND_RECORDINGS: Final = Layout(("recordings", "clips"))

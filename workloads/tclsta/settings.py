@@ -2,15 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from dataclasses import dataclass, replace
 from types import MappingProxyType
 from typing import Annotated, ClassVar, Literal, TypeAlias
 
 from neuro_engine.models.pretrained import CLIP_BACKBONE, DEFAULT_BACKBONE, DEFAULT_SPIKES, MAX_SPIKES
 from neuro_engine.models.topology import Conv, Flatten, Layer, Pool
+from workloads.backbone_constants import COLOURS as COLOURS  # noqa: PLC0414 (the folders import only the settings)
+from workloads.backbone_constants import HOG as HOG  # noqa: PLC0414 (the folders import only the settings)
 from workloads.data.fit import Fit
-from workloads.family import FamilySettings, ModelFamily
+from workloads.family import FamilySettings
 from workloads.own_data import Layout
 from workloads.pretrained.frozen import FrozenFile, Recipe, split_pin
 from workloads.pretrained.settings import (
@@ -19,9 +21,6 @@ from workloads.pretrained.settings import (
     plan_backbone,
 )
 from workloads.settings import ClassificationSettings, Count, Epochs, NonNegative, Range, Rounds
-from workloads.tclsta.families import COLOURS as COLOURS  # noqa: PLC0414 (the folders import only the settings)
-from workloads.tclsta.families import FAMILIES
-from workloads.tclsta.families import HOG as HOG  # noqa: PLC0414
 
 Collaboration: TypeAlias = Literal["fixed", "global", "per-class", "co-attention", "both"]
 """How the scores of the streams are combined: with equal weights, with one learned weight, with a learned weight per
@@ -41,7 +40,7 @@ Features: TypeAlias = Literal["coarse", "fine"]
 class Settings(FamilySettings, ClassificationSettings):
     """Settings for `--set workload.KEY=VALUE`. The defaults are those of the preset `small`."""
 
-    families: ClassVar[Sequence[ModelFamily[Settings]]] = FAMILIES
+    family_list: ClassVar[str] = "workloads.tclsta.families:FAMILIES"
     frozen_files: ClassVar[Mapping[str, FrozenFile]] = {
         "backbone": replace(FROZEN_FILES["backbone"], applies=lambda value: value not in ("", HOG)),
         "frozen_backbone": FrozenFile(

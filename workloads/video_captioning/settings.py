@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from dataclasses import dataclass, replace
 from types import MappingProxyType
 from typing import TYPE_CHECKING, Annotated, ClassVar, Literal, TypeAlias
@@ -11,12 +11,11 @@ from neuro_engine.models import BackboneSpec
 from neuro_engine.models.pretrained import CLIP_BACKBONE, DEFAULT_SPIKES, MAX_SPIKES
 from workloads.backbones import choose_video_channels
 from workloads.data.fit import Fit
-from workloads.family import FamilySettings, ModelFamily
+from workloads.family import FamilySettings
 from workloads.own_data import Layout as OwnLayout
 from workloads.pretrained.frozen import FrozenFile
 from workloads.pretrained.settings import FROZEN_FILES, TEXT_TOWER_FILE, VIDEO_BACKBONE
 from workloads.settings import Count, DatasetSettings, Epochs, NonNegative, Range, Rounds
-from workloads.video_captioning.families import FAMILIES
 
 if TYPE_CHECKING:
     from workloads.video_captioning.layout import Layout
@@ -38,7 +37,7 @@ _MIN_THINNED_FRAMES, _MIN_THINNED_EMBEDDED_FRAMES = 8, 4
 class Settings(FamilySettings, DatasetSettings):
     """Settings for `--set workload.KEY=VALUE`. The defaults are those of the preset `small`."""
 
-    families: ClassVar[Sequence[ModelFamily[Settings]]] = FAMILIES
+    family_list: ClassVar[str] = "workloads.video_captioning.families:FAMILIES"
     takes: ClassVar[OwnLayout] = OwnLayout(("clips",), by_class=False, captioned=True)
     """Workers may have clips of their own, in any folders, with captions in `captions.csv`."""
     frozen_files: ClassVar[Mapping[str, FrozenFile]] = {**FROZEN_FILES, "text_tower": TEXT_TOWER_FILE}

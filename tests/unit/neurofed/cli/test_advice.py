@@ -232,7 +232,7 @@ def test_private_data_get_no_estimate_of_other_data():
         ("evaluate . --model a --out results", "--out"),
         ("models a --address 127.0.0.1:1 --out elsewhere", "--out"),
         ("monitor 127.0.0.1:1 --address 127.0.0.1:2 --plain --json", "--address --plain"),
-        ("server --enrol-listen 127.0.0.1:0 --tls-revoked list", "--enrol-listen --tls-revoked"),
+        ("server --enrol-listen 127.0.0.1:0 --tls-revoked list", "--tls-revoked --enrol-listen"),
         ("worker join 127.0.0.1:1 --name a --enrol-address a:1 --serve-tls-dir a", "--enrol-address --serve-tls-dir"),
         ("worker budget --state-dir . --name a", "--name"),
         ("doctor --insecure", "--insecure"),

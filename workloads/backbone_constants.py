@@ -1,0 +1,12 @@
+"""Names and sizes of pretrained networks that both the settings of a workload and its families need."""
+
+from typing import Final
+
+HOG: Final = "hog"
+"""The value of the setting `backbone` that needs no weights."""
+COLOURS: Final = 3
+"""With `fine_tune`, so many intervals of a clip are one image."""
+PHOTO_SIDE: Final = 128
+"""Rows and columns of an image in the preset `pretrained`."""
+IMDN: Final = "imdn"
+"""The published weights of IMDN. They are not shipped, but downloaded."""
