@@ -90,8 +90,11 @@ def forward_published_port(port: int) -> Iterator[None]:
                 while data := (source := select.select(list(other), [], [])[0][0]).recv(1 << 16):
                     other[source].sendall(data)
 
-    with socketserver.ThreadingTCPServer(("127.0.0.1", port), Forwarder) as server:
-        server.daemon_threads = True
+    class Server(socketserver.ThreadingTCPServer):
+        allow_reuse_address = True  # the test before may have forwarded the same port
+        daemon_threads = True
+
+    with Server(("127.0.0.1", port), Forwarder) as server:
         threading.Thread(target=server.serve_forever, daemon=True).start()
         try:
             yield
