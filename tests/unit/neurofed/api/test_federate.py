@@ -123,7 +123,7 @@ def test_our_layers_are_calibrated_and_compared_with_baselines() -> None:
     run.load_into(net)
     assert score(lambda x: net(x.transpose(0, 1))) == run.accuracy
     steps = {model["name"]: model["steps"] for model in run.report["baselines"]["models"]}
-    assert (steps["worker-0"], steps["worker-1"], steps["pooled"]) == (6, 4, 10)
+    assert (steps["worker-0"], steps["worker-1"], steps["pooled"]) == (10, 10, 10), "each may take all steps"
     assert "Federated, alone and pooled" in run._repr_html_()
 
 
