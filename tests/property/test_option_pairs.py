@@ -508,8 +508,8 @@ def assert_baselines_match_the_run(run, tests, folder, spy):
     for worker in (worker for row in report["rounds"] for worker in row["workers"]):
         taken[worker["name"]] += worker["metrics"].get(metrics.STEPS, 0)
     baselines = report["baselines"]
-    assert {model["name"]: model["steps"] for model in baselines["models"][2:]} == +taken
-    assert sum(map(len, spy.steps.values())) == 2 * taken.total(), "alone, and pooled"
+    assert {model["name"]: model["steps"] for model in baselines["models"][2:]} == dict.fromkeys(+taken, taken.total())
+    assert sum(map(len, spy.steps.values())) == (len(+taken) + 1) * taken.total(), "each alone, and pooled"
     assert all(np.isfinite(model["score"]) for model in baselines["models"])
     if "down" not in run.codec_settings and not run.max_drop:
         digits = 5e-3 if run.privacy == "secure-aggregation" else 1e-9

@@ -83,7 +83,8 @@ with pytest.raises(neurofed.errors.ConfigError, match="patience-s: expected 0 to
 
 
 @pytest.mark.slow
-def test_a_new_option_takes_two_edits(tmp_path):
+def test_a_new_option_takes_two_edits(tmp_path, monkeypatch):
+    monkeypatch.delenv("PYTHONSAFEPATH", raising=False)  # an earlier simulation sets it, and it would hide the copy
     for folder in ("neurofed", "proto", "deploy/flower"):
         shutil.copytree(ROOT / folder, tmp_path / folder)
 
