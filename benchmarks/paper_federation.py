@@ -10,6 +10,9 @@ whose weights equal those of `neurofed run`.
     new classes   train on the first 32 classes, then fine-tune on all 43 with `--initial`. Both models are scored on
                   all test images, so the first gets every new sign wrong.
 
+The baselines take six times as long as a run. `--only-alone WORKER` measures just that worker alone, as a run of its own
+with five local epochs, and keeps the other rows in the file of `--json`. Its held-out tracks choose the round.
+
 `--keep FILE` also keeps data and runs beside the file: a stopped run continues after its last round. Its CPU
 time is then unknown. Start the command once for each core. `--figure FILE` draws the curves of the first seed as SVG.
 """
@@ -17,6 +20,7 @@ time is then unknown. Start the command once for each core. `--figure FILE` draw
 from __future__ import annotations
 
 import json
+import shutil
 import statistics
 import tempfile
 from collections.abc import Sequence
@@ -25,6 +29,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
+from benchmarks.report.baseline_names import find_best_alone
 from benchmarks.support.archives import extract_archive
 from benchmarks.support.common import data_folder, finish, must
 from benchmarks.support.datasets import split_folder, write_digits
@@ -56,6 +61,7 @@ class BenchmarkSize:
     options: tuple[str, ...] = ()
 
 
+ALONE = "one worker alone"
 FULL = BenchmarkSize((0, 1, 2), 32, 8, 6)
 QUICK = BenchmarkSize((0,), 2, 1, 1, ("--set=workload.rounds=2", "--set=workload.size=8", "--set=workload.width=0.25"))
 
@@ -96,6 +102,28 @@ class Experiment:
             "models": baselines["models"],
         }
 
+    def train_alone(self, worker: str, seed: int) -> Row:
+        """One worker with as many steps as all workers take together."""
+        parts = self._split(seed)
+        own = self.folder / f"{worker}-{seed}"
+        if not own.exists():
+            with tempfile.TemporaryDirectory(dir=self.folder) as temporary:
+                unfinished = Path(temporary, "parts")
+                shutil.copytree(parts / worker, unfinished / "worker-0", symlinks=True)
+                shutil.copytree(parts / "test", unfinished / "test", symlinks=True)
+                unfinished.rename(own)
+        epochs = f"--set=workload.local_epochs={len(list(parts.glob('worker-*')))}"
+        rounds = self._train(f"{worker}-alone-{seed}", seed, (epochs,), parts=own)["rounds"]
+        held_out = [row["metrics"]["workers/accuracy"] for row in rounds]
+        best = max(range(len(rounds)), key=lambda index: (held_out[index], index))
+        return {
+            "best_alone_measured": rounds[best]["accuracy"],
+            "equal_steps": True,
+            "chosen_round": best + 1,
+            "curve": [row["accuracy"] for row in rounds],
+            "held_out_curve": held_out,
+        }
+
     def add_classes(self, seed: int) -> Row:
         """Accuracy on old and new classes together, before and after fine-tuning."""
         classes = sorted(path.name for path in (self.folder / "signs/train").iterdir())
@@ -109,13 +137,25 @@ class Experiment:
             "rounds": [self.size.old_rounds, self.size.fine_tuning_rounds],
         }
 
-    def _train(self, name: str, seed: int, options: Sequence[str] = (), resume_options: Sequence[str] = ()) -> Any:
-        """Start or continue a run, and return its report."""
-        runs, parts = self.folder / "runs", self.folder / f"parts-{seed}"
+    def _split(self, seed: int) -> Path:
+        parts = self.folder / f"parts-{seed}"
         if not parts.exists():
             with tempfile.TemporaryDirectory(dir=self.folder) as unfinished:
                 chosen = (f"--seed={seed}", "--read=sessions=per-class")  # each class counts its tracks from 0
                 split_folder(self.folder / "signs", Path(unfinished, "parts"), *chosen).rename(parts)
+        return parts
+
+    def _train(
+        self,
+        name: str,
+        seed: int,
+        options: Sequence[str] = (),
+        resume_options: Sequence[str] = (),
+        parts: Path | None = None,
+    ) -> Any:
+        """Start or continue a run, and return its report."""
+        runs = self.folder / "runs"
+        parts = parts or self._split(seed)
         command = ["simulate", f"--data=signs={parts}", f"--out={runs}", "--processes=1"]
         report = runs / name / REPORT_FILE
         if not (runs / name / EVENTS_FILE).exists():
@@ -155,7 +195,7 @@ def list_targets(rows: Sequence[Row]) -> list[Row]:
     """The `must` rows."""
     federated = [row for row in rows if row["variant"] == "federated"]
     (baselines,), (new,) = ([row for row in rows if row["variant"] == name] for name in ("baselines", "new classes"))
-    gain = baselines["federated_measured"] - baselines["best_alone_measured"]
+    gain = baselines["federated_measured"] - find_best_alone(rows)["best_alone_measured"]
     loss = baselines["pooled_measured"] - baselines["federated_measured"]
     accuracy = statistics.mean(row["accuracy_measured"] for row in federated)
     cpu_minutes = max((row["cpu_s"] / 60 for row in federated if "resumed" not in row), default=None)
@@ -180,24 +220,44 @@ def draw_curves(path: Path, baselines: Row) -> None:
     write_figure(path, chart, title, {**colours, "each worker alone": alone})
 
 
+def measure_all(ledger: Ledger, experiment: Experiment) -> list[Row]:
+    """Measure the rows that the ledger lacks."""
+    first = experiment.size.seeds[0]
+    for seed in experiment.size.seeds:
+        row = ledger.once({"variant": "federated", "seed": seed}, partial(experiment.train_federation, seed))
+        if seed == first and "curve" in row:  # the longest row starts as soon as its run is complete
+            ledger.once({"variant": "baselines", "seed": first}, partial(experiment.train_baselines, first))
+    ledger.once({"variant": "new classes", "seed": first}, partial(experiment.add_classes, first))
+    return ledger.everything()
+
+
+def measure_alone(ledger: Ledger, experiment: Experiment, worker: str, stored: Path) -> list[Row]:
+    """The stored rows, and a new one for a worker alone."""
+    kept = [row for row in json.loads(stored.read_text())["rows"] if row["variant"] != ALONE]
+    seed = experiment.size.seeds[0]
+    key = {"variant": ALONE, "seed": seed, "worker": worker}
+    return [*kept, ledger.once(key, partial(experiment.train_alone, worker, seed), needed=True)]
+
+
 def main() -> None:
     """Run the benchmark."""
     parser = make_parser(__doc__)
     parser.add_argument("--figure", type=Path, help="SVG file for the curves")
+    parser.add_argument("--only-alone", metavar="WORKER", help="measure only this worker alone, such as worker-0")
     options = parser.parse_args()
-    size, ledger = QUICK if options.quick else FULL, Ledger.open(options.keep)
+    if options.only_alone and not (options.json and options.json.is_file()):
+        parser.error("--only-alone needs --json with the file of an earlier result")
+    size = QUICK if options.quick else FULL
+    ledger = Ledger.open(options.keep)
     with tempfile.TemporaryDirectory() as temporary:
         folder = options.keep.with_suffix(".parts") if options.keep else Path(temporary)
         folder.mkdir(parents=True, exist_ok=True)
         write_signs(folder / "signs", options.quick)
-        experiment, first = Experiment(size, folder.absolute()), size.seeds[0]
-        baselines = {"variant": "baselines", "seed": first}
-        for seed in size.seeds:
-            row = ledger.once({"variant": "federated", "seed": seed}, partial(experiment.train_federation, seed))
-            if seed == first and "curve" in row:  # the longest row starts as soon as its run is complete
-                ledger.once(baselines, partial(experiment.train_baselines, first))
-        ledger.once({"variant": "new classes", "seed": first}, partial(experiment.add_classes, first))
-        rows = ledger.everything()
+        experiment = Experiment(size, folder.absolute())
+        if options.only_alone:
+            rows = measure_alone(ledger, experiment, options.only_alone, options.json)
+        else:
+            rows = measure_all(ledger, experiment)
     if options.figure:
         draw_curves(options.figure, next(row for row in rows if row["variant"] == "baselines"))
     finish("paper_federation", options, size.seeds, rows, list_targets(rows))

@@ -11,3 +11,8 @@ def name_best_alone(rows: Iterable[Mapping[str, Any]]) -> str:
     if any(row.get("equal_steps") for row in rows):
         return "best worker alone"
     return "best worker alone, with a fifth of the steps"
+
+
+def find_best_alone(rows: Iterable[Mapping[str, Any]]) -> Mapping[str, Any]:
+    """The row with the highest `best_alone_measured`."""
+    return max((row for row in rows if "best_alone_measured" in row), key=lambda row: row["best_alone_measured"])
