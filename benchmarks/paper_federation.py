@@ -10,8 +10,8 @@ whose weights equal those of `neurofed run`.
     new classes   train on the first 32 classes, then fine-tune on all 43 with `--initial`. Both models are scored on
                   all test images, so the first gets every new sign wrong.
 
-The baselines take six times as long as a run. `--only-alone WORKER` measures just that worker alone, as a run of its own
-with five local epochs, and keeps the other rows in the file of `--json`. Its held-out tracks choose the round.
+The baselines take six times as long as a run. `--only-alone WORKER` measures just that worker alone, as a run of its
+own with five local epochs, and keeps the other rows in the file of `--json`. Its held-out tracks choose the round.
 
 `--keep FILE` also keeps data and runs beside the file: a stopped run continues after its last round. Its CPU
 time is then unknown. Start the command once for each core. `--figure FILE` draws the curves of the first seed as SVG.

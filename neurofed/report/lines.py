@@ -121,7 +121,8 @@ def format_standing_run(snapshot: Snapshot) -> list[str]:
     refused = f", {snapshot.models_refused} refused so far" if snapshot.models_refused else ""
     lines = [f"current model: round {snapshot.model_round} since {format_utc(snapshot.model_since_unix_s)}{refused}"]
     name = headline(snapshot)
-    scale, unit = (100, ", points") if name == metrics.ACCURACY else (1, ", dB" if name == PSNR else "")
+    scale = 100 if name == metrics.ACCURACY else 1
+    unit = {metrics.ACCURACY: ", points", PSNR: ", dB"}.get(name, "")
     if drifts := sorted((worker.drift[name], worker.name) for worker in snapshot.workers if name in worker.drift):
         each = ", ".join(f"{worker} {scale * change:+.3g}" for change, worker in drifts)
         lines.append(one_line(f"drift of {get_score_title(name)}{unit}: {each}"))

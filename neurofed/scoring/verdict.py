@@ -31,12 +31,18 @@ _GAIN_STD_DB: Final = 0.3
 _MIN_ERROR_DB: Final = 0.02
 _PRIOR_EXAMPLES: Final = 2
 """The weight of that assumption beside the measured variance."""
-_GROUP_CORRELATION, _PRIOR_GROUPS = 0.2, 3
-"""The assumed correlation of the changes within a group, and its weight beside the measured one."""
+_GROUP_CORRELATION: Final = 0.2
+"""The assumed correlation of the changes within a group."""
+_PRIOR_GROUPS: Final = 3
+"""The weight of that assumption beside the measured correlation."""
 _FREE_VARIANCE: Final = 9
 """A worker may add the variance of so many changed answers, however little the others have."""
-_OBJECTION_Z, _OBJECTION_Z_OF_FEW = 0.5, 2.33
-"""The loss, in standard errors, with which the others contradict one worker's gain; and if they have few examples."""
+_OBJECTION_Z: Final = 0.5
+"""The loss, in standard errors, with which the others contradict one worker's gain."""
+_OBJECTION_Z_OF_FEW: Final = 2.33
+"""The same, if they have few examples."""
+_MIN_DECIDING_EXAMPLES: Final = 5
+"""With fewer, a worker's gain counts only if others share it. One image can show any gain of PSNR."""
 
 
 class ScorePair(NamedTuple):
@@ -88,11 +94,13 @@ def judge_gain(name: str, pairs: Sequence[ScorePair], candidates: int = 1) -> Ve
     combined = _combine(gains)
     if combined.z > _find_threshold(candidates):
         return "better"
-    worst, middle, best = gains[0], gains[1:-1], gains[-1]
-    is_clear = _find_threshold(candidates * len(gains))
-    if middle and worst.z < -is_clear and _combine(middle).z > is_clear:  # one worker is outvoted
+    worst = gains[0]
+    middle = gains[1:-1]
+    best = gains[-1]
+    clear_z = _find_threshold(candidates * len(gains))
+    if middle and worst.z < -clear_z and _combine(middle).z > clear_z:  # one worker is outvoted
         return "better"
-    if len(gains) > 1 and best.z > is_clear:
+    if len(gains) > 1 and best.z > clear_z and best.examples >= _MIN_DECIDING_EXAMPLES:
         return "not-better" if _shows_objection(_combine(gains[:-1])) else "better-for-one"
     return "not-better" if combined.total + combined.error < combined.useful else "undecided"
 
@@ -100,9 +108,9 @@ def judge_gain(name: str, pairs: Sequence[ScorePair], candidates: int = 1) -> Ve
 def find_clear_changes(name: str, pairs: Sequence[ScorePair]) -> tuple[list[int], list[int]]:
     """The indices of the pairs that show a clear gain by themselves, and of those that show a clear loss."""
     gains = _measure_gains(name, pairs)
-    is_clear = _find_threshold(max(len(gains), 1))
-    better = [index for index, gain in gains.items() if gain.z > is_clear]
-    return better, [index for index, gain in gains.items() if gain.z < -is_clear]
+    clear_z = _find_threshold(max(len(gains), 1))
+    better = [index for index, gain in gains.items() if gain.z > clear_z]
+    return better, [index for index, gain in gains.items() if gain.z < -clear_z]
 
 
 def estimate_gain(gains: Sequence[float], examples: Sequence[float]) -> float:

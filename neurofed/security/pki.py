@@ -340,7 +340,8 @@ class Pki:
         Raises:
             ConfigError: if there is no certificate for a name.
         """
-        issued, wanted = self.list_issued(), list(names)
+        issued = self.list_issued()
+        wanted = list(names)
         for name in wanted:
             if not any(name in (peer.name, peer.serial) for peer in issued):
                 known = ", ".join(sorted({peer.name for peer in issued}))

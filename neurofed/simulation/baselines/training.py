@@ -87,7 +87,8 @@ class _State:
                 _LOG.warning("a baseline starts again: %s", error)
             return None
         model, personal, replay = (dict(select_prefixed(arrays, f"{group}/")) for group in _ARRAY_GROUPS)
-        ratings, best_scores = facts.get("ratings", []), facts.get("best-scores", {})
+        ratings = facts.get("ratings", [])
+        best_scores = facts.get("best-scores", {})
         return cls(model, personal, replay, facts["round"], facts["curve"], ratings, best_scores)
 
 

@@ -74,6 +74,7 @@ def test_paired_answers_of_unequal_workers(pairs, verdict, better, worse):
     ("pairs", "verdict"),
     [
         ([ScorePair(20, 22, 16), ScorePair(30, 29.99, 16)], "better-for-one"),
+        ([ScorePair(20, 30, 1), *[ScorePair(20, 20, 16)] * 2], "undecided"),
         ([ScorePair(20, 21.2, 1)] * 3, "better"),
         ([ScorePair(20, 30, 1), *[ScorePair(20, 19, 1)] * 2], "not-better"),
         ([ScorePair(20, 20.2, 16, PairedSums(16, 16, 1, 1))], "better"),
