@@ -100,12 +100,15 @@ def test_from_a_folder_of_videos_to_a_prediction(shell, files, tmp_path):
     assert {path.stat().st_uid for path in files.rglob("*")} == {OWNER}
 
 
+def serve_snapshot(shell, path):
+    Image.new("RGB", (64, 48), "grey").save(path)
+    shell(f"docker compose exec aggregator sh -c 'mkdir /tmp/camera; cat >/tmp/camera/1.jpg' <{path}")
+    shell("docker compose exec --detach aggregator python -m http.server --directory /tmp/camera 8000")
+
+
 def test_a_worker_gets_a_camera_a_page_and_a_port_for_predictions(shell, tmp_path):
     """The camera is a server of one snapshot, in the aggregator's container."""
     need_program("curl")
-    Image.new("RGB", (64, 48), "grey").save(tmp_path / "snapshot.jpg")
-    shell(f"docker compose exec aggregator sh -c 'mkdir /tmp/camera; cat >/tmp/camera/1.jpg' <{tmp_path}/snapshot.jpg")
-    shell("docker compose exec --detach aggregator python -m http.server --directory /tmp/camera 8000")
     (commands,) = read_commands("A worker with a camera")
     commands, replaced = re.subn(r'rtsp://[^"]+', "http://aggregator:8000/1.jpg", commands)
     assert replaced == 1
@@ -116,6 +119,7 @@ def test_a_worker_gets_a_camera_a_page_and_a_port_for_predictions(shell, tmp_pat
         output = shell(ports + commands.replace(":8070", f":{serve_port}"))
         assert re.search(r'"class": ?"right"', output), output
         page, token = re.search(r"page: +(\S+)\ntoken: (\S+)\n", output).groups()
+        serve_snapshot(shell, tmp_path / "snapshot.jpg")  # only now: Compose 2 has made the aggregator's container anew
 
         def read_live_view():
             return json.loads(shell(f"curl -skf -H 'Authorization: Bearer {token}' {page}/api/board"))["camera"]["live"]
