@@ -16,7 +16,7 @@ import torch
 from torch import Tensor, nn
 
 from neuro_engine.engines.storage import widen
-from neuro_engine.layers import SpikingLayer, engine_layers
+from neuro_engine.layers import BinaryResidual, SpikingLayer, engine_layers
 from neuro_engine.network import SpikingNetwork
 
 _LOWEST_GAIN, _HIGHEST_GAIN = 1e-2, 1e3
@@ -64,8 +64,21 @@ def calibrate(model: nn.Module, batch: Tensor, target_rate: float = 0.1) -> dict
     with ExitStack() as hooks:
         for layer in names:
             hooks.callback(layer.register_forward_pre_hook(reached).remove)
+        for block in model.modules():
+            if isinstance(block, BinaryResidual):
+                hooks.callback(block.register_forward_pre_hook(_run_branches_apart).remove)
         model(batch)
     return rates
+
+
+def _run_branches_apart(block: nn.Module, inputs: tuple[Any, ...]) -> None:
+    """The block takes only the currents of its last layers, so no hook would calibrate them."""
+    assert isinstance(block, BinaryResidual)
+    x = inputs[0]
+    if block.shortcut is not None:
+        block.shortcut(x)
+    for layer in block.body.values():
+        x = layer(x)
 
 
 def _fit_gain(layer: SpikingLayer, x: Tensor, target_rate: float) -> float:

@@ -33,6 +33,7 @@ from neuro_engine.layer_names import iter_children, prefix_errors
 from neuro_engine.layers import (
     AvgPool2d,
     BatchNorm,
+    BinaryResidual,
     Chain,
     Current,
     Delay,
@@ -149,10 +150,29 @@ class _Exporter:
             a, body = self.layer(f"{name}.body", layer.body, x, sources)
             s, shortcut = self.layer(f"{name}.shortcut", layer.shortcut, x, sources)
             return a + s, body + shortcut
+        if isinstance(layer, BinaryResidual):
+            return self.add_binary_block(name, layer, x, sources)
         if isinstance(layer, Graph) and not isinstance(layer, Loop):
             return self.graph(name, layer, x, sources)
         with prefix_errors(name):
             return self.add_leaf(name, layer, x, sources)
+
+    def add_binary_block(
+        self, name: str, block: BinaryResidual, x: Tensor, sources: list[str]
+    ) -> tuple[Tensor, list[str]]:
+        """Add the layers of a block whose last neurons have edges from both branches."""
+        *first_layers, (last_key, last) = block.body.items()
+        inner, body, shortcut = x, sources, sources
+        for key, layer in first_layers:
+            inner, body = self.layer(f"{name}.{key}", layer, inner, body)
+        with prefix_errors(name):
+            if type(last).forward not in _KNOWN_FORWARDS:
+                raise ValueError(f"NIR has no node for {type(last).__name__}, which has a forward method of its own")
+            y = block(x)
+            body = self.add(f"{name}.{last_key}", self.synapse(last, inner), body)
+            if block.shortcut is not None:
+                shortcut = self.add(f"{name}.shortcut", self.synapse(block.shortcut, x), sources)
+            return y, self.add(f"{name}.{last_key}.neuron", self.neuron(last, y.shape[2:]), body + shortcut)
 
     def graph(self, name: str, graph: Graph, x: Tensor, sources: list[str]) -> tuple[Tensor, list[str]]:
         """Add the layers of a graph. Each takes the sum of its sources, as in NIR."""

@@ -7,7 +7,7 @@ are not zero. They take count maps: the number of non-zero channels of each grou
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import lru_cache, reduce
 from typing import ClassVar, NamedTuple, Protocol
 
@@ -260,6 +260,9 @@ class ConvSynapse(_OutputsFirst, _OnMaps):
     padding: int = 0
     groups: int = 1
     dilation: int = 1
+    native_backward: bool = field(default=False, kw_only=True, repr=False)
+    """Whether the kernels compute BP at any density. They leave out the padding, so they beat oneDNN on small maps. It
+    is not the default, because their sums have another order, and stored runs must keep their bits."""
 
     @property
     def plain(self) -> bool:

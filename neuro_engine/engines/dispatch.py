@@ -18,7 +18,7 @@ from neuro_engine.kernels import buffers, crossover, native
 from neuro_engine.kernels.choice import as_on_gpu, kernels_of
 from neuro_engine.kernels.native import Geometry
 from neuro_engine.precision import Precision
-from neuro_engine.synapse import ConvTransposeSynapse, LinearSynapse, Synapse
+from neuro_engine.synapse import ConvSynapse, ConvTransposeSynapse, LinearSynapse, Synapse
 from neuro_engine.threads import map_on_threads
 
 _MAX_PARTS = 4
@@ -92,6 +92,8 @@ def input_gradient(
 ) -> Tensor:
     """The error that BP passes on (N, C, ...), as it is stored, from the gradient of the current (N, O, ...)."""
     geometry = plan_synapse(synapse, input_shape, weight.shape).backward
+    if isinstance(synapse, ConvSynapse) and synapse.native_backward:
+        density = 0.0
     if _events_are_faster(crossover.VALUED, density, synapse, geometry, weight):
         rows_of_inputs = not isinstance(synapse, ConvTransposeSynapse)
         dtype = torch.float32 if precision.stochastic else precision.storage

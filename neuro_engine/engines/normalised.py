@@ -1,6 +1,6 @@
 """A layer with a batch norm between the synapse and the neurons.
 
-    n[t] = gamma (I[t] - mean) / std + beta        mean and std over time, batch and positions
+    n[t] = gamma (I[t] - mean) / std + beta + skip[t]        mean and std over time, batch and positions
 
 The neurons can only start when the whole current is known, so the current is stored. The gradient of I is dense for
 every surrogate. These are the costs of batch statistics.
@@ -19,31 +19,36 @@ from neuro_engine.engines.backward import CurrentGradient, count_membrane, synap
 from neuro_engine.engines.counting import read_counts
 from neuro_engine.engines.forward import LayerSpec, count_neuron, count_synapse, runs_native
 from neuro_engine.engines.no_compile import exclude_from_compile
-from neuro_engine.engines.operand import read_operand
+from neuro_engine.engines.operand import is_constant, read_operand
 from neuro_engine.engines.storage import round_weights
 from neuro_engine.engines.weight_gradient import weight_gradient
-from neuro_engine.kernels import native
+from neuro_engine.kernels import buffers, native
 from neuro_engine.kernels.choice import kernels_of
 from neuro_engine.trace import Engine
 
-_Gradients = tuple[Tensor | None, Tensor | None, Tensor, Tensor, None, None]
+_Gradients = tuple[Tensor | None, Tensor | None, Tensor, Tensor, None, None, Tensor | None]
 
 
 class _NormalisedLayer(torch.autograd.Function):
     @staticmethod
     def forward(
-        ctx: Any, x: Tensor, weight: Tensor, gamma: Tensor, beta: Tensor, epsilon: float, spec: LayerSpec
-    ) -> tuple[Tensor, Tensor, Tensor]:
+        ctx: Any, x: Tensor, weight: Tensor, gamma: Tensor, beta: Tensor, epsilon: float, spec: LayerSpec,
+        skip: Tensor | None,
+    ) -> tuple[Tensor, Tensor, Tensor]:  # fmt: skip
         assert spec.surrogate is not None
         ctx.kernels = kernels_of(x)
         weight, operand = round_weights(weight, spec.precision, spec.deferred), read_operand(x, spec.precision)
         current = dispatch.current(operand, weight, None, spec.synapse, spec.precision, dtype=spec.precision.storage)
         mean, variance, inverse, scale, shift = ctx.kernels.normalisation(current, gamma, beta, epsilon)
         recompute = ctx.kernels is not native and x.shape[0] <= ctx.kernels.MAX_STEPS
-        spikes, membrane, fired = ctx.kernels.neuron_forward(
-            current, x.shape[0], spec.neuron, spec.surrogate, spec.precision.storage,
-            constant=operand.constant, scale=scale, shift=shift, **({"keep": False} if recompute else {}),
-        )  # fmt: skip
+        neurons = x.shape[0], spec.neuron, spec.surrogate, spec.precision.storage
+        if skip is None:
+            spikes, membrane, fired = ctx.kernels.neuron_forward(
+                current, *neurons, constant=operand.constant, scale=scale, shift=shift,
+                **({"keep": False} if recompute else {}),
+            )  # fmt: skip
+        else:
+            spikes, membrane, fired = native.neuron_forward(_add_skip(current, scale, shift, skip), *neurons)
         if spec.trace is not None:
             count_synapse(operand, weight, spec)
             elements = spikes.numel()
@@ -74,22 +79,35 @@ class _NormalisedLayer(torch.autograd.Function):
             folded, sums, _ = ctx.kernels.neuron_backward(
                 grad_spikes, membrane, *neurons, constant=operand.constant, current=current
             )
+        grad_skip = None
+        if ctx.needs_input_grad[6]:  # a copy, because the norm's gradient replaces `folded`
+            grad_skip = buffers.empty(folded.shape, folded.dtype).copy_(folded).view(grad_output.shape)
         count = native.pixels(current.shape)
         grad_gamma, grad_beta, factors = ctx.kernels.norm_gradients(sums, gamma, mean, inverse, count)
         counts = ctx.kernels.norm_backward_(folded, current, *factors)
         grad = CurrentGradient(folded, operand.steps, counts)
         grad_x = synapse_backward(grad, weight, operand, spec, propagate=ctx.needs_input_grad[0])
         grad_weight, _ = weight_gradient(grad, operand, weight.shape, spec, wanted=(ctx.needs_input_grad[1], False))
-        return grad_x, grad_weight, grad_gamma.to(gamma.dtype), grad_beta.to(gamma.dtype), None, None
+        return grad_x, grad_weight, grad_gamma.to(gamma.dtype), grad_beta.to(gamma.dtype), None, None, grad_skip
 
 
-def can_run(x: Tensor, weight: Tensor, spec: LayerSpec) -> bool:
+def _add_skip(current: Tensor, scale: Tensor, shift: Tensor, skip: Tensor) -> Tensor:
+    """The normalised current (N, O, ...) plus the skip (T, B, O, ...), in float32."""
+    total = buffers.empty(current.shape, torch.float32).copy_(current)
+    channels_last = total.movedim(1, -1)
+    torch.addcmul(shift, channels_last, scale, out=channels_last)
+    return total.add_(skip.flatten(0, 1))
+
+
+def can_run(x: Tensor, weight: Tensor, spec: LayerSpec, *, with_skip: bool = False) -> bool:
     """True if kernels can run this layer with the input `x`."""
+    if with_skip and (kernels_of(x) is not native or is_constant(x)):
+        return False
     return runs_native(x, spec) and weight.dtype == torch.float32 and not spec.precision.stochastic
 
 
 def run_normalised_layer(
-    x: Tensor, weight: Tensor, gamma: Tensor, beta: Tensor, epsilon: float, spec: LayerSpec
+    x: Tensor, weight: Tensor, gamma: Tensor, beta: Tensor, epsilon: float, spec: LayerSpec, skip: Tensor | None = None
 ) -> tuple[Tensor, Tensor, Tensor]:
     """Run a whole layer with batch norm on the engines, differentiably. Check `can_run` first.
 
@@ -100,9 +118,10 @@ def run_normalised_layer(
         beta: added to the normalised current (O,).
         epsilon: added to the variance.
         spec: the layer.
+        skip: added to the normalised current (T, B, ...), or None.
 
     Returns:
         Spikes (T, B, ...), and mean and (biased) variance of the current by channel (O,).
     """
-    result: tuple[Tensor, Tensor, Tensor] = _NormalisedLayer.apply(x, weight, gamma, beta, epsilon, spec)  # type: ignore[no-untyped-call]
+    result: tuple[Tensor, Tensor, Tensor] = _NormalisedLayer.apply(x, weight, gamma, beta, epsilon, spec, skip)  # type: ignore[no-untyped-call]
     return result

@@ -19,6 +19,7 @@ A learned leak adds `leak_logit`, a recurrent layer adds `recurrent_weight`. A r
 
 from neuro_engine.layers.attention import MatMul, SpikingSelfAttention, SpikingTransformerBlock
 from neuro_engine.layers.base import EngineLayer, engine_layers, follow
+from neuro_engine.layers.binary_residual import BinaryResidual
 from neuro_engine.layers.blocks import Chain, Residual
 from neuro_engine.layers.conv1d import SpikingConv1d
 from neuro_engine.layers.current import AlphaNeurons, Current, Membranes, Neurons
@@ -48,6 +49,7 @@ __all__ = [
     "AlphaNeurons",
     "AvgPool2d",
     "BatchNorm",
+    "BinaryResidual",
     "Chain",
     "Complement",
     "Concatenate",

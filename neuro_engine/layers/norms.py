@@ -192,12 +192,15 @@ class BatchNorm(Norm):
                 buffer.copy_(updated)
         return normal.view(-1, *current.shape[1:]).expand(current.shape)
 
-    def fire(self, x: Tensor, weight: Tensor, spec: LayerSpec, leak: Tensor | None) -> Tensor:
-        """See `Norm.fire`. In training it runs in one pass if the native kernels support the layer."""
-        if not self.training or leak is not None or not can_run(x, weight, spec):
-            return super().fire(x, weight, spec, leak)
+    def fire(
+        self, x: Tensor, weight: Tensor, spec: LayerSpec, leak: Tensor | None, skip: Tensor | None = None
+    ) -> Tensor:
+        """See `Norm.fire`. `skip` is added after the norm. In training it runs in one pass if the kernels can."""
+        if not self.training or leak is not None or not can_run(x, weight, spec, with_skip=skip is not None):
+            current = self(run_synapse(x, weight, None, spec))
+            return run_neuron(current if skip is None else current + skip, spec, leak)
         gamma = widen(self.weight) * self.factor
-        spikes, mean, variance = run_normalised_layer(x, weight, gamma, self.bias, EPSILON, spec)
+        spikes, mean, variance = run_normalised_layer(x, weight, gamma, self.bias, EPSILON, spec, skip)
         values = spikes[0, :, 0].numel() * (1 if x.stride(0) == 0 else x.shape[0])
         if values < 2:
             raise ValueError(

@@ -128,6 +128,22 @@ class SpikingLayer(EngineLayer):
         self._check(x)
         return run_residual(x, *self._find_weights(x), skip, self.spec)
 
+    @exclude_from_compile
+    def fire_with_skip(self, x: Tensor, skip: Tensor) -> Tensor:
+        """The spikes of `residual`. With a batch norm it is faster, because nothing else needs the summed current.
+
+        Raises:
+            ValueError: if the input or the skip has the wrong shape.
+        """
+        self._check(x)
+        shape = (len(x), *self.synapse.output_shape(x.shape[1:], self.weight.shape))
+        if skip.shape != shape:
+            raise ValueError(f"{self.name}: expected a skip like its current {shape}, got {tuple(skip.shape)}")
+        if type(self.norm) is BatchNorm and self.norm.training and self._whole and not self._has_more_state:
+            self._count_norm(x)
+            return self.norm.fire(x, self.synapse_weights()[0], self.spec, self.leak, skip)
+        return run_lif(self, self._current(x) + skip, self.leak, self.threshold)
+
     def synapse_weights(self) -> tuple[Tensor, Tensor | None]:
         """The weights and the bias (O,) that the synapse uses, after the norm; at least float32."""
         gain = None if self.gain is None else widen(self.gain)

@@ -9,6 +9,7 @@ from typing import Any, Literal
 from torch import Tensor, nn
 
 from neuro_engine.layers import (
+    BinaryResidual,
     Chain,
     Flatten,
     GlobalAvgPool2d,
@@ -26,9 +27,10 @@ from neuro_engine.surrogate import Surrogate
 from neuro_engine.trace import Engine, EngineCount, values_written
 
 
-def run_relu(layer: SpikingConv2d | SpikingLinear, x: Tensor) -> Tensor:
+def run_relu(layer: SpikingConv2d | SpikingLinear, x: Tensor, skip: Tensor | None = None) -> Tensor:
     """Run a layer with ReLUs in place of its neurons, and count the values that FP writes and BP reads."""
-    values = layer.current(x).relu()
+    current = layer.current(x)
+    values = (current if skip is None else current + skip).relu()
     if (trace := layer.trace) is not None:
         written = values_written(values.numel())
         trace.record(layer.name, Engine.FP, written)
@@ -43,6 +45,10 @@ class RectifiedConv2d(SpikingConv2d):
     def forward(self, x: Tensor) -> Tensor:
         """Map the input (T, B, C, H, W) to values (T, B, C', H', W'), frame by frame."""
         return run_relu(self, x)
+
+    def fire_with_skip(self, x: Tensor, skip: Tensor) -> Tensor:
+        """As `forward`, with the skip added before the ReLU."""
+        return run_relu(self, x, skip)
 
     def follow(self, values: bool) -> bool:
         """See `PropagatesInputKind`. The output is values."""
@@ -85,10 +91,11 @@ def build_modules(
     layers: Sequence[topology.Layer], channels: int, side: int, options: BuildOptions, readout_leak: float = 0.0
 ) -> dict[str, nn.Module]:
     """Build the modules of `assemble`, by name. The layers already have their width."""
-    neurons: dict[str, Any] = {"neuron": LIF(leak=options.leak), "surrogate": options.surrogate}
+    neurons: dict[str, Any] = {"neuron": LIF(leak=options.leak, reset=options.reset), "surrogate": options.surrogate}
     convolution = SpikingConv2d if options.neuron == "lif" else RectifiedConv2d
     modules: dict[str, nn.Module] = {}
     counts: Counter[str] = Counter()
+    has_fixed_size = any(isinstance(layer, topology.Readout) for layer in layers)  # a backbone also takes larger inputs
 
     def build_conv(inputs: int, outputs: int, kernel: int = 3, stride: int = 1) -> SpikingConv2d:
         return convolution(inputs, outputs, kernel, stride, kernel // 2, norm=options.norm, **neurons)
@@ -97,6 +104,21 @@ def build_modules(
         body = {"conv1": build_conv(inputs, outputs, stride=stride), "conv2": build_conv(outputs, outputs)}
         same_shape = inputs == outputs and stride == 1
         return Residual(body, None if same_shape else {"conv": build_conv(inputs, outputs, 1, stride)})
+
+    def build_trimmed_conv(inputs: int, conv: topology.Conv, size: int) -> SpikingConv2d:
+        # For an output of one pixel, most taps meet only padding. They have no effect, and never get a gradient
+        if has_fixed_size and size <= conv.stride:
+            kernel = min(size, conv.kernel // 2 + 1)
+            return convolution(inputs, conv.channels, kernel, conv.stride, norm=options.norm, **neurons)
+        return build_conv(inputs, conv.channels, conv.kernel, conv.stride)
+
+    def build_binary_block(inputs: int, block: topology.BinaryBlock, size: int) -> BinaryResidual:
+        body, features = [], inputs
+        for conv in block.body:
+            body.append(build_trimmed_conv(features, conv, size))
+            features, size = topology.output_shape([conv], features, size)
+        same_shape = inputs == block.channels and block.stride == 1
+        return BinaryResidual(body, None if same_shape else build_conv(inputs, block.channels, 1, block.stride))
 
     def add(kind: str, module: nn.Module) -> None:
         counts[kind] += 1
@@ -111,6 +133,8 @@ def build_modules(
         match layer:
             case topology.Conv(outputs, kernel, stride):
                 add("conv", build_conv(inputs, outputs, kernel, stride))
+            case topology.BinaryBlock():
+                add("block", build_binary_block(inputs, layer, side))
             case topology.Block(outputs, stride):
                 add("block", build_block(inputs, outputs, stride))
             case topology.Custom():
@@ -127,5 +151,6 @@ def build_modules(
                 add("linear", SpikingLinear(inputs, features, norm=norm, **neurons))
             case topology.Readout(classes):
                 add_named("readout", Readout(inputs, classes, leak=readout_leak))
+        _, side = topology.output_shape([layer], inputs, side)
     Chain(modules).follow(options.analog_input)
     return modules

@@ -15,7 +15,18 @@ from pathlib import Path
 from types import MappingProxyType
 
 from neuro_engine.entry_points import find_entry_points
-from neuro_engine.models.topology import Block, Conv, Custom, Flatten, GlobalPool, Layer, Linear, Pool, output_shape
+from neuro_engine.models.topology import (
+    BinaryBlock,
+    Block,
+    Conv,
+    Custom,
+    Flatten,
+    GlobalPool,
+    Layer,
+    Linear,
+    Pool,
+    output_shape,
+)
 
 ENTRY_POINT_GROUP = "neurofed.backbones"
 
@@ -124,10 +135,10 @@ def _stack_convs(*stages: tuple[int, ...]) -> tuple[Layer, ...]:
     return tuple(layers)
 
 
-def _stack_blocks(*depths: int) -> tuple[Layer, ...]:
+def _stack_blocks(*depths: int, kind: type[Block] = Block) -> tuple[Layer, ...]:
     """The stages of a ResNet, with these numbers of blocks."""
     blocks = ((stage, index) for stage, depth in enumerate(depths) for index in range(depth))
-    return tuple(Block(64 * 2**stage, 2 if stage and not index else 1) for stage, index in blocks)
+    return tuple(kind(64 * 2**stage, 2 if stage and not index else 1) for stage, index in blocks)
 
 
 _CIFAR, _IMAGENET = InputSpec(3, 32, fixed=False), InputSpec(3, 224, fixed=False)
@@ -137,6 +148,7 @@ _VGG9 = _stack_convs((64, 64), (128, 128), (256,) * 3)
 _VGG11 = _stack_convs((64,), (128,), (256,) * 2, (512,) * 2, (512,) * 2)
 _VGG16 = _stack_convs((64,) * 2, (128,) * 2, (256,) * 3, (512,) * 3, (512,) * 3)
 _VGG, _SEW, _PLIF = "Simonyan and Zisserman, ICLR 2015", "Fang et al., NeurIPS 2021", "Fang et al., ICCV 2021 (PLIF)"
+_BINARY_RESNET18 = (*_IMAGENET_STEM, *_stack_blocks(2, 2, 2, 2, kind=BinaryBlock))
 _BUILT_IN = (
     BackboneSpec("conv3", _CIFAR, _stack_convs((32,), (64,), (96,)), (Flatten(),), min_channels=1, leaky_readout=True),
     BackboneSpec("conv3_fc", _CIFAR, _stack_convs((32,), (64,), (128,)), (Flatten(), Linear(256)), leaky_readout=True),
@@ -146,6 +158,7 @@ _BUILT_IN = (
     BackboneSpec("sew_resnet18_cifar", _CIFAR, (Conv(64), *_stack_blocks(2, 2, 2, 2)), paper=_SEW),
     BackboneSpec("sew_resnet18_imagenet", _IMAGENET, (*_IMAGENET_STEM, *_stack_blocks(2, 2, 2, 2)), paper=_SEW),
     BackboneSpec("sew_resnet34", _IMAGENET, (*_IMAGENET_STEM, *_stack_blocks(3, 4, 6, 3)), paper=_SEW),
+    BackboneSpec("spiking_resnet18", _IMAGENET, _BINARY_RESNET18, paper="arXiv:2412.05302"),
     BackboneSpec("dvs_gesture", _GESTURE, (Conv(128), Pool()) * 5, (Flatten(), Linear(512)), paper=_PLIF),
     BackboneSpec("nmnist_conv", _NMNIST, (Conv(128), Pool()) * 2, (Flatten(), Linear(2048)), paper=_PLIF),
     BackboneSpec("nmnist_fc", _NMNIST, (), (Flatten(), Linear(800)), paper="Wu et al., Front. Neurosci. 2018 (STBP)"),

@@ -26,6 +26,7 @@ class BuildOptions:
         surrogate: gradient of the spikes; None for `triangle()`.
         analog_input: whether the input is values, such as pixels, not spikes.
         neuron: "relu" replaces the neurons of the convolutions, for a comparison with the same network without spikes.
+        reset: a neuron that fires goes back to 0 ("hard"), or loses the threshold ("soft").
     """
 
     width: float = 1.0
@@ -34,6 +35,7 @@ class BuildOptions:
     surrogate: Surrogate | None = None
     analog_input: bool = True
     neuron: Literal["lif", "relu"] = "lif"
+    reset: Literal["hard", "soft"] = "hard"
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,6 +53,21 @@ class Block:
 
     channels: int
     stride: int = 1
+
+
+@dataclass(frozen=True, slots=True)
+class BinaryBlock(Block):
+    """A residual block that adds its shortcut before the last neurons, so that its output is binary spikes."""
+
+    bottleneck: bool = False
+
+    @property
+    def body(self) -> tuple[Conv, ...]:
+        """The convolutions of the main branch."""
+        if self.bottleneck:
+            inner = max(1, self.channels // 4)
+            return Conv(inner, 1), Conv(inner, 3, self.stride), Conv(self.channels, 1)
+        return Conv(self.channels, 3, self.stride), Conv(self.channels)
 
 
 @dataclass(frozen=True, slots=True)

@@ -10,7 +10,18 @@ from collections.abc import Callable
 from contextlib import suppress
 
 from neuro_engine.models import find_backbone
-from neuro_engine.models.topology import Block, Conv, Custom, Layer, Linear, Pool, Readout, output_shape, scale_width
+from neuro_engine.models.topology import (
+    BinaryBlock,
+    Block,
+    Conv,
+    Custom,
+    Layer,
+    Linear,
+    Pool,
+    Readout,
+    output_shape,
+    scale_width,
+)
 from neurofed import units
 from neurofed.errors import ConfigError
 from neurofed.system.memory import available_bytes
@@ -42,6 +53,8 @@ def count_network(model: str, width: float, size: int, *, head: bool = True) -> 
         match layer:
             case Conv():
                 parameters += layer.kernel**2 * inputs * channels
+            case BinaryBlock() if side == 1:  # a classifier leaves out the taps that meet only padding
+                parameters += (inputs + channels) * channels
             case Block():
                 parameters += 9 * (inputs + channels) * channels
             case Linear() | Readout():

@@ -2,20 +2,22 @@
 
 A case's description says what was chosen where its publication leaves it open (time steps, the classifier for CIFAR
 images). Residual blocks add the spikes after the neurons, as `neuro_engine.layers.Residual` does. The cases
-`spiking_*` are those of arXiv:2412.05302, whose blocks add before the neurons.
+`spiking_*` are those of arXiv:2412.05302, whose blocks add before the neurons. Every layer of a shape has neurons, so
+their projections are counted with neurons that they do not have. The addition of an identity shortcut is not counted.
 """
 
 from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Sequence
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from typing import NamedTuple
 
 from neuro_engine.cost.networks.shape import NetworkShape, suggest_names
 from neuro_engine.geometry import Geometry
 from neuro_engine.models.registry import SHORT_NAMES, BackboneSpec, InputSpec, backbone_names, find_backbone
 from neuro_engine.models.topology import (
+    BinaryBlock,
     Block,
     Conv,
     Custom,
@@ -48,26 +50,9 @@ class _Case(NamedTuple):
     repeats_input: bool = False
 
 
-@dataclass(frozen=True, slots=True)
-class _SpikingBlock(Block):
-    """A residual block that adds its shortcut before the last neurons, so that its output is spikes.
-
-    Every layer of a shape has neurons, so a projection is counted with neurons that it does not have. The addition of
-    an identity shortcut is not counted.
-    """
-
-    bottleneck: bool = False
-
-    @property
-    def body(self) -> tuple[Conv, ...]:
-        if self.bottleneck:
-            return Conv(self.channels // 4, 1), Conv(self.channels // 4, 3, self.stride), Conv(self.channels, 1)
-        return Conv(self.channels, 3, self.stride), Conv(self.channels)
-
-
-def _spiking_resnet(depths: Sequence[int], bottleneck: bool) -> BackboneSpec:
+def _bottleneck_resnet(depths: Sequence[int]) -> BackboneSpec:
     blocks = [
-        _SpikingBlock((256 if bottleneck else 64) * 2**stage, 2 if stage and not index else 1, bottleneck)
+        BinaryBlock(256 * 2**stage, 2 if stage and not index else 1, bottleneck=True)
         for stage, depth in enumerate(depths)
         for index in range(depth)
     ]
@@ -101,11 +86,11 @@ _CASES = {
         "quoted: sizes of Wu et al., Frontiers in Neuroscience 2018 (STBP), N-MNIST; chosen: T=16",
     ),
     "spiking_resnet18": _Case(
-        _spiking_resnet((2, 2, 2, 2), bottleneck=False), "batch", 1000,
+        find_backbone("spiking_resnet18"), "batch", 1000,
         _SPIKING.format("ResNet-18", "ImageNet", 1000), _SPIKING_RESNET, repeats_input=True,
     ),
     "spiking_resnet50": _Case(
-        _spiking_resnet((3, 4, 6, 3), bottleneck=True), "batch", 1000,
+        _bottleneck_resnet((3, 4, 6, 3)), "batch", 1000,
         _SPIKING.format("ResNet-50", "ImageNet", 1000), _SPIKING_RESNET, repeats_input=True,
     ),
     "spiking_vgg16": _Case(
@@ -206,7 +191,7 @@ def _derive_shape(
                 x = add(x, next(remaining), layer)
             case Linear(features) | Readout(features):
                 x = add(x, next(remaining), Conv(features, kernel=1))
-            case _SpikingBlock(channels, stride):
+            case BinaryBlock(channels, stride):
                 block, body = next(remaining), x
                 for index, conv in enumerate(layer.body, 1):
                     body = add(body, f"{block}.conv{index}", conv)
@@ -230,7 +215,7 @@ def _derive_shape(
 
 def _name_as_trained(layers: Sequence[Layer]) -> _LayerNames:
     """The names of `neuro_engine.models.assemble`, so that the sparsity in a run's report fits."""
-    kinds = [type(layer).__name__.lower() for layer in layers if isinstance(layer, Conv | Block | Linear)]
+    kinds = [kind.__name__.lower() for layer in layers for kind in (Conv, Block, Linear) if isinstance(layer, kind)]
     names = [f"{kind}{kinds[: index + 1].count(kind)}" for index, kind in enumerate(kinds)]
     return _LayerNames([*names, "readout"], ("body.conv1", "body.conv2", "shortcut.conv"))
 
@@ -243,7 +228,7 @@ def _name_as_published(layers: Sequence[Layer]) -> _LayerNames:
     for layer in layers:
         match layer:
             case Conv():
-                names.append("stem" if kinds[Block] or kinds[_SpikingBlock] else f"conv{len(names) + 1}")
+                names.append("stem" if kinds[Block] or kinds[BinaryBlock] else f"conv{len(names) + 1}")
             case Block():
                 stage, block = (stage + 1, 1) if layer.stride > 1 else (stage, block + 1)
                 names.append(f"stage{stage}.block{block}")

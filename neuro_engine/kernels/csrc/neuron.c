@@ -60,6 +60,9 @@ int neuron_forward(const neuron *n, const void *current, int current_is_half, in
             } else if (k.reset == HARD && !is_half && !x.is_half && !x.scale) {
                 k.reset = HARD, x.is_half = 0, x.scale = NULL;
                 forward(&k, &x, spikes, membrane, 0, count, steps, pixels, c, begin, end, state);
+            } else if (k.reset == SOFT && k.max_spikes == 1 && is_half && x.is_half && x.scale) {
+                k.reset = SOFT, k.max_spikes = 1, x.is_half = 1;
+                forward(&k, &x, spikes, membrane, 1, count, steps, pixels, c, begin, end, state);
             } else if (fires_several(&k) && is_half && !x.is_half && !x.scale) {
                 k.reset = SOFT, x.is_half = 0, x.scale = NULL;
                 forward(&k, &x, spikes, membrane, 1, count, steps, pixels, c, begin, end, state);
@@ -199,6 +202,10 @@ int neuron_backward(const neuron *n, const void *grad, const void *membrane, voi
             } else if (usual) {
                 k.reset = HARD, k.detach = 1, k.surrogate = TRIANGLE;
                 backward(&k, grad, membrane, grad_current, 0, constant, current, uses, sum, nonzeros, steps, pixels,
+                         c, begin, end, state, state + size);
+            } else if (k.reset == SOFT && k.max_spikes == 1 && k.detach && k.surrogate == TRIANGLE && is_half && current) {
+                k.reset = SOFT, k.max_spikes = 1, k.detach = 1, k.surrogate = TRIANGLE;
+                backward(&k, grad, membrane, grad_current, 1, constant, current, uses, sum, nonzeros, steps, pixels,
                          c, begin, end, state, state + size);
             } else if (fires_several(&k)) {
                 backward(&k, grad, membrane, grad_current, is_half, constant, current, uses, sum, nonzeros, steps, pixels,

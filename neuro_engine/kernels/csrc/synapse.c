@@ -47,6 +47,39 @@ INLINE void add_values(int64_t units, int kind, uint64_t bits, const float *rows
     for (int64_t v = 0; v < vectors; v++) store_float(out + v * LANES, sum[v]);
 }
 
+/* `add_values` for sum p of a panel. */
+INLINE void add_pixel(int64_t units, int kind, int is_scatter, uint64_t bits, const float *rows, values of, int64_t p,
+                      float *out) {
+    const int64_t first = is_scatter ? p : of.first + of.met[p] * of.c;
+    const char *x = (const char *)of.x + first * (kind == HALVES ? sizeof(half) : sizeof(float));
+    add_values(units, kind, bits, rows, x, is_scatter ? PANEL : 1, out + p * units * UNIT);
+}
+
+/* A tile of sums that fills the registers: pixels, and vectors of each. A pixel with so many events joins one. */
+enum { TILE_PIXELS = 6, TILE_VECTORS = LANES == 8 ? 2 : 4, TILE_EVENTS = 40 };
+
+/* `add_values` for the whole blocks of a tile's pixels, which share each load of a row. `bits` are the rows that any of
+ * them selects. The others multiply such a row by 0, so each sum is the same as alone. */
+SEPARATE void add_tile(int is_half, uint64_t bits, const float *rows, values of, const int64_t *pixels, float *out) {
+    _Alignas(64) float x[TILE_PIXELS][PANEL];
+    for (int q = 0; q < TILE_PIXELS; q++)
+        widen(of.x, is_half, of.first + of.met[pixels[q]] * of.c, PANEL - __builtin_clzll(bits), x[q]);
+    for (int column = 0; column < BLOCK; column += TILE_VECTORS * LANES) {
+        vec sum[TILE_PIXELS][TILE_VECTORS];
+        for (int q = 0; q < TILE_PIXELS; q++)
+            for (int v = 0; v < TILE_VECTORS; v++) sum[q][v] = load_float(out + pixels[q] * BLOCK + column + v * LANES);
+        uint64_t left = bits;
+        do {
+            const int64_t j = lowest(left);
+            for (int q = 0; q < TILE_PIXELS; q++)
+                for (int v = 0; v < TILE_VECTORS; v++)
+                    sum[q][v] += splat(x[q][j]) * load_float(rows + j * BLOCK + column + v * LANES);
+        } while (left &= left - 1);
+        for (int q = 0; q < TILE_PIXELS; q++)
+            for (int v = 0; v < TILE_VECTORS; v++) store_float(out + pixels[q] * BLOCK + column + v * LANES, sum[q][v]);
+    }
+}
+
 /* FP and BP: adds a panel of weights to the sums of `count` pixels, out [count][width]. `bits` are the rows that each
  * pixel selects.
  * WG: adds the gradients of 64 pixels to the sums of a panel of `count` rows, out [count][width]. `bits` are the pixels
@@ -62,12 +95,21 @@ INLINE void add_panel(int64_t units, int kind, int is_scatter, const uint64_t *b
         for (; p < count; p++) add_spikes(units, 1, bits + p, live, rows, out + p * width);
         return;
     }
+    int64_t tile[TILE_PIXELS], waiting = 0;
+    uint64_t tile_bits = 0;
     for (; p < count; p++) {
         if (!(bits[p] & live)) continue;
-        const int64_t first = is_scatter ? p : of.first + of.met[p] * of.c;
-        const char *x = (const char *)of.x + first * (kind == HALVES ? sizeof(half) : sizeof(float));
-        add_values(units, kind, bits[p] & live, rows, x, is_scatter ? PANEL : 1, out + p * width);
+        if (is_scatter || width < BLOCK || __builtin_popcountll(bits[p]) < TILE_EVENTS) {
+            add_pixel(units, kind, is_scatter, bits[p] & live, rows, of, p, out);
+            continue;
+        }
+        tile_bits |= bits[p]; /* dense values, such as the gradient after a batch norm */
+        tile[waiting++] = p;
+        if (waiting < TILE_PIXELS) continue;
+        add_tile(kind == HALVES, tile_bits, rows, of, tile, out);
+        tile_bits = waiting = 0;
     }
+    for (int64_t q = 0; q < waiting; q++) add_pixel(units, kind, 0, bits[tile[q]], rows, of, tile[q], out);
 }
 
 #define KERNELS(UNITS, KIND)                                                                                     \
