@@ -36,10 +36,12 @@ MODEL_BASES = "model-bases/1"
 """The worker completes a part of a model from tensors that it has."""
 INTEGER_UPSCALERS = "integer-upscalers/1"
 """The worker trains super-resolution with integer spikes, and reads pairs of images."""
+BINARY_BLOCKS = "binary-blocks/1"
+"""The worker trains the network `spiking_resnet18`."""
 CAPABILITIES = frozenset(
     {NUMERICS, OWN_DATA, ROUND_STATE, CLASS_SCORES, FROZEN_FILES, *(f"codec/{name}" for name in spec.CODECS)}
     | {FEATURE_PROGRESS, LATER_SUMS, MODEL_FOR_EACH_DATA, NOISY_SUMS, VALIDATED_SUMS, MODEL_BASES}
-    | {INTEGER_UPSCALERS}
+    | {INTEGER_UPSCALERS, BINARY_BLOCKS}
 )
 REQUIRED = frozenset({NUMERICS})
 _MAX_CHARS = 40

@@ -36,6 +36,7 @@ from support.pairs import (
     list_motion_rows,
     list_new_class_rows,
     list_renewal_rows,
+    list_resnet18_rows,
     list_upscaler_rows,
     list_video_backbone_rows,
     to_run,
@@ -43,6 +44,7 @@ from support.pairs import (
 
 from benchmarks.pictures.imdn_source import write_tiny_imdn
 from benchmarks.support.tiny_clip import write_tiny_clip
+from benchmarks.support.tiny_resnet18 import write_tiny_resnet18
 from neuro_engine.core_group import CoreGroup
 from neurofed import flower, metrics
 from neurofed.api import trained_model
@@ -254,6 +256,9 @@ def prepare(row, folder):
         run.settings["backbone"] = str(
             write_tiny_clip(folder) if run.preset == "clip" else write_tiny_resnet(folder / BACKBONE_FILE)
         )
+    if "weights" in run.settings:
+        folder.mkdir(parents=True, exist_ok=True)
+        run.settings["weights"] = str(write_tiny_resnet18(folder))
     if (run.workload, run.preset) == ("video-captioning", "clip"):
         run.settings["text_tower"] = run.settings["backbone"]
     write = write_video if run.workload == "tclsta" and "backbone" in run.settings else WRITERS.get(run.workload)
@@ -327,7 +332,7 @@ def assert_valid(row, models):
         assert all(np.isfinite(array).all() for array in model.values())
         variances = [array for name, array in model.items() if name.endswith("running_var")]
         assert all((variance >= 0).all() for variance in variances)
-        assert bool(variances) == (row["norm"] == "batch")
+        assert bool(variances) == (row["norm"] == "batch" or row["image network"] == "resnet18")
 
 
 def assert_options_took_effect(row, run, done, models, task, network):
@@ -546,6 +551,13 @@ def test_the_video_backbone_meets_each_option(workload, group, tmp_path, spy, so
 @pytest.mark.timeout(600)
 def test_clip_for_images_meets_each_option(tmp_path, spy, sources):
     for index, row in enumerate(list_clip_rows()):
+        check_noted_row(row, index, tmp_path, spy, sources)
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(600)
+def test_the_binary_resnet_meets_each_option(tmp_path, spy, sources):
+    for index, row in enumerate(list_resnet18_rows()):
         check_noted_row(row, index, tmp_path, spy, sources)
 
 

@@ -7,6 +7,7 @@ import numpy as np
 
 from benchmarks.pictures.imdn_source import write_tiny_imdn
 from benchmarks.support.tiny_clip import write_tiny_clip
+from benchmarks.support.tiny_resnet18 import WIDTH, write_tiny_resnet18
 from neurofed.options import spec
 from neurofed.v1.control_pb2 import RunSpec
 from server.sums.steps import apply_steps
@@ -18,6 +19,7 @@ from workloads.training.parameters import load_state, state_arrays
 
 SOURCES = {
     "RESNET": lambda folder: write_tiny_resnet(folder / "resnet.safetensors"),
+    "RESNET18": write_tiny_resnet18,
     "CLIP": write_tiny_clip,
     "IMDN": lambda folder: write_tiny_imdn(folder / "imdn.safetensors"),
 }
@@ -35,6 +37,7 @@ TINY_RUNS = {
     "image-classification from-scratch": TinyRun("traffic-signs", write_image, f"{CLASSES} partition=iid width=0.1"),
     "image-classification pretrained": TinyRun("pretrained", write_image, f"{CLASSES} backbone=RESNET size=32"),
     "image-classification fine-tuned": TinyRun("fine-tuned", write_image, f"{CLASSES} backbone=RESNET size=32"),
+    "image-classification resnet18": TinyRun("resnet18", write_image, f"{CLASSES} weights=RESNET18 width={WIDTH}"),
     "super-resolution unet": TinyRun("tiny", write_image, "own_patches=1"),
     "super-resolution photos": TinyRun("photos", write_image, "size=32"),
     "super-resolution fast": TinyRun("fast", write_image, "size=32"),

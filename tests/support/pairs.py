@@ -75,6 +75,7 @@ FACTORS = {
 _LEVELS = FACTORS | {"image network": FACTORS["image network"] | {"clip": {"preset": "clip", "settings": _BACKBONE}}}
 """The preset `clip` differs from `backbone` only in its features. So it has `list_clip_rows`, and not all pairs."""
 _LEVELS["image network"]["fused"] = {"settings": {"backbone": BACKBONE_FILE, "frozen_backbone": "hog", "size": "16"}}
+_LEVELS["image network"]["resnet18"] = {"preset": "resnet18", "settings": {"weights": BACKBONE_FILE, "width": "0.0625"}}
 _DEFAULTS = {factor: next(iter(levels)) for factor, levels in FACTORS.items()}
 _NEEDED_UPDATES = {"krum": 5, "multi-krum": 5, "bulyan": 7}
 
@@ -268,6 +269,17 @@ def list_motion_rows():
     fused = {**_DEFAULTS, **fixed, "image network": "fused", "balance": "yes", "replay": "yes"}
     rules = ("fedavg", "fedprox", "scaffold", "median")  # one of each kind: the others meet the same layers in images
     return [*_list_rows_with(fixed, lambda row: row["strategy"] in rules and _is_accepted(row)), fused]
+
+
+def list_resnet18_rows():
+    """Rows in which the preset `resnet18` meets each option. Of those with many values, it meets three."""
+    fixed = {"workload": "image-classification", "private data": "yes", "image network": "resnet18"}
+    chosen = {
+        "strategy": ("fedavg", "scaffold", "median"),
+        "codec": ("dense", "int8", "low-rank"),
+        "privacy": ("none", "secure-aggregation", "dp"),
+    }
+    return _list_rows_with(fixed, lambda row: all(row[key] in chosen[key] for key in chosen) and _is_accepted(row))
 
 
 def list_event_rows():

@@ -15,7 +15,7 @@ WORKLOAD: Workload[Settings] = BackbonePlugin(
     PRESETS,
     TASK_OF_FAMILY,
     file_reader=READER_OF_FAMILY,
-    chips={"traffic-signs": "vcu128"},
+    chips={"traffic-signs": "vcu128", "resnet18": "vcu128_x5"},
     codecs={"fine-tuned": "int8"},
     descriptions={
         "small": "A small spiking network, trained from random weights. For digits and other small, simple images.",
@@ -26,6 +26,8 @@ WORKLOAD: Workload[Settings] = BackbonePlugin(
         f"408 MB. {CLIP_WARNING}",
         "fine-tuned": "For images unlike everyday photos, such as cells or signs, with a thousand or more examples: "
         "the chip trains all layers of a cut ResNet-18. It takes minutes, and its predictions need less energy.",
+        "resnet18": "A deep ResNet-18 with binary spikes, for tens of thousands of small images. Twenty cores train "
+        "all its layers, from ImageNet's weights, which are downloaded once.",
         "fedsnn-cifar10": "Repeats the FedSNN experiment with a spiking VGG9. It needs CIFAR-10, and a long time.",
         "traffic-signs": "A small network for cropped traffic signs, trained from random weights on the chip vcu128.",
     },

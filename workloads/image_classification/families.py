@@ -9,8 +9,8 @@ from typing import TYPE_CHECKING, Final
 from neuro_engine.models import find_backbone
 from neurofed.options.earlier_presets import EarlierPreset
 from neurofed.options.settings import key_to_field
-from neurofed.transport.protocol import MODEL_BASES
-from workloads.backbone_constants import PHOTO_SIDE
+from neurofed.transport.protocol import BINARY_BLOCKS, MODEL_BASES
+from workloads.backbone_constants import BINARY_RESNET, PHOTO_SIDE
 from workloads.backbones import choose_width
 from workloads.family import ModelFamily, collect_conflicts, collect_worker_needs, list_settings
 from workloads.pretrained.settings import check_backbone_name
@@ -74,6 +74,27 @@ FROM_SCRATCH: ModelFamily[Settings] = ModelFamily(
     check=_check_from_scratch,
     find_privacy_obstacle=lambda _settings: _TOO_MANY_LAYERS_FOR_PRIVACY,
     advise_on_files=_advise_on_photos,
+)
+
+
+def _check_binary_resnet(settings: Settings) -> None:
+    _check_from_scratch(settings)
+    require(settings.weights != "", "setting 'weights': expected random or a pretrained ResNet-18, got ''")
+    check_backbone_name(settings, "weights")
+
+
+RESNET18: ModelFamily[Settings] = ModelFamily(
+    name="resnet18",
+    model="the binary ResNet-18",
+    preset="resnet18",
+    applies=lambda settings: settings.model == BINARY_RESNET,
+    task="workloads.image_classification.binary_resnet.task:BinaryResNetClassification",
+    reader=_READER,
+    reads=(*_IMAGES, "model", "weights", "width", "steps", "leak", "mirror", "distort", "label_smoothing"),
+    estimate_footprint=_estimate_from_scratch,
+    check=_check_binary_resnet,
+    find_privacy_obstacle=lambda _settings: _TOO_MANY_LAYERS_FOR_PRIVACY,
+    worker_needs=(WorkerNeed(BINARY_BLOCKS, lambda _run, _: True, f"does not know {BINARY_RESNET}", refused=True),),
 )
 
 
@@ -145,7 +166,7 @@ FINE_TUNED: ModelFamily[Settings] = ModelFamily(
     worker_needs=_RECIPE_NEEDS,
 )
 
-FAMILIES: Final = (FINE_TUNED, PRETRAINED, FROM_SCRATCH)
+FAMILIES: Final = (FINE_TUNED, PRETRAINED, RESNET18, FROM_SCRATCH)
 """The first one that applies counts."""
 CONFLICTS: Final = collect_conflicts(FAMILIES)
 WORKER_NEEDS: Final = collect_worker_needs(FAMILIES)

@@ -8,7 +8,7 @@ from types import MappingProxyType
 from typing import Annotated, ClassVar, Literal
 
 from neuro_engine.models.pretrained import CLIP_BACKBONE, DEFAULT_BACKBONE, DEFAULT_SPIKES, MAX_SPIKES
-from workloads.backbone_constants import PHOTO_SIDE
+from workloads.backbone_constants import BINARY_RESNET, PHOTO_SIDE, RANDOM_WEIGHTS
 from workloads.data.fit import Fit
 from workloads.family import FamilySettings
 from workloads.own_data import Layout
@@ -17,6 +17,11 @@ from workloads.pretrained.settings import FROZEN_FILES
 from workloads.settings import ClassificationSettings, Count, Range, Rounds
 
 _MAX_STAGES = 4
+_WEIGHTS_FILE = FrozenFile(
+    "workloads.image_classification.binary_resnet.weights:plan_weights",
+    applies=lambda source: source != RANDOM_WEIGHTS,
+    predicts=False,
+)
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -26,7 +31,7 @@ class Settings(FamilySettings, ClassificationSettings):
     family_list: ClassVar[str] = "workloads.image_classification.families:FAMILIES"
     takes: ClassVar[Layout] = Layout(("images",))
     """Workers may bring folders of images, one folder per class."""
-    frozen_files: ClassVar[Mapping[str, FrozenFile]] = FROZEN_FILES
+    frozen_files: ClassVar[Mapping[str, FrozenFile]] = {**FROZEN_FILES, "weights": _WEIGHTS_FILE}
 
     rounds: Rounds = 20
     data: Literal["digits", "folder", "own"] = "digits"
@@ -45,6 +50,9 @@ class Settings(FamilySettings, ClassificationSettings):
     """Number of time steps for which the network sees an image."""
     model: str = "conv3"
     """The network, one of `neuro_engine.models.backbone_names()`. `conv3` has three convolutions."""
+    weights: str = RANDOM_WEIGHTS
+    """For the model `spiking_resnet18`: `random`, or the ReLU ResNet-18 from which it starts. That is a name on the
+    Hugging Face hub, or a safetensors file on the aggregator."""
     channels: Count = 32
     """For the model `conv3`: channels of the first convolution. The second has twice as many, the third three times."""
     width: Annotated[float, Range(0.01)] = 1.0
@@ -118,6 +126,15 @@ PRESETS: Mapping[str, Settings] = MappingProxyType(
             lr=1e-3,
             lr_schedule="cosine",
         ),
+        "resnet18": Settings(
+            rounds=4,
+            model=BINARY_RESNET,
+            weights=DEFAULT_BACKBONE,
+            leak=1.0,
+            batch_size=32,
+            lr=2e-3,
+            lr_schedule="cosine",
+        ),
         "fedsnn-cifar10": Settings(
             rounds=100,
             data="folder",
@@ -155,4 +172,4 @@ PRESETS: Mapping[str, Settings] = MappingProxyType(
 )
 """`small` is the default. `tiny` is for tests: it takes seconds and learns little. `pretrained` and `clip` are for
 photos, `fine-tuned` for images unlike them. `fedsnn-cifar10` is the protocol of Venkatesha et al. (2021).
-`traffic-signs` is the task of the federation in arXiv:2412.05302, for GTSRB."""
+`traffic-signs` is the task of the federation in arXiv:2412.05302, for GTSRB. `resnet18` is its deep network."""

@@ -7,7 +7,7 @@ from functools import partial
 import numpy as np
 import torch
 
-from neuro_engine.models import BuildOptions, Classifier, build_classifier, find_backbone, prepare_input
+from neuro_engine.models import BuildOptions, Classifier, InputSpec, build_classifier, find_backbone, prepare_input
 from workloads.backbones import blame_setting, choose_channels, choose_width
 from workloads.data.dataset import Labelled, Splits
 from workloads.data.distortion import distort, normalize_contrast
@@ -35,10 +35,21 @@ class ImageClassification(ClassificationTask[Settings, Classifier]):
         self.test_batch_size = max(1, _TEST_FRAMES // settings.steps)
         with blame_setting("model"):
             require(
-                not (settings.local_contrast and find_backbone(settings.model).input.fixed),
+                not (find_backbone(settings.model).input.fixed and settings.local_contrast),
                 f"setting 'local_contrast': the model {settings.model!r} scales its input itself; set "
                 "workload.local_contrast=false",
             )
+
+    @property
+    def input_spec(self) -> InputSpec:
+        """How images are scaled for the network."""
+        return find_backbone(self.settings.model).input
+
+    @property
+    def build_options(self) -> BuildOptions:
+        """The network's width, norm and neurons."""
+        s = self.settings
+        return BuildOptions(width=choose_width(s.model, s.channels, s.width), norm=s.norm, leak=s.leak)
 
     def datasets(self, own: OwnData | None) -> Splits[Labelled]:
         """A worker's private images, those in the setting `folder`, or handwritten digits."""
@@ -50,7 +61,7 @@ class ImageClassification(ClassificationTask[Settings, Classifier]):
         if rng and s.augment:
             mirror = s.mirror and s.data != "digits"
             arrays = (distort if s.distort else augment)(np.asarray(arrays), rng, mirror=mirror)
-        spec = find_backbone(s.model).input
+        spec = self.input_spec
         if spec.fixed:
             images = prepare_input(as_tensor(arrays).movedim(3, 1) / 255, spec)
         elif s.local_contrast:
@@ -62,7 +73,7 @@ class ImageClassification(ClassificationTask[Settings, Classifier]):
     def create_model(self) -> Classifier:
         """The network of the setting `model`."""
         s, channels = self.settings, choose_channels(self.settings.model, usual=3)
-        options = BuildOptions(width=choose_width(s.model, s.channels, s.width), norm=s.norm, leak=s.leak)
+        options = self.build_options
         with blame_setting("size"):
             return build_classifier(s.model, len(self.classes), in_channels=channels, size=s.size, options=options)
 
@@ -86,7 +97,7 @@ class ImageClassification(ClassificationTask[Settings, Classifier]):
         return describe_file_input(self.settings, self.classes, self.encode, self._describe_scaling())
 
     def _describe_scaling(self) -> str:
-        spec = find_backbone(self.settings.model).input
+        spec = self.input_spec
         if spec.fixed:
             scaled = f", minus {spec.mean}, divided by {spec.std}" if spec.mean else ""
             return f"{'grey' if spec.channels == 1 else 'RGB'} from 0 to 1{scaled}"

@@ -32,6 +32,7 @@ NOT_IN_TINY_RUN = {
     "image-classification from-scratch": {"tables"},
     "image-classification pretrained": {"tables"},
     "image-classification fine-tuned": {"tables"},
+    "image-classification resnet18": {"tables"},
     "super-resolution unet": {"images", "patches"},
     "super-resolution photos": {"images", "patches", "rate_target"},
     "super-resolution fast": {"images", "patches"},
