@@ -66,15 +66,15 @@ def measure_run(run: RunSpec, photos: PhotoSet, parts: Path, folder: Path, *, ro
     cpu_s, final, test = time.process_time() - began_s, finished.report["final"], photos.list_test()
     task = finished.task()
     row = {
-        "accuracy": _score(task, finished.model(), test),
+        "accuracy": score_model(task, finished.model(), test),
         "held_out_accuracy": final["accuracy"],
         "held_out_by_round": [view.get("accuracy") for view in finished.report["rounds"]],
         "run_cpu_s": cpu_s,
         "worker_bytes_up": final["bytes_up"] / WORKERS,
         "training_j_modelled": final["energy_j"],
-        "prediction_j_modelled": _model_prediction_j(finished, test),
+        "prediction_j_modelled": model_prediction_j(finished, test),
     }
-    return row | ({"accuracy_of_round_0": _score(task, finished.model(0), test)} if round_0 else {})
+    return row | ({"accuracy_of_round_0": score_model(task, finished.model(0), test)} if round_0 else {})
 
 
 def measure_pooled(run: RunSpec, photos: PhotoSet, parts: Path) -> Row:
@@ -94,11 +94,12 @@ def measure_pooled(run: RunSpec, photos: PhotoSet, parts: Path) -> Row:
     for round_number in range(1, registry.resolve_settings(run).rounds + 1):
         load_state(model, trainer.train(state_arrays(model), 0, 1, round_number, lambda *_: None).arrays)
     apply_sums()
-    return {"accuracy": _score(task, model, photos.list_test())}
+    return {"accuracy": score_model(task, model, photos.list_test())}
 
 
 @torch.no_grad()
-def _score(task: Any, model: nn.Module, test: Photos) -> float:
+def score_model(task: Any, model: nn.Module, test: Photos) -> float:
+    """The accuracy on the test images."""
     assert isinstance(task, ClassificationTask)
     if hasattr(task, "extract_features"):  # a frozen backbone, whose features are cached
         folder = test.files[0].parents[1]
@@ -115,7 +116,7 @@ def _score(task: Any, model: nn.Module, test: Photos) -> float:
     )
 
 
-def _model_prediction_j(run: neurofed.Run, test: Photos) -> float:
+def model_prediction_j(run: neurofed.Run, test: Photos) -> float:
     """The mean of what `neurofed predict` reports, for images of all classes."""
     files = test.files[:: max(1, len(test.files) // _PREDICTED_IMAGES)]
     return statistics.mean(prediction.energy_j for prediction in neurofed.predict(files, run=run))

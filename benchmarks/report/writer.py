@@ -36,7 +36,8 @@ _REPEAT: Final = "[Repeat the benchmarks](../docs/how-to/repeat-the-benchmarks.m
 
 SUBJECTS: Final[Mapping[str, str]] = {
     "The main job": "main_job",
-    "Images": "paper_federation pretrained clip fine_tuning backbone_conversion own_data evaluation attention",
+    "Images": "paper_federation binary_resnet pretrained clip fine_tuning backbone_conversion own_data evaluation "
+    "attention",
     "Videos and captions": "real_video",
     "Super-resolution and interpolation": "pictures tad_sr interpolation",
     "Federated learning": "non_iid continual adaptation codecs aggregation simulate published published_board",

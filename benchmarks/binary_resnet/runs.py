@@ -1,0 +1,146 @@
+"""Federations that continue after their last round if they were stopped."""
+
+from __future__ import annotations
+
+import shutil
+import tempfile
+import threading
+import time
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
+from dataclasses import dataclass
+from pathlib import Path
+
+import neurofed
+from benchmarks.binary_resnet.relu_twin import RELU_TWIN
+from benchmarks.fine_tuning.runs import model_prediction_j, score_model
+from benchmarks.pretrained.federation import WORKLOAD, describe_run
+from benchmarks.pretrained.photos import WORKERS, PhotoSet
+from benchmarks.support.archives import extract_archive
+from benchmarks.support.datasets import cifar10_archive
+from benchmarks.support.ledger import Row
+from neurofed.local_fleet import LocalData
+from neurofed.simulation import run as simulation
+from neurofed.storage.files import write_atomically
+from neurofed.storage.run_folder import REPORT_FILE
+from workloads import registry
+
+SEED = 0
+BINARY, RELU = "binary", "ReLU"
+_CLOCK_PERIOD_S = 5.0
+
+
+def unpack_cifar10(work: Path) -> PhotoSet:
+    """Unpack CIFAR-10 into `work`, unless it is there."""
+    folder = work / "cifar10"
+    if not folder.exists():
+        if not cifar10_archive().is_file():
+            raise SystemExit(f"there is no {cifar10_archive()}: set NEUROFED_DATA, or use --quick")
+        with tempfile.TemporaryDirectory(dir=work) as temporary:
+            extract_archive(cifar10_archive(), Path(temporary))
+            Path(temporary, folder.name).rename(folder)
+    return PhotoSet(folder)
+
+
+def deal_images(photos: PhotoSet, every: int = 1) -> Path:
+    """The workers' folders, with every so many of the training images. There is no test folder, so no run sees it."""
+    parts = photos.folder.with_name(f"{photos.name}-parts-{every}")
+    if not parts.exists():
+        with tempfile.TemporaryDirectory(dir=parts.parent) as temporary:
+            for number, file in enumerate(sorted(photos.folder.glob("train/*/*"))[::every]):
+                link = Path(temporary, "parts", f"worker-{number % WORKERS}", file.parent.name, file.name)
+                link.parent.mkdir(parents=True, exist_ok=True)
+                link.hardlink_to(file)
+            Path(temporary, "parts").rename(parts)
+    return parts
+
+
+@dataclass(frozen=True, slots=True)
+class Federation:
+    """A simulated run of the preset, whose weights equal those of `neurofed run`.
+
+    Attributes:
+        network: `BINARY` or `RELU`.
+        settings: what differs from the preset.
+        parts: the workers' folders.
+        work: the folder for all runs. Equal federations share their run.
+    """
+
+    network: str
+    settings: Mapping[str, str]
+    parts: Path
+    work: Path
+
+    @property
+    def _folder(self) -> Path:
+        changes = sorted(f"{name}-{Path(value).name[:8]}" for name, value in self.settings.items())
+        return self.work / "runs" / "-".join([self.network, self.parts.name, *changes]).lower().replace(".", "_")
+
+    def validate(self) -> Row:
+        """Train, and score on the images that the workers hold out."""
+        with registry.provide(RELU_TWIN):
+            run, cpu_s = self._train()
+        report = run.report
+        curve = [view["accuracy"] for view in report["rounds"]]
+        return {
+            "settings": {name: Path(value).name for name, value in self.settings.items()},
+            "rounds": len(curve),
+            "held_out_accuracy": max(curve),
+            "held_out_by_round": curve,
+            "chosen_round": curve.index(max(curve)) + 1,
+            "run_cpu_s": cpu_s,
+            "chips": report["chips"],
+            "parameters": report["parameters"],
+            "training_j_modelled": report["final"]["energy_j"],
+        }
+
+    def test(self, photos: PhotoSet) -> Row:
+        """`validate`, and then score the best round on the test images."""
+        row, test = self.validate(), photos.list_test()
+        with registry.provide(RELU_TWIN):
+            run = neurofed.open_run(self._folder)
+            row["chosen_round"] = run.report["best"]["round"]
+            row["accuracy"] = score_model(run.task(), run.model("best"), test)
+            row["prediction_j_modelled"] = model_prediction_j(run, test)
+        return row
+
+    def _train(self) -> tuple[neurofed.Run, float]:
+        """The completed run, and the CPU seconds of all its attempts."""
+        folder, workload = self._folder, RELU_TWIN.name if self.network == RELU else WORKLOAD
+        spec, clock = describe_run("resnet18", SEED, self.settings, workload), folder.with_suffix(".cpu_s")
+        data = LocalData(spec.data, self.parts)
+        folder.parent.mkdir(exist_ok=True)
+        if not ((folder / REPORT_FILE).exists() and neurofed.open_run(folder).state == "completed"):
+            with _add_cpu_time(clock):
+                if any(folder.glob("checkpoints/*")):
+                    begun, options = simulation.resume(folder, data)
+                else:
+                    shutil.rmtree(folder, ignore_errors=True)
+                    options = simulation.SimulationOptions(spec.workers, (spec.chip,))
+                    begun = simulation.begin(folder, spec, options, data)
+                simulation.train(begun, options, data=data)
+        run = neurofed.open_run(folder)
+        if run.state != "completed":
+            raise RuntimeError(f"the run in {folder} has not completed: {run.report['reason']}")
+        return run, float(clock.read_text())
+
+
+@contextmanager
+def _add_cpu_time(file: Path) -> Iterator[None]:
+    """Context manager: keep adding this process's CPU seconds to those in a file, so that a kill loses few."""
+    offset_s = (float(file.read_text()) if file.exists() else 0.0) - time.process_time()
+    ended = threading.Event()
+
+    def keep_writing() -> None:
+        is_last = False
+        while not is_last:
+            is_last = ended.wait(_CLOCK_PERIOD_S)
+            write_atomically(file, str(offset_s + time.process_time()).encode())
+
+    writer = threading.Thread(target=keep_writing, daemon=True)
+    writer.start()
+    try:
+        yield
+    finally:
+        ended.set()
+        writer.join()

@@ -1,0 +1,37 @@
+import pytest
+import torch
+import torch.nn.functional as F
+from support.common import need
+
+from benchmarks.binary_resnet.__main__ import DEFAULT, LONG, Experiment, list_targets, run_variants
+from benchmarks.binary_resnet.step import JellyResNet
+from benchmarks.pretrained.photos import PhotoSet
+from benchmarks.support.ledger import Ledger
+from neuro_engine.models import BuildOptions, build_classifier
+
+
+@pytest.mark.slow
+def test_the_peer_has_our_logits_and_gradients():
+    need("spikingjelly", "interop")
+    torch.manual_seed(0)
+    options = BuildOptions(width=0.0625, norm="batch", leak=1.0, reset="soft")
+    ours = build_classifier("spiking_resnet18", 3, size=32, options=options).double()
+    peer, images = JellyResNet(ours).double(), torch.randn(4, 3, 32, 32).double().expand(4, -1, -1, -1, -1)
+    found = []
+    for model in (ours, peer):
+        logits = model(images)
+        F.cross_entropy(logits, torch.tensor([0, 1, 2, 0])).backward()
+        found.append([logits, *(parameter.grad for parameter in model.parameters())])
+    torch.testing.assert_close(*found)
+
+
+@pytest.mark.slow
+def test_a_quick_run_measures_the_targets_of_the_federations(tmp_path):
+    keep = tmp_path / "rows.json"
+    run_variants(Experiment(PhotoSet.unpack("digits", tmp_path), tmp_path, quick=True), [DEFAULT, LONG], keep)
+    ledger = Ledger.open(keep)
+    assert [entry["value"] is None for entry in list_targets(ledger)] == [True, False, False, False, False]
+    assert [row["variant"] for row in ledger.rows if "accuracy" not in row] == ["trial"] * 2
+    binary, relu = (row for row in ledger.rows if row["variant"] == LONG)
+    assert (binary["rounds"], binary["chips"]) == (relu["rounds"], relu["chips"]) == (2, ["vcu128_x5"])
+    assert binary["training_j_modelled"] != relu["training_j_modelled"]
