@@ -12,6 +12,7 @@ import subprocess
 import sys
 import warnings
 from collections import Counter
+from collections.abc import Sequence
 from importlib.util import find_spec
 from typing import Any
 
@@ -22,7 +23,7 @@ from neuro_engine.cost.gpu import Variant, gpu_cost
 from neuro_engine.cost.networks import NetworkShape, Window, network
 from neuro_engine.cost.synthetic import synthetic_trace
 from neuro_engine.studies import paper
-from neuro_engine.studies.profile import profile
+from neuro_engine.studies.profile import needed_fractions, profile
 from neuro_engine.trace import Engine, TensorClass
 
 Rows = list[dict[str, Any]]
@@ -33,6 +34,7 @@ TIMED_NETWORKS = ("spiking_resnet18", "spiking_resnet50", "spiking_vgg16")
 BATCH = 2
 ENGINES = (Engine.FP, Engine.BP, Engine.WG)
 LOWEST_RATIO, HIGHEST_RATIO = 0.85, 1.15
+CORES = range(4, 33)
 SEED = 0
 
 
@@ -50,12 +52,17 @@ def main() -> None:
             label, ratio = f"{name}, dense energy of {engine.upper()} over the port's", ratios.get(engine)
             musts += [must(label, ratio, ">=", LOWEST_RATIO), must(label, ratio, "<=", HIGHEST_RATIO)]
     sensitivity = [vary_assumptions(name) for name in (TIMED_NETWORKS[:1] if options.quick else TIMED_NETWORKS)]
+    times = [compare_times(name, CORES[::28] if options.quick else CORES) for name in TIMED_NETWORKS]
+    label = "time by the quick formula over that of the schedule"
+    musts.append(must(f"{label}, least", min(row["least_ratio"] for row in times), ">=", LOWEST_RATIO))
+    musts.append(must(f"{label}, most", max(row["most_ratio"] for row in times), "<=", HIGHEST_RATIO))
     figures, cpu_s = run_claims()
     compared = [row for row in figures if row["error"] is not None and row["basis"] != "measured"]
     wanted = [row for row in compared if row["figure"].startswith(("speed", "DRAM", "energy saved"))]
     musts.append(must("speeds, savings and scaling that are reported with their error", len(wanted), "==", 10))
     musts.append(must("neurofed claims, CPU s", cpu_s, "<=", 20.0))
-    finish("paper_chip", options, [SEED], rows + compared + sensitivity, musts, ["spikingjelly"] if has_port else [])
+    rows += compared + sensitivity + times
+    finish("paper_chip", options, [SEED], rows, musts, ["spikingjelly"] if has_port else [])
 
 
 def compare_energy(shape: NetworkShape) -> Rows:
@@ -111,6 +118,23 @@ def run_port(shape: NetworkShape, name: str) -> dict[str, float]:
             model, inputs, target=torch.zeros(BATCH), loss_fn=lambda outputs, _: outputs.sum()
         )
     return dict(report.energy_by_op)
+
+
+def compare_times(name: str, cores: Sequence[int]) -> dict[str, Any]:
+    """The time of runs and sweeps over that of the schedule in `profile`, on these numbers of cores."""
+    ratios = []
+    for count in cores:
+        step = profile(
+            network(name), Chip.load(paper.CHIP).override({"cores.count": count}), paper.BATCH, paper.SPARSITY
+        )
+        quick = cost(step.trace, step.chip, needed=needed_fractions(step.shape, step.sparsity))
+        ratios.append(quick.cycles / step.schedule.cycles)
+    return {
+        "network": name,
+        "cores": f"{cores[0]} to {cores[-1]}",
+        "least_ratio": min(ratios),
+        "most_ratio": max(ratios),
+    }
 
 
 def vary_assumptions(name: str) -> dict[str, Any]:

@@ -108,6 +108,7 @@ class EngineCount:
         writes: tensors that the engine wrote, by class.
         step_ops: executed operations at each time step; empty if there are no time steps.
         step_events: non-zero values produced at each time step: spikes in FP, gradients in BP.
+        waits_for_batch: True if no result is ready before the whole batch is computed, as with a batch norm.
     """
 
     dense_ops: int = 0
@@ -118,6 +119,7 @@ class EngineCount:
     writes: Mapping[TensorClass, TensorCount] = field(default_factory=dict)
     step_ops: tuple[int, ...] = ()
     step_events: tuple[int, ...] = ()
+    waits_for_batch: bool = False
 
     def __add__(self, other: EngineCount) -> EngineCount:
         return EngineCount(
@@ -129,6 +131,7 @@ class EngineCount:
             _merge_counts(self.writes, other.writes),
             _add_steps(self.step_ops, other.step_ops),
             _add_steps(self.step_events, other.step_events),
+            self.waits_for_batch or other.waits_for_batch,
         )
 
 
@@ -250,6 +253,11 @@ class Trace:
         for layer, engine, count in other:
             self.record(layer, engine, count)
 
+    @property
+    def waits_for_batch(self) -> bool:
+        """Whether a layer needs the whole batch before it has any result."""
+        return any(count.waits_for_batch for _, _, count in self)
+
     def spike_rate(self, layer: str) -> float:
         """Fraction of the layer's neurons and time steps that fired; 0.0 for a layer without spikes."""
         spikes = self.count(layer, Engine.FP).writes.get(TensorClass.SPIKES, TensorCount())
@@ -272,9 +280,10 @@ def batch_norm_passes(elements: int) -> dict[Engine, EngineCount]:
         elements: number of values of the current, over batch and time.
     """
     once = TensorCount.values(elements, elements)
+    current = {TensorClass.CURRENT: once}
     return {
-        Engine.FP: EngineCount(reads={TensorClass.CURRENT: once}, writes={TensorClass.CURRENT: once}),
-        Engine.BP: EngineCount(reads={TensorClass.CURRENT: once + once + once}, writes={TensorClass.CURRENT: once}),
+        Engine.FP: EngineCount(reads=current, writes=current, waits_for_batch=True),
+        Engine.BP: EngineCount(reads={TensorClass.CURRENT: once + once + once}, writes=current),
     }
 
 

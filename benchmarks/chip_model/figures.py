@@ -3,25 +3,23 @@
 from __future__ import annotations
 
 import time
-from dataclasses import asdict
+from collections.abc import Callable
+from dataclasses import asdict, replace
 from typing import Any
 
 from neuro_engine.chip import Chip
 from neuro_engine.chip.schema import MembranePolicy
-from neuro_engine.cost import cost
+from neuro_engine.cost import list_loads
+from neuro_engine.cost.cycles import describe_step
 from neuro_engine.cost.networks import network
-from neuro_engine.cost.sparsity import Sparsity
+from neuro_engine.cost.networks.catalogue import STEPS
+from neuro_engine.cost.noc import NocParameters
 from neuro_engine.cost.synthetic import synthetic_trace
-from neuro_engine.mapping import greedy_mapping
-from neuro_engine.studies.claims import (
-    NETWORKS,
-    NetworkCase,
-    ScalingPoint,
-    dram_points,
-    efficiency_point,
-    scaling_points,
-)
-from neuro_engine.studies.profile import fastest_plan, micro_batch_sizes, needed_fractions, profile
+from neuro_engine.mapping import CoreMapping, MappingSetup, greedy_mapping, search_mapping
+from neuro_engine.mapping.closed_form import Work
+from neuro_engine.schedule import Schedule, schedule
+from neuro_engine.studies.claims import NETWORKS, NetworkCase, dram_points, efficiency_point, scaling_points
+from neuro_engine.studies.profile import Profile, divide_batch, profile
 from neuro_engine.studies.sweep import SweepAxis, grid, sweep
 
 Row = dict[str, Any]
@@ -31,6 +29,7 @@ CASES = (*NETWORKS, "sr", "nmnist")
 """The catalogue without the networks of `benchmarks.paper_chip`."""
 SCALED_NETWORKS = {"vgg16": 15.0, "sew_resnet18": 12.0}
 """Networks, and the target for the speed-up of 20 cores."""
+MICRO_BATCHES = (1, 2, 4, 8, 16)
 AXES = (
     SweepAxis("cores.count", (1, 5, 10, 20, 40)),
     SweepAxis("lanes.bp_columns", (8, 16, 32, 48, 64)),
@@ -59,26 +58,30 @@ def sweep_cpu_s(points: int | None) -> float:
 
 
 def scaling_rows(name: str) -> list[Row]:
-    """Speed-up of 20 cores over one, with the search and with the greedy mapping, with and without the DRAM."""
+    """Speed-up of 20 cores over one, with and without the DRAM: by the plan, and by two kinds of pipeline."""
     rows = []
     for waits in (True, False):
-        alone, found = scaling_points(CHIP, NetworkCase.of(name), waits, cores=(1, 20))
+        alone, planned = scaling_points(CHIP, NetworkCase.of(name), waits, cores=(1, 20))
         chip = CHIP if waits else CHIP.override({"dram.bandwidth_bytes_per_s": _UNBOUNDED})
-        baseline = _greedy(chip, NetworkCase.of(name).without_batch_norm(), alone)
-        rows += [{"mapping": mapping, **asdict(point)} for mapping, point in (("search", found), ("greedy", baseline))]
+        case = NetworkCase.of(name).without_batch_norm()
+        step = profile(case.shape, chip, case.batch)
+        rows.append({"mapping": "plan", **asdict(planned), "dram_bytes": step.schedule.dram_bytes})
+        for label, mapper in (("search", search_mapping), ("greedy", greedy_mapping)):
+            samples, run = _run_pipeline(step, mapper)
+            timing = {"cycles": run.cycles, "speedup": alone.cycles / run.cycles}
+            point = replace(planned, samples=samples, bubble=run.bubble, balance=run.balance, **timing)
+            rows.append({"mapping": label, **asdict(point), "dram_bytes": run.dram_bytes})
     return rows
 
 
-def _greedy(chip: Chip, case: NetworkCase, alone: ScalingPoint) -> ScalingPoint:
-    """The greedy mapping with its best micro-batch."""
-    sparsity = Sparsity.assumed(case.shape)
-    trace = synthetic_trace(case.shape, sparsity, case.batch)
-    bill = cost(trace, chip, needed=needed_fractions(case.shape, sparsity))
-    samples, _, run = fastest_plan(bill, trace, chip, micro_batch_sizes(case.batch), greedy_mapping)
-    return ScalingPoint(
-        alone.network, alone.norm, alone.batch, alone.waits_for_dram, chip.cores.count, samples, run.cycles,
-        alone.cycles / run.cycles, run.bubble, run.balance,
-    )  # fmt: skip
+def _run_pipeline(step: Profile, mapper: Callable[[Work, MappingSetup], CoreMapping]) -> tuple[int, Schedule]:
+    """The fastest size of micro-batches for a pipeline, and its schedule. It may read weights again for each."""
+    whole = describe_step(list_loads(step.cost.layers), step.trace, step.chip)
+    runs = {}
+    for count in MICRO_BATCHES:
+        work, setup = divide_batch(whole, count), MappingSetup.of(step.chip, count, STEPS)
+        runs[step.batch // count] = schedule(work, mapper(work, setup), setup, NocParameters.of(step.chip))
+    return min(runs.items(), key=lambda entry: entry[1].cycles)
 
 
 def dram_rows(names: tuple[str, ...] = CASES) -> list[Row]:

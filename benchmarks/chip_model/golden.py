@@ -25,7 +25,7 @@ def compute_golden_costs() -> dict[str, Any]:
     return {
         "made_by": REGENERATE,
         "version": neurofed.__version__,
-        "provenance": "modelled; sparsity assumed; no mapping search, no schedule, no energy of the network on chip",
+        "provenance": "modelled; sparsity assumed; time by the plan's formula; no energy of the network on chip",
         "chips": {name: hash_chip(Chip.load(name)) for name in chips()},
         "bills": {name: {chip: compute_step_cost(name, Chip.load(chip)) for chip in chips()} for name in available()},
     }

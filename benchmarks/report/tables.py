@@ -326,6 +326,14 @@ TABLES: Final[Mapping[str, Sequence[Table]]] = {
             "gpu_kernels",
             show=units.percent,
         ),
+        Table(
+            "Speed-up of 20 cores over one: the plan, the best pipeline, and a greedy one",
+            "modelled",
+            ("network", "waits_for_dram"),
+            {"speedup": ""},
+            "mapping",
+            show=_hundredths,
+        ),
     ),
     "paper_federation": (
         Table(
@@ -352,6 +360,13 @@ TABLES: Final[Mapping[str, Sequence[Table]]] = {
             "modelled",
             ("figure", "unit", "basis"),
             {"theirs_quoted": "theirs", "ours_modelled": "ours"},
+        ),
+        Table(
+            "Time by the quick formula over that of the schedule",
+            "modelled",
+            ("network", "cores"),
+            {"least_ratio": "least", "most_ratio": "most"},
+            show=_hundredths,
         ),
     ),
     "interpolation": (

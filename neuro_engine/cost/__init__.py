@@ -6,16 +6,19 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Mapping
 from dataclasses import dataclass, field
+from itertools import zip_longest
 from typing import TypeVar
 
 from neuro_engine.chip import Chip
 from neuro_engine.cost.arrays import IDLE, array_work
 from neuro_engine.cost.bit_planes import split_into_planes
-from neuro_engine.cost.cycles import latency_cycles, neuron_cycles
+from neuro_engine.cost.cycles import EngineLoad, describe_step, neuron_cycles, plan_trace
 from neuro_engine.cost.dram import DramTraffic, dram_traffic, fp_runs
 from neuro_engine.cost.energy import Component, Efficiencies, EnergyTable, is_mac, peak_dense_tflops_per_w
+from neuro_engine.mapping import compute_core_cycles
 from neuro_engine.trace import Engine, TensorClass, Trace
 
 __all__ = ["Component", "Cost", "Efficiencies", "LayerCost", "cost", "peak_dense_tflops_per_w"]
@@ -96,6 +99,7 @@ class Cost:
         dram_reads: bytes read from DRAM by tensor class.
         dram_writes: bytes written to DRAM by tensor class.
         layers: the cost of each layer and engine.
+        core_cycles: for each core in use, the cycles of its busiest engine and of its part of the update.
     """
 
     cycles: int = 0
@@ -104,6 +108,7 @@ class Cost:
     dram_reads: Mapping[TensorClass, int] = field(default_factory=dict)
     dram_writes: Mapping[TensorClass, int] = field(default_factory=dict)
     layers: Mapping[tuple[str, Engine], LayerCost] = field(default_factory=dict)
+    core_cycles: tuple[float, ...] = ()
 
     def __add__(self, other: Cost) -> Cost:
         none = LayerCost()
@@ -114,6 +119,7 @@ class Cost:
             _sum_by_key(self.dram_reads, other.dram_reads),
             _sum_by_key(self.dram_writes, other.dram_writes),
             {key: self.layers.get(key, none) + other.layers.get(key, none) for key in {**self.layers, **other.layers}},
+            tuple(map(sum, zip_longest(self.core_cycles, other.core_cycles, fillvalue=0.0))),
         )
 
     @property
@@ -207,9 +213,17 @@ def cost(
         _add_into(energy_pj, {(engine, component): pj for component, pj in layer_cost.energy_pj.items()})
         _add_into(reads, layer_cost.dram_reads)
         _add_into(writes, layer_cost.dram_writes)
-    busy = {key: layer_cost.cycles for key, layer_cost in layers.items()}
-    cycles = latency_cycles(busy, trace, chip, sum(reads.values()) + sum(writes.values()))
-    return Cost(cycles, engine_cycles, energy_pj, reads, writes, layers)
+    if not layers:
+        return Cost()
+    work = describe_step(list_loads(layers), trace, chip)
+    plan = plan_trace(work, trace, chip)
+    core_cycles = tuple(trace.steps * cycles for cycles in compute_core_cycles(work, plan))
+    return Cost(math.ceil(trace.steps * plan.cycles), engine_cycles, energy_pj, reads, writes, layers, core_cycles)
+
+
+def list_loads(layers: Mapping[tuple[str, Engine], LayerCost]) -> dict[tuple[str, Engine], EngineLoad]:
+    """What the plan of a step needs to know of `Cost.layers`."""
+    return {key: EngineLoad(part.cycles, part.dram_bytes) for key, part in layers.items()}
 
 
 def _layer_cost(

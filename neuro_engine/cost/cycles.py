@@ -1,15 +1,29 @@
-"""Cycles that a trace takes on a chip, in closed form."""
+"""From the costs of single layers to the time on the whole chip: the work that `neuro_engine.mapping` plans."""
 
 from __future__ import annotations
 
-import math
 from collections.abc import Mapping
+from typing import NamedTuple
 
 from neuro_engine.chip import Chip
-from neuro_engine.chip.schema import Engines
-from neuro_engine.geometry import ceil_div
-from neuro_engine.mapping import map_layers
-from neuro_engine.trace import Engine, EngineCount, Trace
+from neuro_engine.geometry import Geometry, ceil_div
+from neuro_engine.mapping import (
+    ExchangedBytes,
+    LayerWork,
+    MappingSetup,
+    PerEngine,
+    ResidentWeights,
+    StepPlan,
+    plan_step,
+)
+from neuro_engine.trace import Engine, EngineCount, TensorClass, TensorCount, Trace
+
+
+class EngineLoad(NamedTuple):
+    """What one engine needs for one layer: cycles on one core, and bytes to and from DRAM."""
+
+    cycles: float
+    dram_bytes: float
 
 
 def neuron_cycles(engine: Engine, count: EngineCount, chip: Chip) -> int:
@@ -19,49 +33,58 @@ def neuron_cycles(engine: Engine, count: EngineCount, chip: Chip) -> int:
     return ceil_div(count.neuron_updates, chip.lanes.neuron)
 
 
-def latency_cycles(busy: Mapping[tuple[str, Engine], int], trace: Trace, chip: Chip, dram_bytes: int) -> int:
-    """Cycles from the start of the first batch to the last update, on all cores.
+def describe_step(loads: Mapping[tuple[str, Engine], EngineLoad], trace: Trace, chip: Chip) -> tuple[LayerWork, ...]:
+    """The work of each layer in the mean step of a trace.
 
-    The layers form a pipeline of S stages over the M samples of a batch (`neuro_engine.mapping`). FP, BP and WG of a
-    core run at the same time, so a layer takes as long as the slowest of them. If they share an array, it takes as long
-    as all three together. Layers on the same core take turns. A batch then takes M + S - 1 times the slowest stage. The
-    fraction (S - 1) / (M + S - 1) of it is spent on filling the pipeline (Huang et al., GPipe, NeurIPS 2019).
-
-    The update follows the batch, with its weights spread over all cores. DRAM transfers overlap with everything, so the
-    latency is the larger of compute time and DRAM time. `neuro_engine.schedule` simulates every event instead.
+    A layer whose geometry names no sources reads the layer before it. A layer without a geometry is split evenly over
+    the cores, and exchanges nothing with others.
 
     Args:
-        busy: core-cycles of each layer and engine.
-        trace: one or more batches. They are assumed to be alike.
+        loads: the load of each layer and engine over all steps.
+        trace: one or more batches.
         chip: the chip.
-        dram_bytes: bytes moved to and from DRAM.
 
     Raises:
-        ValueError: if the trace has work but no steps, or fewer samples than steps.
+        ValueError: if there is work, but the trace has no steps, or fewer samples than steps.
     """
-    update = 0
-    loads: dict[str, int] = {}
-    shared = chip.cores.engines is Engines.SHARED
-    for (layer, engine), cycles in busy.items():
-        if engine is Engine.UPDATE:
-            update += cycles
-        elif cycles:  # a layer without work is not a stage
-            before = loads.get(layer, 0)
-            loads[layer] = before + cycles if shared else max(before, cycles)
-    compute = _pipeline_cycles(loads, trace, chip.cores.count) + ceil_div(update, chip.cores.count)
-    bytes_per_s = chip.dram.bandwidth_bytes_per_s * chip.dram.efficiency
-    return max(compute, math.ceil(dram_bytes * chip.clock.frequency_hz / bytes_per_s))
-
-
-def _pipeline_cycles(loads: dict[str, int], trace: Trace, cores: int) -> int:
-    if not loads:
-        return 0
-    if not 0 < trace.steps <= trace.samples:
+    if loads and not 0 < trace.steps <= trace.samples:
         raise ValueError(
             f"expected a trace with at least one step, and at least one sample per step, "
             f"got steps={trace.steps}, samples={trace.samples}"
         )
-    mapping = map_layers(loads, cores)
-    fill = trace.steps * (len(mapping.stages) - 1)
-    # The bottleneck is the sum over all samples. Each further stage adds the time of one sample to fill the pipeline.
-    return ceil_div(math.ceil(mapping.bottleneck) * (trace.samples + fill), trace.samples)
+    idle, shapes, grain = EngineLoad(0, 0), trace.geometry, chip.lanes.fp_rows
+    work: list[LayerWork] = []
+    places: dict[str, int] = {}
+    for layer in dict.fromkeys(layer for layer, _ in loads):
+        own = [loads.get((layer, engine), idle) for engine in Engine]
+        cycles, dram = (PerEngine(*(value / trace.steps for value in values)) for values in zip(*own, strict=True))
+        if (shape := shapes.get(layer)) is None:
+            even = Geometry(1, chip.cores.count)
+            work.append(LayerWork(layer, cycles, even, ExchangedBytes(), ResidentWeights(), dram))
+            continue
+        before = tuple(places.values())[-1:]
+        places[layer] = len(work)
+        inputs = tuple(places[source] for source in shape.sources if source in places) or before
+        exchanged = _count_exchanged_bytes(trace, layer, shape)
+        resident = ResidentWeights() if shape.per_sample else ResidentWeights.of(shape)
+        work.append(LayerWork(layer, cycles, shape, exchanged, resident, dram, inputs, grain))
+    return tuple(work)
+
+
+def plan_trace(work: tuple[LayerWork, ...], trace: Trace, chip: Chip) -> StepPlan:
+    """The plan for the mean step of a trace. `work` is from `describe_step`, and has at least one layer."""
+    batch = trace.samples / trace.steps
+    return plan_step(work, MappingSetup.of(chip, 1), batch, waits_for_batch=trace.waits_for_batch)
+
+
+def _count_exchanged_bytes(trace: Trace, layer: str, shape: Geometry) -> ExchangedBytes:
+    """Bytes of a layer that cores exchange in a step: bitmaps of spikes, sparse gradients, weight gradients."""
+    passes = trace.count(layer, Engine.FP).dense_ops / shape.synapses / trace.steps
+    outputs = passes * shape.neurons * (shape.steps if shape.static else 1)
+    gradient = trace.count(layer, Engine.BP).writes.get(TensorClass.GRADIENT, TensorCount())
+    is_trained = trace.count(layer, Engine.WG).dense_ops and not shape.per_sample
+    return ExchangedBytes(
+        outputs / 8,
+        outputs * (1 / 8 + 2 * gradient.nonzeros / gradient.elements) if gradient.elements else 0.0,
+        4.0 * shape.weights if is_trained else 0.0,
+    )

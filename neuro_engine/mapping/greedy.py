@@ -17,7 +17,7 @@ class Stage:
 
     Attributes:
         layers: one layer, or neighbours that share the stage's cores and take turns.
-        cores: cores of one replica. Every layer of the stage is split over them.
+        cores: cores of one replica. Every layer of the stage is split over them, or over the first of them.
         load: sum of the layers' loads.
         replicas: number of copies of the stage. They take the micro-batches in turn.
         splits: how each layer is split over the cores; empty if only loads were given, and the split is even.

@@ -137,7 +137,8 @@ class TaskGraph:
         if key.engine is Engine.UPDATE:
             return (work.cycles.update / (stage.cores * stage.replicas),) * (stage.cores * stage.replicas)
         split = stage.splits[locate_layers(self.mapping)[layer][1]]
-        return tuple(work.cycles[_PLACE[key.engine]] * share for share in core_shares(work.geometry, split, work.grain))
+        shares = core_shares(work.geometry, split, work.grain) + (0.0,) * (stage.cores - split.cores)
+        return tuple(work.cycles[_PLACE[key.engine]] * share for share in shares)
 
     @cached_property
     def limits(self) -> list[int]:

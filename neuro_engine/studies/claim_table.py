@@ -136,7 +136,7 @@ def _dram_row(points: list[DramPoint], variant: Variant, folded: bool, batch_nor
     return ClaimRow(
         _DRAM,
         f"{_format_range(savings_percent, '{:.0f}')} % less",
-        f"bytes of a training step; the chip runs layer by layer; A100 {variant.value}, {steps}; membranes {policy}; "
+        f"bytes of a training step; A100 {variant.value}, {steps}; membranes {policy}; "
         f"{_norm_label(batch_norm)}, {_list_networks(points)}",
         _band_deviation(points, inside)
         + (f"; {near} more are inside within the error of the GPU's bytes" if near else ""),
@@ -171,7 +171,7 @@ def _scaling_rows(claims: Claims) -> Iterator[ClaimRow]:
         yield ClaimRow(
             _SCALING,
             f"cores {steps}; on {max(counts)}: bubble {bubble}, balance {balance}",
-            f"cycles of one core divided by those of n cores, simulated, each with its best micro-batch; "
+            f"cycles of one core divided by those of n cores, simulated, each with its own plan; "
             f"{'cores wait for the DRAM' if waits else 'the DRAM is never too slow'}; "
             f"no batch norm, {_list_networks(largest)}",
             _NOTHING,

@@ -18,7 +18,7 @@ from neuro_engine.cost.networks import NetworkShape, network
 from neuro_engine.cost.sparsity import Sparsity
 from neuro_engine.cost.synthetic import synthetic_trace
 from neuro_engine.studies.comparison import GpuComparison, compare, reference_costs
-from neuro_engine.studies.profile import Profile, check_fits, fastest_plan, micro_batch_sizes, needed_fractions, profile
+from neuro_engine.studies.profile import Profile, check_fits, profile
 
 TFLOPS_PER_W: Final = 1.05
 """Quoted: at FP16 in 28 nm."""
@@ -106,7 +106,7 @@ class DramPoint:
 
 @dataclass(frozen=True, slots=True)
 class ScalingPoint:
-    """A training step on a number of cores, with the best size of micro-batches for that number.
+    """A training step on a number of cores, with its own plan for that number.
 
     Attributes:
         network: the network.
@@ -116,7 +116,7 @@ class ScalingPoint:
         cores: cores of the chip.
         samples: number of samples in a micro-batch.
         cycles: cycles of the simulated schedule.
-        speedup: cycles on one core, with its own best size of micro-batches, divided by `cycles`.
+        speedup: cycles on one core, with its own plan, divided by `cycles`.
         bubble: fraction of the cycles in which the busiest engine does not work.
         balance: mean work of the cores' busiest engines, as a fraction of the busiest core's.
     """
@@ -217,22 +217,18 @@ def dram_points(chip: Chip, case: NetworkCase) -> tuple[DramPoint, ...]:
 def scaling_points(
     chip: Chip, case: NetworkCase, waits_for_dram: bool, cores: Sequence[int] = CORES
 ) -> tuple[ScalingPoint, ...]:
-    """As `scale_cores`, but without batch norms, for which a pipeline would have to stop at every layer."""
+    """As `scale_cores`, but without batch norms, which allow no micro-batches."""
     return scale_cores(chip, case.without_batch_norm(), waits_for_dram, cores)
 
 
 def scale_cores(chip: Chip, case: NetworkCase, waits_for_dram: bool, cores: Sequence[int]) -> tuple[ScalingPoint, ...]:
-    """A case on several numbers of cores, each with its own best size of micro-batches. Mesh and DRAM stay."""
+    """A case on several numbers of cores, each with its own plan. Mesh and DRAM stay."""
     if not waits_for_dram:
         chip = chip.override({"dram.bandwidth_bytes_per_s": _UNBOUNDED}, "assumed: never waited for")
-    shape, sparsity = case.shape, case.sparsity or Sparsity.assumed(case.shape)
-    trace, needed = synthetic_trace(shape, sparsity, case.batch), needed_fractions(shape, sparsity)
-    runs = {}
+    shape, runs = case.shape, {}
     for count in dict.fromkeys((1, *cores)):
-        sized = chip.override({"cores.count": count})
-        step_cost = cost(trace, sized, needed=needed)
-        plan = fastest_plan(step_cost, trace, sized, micro_batch_sizes(case.batch))
-        runs[count] = plan.samples, plan.schedule
+        step = profile(shape, chip.override({"cores.count": count}), case.batch, case.sparsity)
+        runs[count] = step.samples, step.schedule
     base_cycles = runs[1][1].cycles
     return tuple(
         ScalingPoint(

@@ -4,7 +4,8 @@ Theirs are quoted from a public review of the paper. It gives no time steps, spa
 The assumptions below, the chip `core32_28nm` and the catalogue's networks `spiking_*` fill these gaps. They were fixed
 before our figures were computed. Do not change them to reduce an error: the figure would no longer be a prediction.
 
-One constant is fitted: the catalogue's 4 time steps, to the speed of VGG-16.
+One constant is fitted: the catalogue's 4 time steps, to the speed of VGG-16. The fit was made with a schedule that did
+not wait for batch norms, and was not repeated.
 """
 
 from __future__ import annotations
@@ -207,14 +208,14 @@ def _step_figures(steps: Sequence[Profile]) -> Iterator[Figure]:
         yield Figure(
             f"speed, {_LABELS[name]}", "images/s", (_IMAGES_PER_S[name],), step.batch / step.seconds,
             Basis.FITTED if name == _FITTED_NETWORK else Basis.PREDICTED,
-            f"training at ImageNet size, batch {BATCH}, on our best mapping; 4 time steps, fitted to VGG-16",
+            f"training at ImageNet size; batch norms wait for a batch of {BATCH}; 4 time steps, once fitted to VGG-16",
         )  # fmt: skip
     for step in steps:
         name, gpu = step.shape.name, gpu_cost(step.shape, step.batch, GPU_KERNELS)
         yield Figure(
             f"DRAM traffic saved, {_LABELS[name]}", "%", _DRAM_SAVED[name],
             100 * GpuComparison(gpu, step.cost.dram_total_bytes).less, Basis.PREDICTED,
-            f"bytes of a training step, layer by layer, against a modelled A100 with {GPU_KERNELS.value} kernels",
+            f"bytes of the same schedule, against a modelled A100 with {GPU_KERNELS.value} kernels",
         )  # fmt: skip
 
 

@@ -1,32 +1,33 @@
 """Profiles a training step of a network on a chip: what it costs, and which part costs what.
 
-`profile` combines the parts of the cost model. It models a trace from the network's shape, computes its cost in closed
-form, searches the best mapping and simulates the schedule. The traffic on the mesh is then added to the cost.
+`profile` combines the parts of the cost model. It models a trace from the network's shape, computes its cost, and
+simulates the plan that this cost is based on. Time, energy and DRAM traffic are then those of this one schedule.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping, Sequence
+import math
 from dataclasses import dataclass, replace
-from typing import NamedTuple
 
 from neuro_engine.chip import Chip
-from neuro_engine.cost import Cost, cost
+from neuro_engine.cost import Cost, LayerCost, cost, list_loads
+from neuro_engine.cost.cycles import describe_step, plan_trace
+from neuro_engine.cost.energy import EnergyTable
 from neuro_engine.cost.networks import NetworkShape
 from neuro_engine.cost.noc import NocParameters
 from neuro_engine.cost.sparsity import Sparsity
 from neuro_engine.cost.synthetic import synthetic_trace
-from neuro_engine.geometry import Geometry
-from neuro_engine.mapping import CoreMapping, ExchangedBytes, LayerWork, MappingSetup, layer_work, search_mapping
+from neuro_engine.mapping import (
+    CoreMapping,
+    LayerWork,
+    MappingSetup,
+    PerEngine,
+    StepPlan,
+    plan_micro_batches,
+    refetch_fraction,
+)
 from neuro_engine.schedule import Schedule, schedule
 from neuro_engine.trace import Engine, TensorClass, Trace
-
-_MAX_TILES = 4
-"""Largest number of parts into which the time steps are split, so that layers of the pipeline can overlap."""
-_MAX_SLOWDOWN = 2
-"""After this many slower sizes of micro-batches in a row, no smaller ones are tried."""
-Mapper = Callable[[Sequence[LayerWork], MappingSetup], CoreMapping]
-_WEIGHTS = (TensorClass.WEIGHTS, TensorClass.WEIGHT_GRADIENT)
 
 
 @dataclass(frozen=True, slots=True)
@@ -39,8 +40,8 @@ class Profile:
         batch: number of samples in the step.
         sparsity: the sparsity of its tensors that was used.
         trace: what the engines do.
-        cost: the cost of `trace`.
-        samples: number of samples in a micro-batch of the pipeline.
+        cost: the cost of `trace` in this schedule.
+        samples: number of samples in a micro-batch, rounded up.
         mapping: the cores of each layer.
         schedule: when each task runs.
     """
@@ -78,7 +79,8 @@ def profile(
         batch: number of samples in the step.
         sparsity: the sparsity of its tensors; None for `Sparsity.assumed`.
         optimizer_moments: as in `synthetic_trace`.
-        samples: number of samples in a micro-batch; None to let `fastest_plan` choose it.
+        samples: number of samples in a micro-batch; None for the plan of runs and sweeps. With a number, weights that
+            do not fit the cores are read again for each micro-batch, and a batch norm sees only one.
 
     Raises:
         ValueError: if the batch is not a multiple of `samples`, or as in `check_fits` and `synthetic_trace`.
@@ -90,9 +92,58 @@ def profile(
     step_cost = cost(trace, chip, needed=needed)
     if samples is not None and (samples < 1 or batch % samples):
         raise ValueError(f"expected a micro-batch size that divides the batch of {batch}, got {samples}")
-    plan = fastest_plan(step_cost, trace, chip, (samples,) if samples else micro_batch_sizes(batch))
-    step_cost = cost(trace, chip, byte_hops=plan.schedule.byte_hops, needed=needed)
-    return Profile(shape, chip, batch, sparsity, trace, step_cost, *plan)
+    work = describe_step(list_loads(step_cost.layers), trace, chip)
+    if samples is None:
+        plan = plan_trace(work, trace, chip)
+    else:
+        setup = MappingSetup.of(chip, batch // samples)
+        plan = plan_micro_batches(work, setup, waits_for_batch=trace.waits_for_batch)
+    work = divide_batch(work, plan.setup.micro_batches)
+    run = schedule(work, plan.mapping, plan.setup, NocParameters.of(chip))
+    step_cost = cost(trace, chip, byte_hops=run.byte_hops, needed=needed) + _cost_rereading(work, plan, chip)
+    step_cost = replace(step_cost, cycles=math.ceil(run.cycles))
+    samples = math.ceil(batch / plan.setup.micro_batches)
+    return Profile(shape, chip, batch, sparsity, trace, step_cost, samples, plan.mapping, run)
+
+
+def divide_batch(work: tuple[LayerWork, ...], micro_batches: int) -> tuple[LayerWork, ...]:
+    """The work of one micro-batch, from that of the batch.
+
+    The batch's DRAM bytes have the weights once, so only the other micro-batches can fetch them again.
+    """
+
+    def divide(values: PerEngine) -> PerEngine:
+        return PerEngine(*(value / micro_batches for value in values[:3]), values.update)
+
+    def divide_layer(layer: LayerWork) -> LayerWork:
+        spikes, gradients, _ = layer.exchanged
+        refetched = PerEngine(*(size * (1 - 1 / micro_batches) for size in layer.resident.refetched))
+        return replace(
+            layer,
+            cycles=divide(layer.cycles),
+            dram_bytes=divide(layer.dram_bytes),
+            exchanged=layer.exchanged._replace(spikes=spikes / micro_batches, gradients=gradients / micro_batches),
+            resident=layer.resident._replace(refetched=refetched),
+        )
+
+    return tuple(map(divide_layer, work))
+
+
+def _cost_rereading(work: tuple[LayerWork, ...], plan: StepPlan, chip: Chip) -> Cost:
+    """The bytes and energy of the weights that micro-batches fetch again. Only a given size of them has any."""
+    pairs = list(zip(work, plan.mapping.stages[0].splits, strict=True))
+    fraction = refetch_fraction(sum(layer.resident.bytes / split.channels for layer, split in pairs), plan.setup)
+    prices, total = EnergyTable(chip), Cost()
+    for layer, split in pairs:
+        for engine, refetched in zip(Engine, layer.resident.refetched, strict=True):
+            if size := round(fraction * refetched * split.rows * plan.setup.micro_batches):
+                written = {TensorClass.WEIGHT_GRADIENT: size // 2} if engine is Engine.WG else {}
+                read = {TensorClass.WEIGHT_GRADIENT: size - size // 2} if written else {TensorClass.WEIGHTS: size}
+                energy = prices.total_pj({}, size, 0.0)
+                part = LayerCost(energy_pj=energy, dram_reads=read, dram_writes=written)
+                by_engine = {(engine, component): pj for component, pj in energy.items()}
+                total += Cost(0, {}, by_engine, read, written, {(layer.name, engine): part})
+    return total
 
 
 def check_fits(shape: NetworkShape, chip: Chip) -> None:
@@ -125,86 +176,3 @@ def needed_fractions(shape: NetworkShape, sparsity: Sparsity) -> dict[str, float
         layer: max((sparsity.density(shape, source).surrogate for source in shape.sources(layer)), default=1.0)
         for layer in shape.layers
     }
-
-
-def micro_batch_sizes(batch: int) -> tuple[int, ...]:
-    """Sizes of micro-batches to try: the powers of two that divide the batch."""
-    return tuple(size for size in (2**power for power in range(batch.bit_length())) if batch % size == 0)
-
-
-class ExecutionPlan(NamedTuple):
-    """How a chip runs a training step: samples in a micro-batch, the cores of each layer, and the schedule."""
-
-    samples: int
-    mapping: CoreMapping
-    schedule: Schedule
-
-
-def fastest_plan(
-    step_cost: Cost, trace: Trace, chip: Chip, sizes: Iterable[int], mapped: Mapper = search_mapping
-) -> ExecutionPlan:
-    """Find the size of micro-batches with the fewest simulated cycles. Of equal ones the largest size is chosen.
-
-    The search starts with the largest size, whose schedule is the quickest to simulate. It stops after two sizes in a
-    row that are slower than the best.
-
-    Args:
-        step_cost: the cost of `trace`.
-        trace: one batch. It must have a geometry for each layer.
-        chip: the chip.
-        sizes: sizes of micro-batches to choose from.
-        mapped: function that finds the mapping for a size.
-
-    Raises:
-        ValueError: if there is no size.
-    """
-    best, slower = None, 0
-    for samples in sorted(sizes, reverse=True):
-        work = chip_work(step_cost, trace, chip, samples)
-        setup = MappingSetup.of(chip, trace.samples // samples, count_tiles(trace.geometry))
-        mapping = mapped(work, setup)
-        plan = ExecutionPlan(samples, mapping, schedule(work, mapping, setup, NocParameters.of(chip)))
-        if best is None or plan.schedule.cycles < best.schedule.cycles:
-            best, slower = plan, 0
-        elif (slower := slower + 1) == _MAX_SLOWDOWN:
-            break
-    if best is None:
-        raise ValueError("no micro-batch size was given; pass at least one")
-    return best
-
-
-def count_tiles(geometry: Mapping[str, Geometry]) -> int:
-    """Number of parts into which a pipeline splits the time steps."""
-    return min(_MAX_TILES, max((shape.steps for shape in geometry.values()), default=1))
-
-
-def chip_work(step_cost: Cost, trace: Trace, chip: Chip, samples: int) -> tuple[LayerWork, ...]:
-    """The work of each layer on the chip, for mapping and schedule.
-
-    The DRAM bytes do not include weights and weight gradients: the schedule counts how often they are fetched.
-
-    Args:
-        step_cost: the cost of `trace`.
-        trace: one batch. It must have a geometry for each layer.
-        chip: the chip.
-        samples: number of samples in a micro-batch.
-    """
-    loads: dict[str, dict[Engine, float]] = {}
-    moved: dict[str, dict[Engine, float]] = {}
-    for (layer, engine), part in step_cost.layers.items():
-        share = 1 if engine is Engine.UPDATE else trace.samples
-        loads.setdefault(layer, {})[engine] = part.cycles / share
-        kept = {} if engine is Engine.UPDATE else dict.fromkeys(_WEIGHTS, 0)
-        streamed = sum({**part.dram_reads, **kept}.values()) + sum({**part.dram_writes, **kept}.values())
-        moved.setdefault(layer, {})[engine] = streamed / share
-    exchanged = {layer: _exchanged_bytes(trace, layer) for layer in loads}
-    shape = NetworkShape.of_trace(trace)
-    geometry = {layer: replace(shape.layers[layer], sources=shape.sources(layer)) for layer in loads}
-    return layer_work(loads, geometry, exchanged, moved, samples, grain=chip.lanes.fp_rows)
-
-
-def _exchanged_bytes(trace: Trace, layer: str) -> ExchangedBytes:
-    """Bytes exchanged between cores for one sample: bitmaps of spikes, sparse gradients, weight gradients."""
-    shape = trace.geometry[layer]
-    outputs = shape.neurons * shape.steps
-    return ExchangedBytes.of(shape)._replace(gradients=outputs * (1 / 8 + 2 * trace.gradient_density(layer)))

@@ -1,7 +1,7 @@
 """Sweeps over chips: the cost of one training step on many variants of a chip, and the best of them.
 
-A point is a chip with some values changed. Its time is `Cost.cycles`: layers are mapped greedily, and no schedule is
-simulated. The network on chip costs no energy, because no transfers are modelled. Chip area is not modelled either:
+A point is a chip with some values changed. Its time is `Cost.cycles`: the plan is that of `profile`, but its schedule
+is not simulated. So the network on chip costs no energy, which is under 1 % in a profile. Chip area is not modelled:
 more lanes only cost energy, so the sweep does not show what a chip would cost to produce.
 """
 
@@ -19,7 +19,7 @@ from neuro_engine.cost import Efficiencies, cost
 from neuro_engine.trace import Trace
 
 MAX_POINTS = 100_000
-"""Upper limit of a sweep, about five minutes for a network like VGG-16. More points are probably a mistake."""
+"""Upper limit of a sweep, about ten minutes for a network like VGG-16. More points are probably a mistake."""
 
 Setting = int | float | str
 

@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
+import math
+from collections import Counter
 from dataclasses import replace
 from typing import Final, NamedTuple
 
 from neuro_engine.chip import Chip
-from neuro_engine.cost import cost
-from neuro_engine.cost.cycles import latency_cycles
+from neuro_engine.cost import cost, list_loads
+from neuro_engine.cost.cycles import EngineLoad, describe_step, plan_trace
 from neuro_engine.geometry import Geometry
+from neuro_engine.mapping import LayerWork, PerEngine
 from neuro_engine.trace import Engine, EngineCount, Trace
 from workloads.prediction.chip_cost import prediction_cost
 
@@ -67,6 +70,7 @@ class CostTable:
         self._shapes: object = None
         self._layers: list[_LayerTable] = []
         self._dram_bytes = 0
+        self._work: tuple[LayerWork, ...] = ()
 
     def look_up(self, trace: Trace) -> PredictionCost:
         """The cost of the forward pass of one example."""
@@ -76,12 +80,17 @@ class CostTable:
         shapes = [(layer, geometry.get(layer), count.dense_ops, count.neuron_updates) for layer, _, count in counts]
         if shapes != self._shapes:
             self._layers = [_LayerTable(count, geometry.get(layer), chip) for layer, _, count in counts]
-            self._dram_bytes = prediction_cost(trace, chip).dram_total_bytes
+            whole = prediction_cost(trace, chip)
+            self._dram_bytes = whole.dram_total_bytes
+            loads = {(layer, engine): EngineLoad(0, 0) for layer, engine, _ in counts} | list_loads(whole.layers)
+            self._work = describe_step(loads, trace, chip)
             self._shapes = shapes
         energy_j = 8e-12 * self._dram_bytes * chip.energy.dram_pj_per_bit
-        busy = {}
-        for table, (layer, engine, count) in zip(self._layers, counts, strict=True):
-            busy[layer, engine], layer_j = table.interpolate(count.executed_ops)
+        cycles = Counter[str]()
+        for table, (layer, _, count) in zip(self._layers, counts, strict=True):
+            layer_cycles, layer_j = table.interpolate(count.executed_ops)
+            cycles[layer] += layer_cycles
             energy_j += layer_j
-        cycles = latency_cycles(busy, trace, chip, self._dram_bytes)
-        return PredictionCost(cycles / chip.clock.frequency_hz, energy_j)
+        work = tuple(replace(layer, cycles=PerEngine(cycles[layer.name] / trace.steps)) for layer in self._work)
+        total = math.ceil(trace.steps * plan_trace(work, trace, chip).cycles) if work else 0
+        return PredictionCost(total / chip.clock.frequency_hz, energy_j)

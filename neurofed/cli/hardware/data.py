@@ -96,7 +96,7 @@ def serialize_sweep(
         "axes": {axis.key: list(axis.values) for axis in axes},
         "points": [point.row() for point in points],
         "pareto": [point.row() for point in front],
-        "provenance": "modelled: closed form, greedy mapping, no schedule, no energy of the network on chip, no area",
+        "provenance": "modelled: the plan of `profile`, its time by a formula, no energy of the mesh, no area",
     }
 
 
@@ -208,7 +208,12 @@ def _serialize_schedule(profile: Profile) -> JsonObject:
         "dram_bytes": schedule.dram_bytes,
         "dram_busy": schedule.dram_busy / schedule.cycles if schedule.cycles else 0.0,
         "stages": [
-            {"layers": list(stage.layers), "cores": stage.cores, "replicas": stage.replicas}
+            {
+                "layers": list(stage.layers),
+                "cores": stage.cores,
+                "replicas": stage.replicas,
+                "splits": [split._asdict() for split in stage.splits],
+            }
             for stage in profile.mapping.stages
         ],
     }

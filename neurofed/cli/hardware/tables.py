@@ -132,8 +132,7 @@ def _tabulate_totals(data: JsonObject) -> Table:
     rows = [
         ("time by the schedule", units.duration, data["seconds"]),
         ("energy, DRAM included", units.energy, data["energy_j"]),
-        ("DRAM, layer by layer", units.data, data["dram_bytes"]),
-        ("DRAM as scheduled", units.data, data["schedule"]["dram_bytes"]),
+        ("DRAM traffic", units.data, data["dram_bytes"]),
     ]
     for name, show, value in rows:
         table.add_row(name, show(value), show(value / batch))
@@ -178,14 +177,15 @@ def _format_setting(value: object) -> str:
 
 
 def _tabulate_mapping(stages: Sequence[Mapping[str, Any]]) -> Table:
-    table = _make_table("Mapping: stages of the pipeline")
-    _add_columns(table, "stage", "cores", "replicas")
-    table.add_column("layers", overflow="fold")
-    for stage_number, stage in enumerate(stages, 1):
-        layers = stage["layers"]
-        shown = layers if len(layers) < 4 else (layers[0], layers[1], "…", layers[-1])
-        text = f"{' '.join(shown)} ({len(layers)})"
-        table.add_row(str(stage_number), str(stage["cores"]), str(stage["replicas"]), Text(text))
+    (stage,) = stages
+    table = _make_table(f"Mapping: {stage['replicas']} x {stage['cores']} cores")
+    _add_columns(table, "cores", "parts by\nchannels", "parts by\nrows")
+    table.add_column("layers", overflow="fold", vertical="bottom")
+    layers: dict[tuple[int, int], list[str]] = {}
+    for layer, split in zip(stage["layers"], stage["splits"], strict=True):
+        layers.setdefault((split["channels"], split["rows"]), []).append(layer)
+    for (channels, rows), names in layers.items():
+        table.add_row(str(channels * rows), str(channels), str(rows), Text(" ".join(names)))
     return table
 
 
@@ -208,7 +208,7 @@ def _tabulate_schedule(data: JsonObject) -> Table:
 
 
 def _tabulate_gpu(rows: Sequence[Mapping[str, Any]], chip_bytes: float) -> Table:
-    table = _make_table(f"DRAM beside an {rows[0]['gpu']}: chip {units.data(chip_bytes)}, layer by layer")
+    table = _make_table(f"DRAM beside an {rows[0]['gpu']}: chip {units.data(chip_bytes)}")
     table.add_column("kernels")
     table.add_column("time steps")
     _add_columns(table, "DRAM", "error band", "time", "chip moves less", "within the band")
@@ -252,7 +252,7 @@ def _format_saving(point: Mapping[str, Any]) -> Text:
 
 
 def _tabulate_scaling(points: Sequence[Mapping[str, Any]]) -> Table:
-    table = _make_table("Scaling with cores, each with its best micro-batch")
+    table = _make_table("Scaling with cores, each with its own plan")
     for header in ("network", "DRAM"):
         table.add_column(header, overflow="fold")
     _add_columns(table, "cores", "micro-batch", "cycles", "speed-up", "bubble", "balance")

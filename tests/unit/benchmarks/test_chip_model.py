@@ -26,8 +26,8 @@ def test_the_sweep_is_of_a_thousand_chips():
 
 @pytest.mark.slow
 def test_without_waiting_for_dram_twenty_cores_reach_the_aim_and_beat_greedy():
-    found, greedy = (row for row in scaling_rows("sew_resnet18") if not row["waits_for_dram"])
-    assert (found["mapping"], greedy["mapping"]) == ("search", "greedy")
+    found, _, greedy = (row for row in scaling_rows("sew_resnet18") if not row["waits_for_dram"])
+    assert (found["mapping"], greedy["mapping"]) == ("plan", "greedy")
     assert found["speedup"] >= SCALED_NETWORKS["sew_resnet18"]
     assert found["speedup"] > greedy["speedup"]
 

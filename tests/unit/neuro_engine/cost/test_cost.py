@@ -156,7 +156,7 @@ def test_dram_goes_to_the_engine_and_class_that_moved_it():
     assert (bill.cycles, bill.seconds(CHIP)) == (13, pytest.approx(13e-9))
 
 
-def test_the_engines_of_a_core_work_side_by_side():
+def test_each_engine_has_its_own_cycles():
     # FP ceil(81 / 8) = 11, BP ceil(160 / 16) = 10, WG ceil(64 / 8) = 8 core-cycles; one layer on all four cores.
     bill = cost(
         trace_of(
@@ -167,7 +167,8 @@ def test_the_engines_of_a_core_work_side_by_side():
         CHIP,
     )
     assert bill.engine_cycles == {Engine.FP: 11, Engine.BP: 10, Engine.WG: 8}
-    assert bill.cycles == 3  # ceil(11 / 4)
+    assert bill.core_cycles == (11 / 4,) * 4
+    assert bill.cycles == 8  # a single sample needs one after the other: ceil(29 / 4)
 
 
 def test_neurons_bound_a_layer_with_few_inputs():
@@ -176,37 +177,29 @@ def test_neurons_bound_a_layer_with_few_inputs():
     assert bill.engine_cycles == {Engine.FP: 5}
 
 
+@pytest.mark.parametrize(("steps", "samples"), [(1, 1), (1, 10), (2, 10)])
+def test_layers_take_turns_on_all_cores(steps, samples):
+    # 2400 and 800 operations on 8 lanes: 300 and 100 core-cycles, each on four cores.
+    layers = ("a", Engine.FP, EngineCount(executed_ops=2400)), ("b", Engine.FP, EngineCount(executed_ops=800))
+    assert cost(trace_of(*layers, steps=steps, samples=samples), CHIP).cycles == 100
+
+
 @pytest.mark.parametrize(
-    ("steps", "samples", "cycles"),
+    ("samples", "waits", "engines", "cycles"),
     [
-        (1, 10, 110),  # 100 cycles for ten samples, and one more sample's 10 to fill the second stage
-        (2, 10, 120),  # filled twice
-        (1, 1, 200),  # nothing to overlap
-        (1, 100, 101),
+        (16, False, "parallel", 1800),  # a sample takes 100 cycles in each engine: 3 x 100, and 15 x 100 for the others
+        (16, True, "parallel", 4800),  # a batch norm allows no micro-batches
+        (16, False, "shared", 4800),
+        (2, False, "parallel", 3200),  # 3 x 800 + 800
     ],
 )
-def test_the_pipeline_fills_once_a_batch(steps, samples, cycles):
-    # 2400 and 800 operations on 8 lanes: 300 and 100 core-cycles, on three cores and one.
-    bill = cost(
-        trace_of(
-            ("a", Engine.FP, EngineCount(executed_ops=2400)),
-            ("b", Engine.FP, EngineCount(executed_ops=800)),
-            steps=steps,
-            samples=samples,
-        ),
-        CHIP,
+def test_the_engines_of_a_core_work_on_different_micro_batches(samples, waits, engines, cycles):
+    records = (
+        ("a", Engine.FP, EngineCount(executed_ops=6400 * 8, waits_for_batch=waits)),
+        ("a", Engine.BP, EngineCount(executed_ops=6400 * 16)),
+        ("a", Engine.WG, EngineCount(executed_ops=6400 * 8)),
     )
-    assert bill.cycles == cycles
-
-
-def test_the_bubble_is_that_of_the_closed_form():
-    # Twenty equal layers on twenty cores, M samples of 1000 cycles: the bubble is 19 / (M + 19) of the latency.
-    chip = Chip.load("core20_28nm")
-    for samples, percent in ((16, 54), (64, 23), (128, 13), (256, 7)):
-        count = EngineCount(executed_ops=256_000 * samples)
-        records = [(f"l{i}", Engine.FP, count) for i in range(20)]
-        cycles = cost(trace_of(*records, samples=samples), chip).cycles
-        assert round(100 * (1 - 1000 * samples / cycles)) == percent
+    assert cost(trace_of(*records, samples=samples), CHIP.override({"cores.engines": engines})).cycles == cycles
 
 
 def test_the_update_follows_the_batch_on_all_cores():
@@ -221,16 +214,6 @@ def test_the_update_follows_the_batch_on_all_cores():
 def test_a_layer_without_work_is_no_stage():
     work = ("a", Engine.FP, EngineCount(executed_ops=80))
     assert cost(trace_of(work, ("pool", Engine.FP, EngineCount())), CHIP) == cost(trace_of(work), CHIP)
-
-
-def test_engines_that_share_an_array_take_turns():
-    records = (
-        ("a", Engine.FP, EngineCount(executed_ops=80)),
-        ("a", Engine.BP, EngineCount(executed_ops=160)),
-        ("a", Engine.WG, EngineCount(executed_ops=64)),
-    )
-    shared = CHIP.override({"cores.engines": "shared"})
-    assert (cost(trace_of(*records), CHIP).cycles, cost(trace_of(*records), shared).cycles) == (3, 7)  # 28 / 4
 
 
 def test_row_misses_cost_bandwidth():

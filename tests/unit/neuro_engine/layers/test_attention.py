@@ -11,11 +11,12 @@ from support.common import need
 from neuro_engine.calibration import calibrate
 from neuro_engine.chip import Chip
 from neuro_engine.core_group import CoreGroup
+from neuro_engine.cost import list_loads
 from neuro_engine.cost.arrays import array_work
+from neuro_engine.cost.cycles import describe_step
 from neuro_engine.encoding import direct
 from neuro_engine.layers import MatMul, SpikingSelfAttention
 from neuro_engine.models.transformer import spiking_transformer
-from neuro_engine.studies.profile import chip_work
 from neuro_engine.trace import Engine, TensorClass, Trace
 
 CHIP = Chip.load("core20_28nm")
@@ -64,7 +65,7 @@ def test_a_transformer_learns_and_can_be_mapped(norm) -> None:
     assert steps[-1].loss < steps[0].loss / 2
     trace = steps[0].trace
     cost = group.compute_cost(trace)
-    assert len(chip_work(cost, trace, CHIP, 2)) == len(trace.layers)
+    assert len(describe_step(list_loads(cost.layers), trace, CHIP)) == len(trace.layers)
     for name in ("key_value", "attend"):
         product = cost.layers[f"block1.attention.body.{name}", Engine.FP]
         assert product.executed_ops
