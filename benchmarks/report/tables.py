@@ -327,7 +327,7 @@ TABLES: Final[Mapping[str, Sequence[Table]]] = {
             show=units.percent,
         ),
         Table(
-            "Speed-up of 20 cores over one: the plan, the best pipeline, and a greedy one",
+            "Speed-up of 20 cores over the plan on one: by the plan, the best pipeline, and a greedy one",
             "modelled",
             ("network", "waits_for_dram"),
             {"speedup": ""},
