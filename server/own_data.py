@@ -12,7 +12,6 @@ from neurofed import metrics
 from neurofed.errors import ConfigError
 from neurofed.local_fleet import TEST_FOLDER
 from neurofed.options.compatibility import is_masked, protects_examples
-from neurofed.options.earlier_presets import is_older
 from neurofed.options.own_data import MAX_CLASSES
 from neurofed.options.settings import key_to_field
 from neurofed.v1.control_pb2 import RunSpec
@@ -21,7 +20,7 @@ from neurofed.v1.monitor_pb2 import DataAgreed
 from workloads import registry
 from workloads.data.private.class_names import create_class_matcher
 from workloads.data.private.inspection import inspect_file
-from workloads.data.private.listing import Listing, read_as_earlier, read_folder
+from workloads.data.private.listing import Listing, read_for_run
 from workloads.data.private.split import VALIDATION
 from workloads.data.private.walk import Reason
 from workloads.own_data import (
@@ -265,14 +264,13 @@ class EvaluationData(OwnData):
 def load_test_data(folder: Path, run: RunSpec, version: str = "") -> EvaluationData:
     """The aggregator's test examples. If the owner has divided the folder, only its test split is used.
 
-    `version` has begun the run. Up to 0.4, it reads the folder by that version's rules.
+    `version` has begun the run. The folder is read by that version's rules.
 
     Raises:
         ConfigError: if the layout is ambiguous, or there is no readable example of the run's classes.
     """
-    read_listing = read_as_earlier if is_older(version, (0, 5)) else read_folder
     try:
-        listing = read_listing(folder, _get_layout(run))
+        listing = read_for_run(folder, _get_layout(run), version)
     except (OSError, ConfigError) as error:
         reason = error.strerror if isinstance(error, OSError) else error
         raise ConfigError(f"--data: cannot read the test data in {folder}: {reason}") from None
@@ -295,18 +293,18 @@ def load_test_data(folder: Path, run: RunSpec, version: str = "") -> EvaluationD
     raise ConfigError(f"--data: none of the test files in {folder} can be read; {example.path}: {reason}")
 
 
-def load_validation_data(test_folder: Path, run: RunSpec) -> EvaluationData | None:
+def load_validation_data(test_folder: Path, run: RunSpec, version: str = "") -> EvaluationData | None:
     """The validation split in the folder of the test data, or the folder `val` beside a folder `test`.
 
-    Errors are those of `load_test_data`.
+    Arguments and errors are those of `load_test_data`.
     """
-    listing = read_folder(test_folder, _get_layout(run))
+    listing = read_for_run(test_folder, _get_layout(run), version)
     if listing.validation:
         classes = parse_class_names(run.settings.get(CLASSES_SETTING, ""))
         return EvaluationData(test_folder, listing, classes, listing.validation)
     beside = test_folder.parent / VALIDATION
     if test_folder.name == TEST_FOLDER and beside.is_dir():
-        return load_test_data(beside, run)
+        return load_test_data(beside, run, version)
     return None
 
 

@@ -16,7 +16,7 @@ from neurofed.v1 import fleet_pb2
 from neurofed.v1.fleet_pb2 import DataFault, DataOffer
 from worker.continual.turnover import DeletionCounter
 from worker.data_faults import count_unreadable, has_closed_folders, leave_out_unreadable
-from worker.split_history import STATE_PREFIX, has_earlier_rules
+from worker.split_history import STATE_PREFIX, has_earlier_rules, has_earlier_times
 from workloads.data.camera.limits import UNLABELLED_FOLDER
 from workloads.data.camera.unlabelled import list_unlabelled
 from workloads.data.private.listing import FolderContent, Listing, read_content
@@ -151,14 +151,16 @@ class FolderWatch:
         return DataFault(data=name, kind=fleet_pb2.DATA_FAULT_KIND_EMPTY)
 
     def _read_content(self, name: str, folder: Path) -> tuple[FolderContent, str]:
-        """A stored run of version 0.4 must get its data, also if today's rules refuse their tables."""
+        """A stored run of an earlier version must get its data, also if today's rules refuse their tables."""
         try:
             content = leave_out_unreadable(folder, read_content(folder))
             return content, content.find_usable_kind()
         except ConfigError:
-            if not (self._state and any(map(has_earlier_rules, self._state.glob(f"*/{STATE_PREFIX}{name}")))):
+            states = list(self._state.glob(f"*/{STATE_PREFIX}{name}")) if self._state else []
+            if not any(map(has_earlier_times, states)):
                 raise
-        content = leave_out_unreadable(folder, read_content(folder, as_earlier=True))
+        as_earlier = any(map(has_earlier_rules, states))
+        content = leave_out_unreadable(folder, read_content(folder, as_earlier=as_earlier, earlier_times=True))
         return content, content.find_usable_kind()
 
     def _disclose(self, found: DataOffer, deleted: int) -> DataOffer:

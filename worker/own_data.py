@@ -26,12 +26,19 @@ from neurofed.storage.files import write_atomically
 from neurofed.system.memory import is_shortage
 from worker.example_digests import hash_contents
 from worker.jobs import TaskCancelled
-from worker.split_history import STATE_PREFIX, SplitHistory, find_history, has_earlier_rules, read_history
+from worker.split_history import (
+    STATE_PREFIX,
+    SplitHistory,
+    find_history,
+    has_earlier_rules,
+    has_earlier_times,
+    read_history,
+)
 from worker.state import State, StateStore
 from workloads.data.frame_folders import list_source_files
 from workloads.data.private.groups import find_private_group
 from workloads.data.private.held_out import describe_imbalance, is_held_out, set_sides, shares_groups
-from workloads.data.private.listing import Listing, read_as_earlier, read_folder
+from workloads.data.private.listing import Listing, read_as_earlier, read_folder, read_with_earlier_times
 from workloads.data.private.reading_options import advise_option
 from workloads.own_data import DecodeCache, Example, Layout, OwnData
 
@@ -79,8 +86,8 @@ class OwnFolder:
         The first time, these are all examples in the folder, and their list is stored. If the round is repeated, files
         that are not in the list are left out. For `holds_out`, see `SplitHistory.choose_sides`.
         """
-        is_earlier = has_earlier_rules(store.folder / run_id / f"{STATE_PREFIX}{self._name}")
-        listing = self._read_listing(layout, as_earlier=is_earlier)
+        states = store.folder / run_id / f"{STATE_PREFIX}{self._name}"
+        listing = self._read_listing(layout, states, as_earlier=has_earlier_rules(states))
         state = store.load(run_id, f"{STATE_PREFIX}{self._name}", round_number + 1)
         if state is None or state.round_number != round_number:
             examples, history = choose_examples(
@@ -110,9 +117,10 @@ class OwnFolder:
         example's unit is its group, or else its file, whatever other files there are. Later runs will not hold these
         out.
         """
-        listing = self._read_listing(layout)
+        listing = self._read_listing(layout, store.folder / run_id / f"{STATE_PREFIX}{self._name}")
         examples = [e._replace(held_out=False) for e in listing.examples if not (listing.divided and e.held_out)]
-        store.save(run_id, f"{STATE_PREFIX}{self._name}", SplitHistory().record(examples).add_to(State(0)))
+        history = SplitHistory(earlier_times=listing.options.earlier_times).record(examples)
+        store.save(run_id, f"{STATE_PREFIX}{self._name}", history.add_to(State(0)))
         groups = {e.path: find_private_group(listing.entries[e.path], listing.options) for e in examples}
         if ungrouped := [path for path, group in groups.items() if listing.entries[path].group and not group]:
             _LOG.warning(
@@ -122,9 +130,11 @@ class OwnFolder:
         units = [example._replace(unit=groups[example.path] or f"/{example.path}") for example in examples]
         return OwnData(self._folder, units, DecodeCache(0)), any(groups.values())
 
-    def _read_listing(self, layout: Layout, *, as_earlier: bool = False) -> Listing:
+    def _read_listing(self, layout: Layout, states: Path, *, as_earlier: bool = False) -> Listing:
         try:
-            return (read_as_earlier if as_earlier else read_folder)(self._folder, layout)
+            if as_earlier:
+                return read_as_earlier(self._folder, layout)
+            return (read_with_earlier_times if has_earlier_times(states) else read_folder)(self._folder, layout)
         except (OSError, ConfigError) as error:
             _LOG.error("%s cannot be read: %s", self._folder, error)
             raise PrivateError(f"data {self._name!r} cannot be read now: see this worker's log") from error
@@ -169,9 +179,11 @@ def choose_examples(
 
 
 def _apply_rules(listing: Listing, history: SplitHistory | None) -> Listing:
-    """A run keeps the splits and groups of the version that began it."""
+    """A run keeps the splits, groups and time ranges of the version that began it."""
     if history is None or history.earlier_rules:
         return listing.apply_earlier_rules()
+    if history.earlier_times:
+        listing = listing.apply_earlier_times()
     return listing.hold_out_validation()
 
 

@@ -46,6 +46,7 @@ class SplitHistory:
         earlier_rules: True if it has units of version 0.4 or earlier, see `Listing.apply_earlier_rules`.
         trained_contents: the contents that it may have been trained on. Versions up to 0.5 did not record them.
         held_out_contents: those that were held out. One is in both if the folder has copies on both sides.
+        earlier_times: True if version 0.5 or an earlier one has begun the run, see `Listing.apply_earlier_times`.
     """
 
     trained: Digests = field(default_factory=lambda: _hash_units(()))
@@ -54,6 +55,7 @@ class SplitHistory:
     earlier_rules: bool = False
     trained_contents: Digests = field(default_factory=lambda: _hash_units(()))
     held_out_contents: Digests = field(default_factory=lambda: _hash_units(()))
+    earlier_times: bool = False
 
     @classmethod
     def from_state(cls, state: State) -> SplitHistory | None:
@@ -61,14 +63,17 @@ class SplitHistory:
         if "trained" not in state.arrays:
             return None
         earlier_rules = state.facts.get("earlier-rules", True)
-        contents = (state.arrays.get(name, _hash_units(())) for name in _CONTENT_ARRAYS)
-        return cls(state.arrays["trained"], state.arrays["held-out"], state.facts["complete"], earlier_rules, *contents)
+        earlier_times = state.facts.get("earlier-times", True)
+        contents = [state.arrays.get(name, _hash_units(())) for name in _CONTENT_ARRAYS]
+        units = state.arrays["trained"], state.arrays["held-out"]
+        return cls(*units, state.facts["complete"], earlier_rules, contents[0], contents[1], earlier_times)
 
     def add_to(self, state: State) -> State:
         """The state with this history."""
         arrays = {**state.arrays, "trained": self.trained, "held-out": self.held_out}
         arrays.update(zip(_CONTENT_ARRAYS, (self.trained_contents, self.held_out_contents), strict=True))
-        return State(state.round_number, arrays, {"complete": self.complete, "earlier-rules": self.earlier_rules})
+        facts = {"complete": self.complete, "earlier-rules": self.earlier_rules, "earlier-times": self.earlier_times}
+        return State(state.round_number, arrays, facts)
 
     def choose_sides(
         self, listing: Listing, contents: Contents = _NO_CONTENTS, *, may_add: bool = True, holds_out: bool = False
@@ -128,12 +133,13 @@ class SplitHistory:
     def translate(self, listing: Listing) -> SplitHistory:
         """The history for a new run, in which a model of an earlier version meets today's groups."""
         if self.complete and not self.earlier_rules:
-            return self
+            return replace(self, earlier_times=False)
         units = {example.path: example.unit for example in listing.examples}
         regrouped = [e for e in listing.apply_earlier_rules().examples if units.get(e.path, e.unit) != e.unit]
         trained = _select_units([example.unit for example in regrouped], self.trained)
         seen = (e for e in regrouped if e.unit in trained or not (self.complete or is_held_out(e.unit)))
-        return replace(self.merge(SplitHistory(_hash_units(map(_name_path, seen)))), earlier_rules=False)
+        merged = self.merge(SplitHistory(_hash_units(map(_name_path, seen))))
+        return replace(merged, earlier_rules=False, earlier_times=False)
 
     def merge(self, other: SplitHistory) -> SplitHistory:
         """The history of a model that has both."""
@@ -146,7 +152,9 @@ class SplitHistory:
             held_out_contents = np.union1d(held_out_contents, np.setdiff1d(held, trained_contents))
         complete = self.complete and other.complete
         earlier_rules = self.earlier_rules or other.earlier_rules
-        return SplitHistory(trained, held_out, complete, earlier_rules, trained_contents, held_out_contents)
+        contents = trained_contents, held_out_contents
+        earlier_times = self.earlier_times or other.earlier_times
+        return SplitHistory(trained, held_out, complete, earlier_rules, *contents, earlier_times)
 
     def _list_copies(self) -> Digests:
         return np.intersect1d(self.trained_contents, self.held_out_contents)
@@ -198,6 +206,14 @@ def has_earlier_rules(states: Path) -> bool:
         return False
     history = read_history(states)
     return history is None or history.earlier_rules
+
+
+def has_earlier_times(states: Path) -> bool:
+    """Whether a folder has the states of a run that version 0.5 or an earlier one has begun."""
+    if not any(states.glob("round-*")):
+        return False
+    history = read_history(states)
+    return history is None or history.earlier_times
 
 
 def _read_histories(runs: Iterable[Path]) -> list[SplitHistory | None]:

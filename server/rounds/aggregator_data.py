@@ -44,11 +44,11 @@ class AggregatorData:
             task.use_own_data(self._test)
             self.unknown_classes = self._test.unknown_classes
             self.notes += self._test.notes
-            self._load_validation_data(run, test_folder)
+            self._load_validation_data(run, test_folder, version)
 
-    def _load_validation_data(self, run: RunSpec, test_folder: Path) -> None:
+    def _load_validation_data(self, run: RunSpec, test_folder: Path, version: str) -> None:
         try:
-            self._validation = load_validation_data(test_folder, run)
+            self._validation = load_validation_data(test_folder, run, version)
         except ConfigError as error:
             self.notes.append(f"the validation data are not used: {error}")
         if self._validation is not None:

@@ -148,6 +148,8 @@ def write_ranges(pattern, folder, items, rng):
         for item, path in put_files(folder, items, pattern).items()
     ]
     put_table(folder / "labels.csv", [("file", "start", "end", "label", "split"), *rows], rng)
+    if "." not in pattern:
+        put(folder / "neurofed-data.toml", "frame_rate = 0.05")  # three frames last as long as all ranges
 
 
 WRITERS = {

@@ -37,6 +37,11 @@ def list_frames(folder: Path) -> list[str]:
     return select_frames(name for name in names if may_be_data(name) and get_ending(name) in images.ENDINGS)
 
 
+def list_frame_numbers(folder: Path) -> list[int]:
+    """The numbers in the names of `list_frames`."""
+    return [int(found[2]) for found in map(_NUMBERED.fullmatch, list_frames(folder)) if found]
+
+
 def list_source_files(path: Path) -> list[Path]:
     """The files on the disk that an example is read from: one, or its frames. Errors are those of `list_frames`."""
     clip = ClipPath.parse(path)
@@ -64,7 +69,8 @@ class FrameFolderStream:
         if clip.time_range:
             if not self._files:
                 raise create_empty_range_error(path)
-            warn_of_early_end(path, clip.time_range, clip.time_range.start_s + len(self._files) / self.frame_rate)
+            start_s, end_s = clip.time_range
+            warn_of_early_end(path, end_s, start_s + len(self._files) / self.frame_rate)
 
     def close(self) -> None:
         """No file stays open."""
@@ -76,6 +82,10 @@ class FrameFolderStream:
     def decode_first(self) -> Any:
         """The first frame; None if there is none."""
         return next(self.decode_all(), None)
+
+    def measure_delay_s(self, first: Any) -> float:
+        """The clock starts with the first frame."""
+        return 0.0
 
     def decode_all(self) -> Iterator[Any]:
         """All frames."""

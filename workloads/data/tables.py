@@ -27,7 +27,8 @@ _DELIMITERS = ",;\t|"
 _HEAD_ROWS = 50
 """Number of rows in which the delimiter and the titles are looked for."""
 _SEP_LINE = re.compile(r'"?sep=([^"])"?[,;\t]*', re.IGNORECASE)
-_FILE_NAME = re.compile(r".*\.[A-Za-z][A-Za-z0-9]{0,5}")
+_FILE_NAME = re.compile(r".*\.(?!(?<=[ :_][Ss]{2}\.)[Mm][Ss])[A-Za-z][A-Za-z0-9]{0,5}")
+"""ELAN's titles `Begin Time - ss.msec` and `Begin Time - hh:mm:ss.ms` are none."""
 _NUMBER = re.compile(r"[-+]?(?:\d+(?:([.,])\d*)?|([.,])\d+)(?:[eE][-+]?\d+)?")
 _THOUSANDS = re.compile(r"[-+]?[1-9]\d{0,2}[.,]\d{3}")
 _INDEX_TITLE = re.compile(r"|unnamed\d+|index|level0")

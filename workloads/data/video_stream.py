@@ -81,6 +81,28 @@ class VideoStream:
         """The first frame; None if there is none."""
         return next(self.decode_all(), None)
 
+    def measure_delay_s(self, first: Any) -> float:
+        """The time at which a player shows the first frame. Its clock may have started with the sound."""
+        stamp = self._stream.start_time if first is None or self._has_decoding_order else first.pts
+        if stamp is None or self._container.start_time is None:
+            return 0.0
+        delay_s = float(stamp * self._stream.time_base) - self._clock_start_s
+        return round(delay_s, 6) if delay_s > ROUNDING_S else 0.0
+
+    def read_length_s(self) -> float:
+        """The time at which a player ends the video, according to the header; 0 if it does not say."""
+        stream = self._stream
+        end_s = self._read_declared_s()
+        if not end_s and stream.duration:
+            end_s = float(((stream.start_time or 0) + stream.duration) * stream.time_base)
+        if not end_s:
+            return max(0.0, float((self._container.duration or 0) / self._av.time_base))
+        return max(0.0, end_s - self._clock_start_s)
+
+    @property
+    def _clock_start_s(self) -> float:
+        return float((self._container.start_time or 0) / self._av.time_base)
+
     def decode_all(self) -> Iterator[Any]:
         """All frames. Damaged ones are left out."""
         return self._decode_packets(self._demux_from_start())

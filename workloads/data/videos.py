@@ -60,6 +60,9 @@ class Video:
         colour: whether frames are RGB, (S, S, 3), or grey, (S, S).
         fit: how a frame becomes square.
 
+    Attributes:
+        delay_s: the time at which a player shows the first frame of a whole file. All other times count from there.
+
     Raises:
         ConfigError: if PyAV is not installed.
         DataError: from any method, if the file cannot be read.
@@ -81,6 +84,7 @@ class Video:
                 self.close()
                 raise
             self._first_stamp = first.pts
+            self.delay_s = self._stream.measure_delay_s(first)
             self.scaler = FrameScaler(first, self._stream.pixel_aspect, size, colour=colour, fit=fit)
 
     def __enter__(self) -> Self:
@@ -392,7 +396,7 @@ def _open_stream(path: Path) -> VideoStream | FrameFolderStream:
     if clip.frame_rate:
         return FrameFolderStream(path)
     if clip.time_range:
-        return RangeStream(path, clip.time_range)
+        return RangeStream(path, clip.time_range, clip.delay_s)
     return VideoStream(path)
 
 

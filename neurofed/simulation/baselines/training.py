@@ -18,7 +18,6 @@ from neurofed.events.log import fold_beginning
 from neurofed.events.summary import one_line
 from neurofed.local_fleet import LocalData
 from neurofed.options import spec
-from neurofed.options.earlier_presets import is_older
 from neurofed.options.model_choice import split_model_choice
 from neurofed.options.plan import read_plan
 from neurofed.report.baselines import ACCURACY_HIGH, ACCURACY_LOW, FEDERATED, POOLED
@@ -42,7 +41,7 @@ from worker.own_data import choose_examples
 from worker.state import StateStore
 from worker.trainer import Arrays, LocalOptions, Trainer
 from workloads.data.private.held_out import shares_groups
-from workloads.data.private.listing import read_as_earlier, read_folder
+from workloads.data.private.listing import read_for_run
 from workloads.data.private.pooled import PooledData
 from workloads.own_data import DecodeCache, OwnData
 from workloads.training import device
@@ -262,8 +261,7 @@ class BaselineTrainer:
 
     def _read_worker_folder(self, worker: str, path: Path) -> OwnData:
         """The examples have the sides that they had in the run."""
-        read_listing = read_as_earlier if is_older(self._beginning.version, (0, 5)) else read_folder
-        listing = read_listing(path, self._trainer.layout)
+        listing = read_for_run(path, self._trainer.layout, self._beginning.version)
         store = StateStore(self._folder / STATE_FOLDER / worker)
         initial, _ = split_model_choice(self._run.initial)
         examples, _ = choose_examples(
@@ -288,7 +286,7 @@ class BaselineTrainer:
     def _validation_data(self) -> OwnData | None:
         folder = self._data.tests.get(self._data.name) if self._data else None
         try:
-            return load_validation_data(folder, self._run) if folder else None
+            return load_validation_data(folder, self._run, self._beginning.version) if folder else None
         except ConfigError:  # the run has noted it
             return None
 

@@ -121,6 +121,9 @@ def check_folder(
     found = {
         **_find_duplicates(folder, used, inspected),
         "unread labels": Finding("these tables may have the classes", [(doubt,) for doubt in listing.doubts]),
+        "doubtful times": Finding(
+            "these labels may be given to the wrong frames", [(doubt,) for doubt in listing.time_doubts]
+        ),
         "groups on both sides": Finding(
             "these are trained and tested on, which makes the scores too good: put each group into one split",
             [(group,) for group in find_leaking_groups(listing.entries.values())],

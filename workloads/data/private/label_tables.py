@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import itertools
-import math
 import re
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import replace
@@ -13,20 +12,23 @@ from typing import Final
 
 from neurofed.errors import ConfigError, DataError
 from workloads.data import images, videos
-from workloads.data.clip_length import measure_median_length_s
 from workloads.data.private.labels.assignment import Match, TableReport, assign_rows, match_rows
 from workloads.data.private.labels.doubts import check_unread_labels
 from workloads.data.private.labels.file_index import FileIndex
+from workloads.data.private.labels.ranges import RangeFitter, probe_cut
 from workloads.data.private.labels.rows import LabelTable, read_rows
 from workloads.data.private.labels.survey import TableSurvey, describe_problem, survey_table
 from workloads.data.private.labels.table_names import (
     CSV_ENDINGS,
+    ELAN_ENDING,
     EXPORT_NAMES,
     find_table_split,
     has_label_name,
     select_dividing_tables,
 )
 from workloads.data.private.labels.table_names import LABELS as LABELS  # noqa: PLC0414 (a released path)
+from workloads.data.private.labels.unread_times import describe_unread_times
+from workloads.data.private.labels.video_tables import find_own_video
 from workloads.data.private.layouts import Entry
 from workloads.data.private.reading_options import ReadingOptions, advise_option
 from workloads.data.private.walk import LeftOut, Reason, get_ending, get_name, get_parent, remove_ending
@@ -34,8 +36,8 @@ from workloads.data.private.walk import LeftOut, Reason, get_ending, get_name, g
 _MAX_TABLES: Final = 64
 """Most files that are searched for labels, apart from those whose names promise some."""
 _MAX_TITLES: Final = 6
-_PROBED_CLIPS: Final = 9
-_LENGTH_TOLERANCE_S: Final = 0.5
+_PROBED_ROWS: Final = 9
+_MAX_DOUBTS: Final = 8
 _DATE: Final = re.compile(r"[0-9]{4}[-/.][0-9]{1,2}[-/.][0-9]|[0-9]{1,2}[-/.][0-9]{1,2}[-/.][0-9]{2}|[0-9]{8}T")
 _MAX_LABELS_PER_CLIP: Final = 0.75
 
@@ -54,7 +56,10 @@ def apply_tables(
     if not tables and not any(options.columns.values()):
         return list(entries), report
     index = FileIndex(entries)
-    surveys = [survey_table(folder, path, index, options) for path in _choose_tables(tables, entries, options, report)]
+    may_have_times = index.has_clips and not options.earlier_times
+    own = {path for path in tables if may_have_times and find_own_video(folder, path, index)}
+    chosen = [*_choose_tables([path for path in tables if path not in own], entries, options, report), *sorted(own)]
+    surveys = [survey_table(folder, path, index, options) for path in chosen]
     if not options.earlier_rules and (named_folders := _survey_folders(folder, surveys, entries, options)):
         entries, surveys = named_folders
         report.names_folders = True
@@ -71,6 +76,7 @@ def apply_tables(
         except DataError as error:
             survey.problem = describe_problem(folder / survey.path, error)
     labelling = {match.table.path for match in matches if match.row.label}
+    divided = {match.entry.path for match in matches if match.row.time_range}
     if entries:
         _require_stated(surveys, read, options)
     if "label" not in options.columns and not options.earlier_rules:
@@ -79,7 +85,12 @@ def apply_tables(
         twins = {remove_ending(path) for path, table in read.items() if table.rows}  # `train.json` beside `train.txt`
         unread = [one for one in unread if one.path in read or remove_ending(one.path) not in twins]
         report.doubts = check_unread_labels([one for one in unread if one.named or not covered], entries)
-        report.doubts += [f"{one.path} is not used: {one.problem}" for one in surveys if _is_lost(one, covered)]
+        lost = (one for one in surveys if _is_lost(one, covered, divided))
+        report.doubts += [f"{one.path} is not used: {one.problem}" for one in lost]
+    if options.columns.get("start") != "" and not options.earlier_times:
+        report.time_doubts += _list_unread_times(surveys, divided)
+    report.doubts = _shorten(report.doubts)
+    report.time_doubts = _shorten(report.time_doubts)
     assigned, useful = assign_rows(entries, matches, options, report)
     for survey in surveys:
         if survey.path in useful:
@@ -89,14 +100,33 @@ def apply_tables(
     return assigned, report
 
 
+def _shorten(doubts: list[str]) -> list[str]:
+    """Each of a thousand videos may have a table with the same fault."""
+    if len(doubts) <= _MAX_DOUBTS:
+        return doubts
+    return [*doubts[: _MAX_DOUBTS - 1], f"{len(doubts) - _MAX_DOUBTS + 1} further warnings like these are not shown"]
+
+
+def _list_unread_times(surveys: Sequence[TableSurvey], divided: set[str]) -> list[str]:
+    """A warning for each table that may have times of videos which are used whole."""
+    doubts = []
+    for survey in surveys:
+        names_videos = survey.index.has_folders or not set(videos.ENDINGS).isdisjoint(map(get_ending, survey.named))
+        is_open = names_videos and survey.named - divided and not survey.problem and "start" not in survey.positions
+        if survey.stream and is_open:
+            doubts.append(describe_unread_times(survey.path, survey.stream, survey.positions))
+    return list(filter(None, doubts))
+
+
 def _is_earlier_table(path: str) -> bool:
     """Whether version 0.4 has read such a file."""
     return get_ending(path) in CSV_ENDINGS or (get_ending(path) == ".txt" and has_label_name(path))
 
 
-def _is_lost(survey: TableSurvey, covered: set[str]) -> bool:
+def _is_lost(survey: TableSurvey, covered: set[str], divided: set[str]) -> bool:
     """Whether a table with splits, groups or ranges cannot be read, while another one has the labels."""
-    return bool(survey.problem and survey.named & covered and survey.positions.keys() & {"split", "group", "start"})
+    has_more = survey.positions.keys() & {"split", "group", "start"} or (survey.video and not survey.named <= divided)
+    return bool(survey.problem and survey.named & covered and has_more)
 
 
 def _choose_tables(
@@ -113,7 +143,9 @@ def _choose_tables(
         is_csv = get_ending(path) in CSV_ENDINGS
         if get_name(path) in (LABELS, *EXPORT_NAMES):
             chosen.append(path)
-        elif not is_csv and (path.startswith(prefixes) or remove_ending(get_name(path)) in stems):
+        elif get_ending(path) == ELAN_ENDING or (
+            not is_csv and (path.startswith(prefixes) or remove_ending(get_name(path)) in stems)
+        ):
             report.left_out[path] = LeftOut(Reason.OTHER_FILE, get_ending(path))
         elif path.startswith(prefixes) and get_name(path) != "metadata.csv":
             report.left_out[path] = LeftOut(Reason.UNUSED_TABLE, "the folders give the classes")
@@ -172,7 +204,7 @@ def _read_matches(
 ) -> tuple[LabelTable, list[Match]]:
     endings = set() if survey.index.has_folders else set(map(get_ending, survey.named))
     has_time = not endings or not endings.issubset(images.ENDINGS)
-    table = _read_table(folder, survey, options, has_time=has_time and not options.earlier_rules)
+    table = _read_table(folder, survey, options, report, has_time=has_time and not options.earlier_rules)
     rows = table.rows
     is_numbered = len(rows) > 1 and all(row.file.isdigit() and not row.time_range for row in rows)
     if endings and is_numbered and len({row.label for row in rows}) == len(rows):
@@ -183,41 +215,46 @@ def _read_matches(
         raise DataError(unused[0][1])
     if endings and any(one.row.time_range and get_ending(one.entry.path) not in videos.ENDINGS for one in matches):
         raise DataError(f"only videos have time ranges: to use whole files, {advise_option('start', '')}")
+    if not options.earlier_times:
+        fitter = RangeFitter(folder, table.unit, options)
+        matches = fitter.fit(matches)
+        if fitter.unused and not matches:
+            raise DataError(": ".join(fitter.unused[0]).removeprefix(f"{survey.path}, "))
+        unused += fitter.unused
+        report.time_doubts += fitter.list_doubts()
     report.unused_rows += unused
     return table, matches
 
 
-def _read_table(folder: Path, survey: TableSurvey, options: ReadingOptions, *, has_time: bool) -> LabelTable:
-    """Beside folders of classes, a table may only tell when or where its clips were recorded. That is not read."""
+def _read_table(
+    folder: Path, survey: TableSurvey, options: ReadingOptions, report: TableReport, *, has_time: bool
+) -> LabelTable:
+    """A table may only tell when its clips were recorded, or where they were cut out. That is not read."""
     assert survey.stream is not None
     read = partial(read_rows, folder, survey, survey.stream, options)
-    if not has_time or "start" not in survey.positions or options.columns.get("start") or survey.index.has_folders:
+    is_certain = options.columns.get("start") or options.earlier_times or survey.index.has_folders
+    if not has_time or "start" not in survey.positions or is_certain:
         return read(has_time=has_time)
     classes = {entry.label for cell in survey.cells for entry in survey.index.find(cell, survey.path)}
-    if len(classes - {""}) < 2:
-        return read(has_time=True)
+    has_classes = len(classes - {""}) > 1
+    advice = f"correct them, or if the clips are already cut, {advise_option('start', '')}"
     if _has_dates(survey):
+        if not has_classes:
+            report.time_doubts.append(f"the times in {survey.path} are dates, so whole videos are used: {advice}")
         return read(has_time=False)
     table = read(has_time=True)
-    return read(has_time=False) if _are_cut(folder, match_rows(survey, table)[0]) else table
+    cut = probe_cut(folder, match_rows(survey, table)[0], table.unit, options)
+    if not cut.is_beyond or not (has_classes or cut.has_lengths):
+        return table
+    if not cut.has_lengths:
+        report.time_doubts.append(f"the times in {survey.path} end after its videos, so these are used whole: {advice}")
+    return read(has_time=False)
 
 
 def _has_dates(survey: TableSurvey) -> bool:
     assert survey.stream is not None
-    records = itertools.islice(survey.stream.iter_records(), _PROBED_CLIPS)
+    records = itertools.islice(survey.stream.iter_records(), _PROBED_ROWS)
     return any(_DATE.match(record.get(survey.positions["start"])) for record in records)
-
-
-def _are_cut(folder: Path, matches: Sequence[Match]) -> bool:
-    """Whether most ranges end after their clip does. They are then those of the recordings that it was cut from."""
-    ranges = [(one.entry.path, one.row.time_range.end_s) for one in matches if one.row.time_range]
-    if len(dict(ranges)) < len(ranges):  # a recording with several ranges
-        return False
-    beyond = []
-    for path, end_s in ranges[:: math.ceil(len(ranges) / _PROBED_CLIPS) or 1]:
-        if (length_s := measure_median_length_s([folder / path])) is not None:
-            beyond.append(end_s > length_s + _LENGTH_TOLERANCE_S)
-    return 2 * sum(beyond) > len(beyond)
 
 
 def _require_stated(surveys: Sequence[TableSurvey], read: Mapping[str, LabelTable], options: ReadingOptions) -> None:

@@ -27,6 +27,7 @@ from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 from neurofed.errors import ConfigError
+from neurofed.options.earlier_presets import is_older
 from workloads.data import images, videos
 from workloads.data.clip_paths import ClipPath
 from workloads.data.private.class_names import normalize_name
@@ -39,6 +40,7 @@ from workloads.data.private.held_out import is_held_out as is_held_out  # noqa: 
 from workloads.data.private.label_tables import apply_tables
 from workloads.data.private.labels.assignment import TableReport
 from workloads.data.private.labels.table_names import CSV_ENDINGS, is_split_table, is_table
+from workloads.data.private.labels.unread_times import list_caption_doubts
 from workloads.data.private.layouts import Arrangement, Entry, apply_layout, recognise_layout
 from workloads.data.private.pairs import Pairing, find_pairs
 from workloads.data.private.reading_options import (
@@ -109,6 +111,7 @@ class Listing:
         frames: the paths of the frames of each folder that is read as a video.
         names_folders: whether tables label folders of images.
         doubts: for each unused table that may have labels, what to do.
+        time_doubts: warnings of times that are not read, or that do not fit their videos.
         read_again: reads the same files with other options.
     """
 
@@ -127,6 +130,7 @@ class Listing:
     frames: Mapping[str, Sequence[str]] = field(default_factory=dict)
     names_folders: bool = False
     doubts: Sequence[str] = ()
+    time_doubts: Sequence[str] = ()
     read_again: Callable[[ReadingOptions], Listing] | None = field(default=None, compare=False, repr=False)
 
     @property
@@ -139,6 +143,12 @@ class Listing:
         if self.read_again is None:
             return self
         return self.read_again(_select_earlier_rules(self.options))
+
+    def apply_earlier_times(self) -> Listing:
+        """The listing with the time ranges that the runs of version 0.5 have."""
+        if self.read_again is None or self.options.earlier_times:
+            return self
+        return self.read_again(replace(self.options, earlier_times=True))
 
     def hold_out_validation(self) -> Listing:
         """The listing of a worker. Its held-out examples choose the model, so a validation split replaces the test."""
@@ -153,7 +163,7 @@ class Listing:
 
     def list_warnings(self) -> list[str]:
         """What suggests that the labels or the splits are not as their owner wants them."""
-        warnings = list(self.doubts)
+        warnings = [*self.doubts, *self.time_doubts]
         warnings += [f"left out: {line}" for line in self.describe_left_out((Reason.NO_PARTNER, Reason.PAIR_SIZE))]
         if self.unused_rows:
             place, reason = self.unused_rows[0]
@@ -258,8 +268,21 @@ def read_as_earlier(folder: Path, layout: Layout) -> Listing:
     return read_tree(folder, tree, layout, _select_earlier_rules(load_options(folder, tree)))
 
 
+def read_with_earlier_times(folder: Path, layout: Layout) -> Listing:
+    """As `Listing.apply_earlier_times`, also for a folder that `read_folder` refuses."""
+    tree = _find_files(folder)
+    return read_tree(folder, tree, layout, replace(load_options(folder, tree), earlier_times=True))
+
+
+def read_for_run(folder: Path, layout: Layout, version: str) -> Listing:
+    """As `read_folder`, by the rules of the version that has begun a run. An empty version is this one."""
+    if is_older(version, (0, 5)):
+        return read_as_earlier(folder, layout)
+    return read_with_earlier_times(folder, layout) if is_older(version, (0, 6)) else read_folder(folder, layout)
+
+
 def _select_earlier_rules(options: ReadingOptions) -> ReadingOptions:
-    return replace(options, sessions="", tracks=None, earlier_rules=True)
+    return replace(options, sessions="", tracks=None, earlier_rules=True, earlier_times=True)
 
 
 def list_examples(folder: Path, layout: Layout) -> list[Example]:
@@ -279,10 +302,12 @@ def scan_folder(folder: Path) -> tuple[FolderSummary, Listing]:
     return content.summarize(kind), content.listings[kind]
 
 
-def read_content(folder: Path, stated: Mapping[str, Any] | None = None, *, as_earlier: bool = False) -> FolderContent:
+def read_content(
+    folder: Path, stated: Mapping[str, Any] | None = None, *, as_earlier: bool = False, earlier_times: bool = False
+) -> FolderContent:
     """Read each kind of data on its own, so that none hides another. Arguments and errors are as in `read_folder`."""
     tree = _find_files(folder)
-    options = load_options(folder, tree, stated)
+    options = replace(load_options(folder, tree, stated), earlier_times=earlier_times)
     if as_earlier:
         options = _select_earlier_rules(options)
     endings = Counter(map(get_ending, tree.files))
@@ -387,7 +412,7 @@ def _find_file_problem(path: str) -> LeftOut | None:
 
 
 def read_tree(folder: Path, tree: FolderTree, layout: Layout, options: ReadingOptions | None = None) -> Listing:
-    """As `read_folder`, for files that are known. Only tables and the headers of pairs are opened.
+    """As `read_folder`, for files that are known. Only tables, headers of pairs and videos with ranges are opened.
 
     A classifier of videos gets folders of frames, if these have more classes than the video files.
     """
@@ -461,7 +486,8 @@ def _read_examples(
         listing = _add_partners(listing, pairing.partners)
     if layout.captioned and CAPTIONS in tree.files:
         del left_out[CAPTIONS]
-        listing = replace(listing, tables=[CAPTIONS, *listing.tables])
+        doubts = list_caption_doubts(folder / CAPTIONS)
+        listing = replace(listing, tables=[CAPTIONS, *listing.tables], time_doubts=doubts)
     return replace(listing, read_again=partial(read_tree, folder, tree, layout))
 
 
@@ -564,6 +590,7 @@ def _create_listing(reading: _Reading, options: ReadingOptions, sides: Mapping[s
         frames=reading.frames,
         names_folders=reading.report.names_folders,
         doubts=reading.report.doubts,
+        time_doubts=reading.report.time_doubts,
     )
 
 

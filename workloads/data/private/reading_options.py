@@ -36,8 +36,9 @@ class ReadingOptions:
         columns: the title of a column, by its meaning. An empty title means that there is no such column.
         sessions: whether sessions of one name in several classes are one group.
         tracks: whether files named TRACK_FRAME are a group for each track.
-        frame_rate: frames per second, of folders of frames and of ranges that count frames.
+        frame_rate: frames per second, of folders of frames, and of tables that do not count a video's own frames.
         earlier_rules: read splits and groups as for the stored runs of version 0.4 and earlier.
+        earlier_times: read times as for the stored runs of version 0.5 and earlier.
     """
 
     layout: str = ""
@@ -47,6 +48,7 @@ class ReadingOptions:
     tracks: bool | None = None
     frame_rate: float = 0.0
     earlier_rules: bool = False
+    earlier_times: bool = False
 
 
 def load_options(folder: Path, tree: FolderTree, stated: Mapping[str, Any] | None = None) -> ReadingOptions:

@@ -237,6 +237,8 @@ def test_beside_class_folders_times_outside_of_the_clips_are_no_ranges(tmp_path,
     (tmp_path / "log.csv").write_text(f"file,{titles}\n" + "".join(f"{file},{times}\n" for file in files))
     paths = [example.path for example in read_folder(tmp_path, Layout(("clips",))).examples]
     assert paths == [f"{file}#t={times}" if has_ranges else file for file in files]
+    is_doubtful = not has_ranges and "T" not in times  # the ranges are not as long as the clips
+    assert len(read_folder(tmp_path, Layout(("clips",))).list_warnings()) == is_doubtful
 
 
 def test_clips_of_kinetics_are_not_cut_again(tmp_path):

@@ -30,6 +30,7 @@ class TableReport:
         left_out: the other tables, and files that have two labels.
         unused_rows: the place of each such row of a used table, and the reason.
         doubts: for each unused table that may have the labels, what to do.
+        time_doubts: warnings of times that are not read, or that do not fit their videos.
         names_folders: whether the rows name folders of images.
     """
 
@@ -37,6 +38,7 @@ class TableReport:
     left_out: dict[str, LeftOut] = field(default_factory=dict)
     unused_rows: list[tuple[str, str]] = field(default_factory=list)
     doubts: list[str] = field(default_factory=list)
+    time_doubts: list[str] = field(default_factory=list)
     names_folders: bool = False
 
 
@@ -69,6 +71,8 @@ def match_rows(survey: TableSurvey, table: LabelTable) -> tuple[list[Match], lis
             problem = f"{len(entries)} files fit {row.file!r}: write its folder, too"
         elif time_range and not 0 <= time_range.start_s < time_range.end_s < _MAX_TIME_S:
             problem = "expected a start and a later end in the video, got {:g} and {:g} s".format(*time_range)
+            if table.unit.counts_frames:
+                problem = "expected a first frame from 0 on, and a last frame that is not before it"
         else:
             split = row.split
             if not split and not entries[0].split and (survey.divides or not entries[0].label):
@@ -108,6 +112,8 @@ def assign_rows(
         advice = "give each example one class, split and group"
         if len(useful) > 1:
             advice += f", or to read only some tables, {advise_option('tables', [min(useful)])}"
+        if report.time_doubts:
+            advice = report.time_doubts[0]
         raise ConfigError(f"for {len(conflicts)} examples such as {path}, {detail}; {advice}")
     report.left_out.update(conflicts)
     return assigned, useful
@@ -177,7 +183,8 @@ def _divide_into_ranges(entry: Entry, matches: Sequence[Match]) -> Iterator[tupl
     """
     by_path: dict[str, list[Match]] = {}
     for match in matches:
-        by_path.setdefault(ClipPath(entry.path, time_range=match.row.time_range).format(), []).append(match)
+        clip = ClipPath(entry.path, time_range=match.row.time_range, delay_s=match.row.delay_s)
+        by_path.setdefault(clip.format(), []).append(match)
     common = by_path.pop(entry.path, [])
     if not by_path:
         yield entry, common

@@ -7,10 +7,11 @@ from collections.abc import Iterable, Mapping
 from functools import cached_property
 from urllib.parse import unquote
 
+from workloads.data import videos
 from workloads.data.private.class_names import normalize_name
 from workloads.data.private.layouts import Entry
 from workloads.data.private.split_names import TRAIN, unify_split
-from workloads.data.private.walk import get_name, get_parent, remove_ending
+from workloads.data.private.walk import get_ending, get_name, get_parent, remove_ending
 
 _ABSOLUTE = re.compile(r"/|[A-Za-z]:/|\w+://")
 _RELATIVE_START = re.compile(r"^(\.\.?/)+")
@@ -19,6 +20,8 @@ _UPLOAD = re.compile(r".*upload/[0-9]+/[0-9a-f]{8}-([^/]+)")
 _LOCAL_FILES = "/data/local-files/?d="
 _CUT_CLIP = re.compile(r"(.{11})_([0-9]{6})_([0-9]{6})\.\w+")
 """Kinetics names a clip after its video, and the seconds at which it was cut out."""
+_ACTIVITY_NET_VIDEO = re.compile(r"v_([-\w]{11})\.\w+")
+"""ActivityNet's table lacks the prefix of its files."""
 
 
 class FileIndex:
@@ -26,10 +29,12 @@ class FileIndex:
 
     Attributes:
         has_folders: whether the entries are folders, whose names have no ending.
+        has_clips: whether any entry `is_clip`.
     """
 
     def __init__(self, entries: Iterable[Entry], *, has_folders: bool = False) -> None:
         self.has_folders = has_folders
+        self.has_clips = False
         self._by_path: dict[str, Entry] = {}
         self._by_stem: dict[str, list[Entry]] = {}
         self._splits: set[str] = set()
@@ -37,10 +42,19 @@ class FileIndex:
             name = get_name(entry.path)
             self._by_path[normalize_name(entry.path)] = entry
             self._by_stem.setdefault(_simplify_stem(name if has_folders else remove_ending(name)), []).append(entry)
-            if cut := _CUT_CLIP.fullmatch(name):
-                self._by_stem.setdefault(_simplify_stem(cut[1]), []).append(entry)
+            if source := _CUT_CLIP.fullmatch(name) or _ACTIVITY_NET_VIDEO.fullmatch(name):
+                self._by_stem.setdefault(_simplify_stem(source[1]), []).append(entry)
+            self.has_clips = self.has_clips or self.is_clip(entry)
             self._splits.add(unify_split(entry.split))
         self._splits.discard("")
+
+    def list_paths(self) -> list[str]:
+        """The paths of all entries."""
+        return [entry.path for entry in self._by_path.values()]
+
+    def is_clip(self, entry: Entry) -> bool:
+        """Whether an entry can have time ranges."""
+        return self.has_folders or get_ending(entry.path) in videos.ENDINGS
 
     def find(self, cell: str, table: str, split: str = "") -> list[Entry]:
         """The entries that fit best. `table` is the table's path, and `split` that of the row, if known."""

@@ -1,4 +1,4 @@
-"""Turns the JSON files of Hugging Face, Edge Impulse and Label Studio into tables."""
+"""Turns the JSON files of Hugging Face, Edge Impulse, Label Studio and ActivityNet into tables."""
 
 from __future__ import annotations
 
@@ -11,19 +11,22 @@ from neurofed.errors import DataError
 from neurofed.storage.text_files import read_json, read_text
 from workloads.data.tables import Record, TableStream
 
-UNKNOWN_STRUCTURE = "it is not an export for classification: convert it to a table with the columns file and label"
+NEEDED_COLUMNS = "the columns file and label, and for parts of videos also start and end"
+UNKNOWN_STRUCTURE = f"it is not an export for classification: convert it to a table with {NEEDED_COLUMNS}"
 _MAX_COLUMNS = 1024
 _Object = dict[str, Any]
 
 
-def read_json_table(path: Path) -> TableStream:
+def read_json_table(path: Path, *, has_regions: bool) -> TableStream:
     """A table with a row for each object of a file. A cell with a list or an object has its JSON text.
+
+    With `has_regions`, the labelled regions of a video are kept, as a list in a cell.
 
     Raises:
         DataError: if the file has another structure.
     """
     try:
-        objects = list(_read_objects(path))
+        objects = list(_read_objects(path, has_regions))
         titles = list(dict.fromkeys(title for one in objects for title, _ in one.items()))[:_MAX_COLUMNS]
     except (AttributeError, KeyError, TypeError):
         raise DataError(UNKNOWN_STRUCTURE) from None
@@ -31,12 +34,12 @@ def read_json_table(path: Path) -> TableStream:
     def iter_records() -> Iterator[Record]:
         for number, one in enumerate(objects, 1):
             if one:
-                yield Record(number, [_format_cell(one.get(title)) for title in titles])
+                yield Record(number, [format_cell(one.get(title)) for title in titles])
 
     return TableStream(titles, iter_records)
 
 
-def _read_objects(path: Path) -> Iterator[_Object]:
+def _read_objects(path: Path, has_regions: bool) -> Iterator[_Object]:
     if path.suffix.lower() in (".jsonl", ".ndjson"):
         yield from _read_json_lines(path)
         return
@@ -44,13 +47,13 @@ def _read_objects(path: Path) -> Iterator[_Object]:
     if isinstance(content, list):
         for one in content:
             if "annotations" in one and "data" in one:
-                yield from _flatten_label_studio(one)
+                yield from _flatten_label_studio(one, has_regions)
             else:
                 yield one
     elif "files" in content:
         yield from map(_flatten_edge_impulse, content["files"])
     else:
-        for file, value in content.items():
+        for file, value in (content.get("database", content) if has_regions else content).items():
             yield {**value, "file": file} if isinstance(value, dict) else {"file": file, "value": value}
 
 
@@ -70,17 +73,25 @@ def _flatten_edge_impulse(file: _Object) -> _Object:
     return {**(file.get("metadata") or {}), **row}
 
 
-def _flatten_label_studio(task: _Object) -> Iterator[_Object]:
+def _flatten_label_studio(task: _Object, has_regions: bool) -> Iterator[_Object]:
     """A row for each annotation, as in its CSV export. The predictions of models are not labels."""
     for annotation in task["annotations"]:
         if not annotation.get("was_cancelled"):
-            answers = {}
+            answers: _Object = {}
             for result in annotation["result"]:
-                answers[result.get("from_name", "choice")] = result["value"].get("choices", result["value"])
+                if has_regions and result.get("type") == "relation":
+                    continue
+                name = result.get("from_name", "choice")
+                value = result["value"]
+                if has_regions and value.keys() & {"start", "ranges"}:
+                    answers.setdefault(name, []).append(value)
+                else:
+                    answers[name] = value.get("choices", value)
             yield {"annotation_id": annotation.get("id"), "annotator": None, **task["data"], **answers}
 
 
-def _format_cell(value: Any) -> str:
+def format_cell(value: Any) -> str:
+    """A JSON value as the text of a cell."""
     if value is None:
         return ""
     text = value.strip() if isinstance(value, str) else json.dumps(value, ensure_ascii=False)

@@ -13,23 +13,22 @@ from neurofed.errors import DataError
 from workloads.data.clip_paths import TimeRange
 from workloads.data.private.class_names import normalize_name
 from workloads.data.private.labels.columns import (
+    FRAME_RATE,
     TEXT_COLUMNS,
-    TIME_COLUMNS,
-    counts_frames,
-    find_unit_s,
     is_label_studio,
     is_technical,
     list_other_columns,
+    may_have_classes,
 )
 from workloads.data.private.labels.survey import TableSurvey
 from workloads.data.private.labels.table_names import ROBOFLOW, has_label_name
+from workloads.data.private.labels.time_columns import TIME_COLUMNS, Unit, find_time_role, find_units
 from workloads.data.private.reading_options import ReadingOptions, advise_option
 from workloads.data.private.split_names import parse_split
 from workloads.data.private.walk import get_name
-from workloads.data.tables import Record, Row, TableStream, normalize_title, read_table
+from workloads.data.tables import Record, Row, TableStream, match_titles, read_table
 
 _HEAD_ROWS: Final = 20
-_PROSE_TITLES: Final = ("caption", "text", "prompt", "sentence", "comment", "notes")
 _WHOLE_NUMBER = re.compile(r"([0-9]+)\.0+")
 """As pandas writes a column of whole numbers that has a gap."""
 _TIME = re.compile(r"[0-9][0-9:.,]*")
@@ -38,7 +37,13 @@ _NO = re.compile(r"|0([.,]0+)?(e\+0+)?|false", re.IGNORECASE)
 
 
 class LabelRow(NamedTuple):
-    """What a row says of a file. A file with several labels has a row for each."""
+    """What a row says of a file. A file with several labels has a row for each.
+
+    Attributes:
+        time_range: in the unit of its table, until `ranges` has fitted it to the video. Frames count from 0.
+        frame_rate: the rate at which it counts frames; 0 if it does not say.
+        delay_s: the time of the video's first frame.
+    """
 
     line: int
     file: str
@@ -46,14 +51,26 @@ class LabelRow(NamedTuple):
     split: str = ""
     group: str = ""
     time_range: TimeRange | None = None
+    frame_rate: float = 0.0
+    delay_s: float = 0.0
 
 
 class LabelTable(NamedTuple):
-    """The rows of a table, the title of each column that was read by its meaning, and the other titles."""
+    """The rows of a table, the title of each column that was read by its meaning, the other titles, and the unit."""
 
     rows: Sequence[LabelRow]
     titles: Mapping[str, str]
     other_titles: Sequence[str] = ()
+    unit: Unit = Unit.SECONDS
+
+
+class _Scale(NamedTuple):
+    """The title and the unit of each column of times, and the factor that brings it to the unit of the table."""
+
+    titles: Mapping[str, str]
+    units: Mapping[str, Unit]
+    factors: Mapping[str, float]
+    unit: Unit = Unit.SECONDS
 
 
 def read_rows(
@@ -71,6 +88,8 @@ def read_rows(
     if get_name(survey.path) == ROBOFLOW:  # a class may be called `track` or `stop`
         positions = {"file": positions["file"]}
     others = list_other_columns(stream.titles, positions)
+    if "start" in positions and not options.earlier_times:  # the same times may be there in other formats
+        others = [at for at in others if not find_time_role(stream.titles[at]) and not _is_rate(stream.titles[at])]
     one_hot: Sequence[int] = ()
     if "label" not in positions and "label" not in options.columns and survey.is_explicit:
         if get_name(survey.path) == ROBOFLOW:
@@ -81,8 +100,12 @@ def read_rows(
             positions["label"] = others[0]
     if len(positions) == 1 and not one_hot and not survey.is_explicit:
         return LabelTable([], {})
+    scale = _find_scale(stream, positions, options)
+    if scale.unit.counts_frames and not options.frame_rate:
+        columns = (*columns, FRAME_RATE)
+        positions |= match_titles(stream.titles, (FRAME_RATE,))
     table = stream.read_columns(columns, positions)
-    rows = list(_convert_rows(table.rows, table.titles, options))
+    rows = list(_convert_rows(table.rows, scale))
     titles = dict(table.titles)
     if one_hot:
         labels = {record.line: _read_one_hot(record, stream.titles, one_hot) for record in stream.iter_records()}
@@ -93,14 +116,18 @@ def read_rows(
         if "split" in options.columns:
             raise DataError(f"the column {titles['split']!r} names no split: write train, val or test into it")
         unused.insert(0, titles.pop("split"))
-    return LabelTable(rows, titles, [title for title in unused if not is_technical(title)])
+    return LabelTable(rows, titles, [title for title in unused if not is_technical(title)], scale.unit)
 
 
 def _may_be_label(survey: TableSurvey, stream: TableStream, title: str) -> bool:
     """Whether the only column without a meaning has the labels, as `breed` has in a `labels.csv`."""
-    if is_technical(title) or normalize_title(title) in _PROSE_TITLES:
-        return False
-    return has_label_name(survey.path) or is_label_studio(stream.titles)
+    if survey.is_elan:
+        return True
+    return may_have_classes(title) and (has_label_name(survey.path) or is_label_studio(stream.titles))
+
+
+def _is_rate(title: str) -> bool:
+    return bool(match_titles([title], (FRAME_RATE,)))
 
 
 def _read_without_titles(folder: Path, survey: TableSurvey, stream: TableStream, *, has_time: bool) -> list[LabelRow]:
@@ -116,24 +143,42 @@ def _read_without_titles(folder: Path, survey: TableSurvey, stream: TableStream,
         example = "file,start,end,label" if has_time else "file,label"
         raise DataError(f"its columns have no known titles: give it a first row such as {example}")
     table = read_table(folder / survey.path, TEXT_COLUMNS, "a table of labels")
-    return list(_convert_rows(table.rows, {}, ReadingOptions()))
+    return list(_convert_rows(table.rows, _Scale({}, {}, {})))
 
 
-def _convert_rows(rows: Sequence[Row], titles: Mapping[str, str], options: ReadingOptions) -> Iterator[LabelRow]:
-    splits = {cell: parse_split(cell)[0] for cell in {row["split"] for row in rows}}
-    if any(splits.values()):
-        splits = {cell: split or cell or "no split" for cell, split in splits.items()}
-    units_s = {
-        column.name: find_unit_s(titles[column.name], options) for column in TIME_COLUMNS if column.name in titles
-    }
-    if len(units_s) == 1:
-        found, missing = ("start", "end") if "start" in units_s else ("end", "start")
+def _find_scale(stream: TableStream, positions: Mapping[str, int], options: ReadingOptions) -> _Scale:
+    titles = {column.name: stream.titles[positions[column.name]] for column in TIME_COLUMNS if column.name in positions}
+    if len(titles) == 1:
+        found, missing = ("start", "end") if "start" in titles else ("end", "start")
         raise DataError(
             f"it has the column {titles[found]!r}, but none with the title {missing!r}: rename or add one, or to use "
             f"whole videos, {advise_option('start', '')}"
         )
+    head = list(itertools.islice(stream.iter_records(), _HEAD_ROWS if titles else 0))
+    clocks = [name for name in titles if any(":" in record.get(positions[name]) for record in head)]
+    units = find_units(titles, clocks, earlier=options.earlier_times)
+    if units and all(unit.counts_frames for unit in units.values()) and not options.earlier_times:
+        return _Scale(titles, units, dict.fromkeys(titles, 1.0), units["start"])
+    factors = {}
+    for name, unit in units.items():
+        if not unit.counts_frames:
+            factors[name] = 0.001 if unit == Unit.MILLISECONDS else 1.0
+        elif options.frame_rate:
+            factors[name] = 1 / options.frame_rate
+        else:
+            raise DataError(
+                f"only the column {titles[name]!r} counts frames: give both times in one unit, or for 30 frames a "
+                f"second, {advise_option('frame_rate', 30)}"
+            )
+    return _Scale(titles, units, factors)
+
+
+def _convert_rows(rows: Sequence[Row], scale: _Scale) -> Iterator[LabelRow]:
+    splits = {cell: parse_split(cell)[0] for cell in {row["split"] for row in rows}}
+    if any(splits.values()):
+        splits = {cell: split or cell or "no split" for cell, split in splits.items()}
     for row in rows:
-        time_range = _read_time_range(row, titles, units_s)
+        time_range = _read_time_range(row, scale)
         for label in _split_labels(row):
             yield LabelRow(
                 row.line,
@@ -142,22 +187,31 @@ def _convert_rows(rows: Sequence[Row], titles: Mapping[str, str], options: Readi
                 splits[row["split"]],
                 normalize_name(row["group"]),
                 time_range,
+                max(0.0, row.values.get(FRAME_RATE.name) or 0.0),
             )
 
 
-def _read_time_range(row: Row, titles: Mapping[str, str], units_s: Mapping[str, float]) -> TimeRange | None:
-    times_s = {name: row[name] * unit_s for name, unit_s in units_s.items() if row[name] is not None}
-    if not times_s:
+def _read_time_range(row: Row, scale: _Scale) -> TimeRange | None:
+    times = {name: row[name] * factor for name, factor in scale.factors.items() if row[name] is not None}
+    if not times:
         return None
-    if missing := units_s.keys() - times_s.keys():
+    if missing := scale.factors.keys() - times.keys():
         raise DataError(
-            f"line {row.line}: {titles[missing.pop()]!r} is empty: give both times, or none for a whole video"
+            f"line {row.line}: {scale.titles[missing.pop()]!r} is empty: give both times, or none for a whole video"
         )
-    if "duration" in times_s:
-        times_s["end"] = times_s["start"] + times_s["duration"]
-    elif counts_frames(titles["end"]):  # the last frame belongs to the range
-        times_s["end"] += units_s["end"]
-    return TimeRange(times_s["start"] + 0.0, times_s["end"])  # the sum turns -0.0 into 0.0
+    for name, value in times.items():
+        if scale.unit.counts_frames and not value.is_integer():
+            raise DataError(
+                f"line {row.line}: expected a whole number of frames for {scale.titles[name]!r}, got {value:g}: "
+                "give both times in one unit"
+            )
+    if "duration" in times:
+        times["end"] = times["start"] + times["duration"]
+    elif scale.units["end"].counts_frames:  # the last frame belongs to the range
+        times["end"] += scale.factors["end"]
+    if scale.unit == Unit.TIMELINE_FRAMES:
+        return TimeRange(max(0.0, times["start"] - 1), times["end"] - 1)
+    return TimeRange(times["start"] + 0.0, times["end"])  # the sum turns -0.0 into 0.0
 
 
 def _split_labels(row: Row) -> list[str]:
@@ -173,8 +227,8 @@ def _split_labels(row: Row) -> list[str]:
         labels = labels.get("choices")
     if not isinstance(labels, list) or any(isinstance(label, dict | list) for label in labels):
         raise DataError(
-            f"line {row.line}: expected a class, got {cell[:40]!r}: boxes, masks and timelines are not read, so export "
-            "a project for classification"
+            f"line {row.line}: expected a class, got {cell[:40]!r}: boxes, masks and tracks are not read, so export "
+            "a project with choices, or with a timeline of labels"
         )
     return [str(label).encode(errors="backslashreplace").decode() for label in labels] or [""]
 

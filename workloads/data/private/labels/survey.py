@@ -12,18 +12,30 @@ from typing import Final
 
 from neurofed.errors import DataError
 from neurofed.options.own_data import MAX_CLASSES
+from neurofed.storage.text_files import MAX_BYTES
 from workloads.data import images
 from workloads.data.private.class_names import normalize_name
-from workloads.data.private.labels.columns import is_label_studio, is_technical, list_other_columns, locate_columns
+from workloads.data.private.labels.columns import (
+    is_label_studio,
+    is_technical,
+    list_other_columns,
+    locate_columns,
+    may_have_classes,
+    names_people,
+)
 from workloads.data.private.labels.file_index import FileIndex
-from workloads.data.private.labels.json_exports import UNKNOWN_STRUCTURE, read_json_table
+from workloads.data.private.labels.json_exports import NEEDED_COLUMNS, UNKNOWN_STRUCTURE, read_json_table
+from workloads.data.private.labels.regions import expand_regions
 from workloads.data.private.labels.table_names import (
     BINARY_ENDINGS,
+    ELAN_ENDING,
     EXPORT_NAMES,
     JSON_ENDINGS,
+    TEXT_ENDINGS,
     find_table_split,
     has_label_name,
 )
+from workloads.data.private.labels.video_tables import find_own_video, open_video_table
 from workloads.data.private.reading_options import ReadingOptions
 from workloads.data.private.split_names import are_storage_folders
 from workloads.data.private.walk import get_ending, get_name, remove_ending
@@ -31,6 +43,9 @@ from workloads.data.tables import FILE, LABEL, TableStream, open_text, stream_li
 
 _HEAD_ROWS, _MAX_COLUMNS = 20, 64
 """Columns without known titles are looked for in so much of a table."""
+MAX_TABLE_LINES: Final = 2_000_000
+MAX_JSON_BYTES: Final = 64 << 20
+"""Parsed JSON takes about ten times the memory of its text."""
 _CHUNK_CHARS: Final = 1 << 18
 _QUOTED = re.compile(r'[">]([^"<>\n]{1,4096})(?=["<])')
 _ESCAPED = re.compile(r"\\u([0-9a-fA-F]{4})")
@@ -50,6 +65,9 @@ class TableSurvey:
         named: the paths of those entries.
         problem: why it cannot be used.
         divides: whether the split in its name is sure enough to divide folders of classes, unlike `test_results.csv`.
+        reads_times: whether it may describe videos, in a run that is not of version 0.5 or earlier.
+        video: the video that it is named after, if it has times.
+        is_elan: whether ELAN has written it, whose users choose the title of the labels.
     """
 
     path: str
@@ -61,6 +79,9 @@ class TableSurvey:
     named: set[str] = field(default_factory=set)
     problem: str = ""
     divides: bool = False
+    reads_times: bool = False
+    video: str = ""
+    is_elan: bool = False
 
     def add_cells(self, cells: Iterable[str]) -> None:
         """Note the entries that some cells name."""
@@ -75,17 +96,28 @@ def survey_table(folder: Path, path: str, index: FileIndex, options: ReadingOpti
     is_stated = options.tables is not None
     survey = TableSurvey(path, index, is_stated or has_label_name(path) or get_name(path) in EXPORT_NAMES)
     ending = get_ending(path)
+    survey.reads_times = index.has_clips and not options.earlier_times
+    if survey.reads_times and (video := find_own_video(folder, path, index)):
+        survey.video = video
+        survey.is_explicit = True
+        survey.named.add(video)
     try:
+        if ending == ELAN_ENDING:
+            raise DataError("ELAN's own files are not read: export it as tab-delimited text, under the same name")
+        if ending not in BINARY_ENDINGS and not options.earlier_times:
+            _refuse_large_table(folder / path, survey)
         if ending in (*JSON_ENDINGS, ".xml"):
             survey.add_cells(_iter_quoted_texts(folder / path))
         if ending in (*BINARY_ENDINGS, ".xml"):
-            raise DataError(f"files that end in {ending} are not read: save it as CSV, with the columns file and label")
+            raise DataError(f"files that end in {ending} are not read: save it as CSV, with {NEEDED_COLUMNS}")
         if ending not in JSON_ENDINGS:
             _survey_rows(survey, _open_table(folder, survey, options), options)
         elif survey.named or is_stated:
-            _survey_rows(survey, read_json_table(folder / path), options)
+            _survey_rows(survey, read_json_table(folder / path, has_regions=survey.reads_times), options)
     except DataError as error:
         survey.problem = describe_problem(folder / path, error)
+        if survey.reads_times and ending in TEXT_ENDINGS and survey.stream is None:
+            survey.add_cells(_list_first_names(folder / path))
     except OSError as error:
         survey.problem = f"it cannot be read: {error.strerror}"
     return survey
@@ -96,8 +128,40 @@ def describe_problem(path: Path, error: DataError) -> str:
     return str(error).replace(str(path), "").lstrip(":, ")
 
 
+def _refuse_large_table(path: Path, survey: TableSurvey) -> None:
+    """Only the start of such a table is read, to see whether it is about these examples."""
+    is_json = get_ending(survey.path) in (*JSON_ENDINGS, ".xml")
+    max_bytes = MAX_JSON_BYTES if is_json else MAX_BYTES
+    size_bytes = path.stat().st_size
+    if size_bytes > max_bytes:
+        problem = f"expected at most {max_bytes:,} bytes, got {size_bytes:,}"
+    elif not is_json and size_bytes > MAX_TABLE_LINES and (lines := _count_lines(path)) > MAX_TABLE_LINES:
+        problem = f"expected at most {MAX_TABLE_LINES:,} lines, got {lines:,}"
+    else:
+        return
+    if survey.is_explicit or any(survey.index.find(name, survey.path) for name in _list_first_names(path)):
+        survey.named.update(survey.index.list_paths())
+    raise DataError(f"{problem}: keep only the rows of this folder's examples, or divide it into several files")
+
+
+def _list_first_names(path: Path) -> set[str]:
+    """What may name an example at the start of a file that cannot be parsed."""
+    with open_text(path) as file:
+        cells = re.split(r'[,;\t|\n"<>]', file.read(_CHUNK_CHARS))
+    return {cell.strip().removesuffix(ELAN_ENDING) for cell in cells if not cell.strip().isdigit()}
+
+
+def _count_lines(path: Path) -> int:
+    with path.open("rb") as file:
+        return sum(chunk.count(b"\n") for chunk in iter(lambda: file.read(_CHUNK_CHARS), b""))
+
+
 def _open_table(folder: Path, survey: TableSurvey, options: ReadingOptions) -> TableStream:
     """In a list of paths, spaces and commas separate nothing."""
+    if survey.reads_times and (table := open_video_table(folder, survey.path, survey.video, survey.index)):
+        survey.is_elan = table.is_elan
+        survey.is_explicit = True
+        return table.stream
     lines = stream_lines(folder / survey.path)
     for record in itertools.islice(lines.iter_records(), 1):
         line = record.get(0).replace("\\", "/")
@@ -117,7 +181,10 @@ def _iter_quoted_texts(path: Path) -> Iterator[str]:
 
 
 def _survey_rows(survey: TableSurvey, stream: TableStream, options: ReadingOptions) -> None:
-    survey.positions = locate_columns(stream.titles, options.columns)
+    if survey.reads_times and (regions := expand_regions(stream)):
+        stream = regions
+        survey.is_explicit = True
+    survey.positions = locate_columns(stream.titles, options.columns, reads_times=survey.reads_times)
     if "file" not in options.columns and (at := _find_file_column(survey, stream)) is not None:
         survey.positions["file"] = at
     if "file" not in survey.positions:
@@ -130,7 +197,7 @@ def _survey_rows(survey: TableSurvey, stream: TableStream, options: ReadingOptio
     quoted = survey.cells
     survey.cells = set()
     survey.add_cells(record.get(survey.positions["file"]) for record in stream.iter_records())
-    if not survey.cells and "label" in survey.positions:
+    if not survey.cells and not survey.video and "label" in survey.positions:
         _check_endings(survey, stream)
     if quoted and not survey.cells:
         raise DataError(UNKNOWN_STRUCTURE)
@@ -167,10 +234,14 @@ def _find_file_column(survey: TableSurvey, stream: TableStream) -> int | None:
 def find_label_columns(survey: TableSurvey, stream: TableStream) -> list[int]:
     """The columns without a meaning whose values repeat as classes do, the likeliest first.
 
-    There are none if a column has the classes that the examples have anyway.
+    If a column has the classes that the examples have anyway, only those count that change within a recording. A column
+    of people does not show this, because the folders are then those of people.
     """
     pairs: dict[int, set[tuple[str, str]]] = defaultdict(set)
     others = set(list_other_columns(stream.titles, survey.positions))
+    has_ranges = survey.reads_times and "start" in survey.positions
+    first_cells: dict[tuple[int, str], str] = {}
+    changing = set()
     rows = 0
     for record in stream.iter_records():
         if found := survey.index.find(record.get(survey.positions["file"]), survey.path):
@@ -178,13 +249,19 @@ def find_label_columns(survey: TableSurvey, stream: TableStream) -> list[int]:
             for at, cell in enumerate(record.cells[:_MAX_COLUMNS]):
                 if cell and at != survey.positions["file"] and len(pairs[at]) <= 4 * MAX_CLASSES:
                     pairs[at].add((cell, found[0].label))
+                    is_word = has_ranges and at in others and any(map(str.isalpha, cell))
+                    if is_word and (survey.video or first_cells.setdefault((at, found[0].path), cell) != cell):
+                        changing.add(at)
+    changing = {at for at in changing if may_have_classes(stream.titles[at])}
     ranks = {}
+    has_folder_classes = False
     for at, seen in pairs.items():
         values = {cell for cell, _ in seen}
         classes = {label for _, label in seen}
+        title = stream.titles[at] if at < len(stream.titles) else ""
+        is_free = not stream.titles or (at in others and not is_technical(title))
         if 1 < len(seen) == len(values) == len(classes) and not are_storage_folders(classes):
-            return []
-        is_free = not stream.titles or (at in others and not is_technical(stream.titles[at]))
-        if is_free and 1 < len(values) <= min(MAX_CLASSES, rows / 2):
-            ranks[at] = any(value[-1].isdigit() for value in values)
-    return sorted(ranks, key=lambda at: (ranks[at], at))
+            has_folder_classes = has_folder_classes or not names_people(title)
+        elif at in changing or (is_free and 1 < len(values) <= min(MAX_CLASSES, rows / 2)):
+            ranks[at] = at not in changing, any(value[-1].isdigit() for value in values)
+    return sorted((at for at in ranks if at in changing or not has_folder_classes), key=lambda at: (ranks[at], at))

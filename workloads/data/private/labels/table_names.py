@@ -12,6 +12,8 @@ LABELS: Final = "labels.csv"
 ROBOFLOW: Final = "_classes.csv"
 EXPORT_NAMES: Final = (ROBOFLOW, "info.labels", "metadata.jsonl")
 CSV_ENDINGS: Final = (".csv", ".tsv")
+TEXT_ENDINGS: Final = (*CSV_ENDINGS, ".txt")
+ELAN_ENDING: Final = ".eaf"
 JSON_ENDINGS: Final = (".json", ".jsonl", ".ndjson", ".labels")
 BINARY_ENDINGS: Final = (".xlsx", ".xls", ".ods", ".parquet", ".mat")
 """These cannot be read, so only their names tell of labels."""
@@ -25,7 +27,7 @@ def is_table(path: str) -> bool:
     ending = get_ending(path)
     if ending in BINARY_ENDINGS:
         return has_label_name(path) or _get_stem(path) == "metadata"
-    if ending not in (*CSV_ENDINGS, *JSON_ENDINGS, ".txt", ".xml"):
+    if ending not in (*TEXT_ENDINGS, *JSON_ENDINGS, ".xml", ELAN_ENDING):
         return False
     return _OTHER_WORDS.isdisjoint(split_into_words(_get_stem(path)))
 

@@ -1,0 +1,227 @@
+"""The times of a table fit their videos, or the user is told."""
+
+import json
+import re
+
+import pytest
+from PIL import Image
+from support.numbered_videos import draw_number, read_numbers, write_numbered
+
+from neurofed.errors import ConfigError
+from worker.offers import FolderWatch
+from worker.own_data import OwnFolder, _pack_paths
+from worker.split_history import SplitHistory
+from worker.state import State, StateStore
+from workloads.data.private.labels import survey
+from workloads.data.private.listing import Layout, read_folder, read_for_run
+from workloads.data.private.reading_options import OPTIONS_FILE
+from workloads.data.videos import Video
+
+CLIPS = Layout(("clips",))
+TWO_RANGES = {"a.mp4#t=1,2.5": "fall", "a.mp4#t=4,6": "sit"}
+
+
+def write(folder, tables, videos=("a.mp4",), ticks=range(100), **options):
+    for name in videos:
+        write_numbered(folder / name, ticks, **options)
+    for name, text in tables.items():
+        (folder / name).write_text(text if isinstance(text, str) else json.dumps(text))
+    return folder
+
+
+def read(folder, **stated):
+    listing = read_folder(folder, CLIPS, stated)
+    return {example.path: example.label for example in listing.examples}, listing.list_warnings()
+
+
+def export(*results, **data):
+    results = [{"from_name": name, "value": value} for name, value in results]
+    return [{"data": {"video": "/data/upload/1/0a1b2c3d-a.mp4", **data}, "annotations": [{"result": results}]}]
+
+
+def timeline(start, end, label):
+    return {"ranges": [{"start": start, "end": end}], "timelinelabels": [label]}
+
+
+ELAN_TITLES = "Begin Time - hh:mm:ss.ms\tBegin Time - ss.msec\tEnd Time - hh:mm:ss.ms\tEnd Time - ss.msec"
+ELAN_TIMES = "00:00:01.000\t1.0\t00:00:02.500\t2.5", "00:00:04.000\t4.0\t00:00:06.000\t6.0"
+
+
+@pytest.mark.parametrize(
+    "tables",
+    [
+        {"x.csv": "video,person,segment_start,segment_end,action\na,ann,1,2.5,fall\na,ann,4,6,sit"},
+        {"x.csv": "file,start_frames,end_frames,end_time,label\na,10,24,9,fall\na,40,59,9,sit"},
+        {"x.csv": "file,start_frame,length,fps,label\na,10,15,10,fall\na,40,20,10,sit"},
+        {"x.csv": "file,start,duration_ms,label\na,0:01,1500,fall\na,0:04,2000,sit"},
+        {"a.csv": "id,start,end,label\n1,1,2.5,fall\n2,4,6,sit"},
+        {"a.txt": '"#file:///C:/a.eaf -- Monday"\n\n{}\tTier 1\n{}\tfall\n{}\tsit'.format(ELAN_TITLES, *ELAN_TIMES)},
+        {
+            "all.txt": "{}\tmove\tFile\tFile Path\n{}\tfall\ta.eaf\t/a.eaf\n{}\tsit\ta.eaf\t/a.eaf".format(
+                ELAN_TITLES, *ELAN_TIMES
+            )
+        },
+        {"all.txt": "default\t\t{}\tfall\ta.eaf\ndefault\t\t{}\tsit\ta.eaf".format(*ELAN_TIMES)},
+        {"a.txt": "fall\t\t{}\t\nsit\t\t{}\t".format(*ELAN_TIMES), "a.eaf": "<ANNOTATION_DOCUMENT/>"},
+        {
+            "x.json": [
+                {"video": "a", "label": "fall", "segment": [1, 2.5]},
+                {"video": "a", "label": "sit", "segment": [4, 6]},
+            ]
+        },
+        {
+            "x.json": export(
+                ("all", {"choices": ["day"]}), ("l", timeline(21, 50, "fall")), ("l", timeline(81, 120, "sit")), fps=20
+            )
+        },
+        {
+            "x.json": export(
+                ("label", {"start": 1, "end": 2.5, "labels": ["Action"]}),
+                ("kind", {"start": 1, "end": 2.5, "choices": ["fall"]}),
+                ("label", {"start": 4, "end": 6, "labels": ["Action"]}),
+                ("kind", {"start": 4, "end": 6, "choices": ["sit"]}),
+            )
+        },
+    ],
+)
+def test_the_tables_of_other_programs_are_read(tmp_path, tables):
+    assert read(write(tmp_path, tables)) == (TWO_RANGES, [])
+
+
+def test_activity_net_names_videos_without_their_prefix(tmp_path):
+    video = {"subset": "validation", "duration": 10, "annotations": [{"segment": ["1", "2.5"], "label": "fall"}]}
+    write(tmp_path, {"v1-3.json": {"database": {"abcdefghijk": video}}}, ["v_abcdefghijk.mp4"])
+    (example,) = read_folder(tmp_path, CLIPS).examples
+    assert example[:3] == ("v_abcdefghijk.mp4#t=1,2.5", "fall", True)
+
+
+@pytest.mark.parametrize(
+    ("tables", "warning"),
+    [
+        ({"x.csv": "file,in,out,label\na,1,2,fall"}, "times .'in', 'out'., but whole videos"),
+        ({"x.csv": "file,von,bis,label\na,1,2,fall"}, 'start = "von".*end = "bis"'),
+        ({"x.csv": "file,when,label\na,0:01-0:02,fall"}, "the columns start and end"),
+        ({"x.csv": "file,timestamp,label\na,3.5,fall"}, "'timestamp'"),
+        ({"x.csv": "id,label,actions\na,fall,c092 1.9 2.2;c147 0.0 2.6"}, "'actions'"),
+        ({"x.json": {"a": {"label": "fall", "timestamps": [[1, 2]]}}}, "'timestamps'"),
+        ({"x.csv": "file,label\na,fall", "anomalies.txt": "a.mp4  fall  10  24  -1  -1"}, "anomalies.txt .* first row"),
+        ({"x.csv": "file,label\na,fall", "a.txt": "1.0\t2.5\tfall"}, "a.txt .* such as start,end,label"),
+        ({"x.csv": "file,label\na,fall", "a.eaf": "<ANNOTATION_DOCUMENT/>"}, "export it as tab-delimited text"),
+        ({"x.csv": "file,start,end,label\na,2026-03-01,2026-03-02,fall"}, "are dates"),
+        (
+            {"x.csv": "file,start,end,label\na,1,2,fall\na,00:04:00,00:06:00,sit"},
+            "line 3: .* 240 s, but a.mp4 lasts 10.0 s",
+        ),
+        ({"x.csv": "file,start,end,label\na,1,20,fall"}, "line 2: it ends at 20 s, but a.mp4 lasts 10.0 s"),
+        ({"x.csv": "file,start,end,label\na,1.05,1.12,fall"}, "is 1:05 or 65"),
+        ({"x.csv": "file,start_frame,end_frame,fps,label\na,1,20,30,fall"}, "at 30 a second, but a.mp4 has 10"),
+        ({"x.json": export(("l", timeline(11, 25, "fall")))}, "frameRate of its project.*frame_rate = 10"),
+    ],
+)
+def test_doubtful_times_are_named(tmp_path, tables, warning):
+    (found,) = read(write(tmp_path, tables))[1]
+    assert re.search(warning, found)
+
+
+def test_the_advice_on_unknown_titles_works(tmp_path):
+    write(tmp_path, {"x.csv": "file,t0,t1,label\na,1,2.5,fall\na,4,6,sit"})
+    with pytest.raises(ConfigError, match="seems to have times") as refusal:
+        read(tmp_path)
+    (tmp_path / OPTIONS_FILE).write_text("\n".join(re.findall("`(.*?)`", str(refusal.value))[:2]))
+    assert read(tmp_path) == (TWO_RANGES, [])
+
+
+def test_other_numbers_are_no_times(tmp_path):
+    write(tmp_path, {"x.csv": "file,height,width,duration,num_frames,take,label\na,16,80,0:10,100,3,fall"})
+    assert read(tmp_path) == ({"a.mp4": "fall"}, [])
+
+
+@pytest.mark.parametrize(
+    ("tables", "problem"),
+    [
+        ({"x.csv": "file,start,end,label\na,40,45,fall"}, "line 2: it begins at 40 s, but a.mp4 lasts 10.0 s"),
+        ({"x.csv": "file,start_frame,end_frame,label\na,300,310,fall"}, "a.mp4 has the frames 0 to 99"),
+        ({"x.csv": "file,start_frame,end,label\na,10,2.5,fall"}, "whole number of frames for 'end'"),
+        ({"x.csv": "file,start_frame,end_time,label\na,10,3,fall"}, "only the column 'start_frame' counts frames"),
+        ({"a.txt": "left\t\t{}\tfall\nright\t\t{}\tsit".format(*ELAN_TIMES)}, "several tiers"),
+        ({"a.csv": "start,end,kind\n1,2,fall"}, 'label = "kind"'),
+        ({"x.csv": 'file,label,segment\na,fall,"[1, 2]"\na,sit,"[4, 6"'}, "line 3: expected regions"),
+        ({"cvat.xml": "<source>a.mp4</source>"}, "also start and end"),
+    ],
+)
+def test_times_that_cannot_be_used_are_refused(tmp_path, tables, problem):
+    with pytest.raises(ConfigError, match=problem):
+        read(write(tmp_path, tables))
+
+
+def test_folders_of_people_or_days_are_not_the_classes(tmp_path):
+    people = ("ann", "ben")
+    rows = "".join(f"\n{name}/a,{name},1,2.5,fall\n{name}/a,{name},4,6,sit" for name in people)
+    write(tmp_path, {"x.csv": f"file,participant,start,end,verb{rows}"}, [f"{name}/a.mp4" for name in people])
+    assert 'label = "verb"' in read(tmp_path)[1][0]
+    (tmp_path / "x.csv").unlink()
+    write(tmp_path, {f"{name}/a.csv": "start,end,label\n1,2.5,fall\n4,6,sit" for name in people}, ())
+    assert read(tmp_path) == ({f"{name}/{path}": TWO_RANGES[path] for name in people for path in TWO_RANGES}, [])
+
+
+def test_clips_as_long_as_their_ranges_are_already_cut(tmp_path):
+    write(tmp_path, {"train.csv": "label,youtube_id,time_start,time_end\nfall,a,7,17\nsit,b,30,40"}, ["a.mp4", "b.mp4"])
+    assert read(tmp_path) == ({"a.mp4": "fall", "b.mp4": "sit"}, [])
+
+
+@pytest.mark.parametrize("numbers", [range(256, 320), range(0, 400, 5)])
+def test_frames_are_found_by_the_numbers_in_their_names(tmp_path, numbers):
+    (tmp_path / "take").mkdir()
+    for number in numbers:
+        Image.fromarray(draw_number(number)).save(tmp_path / f"take/frame_{number:06}.png")
+    (path,), warnings = read(write(tmp_path, {"labels.csv": "file,start_frame,end_frame,label\ntake,300,311,fall"}, ()))
+    assert (read_numbers(tmp_path / path), warnings) == ([n for n in numbers if 300 <= n <= 311], [])
+    write(tmp_path, {"labels.csv": "file,start,end,label\ntake,1,2,fall"}, ())
+    assert "times count from its first image" in read(tmp_path)[1][0]
+
+
+def test_a_still_scene_has_the_frame_that_is_shown(tmp_path):
+    write(tmp_path, {}, ticks=[*range(20), *range(80, 100)])
+    assert read_numbers(tmp_path / "a.mp4#t=4,6") == [19, 19]
+    assert read_numbers(tmp_path / "a.mp4#t=6,8.1") == [19, 20]
+
+
+@pytest.mark.parametrize("text", ["video,start,end,caption\na.mp4,1,2,a man falls", "a 1.0 2.5##a man falls down"])
+def test_the_times_of_captions_are_named(tmp_path, text):
+    layout = Layout(("clips",), by_class=False, captioned=True)
+    assert "seems to have times" in read_folder(write(tmp_path, {"captions.csv": text}), layout).list_warnings()[0]
+    assert not read_folder(write(tmp_path, {"captions.csv": "a.mp4,2 men fall"}, ()), layout).list_warnings()
+
+
+@pytest.mark.parametrize(("name", "limit"), [("x.csv", "MAX_TABLE_LINES"), ("x.json", "MAX_JSON_BYTES")])
+def test_a_table_past_the_limit_is_refused_by_name(tmp_path, monkeypatch, name, limit):
+    monkeypatch.setattr(survey, limit, 5)
+    with pytest.raises(ConfigError, match=f"{name} .* expected at most 5 "):
+        read(write(tmp_path, {name: '"a.mp4",\n' * 9}))
+
+
+def test_only_a_run_of_version_0_5_counts_from_the_first_frame(tmp_path):
+    table = "file,start_ms,duration,label\na,4000,2,fall\na,4000,2000,sit"
+    data = write(tmp_path / "data", {"labels.csv": table}, ticks=range(25, 100), has_sound=True)
+    store = StateStore(tmp_path / "state")
+    old = SplitHistory().add_to(State(1, {"list": _pack_paths([])}))
+    store.save("old", "data-camera", State(1, old.arrays, {"complete": True, "earlier-rules": False}))
+
+    def list_paths(run, round_number, initial=""):
+        own = OwnFolder("camera", {"data-camera": str(data)}).load_round(CLIPS, store, run, round_number, initial)
+        return sorted(example.path for example in (*own.train, *own.test))
+
+    earlier = ["a.mp4#t=4,2004", "a.mp4#t=4,6"]
+    assert list_paths("old", 2) == list_paths("old", 3) == list_paths("old", 3) == earlier
+    assert [example.path for example in read_for_run(data, CLIPS, "0.5.0").examples] == earlier
+    assert read_numbers(data / earlier[1]) == list(range(40, 60))
+    assert list_paths("new", 1, "old") == list_paths("new", 2) != earlier
+    with Video(data / "a.mp4", 8) as video:
+        assert video.delay_s == pytest.approx(2.5, abs=0.15)
+        assert list_paths("new", 2)[1] == f"a.mp4#t=4,6&delay={video.delay_s:g}"
+
+    (data / "labels.csv").write_text("file,start,end,label\na,0,2,fall")  # it ends before the first frame
+    watch = FolderWatch({"camera": data}, state=store.folder)
+    watch.look()
+    assert watch.offers
+    assert list_paths("old", 4) == ["a.mp4#t=0,2"]

@@ -1,0 +1,140 @@
+"""Opens the tables of times that name no video: those of ELAN, and others that are named after their video."""
+
+from __future__ import annotations
+
+import itertools
+import re
+from collections.abc import Iterator, Sequence
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from neurofed.errors import DataError
+from workloads.data import videos
+from workloads.data.private.labels.file_index import FileIndex
+from workloads.data.private.labels.table_names import ELAN_ENDING, TEXT_ENDINGS
+from workloads.data.private.labels.time_columns import TIME, find_time_role, has_range_titles
+from workloads.data.private.labels.unread_times import are_ranges
+from workloads.data.private.walk import get_ending, get_name, remove_ending
+from workloads.data.tables import FILE, LABEL, Column, Record, TableStream, match_titles, open_text, stream_table
+
+_HEAD_CHARS: Final = 4096
+_HEAD_LINES: Final = 12
+_ELAN_TITLE: Final = re.compile(r"begin.time.[- _].", re.IGNORECASE)
+_ELAN_CLOCK: Final = re.compile(r"[0-9]{2}:[0-9]{2}:[0-9]{2}[.,][0-9]{3}")
+_ELAN_TITLES: Final = ("file", "start", "end", "label")
+_ELAN_PATH_TITLE: Final = "File Path"
+_GAP: Final = r"[,;\t| ]+"
+_TIMED_LINE: Final = re.compile(rf"({TIME}){_GAP}({TIME}){_GAP}[^\W\d].*|[^\W\d][^,;\t|]*{_GAP}({TIME}){_GAP}({TIME})")
+"""A start and an end, before or after a label."""
+
+
+class VideoTable(NamedTuple):
+    """A table with a column `file`, and whether ELAN has written it."""
+
+    stream: TableStream
+    is_elan: bool
+
+
+def find_own_video(folder: Path, path: str, index: FileIndex) -> str:
+    """The video that a table of times is named after, as `monday.csv` is after `monday.mp4`; else empty."""
+    ending = get_ending(path)
+    if ending not in (*TEXT_ENDINGS, ELAN_ENDING):
+        return ""
+    found = index.find(remove_ending(get_name(path)), path)
+    if len(found) != 1 or not index.is_clip(found[0]):
+        return ""
+    try:
+        is_timed = ending == ELAN_ENDING or _has_times(_read_head(folder / path))
+    except OSError:
+        return ""
+    return found[0].path if is_timed else ""
+
+
+def open_video_table(folder: Path, path: str, video: str, index: FileIndex) -> VideoTable | None:
+    """Open a table of ELAN, or one with its own `video`. None for other tables.
+
+    Raises:
+        DataError: if it cannot be understood.
+        OSError: if it cannot be read.
+    """
+    head = _read_head(folder / path)
+    titles = next(filter(has_range_titles, map(_split_roughly, head)), [])
+    if not titles and _is_plain_elan(head, is_own=bool(video)):
+        return VideoTable(_read_plain_elan(folder / path, video), True)
+    is_elan = any(map(_ELAN_TITLE.match, titles))
+    if not is_elan and not video:
+        return None
+    columns = [Column(title) for title in titles if find_time_role(title)]
+    stream = stream_table(folder / path, columns or (FILE, LABEL))
+    if not stream.titles:
+        raise DataError("its columns have no known titles: give it a first row such as start,end,label")
+    return VideoTable(_add_videos(stream, path, video, index), is_elan)
+
+
+def _read_head(path: Path) -> list[str]:
+    with open_text(path) as file:
+        lines = file.read(_HEAD_CHARS).splitlines()
+    return [line for line in lines if line.strip(' ,;\t"')][:_HEAD_LINES]
+
+
+def _split_roughly(line: str) -> list[str]:
+    return [cell.strip(' "\xa0\ufeff') for cell in re.split(r"[,;\t|]", line)]
+
+
+def _has_times(head: Sequence[str]) -> bool:
+    if any(has_range_titles(_split_roughly(line)) for line in head) or _is_plain_elan(head, is_own=True):
+        return True
+    lines = [_TIMED_LINE.fullmatch(line.replace('"', "").strip()) for line in head[-2:]]
+    pairs = [(line[1] or line[3], line[2] or line[4]) for line in lines if line]
+    return are_ranges(pairs)
+
+
+def _is_plain_elan(head: Sequence[str], *, is_own: bool) -> bool:
+    """Whether a table has a tier and then times, without titles. One for several videos names ELAN's files."""
+    for line in head:
+        if len(_ELAN_CLOCK.findall(line)) > 1:
+            tier = _split_roughly(line)[0]
+            is_tier = not re.fullmatch(TIME, tier) and get_ending(tier) not in videos.ENDINGS and "-->" not in line
+            return is_tier and (is_own or ELAN_ENDING in line)
+    return False
+
+
+def _read_plain_elan(path: Path, video: str) -> TableStream:
+    """A row has the tier, perhaps the participant, each time in each chosen format, the annotation, and the file."""
+    stream = stream_table(path, [Column(name) for name in _ELAN_TITLES])
+    records = []
+    tiers = []
+    for line, cells in stream.iter_records():
+        clocks = [at for at, cell in enumerate(cells) if _ELAN_CLOCK.fullmatch(cell)]
+        if len(clocks) > 1:
+            label, *files = cells[clocks[-1] + clocks[1] - clocks[0] :] or [""]
+            file = next((name.removesuffix(ELAN_ENDING) for name in files if name.endswith(ELAN_ENDING)), video)
+            records.append(Record(line, [file, cells[clocks[0]], cells[clocks[1]], label]))
+            tiers.append(cells[0])
+        elif len(cells) > 1 and records:
+            raise DataError(f"line {line}: expected a tier and times such as 00:01:02.500: export it from ELAN again")
+    if not any(record.cells[-1] for record in records):  # each tier stands for a class
+        records = [Record(line, [*cells[:-1], tier]) for (line, cells), tier in zip(records, tiers, strict=True)]
+    elif len(set(tiers)) > 1:
+        names = " and ".join(map(repr, sorted(set(tiers))[:2]))
+        raise DataError(f"it has several tiers, such as {names}: export only the tier with the classes")
+    return TableStream(_ELAN_TITLES, lambda: iter(records))
+
+
+def _add_videos(stream: TableStream, path: str, video: str, index: FileIndex) -> TableStream:
+    """The table with its videos in a first column `file`, unless one of its columns names them."""
+    at = match_titles(stream.titles, (FILE,)).get("file")
+    cells = [] if at is None else [record.get(at) for record in itertools.islice(stream.iter_records(), _HEAD_LINES)]
+    names_elan_files = any(cell.endswith(ELAN_ENDING) for cell in cells)
+    if not names_elan_files and (not video or any(index.find(cell, path) for cell in cells if not cell.isdigit())):
+        return stream
+    dropped = {"file", _ELAN_PATH_TITLE.lower()}
+    kept = [place for place, title in enumerate(stream.titles) if title.lower() not in dropped]
+
+    def iter_records() -> Iterator[Record]:
+        for record in stream.iter_records():
+            file = video or record.get(at or 0).removesuffix(ELAN_ENDING)
+            extra = record.cells[len(stream.titles) :]  # they are refused later
+            yield Record(record.line, [file, *map(record.get, kept), *extra])
+
+    return TableStream(["file", *(stream.titles[place] for place in kept)], iter_records, stream.delimiter)
