@@ -25,6 +25,7 @@ from workloads.own_data import KINDS, describe_read_error
 from workloads.prediction import FileAnswer, FileInput, Prediction, WindowInput
 from workloads.prediction.cost_table import CostTable
 from workloads.prediction.counted_network import CountedNetwork
+from workloads.prediction.frame_picture import add_frame
 from workloads.prediction.timeline import ASSUMED_CLIP_S, check_window, is_long
 from workloads.training.parameters import load_state
 
@@ -184,7 +185,9 @@ class Predictor:
             part = self._add_cost(partial(self._run_on_window, file, window, draw, boxes))
             video_s = window.video.length_s  # it shrinks if this window has found that the rest is damaged
             if window.start_s < video_s:
-                yield replace(part, start_s=window.start_s, end_s=min(window.end_s, video_s), video_s=video_s)
+                delay_s = window.video.delay_s  # the times are those that a player shows
+                end_s = min(window.end_s, video_s) + delay_s
+                yield replace(part, start_s=window.start_s + delay_s, end_s=end_s, video_s=video_s + delay_s)
 
     def _choose_window_s(self) -> float:
         if self.clip_s is None:
@@ -213,7 +216,10 @@ class Predictor:
         input_spec = self.input_spec
         if isinstance(input_spec, FileInput):
             assert input_spec.windows
-            return self._classify(file, input_spec, input_spec.windows.read(window), draw)
+            prediction, trace = self._classify(file, input_spec, input_spec.windows.read(window), draw)
+            if prediction.png and self.finds_actions:  # such a model draws only the movement that it sees
+                prediction = replace(prediction, png=add_frame(prediction.png, window))
+            return prediction, trace
         assert input_spec.windows
         caption, trace = self._counted.run(input_spec.windows.caption, window, boxes)
         png = caption.draw() if draw else b""

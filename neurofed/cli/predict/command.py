@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import itertools
 import json
+import re
 from collections.abc import Callable, Collection, Iterable
 from contextlib import suppress
 from pathlib import Path
@@ -32,6 +33,9 @@ from neurofed.system.terminal import escape_line, exit_with_reader
 
 if TYPE_CHECKING:
     from workloads.prediction import Prediction
+
+_NAMED_FOLDERS = 2
+_MAX_PART_BYTES = 48
 
 
 @click.command()
@@ -66,7 +70,7 @@ if TYPE_CHECKING:
     "--attention",
     type=click.Path(file_okay=False, path_type=Path),
     metavar="FOLDER",
-    help="Write the spatial and temporal attention for each video or window to FOLDER. For models of tclsta.",
+    help="Write a picture of what the model sees in each video or window to FOLDER. For models of tclsta.",
 )
 @camera_options
 @out_option
@@ -188,6 +192,18 @@ def _warn_of_unused_options(prediction: Prediction) -> None:
         warn_of_options("output", reason="on a model that writes no images: --json prints answers for a file")
 
 
+def _name_picture(prediction: Prediction) -> str:
+    """The name of an image without its ending. A classifier's has the file's folders, such as class and person."""
+    suffix = format_picture_suffix(prediction)
+    if not prediction.scores:
+        return prediction.file.stem + suffix
+    folders = [name for name in prediction.file.parent.parts[-_NAMED_FOLDERS:] if name.strip("./")]
+    names = (*folders, prediction.file.stem, "unknown" if prediction.unknown else prediction.label)
+    short = (name.encode(errors="replace")[:_MAX_PART_BYTES].decode(errors="ignore") for name in names)
+    *source, answer = (re.sub(r'[\x00-\x1f/\\:*?"<>|]|^\.', "_", name) for name in short)
+    return f"{'-'.join(source)}{suffix}-as-{answer}"
+
+
 class _PredictionSource(NamedTuple):
     """Makes predictions.
 
@@ -306,7 +322,7 @@ class PredictionPrinter:
 
     def _save(self, prediction: Prediction) -> Path:
         """Save an image under a name that is still free."""
-        stem = prediction.file.stem + format_picture_suffix(prediction)
+        stem = _name_picture(prediction)
         names = (f"{stem}{f'-{n}' if n > 1 else ''}.png" for n in itertools.count(1))
         path = next(self._folder / name for name in names if not (self._folder / name).exists())
         write_atomically(path, prediction.png)

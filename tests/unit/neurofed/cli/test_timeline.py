@@ -109,7 +109,9 @@ def test_a_model_that_does_not_know_its_clips_says_what_it_assumes(caplog: pytes
 def test_each_window_has_an_image_and_other_files_are_explained() -> None:
     store(OWN)
     lines = read_lines("predict", "long.avi", "--window", "2", "--attention", "seen")
-    assert [line["picture"] for line in lines] == ["seen/long-00000.00s.png", "seen/long-00002.00s.png"]
+    first, second = (line["classes"][0]["class"] for line in lines)
+    names = [f"seen/long-00000.00s-as-{first}.png", f"seen/long-00002.00s-as-{second}.png"]
+    assert [line["picture"] for line in lines] == names
     assert all(Path(line["picture"]).read_bytes().startswith(b"\x89PNG") for line in lines)
     events = np.zeros(50, [("x", "<u2"), ("y", "<u2"), ("t", "<i8"), ("p", "u1")])
     events["x"] = events["y"] = events["t"] = np.arange(50)

@@ -8,6 +8,7 @@ from pathlib import Path
 import numpy as np
 import pytest
 import torch
+from PIL import Image
 from support.backbones import write_tiny_resnet
 from support.common import need
 from support.gestures import CLASSES, add_walker, draw_gesture, draw_scene, draw_wall, to_bytes
@@ -182,7 +183,9 @@ def test_a_model_file_predicts_offline(preset, request, parts, tmp_path, monkeyp
     command = ["predict", clip, "--model", tmp_path / "model.safetensors", "--attention", tmp_path, "--json"]
     answer = json.loads(subprocess.check_output([sys.executable, "-m", "neurofed", *command]))
     assert answer["classes"][0] == {"class": "up", "confidence": pytest.approx(expected.confidence)}
-    assert Path(answer["picture"]).read_bytes().startswith(b"\x89PNG")
+    assert Path(answer["picture"]).name == "-".join([*clip.parent.parts[-2:], clip.stem, "as-up.png"])
+    with Image.open(answer["picture"]) as picture:
+        assert picture.width >= 2 * picture.height  # the frame, and the square view
 
 
 @pytest.mark.slow
