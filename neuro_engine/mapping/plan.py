@@ -5,12 +5,13 @@ whole. If the weights stay in the cores' buffers and no batch norm waits for the
 instead: FP of one then overlaps BP and WG of another, and replicas of the network can share them. So no plan reads a
 weight more often than `neuro_engine.cost.dram` counts.
 
-The cycles come from a formula. `neuro_engine.schedule` simulates the same plan event by event.
+The cycles come from `formula`. `neuro_engine.schedule` simulates the same plan event by event.
 """
 
 from __future__ import annotations
 
 import math
+from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from functools import lru_cache
 from typing import Final, NamedTuple
@@ -19,6 +20,7 @@ import numpy as np
 
 from neuro_engine.geometry import Geometry, ceil_div
 from neuro_engine.mapping.closed_form import Array, MappingSetup, Shape, Work
+from neuro_engine.mapping.formula import LayerTimes, time_forward, time_step
 from neuro_engine.mapping.greedy import CoreMapping, Stage
 from neuro_engine.mapping.split import Split, core_shares, halo_rows
 
@@ -85,6 +87,37 @@ def compute_core_cycles(work: Work, plan: StepPlan) -> tuple[float, ...]:
     return tuple(((busiest + update) / stage.replicas).tolist()) * stage.replicas
 
 
+class PredictionTimer:
+    """The cycles of `plan_step` for FP of one sample, quickly, if only the layers' own cycles change."""
+
+    def __init__(self, work: Work, setup: MappingSetup, *, waits_for_batch: bool = False) -> None:
+        grids = _list_grids(tuple((layer.geometry, layer.grain) for layer in work), setup.cores)
+        self._tiles = _count_tiles(work, waits_for_batch)
+        self._dram = [layer.dram_bytes.fp / setup.dram_bytes_per_cycle for layer in work]
+        self._splits: list[list[tuple[float, float]]] = []
+        """Each layer's share and transfer time, for the splits that no other one beats in both."""
+        for place, layer in enumerate(work):
+            spikes = _count_link_bytes(work, layer.inputs, place)[0] / setup.link_bytes_per_cycle
+            usable = grids.unusable[place] == 0
+            best: list[tuple[float, float]] = []
+            for share, received in sorted(zip(grids.share[place, usable], grids.received[place, usable], strict=True)):
+                if not best or spikes * received < best[-1][1]:
+                    best.append((float(share), float(spikes * received)))
+            self._splits.append(best)
+
+    def time(self, cycles: Sequence[float]) -> float:
+        """The cycles on the whole chip, from those of each layer on one core."""
+        times = []
+        for load, splits, dram in zip(cycles, self._splits, self._dram, strict=True):
+            _, share, transfer = min([(load * share + transfer, share, transfer) for share, transfer in splits])
+            times.append(LayerTimes(load * share, transfer, dram))
+        return time_forward(times, self._tiles)
+
+
+def _count_tiles(work: Work, waits_for_batch: bool) -> int:
+    return 1 if waits_for_batch else min(_MAX_TILES, max((layer.geometry.steps for layer in work), default=1))
+
+
 def _list_replicas(micro_batches: int, cores: int) -> list[int]:
     """The numbers of replicas that all get equally many micro-batches."""
     return [count for count in range(1, min(micro_batches, cores, _MAX_MICRO_BATCHES) + 1) if not micro_batches % count]
@@ -123,29 +156,13 @@ def _list_grids(layers: tuple[tuple[Geometry, int], ...], cores: int) -> _Grids:
     return _Grids(channels, rows, unusable, np.ceil(units / channels) / units * row_share, read * (cores > 1))
 
 
-class _Times(NamedTuple):
-    """Cycles of each layer for one micro-batch on the busiest core or link. The last three are for the batch."""
-
-    fp: Array
-    bp: Array
-    wg: Array
-    spikes: Array
-    gradients: Array
-    fp_dram: Array
-    bp_dram: Array
-    wg_dram: Array
-    ring: Array
-    update: Array
-    update_dram: Array
-
-
 class _Layers:
     """The work of a batch as arrays with a row for each layer. It makes the plans."""
 
     def __init__(self, work: Work, setup: MappingSetup, waits_for_batch: bool) -> None:
         self._work, self._setup = work, setup
         self._shapes = tuple((layer.geometry, layer.grain) for layer in work)
-        self._tiles = 1 if waits_for_batch else min(_MAX_TILES, max(layer.geometry.steps for layer in work))
+        self._tiles = _count_tiles(work, waits_for_batch)
         self._cycles = np.array([layer.cycles for layer in work])
         self._dram = np.array([layer.dram_bytes for layer in work]) / setup.dram_bytes_per_cycle
         self._links = np.array([_count_link_bytes(work, layer.inputs, place) for place, layer in enumerate(work)])
@@ -183,13 +200,14 @@ class _Layers:
         at = np.arange(len(chosen)), chosen
         share, received = grids.share[at] / micro_batches, grids.received[at] / micro_batches
         dram = self._dram.T * replicas / micro_batches  # the replicas want the DRAM at the same time
-        engines = fp * share, bp * share, wg * share
+        forward = fp * share, spikes * received, dram[0]
+        backward = bp * share, gradients * received, dram[1], wg * share, dram[2]
         closing = ring[at], update / (cores * replicas), self._dram[:, 3]
-        times = _Times(*engines, spikes * received, gradients * received, dram[0], dram[1], dram[2], *closing)
+        times = [LayerTimes(*row) for row in np.array([*forward, *backward, *closing]).T.tolist()]
         splits = tuple(map(Split, grids.channels[chosen].tolist(), grids.rows[chosen].tolist()))
         names, total = tuple(layer.name for layer in self._work), sum(layer.load for layer in self._work)
         mapping = CoreMapping((Stage(names, cores, total / micro_batches, replicas, splits),))
-        return StepPlan(setup, mapping, _estimate_cycles(times, micro_batches // replicas, setup))
+        return StepPlan(setup, mapping, time_step(times, micro_batches // replicas, setup))
 
 
 def _count_link_bytes(work: Work, inputs: tuple[int, ...], place: int) -> tuple[float, float, float]:
@@ -197,48 +215,3 @@ def _count_link_bytes(work: Work, inputs: tuple[int, ...], place: int) -> tuple[
     sources = [work[source].exchanged for source in inputs if source != place]
     gradients = max((source.gradients for source in sources), default=0.0)  # layers that are added up share it
     return sum(source.spikes for source in sources), gradients, work[place].exchanged.weight_gradients
-
-
-def _estimate_cycles(times: _Times, turns: int, setup: MappingSetup) -> float:
-    """Cycles of a step in which each replica has `turns` micro-batches.
-
-    One micro-batch goes forwards and backwards. Each further one adds the time of the busiest engine, mesh or DRAM.
-    """
-    inside = 1 - 1 / setup.tiles
-    trip = (1 - inside) * _time_handovers(times, setup) + (inside * _time_tiles(times, setup) if inside else 0.0)
-    if turns == 1:
-        return trip
-    engines = [times.fp.sum(), times.bp.sum() + times.gradients.sum() / setup.tiles, times.wg.sum()]
-    busiest = sum(engines) if setup.shared_engines else max(engines)
-    mesh, dram = (times.spikes + times.gradients).sum(), (times.fp_dram + times.bp_dram + times.wg_dram).sum()
-    return float(trip + (turns - 1) * max(busiest, mesh, dram))
-
-
-def _time_tiles(times: _Times, setup: MappingSetup) -> float:
-    """A trip whose tiles are all inside a layer: its engines, transfers and DRAM overlap, and the slowest counts."""
-    arrays = times.bp + times.wg if setup.shared_engines else np.maximum(times.bp, times.wg)
-    dram = times.bp_dram + times.wg_dram + times.update_dram
-    forward = np.max([times.fp, times.spikes, times.fp_dram], axis=0)
-    return float(forward.sum() + np.max([arrays, times.gradients + times.ring, dram, times.update], axis=0).sum())
-
-
-def _time_handovers(times: _Times, setup: MappingSetup) -> float:
-    """A trip whose tiles are all the last of a layer: the next layer waits for the transfer of the result.
-
-    Meanwhile the DRAM moves the bytes of the next task. WG is one layer behind BP, and the update follows it.
-    """
-    slots = len(times.fp) + 1
-
-    def place(values: Array, late: int) -> Array:
-        placed = np.zeros(slots)
-        placed[late : slots - 1 + late] = values
-        return placed
-
-    forward = np.maximum(place(times.fp, 1) + place(times.spikes, 0), place(times.fp_dram, 0))
-    errors, wg = place(times.bp + times.gradients, 1), place(times.wg, 0)
-    arrays = errors + wg if setup.shared_engines else np.maximum(errors, wg)
-    dram = place(times.wg_dram + times.update_dram, 1)
-    dram[2:] += times.bp_dram[:-1]
-    mesh = place(times.gradients, 1) + place(times.ring, 0)
-    backward = np.max([arrays, mesh, dram, place(times.update, 0)], axis=0)
-    return float(forward.sum() + times.bp_dram[-1] + backward.sum())

@@ -3,15 +3,15 @@
 from __future__ import annotations
 
 import math
-from collections import Counter
 from dataclasses import replace
 from typing import Final, NamedTuple
 
 from neuro_engine.chip import Chip
 from neuro_engine.cost import cost, list_loads
-from neuro_engine.cost.cycles import EngineLoad, describe_step, plan_trace
+from neuro_engine.cost.cycles import EngineLoad, describe_step
 from neuro_engine.geometry import Geometry
-from neuro_engine.mapping import LayerWork, PerEngine
+from neuro_engine.mapping import MappingSetup
+from neuro_engine.mapping.plan import PredictionTimer
 from neuro_engine.trace import Engine, EngineCount, Trace
 from workloads.prediction.chip_cost import prediction_cost
 
@@ -70,7 +70,7 @@ class CostTable:
         self._shapes: object = None
         self._layers: list[_LayerTable] = []
         self._dram_bytes = 0
-        self._work: tuple[LayerWork, ...] = ()
+        self._timer: PredictionTimer | None = None
 
     def look_up(self, trace: Trace) -> PredictionCost:
         """The cost of the forward pass of one example."""
@@ -83,14 +83,14 @@ class CostTable:
             whole = prediction_cost(trace, chip)
             self._dram_bytes = whole.dram_total_bytes
             loads = {(layer, engine): EngineLoad(0, 0) for layer, engine, _ in counts} | list_loads(whole.layers)
-            self._work = describe_step(loads, trace, chip)
+            work, setup = describe_step(loads, trace, chip), MappingSetup.of(chip, 1)
+            self._timer = PredictionTimer(work, setup, waits_for_batch=trace.waits_for_batch) if work else None
             self._shapes = shapes
         energy_j = 8e-12 * self._dram_bytes * chip.energy.dram_pj_per_bit
-        cycles = Counter[str]()
+        busy: dict[str, float] = {}
         for table, (layer, _, count) in zip(self._layers, counts, strict=True):
             layer_cycles, layer_j = table.interpolate(count.executed_ops)
-            cycles[layer] += layer_cycles
+            busy[layer] = busy.get(layer, 0) + layer_cycles / trace.steps
             energy_j += layer_j
-        work = tuple(replace(layer, cycles=PerEngine(cycles[layer.name] / trace.steps)) for layer in self._work)
-        total = math.ceil(trace.steps * plan_trace(work, trace, chip).cycles) if work else 0
-        return PredictionCost(total / chip.clock.frequency_hz, energy_j)
+        cycles = math.ceil(trace.steps * self._timer.time(list(busy.values()))) if self._timer else 0
+        return PredictionCost(cycles / chip.clock.frequency_hz, energy_j)
