@@ -139,9 +139,9 @@ def compare_times(name: str, cores: Sequence[int]) -> dict[str, Any]:
 
 def vary_assumptions(name: str) -> dict[str, Any]:
     """What the speed and the DRAM saving of a network depend on. This explains errors; it is no prediction."""
-    shape, chip = network(name), Chip.load(paper.CHIP)
+    shape, chip, sparsity = network(name), Chip.load(paper.CHIP), paper.load_densities(name)
     slow, fast = (
-        profile(shape, chip.override({"dram.bandwidth_bytes_per_s": bandwidth}), paper.BATCH, paper.SPARSITY)
+        profile(shape, chip.override({"dram.bandwidth_bytes_per_s": bandwidth}), paper.BATCH, sparsity)
         for bandwidth in (25.6e9, 1e18)
     )
     step = fast.cost

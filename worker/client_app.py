@@ -65,6 +65,7 @@ from worker.disclosure import (
 from worker.frozen_files_app import open_store, receive_piece
 from worker.gradient_correction import ScaffoldCorrection, add_proximal_term
 from worker.jobs import RunningTask
+from worker.measured_step import is_described
 from worker.own_data import FOLDER_PREFIX, OwnFolder, compute_data_metrics, hide_private_errors
 from worker.privacy.app import PrivateTasks
 from worker.privacy.budget import BUDGET, allow_plain_task
@@ -273,7 +274,8 @@ def _train(
         report(done, steps, disclose_training(run, task_metrics))
 
     replay = _create_replay_memory(run, state, task)
-    options = LocalOptions(task.work, personal, replay)
+    describes_step = is_described(task.round_number, run.rounds) and not _is_plain_flower(message, config)
+    options = LocalOptions(task.work, personal, replay, describes_step=describes_step)
     model = {**constants, **arrays}
     result = trainer.train(model, task.partition, task.partitions, task.round_number, on_step, prepare, options)
     result = dataclasses.replace(result, arrays=omit_tensors(result.arrays, constants))

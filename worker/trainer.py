@@ -36,6 +36,7 @@ from neurofed.transport.record_names import QUERY_PREFIX, VALIDATION_STEP
 from neurofed.transport.tensors import select_prefixed
 from worker.continual.replay import ReplayMemory
 from worker.cores import core_busy
+from worker.measured_step import compute_step_metrics
 from worker.memory import trim_heap
 from workloads import registry
 from workloads.base import Batch
@@ -87,12 +88,14 @@ class LocalOptions:
         personal: the personal parts of the model after this worker's last round.
         replay: the memory of earlier examples, which the round changes.
         steps: number of steps of the round; 0 means as many as the run says.
+        describes_step: True to add the metrics `step/...`.
     """
 
     work: float = 1.0
     personal: Mapping[str, npt.NDArray[Any]] = field(default_factory=dict)
     replay: ReplayMemory | None = None
     steps: int = 0
+    describes_step: bool = False
 
 
 class Trainer:
@@ -245,18 +248,21 @@ class Trainer:
             network, partition, partitions, round_number, local_steps=local_steps, work=options.work
         )
         prepare(network, training.optimizer)
-        stats = _TrainingStats()
+        stats, inputs = _TrainingStats(), None
         with freeze_early_layers(network, self.run.late_layers if round_number > self.run.warm_up else 0) as frozen:
             for fresh in (batch for batch in training.batches if batch.size):
                 batch = options.replay.mix(fresh) if options.replay else fresh
                 if not self._has_checked_batch and device.is_cpu():
                     self._require_memory(batch.size)
                 stats.add(train_batch(self._group, training, batch), fresh.size)
+                inputs = None if training.own_step else batch.inputs
                 report(stats.steps, training.steps, stats.compute_progress(exact=stats.steps == training.steps))
         if not stats.steps:
             raise ConfigError(f"no training examples in partition {partition} (of {partitions}): use fewer workers")
         sizes = task.partition_sizes(partitions)
         task_metrics = stats.compute_metrics(self._group, sizes[partition], frozen)
+        if options.describes_step and stats.trace is not None:
+            task_metrics.update(compute_step_metrics(stats.trace, self._group, inputs))
         if self._reports_size:
             task_metrics[metrics.SET_EXAMPLES] = sum(sizes)
         task_metrics[metrics.TRAIN_S] = time.perf_counter() - began_s
@@ -304,7 +310,7 @@ class _TrainingStats:
         self._overflows = Counter[str]()
         self._loss = 0.0
         self._own_metrics: dict[str, list[tuple[float, int]]] = {}
-        self._trace: Trace | None = None
+        self.trace: Trace | None = None
         self._spike_rate = 0.0
         self._rate_read_s = -math.inf
 
@@ -320,15 +326,15 @@ class _TrainingStats:
         for name, value in step.metrics.items():
             self._own_metrics.setdefault(name, []).append((value, examples))
         if step.trace is not None:
-            self._trace = self._trace or Trace()
-            self._trace += step.trace
+            self.trace = self.trace or Trace()
+            self.trace += step.trace
 
     def compute_progress(self, *, exact: bool = True) -> dict[str, float]:
         """The metrics shown during training. Unless `exact`, the firing rate may be that of a moment ago."""
         task_metrics = {metrics.LOSS: self._loss / self._examples_with_loss if self._examples_with_loss else math.nan}
-        if self._trace is not None:
+        if self.trace is not None:
             if exact or time.monotonic() - self._rate_read_s >= _RATE_INTERVAL_S:
-                self._spike_rate = mean_spike_rate(self._trace)
+                self._spike_rate = mean_spike_rate(self.trace)
                 self._rate_read_s = time.monotonic()
             task_metrics[metrics.SPIKE_RATE] = self._spike_rate
         return task_metrics
@@ -339,9 +345,9 @@ class _TrainingStats:
         own = {name: statistics.fmean(*zip(*values, strict=True)) for name, values in self._own_metrics.items()}
         task_metrics = {**own, metrics.NUM_EXAMPLES: examples, **self.compute_progress(), metrics.STEPS: self.steps}
         task_metrics.update(self._overflows)
-        if self._trace is not None:
-            task_metrics.update(compute_trace_metrics(self._trace))
-            costed_trace = drop_membrane_writes(self._trace, frozen) if frozen else self._trace
+        if self.trace is not None:
+            task_metrics.update(compute_trace_metrics(self.trace))
+            costed_trace = drop_membrane_writes(self.trace, frozen) if frozen else self.trace
             task_metrics.update(compute_cost_metrics(group.compute_cost(costed_trace), group.chip))
         return task_metrics
 

@@ -68,8 +68,8 @@ def scaling_rows(name: str) -> list[Row]:
         rows.append({"mapping": "plan", **asdict(planned), "dram_bytes": step.schedule.dram_bytes})
         for label, mapper in (("search", search_mapping), ("greedy", greedy_mapping)):
             samples, run = _run_pipeline(step, mapper)
-            timing = {"cycles": run.cycles, "speedup": alone.cycles / run.cycles}
-            point = replace(planned, samples=samples, bubble=run.bubble, balance=run.balance, **timing)
+            point = replace(planned, samples=samples, cycles=run.cycles, speedup=alone.cycles / run.cycles)
+            point = replace(point, bubble=run.bubble, balance=run.balance)
             rows.append({"mapping": label, **asdict(point), "dram_bytes": run.dram_bytes})
     return rows
 

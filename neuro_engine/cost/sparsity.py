@@ -9,8 +9,7 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from neuro_engine import text_files
-from neuro_engine.cost.networks import NetworkShape
-from neuro_engine.cost.networks.shape import suggest_names
+from neuro_engine.cost.networks.shape import NetworkShape, suggest_names
 from neuro_engine.trace import Engine, TensorClass, TensorCount, Trace
 
 SPIKE_RATE = 0.15
@@ -38,7 +37,7 @@ class LayerSparsity:
         gradient_density: fraction of the gradient of its current that is not zero, where it reaches the synapse: after
             the norm, and summed over time if the current is the same in every step.
         surrogate_density: fraction of its neurons and time steps that need the error from BP, because their surrogate
-            gradient is not zero or a later step passes a membrane gradient back. A trace does not contain it.
+            gradient is not zero. A trace does not contain it; `neuro_engine.surrogate_density` measures it.
 
     Raises:
         ValueError: if a fraction is outside 0..1.
@@ -112,9 +111,25 @@ class Sparsity:
         except (ValueError, RecursionError) as error:  # neither JSON nor TOML, or no text
             raise ValueError(f"{path}: this is not a {path.suffix.lstrip('.') or 'TOML'} file: {error}") from None
         try:
-            return _from_table(table, f"given: {path.name}")
+            return cls.from_table(table, f"given: {path.name}")
         except ValueError as error:
             raise ValueError(f"{path}: {error}") from None
+
+    @classmethod
+    def from_table(cls, table: object, origin: str) -> Sparsity:
+        """Read what `table` has written. Raises `ValueError` if a key is unknown, or a value is not a fraction."""
+        numbers = _check_keys(table, (*_NETWORK_KEYS, "layers"), "sparsity")
+        layers = {}
+        for name, entry in _check_keys(numbers.pop("layers", {}), None, "layers").items():
+            values = _check_keys(entry, _LAYER_KEYS, f"layers.{name}")
+            try:
+                layers[name] = LayerSparsity(**values)
+            except ValueError as error:
+                raise ValueError(f"layers.{name}.{error}") from None
+        for name, value in numbers.items():
+            if value is None:  # JSON's null is allowed for a layer only, where it means that the value is not known
+                raise ValueError(f"{name}: expected a fraction from 0 to 1, got null")
+        return cls(**numbers, layers=layers, origin=origin)
 
     def table(self) -> dict[str, Any]:
         """The sparsity as a table for a JSON file that `load` can read."""
@@ -168,21 +183,6 @@ def _check_fraction(name: str, value: object) -> None:
         return
     if isinstance(value, bool) or not isinstance(value, (int, float)) or not 0.0 <= value <= 1.0:
         raise ValueError(f"{name}: expected a fraction from 0 to 1, got {value!r}")
-
-
-def _from_table(table: object, origin: str) -> Sparsity:
-    numbers = _check_keys(table, (*_NETWORK_KEYS, "layers"), "sparsity")
-    layers = {}
-    for name, entry in _check_keys(numbers.pop("layers", {}), None, "layers").items():
-        values = _check_keys(entry, _LAYER_KEYS, f"layers.{name}")
-        try:
-            layers[name] = LayerSparsity(**values)
-        except ValueError as error:
-            raise ValueError(f"layers.{name}.{error}") from None
-    for name, value in numbers.items():
-        if value is None:  # JSON's null is allowed for a layer only, where it means that the value is not known
-            raise ValueError(f"{name}: expected a fraction from 0 to 1, got null")
-    return Sparsity(**numbers, layers=layers, origin=origin)
 
 
 _LAYER_KEYS = tuple(entry.name for entry in fields(LayerSparsity))

@@ -15,8 +15,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from neuro_engine.cost.networks import NetworkShape
-from neuro_engine.cost.networks.shape import suggest_names
+from neuro_engine.cost.networks.shape import NetworkShape, suggest_names
 from neuro_engine.cost.sparsity import Density, LayerSparsity, Sparsity
 from neuro_engine.geometry import Geometry
 from neuro_engine.trace import (
@@ -62,13 +61,16 @@ def synthetic_trace(
     trace = Trace()
     trace.steps, trace.samples = 1, batch
     for name, geometry in shape.layers.items():
-        layer = _LayerCounts(shape, name, geometry, sparsity.density(shape, name), batch)
+        samples = max(1, round(batch * shape.passes.get(name, 1)))
+        layer = _LayerCounts(shape, name, geometry, sparsity.density(shape, name), samples)
         trace.describe(name, geometry)
         trace.record(name, Engine.FP, layer.forward())
+        if name in shape.frozen:
+            continue
         trace.record(name, Engine.BP, layer.backward())
         trace.record(name, Engine.WG, layer.weight_gradient())
         if shape.normalised_by_batch and name not in shape.readouts:
-            for engine, count in batch_norm_passes(batch * layer.steps * geometry.neurons).items():
+            for engine, count in batch_norm_passes(samples * layer.steps * geometry.neurons).items():
                 trace.record(name, engine, count)
         parameters = shape.parameters(name)
         trace.record(name, Engine.UPDATE, weights_updated(parameters, parameters * optimizer_moments))
@@ -113,8 +115,9 @@ class _LayerCounts:
 
     def forward(self) -> EngineCount:
         ops, fired = self.executed(self.density.input), round(self.density.spikes * self.neurons)
-        writes = {TensorClass.MEMBRANE: TensorCount.values(self.neurons, self.neurons)}
         fires = self.name not in self.shape.readouts
+        is_stored = not fires or self.name not in self.shape.frozen  # a readout's membrane is its output
+        writes = {TensorClass.MEMBRANE: TensorCount.values(self.neurons, self.neurons)} if is_stored else {}
         if fires:
             writes[TensorClass.SPIKES] = TensorCount.bitmap(self.neurons, fired)
         return EngineCount(
@@ -133,7 +136,7 @@ class _LayerCounts:
         nonzeros = round(self.density.gradient * elements)
         gradient = TensorCount.sparse(elements, nonzeros)
         reads = {TensorClass.MEMBRANE: TensorCount.values(self.neurons, self.neurons)}
-        propagates = bool(self.shape.sources(self.name))
+        propagates = any(source not in self.shape.frozen for source in self.shape.sources(self.name))
         if propagates:
             reads |= {TensorClass.WEIGHTS: self.weights(), TensorClass.GRADIENT: gradient}
         else:  # only WG needs the gradient, and reads it from the buffer that it shares with BP

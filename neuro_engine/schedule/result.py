@@ -6,6 +6,7 @@ from collections import Counter
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from enum import StrEnum
+from typing import NamedTuple
 
 from neuro_engine.cost.noc import Link
 from neuro_engine.trace import Engine
@@ -22,6 +23,14 @@ class Stall(StrEnum):
     """The buffers have no room for another micro-batch."""
     DRAM = "dram"
     """Bytes from or to DRAM are not moved yet."""
+
+
+class Wait(NamedTuple):
+    """Why an engine waits, and from which cycle to which."""
+
+    cause: Stall
+    start: float
+    end: float
 
 
 @dataclass(frozen=True, slots=True)
@@ -60,6 +69,8 @@ class TaskEvent:
         tile: number of the part of the time steps; for an update, 0.
         start: cycle in which it starts.
         end: cycle in which it ends on the busiest core.
+        waits: what its engine waits for before it.
+        fetch: first and last cycle in which the DRAM moves its bytes; both 0 if it has none.
     """
 
     lane: int
@@ -68,6 +79,8 @@ class TaskEvent:
     tile: int
     start: float
     end: float
+    waits: tuple[Wait, ...] = ()
+    fetch: tuple[float, float] = (0.0, 0.0)
 
 
 @dataclass(frozen=True, slots=True)
@@ -83,6 +96,7 @@ class Schedule:
         dram_busy: cycles in which the DRAM is busy.
         link_busy: cycles in which each link of the mesh is busy.
         byte_hops: bytes times the links that they pass, by the layer and engine that computed them.
+        nodes: the node of the mesh for each core in use; empty without a mesh.
     """
 
     cycles: float
@@ -93,6 +107,7 @@ class Schedule:
     dram_busy: float = 0.0
     link_busy: Mapping[Link, float] = field(default_factory=dict)
     byte_hops: Mapping[tuple[str, Engine], float] = field(default_factory=dict)
+    nodes: tuple[int, ...] = ()
 
     @property
     def utilisation(self) -> dict[int, dict[Engine, float]]:

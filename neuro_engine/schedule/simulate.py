@@ -22,7 +22,7 @@ from neuro_engine.cost.noc import NocParameters
 from neuro_engine.mapping import CoreMapping, LayerWork, MappingSetup
 from neuro_engine.mapping.placement import first_cores
 from neuro_engine.schedule.graph import LaneKey, Task, TaskGraph
-from neuro_engine.schedule.result import Lane, Schedule, Stall, TaskEvent
+from neuro_engine.schedule.result import Lane, Schedule, Stall, TaskEvent, Wait
 from neuro_engine.schedule.transfers import TransferLoad
 from neuro_engine.trace import Engine
 
@@ -99,6 +99,8 @@ class _Simulation:
         self.byte_hops: defaultdict[tuple[str, Engine], float] = defaultdict(float)
         self.stalls: defaultdict[tuple[int, Stall], float] = defaultdict(float)
         self.lane_ends = [0.0] * len(graph.lanes)
+        self.waits: list[tuple[Wait, ...]] = [()] * len(graph.tasks)
+        self.fetches = [(0.0, 0.0)] * len(graph.tasks)
 
     def result(self, order: list[tuple[int, bool]]) -> Schedule:
         """Start and end the tasks in the given order."""
@@ -108,10 +110,7 @@ class _Simulation:
                 self._end(task_index)
             else:
                 self._start(task_index)
-        events = tuple(
-            TaskEvent(task.lane, graph.work[task.layer].name, task.micro_batch, task.tile, self.starts[n], self.ends[n])
-            for n, task in ((n, graph.tasks[n]) for n, ended in order if not ended)
-        )
+        events = tuple(self._describe(task_index) for task_index, ended in order if not ended)
         return Schedule(
             max(self.ends),
             tuple(self._lane(lane, key) for lane, key in enumerate(graph.lanes)),
@@ -121,7 +120,13 @@ class _Simulation:
             self.dram_bytes / graph.setup.dram_bytes_per_cycle,
             {link: float(self.link_busy[task_index]) for link, task_index in graph.transfers.links.items()},
             dict(self.byte_hops),
+            graph.transfers.nodes,
         )
+
+    def _describe(self, task_index: int) -> TaskEvent:
+        task = self.graph.tasks[task_index]
+        times = self.starts[task_index], self.ends[task_index], self.waits[task_index], self.fetches[task_index]
+        return TaskEvent(task.lane, self.graph.work[task.layer].name, task.micro_batch, task.tile, *times)
 
     def _start(self, task_index: int) -> None:
         """Start a task as soon as its engine, operands, buffers and bytes are ready, and record what it waited for."""
@@ -130,12 +135,13 @@ class _Simulation:
         computed = self.computed[task_index]
         arrived = max(self.arrived[task_index], self._send(task.gathered, computed, task))
         buffer_free = max((self.ends[other] for other in task.frees), default=0.0)
-        fetched = self._fetch(task)
+        self.fetches[task_index] = _, fetched = self._fetch(task)
         causes = (Stall.DEPENDENCY, computed), (Stall.NOC, arrived), (Stall.BUFFER, buffer_free), (Stall.DRAM, fetched)
         at = free
         for cause, ready in causes:
             if ready > at:
                 self.stalls[task.lane, cause] += ready - at
+                self.waits[task_index] += (Wait(cause, at, ready),)
                 at = ready
         self.starts[task_index] = at
         self.ends[task_index] = self.lane_ends[task.lane] = at + task.cycles
@@ -157,14 +163,14 @@ class _Simulation:
         self.byte_hops[self.graph.work[task.layer].name, self.graph.lanes[task.lane].engine] += load.byte_hops
         return float(done.max()) + load.latency
 
-    def _fetch(self, task: Task) -> float:
-        """When the DRAM has moved a task's bytes. It can do so while the task before still runs (two buffers)."""
+    def _fetch(self, task: Task) -> tuple[float, float]:
+        """When the DRAM starts and ends with a task's bytes. It can start while the task before runs (two buffers)."""
         if not task.dram_bytes:
-            return 0.0
-        requested = self.starts[task.previous] if task.previous >= 0 else 0.0
-        self.dram_free = max(self.dram_free, requested) + task.dram_bytes / self.graph.setup.dram_bytes_per_cycle
+            return 0.0, 0.0
+        start = max(self.dram_free, self.starts[task.previous] if task.previous >= 0 else 0.0)
+        self.dram_free = start + task.dram_bytes / self.graph.setup.dram_bytes_per_cycle
         self.dram_bytes += task.dram_bytes
-        return self.dram_free
+        return start, self.dram_free
 
     def _lane(self, lane: int, key: LaneKey) -> Lane:
         graph = self.graph

@@ -10,9 +10,11 @@ not wait for batch norms, and was not repeated.
 
 from __future__ import annotations
 
+import json
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 from enum import StrEnum
+from pathlib import Path
 from typing import Final
 
 from neuro_engine.chip import Chip
@@ -143,8 +145,8 @@ def compare_with_paper(chip: Chip) -> PaperComparison:
     Raises:
         ValueError: if a layer fits no core.
     """
-    cases = {name: NetworkCase(network(name), BATCH, SPARSITY) for name in _IMAGES_PER_S}
-    steps = [profile(case.shape, chip, BATCH, SPARSITY) for case in cases.values()]
+    cases = {name: NetworkCase(network(name), BATCH, load_densities(name)) for name in _IMAGES_PER_S}
+    steps = [profile(case.shape, chip, BATCH, case.sparsity) for case in cases.values()]
     few, many = scale_cores(chip, cases[_SCALED_NETWORK], waits_for_dram=True, cores=SCALED_CORES)
     scaling = Figure(
         f"speed-up, {few.cores} to {many.cores} cores", "x", (many.cores / few.cores,), few.cycles / many.cycles,
@@ -154,7 +156,7 @@ def compare_with_paper(chip: Chip) -> PaperComparison:
         *_peak_figures(chip),
         *_step_figures(steps),
         scaling,
-        *_sparsity_figures(chip),
+        *list_savings_by_sparsity(chip),
         *_NOT_MODELLED,
         *ACCURACIES,
     )
@@ -166,6 +168,19 @@ def compare_with_paper(chip: Chip) -> PaperComparison:
         tuple(FederationPoint.of(case.shape) for case in cases.values()),
     )
     return PaperComparison(figures, points)
+
+
+def find_densities(name: str) -> Path:
+    """The file with the densities of a trained network. `benchmarks.paper_densities` writes it; it may not exist."""
+    return Path(__file__).with_name(f"{name}.densities.json")
+
+
+def load_densities(name: str) -> Sparsity:
+    """The stored densities of a network, or else the assumed ones."""
+    if not (file := find_densities(name)).is_file():
+        return SPARSITY
+    stored = json.loads(file.read_text(encoding="utf-8"))
+    return Sparsity.from_table(stored["sparsity"], stored["origin"])
 
 
 def peak_rates(chip: Chip) -> tuple[float, float]:
@@ -219,11 +234,16 @@ def _step_figures(steps: Sequence[Profile]) -> Iterator[Figure]:
         )  # fmt: skip
 
 
-def _sparsity_figures(chip: Chip) -> Iterator[Figure]:
+def list_savings_by_sparsity(chip: Chip) -> Iterator[Figure]:
+    """The energy that sparsity saves in the paper's networks. Each figure says where its densities come from."""
     for name, theirs in _SAVED_BY_SPARSITY.items():
+        sparsity = load_densities(name)
+        basis, origin = Basis.PREDICTED, sparsity.origin
+        if sparsity is SPARSITY:
+            basis = Basis.ASSUMED
+            origin = f"assumed: firing rate {SPIKE_RATE:g}, surrogate gradients {SPARSITY.surrogate_density:g} dense"
         yield Figure(
             f"energy saved by sparsity, {_LABELS[name]}", "%", (theirs,),
-            100 * saving_by_sparsity(network(name), chip, SPARSITY), Basis.ASSUMED,
-            f"of the core's energy that depends on sparsity; firing rate {SPARSITY.spike_rate:g}, "
-            f"surrogate gradients {SPARSITY.surrogate_density:g} dense",
+            100 * saving_by_sparsity(network(name), chip, sparsity), basis,
+            f"of the core's energy that depends on sparsity; the densities are {origin}",
         )  # fmt: skip

@@ -13,7 +13,7 @@ from neuro_engine.chip import Chip
 from neuro_engine.cost import Cost, LayerCost, cost, list_loads
 from neuro_engine.cost.cycles import describe_step, plan_trace
 from neuro_engine.cost.energy import EnergyTable
-from neuro_engine.cost.networks import NetworkShape
+from neuro_engine.cost.networks.shape import NetworkShape
 from neuro_engine.cost.noc import NocParameters
 from neuro_engine.cost.sparsity import Sparsity
 from neuro_engine.cost.synthetic import synthetic_trace
@@ -44,6 +44,7 @@ class Profile:
         samples: number of samples in a micro-batch, rounded up.
         mapping: the cores of each layer.
         schedule: when each task runs.
+        optimizer_moments: numbers that the optimizer keeps for each weight.
     """
 
     shape: NetworkShape
@@ -55,6 +56,7 @@ class Profile:
     samples: int
     mapping: CoreMapping
     schedule: Schedule
+    optimizer_moments: int = 1
 
     @property
     def seconds(self) -> float:
@@ -103,7 +105,7 @@ def profile(
     step_cost = cost(trace, chip, byte_hops=run.byte_hops, needed=needed) + _cost_rereading(work, plan, chip)
     step_cost = replace(step_cost, cycles=math.ceil(run.cycles))
     samples = math.ceil(batch / plan.setup.micro_batches)
-    return Profile(shape, chip, batch, sparsity, trace, step_cost, samples, plan.mapping, run)
+    return Profile(shape, chip, batch, sparsity, trace, step_cost, samples, plan.mapping, run, optimizer_moments)
 
 
 def divide_batch(work: tuple[LayerWork, ...], micro_batches: int) -> tuple[LayerWork, ...]:
@@ -113,7 +115,7 @@ def divide_batch(work: tuple[LayerWork, ...], micro_batches: int) -> tuple[Layer
     """
 
     def divide(values: PerEngine) -> PerEngine:
-        return PerEngine(*(value / micro_batches for value in values[:3]), values.update)
+        return PerEngine(values.fp / micro_batches, values.bp / micro_batches, values.wg / micro_batches, values.update)
 
     def divide_layer(layer: LayerWork) -> LayerWork:
         spikes, gradients, _ = layer.exchanged
@@ -170,9 +172,13 @@ def needed_fractions(shape: NetworkShape, sparsity: Sparsity) -> dict[str, float
     """The fraction of each layer's BP whose result is needed, from the surrogate densities of the layers that it reads.
 
     If a layer reads the sum of several others, an error is needed if any of them needs it. The model uses the one that
-    needs the most.
+    needs the most. A source without neurons, such as a shortcut in a traced chain, passes on the need of its own.
     """
-    return {
-        layer: max((sparsity.density(shape, source).surrogate for source in shape.sources(layer)), default=1.0)
-        for layer in shape.layers
-    }
+    needed: dict[str, float] = {}
+    for layer in shape.layers:
+        needs = (
+            needed[source] if source in shape.readouts else sparsity.density(shape, source).surrogate
+            for source in shape.sources(layer)
+        )
+        needed[layer] = max(needs, default=1.0)
+    return needed

@@ -26,6 +26,7 @@ from neurofed.report.gain import summarize_bursts, summarize_gain
 from neurofed.report.own_data import count_trained_examples, summarize_private_data, summarize_standing_run
 from neurofed.report.privacy import summarize_guarantee
 from neurofed.report.quality import assess_model, compute_interval, find_warnings
+from neurofed.report.step import summarize_step
 from neurofed.scoring.best import PSNR
 from neurofed.v1.control_pb2 import RunSpec
 from neurofed.v1.monitor_pb2 import RoundView, Snapshot, WorkerRound
@@ -119,6 +120,7 @@ def report_data(snapshot: Snapshot) -> JsonObject:
             **_break_down_costs(snapshot),
             "workers": _total_by_worker(rounds),
         },
+        "step": summarize_step(snapshot),
         "fleet": [
             {
                 "name": w.name,

@@ -30,6 +30,7 @@ from neurofed.report.page import (
     render_page,
     render_section,
 )
+from neurofed.report.step import draw_step
 from neurofed.report.tables import render_tag
 from neurofed.report.uncounted import describe_uncounted
 from neurofed.scoring.best import PSNR, get_score_title
@@ -58,6 +59,7 @@ def render_html(report: JsonObject, images: Mapping[str, bytes] = MappingProxyTy
         _render_scores(report),
         _render_private_data(report),
         _render_samples(report, images),
+        _render_step(report),
         _render_chip_costs(report),
         _render_firing_rates(report),
         *_render_tables(report),
@@ -256,6 +258,15 @@ def _render_samples(report: JsonObject, images: Mapping[str, bytes]) -> str:
             image = f'<img src="{source}" alt="">'
             figures.append(render_figure(sample["caption"], "measured", image))
     return render_section("Examples of the model's output", "Samples of the last evaluation.", figures)
+
+
+def _render_step(report: JsonObject) -> str:
+    about, pictures = draw_step(report.get("step"))
+    figures = []
+    for picture in pictures:
+        drawings = "".join(f'<div class="{width}">{svg}</div>' for width, svg in picture.drawings.items())
+        figures.append(render_figure(picture.title, "modelled", drawings, "drawn full" if picture.is_wide else "drawn"))
+    return render_section("The chip at work", about.replace("`", ""), figures)
 
 
 def _render_chip_costs(report: JsonObject) -> str:

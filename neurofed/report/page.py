@@ -53,9 +53,10 @@ def render_section(title: str, about: str, figures: Iterable[str], more: str = "
     return f"<section>\n<h2>{escape(title)}</h2>\n{description}{grid}{more}\n</section>"
 
 
-def render_figure(title: str, provenance: str, body: str) -> str:
+def render_figure(title: str, provenance: str, body: str, classes: str = "") -> str:
     """A chart with its title, and a mark for the source of its numbers."""
-    return f"<figure><figcaption><h3>{escape(title)}</h3>{render_tag(provenance)}</figcaption>{body}</figure>"
+    caption = f"<figcaption><h3>{escape(title)}</h3>{render_tag(provenance)}</figcaption>"
+    return f'<figure class="{classes}">{caption}{body}</figure>' if classes else f"<figure>{caption}{body}</figure>"
 
 
 def render_cards(cards: Iterable[tuple[str, str, str, str]]) -> str:

@@ -30,7 +30,7 @@ from server.rounds.assignments import TaskAssigner
 from server.rounds.model_exchange import ModelExchange, read_update
 from server.rounds.quorum import create_quorum_error
 
-_AVERAGED_METRICS = (metrics.LOSS, metrics.ACCURACY, metrics.SPIKE_RATE, metrics.GRADIENT_DENSITY)
+_AVERAGED_METRICS = (metrics.LOSS, metrics.ACCURACY, metrics.SPIKE_RATE, metrics.GRADIENT_DENSITY, metrics.STEP)
 
 
 @dataclass(frozen=True, slots=True)

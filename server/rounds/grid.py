@@ -397,5 +397,7 @@ def create_received_event(
         "examples": examples if isinstance(examples, int) else 0,
     }
     if request.metadata.message_type != EVALUATE:
-        return monitor_pb2.ResultReceived(**common, metrics=worker_metrics)
+        # The log has the description of a step only once, as the round's mean.
+        own = {name: value for name, value in worker_metrics.items() if name.partition("/")[0] != metrics.STEP}
+        return monitor_pb2.ResultReceived(**common, metrics=own)
     return monitor_pb2.ScoresReceived(**common, metrics=filter_scores(worker_metrics), purpose=_read_purpose(request))

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import json
 import re
 import time
 from pathlib import Path
@@ -23,6 +24,7 @@ from neurofed.options.own_data import list_offers
 from neurofed.options.spec import DEFAULT_PORT
 from neurofed.report.data import headline
 from neurofed.report.in_use import model_entry_to_dict, model_in_use_to_dict
+from neurofed.report.step import summarize_step
 from neurofed.security.identity import Role
 from neurofed.storage.run_folder import SAMPLES_FOLDER
 from neurofed.v1.control_pb2 import InviteBoardResponse
@@ -36,7 +38,7 @@ from server.runs.services import DRAIN_REASON
 from server.runs.subscription import STALL_S
 from server.web.attention import find_alerts
 from server.web.downloads import ModelExporter, render_report
-from server.web.json_views import classes_view
+from server.web.json_views import classes_view, draw_step_view
 from server.web.live_run import Feed, StreamPosition
 from server.web.live_runs import Feeds
 from server.web.prometheus import exposition
@@ -76,6 +78,7 @@ def build_app(
         Route("/api/runs/{run_id}/events", handlers.events),
         Route("/api/runs/{run_id}/samples/{name}", handlers.sample),
         Route("/api/runs/{run_id}/classes", handlers.classes),
+        Route("/api/runs/{run_id}/step", handlers.step),
         Route("/api/runs/{run_id}/report", handlers.report),
         Route("/api/runs/{run_id}/model", handlers.model),
         Route("/api/runs/{run_id}/models", handlers.list_models),
@@ -209,6 +212,11 @@ class _Handlers:
         """The scores by class of a run's current model."""
         feed = await self._feeds.get(request.path_params["run_id"])
         return JSONResponse(classes_view(feed.snapshot))
+
+    async def step(self, request: Request) -> Response:
+        """The pictures of a run's chip in one training step."""
+        feed = await self._feeds.get(request.path_params["run_id"])
+        return JSONResponse(await asyncio.to_thread(draw_step_view, json.dumps(summarize_step(feed.snapshot))))
 
     async def report(self, request: Request) -> Response:
         """The report of a run, as a page."""

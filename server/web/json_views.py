@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Iterable, Mapping
+from functools import lru_cache
 from typing import Any, Final
 
 from google.protobuf.json_format import MessageToDict
@@ -26,6 +28,7 @@ from neurofed.report.in_use import list_board_models
 from neurofed.report.own_data import summarize_private_data
 from neurofed.report.privacy import summarize_guarantee
 from neurofed.report.quality import assess_model, find_warnings
+from neurofed.report.step import draw_step, find_step_round
 from neurofed.scoring.unknown_answers import has_many_unknown
 from neurofed.v1.fleet_pb2 import BoardActivity
 from neurofed.v1.monitor_pb2 import Event, RoundView, Snapshot, WorkerEntry, WorkerState
@@ -41,7 +44,7 @@ _BREAKDOWNS: Final = {
 """Figures of a round with parts, such as `{"fp/mac": 1.5e-6}`, summed over its workers."""
 _FIELDS_SENT_APART: Final = ("rounds", "samples", "undone", "confusion")
 _OMITTED_KEYS: Final = frozenset(
-    {"rounds", "final", "fleet", "events", "spec", "provenance", "cycles_rule", "emulated_rule"}
+    {"rounds", "final", "step", "fleet", "events", "spec", "provenance", "cycles_rule", "emulated_rule"}
 )
 """Keys of a report that are not part of a run's view."""
 _BULK_FIELDS: Final = frozenset({"sums", "confusion"})
@@ -76,6 +79,7 @@ def run_view(snapshot: Snapshot, rounds: Mapping[int, JsonObject]) -> JsonObject
         "data": summarize_private_data(snapshot),
         "guarantee": summarize_guarantee(snapshot),
         "notes": list(snapshot.notes[-_MAX_NOTES:]),
+        "step_round": find_step_round(snapshot),
         "samples_round": snapshot.samples.round,
         "samples": [{"file": sample.file, "caption": sample.caption} for sample in snapshot.samples.samples],
     }
@@ -90,6 +94,13 @@ def classes_view(snapshot: Snapshot) -> JsonObject:
         "by_class": [row._asdict() for row in confusion.by_class] if confusion else [],
         "cells": [[*cell, count] for cell, count in sorted(confusion.cells.items())] if confusion else [],
     }
+
+
+@lru_cache(maxsize=8)
+def draw_step_view(step_json: str) -> JsonObject:
+    """The pictures of a report's `step`, which is given as JSON. All viewers ask for the same ones."""
+    about, pictures = draw_step(json.loads(step_json))
+    return {"about": about, "pictures": [picture._asdict() for picture in pictures]}
 
 
 def workers_view(snapshot: Snapshot) -> dict[str, JsonObject]:

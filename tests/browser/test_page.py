@@ -62,6 +62,7 @@ def test_a_run_as_it_goes_on(look: Look, federation: LocalFleet, client: Aggrega
     page.locator("#tiles", has_text=re.compile(r"\d\s.?J")).wait_for()
     page.locator("#log", has_text="evaluated").wait_for()
     page.locator("#link.live").wait_for()
+    page.locator("#step", has_text="The engines in time").wait_for()
     assert page.locator("#energy").is_hidden()
     page.get_by_text("The chips in detail").click()
     page.locator("#layers tbody tr").nth(1).wait_for()
@@ -188,7 +189,7 @@ def test_two_runs_side_by_side(look: Look, federation: LocalFleet, pictures: Pat
     (line,) = page.locator("#runs tr", has_text="earlier").all()
     assert line.locator("td.n").all_inner_texts()[1] == "50.0 %"
     assert page.locator("#time-words").inner_text().startswith("took ")
-    assert card(page, "a").locator(".cores i").first.evaluate("core => core.style.height") == "50%"
+    page.locator("#step .core:visible", has_text="50 %").wait_for()  # a run without a stored step has only the loads
     snapshot = page.evaluate("fetch('/api/runs/earlier/snapshot').then((answer) => answer.json())")
     figures, tiles = snapshot["run"]["figures"], page.locator("#tiles").inner_text().replace("\u00a0", " ")
     assert units.percent(figures["accuracy"]) in tiles

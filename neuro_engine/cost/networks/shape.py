@@ -34,6 +34,8 @@ class NetworkShape:
         windows: stride and padding of layers whose sizes allow more than one (`Window.of`).
         description: one line for readers.
         source: where the shapes come from.
+        frozen: layers that are not trained, and only run FP.
+        passes: how often a layer runs for one sample, if not once; such as for each frame of a video.
 
     Raises:
         ValueError: if the norm is unknown, a name is not that of a layer, or a layer reads one that comes later.
@@ -47,6 +49,8 @@ class NetworkShape:
     windows: Mapping[str, Window] = field(default_factory=dict)
     description: str = ""
     source: str = ""
+    frozen: frozenset[str] = frozenset()
+    passes: Mapping[str, float] = field(default_factory=dict)
 
     def __post_init__(self) -> None:
         if not self.layers:
@@ -54,7 +58,7 @@ class NetworkShape:
         if self.norm not in PARAMETERS_PER_CHANNEL:
             known = sorted(PARAMETERS_PER_CHANNEL)
             raise ValueError(f"network {self.name!r}: no norm named {self.norm!r}; choose one of {known}")
-        for name in (*self.values, *self.readouts, *self.windows):
+        for name in (*self.values, *self.readouts, *self.windows, *self.frozen, *self.passes):
             if name not in self.layers:
                 raise ValueError(f"network {self.name!r}: no layer named {name!r}{suggest_names(name, self.layers)}")
         earlier: set[str] = set()
@@ -79,7 +83,19 @@ class NetworkShape:
         forward = {layer: trace.count(layer, Engine.FP) for layer in trace.layers}
         values = frozenset(layer for layer, count in forward.items() if count.multiplies)
         readouts = frozenset(layer for layer, count in forward.items() if TensorClass.SPIKES not in count.writes)
-        return cls(name, dict(trace.geometry), norm, values, readouts, source="measured: the geometry of a trace")
+        trained = {layer for layer in trace.layers if trace.count(layer, Engine.WG).dense_ops}
+        untrained = (
+            layer for layer in trace.layers if layer not in trained and not trace.count(layer, Engine.BP).writes
+        )
+        passes = {}
+        for layer, shape in trace.geometry.items():
+            once = trace.samples * shape.synapses * (1 if shape.static else shape.steps)
+            if once and forward[layer].dense_ops not in (0, once):
+                passes[layer] = forward[layer].dense_ops / once
+        return cls(
+            name, dict(trace.geometry), norm, values, readouts, source="measured: the geometry of a trace",
+            frozen=frozenset(untrained if trained else ()), passes=passes,
+        )  # fmt: skip
 
     @property
     def normalised_by_batch(self) -> bool:

@@ -26,6 +26,7 @@ if TYPE_CHECKING:
     from neurofed.cli.hardware.target import ProfileTarget
 
 _DEFAULT_CHIP, _PUBLISHED_CHIP, _DEFAULT_PRESET = "core20_28nm", "core32_28nm", "small"
+_PICTURE_WIDTH = 1000
 _TARGET_ARGUMENT = click.argument("target")
 _MAX_STEPS, _MAX_BATCH = 1_000_000, 1_000_000_000
 _PRESET_OPTION = click.option(
@@ -77,21 +78,21 @@ def _step_options(function: F) -> F:
 @click.command()
 @_TARGET_ARGUMENT
 @click.option(
-    "--chip", default=_DEFAULT_CHIP, show_default=True, help="Chip or its TOML file, or a list A,B,... of several."
+    "--chip", help=f"Chip or its TOML file, or a list A,B,... of several. Default: a run's own, or {_DEFAULT_CHIP}."
 )
 @_PRESET_OPTION
 @_step_options
 @_out_option("profile.json, the charts and the schedule")
 @json_option
-def profile(target: str, chip: str, out: Path | None, as_json: bool, **options: Any) -> None:
+def profile(target: str, chip: str | None, out: Path | None, as_json: bool, **options: Any) -> None:
     """Model the time, energy and DRAM traffic of one training step of TARGET on a chip.
 
-    TARGET is the name of a network, workload:NAME, or a .nir file.
+    TARGET is the name of a network, workload:NAME, a .nir file, or a run: its name in runs/, or its folder.
     """
     from neurofed.cli.hardware.data import serialize_profile
     from neurofed.cli.hardware.tables import make_console, show_profile
 
-    profiles = _compute_profiles(target, split_chips(chip), **options)
+    profiles = _compute_profiles(target, () if chip is None else split_chips(chip), **options)
     reports = [serialize_profile(each) for each in profiles]
     for each, data in zip(profiles, reports, strict=True):
         if out is not None:
@@ -126,7 +127,7 @@ def profile(target: str, chip: str, out: Path | None, as_json: bool, **options: 
     show_default=True,
     help="Random seed of --random.",
 )
-@click.option("--chip", default=_DEFAULT_CHIP, show_default=True, help="Chip to vary, or its TOML file.")
+@click.option("--chip", help=f"Chip to vary, or its TOML file. Default: a run's own, or {_DEFAULT_CHIP}.")
 @_PRESET_OPTION
 @_step_options
 @_out_option("sweep.json, sweep.csv and pareto.svg")
@@ -209,12 +210,15 @@ def _compute_definitions(chip: Chip, networks: str, preset: str) -> Claims:
 
 def _compute_profiles(target: str, chips: Sequence[str], settings: tuple[str, ...], **options: Any) -> list[Profile]:
     from neuro_engine.studies.profile import profile as compute
-    from neurofed.cli.hardware.target import load_chip, translate_errors
+    from neurofed.cli.hardware.target import find_default_chip, load_chip, translate_errors
 
-    loaded_chips = [load_chip(name, settings) for name in chips]
+    loaded_chips = [load_chip(name, settings) for name in chips or [find_default_chip(target)]]
     network = _load_network(target, **options)
     with translate_errors(target):
-        return [compute(network.shape, chip, network.batch, network.sparsity) for chip in loaded_chips]
+        return [
+            compute(network.shape, chip, network.batch, network.sparsity, optimizer_moments=network.optimizer_moments)
+            for chip in loaded_chips
+        ]
 
 
 def _compute_sweep(
@@ -222,7 +226,7 @@ def _compute_sweep(
     vary: tuple[str, ...],
     points: int | None,
     seed: int,
-    chip: str,
+    chip: str | None,
     settings: tuple[str, ...],
     **options: Any,
 ) -> tuple[Any, Any, Any]:
@@ -230,9 +234,9 @@ def _compute_sweep(
     from neuro_engine.cost.synthetic import synthetic_trace
     from neuro_engine.studies import sweep as engine
     from neuro_engine.studies.profile import needed_fractions
-    from neurofed.cli.hardware.target import load_chip, translate_errors
+    from neurofed.cli.hardware.target import find_default_chip, load_chip, translate_errors
 
-    base = load_chip(chip, settings)
+    base = load_chip(find_default_chip(target) if chip is None else chip, settings)
     with translate_errors("--vary"):
         axes = tuple(engine.parse_axis(base, text) for text in vary)
         combinations = engine.grid(axes, points, seed)
@@ -241,7 +245,7 @@ def _compute_sweep(
         if keys[index] in keys[max(index + 1, len(settings)) :]:
             warn_of_no_effect(text, f"beside another --vary of {keys[index]}")
     network = _load_network(target, **options)
-    trace = synthetic_trace(network.shape, network.sparsity, network.batch)
+    trace = synthetic_trace(network.shape, network.sparsity, network.batch, network.optimizer_moments)
     with translate_errors("--vary"):
         swept = engine.sweep(trace, base, combinations, needed_fractions(network.shape, network.sparsity))
     return axes, swept, engine.pareto_front(swept)
@@ -262,13 +266,18 @@ def _load_network(
 
 
 def _write_profile(folder: Path, profile: Profile, data: dict[str, Any]) -> None:
-    from neuro_engine.schedule import chrome_trace, gantt_svg
+    from neuro_engine.pictures import energy, mesh, timeline
+    from neuro_engine.schedule import chrome_trace
     from neurofed.cli.hardware.charts import draw_energy, draw_roofline
 
     trace = chrome_trace(profile.schedule, profile.chip.clock.frequency_hz / 1e6)
     _write_text(folder / "profile.json", _format_json(data))
     _write_text(folder / "schedule.trace.json", json.dumps(trace))
-    _write_text(folder / "gantt.svg", gantt_svg(profile.schedule))
+    _write_text(
+        folder / "gantt.svg", timeline.draw_timeline(profile.schedule, _PICTURE_WIDTH, profile.chip.clock.frequency_hz)
+    )
+    _write_text(folder / "cores.svg", mesh.draw_mesh(profile, _PICTURE_WIDTH))
+    _write_text(folder / "layers.svg", energy.draw_energy(energy.split_energy(profile), _PICTURE_WIDTH))
     _write_text(folder / "roofline.svg", draw_roofline(data["roofline"]))
     _write_text(folder / "energy.svg", draw_energy(data["energy_by_engine_and_component_j"]))
 

@@ -1,4 +1,4 @@
-"""The TARGET of the hardware commands: a named network, a workload's network, or a NIR file."""
+"""The TARGET of the hardware commands: a named network, a workload's network, a run's, or a NIR file."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from neuro_engine.extras import install_command
 from neurofed import units
-from neurofed.errors import ConfigError, UnknownChipError, UnknownNameError
+from neurofed.errors import ConfigError, RunNotFoundError, UnknownChipError, UnknownNameError
 from neurofed.options.spec import DEFAULT_CHIP
 from neurofed.storage.text_files import read_json
 
@@ -18,11 +18,13 @@ if TYPE_CHECKING:
     from neuro_engine.chip import Chip
     from neuro_engine.cost.networks import NetworkShape
     from neuro_engine.cost.sparsity import Sparsity
+    from neurofed.v1.monitor_pb2 import Snapshot
     from workloads.base import FederatedTask
 
 WORKLOAD_PREFIX: Final = "workload:"
 _DEFAULT_BATCH: Final = 16
 _NIR_STEPS: Final = 4
+_RUNS_FOLDER: Final = "runs"
 
 
 @dataclass(frozen=True, slots=True)
@@ -33,11 +35,13 @@ class ProfileTarget:
         shape: its layers.
         batch: default number of samples per training step.
         sparsity: its sparsity: measured if possible, else assumed.
+        optimizer_moments: numbers that the optimizer keeps for each weight.
     """
 
     shape: NetworkShape
     batch: int
     sparsity: Sparsity
+    optimizer_moments: int = 1
 
 
 @contextmanager
@@ -68,14 +72,29 @@ def load_chip(name: str, settings: tuple[str, ...] = (), option: str = "--chip")
         return chip.override(dict(parse_setting(chip, text) for text in settings), "given: --set") if settings else chip
 
 
+def find_default_chip(target: str) -> str:
+    """The chip of a run, and the usual one for other targets.
+
+    Raises:
+        ConfigError: if the run's workers had chips of their own.
+    """
+    events = _find_run(target)
+    stored = _read_run(events)[1] if events else None
+    if not (stored and stored["counts"]):
+        return DEFAULT_CHIP
+    if not stored["chip"]:
+        raise ConfigError(f"the workers of the run {target!r} had chip files of their own; name one with --chip FILE")
+    return str(stored["chip"])
+
+
 def load_target(text: str, preset: str, steps: int | None = None, norm: str = "") -> ProfileTarget:
     """Load the network that TARGET names.
 
     Args:
-        text: name of a network, `workload:NAME`, or a path that ends in `.nir`.
+        text: name of a network, `workload:NAME`, a path that ends in `.nir`, or a run's name or folder.
         preset: the workload's settings.
         steps: number of time steps; None means the network's.
-        norm: normalization; empty means the network's. A workload allows no other, because its sparsity is measured.
+        norm: normalization; empty means the network's. A workload or run allows no other: its sparsity is measured.
 
     Raises:
         ConfigError: if there is no such network, or the file cannot be read.
@@ -83,11 +102,12 @@ def load_target(text: str, preset: str, steps: int | None = None, norm: str = ""
     from neuro_engine.cost.sparsity import Sparsity
     from neuro_engine.studies.claims import NETWORKS
 
-    if text.startswith(WORKLOAD_PREFIX):
+    events = _find_run(text)
+    if events or text.startswith(WORKLOAD_PREFIX):
         if steps is not None or norm:
             option = "--norm" if steps is None else "--steps"
             raise ConfigError(f"{option} cannot change {text!r}, whose sparsity is measured; leave the option out")
-        return _measure_workload(text.removeprefix(WORKLOAD_PREFIX), preset)
+        return _load_run(events) if events else _measure_workload(text.removeprefix(WORKLOAD_PREFIX), preset)
     if text.lower().endswith(".nir"):
         shape = _load_nir(Path(text), steps or _NIR_STEPS)
     else:
@@ -143,7 +163,47 @@ def _load_network(name: str) -> NetworkShape:
         with translate_errors(name):
             return _trace_network(name)
     except ValueError as error:
-        raise UnknownNameError(f"{error} (TARGET may also be {WORKLOAD_PREFIX}NAME or a .nir file)") from None
+        raise UnknownNameError(f"{error} (TARGET may also be {WORKLOAD_PREFIX}NAME, a run or a .nir file)") from None
+
+
+def _find_run(text: str) -> Path | None:
+    """The event log of the run with this name or folder. The name of a network stands for the network."""
+    from neuro_engine.cost.networks import available
+    from neuro_engine.models import backbone_names
+    from neurofed.api.run_folder import find_event_log
+
+    if text in available() or text in backbone_names():
+        return None
+    try:
+        return find_event_log(Path(_RUNS_FOLDER), text)
+    except (RunNotFoundError, OSError):
+        return None
+
+
+def _read_run(events: Path) -> tuple[Snapshot, dict[str, Any] | None]:
+    """A run, and the step that it has stored."""
+    from neurofed.events.log import fold_log
+    from neurofed.report.step import summarize_step
+
+    run = fold_log(events)
+    return run, summarize_step(run)
+
+
+def _load_run(events: Path) -> ProfileTarget:
+    """The network of a run, with the densities of the newest round that has stored them."""
+    from neurofed.report.step import read_step
+
+    (run, stored), name = _read_run(events), events.parent.name
+    if not (stored and stored["counts"]):
+        raise ConfigError(
+            f"the run {name!r} has not stored a training step: it has trained no round, is from before version 0.6, or "
+            f"its workers have disclosed no counts. Use `neurofed profile {WORKLOAD_PREFIX}{run.spec.workload}`"
+        )
+    with translate_errors(f"the run {name!r}"):
+        step = read_step(stored, name)
+    description = f"{run.spec.workload}, preset {run.spec.preset}; a frozen backbone that is not listed is left out"
+    shape = replace(step.shape, description=description, source="counted: the network that the run has trained")
+    return ProfileTarget(shape, step.batch, step.sparsity, step.optimizer_moments)
 
 
 def _trace_network(name: str) -> NetworkShape:

@@ -23,10 +23,9 @@ export class BoardCard {
     this.holds = h("dl", { class: "holds" });
     this.page = h("p", { class: "page-link" });
     this.more = h("dl", { class: "figures" });
-    this.cores = h("div");
     this.action = h("p", { class: "do" });
     this.root = h("article", {}, h("header", {}, h("h2", { title: name }, name), this.pill), this.reason, this.answers, this.progress, this.figures, this.holds,
-      h("div", { class: "foot" }, this.page, h("details", {}, h("summary", { "aria-label": `Details of ${name}` }, "Details"), this.more, this.cores, this.action)));
+      h("div", { class: "foot" }, this.page, h("details", {}, h("summary", { "aria-label": `Details of ${name}` }, "Details"), this.more, this.action)));
   }
 
   /** Show a member of `Fleet.join`. Returns the card's element. */
@@ -46,7 +45,6 @@ export class BoardCard {
     const holds = board ? [["data", dataOf(board)], ["model", modelsOf(board)]].filter(isKnown) : [["was in run", state.id]];
     for (const [list, figures] of [[this.figures, main], [this.holds, holds], [this.more, more]]) redraw(list, figures, () => figures.map(drawFigure));
     redraw(this.page, [board?.activity?.page_url], () => pageLink(name, board?.activity?.page_url));
-    redraw(this.cores, [inRun?.billed?.core_busy], () => cores(inRun?.billed?.core_busy ?? []));
     const label = !actions || !board || now === "leaving" ? "" : board.connected ? "Drain" : "Forget";
     redraw(this.action, label, () => label && h("button", { type: "button", class: "small", "aria-label": `${label} ${name}`, onclick: () => actions[label.toLowerCase()](name) }, label));
     return this.root;
@@ -140,16 +138,4 @@ function modelsOf({ serves, models: held }) {
 function ago(ageS) {
   const [unit, size] = [["d", 86400], ["h", 3600], ["min", 60], ["s", 1]].find(([, seconds]) => ageS >= seconds) ?? [];
   return ageS < 15 ? "just now" : `${Math.floor(ageS / size)} ${unit} ago`;
-}
-
-function cores(busy) {
-  if (!busy.length) return null;
-  const mean = busy.reduce((a, b) => a + b, 0) / busy.length;
-  const cells = h("div", { class: "cores", role: "img", "aria-label": `Cores busy, modelled: ${busy.map((value, i) => `core ${i} ${percent(value, 0)}`).join(", ")}` },
-    ...busy.map((value, i) => {
-      const level = h("i"), cell = h("span", { title: `core ${i}: ${percent(value, 0)} busy` }, level);
-      level.style.height = `${(100 * value).toFixed(1)}%`;
-      return cell;
-    }));
-  return [h("p", { class: "cores-words" }, h("span", { class: "tag modelled" }, `cores busy ${percent(mean, 0)}`), h("span", { class: "soft" }, "full box: 100 %")), cells];
 }

@@ -5,6 +5,7 @@ import { get, post, Refused } from "./shared/requests.js";
 import { Chart, repaint } from "./charts.js";
 import { drawClasses, drawWarnings } from "./classes.js";
 import { drawCosts } from "./cost.js";
+import { drawStep } from "./step.js";
 import { drawAttention, drawBoards } from "./boards.js";
 import { at, h, redraw, show, text } from "./shared/dom.js";
 import { amount, BALANCED, duration, number, onAxis, quality, scaleOf, scoreName, titleOf } from "./shared/format.js";
@@ -35,6 +36,7 @@ function draw() {
   drawWarnings(run);
   drawTiles(state);
   drawClasses(run);
+  drawStep(run);
   const name = run.headline, shown = quality(name), train = rounds.map((round) => round.train_loss);
   const by = run.data && rounds.some((round) => rangeOf(round.metrics, name)) ? done.at(-1)?.evaluated_by ?? "workers" : "";
   const balanced = rounds.some((round) => BALANCED in round.metrics);

@@ -428,15 +428,23 @@ def test_a_gantt_chart_shows_every_micro_batch_of_a_small_batch():
     work = chain((10, 20, 5), (10, 20, 5))
     drawing = ElementTree.fromstring(gantt_svg(schedule(work, pipeline(work), MappingSetup(2, 3))))
     titles = [title.text for title in drawing.iter(f"{SVG}title")]
-    assert "FP, micro-batch 0: 0 to 10" in titles
-    assert len(titles) == 2 * 3 * 3
-    assert [text.text for text in drawing.iter(f"{SVG}text")][-2:] == ["core 0: l0", "core 1: l1"]
+    assert "FP of micro-batch 1: 10 cycles" in titles
+    assert sum(" of micro-batch " in title for title in titles) == 2 * 3 * 3
+    assert {"FP 1", "WG 2"} <= {text.text for text in drawing.iter(f"{SVG}text")}
+
+
+def test_the_waits_of_the_tasks_are_those_of_their_lane():
+    work = chain((10, 20, 5, 3), (10, 20, 5, 3))
+    run = schedule(work, pipeline(work), MappingSetup(2, 3))
+    for place, lane in enumerate(run.lanes):
+        waits = [wait for event in run.events if event.lane == place for wait in event.waits]
+        assert {cause: sum(w.end - w.start for w in waits if w.cause is cause) for cause in Stall} == lane.stalls
 
 
 def test_a_gantt_chart_is_self_contained_and_escapes_names():
     (layer,) = layer_work({"<b>&": {Engine.FP: 1}}, {"<b>&": Geometry(1, 1)})
     text = gantt_svg(schedule((layer,), together([layer]), MappingSetup(1, 1)))
-    assert "core 0: <b>&" in [of.text for of in ElementTree.fromstring(text).iter(f"{SVG}text")]
+    assert "<b>&" in [of.text for of in ElementTree.fromstring(text).iter(f"{SVG}text")]
     assert "href" not in text
     assert "script" not in text
 

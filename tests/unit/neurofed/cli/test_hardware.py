@@ -43,7 +43,7 @@ def test_a_profile_writes_its_charts(tmp_path):
     assert result.exit_code == 0, result.output
     assert "TFLOPS/W" in result.output
     assert json.loads((tmp_path / "profile.json").read_text())["network"] == "nmnist"
-    for name in ("gantt", "roofline", "energy"):
+    for name in ("gantt", "cores", "layers", "roofline", "energy"):
         assert ElementTree.parse(tmp_path / f"{name}.svg").getroot().tag == "{http://www.w3.org/2000/svg}svg"
     assert json.loads((tmp_path / "schedule.trace.json").read_text())["traceEvents"]
 

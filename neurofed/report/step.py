@@ -1,0 +1,116 @@
+"""The training step that a run has stored, and its pictures for the page and the report."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable, Mapping
+from functools import partial
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
+
+from neurofed import metrics
+from neurofed.v1.monitor_pb2 import RoundView, Snapshot
+
+if TYPE_CHECKING:
+    from neuro_engine.studies.measured_step import MeasuredStep
+
+_WIDTHS: Final = {"small-screen": 330, "medium-screen": 570, "large-screen": 1170}
+"""A picture is drawn for several widths in pixels, and the style sheet shows the one that fits."""
+_MOST_COLUMNS: Final = 6
+"""A longer mesh gets a whole row of the page."""
+
+
+class Picture(NamedTuple):
+    """A picture of the chip: its title, and its SVG by the name of the width. `is_wide` asks for a whole row."""
+
+    title: str
+    drawings: dict[str, str]
+    is_wide: bool = False
+
+
+def summarize_step(snapshot: Snapshot) -> dict[str, Any] | None:
+    """`step` of a report: the newest round that has described its step, or else the newest with the cores' load."""
+    described = (view for view in reversed(snapshot.rounds) if f"{metrics.STEP}/batch" in view.train_metrics)
+    view = next(described, None) or next(filter(_list_core_loads, reversed(snapshot.rounds)), None)
+    if view is None:
+        return None
+    counts = metrics.parts(view.train_metrics, metrics.STEP)
+    return {
+        "round": view.round,
+        "chip": snapshot.spec.chip or _find_shipped_chip(snapshot),
+        "counts": {name: value for name, value in sorted(counts.items()) if math.isfinite(value)},
+        "core_busy": _list_core_loads(view),
+    }
+
+
+def find_step_round(snapshot: Snapshot) -> int | None:
+    """A number that changes when `summarize_step` may. It is quick, because the page asks with every frame."""
+    described = (view.round for view in reversed(snapshot.rounds) if f"{metrics.STEP}/batch" in view.train_metrics)
+    return next(described, None) or next((view.round for view in reversed(snapshot.rounds) if view.updates), None)
+
+
+def read_step(step: Mapping[str, Any], run_id: str) -> MeasuredStep:
+    """The step of `summarize_step` for the cost model. Raises `ValueError` if its counts are missing or wrong."""
+    from neuro_engine.studies.measured_step import MeasuredStep
+
+    return MeasuredStep.read(step["counts"], run_id, f"measured: round {step['round']} of the run {run_id}")
+
+
+def draw_step(step: Mapping[str, Any] | None) -> tuple[str, list[Picture]]:
+    """What the pictures of `summarize_step` show, and the pictures. Wrong counts never cost a run its report."""
+    if not step:
+        return "", []
+    from neuro_engine.pictures.mesh import draw_loads
+
+    reason = "The run has not stored the shape of its network."
+    if step["counts"] and not step["chip"]:
+        reason = "The workers' chip is a file of their own; use `neurofed profile RUN --chip FILE --out FOLDER`."
+    elif step["counts"]:
+        try:
+            return _draw_schedule(step)
+        except (ValueError, ArithmeticError) as error:  # also a chip's file that is gone
+            reason = f"The step cannot be drawn: {error}."
+    loads = [_draw("The cores", partial(draw_loads, step["core_busy"]))] if step["core_busy"] else []
+    return f"The load of a worker's cores in round {step['round']}. {reason}" if loads else reason, loads
+
+
+def _draw_schedule(step: Mapping[str, Any]) -> tuple[str, list[Picture]]:
+    from neuro_engine.chip import Chip
+    from neuro_engine.pictures.energy import draw_energy, split_energy
+    from neuro_engine.pictures.mesh import draw_mesh
+    from neuro_engine.pictures.timeline import draw_timeline
+
+    chip = Chip.load(step["chip"])
+    profile, is_long = read_step(step, "run").profile(chip), chip.noc.columns > _MOST_COLUMNS
+    timeline = partial(draw_timeline, profile.schedule, frequency_hz=chip.clock.frequency_hz)
+    about = (
+        f"A training step of {profile.batch} examples on {chip.name}, with the densities of round {step['round']}. "
+        "FP: forward propagation, BP: back-propagation, WG: weight gradient. In the timeline, a full colour is work, "
+        "and the thin line below it says what the engine waits for."
+    )
+    return about, [
+        _draw("The cores", partial(draw_mesh, profile), is_wide=is_long),
+        _draw("Energy by layer", partial(draw_energy, split_energy(profile)), is_wide=is_long),
+        _draw("The engines in time", timeline, is_wide=True),
+    ]
+
+
+def _draw(title: str, draw: Callable[[int], str], *, is_wide: bool = False) -> Picture:
+    drawings = {name: draw(width) for name, width in _WIDTHS.items() if is_wide or name != "large-screen"}
+    return Picture(title, drawings, is_wide)
+
+
+def _list_core_loads(view: RoundView) -> list[float]:
+    """The load of each core of the first worker that has reported it."""
+    for worker in sorted(view.workers, key=lambda worker: worker.name):
+        loads = metrics.parts(worker.metrics, metrics.CORE_BUSY)
+        if loads and all(map(math.isfinite, loads.values())):
+            return [loads[core] for core in sorted(loads, key=lambda core: (len(core), core))]
+    return []
+
+
+def _find_shipped_chip(snapshot: Snapshot) -> str:
+    """The chip of the first worker that has one of the package. Any other name from a worker could be a path."""
+    from neuro_engine.chip import available
+
+    names = (worker.chip for worker in sorted(snapshot.workers, key=lambda worker: worker.name))
+    return next((name for name in names if name in available()), "")
