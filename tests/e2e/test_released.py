@@ -182,15 +182,17 @@ def test_a_stored_model_predicts_as_it_did(stored: Any, commit: str, files: str,
         assert now.get("classes", []) == [pytest.approx(entry, abs=0.01) for entry in then.get("classes", [])]
         assert now["modelled"].pop("chip") == then["modelled"].pop("chip")
         # The released costs include DRAM traffic for maps that fit the chip. test_chip_cost.py has the exact bytes
-        assert all(0 < now["modelled"][name] <= 1.02 * cost for name, cost in then["modelled"].items())
+        assert 0 < now["modelled"]["energy_j"] <= 1.02 * then["modelled"]["energy_j"]
+        # The released times are wrong both ways: they paid for filling a pipeline, but split any layer over all cores
+        # for free. test_chip_cost.py and test_plans.py check the time
+        assert now["modelled"]["time_s"] > 0
     with pytest.MonkeyPatch.context() as patch:
         patch.chdir(stored.folder)
         if commit != "4d13a6c4":  # since then, they stay on the chip
             patch.setattr("workloads.prediction.chip_cost._keep_maps_on_chip", lambda trace, _chip: trace)
         with_maps_in_dram = CliRunner().invoke(cli, ["predict", files, source, "--json"]).stdout.splitlines()
     for now, then in zip(map(json.loads, with_maps_in_dram), map(json.loads, answers), strict=True):
-        del now["modelled"]["chip"], then["modelled"]["chip"]
-        assert now["modelled"] == pytest.approx(then["modelled"], rel=0.02)
+        assert now["modelled"]["energy_j"] == pytest.approx(then["modelled"]["energy_j"], rel=0.02)
 
 
 @pytest.mark.parametrize("commit", ["14e04a4f"])
