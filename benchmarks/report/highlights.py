@@ -10,7 +10,7 @@ from collections.abc import Mapping, Sequence
 from statistics import fmean
 from typing import Any, NamedTuple
 
-from benchmarks.report.baseline_names import name_best_alone
+from benchmarks.report.baseline_names import find_best_alone, name_best_alone
 from neurofed import units
 
 Results = Mapping[str, Mapping[str, Any]]
@@ -82,7 +82,7 @@ def _describe_super_resolution(results: Results) -> Highlight:
 
 def _describe_signs(results: Results) -> Highlight:
     seeds = _find_rows(results, "paper_federation", variant="federated")
-    baselines = _find_row(results, "paper_federation", "best_alone_measured")
+    baselines = find_best_alone(results["paper_federation"]["rows"])
     return Highlight(
         "paper_federation",
         "traffic signs, from random weights",

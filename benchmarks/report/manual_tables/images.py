@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from benchmarks.report.baseline_names import name_best_alone
+from benchmarks.report.baseline_names import find_best_alone, name_best_alone
 from benchmarks.report.manual_tables.grid import Benchmarks, ResultRows, ResultTable, format_hundredths, format_whole
 from neurofed import units
 
@@ -86,9 +86,10 @@ def tabulate_fine_tuning_run(benchmarks: Benchmarks) -> ResultTable:
 def tabulate_traffic_signs(benchmarks: Benchmarks) -> ResultTable:
     """The paper's federation, repeated on GTSRB."""
     rows = benchmarks["paper_federation"]
+    alone = find_best_alone(rows.rows)
     lines = {
         "**five workers**": [rows.select(variant="federated").average("accuracy_measured")],
-        f"the {name_best_alone(rows.rows)}": [rows.average("best_alone_measured")],
+        f"the {name_best_alone([alone])}": [ResultRows([alone]).average("best_alone_measured")],
         "all data pooled": [rows.average("pooled_measured")],
         "a model trained on 32 of the 43 classes": [rows.average("all_classes_before_measured")],
         "that model after fine-tuning on all 43": [rows.average("all_classes_after_measured")],
