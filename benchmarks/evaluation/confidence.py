@@ -10,7 +10,7 @@ from typing import Any, NamedTuple
 
 import torch
 
-from benchmarks.fine_tuning.runs import take_sample
+from benchmarks.fine_tuning.runs import unpack_signs
 from benchmarks.pretrained.federation import WORKLOAD, describe_run, simulate, write_tiny_backbone
 from benchmarks.pretrained.photos import WORKERS, PhotoSet
 from benchmarks.real_video import clip_sets
@@ -20,7 +20,6 @@ from neurofed.local_fleet import TEST_FOLDER
 from workloads.own_data import Example, OwnData
 from workloads.task import evaluation_mode
 
-_SAMPLED_SIGNS = 3000
 _MAX_TEST_FILES = 2000
 _BINS = 10
 
@@ -39,7 +38,7 @@ def unpack_sets(work: Path, *, quick: bool) -> list[LabelledSet]:
     if quick:
         settings = {"backbone": write_tiny_backbone(work), "size": "16", "stages": "2"}
         return [LabelledSet("digits", PhotoSet.unpack("digits", work).folder, settings=settings)]
-    signs = take_sample(PhotoSet.unpack("gtsrb32", work), "signs", _SAMPLED_SIGNS)
+    signs = unpack_signs(work)
     return [
         LabelledSet("Office-31 (128 px), webcam", PhotoSet.unpack("office31", work).folder / "webcam"),
         LabelledSet("GTSRB (32 px, JPEG), 3000 images", signs.folder),

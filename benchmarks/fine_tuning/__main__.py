@@ -21,7 +21,7 @@ import torch
 
 from benchmarks.fine_tuning.from_scratch import FROM_SCRATCH
 from benchmarks.fine_tuning.relu_peer import RECIPES, measure_peer
-from benchmarks.fine_tuning.runs import SKEWED, measure_pooled, measure_run, split, take_sample
+from benchmarks.fine_tuning.runs import SKEWED, measure_pooled, measure_run, split, unpack_signs
 from benchmarks.pretrained.federation import describe_run, run_in_processes, share_caches, write_tiny_backbone
 from benchmarks.pretrained.photos import PhotoSet
 from benchmarks.support.common import finish, must
@@ -41,7 +41,7 @@ NETWORKS: Mapping[str, Mapping[str, str]] = {
     "ReLU, quarter width": {"neuron": "relu", "steps": "1", "width": "0.25"},
 }
 """How each network from random weights differs from that of the preset `traffic-signs`."""
-_SIGNS, _SAMPLED_SIGNS, _MEMORY_STEPS = "signs", 3000, 3
+_MEMORY_STEPS = 3
 _FIGURES = ("accuracy", "accuracy_of_round_0", "run_cpu_s", "training_j_modelled", "prediction_j_modelled")
 
 
@@ -63,8 +63,7 @@ def make_plan(work: Path, *, quick: bool) -> Plan:
     if quick:
         digits = PhotoSet.unpack("digits", work)
         return Plan((digits,), digits, (0,), {"backbone": write_tiny_backbone(work), "size": "16", "rounds": "1"}, "1")
-    signs = take_sample(PhotoSet.unpack("gtsrb32", work), _SIGNS, _SAMPLED_SIGNS)
-    return Plan((signs, PhotoSet.unpack("blood", work)), PhotoSet.unpack("trashnet", work))
+    return Plan((unpack_signs(work), PhotoSet.unpack("blood", work)), PhotoSet.unpack("trashnet", work))
 
 
 def list_jobs(plan: Plan, folder: Path, ledger: Ledger) -> Iterator[tuple[Row, Callable[[], Row]]]:

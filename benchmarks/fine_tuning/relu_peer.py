@@ -37,39 +37,51 @@ _SCORED_AT_ONCE = 32
 
 
 class PeerRecipe(NamedTuple):
-    """A learning rate, and whether images are standardised and warped as in the preset, or only shifted."""
+    """A learning rate, and what the ReLU network does as the preset does.
+
+    Attributes:
+        lr: of the stages.
+        standardises: whether each image gets the mean 0 and one contrast, in place of ImageNet's scaling.
+        warps: whether half of the images are rotated and zoomed. Otherwise all are only shifted.
+        reads_all_stages: whether the head gets the means of all stages, not only of the last.
+        freezes_norms: whether the batch norms keep ImageNet's statistics, as if they were folded into the weights.
+    """
 
     lr: float
-    preset_inputs: bool
+    standardises: bool = False
+    warps: bool = False
+    reads_all_stages: bool = False
+    freezes_norms: bool = False
 
 
-RECIPES = {"usual": PeerRecipe(2e-3, preset_inputs=False), "as the preset": PeerRecipe(4e-3, preset_inputs=True)}
+RECIPES = {"usual": PeerRecipe(2e-3), "as the preset": PeerRecipe(4e-3, standardises=True, warps=True)}
 
 
 class ReluClassifier(nn.Module):
     """The first stages of a ResNet and a linear head: pixels (B, 3, S, S) up to 255 to logits."""
 
-    def __init__(self, settings: Settings, classes: int, *, preset_inputs: bool = False) -> None:
+    def __init__(self, settings: Settings, classes: int, recipe: PeerRecipe = RECIPES["usual"]) -> None:
         super().__init__()
-        self.preset_inputs = preset_inputs
+        self.recipe = recipe
         whole = load_relu_network(settings.backbone)
         by_stage = {name: x for name, x in dataclasses.asdict(whole.layout).items() if isinstance(x, tuple)}
         shortened: dict[str, Any] = {name: x[: settings.stages] for name, x in by_stage.items()}
         layout = dataclasses.replace(whole.layout, **shortened)
         self.stages = ReluResNet(layout, whole.state_dict())
-        self.head = nn.Linear(next(layout.blocks(settings.stages)).body[-1].outputs, classes)
+        self.head = nn.Linear(sum(layout.channels) if recipe.reads_all_stages else layout.channels[-1], classes)
         nn.init.zeros_(self.head.weight)
         nn.init.zeros_(self.head.bias)
 
     def forward(self, pixels: Tensor) -> Tensor:
         """The logits (B, classes)."""
-        if self.preset_inputs:
+        if self.recipe.standardises:
             std, mean = torch.std_mean(pixels.float(), (1, 2, 3), keepdim=True)
             images = (pixels - mean) / (std + _CONTRAST_FLOOR)
         else:
             images = (pixels / 255 - _MEAN) / _STD
         images = images.contiguous(memory_format=torch.channels_last)
-        logits: Tensor = self.head(self.stages(images).mean((2, 3)))
+        maps = list(self.stages.maps(images).values()) if self.recipe.reads_all_stages else [self.stages(images)]
+        logits: Tensor = self.head(torch.cat([one.mean((2, 3)) for one in maps], 1))
         return logits
 
 
@@ -80,7 +92,7 @@ def measure_peer(settings: Settings, photos: PhotoSet, parts: Path, seed: int, r
     reader = SquareReader.from_settings(settings)
     workers = sorted(parts.glob("worker-*"))
     shares = [_list_images([worker], photos.classes, held_out=False) for worker in workers]
-    model = ReluClassifier(settings, len(photos.classes), preset_inputs=recipe.preset_inputs)
+    model = ReluClassifier(settings, len(photos.classes), recipe)
     rng = np.random.default_rng(seed)
     images = sum(len(share.files) for share in shares)
     for round_number in range(1, settings.rounds + 1):
@@ -116,6 +128,7 @@ def _train_epoch(
     round_number: int,
     rng: np.random.Generator,
 ) -> None:
+    model.train(not model.recipe.freezes_norms)
     lr = settings.lr_in_round(round_number)
     optimizer = torch.optim.Adam(model.stages.parameters(), lr, fused=True)
     optimizer.add_param_group({"params": model.head.parameters(), "lr": lr * _HEAD_LR_FACTOR})
@@ -123,12 +136,13 @@ def _train_epoch(
     for batch in torch.from_numpy(rng.permutation(len(labels))).tensor_split(steps):  # no tiny last batch
         optimizer.zero_grad()
         images = pixels[batch].float()
-        logits = model(warp_or_shift(images, rng, settings.mirror) if model.preset_inputs else _shift(images, rng))
+        logits = model(warp_or_shift(images, rng, settings.mirror) if model.recipe.warps else shift_images(images, rng))
         F.cross_entropy(logits, labels[batch], label_smoothing=_SMOOTHING).backward()
         optimizer.step()
 
 
-def _shift(images: Tensor, rng: np.random.Generator) -> Tensor:
+def shift_images(images: Tensor, rng: np.random.Generator) -> Tensor:
+    """Shift each image (B, 3, S, S) by some whole pixels."""
     size = images.shape[-1]
     padded = F.pad(images, (_SHIFT_PIXELS,) * 4, "reflect")
     corners = rng.integers(2 * _SHIFT_PIXELS + 1, size=(len(images), 2))

@@ -31,17 +31,19 @@ from workloads.task import evaluation_mode
 from workloads.training.parameters import load_state, state_arrays
 
 SKEWED = "Dirichlet 0.3"
+SIGNS, _SAMPLED_SIGNS = "signs", 3000
 _SPLIT_OPTIONS: Mapping[str, tuple[str, ...]] = {"IID": (), SKEWED: ("--partition", "dirichlet", "--alpha", "0.3")}
 _BATCH_IMAGES, _PREDICTED_IMAGES = 32, 20
 
 
-def take_sample(photos: PhotoSet, name: str, images: int) -> PhotoSet:
-    """A set with a seeded sample of the training images, in their tracks' folders, and with all test images."""
-    folder, partial = photos.folder.with_name(name), photos.folder.with_name("partial")
+def unpack_signs(work: Path) -> PhotoSet:
+    """A seeded sample of GTSRB's training images, in their tracks' folders, and all its test images."""
+    photos = PhotoSet.unpack("gtsrb32", work)
+    folder, partial = photos.folder.with_name(SIGNS), photos.folder.with_name("partial")
     if not folder.exists():
         shutil.rmtree(partial, ignore_errors=True)
         train = sorted(photos.folder.glob("train/*/*/*"))
-        sample = (train[index] for index in np.random.default_rng(0).permutation(len(train))[:images])
+        sample = (train[index] for index in np.random.default_rng(0).permutation(len(train))[:_SAMPLED_SIGNS])
         for file in (*sample, *photos.folder.glob("test/*/*")):
             link = partial / file.relative_to(photos.folder)
             link.parent.mkdir(parents=True, exist_ok=True)
@@ -80,21 +82,28 @@ def measure_run(run: RunSpec, photos: PhotoSet, parts: Path, folder: Path, *, ro
 def measure_pooled(run: RunSpec, photos: PhotoSet, parts: Path) -> Row:
     """Train on the images of all workers in one place, for as many epochs, between the same two rounds of sums."""
     run.settings["classes"] = format_class_names(photos.classes)
-    trainer, layout = Trainer(spec.to_run_config(run), run.chip), Layout(("images",))
-    kept = (one for worker in sorted(parts.iterdir()) for one in list_examples(worker, layout) if not one.held_out)
+    trainer = Trainer(spec.to_run_config(run), run.chip)
     task, model = trainer.task, trainer.task.build_model()
-    task.use_own_data(OwnData(photos.folder / "train", sorted(kept, key=lambda one: one.path)))
-
-    def apply_sums() -> None:
-        with evaluation_mode(model):
-            task.apply_totals(model, 0, task.compute_sums(model, 0, 0, 1, lambda *_: None))
-
+    task.use_own_data(pool_training_images(photos, parts))
     task.calibrate(model)
-    apply_sums()
+    fit_head(task, model)
     for round_number in range(1, registry.resolve_settings(run).rounds + 1):
         load_state(model, trainer.train(state_arrays(model), 0, 1, round_number, lambda *_: None).arrays)
-    apply_sums()
+    fit_head(task, model)
     return {"accuracy": score_model(task, model, photos.list_test())}
+
+
+def pool_training_images(photos: PhotoSet, parts: Path) -> OwnData:
+    """The images on which any worker trains."""
+    examples = (one for worker in sorted(parts.iterdir()) for one in list_examples(worker, Layout(("images",))))
+    kept = sorted((one for one in examples if not one.held_out), key=lambda one: one.path)
+    return OwnData(photos.folder / "train", kept)
+
+
+def fit_head(task: Any, model: nn.Module) -> None:
+    """Set the head as a round of sums does, from the task's training images."""
+    with evaluation_mode(model):
+        task.apply_totals(model, 0, task.compute_sums(model, 0, 0, 1, lambda *_: None))
 
 
 @torch.no_grad()

@@ -1,0 +1,52 @@
+"""A workload for the preset `fine-tuned`, also with the ReLU peer's scaling or augmentation."""
+
+from __future__ import annotations
+
+import dataclasses
+
+import numpy as np
+from torch import Tensor
+
+from benchmarks.fine_tuning.relu_peer import shift_images
+from neuro_engine.models import prepare_input
+from workloads.data.transforms import Pixels, as_tensor
+from workloads.image_classification.fine_tuned import FineTunedClassification
+from workloads.image_classification.settings import PRESETS, Settings
+from workloads.plugin import Plugin
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class VariedSettings(Settings):
+    """Those of image classification, and two fields of `PeerRecipe`."""
+
+    standardises: bool = True
+    warps: bool = True
+
+
+class VariedClassification(FineTunedClassification):
+    """The preset's task, with the peer's scaling or augmentation."""
+
+    def scale_images(self, pixels: Tensor) -> Tensor:
+        if self._varied.standardises:
+            return super().scale_images(pixels)
+        return prepare_input(pixels.movedim(3, 1) / 255, self.backbone.info.input)[None]
+
+    def encode(self, arrays: Pixels, rng: np.random.Generator | None = None) -> Tensor:
+        if rng is None or self._varied.warps:
+            return super().encode(arrays, rng)
+        return super().encode(shift_images(as_tensor(arrays).movedim(3, 1), rng).movedim(1, 3).numpy())
+
+    @property
+    def _varied(self) -> VariedSettings:
+        assert isinstance(self.settings, VariedSettings)
+        return self.settings
+
+
+VARIED = Plugin(
+    "varied-fine-tuning",
+    "the preset fine-tuned, for an ablation",
+    dict.fromkeys(("small", "fine-tuned"), VariedSettings(**dataclasses.asdict(PRESETS["fine-tuned"]))),
+    f"{__name__}:VariedClassification",
+    file_reader="workloads.data.transforms:SquareReader.from_settings",
+    codecs={"fine-tuned": "int8"},
+)
