@@ -40,5 +40,6 @@ def write_numbered(path, ticks, rate=10, codec="mpeg4", has_sound=False):
 
 def read_numbers(path):
     """The numbers of the frames of an example."""
+    need("av", "video")
     with Video(path, SIDE) as video:
         return [read_number(frame) for frame in video.read_all()]
