@@ -57,9 +57,10 @@ CHIP_STEPS: Mapping[str, Mapping[str, str]] = {
 }
 """The settings that each step changes. `codec` is the run's, and empty for the preset's."""
 REMEDIES: Mapping[str, Mapping[str, str]] = {
-    "the preset with ImageNet's scaling": {"standardises": "false"},
+    "the preset with ImageNet's scaling": {"scaling": "imagenet"},
     "the preset with shifts only": {"warps": "false"},
-    "the preset with ImageNet's scaling and shifts only": {"standardises": "false", "warps": "false"},
+    "the preset with ImageNet's scaling and shifts only": {"scaling": "imagenet", "warps": "false"},
+    "the preset with equal exposure": {"scaling": "exposure"},
     "the preset with four stages": {"stages": "4"},
     "the preset with half the learning rate": {"lr": "0.0005"},
 }

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import dataclasses
+from typing import Literal
 
 import numpy as np
 from torch import Tensor
@@ -14,12 +15,15 @@ from workloads.image_classification.fine_tuned import FineTunedClassification
 from workloads.image_classification.settings import PRESETS, Settings
 from workloads.plugin import Plugin
 
+_WHITE_QUANTILE, _DARK_LEVELS = 0.95, 5.0
+
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class VariedSettings(Settings):
-    """Those of image classification, and two fields of `PeerRecipe`."""
+    """Those of image classification, and how images are scaled and augmented."""
 
-    standardises: bool = True
+    scaling: Literal["standardised", "imagenet", "exposure"] = "standardised"
+    """`exposure` brightens each image until its brightest parts are white, and then scales it as ImageNet's."""
     warps: bool = True
 
 
@@ -27,9 +31,13 @@ class VariedClassification(FineTunedClassification):
     """The preset's task, with the peer's scaling or augmentation."""
 
     def scale_images(self, pixels: Tensor) -> Tensor:
-        if self._varied.standardises:
+        if self._varied.scaling == "standardised":
             return super().scale_images(pixels)
-        return prepare_input(pixels.movedim(3, 1) / 255, self.backbone.info.input)[None]
+        images = pixels.movedim(3, 1).float()
+        white: Tensor | float = 255.0
+        if self._varied.scaling == "exposure":
+            white = images.flatten(1).quantile(_WHITE_QUANTILE, 1).view(-1, 1, 1, 1) + _DARK_LEVELS
+        return prepare_input(images / white, self.backbone.info.input)[None]
 
     def encode(self, arrays: Pixels, rng: np.random.Generator | None = None) -> Tensor:
         if rng is None or self._varied.warps:
