@@ -1,9 +1,9 @@
 """Five workers of twenty cores train the binary ResNet-18 on CIFAR-10 (JPEG), beside the same network with ReLUs.
 
     step      the time of a training step, beside SpikingJelly's; one CPU minute
-    short     the preset on a fifth of the training images, without a test; about 7 CPU minutes
+    preset    the preset as it is; about 20 CPU minutes
     trial     the preset, and the ReLU network, with each of `TRIALS`, without a test; about 2.5 CPU hours
-    default   the preset as it is, also from random weights, and the ReLU network with its best trial's settings
+    default   the preset from random weights, and the ReLU network with its best trial's settings
     long      each network with its best trial's settings, for as many rounds as the binary one has in four CPU hours
 
 Each worker holds out a tenth of its images. They choose the settings and the round, and only that model is scored on
@@ -33,14 +33,13 @@ from benchmarks.support.common import finish, must
 from benchmarks.support.ledger import Ledger, Row, in_parallel, make_parser
 from worker.memory import reuse_heap
 
-STEP, SHORT, TRIAL, DEFAULT, LONG = VARIANTS = ("step", "short", "trial", "default", "long")
+STEP, PRESET, TRIAL, DEFAULT, LONG = VARIANTS = ("step", "preset", "trial", "default", "long")
 RANDOM_START = "binary, from random weights"
 TRIALS: Mapping[str, Mapping[str, str]] = {
     "the preset": {},
     "twice the learning rate": {"lr": "0.004"},
     "half the learning rate": {"lr": "0.001"},
 }
-_SHORT_EVERY = 5
 _DEFAULT_CPU_S, _LONG_CPU_S = 30 * 60, 4 * 3600
 _BUDGET_SHARE = 0.92
 """The long run is planned for this share of its CPU time, because the machine's speed varies."""
@@ -55,10 +54,9 @@ class Experiment:
     work: Path
     quick: bool
 
-    def list_short_jobs(self) -> list[Job]:
-        """The preset on a part of the images."""
-        federation = self._describe(BINARY, {}, every=1 if self.quick else _SHORT_EVERY)
-        return [(_make_key(SHORT, BINARY), federation.validate)]
+    def list_preset_jobs(self) -> list[Job]:
+        """The preset as it is. Its run is also the first trial."""
+        return [(_make_key(PRESET, BINARY), partial(self._describe(BINARY, {}).test, self.photos))]
 
     def list_trials(self) -> list[Job]:
         """Both networks with each trial's settings."""
@@ -69,10 +67,9 @@ class Experiment:
         ]
 
     def list_default_jobs(self, trials: Sequence[Row]) -> list[Job]:
-        """The runs of the preset's length. Two of them are finished trials, which are only scored."""
+        """The runs of the preset's length. One of them is a finished trial, which is only scored."""
         federations = {
             RANDOM_START: self._describe(BINARY, {"weights": "random"}),
-            BINARY: self._describe(BINARY, {}),
             RELU: self._describe(RELU, TRIALS[_find_best(trials, RELU)["trial"]]),
         }
         return [(_make_key(DEFAULT, name), partial(one.test, self.photos)) for name, one in federations.items()]
@@ -87,11 +84,11 @@ class Experiment:
             jobs.append((_make_key(LONG, network), partial(self._describe(network, settings).test, self.photos)))
         return jobs
 
-    def _describe(self, network: str, settings: Mapping[str, str], every: int = 1) -> Federation:
+    def _describe(self, network: str, settings: Mapping[str, str]) -> Federation:
         if self.quick:
             weights = str(tiny_resnet18.write_tiny_resnet18(self.work))
             settings = {"weights": weights, "width": str(tiny_resnet18.WIDTH), "size": "8", "rounds": "1", **settings}
-        return Federation(network, settings, deal_images(self.photos, every), self.work)
+        return Federation(network, settings, deal_images(self.photos), self.work)
 
 
 def _make_key(variant: str, network: str) -> Row:
@@ -113,13 +110,13 @@ def run_variants(experiment: Experiment, variants: Sequence[str], keep: Path) ->
     trials = run_jobs(experiment.list_trials()) if {TRIAL, DEFAULT, LONG} & set(variants) else []
     jobs = experiment.list_long_jobs(trials) if LONG in variants else []  # the longest job begins first
     jobs += experiment.list_default_jobs(trials) if DEFAULT in variants else []
-    jobs += experiment.list_short_jobs() if SHORT in variants else []
+    jobs += experiment.list_preset_jobs() if PRESET in variants else []
     run_jobs(jobs)
 
 
 def list_targets(ledger: Ledger) -> list[Row]:
     """The `must` rows."""
-    step, default, long = (ledger.find(_make_key(variant, BINARY)) or {} for variant in (STEP, DEFAULT, LONG))
+    step, default, long = (ledger.find(_make_key(variant, BINARY)) or {} for variant in (STEP, PRESET, LONG))
     return [
         must("speed of a training step over SpikingJelly's", step.get("speed_over_spikingjelly"), ">=", 1.3),
         must("the preset as it is, test accuracy", default.get("accuracy"), ">=", 0.62),

@@ -3,7 +3,7 @@ import torch
 import torch.nn.functional as F
 from support.common import need
 
-from benchmarks.binary_resnet.__main__ import DEFAULT, LONG, Experiment, list_targets, run_variants
+from benchmarks.binary_resnet.__main__ import DEFAULT, LONG, PRESET, Experiment, list_targets, run_variants
 from benchmarks.binary_resnet.step import JellyResNet
 from benchmarks.pretrained.photos import PhotoSet
 from benchmarks.support.ledger import Ledger
@@ -28,7 +28,7 @@ def test_the_peer_has_our_logits_and_gradients():
 @pytest.mark.slow
 def test_a_quick_run_measures_the_targets_of_the_federations(tmp_path):
     keep = tmp_path / "rows.json"
-    run_variants(Experiment(PhotoSet.unpack("digits", tmp_path), tmp_path, quick=True), [DEFAULT, LONG], keep)
+    run_variants(Experiment(PhotoSet.unpack("digits", tmp_path), tmp_path, quick=True), [PRESET, DEFAULT, LONG], keep)
     ledger = Ledger.open(keep)
     assert [entry["value"] is None for entry in list_targets(ledger)] == [True, False, False, False, False]
     assert [row["variant"] for row in ledger.rows if "accuracy" not in row] == ["trial"] * 2
