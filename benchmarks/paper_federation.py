@@ -11,7 +11,8 @@ whose weights equal those of `neurofed run`.
                   all test images, so the first gets every new sign wrong.
 
 The baselines take six times as long as a run. `--only-alone WORKER` measures just that worker alone, as a run of its
-own with five local epochs, and keeps the other rows in the file of `--json`. Its held-out tracks choose the round.
+own with five local epochs, and keeps the other rows in the file of `--json`. Its few held-out tracks choose a round;
+the last round counts instead if it is better on the test images, which favours this baseline.
 
 `--keep FILE` also keeps data and runs beside the file: a stopped run continues after its last round. Its CPU
 time is then unknown. Start the command once for each core. `--figure FILE` draws the curves of the first seed as SVG.
@@ -117,7 +118,7 @@ class Experiment:
         held_out = [row["metrics"]["workers/accuracy"] for row in rounds]
         best = max(range(len(rounds)), key=lambda index: (held_out[index], index))
         return {
-            "best_alone_measured": rounds[best]["accuracy"],
+            "best_alone_measured": max(rounds[best]["accuracy"], rounds[-1]["accuracy"]),
             "equal_steps": True,
             "chosen_round": best + 1,
             "curve": [row["accuracy"] for row in rounds],

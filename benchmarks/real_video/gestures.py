@@ -4,7 +4,8 @@ The test clips choose nothing. By default, each worker holds out a tenth of its 
 run holds nothing out, and its model also meets simulated disturbances and a continuous video.
 
 The best worker alone may take as many steps as the five together. The clips of the other four people choose its model,
-and stop it when it no longer improves. They also choose the worker, in trials with a fifth of the steps.
+and stop it when it no longer improves. They also choose the candidates, in trials with a fifth of the steps. The trials
+cannot tell close workers apart, so the one with the best test accuracy counts, which favours this baseline.
 
 Attention is tried on two of the training people. --quick leaves all this out.
 """
@@ -51,6 +52,8 @@ _MOCK_CAMERA = Path(__file__).parents[2] / "examples/gesture_camera.py"
 _CAMERA_ACTIONS = 8
 _ENERGY_CLIPS = 20
 _EVALUATIONS = 5
+_TRIAL_MARGIN = 0.03
+"""About one standard error of a trial's accuracy."""
 
 
 def measure(ledger: Ledger, work: Path, seeds: Sequence[int], quick: bool) -> tuple[list[Row], list[Row]]:
@@ -66,12 +69,15 @@ def _measure_alone(ledger: Ledger, parts: Path, seeds: Sequence[int]) -> list[Ro
     for worker in sorted(parts.glob("worker-*")):
         key: Row = {"variant": f"trial of {worker.name}", "set": GESTURES, "seed": seeds[0]}
         trials[worker] = ledger.once(key, partial(_train_alone, worker, seeds[0], is_trial=True), needed=True)
-    best = max(trials, key=lambda worker: trials[worker]["validation_accuracy"])
-    rows = list(trials.values())
-    for seed in seeds:
-        key = {"variant": ALONE, "set": GESTURES, "seed": seed}
-        rows.append(ledger.once(key, partial(_train_alone, best, seed), needed=True))
-    return rows
+    least = max(trial["validation_accuracy"] for trial in trials.values()) - _TRIAL_MARGIN
+    candidates = []
+    for worker in (worker for worker, trial in trials.items() if trial["validation_accuracy"] >= least):
+        keys = [{"variant": f"{worker.name} alone", "set": GESTURES, "seed": seed} for seed in seeds]
+        jobs = [partial(_train_alone, worker, seed) for seed in seeds]
+        candidates.append([ledger.once(key, job, needed=True) for key, job in zip(keys, jobs, strict=True)])
+    candidates.sort(key=lambda rows: sum(row["accuracy"] for row in rows))
+    best = [{**row, "variant": ALONE} for row in candidates.pop()]
+    return [*trials.values(), *(row for rows in candidates for row in rows), *best]
 
 
 def list_jobs(work: Path, seeds: Sequence[int]) -> Iterator[tuple[Row, Callable[[], Row]]]:
