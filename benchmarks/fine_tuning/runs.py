@@ -95,9 +95,14 @@ def measure_pooled(run: RunSpec, photos: PhotoSet, parts: Path) -> Row:
 
 def pool_training_images(photos: PhotoSet, parts: Path) -> OwnData:
     """The images on which any worker trains."""
-    examples = (one for worker in sorted(parts.iterdir()) for one in list_examples(worker, Layout(("images",))))
-    kept = sorted((one for one in examples if not one.held_out), key=lambda one: one.path)
-    return OwnData(photos.folder / "train", kept)
+    folder = photos.folder / "train"
+    kept = [
+        one._replace(path=str((worker / one.path).readlink().relative_to(folder)))  # a split renames sessions
+        for worker in parts.iterdir()
+        for one in list_examples(worker, Layout(("images",)))
+        if not one.held_out
+    ]
+    return OwnData(folder, sorted(kept, key=lambda one: one.path))
 
 
 def fit_head(task: Any, model: nn.Module) -> None:

@@ -90,6 +90,8 @@ def _run(func: Any, args: Any, kwargs: dict[str, Any]) -> Any:
     if _captures and (to_cpu or strangers or name == "_local_scalar_dense"):
         raise RuntimeError(f"{name}: operation not permitted when stream is capturing")
     work = partial(func, *plain[0], **plain[1])
+    if _captures and name == "native_batch_norm":  # it changes the running statistics, which only a replay may do
+        work = _spare_first_call(work, plain[0][3:5])
     result = _capture(work, name.endswith("_"), plain) if _captures else work()
     if to_cpu or name == "_local_scalar_dense":
         if name != "empty_like":
@@ -102,6 +104,18 @@ def _run(func: Any, args: Any, kwargs: dict[str, Any]) -> Any:
 
 _captures: list[list[Any]] = []
 """The work of the graph that is being captured."""
+
+
+def _spare_first_call(work: Any, tensors: Any) -> Any:
+    copies = [(x, x.clone()) for x in tensors if x is not None]
+
+    def call() -> Any:
+        result = work()
+        while copies:
+            Tensor.copy_(*copies.pop())
+        return result
+
+    return call
 
 
 def _capture(work: Any, in_place: bool, operands: Any) -> Any:

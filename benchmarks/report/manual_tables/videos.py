@@ -73,7 +73,7 @@ def tabulate_gesture_costs(benchmarks: Benchmarks) -> ResultTable:
 
 def tabulate_disturbances(benchmarks: Benchmarks) -> ResultTable:
     """The motion stream on disturbed test clips."""
-    labels = {"fine-tuned": "none", **DISTURBANCE_LABELS}
+    labels = {"nothing held out": "none", **DISTURBANCE_LABELS}
     lines = {label: [_select_gestures(benchmarks, name).average()] for name, label in labels.items()}
     return ResultTable(["disturbance", "accuracy of `fine-tuned` (measured)"], lines)
 

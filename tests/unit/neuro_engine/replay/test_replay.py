@@ -65,6 +65,7 @@ def test_all_replayable_layers_train_as_without_graphs(device, precision, consta
         {
             "conv": layers.SpikingConv2d(2, 4, 3, padding=1, norm="batch", analog_input=True),
             "max": layers.MaxPool2d(2),
+            "binary": layers.BinaryResidual([layers.SpikingConv2d(4, 4, 1, norm="batch")]),
             "block": layers.Residual(body),
             "up": layers.SpikingConvTranspose2d(4, 4, 1, norm="affine"),
             "average": layers.AvgPool2d(2),

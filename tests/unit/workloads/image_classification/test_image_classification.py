@@ -170,7 +170,8 @@ def test_without_data_there_is_a_model_but_nothing_to_learn():
 
 @pytest.mark.slow
 def test_every_named_model_can_be_chosen():
-    assert [prepare(model=name).settings.model for name in backbone_names()] == list(backbone_names())
+    for name in backbone_names():
+        assert WORKLOAD.prepare(WORKLOAD.settings("small", {"model": name}), 0).settings.model == name
     task = prepare(model="sew_resnet18", norm="batch", data="own", classes="red,blue")
     model = task.build_model()
     task.calibrate(model)
