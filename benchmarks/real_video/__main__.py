@@ -17,7 +17,16 @@ from benchmarks.pretrained.federation import share_caches
 from benchmarks.support.common import finish
 from benchmarks.support.ledger import Ledger, Row, make_parser
 
-PARTS = ("gestures", "fusion", "classification", "captioning", "captioning_pretrained", "long_video", "events")
+PARTS = (
+    "gestures",
+    "recordings",
+    "fusion",
+    "classification",
+    "captioning",
+    "captioning_pretrained",
+    "long_video",
+    "events",
+)
 """Modules with `measure(ledger, work, seeds, quick)`, which returns the rows and the targets."""
 SEEDS = (0, 1, 2)
 

@@ -26,8 +26,9 @@ CAPTIONED = "captioned"
 """The clips of msvd514 with their captions. It has no classes."""
 SIGNS = "dvs-sign-v2e"
 """Event recordings, which were simulated from videos."""
-GESTURES = "msr-action3d"
+GESTURES, EXERCISES = "msr-action3d", "ucf-exercises"
 _ARCHIVES = {
+    EXERCISES: "ucf-exercises.tar.gz",
     GESTURES: "msr-action3d.tar.gz",
     FILMS: "jhmdb.tar.gz",
     SIGNS: "dvs-sign-v2e.tar.gz",

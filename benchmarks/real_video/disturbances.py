@@ -43,7 +43,7 @@ def read_grey(path: Path, most: int = 1000) -> Floats:
         return np.array([scaler.reformat(frame, format="gray").to_ndarray() for _, frame in frames], np.float32)
 
 
-def write_grey(path: Path, frames: Iterable[Floats], rate: int = RATE) -> None:
+def write_grey(path: Path, frames: Iterable[Floats], rate: int | Fraction = RATE) -> None:
     """Write frames as H.264, whose losses belong to each disturbance."""
     path.parent.mkdir(parents=True, exist_ok=True)
     with av.open(str(path), "w") as container:
@@ -119,8 +119,11 @@ def resample(clip: Floats, rate: int) -> Floats:
     return np.asarray((1 - shares) * clip[steps.astype(int)] + shares * clip[steps.astype(int) + 1], np.float32)
 
 
-def join_clips(files: Sequence[Path], target: Path, scenery: Scenery) -> list[tuple[float, float]]:
-    """Write clips as one noisy video, in which the person rests for 0.5 to 3 s after each. Returns their times."""
+def join_clips(files: Sequence[Path], target: Path, scenery: Scenery, slowness: int = 1) -> list[tuple[float, float]]:
+    """Write clips as one noisy video, in which the person rests after each. Returns their times.
+
+    A rest lasts 0.5 to 3 s, times `slowness`.
+    """
     ranges = []
 
     def iter_frames() -> Iterator[Floats]:
@@ -128,7 +131,7 @@ def join_clips(files: Sequence[Path], target: Path, scenery: Scenery) -> list[tu
         for file in files:
             clip = read_grey(file)
             ranges.append((start / RATE, (start + len(clip)) / RATE))
-            pause = clip[-1:].repeat(round(RATE * scenery.rng.uniform(0.5, 3)), 0)
+            pause = clip[-1:].repeat(round(slowness * RATE * scenery.rng.uniform(0.5, 3)), 0)
             start += len(clip) + len(pause)
             yield from add_noise(np.concatenate([clip, pause]), scenery)
 

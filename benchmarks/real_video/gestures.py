@@ -91,7 +91,7 @@ def list_jobs(work: Path, seeds: Sequence[int]) -> Iterator[tuple[Row, Callable[
             OURS: partial(_train, parts, seed, run.with_name(f"gestures-default-{seed}")),
             WHOLE: partial(_train, _hold_out_nothing(parts), seed, run),
             **{name: partial(_score_disturbed, name, run, work) for name in DISTURBANCES},
-            CONTINUOUS: partial(_find_actions, run, work),
+            CONTINUOUS: partial(find_actions, run, work),
             RELU: partial(_train_twin, RELU, parts, seed),
         }
         if seed == seeds[0]:
@@ -129,7 +129,8 @@ def hold_out_all(task: MotionTask, folder: Path) -> None:
     task.use_own_data(OwnData(folder, [example._replace(held_out=True) for example in examples]))
 
 
-def _score(task: MotionTask, model: MotionClassifier, folder: Path) -> Row:
+def score_folder(task: MotionTask, model: MotionClassifier, folder: Path) -> Row:
+    """The accuracy on all clips of a folder."""
     hold_out_all(task, folder)
     return {"accuracy": task.evaluate(model)[metrics.ACCURACY]}
 
@@ -158,7 +159,7 @@ def _list_classes(parts: Path) -> dict[str, str]:
 
 def _train_twin(variant: str, parts: Path, seed: int) -> Row:
     settings = WORKLOAD.settings(OURS, _list_classes(parts))
-    return _score(MotionTask(settings, seed), train_twin(variant, settings, parts, seed), parts / "test")
+    return score_folder(MotionTask(settings, seed), train_twin(variant, settings, parts, seed), parts / "test")
 
 
 def _train_alone(worker: Path, seed: int, *, is_trial: bool = False) -> Row:
@@ -187,7 +188,7 @@ def _train_alone(worker: Path, seed: int, *, is_trial: bool = False) -> Row:
     if is_trial:
         return {"validation_accuracy": max(accuracies)}
     return {
-        **_score(MotionTask(settings, seed), model, parts / "test"),
+        **score_folder(MotionTask(settings, seed), model, parts / "test"),
         "validation_curve": accuracies,
         "equal_steps": True,
     }
@@ -209,18 +210,19 @@ def _score_disturbed(name: str, run: Path, work: Path) -> Row:
         for file in scenery.gestures:
             DISTURBANCES[name].write(file, unfinished.joinpath(*file.parts[-3:]), scenery)
         unfinished.rename(folder)
-    return _score(*open_model(run), folder)
+    return score_folder(*open_model(run), folder)
 
 
-def _find_actions(run: Path, work: Path) -> Row:
+def find_actions(run: Path, work: Path, slowness: int = 1) -> Row:
+    """Scores of the actions that a run finds in the joined test clips of `work`. `slowness` lengthens the pauses."""
     table = work / "continuous/labels.csv"
     if not table.exists():
-        scenery = _create_scenery(work)
+        scenery = Scenery((), (), sorted((work / GESTURES / "test").rglob("*.mp4")), np.random.default_rng(0))
         lines: list[Sequence[object]] = [("file", "start", "end", "label")]
         for person in sorted({file.parent.name for file in scenery.gestures}):
             files = [file for file in scenery.gestures if file.parent.name == person]
             files = [files[index] for index in scenery.rng.permutation(len(files))]
-            ranges = join_clips(files, table.with_name(f"{person}.mp4"), scenery)
+            ranges = join_clips(files, table.with_name(f"{person}.mp4"), scenery, slowness)
             lines += [(f"{person}.mp4", *times, file.parts[-3]) for file, times in zip(files, ranges, strict=True)]
         with table.open("w", newline="") as stream:
             csv.writer(stream).writerows(lines)

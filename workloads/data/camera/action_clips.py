@@ -23,7 +23,7 @@ from workloads.data.camera.snapshots import (
 from workloads.data.clip_paths import TimeRange
 from workloads.data.fit import find_content_size
 from workloads.data.motion.actions import ActionFinder
-from workloads.data.motion.change import FRAME_FORMAT
+from workloads.data.motion.change import FRAME_FORMAT, MIN_STEP_S
 from workloads.data.opencv import import_opencv
 from workloads.notices import warn_once
 
@@ -58,10 +58,12 @@ class ActionBuffer:
             last = self._frames[-1]
             if (size, live.crop) != (last.size, last.crop) or abs(time_s - last.time_s) > MAX_GAP_S:
                 self.clear()
-        if not self._finder.takes(time_s):
+        if self._frames and time_s - self._frames[-1].time_s < MIN_STEP_S:
             return
         image = self._encoder.scale(live)
         self._frames.append(ClipFrame(encode_jpeg(image), size, live.crop, time_s, live.arrived_s))
+        if not self._finder.takes(time_s):  # the clip of a slow action has more frames than the finder needs
+            return
         grey = image.convert("L").resize(find_content_size(*size, FRAME_FORMAT.size, "pad"), Image.Resampling.BILINEAR)
         self._make_clips(self._finder.add(np.asarray(grey), time_s))
         needed_from_s = min(time_s, self._finder.needed_from_s)

@@ -1,12 +1,14 @@
-"""Measures what has moved between frames: their difference, without camera shake, changes of light, and noise."""
+"""Measures what has moved between frames: their difference, without shake, changes of light, noise and overlays."""
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import Final
 
 import numpy as np
 
 from workloads.data.events.frames import Floats
+from workloads.data.motion.fixed_parts import Box, LogoFinder, StampFinder, find_picture
 from workloads.data.motion.shake import ShakeTracker
 from workloads.data.opencv import import_opencv
 from workloads.data.videos import Bytes, FrameFormat
@@ -28,6 +30,9 @@ _DARK_LEVELS: Final = 16
 _MIN_RELIT_SHARE: Final = 0.25
 _LIGHT_RIDGE: Final = 0.02
 _BORDER_PIXELS: Final = 2
+_MIN_PICTURE_SHARE: Final = 0.6
+"""Wider bars are cut off, because they would hide the noise. Others matter only if the camera moves."""
+_WHOLE: Final[Box] = slice(None), slice(None)
 
 
 class ChangeMeter:
@@ -35,34 +40,75 @@ class ChangeMeter:
 
     def __init__(self) -> None:
         self._shake = ShakeTracker()
-        self._previous: tuple[Bytes, Floats] | None = None
+        self._previous: Bytes | None = None
+        self._blurred: tuple[Box, Floats] | None = None
+        self._logos: LogoFinder  # the first frame gives both their shape
+        self._stamps: StampFinder
 
-    def measure(self, frame: Bytes) -> Bytes:
-        """By how many grey levels each pixel has changed because something moved. The first frame has no change."""
+    def measure(self, frame: Bytes, time_s: float | None = None) -> Bytes:
+        """By how many grey levels each pixel has changed because something moved. The first frame has no change.
+
+        Logos are left out as soon as they are known. So is a time stamp, if the frames have times.
+        """
+        change = self._compare(frame)
+        if time_s is not None:
+            self._stamps.add(change, time_s)
+        return self._remove_fixed_parts(change)
+
+    def measure_clip(self, frames: Bytes, times_s: Sequence[float]) -> Bytes:
+        """`measure` for all frames, of which the later ones also show what is fixed in the earlier ones."""
+        changes = []
+        for frame, time_s in zip(frames, times_s, strict=True):
+            changes.append(self._compare(frame))
+            self._stamps.add(changes[-1], time_s)
+        return np.stack([self._remove_fixed_parts(change) for change in changes])
+
+    def _remove_fixed_parts(self, change: Bytes) -> Bytes:
+        return self._logos.remove(self._stamps.remove(change))
+
+    def _compare(self, frame: Bytes) -> Bytes:
         cv2 = import_opencv()
-        after = cv2.GaussianBlur(frame.astype(np.float32), (5, 5), _BLUR_PIXELS)
-        previous = self._previous
-        self._previous = frame, after
-        if previous is None:
-            return np.zeros_like(frame)
-        earlier_frame, before = previous
+        earlier = self._previous
+        self._previous = frame
+        levels = np.zeros_like(frame)
+        if earlier is None:
+            self._logos = LogoFinder(frame.shape)
+            self._stamps = StampFinder(frame.shape)
+            return levels
+        picture = find_picture(cv2.max(earlier, frame))
+        has_wide_bars = frame[picture].size < _MIN_PICTURE_SHARE * frame.size
+        box = picture if has_wide_bars else _WHOLE
+        before = self._blurred[1] if self._blurred and self._blurred[0] == box else _blur(earlier[box])
+        after = _blur(frame[box])
+        self._blurred = box, after
         visible = None
-        if (transform := self._shake.estimate(earlier_frame, frame)) is not None:
-            before, visible = _warp(before, transform)
+        if (transform := self._shake.estimate(earlier[box], frame[box])) is None:
+            self._logos.count_still_frame()
+        else:
+            plain = cv2.absdiff(before, after)
+            before, visible = _warp(before, transform, _WHOLE if has_wide_bars else picture)
+            self._logos.add(box, plain * visible, cv2.absdiff(before, after) * visible)
         change = cv2.min(cv2.absdiff(before, after), cv2.absdiff(_match_light(before, after), after))
         edges = cv2.morphologyEx(after, cv2.MORPH_GRADIENT, np.ones((3, 3), np.uint8))
         change -= _estimate_noise(change) + np.float32(_EDGE_TOLERANCE) * edges
-        levels: Bytes = cv2.convertScaleAbs(cv2.max(change, 0.0))
-        return levels if visible is None else levels * visible
+        levels[box] = cv2.convertScaleAbs(cv2.max(change, 0.0))
+        if visible is not None:
+            levels[box] *= visible
+        return levels
 
 
-def _warp(frame: Floats, transform: Floats) -> tuple[Floats, Bytes]:
-    """A frame as the moved camera would have seen it, and 1 where both positions show the scene."""
+def _blur(frame: Bytes) -> Floats:
+    blurred: Floats = import_opencv().GaussianBlur(frame.astype(np.float32), (5, 5), _BLUR_PIXELS)
+    return blurred
+
+
+def _warp(frame: Floats, transform: Floats, picture: Box) -> tuple[Floats, Bytes]:
+    """A frame as the moved camera would have seen it, and 1 where both positions show the scene, and no bar."""
     cv2 = import_opencv()
     size = frame.shape[::-1]
     margin = _BORDER_PIXELS + int(np.abs(transform @ (size[0] / 2, size[1] / 2, 1) - np.divide(size, 2)).max())
     visible = np.zeros(frame.shape, np.uint8)
-    visible[margin:-margin, margin:-margin] = 1
+    visible[picture][margin:-margin, margin:-margin] = 1
     return cv2.warpAffine(frame, transform, size, borderMode=cv2.BORDER_REPLICATE), visible
 
 

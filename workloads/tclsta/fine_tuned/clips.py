@@ -53,7 +53,7 @@ class ChangeReader:
 
     @property
     def cache_key(self) -> str:
-        return repr(self)
+        return f"{self!r}, without fixed parts"
 
     def __call__(self, path: Path) -> Bytes:
         """Read a whole file. Errors are those of `Video`."""
@@ -68,9 +68,9 @@ class ChangeReader:
         window.select_indices(1, following=1)  # refuses a video of one frame
         length_s = min(window.end_s, video.length_s) - window.start_s
         step_s = min(max(MIN_STEP_S, length_s / _MAX_FRAMES), length_s / _MIN_FRAMES)
-        frames = video.scaler.remove_bars(video.read_spaced(step_s, window.start_s, window.end_s).frames)
-        meter = ChangeMeter()
-        changes = np.stack([meter.measure(frame) for frame in frames])
+        padded, times_s = video.read_spaced(step_s, window.start_s, window.end_s)
+        frames = video.scaler.remove_bars(padded)
+        changes = ChangeMeter().measure_clip(frames, times_s.tolist())
         if len(frames) > 1:  # the first has no change
             changes = changes[1:]
             frames = frames[1:]

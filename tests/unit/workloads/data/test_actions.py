@@ -43,6 +43,54 @@ def test_actions_are_found_at_any_frame_rate(rate):
     np.testing.assert_allclose(find(frames[shown], rate), ranges, atol=0.25)
 
 
+@pytest.mark.parametrize(("action_s", "contrast"), [(0.5, 1), (6, 1), (30, 1), (1, 0.06), (12, 0.25)])
+def test_actions_are_found_at_the_pace_of_the_clips_and_at_low_contrast(action_s, contrast):
+    frames, ranges = draw_scene(["up", "down"])
+    slowness, finder, found = action_s * RATE / FRAMES, ActionFinder(action_s), []
+    for number in range(int((len(frames) - 1) * slowness)):
+        if finder.takes(number / RATE):
+            index, share = divmod(number / slowness, 1)
+            frame = (1 - share) * frames[int(index)] + share * frames[int(index) + 1]
+            found += finder.add(to_bytes(draw_wall() + contrast * (frame - draw_wall())), number / RATE)
+    np.testing.assert_allclose(found + finder.finish(), slowness * np.array(ranges), atol=0.2 * action_s)
+
+
+def add_stamp(frames):
+    cv2 = need("cv2", "video")
+    frames = to_bytes(frames)
+    for number, frame in enumerate(frames):
+        cv2.putText(frame, f"12:00:{7 + number // RATE:02}", (4, 14), cv2.FONT_HERSHEY_PLAIN, 1, 255)
+    return frames
+
+
+def add_logo(frames):
+    frames = frames.copy()
+    frames[:, 108:120, 140:168] = 250
+    return frames
+
+
+def shake(frames):
+    rng = np.random.default_rng(0)
+    return np.stack([DISTURBANCES["shake"](frame, rng) for frame in frames])
+
+
+@pytest.mark.parametrize(
+    "record",
+    [
+        pytest.param(add_stamp, id="a time stamp"),
+        pytest.param(lambda frames: add_logo(shake(frames)), id="a logo"),
+        pytest.param(lambda frames: np.pad(shake(frames)[:, 14:-14], ((0, 0), (14, 14), (0, 0))), id="narrow bars"),
+        pytest.param(lambda frames: np.pad(shake(frames)[..., 50:-50], ((0, 0), (0, 0), (50, 50))), id="wide bars"),
+    ],
+)
+def test_fixed_parts_of_the_picture_are_no_movement(record):
+    frames, ranges = draw_scene(["up", "down"], 2 * RATE)
+    frames = to_bytes(record(frames))
+    np.testing.assert_allclose(find(frames), ranges, atol=0.15)
+    changes = ChangeMeter().measure_clip(frames, np.arange(len(frames)) / RATE).sum(0)
+    assert changes[20:100, 76:100].sum() > 0.95 * changes.sum()
+
+
 def find_in_file(path, frames, numbers):
     """Each frame is shown from the time `number / RATE` on."""
     av = need("av", "video")
