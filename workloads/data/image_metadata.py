@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import math
+import struct
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
 from PIL import Image as Pillow
 from PIL.ExifTags import IFD, Base
+from PIL.PngImagePlugin import PngInfo
 
 from workloads.data.images import PILLOW_ERRORS
 from workloads.notices import warn_once
@@ -24,6 +26,14 @@ _FORMATS_WITH_DPI = ("BMP", "JPEG", "MPO", "PCX", "PDF", "PNG", "TIFF")
 _NON_RGB_MODES = ("CMYK", "LAB")
 """Colour modes whose colour profile does not fit the RGB image that they are converted to."""
 _TURNED_ORIENTATIONS = (5, 6, 7, 8)
+_COLOUR_CHUNKS = {b"cICP": 4, b"sRGB": 1, b"gAMA": 4, b"cHRM": 32}
+"""The chunks in which a PNG file states its colour space without a profile, and their lengths."""
+_SRGB_CHUNKS = {
+    b"cICP": bytes([1, 13, 0, 1]),
+    b"gAMA": struct.pack(">I", 45455),
+    b"cHRM": struct.pack(">8I", 31270, 32900, 64000, 33000, 30000, 60000, 15000, 6000),
+}
+_PNG_SIGNATURE_BYTES, _PNG_CHECKSUM_BYTES = 8, 4
 _INCH, _MAX_DPI, _MAX_JPEG_EXIF_BYTES = 2, 65535, 65533
 
 
@@ -35,10 +45,13 @@ class ImageMetadata:
     tags: dict[int, Any]
     """EXIF tags. Those of the camera and of the place are dictionaries in it."""
     dpi: tuple[float, float] | None
+    colour_chunks: tuple[tuple[bytes, bytes], ...] = ()
+    """Type and content of each chunk of a PNG file that states its colour space."""
 
     def build_save_options(self, target: Path, file_format: str, size: tuple[int, int]) -> dict[str, Any]:
         """Options of Pillow's `save` for an image of this width and height. The log names what is lost."""
         options: dict[str, Any] = {"dpi": self.dpi} if self.dpi else {}
+        options |= self._keep_colour_space(target, file_format)
         if file_format not in _FORMATS_WITH_METADATA:
             lost_dpi = self.dpi and file_format not in _FORMATS_WITH_DPI
             parts = {"colour profile": self.profile, "EXIF data": self.tags, "DPI": lost_dpi}
@@ -57,6 +70,18 @@ class ImageMetadata:
                     options["exif"] = exif
         return {**options, "icc_profile": self.profile}
 
+    def _keep_colour_space(self, target: Path, file_format: str) -> dict[str, Any]:
+        if file_format == "PNG" and self.colour_chunks:
+            info = PngInfo()
+            for kind, content in self.colour_chunks:
+                info.add(kind, content)
+            return {"pnginfo": info}
+        chunks = dict(self.colour_chunks)
+        is_srgb = b"sRGB" in chunks or chunks.items() <= _SRGB_CHUNKS.items()  # viewers assume that anyway
+        if not (is_srgb or self.profile):
+            warn_once(f"{target}: {file_format} cannot store the original's colour space: use .png to keep it")
+        return {}
+
     def _encode_exif(self, size: tuple[int, int]) -> bytes:
         exif = Pillow.Exif()
         exif.update(self.tags)
@@ -70,16 +95,31 @@ class ImageMetadata:
 def read_metadata(path: Path, image: Pillow.Image) -> ImageMetadata:
     """The metadata of an open image that is already decoded. Damaged EXIF data are left out with a warning."""
     profile = b"" if image.mode in _NON_RGB_MODES else image.info.get("icc_profile") or b""
+    chunks = _read_colour_chunks(path) if image.format == "PNG" else ()
     try:
         exif = image.getexif()
         tags: dict[int, Any] = {tag: exif[tag] for tag in _DESCRIPTIVE_TAGS if tag in exif}
         for directory in (IFD.Exif, IFD.GPSInfo):
             if entries := {tag: value for tag, value in exif.get_ifd(directory).items() if tag != IFD.Interop}:
                 tags[directory] = entries
-        return ImageMetadata(profile, tags, _read_dpi(image, exif))
+        return ImageMetadata(profile, tags, _read_dpi(image, exif), chunks)
     except (*PILLOW_ERRORS, ZeroDivisionError):
         warn_once(f"{path}: its EXIF data are damaged, and are left out")
-        return ImageMetadata(profile, {}, _read_dpi(image, Pillow.Exif()))
+        return ImageMetadata(profile, {}, _read_dpi(image, Pillow.Exif()), chunks)
+
+
+def _read_colour_chunks(path: Path) -> tuple[tuple[bytes, bytes], ...]:
+    """Pillow skips cICP. All these chunks come before the pixels."""
+    chunks = {}
+    with path.open("rb") as file:
+        file.seek(_PNG_SIGNATURE_BYTES)
+        while len(header := file.read(8)) == 8 and header[4:] != b"IDAT":
+            length, kind = struct.unpack(">I4s", header)
+            end = file.tell() + length + _PNG_CHECKSUM_BYTES
+            if _COLOUR_CHUNKS.get(kind) == length:
+                chunks[kind] = file.read(length)
+            file.seek(end)
+    return tuple(chunks.items())
 
 
 def _read_dpi(image: Pillow.Image, exif: Pillow.Exif) -> tuple[float, float] | None:

@@ -128,6 +128,10 @@ def check_folder(
             "these are trained and tested on, which makes the scores too good: put each group into one split",
             [(group,) for group in find_leaking_groups(listing.entries.values())],
         ),
+        "pairs of different scenes": Finding(
+            "these seem to show different things, which spoils the training: check whether their numbers are shifted",
+            [(example.path, example.partner) for example in used if inspected[example.path].has_other_scene],
+        ),
         "frames of one track": Finding(
             "names like these look like TRACK_FRAME, but each file is held out on its own, which makes the scores too "
             f"good: put each track into a folder, as `neurofed data split` does, or {advise_option('tracks', True)}",

@@ -14,6 +14,7 @@ from workloads.data.events import Sensor, read_recording
 from workloads.data.private.duplicates import THUMBNAIL_SIDE, create_thumbnail
 from workloads.data.private.examples import Decode, describe_read_error
 from workloads.data.private.listing import KINDS, Example
+from workloads.data.private.pair_scenes import show_one_scene
 from workloads.data.transforms import SquareReader, read_reduced
 from workloads.data.videos import Video, is_video
 from workloads.notices import collect_warnings
@@ -21,6 +22,7 @@ from workloads.notices import collect_warnings
 _BATCH_FILES: Final = 256
 """Files that wait for a thread at one time. Each takes 2 KB while it waits."""
 _THUMBNAIL_FRAMES: Final = 3
+_COMPARED_SIDE: Final = 128
 _ANY_SENSOR: Final = Sensor(1 << 14, 1 << 14)
 """For a workload that does not say how it reads recordings, which may lack the size of the sensor."""
 
@@ -33,12 +35,14 @@ class Inspection(NamedTuple):
         warnings: what its decoder said, for example that the file is cut off.
         thumbnail: as `create_thumbnail` returns it; empty for a recording of events.
         cropped_percent: how much of the frame the workload cuts off.
+        has_other_scene: whether it seems to show something else than its partner.
     """
 
     error: str = ""
     warnings: tuple[str, ...] = ()
     thumbnail: bytes = b""
     cropped_percent: int = 0
+    has_other_scene: bool = False
 
 
 def inspect_files(
@@ -70,7 +74,11 @@ def inspect_files(
 def _inspect_example(read: Decode | None, folder: Path, example: Example) -> Inspection:
     if example.partner and (error := inspect_file(None, folder / example.partner).error):
         return Inspection(f"its partner {example.partner}: {error}")
-    return inspect_file(read, folder / example.path)
+    found = inspect_file(read, folder / example.path)
+    if found.error or not example.partner:
+        return found
+    images = (read_reduced(folder / path, _COMPARED_SIDE) for path in (example.partner, example.path))
+    return found._replace(has_other_scene=not show_one_scene(*images))
 
 
 def inspect_file(read: Decode | None, path: Path) -> Inspection:

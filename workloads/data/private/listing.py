@@ -46,6 +46,7 @@ from workloads.data.private.pairs import Pairing, find_pairs
 from workloads.data.private.reading_options import (
     DEFAULT_FRAME_RATE,
     OPTIONS_FILE,
+    PAIRS,
     RECORD_FILE,
     ReadingOptions,
     advise_option,
@@ -344,7 +345,7 @@ def read_any_layout(folder: Path, kinds: tuple[str, ...], tree: FolderTree | Non
 
 def _read_any_layout(folder: Path, tree: FolderTree, kinds: tuple[str, ...], options: ReadingOptions) -> Listing:
     pairing = _find_pairs(folder, tree, kinds, options)
-    if pairing and pairing.is_certain:
+    if pairing and (pairing.is_certain or options.layout == PAIRS):
         return read_tree(folder, tree, Layout(kinds, by_class=False), options)
     listing = _read_any_labels(folder, tree, kinds, options)
     if pairing:
@@ -354,8 +355,8 @@ def _read_any_layout(folder: Path, tree: FolderTree, kinds: tuple[str, ...], opt
 
 
 def _find_pairs(folder: Path, tree: FolderTree, kinds: tuple[str, ...], options: ReadingOptions) -> Pairing | None:
-    """A stated layout has no pairs."""
-    if kinds != ("images",) or options.layout or options.earlier_rules:
+    """Another stated layout has no pairs."""
+    if kinds != ("images",) or options.layout not in ("", PAIRS) or options.earlier_rules:
         return None
     return find_pairs(folder, [path for path in tree.files if get_ending(path) in KINDS["images"]])
 
@@ -463,6 +464,10 @@ def _read_examples(
         files = sorted(pairing.partners)
         left_out.update(pairing.left_out)
         arrangement = pairing.arrange()
+    elif options.layout == PAIRS:
+        raise ConfigError(
+            f"the layout {PAIRS} needs super-resolution, and images such as LR/1.png and HR/1.png: remove that option"
+        )
     elif options.layout:
         arrangement = apply_layout(options.layout, files, tree.subfolders, by_class=layout.by_class)
     else:

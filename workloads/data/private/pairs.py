@@ -20,16 +20,24 @@ from workloads.data.images import open_image
 from workloads.data.private.class_names import normalize_name
 from workloads.data.private.disk_cache import read_file_version
 from workloads.data.private.layouts import Arrangement, create_ambiguity_error, recognise_layout
+from workloads.data.private.reading_options import PAIRS, advise_option
 from workloads.data.private.walk import LeftOut, Reason, get_ending, remove_ending
 
 FACTOR: Final = 4
 """How much wider and higher the large image of a pair is."""
+FACTORS: Final = (FACTOR, 1)
+"""Those that files may have. With 1, the blurred side is reduced when it is read."""
 SMALL_FOLDER, LARGE_FOLDER = "LR", "HR"
 _SMALL, _LARGE = r"lr(?:bic?)?|lq|low[ _-]?res(?:olution)?", r"hr|hq|gt(?:mod)?|high[ _-]?res(?:olution)?"
 _WORD_START = r"(?:(?<![a-z])|(?-i:(?<=[a-z]{3})(?=[A-Z]{2})))"
 """Capitals also begin a word, as in trainLR."""
 _FACTOR_WORD = r"x[2348](?!\d)|(?<!\d)[2348]x(?!\d)"
-_SIDE = re.compile(rf"{_WORD_START}(?:(?P<small>{_SMALL})|{_LARGE})(?:x\d)?(?![a-z])", re.IGNORECASE)
+_LETTER = r"(?-i:(?<=\d\d\d){}(?=\.\w+$|$))"
+"""A capital after a number, as in City100's 001L.png and 001H.png."""
+_SIDE = re.compile(
+    rf"{_WORD_START}(?:(?P<small>{_SMALL}|{_LETTER.format('L')})|{_LARGE}|{_LETTER.format('H')})(?:x\d)?(?![a-z])",
+    re.IGNORECASE,
+)
 _FOLDER_WORD = re.compile(
     rf"{_WORD_START}(?:(?:{_SMALL}|{_LARGE})(?:x?\d+x?)?|{_FACTOR_WORD}|bicubic|unknown|mild|difficult|wild|(?<=_)sub$)"
     r"(?![a-z])",
@@ -66,7 +74,10 @@ class Pairing:
         return arrangement
 
     def describe_failure(self) -> str:
-        """Why there is no pair."""
+        """Why there is no pair, or no certain one."""
+        if self.partners:
+            advice = advise_option("layout", PAIRS)
+            return f"the images are named like pairs, but have equal sizes: to reduce the blurred ones, {advice}"
         path, (reason, detail) = min(self.left_out.items(), key=lambda item: item[1].reason != Reason.PAIR_SIZE)
         return f"the images are named like pairs, but none can be used as one, such as {path}: {detail or reason}"
 
@@ -111,7 +122,7 @@ def _try_pair(pairing: Pairing, folder: Path, small: str, large: str) -> None:
     small_size, large_size = sizes
     factor = find_factor(small_size, large_size)
     pairing.is_certain |= factor > 1
-    if factor != FACTOR:
+    if factor not in FACTORS:
         for path in pairing.left_out.keys() & {small, large}:
             pairing.left_out[path] = LeftOut(Reason.PAIR_SIZE, describe_misfit(small_size, large_size))
         return
@@ -125,9 +136,11 @@ def _try_pair(pairing: Pairing, folder: Path, small: str, large: str) -> None:
 
 
 def find_factor(small: Sequence[int], large: Sequence[int]) -> int:
-    """The whole factor between two sizes, or 0. The large image may have a few more pixels, which are cut off."""
-    factor = large[0] // small[0]
-    return factor if factor and [side // factor for side in large] == list(small) else 0
+    """The whole factor between two sizes, or 0. The small size may have been rounded up or down."""
+    for factor in (FACTOR, round(large[0] / small[0]), large[0] // small[0]):
+        if all(abs(long - factor * short) < factor for short, long in zip(small, large, strict=True)):
+            return factor
+    return 0
 
 
 def describe_misfit(small: Sequence[int], large: Sequence[int]) -> str:

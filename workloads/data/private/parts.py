@@ -19,7 +19,7 @@ from workloads.data.private.class_names import normalize_name
 from workloads.data.private.labels.table_names import LABELS
 from workloads.data.private.listing import KINDS, Example, Layout, Listing, read_tree
 from workloads.data.private.pairs import LARGE_FOLDER, SMALL_FOLDER
-from workloads.data.private.reading_options import ReadingOptions
+from workloads.data.private.reading_options import PAIRS, ReadingOptions
 from workloads.data.private.walk import FolderTree, get_ending, get_name, may_be_data, remove_ending
 
 _MAX_NAME_BYTES: Final = 255
@@ -68,7 +68,8 @@ def _arrange_pairs(examples: Sequence[Example], listing: Listing) -> Part:
         by_path[path] = example
         files[path] = example.path
         files[f"{SMALL_FOLDER}/{name}{get_ending(example.partner)}"] = example.partner
-    return Part(by_path, "", files)
+    options = {"layout": PAIRS, "tracks": False} if listing.options.layout == PAIRS else {}
+    return Part(by_path, "", files, options)
 
 
 def _find_new_path(example: Example, listing: Listing) -> str:

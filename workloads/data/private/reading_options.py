@@ -13,13 +13,15 @@ from neurofed.storage.text_files import read_toml
 from workloads.data.private.split_names import TRAIN, match_splits
 from workloads.data.private.walk import FolderTree
 
+PAIRS: Final = "PAIRS"
+"""The layout of small and large images. It only has to be stated if their sizes are equal."""
 OPTIONS_FILE: Final = "neurofed-data.toml"
 RECORD_FILE: Final = ".neurofed-data.toml"
 """The options with which `data split` wrote a folder. Those in `OPTIONS_FILE` come first."""
 DEFAULT_FRAME_RATE: Final = 25.0
 _COLUMNS: Final = ("file", "label", "split", "group", "start", "end")
 _CHOICES: Final = {
-    "layout": ("CLASS/FILE", "SPLIT/CLASS/FILE", "CLASS/SPLIT/FILE", "FILE", "SPLIT/FILE"),
+    "layout": ("CLASS/FILE", "SPLIT/CLASS/FILE", "CLASS/SPLIT/FILE", "FILE", "SPLIT/FILE", PAIRS),
     "sessions": ("across-classes", "per-class"),
 }
 _KEYS: Final = (*_CHOICES, "tables", *_COLUMNS, "tracks", "frame_rate")

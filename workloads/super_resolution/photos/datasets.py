@@ -13,6 +13,7 @@ import numpy as np
 from neurofed.errors import DataError
 from workloads.data.dataset import Indices
 from workloads.data.private.examples import shuffle_held_out
+from workloads.data.private.pair_scenes import show_one_scene
 from workloads.data.private.photos import PhotoReader
 from workloads.notices import warn_once
 from workloads.own_data import Example, OwnData
@@ -261,8 +262,15 @@ class PrivatePatches(PatchSource):
         self._own.unreadable.discard(example.partner)  # a pair counts once
         if len(found) == 2:
             try:
-                return fit_pair(*found)
+                pair = fit_pair(*found)
             except DataError as error:
                 warn_once(f"{self._own.folder / example.path} is left out: {error}")
+            else:
+                if not show_one_scene(pair.low, pair.original):
+                    warn_once(
+                        f"{self._own.folder}: the two images of some pairs seem to show different scenes, which spoils "
+                        "the training; `neurofed data check` lists them"
+                    )
+                return pair
         self._own.unreadable.add(example.path)
         return None

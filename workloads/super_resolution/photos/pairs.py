@@ -7,11 +7,12 @@ from typing import NamedTuple
 import numpy as np
 
 from neurofed.errors import DataError
-from workloads.data.private.pairs import describe_misfit, find_factor
+from workloads.data.private.pairs import FACTORS, describe_misfit, find_factor
 from workloads.data.private.photos import WholePhotoReader
 from workloads.super_resolution.photos.images import Image
 from workloads.super_resolution.photos.latent import BLOCK
 from workloads.super_resolution.photos.quality import MIN_TEST_SIDE
+from workloads.super_resolution.photos.resize import shrink
 
 PAIR_READER = WholePhotoReader(MIN_TEST_SIDE // BLOCK)
 """Reads both images of a pair."""
@@ -30,11 +31,21 @@ class ImagePair(NamedTuple):
 
 
 def fit_pair(original: Image, low: Image) -> ImagePair:
-    """Cut off the original's last pixels that the small image lacks. Raises `DataError` if they are no pair."""
+    """Cut off the last pixels that only one image has. A `low` of the original's size is reduced.
+
+    Raises:
+        DataError: if their sizes are not those of a pair.
+    """
     sizes = low.shape[1::-1], original.shape[1::-1]
-    if find_factor(*sizes) != BLOCK:
+    factor = find_factor(*sizes)
+    if factor not in FACTORS:
         raise DataError(describe_misfit(*sizes))
-    return ImagePair(original, low).crop(0, 0, low.shape[0], low.shape[1])
+    if min(sizes[1]) < MIN_TEST_SIDE:
+        raise DataError(f"expected at least {MIN_TEST_SIDE}x{MIN_TEST_SIDE} pixels, got {sizes[1][0]}x{sizes[1][1]}")
+    rows, columns = (side // BLOCK for side in original.shape[:2])
+    if factor == 1:
+        low = shrink(low[: BLOCK * rows, : BLOCK * columns], BLOCK)
+    return ImagePair(original, low).crop(0, 0, rows, columns)
 
 
 def draw_corner(image: Image, side: int, rng: np.random.Generator) -> tuple[int, int]:

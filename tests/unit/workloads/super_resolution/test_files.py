@@ -4,7 +4,7 @@ from pathlib import Path
 
 import numpy as np
 import pytest
-from PIL import ExifTags, ImageCms
+from PIL import ExifTags, ImageCms, PngImagePlugin
 from PIL import Image as Pillow
 
 from neurofed.errors import ConfigError, DataError
@@ -36,6 +36,20 @@ def test_grey_and_alpha_are_kept(tmp_path: Path, mode: str) -> None:
     if mode.endswith("A"):
         assert np.abs(found[2::4, 2::4, -1].astype(int) - pixels[..., -1]).mean() < 60
     assert (tmp_path / "in.png").read_bytes() == before
+
+
+@pytest.mark.parametrize(
+    ("kind", "content", "is_srgb"), [(b"cICP", b"\x0c\x0d\0\1", False), (b"gAMA", b"\0\0\xb1\x8f", True)]
+)
+def test_the_colour_space_of_a_png_is_kept_or_its_loss_is_named(tmp_path, kind, content, is_srgb):
+    info = PngImagePlugin.PngInfo()
+    info.add(kind, content)
+    Pillow.new("RGB", (6, 6)).save(tmp_path / "in.png", pnginfo=info)
+    with collect_warnings() as warnings:
+        for name in ("out.png", "out.jpg"):
+            upscale_file(squares, tmp_path / "in.png", tmp_path / name)
+    assert kind + content in (tmp_path / "out.png").read_bytes()
+    assert ["out.jpg" in text and "colour space" in text for text in warnings] == ([] if is_srgb else [True])
 
 
 def test_the_invisible_does_not_tint_the_outline(tmp_path: Path) -> None:

@@ -6,13 +6,18 @@ import torch
 from PIL import Image
 
 from neurofed.errors import ConfigError
+from workloads.data.images import read_image
+from workloads.data.private.check import Finding, check_folder
 from workloads.data.private.inspection import inspect_files
 from workloads.data.private.listing import read_folder, scan_folder
 from workloads.data.private.pooled import PooledData
 from workloads.data.private.split import partition_folder, write_partition
-from workloads.own_data import OwnData, list_examples
+from workloads.own_data import Layout, OwnData, list_examples
 from workloads.prediction.scan import FileScan
 from workloads.super_resolution import WORKLOAD
+from workloads.super_resolution.photos.images import generate_leaves
+from workloads.super_resolution.photos.pairs import fit_pair
+from workloads.super_resolution.photos.resize import resize, shrink, to_bytes
 from workloads.super_resolution.settings import Settings
 
 
@@ -50,6 +55,7 @@ def prepare(own, **changed):
         ("trainLR/{}.png", "trainHR/{}.png"),
         ("X4/{}.png", "HR/{}.png"),
         ("{}/lr.png", "{}/hr.png"),
+        ("0{}L.png", "0{}H.png"),
     ],
 )
 def test_usual_names_are_pairs_and_stay_so_in_parts(tmp_path, small, large):
@@ -109,11 +115,47 @@ def test_images_of_one_size_stay_classes_with_a_warning(tmp_path):
     summary, listing = scan_folder(tmp_path)
     assert summary.classes == ("HR", "LR")
     assert "named like pairs" in listing.list_warnings()[0]
-    with pytest.raises(ConfigError, match="got 1"):
-        read_folder(tmp_path, Settings.takes)
+    assert len(read_folder(tmp_path, Settings.takes).examples) == 3, "super-resolution takes them as pairs"
     (tmp_path / "neurofed-data.toml").write_text('layout = "CLASS/FILE"')
     assert not scan_folder(tmp_path)[1].list_warnings()
     assert len(list_examples(tmp_path, Settings.takes)) == 6
+
+
+def test_a_stated_layout_makes_pairs_of_one_size_and_stays_in_parts(tmp_path):
+    write_pairs(tmp_path / "all", factor=1)
+    (tmp_path / "all/neurofed-data.toml").write_text('layout = "PAIRS"')
+    write_partition(partition_folder(tmp_path / "all", ["w"], "iid", 0, alpha=1, classes=1), tmp_path / "parts", int)
+    assert scan_folder(tmp_path / "parts/w")[0] == ("images", 3, ())
+    with pytest.raises(ConfigError, match="needs super-resolution"):
+        read_folder(tmp_path / "all", Layout(("images",)))
+
+
+@pytest.mark.parametrize("low_shape", [(41, 33), (40, 32), (41, 32), (163, 130)])
+def test_rounded_and_equal_sizes_give_aligned_pairs(tmp_path, low_shape):
+    large = generate_leaves(0, 0, 163)[:, :130]
+    for side, pixels in (("HR", large), ("LR", to_bytes(resize(large, *low_shape)))):
+        (tmp_path / side).mkdir()
+        Image.fromarray(pixels).save(tmp_path / side / "1.png")
+    (example,) = list_examples(tmp_path, Settings.takes)
+    original, low = fit_pair(read_image(tmp_path / example.path), read_image(tmp_path / example.partner))
+    assert (original.shape, low.shape) == ((160, 128, 3), (40, 32, 3))
+    assert np.corrcoef(low.ravel(), shrink(original, 4).ravel())[0, 1] > 0.9
+
+
+@pytest.mark.parametrize("shift", [0, 1])
+def test_pairs_of_different_scenes_are_found_despite_noise_and_other_light(tmp_path, shift, caplog):
+    rng = np.random.default_rng(0)
+    for number in range(4):
+        seen = shrink(generate_leaves(0, number + shift, 128), 4)
+        small = to_bytes(0.6 * seen + rng.normal(20, 15, seen.shape))
+        for side, pixels in (("HR", generate_leaves(0, number, 128)), ("LR", small)):
+            (tmp_path / side).mkdir(exist_ok=True)
+            Image.fromarray(pixels).save(tmp_path / side / f"{number}.png")
+    listing = read_folder(tmp_path, Settings.takes)
+    report = check_folder(tmp_path, Settings.takes, listing, inspect_files(tmp_path, listing.examples, None, int))
+    assert len(report.findings.get("pairs of different scenes", Finding("", [])).items) == 4 * shift
+    list(prepare(OwnData(tmp_path, listing.examples)).train_batches(0, 1, 1, 0))
+    assert ("different scenes" in caplog.text) == bool(shift)
 
 
 def test_a_run_of_an_earlier_version_keeps_its_examples(tmp_path):
