@@ -56,7 +56,8 @@ def pytest_configure(config):
     cache = tempfile.TemporaryDirectory(prefix="neurofed-tests-", ignore_cleanup_errors=True)
     config.add_cleanup(cache.cleanup)
     os.environ["NEUROFED_EXAMPLE_CACHE"] = os.environ["NEUROFED_FROZEN_CACHE"] = cache.name
-    os.environ["NEUROFED_IMDN_URL"] = f"file://{cache.name}/tests-download-nothing"
+    for name in ("NEUROFED_IMDN_URL", "NEUROFED_REALESRGAN_URL"):
+        os.environ[name] = f"file://{cache.name}/tests-download-nothing"
     os.environ.pop("NEUROFED_EXAMPLE_CACHE_MIB", None)
     if path := config.getoption("--passed"):
         config.pluginmanager.register(PassedTests(path))

@@ -10,6 +10,8 @@ PHOTO_SIDE: Final = 128
 """Rows and columns of an image in the preset `pretrained`."""
 IMDN: Final = "imdn"
 """The published weights of IMDN. They are not shipped, but downloaded."""
+REAL_ESRGAN: Final = "realesrgan"
+"""The published weights of the small Real-ESRGAN, which are downloaded too."""
 BINARY_RESNET: Final = "spiking_resnet18"
 """The value of the setting `model` that can start from pretrained weights."""
 RANDOM_WEIGHTS: Final = "random"

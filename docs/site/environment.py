@@ -32,6 +32,7 @@ _WITHOUT_OPTION: Final = {
     "kernels on the CPU.",
     "NEUROFED_LISTEN": "On Flower's engines: the `HOST:PORT` at which `neurofed monitor` can watch the run.",
     "NEUROFED_PROXY": "The HTTP proxy through which a machine reaches the aggregator, as `http://HOST:PORT`.",
+    "NEUROFED_REALESRGAN_URL": "A mirror of the folder with the two published files of Real-ESRGAN.",
     "NEUROFED_RUNS": "On Flower's engines: the folder that holds the runs. Default: `runs`.",
     "NEUROFED_TRACES": "With `otlp`, rounds are sent as OpenTelemetry traces.",
     "NEUROFED_WORKERS": "The default of `--workers` for `neurofed submit`.",

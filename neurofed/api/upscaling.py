@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from neurofed.api.run_folder import find_model, open_stored_run
 from neurofed.errors import ConfigError, DataError
+from neurofed.storage.folders import expand_home
 
 if TYPE_CHECKING:
     from neurofed.api.options import StrPath
@@ -63,6 +64,7 @@ def upscale(
     scale: int | None = None,
     file_format: str = "",
     run: StrPath | Run = "",
+    model: StrPath = "",
     student: StrPath = "",
     out: StrPath = "runs",
 ) -> list[UpscaledImage]:
@@ -72,11 +74,13 @@ def upscale(
         images: a file, a folder, or several of them.
         output: the file for the result of one file, or a folder. By default each result is beside its image. A file
             that exists is only replaced if this names it.
-        scale: 2 or 4. By default it is 4, or that of `student`.
+        scale: 2 or 4. By default it is 4, or that of `model`.
         file_format: `png`, `jpeg`, `webp` or `tiff`. By default it is that of the file `output`, or `png`.
         run: use the newest model of this run, in place of the shipped one. `RUN@best` and `RUN@ROUND` choose another.
-        student: use this `student.safetensors`, in place of the shipped one. `imdn`, or its file, is a published
-            network for clean images.
+        model: use this network in place of the shipped one: an exported model file, the `student.safetensors` of a
+            training, or a published network. `imdn` suits clean images. `realesrgan` suits noisy photos, and invents
+            texture. Their files may be named too.
+        student: another name for `model`.
         out: folder of the runs, for a name.
 
     Returns:
@@ -89,11 +93,13 @@ def upscale(
     """
     from neurofed.api.stored import provide_workload
 
+    if model and student:
+        raise ConfigError("`student` is another name for `model`: give only one of them")
     with provide_workload(run):
-        model = load_scaled_model(scale, str(getattr(run, "folder", run)), str(student), Path(out))
+        scaled = load_scaled_model(scale, str(getattr(run, "folder", run)), str(model or student), Path(out))
     given = [images] if isinstance(images, str | os.PathLike) else images
-    jobs = list_jobs([*map(Path, given)], Path(output) if output else None, model.scale, file_format)
-    return [upscale_one(model, job) for job in jobs]
+    jobs = list_jobs([*map(Path, given)], Path(output) if output else None, scaled.scale, file_format)
+    return [upscale_one(scaled, job) for job in jobs]
 
 
 def load_scaled_model(scale: int | None, run: str, student: str, out: Path) -> ScaledModel:
@@ -103,7 +109,7 @@ def load_scaled_model(scale: int | None, run: str, student: str, out: Path) -> S
     if scale not in (None, *SCALES):
         raise ConfigError(f"scale: expected 2 or 4, got {scale!r}")
     if run and student:
-        raise ConfigError("give either a run or a student, not both")
+        raise ConfigError("give either a run or a model, not both")
     model, own_scale = (_load_from_run(run, out), 4) if run else _load_from_file(student, scale or 4)
     if scale in (None, own_scale):
         return ScaledModel(model.enlarge, own_scale, model.student)
@@ -144,13 +150,27 @@ def upscale_one(
 
 
 def _load_from_file(name: str, shipped_scale: int) -> tuple[FileUpscaler, int]:
+    from neurofed.storage import state_file
     from workloads.super_resolution.common.inference import build_file_upscaler
     from workloads.super_resolution.common.pretrained import FAST_NETWORKS
     from workloads.super_resolution.loading import load_network
 
+    if state_file.is_state_file(path := expand_home(name)):
+        return _load_from_model_file(path), 4
     network = load_network(name or FAST_NETWORKS[shipped_scale])
     enlarger = network.build_enlarger()
     return build_file_upscaler(enlarger, network), enlarger.scale
+
+
+def _load_from_model_file(path: Path) -> FileUpscaler:
+    from neurofed.api import trained_model
+    from workloads.task import as_task
+
+    trained = trained_model.read(path)
+    with trained.prepare_task() as task:
+        if (load := as_task(task).upscaler()) is None:
+            raise ConfigError(f"{path}: a model of {trained.workload!r} does not upscale images: choose another one")
+        return load(trained.weights)
 
 
 def _load_from_run(run_id: str, out: Path) -> FileUpscaler:

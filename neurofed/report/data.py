@@ -274,9 +274,7 @@ def headline(snapshot: Snapshot) -> str:
     others = sorted(name for name in names if not name.startswith(f"{metrics.WORKERS}/"))
     if not others:
         return _SCORE_OF_WORKLOAD.get(snapshot.spec.workload, metrics.ACCURACY)
-    if metrics.CIDER in others and metrics.ACCURACY not in others:
-        return metrics.CIDER
-    return metrics.ACCURACY if metrics.ACCURACY in others else others[0]
+    return next((name for name in (metrics.ACCURACY, metrics.CIDER, metrics.TEXTURE) if name in others), others[0])
 
 
 def _describe_run(snapshot: Snapshot) -> JsonObject:

@@ -33,7 +33,7 @@ from neurofed.report.page import (
 from neurofed.report.step import draw_step
 from neurofed.report.tables import render_tag
 from neurofed.report.uncounted import describe_uncounted
-from neurofed.scoring.best import PSNR, get_score_title
+from neurofed.scoring.best import DECIBEL_SCORES, get_score_title
 from neurofed.scoring.scores import Scores, format_interval
 
 _T = TypeVar("_T")
@@ -203,7 +203,7 @@ def render_curves(report: JsonObject) -> str:
         chart += legend([line.name for line in lines])
         figures.append(render_figure(f"{tables.format_heading(headline)} by round", "measured", chart))
     # Interpolation trains on another quantity than it is tested on, and so did older upscalers
-    for group in filter(None, [[line] for line in losses] if headline == PSNR else [losses]):
+    for group in filter(None, [[line] for line in losses] if headline in DECIBEL_SCORES else [losses]):
         chart = line_chart(group, "loss by round", units.number, tables.get_axis_formatter(metrics.LOSS))
         figures.append(render_figure("Loss by round", "measured", chart + legend([line.name for line in group])))
     about = f"The global model on {_name_test_data(by_workers)} after each round"

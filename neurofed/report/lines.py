@@ -13,7 +13,7 @@ from neurofed.report.data import headline, round_data
 from neurofed.report.own_data import score_range
 from neurofed.report.quality import WARNING_TITLES, ModelQuality, find_warnings
 from neurofed.report.tables import format_references, get_metric_formatter
-from neurofed.scoring.best import PSNR, choose_score, format_score, get_score_title
+from neurofed.scoring.best import DECIBEL_SCORES, choose_score, format_score, get_score_title
 from neurofed.scoring.scores import ScoreWarning, format_interval
 from neurofed.v1.monitor_pb2 import RoundView, Snapshot
 
@@ -122,7 +122,7 @@ def format_standing_run(snapshot: Snapshot) -> list[str]:
     lines = [f"current model: round {snapshot.model_round} since {format_utc(snapshot.model_since_unix_s)}{refused}"]
     name = headline(snapshot)
     scale = 100 if name == metrics.ACCURACY else 1
-    unit = {metrics.ACCURACY: ", points", PSNR: ", dB"}.get(name, "")
+    unit = {metrics.ACCURACY: ", points", **dict.fromkeys(DECIBEL_SCORES, ", dB")}.get(name, "")
     if drifts := sorted((worker.drift[name], worker.name) for worker in snapshot.workers if name in worker.drift):
         each = ", ".join(f"{worker} {scale * change:+.3g}" for change, worker in drifts)
         lines.append(one_line(f"drift of {get_score_title(name)}{unit}: {each}"))

@@ -50,9 +50,10 @@ _MIN_GAIN, _MIN_GAINED_EXAMPLES = 0.01, 3
 _NAMES_SHOWN: Final = 5
 _BASELINES: Final = (
     (metrics.CIDER, metrics.CONSTANT_CIDER, "a constant caption"),
+    (metrics.TEXTURE, f"{metrics.TEXTURE}/{metrics.BICUBIC}", "bicubic"),
     (PSNR, f"{PSNR}/{metrics.BICUBIC}", "bicubic"),
 )
-"""A score, the metric with its baseline, and the baseline in words."""
+"""A score, the metric with its baseline, and the baseline in words. The first score that a run has counts."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -187,8 +188,8 @@ def _describe_baseline(snapshot: Snapshot) -> str:
     if view is None and not read_plan(snapshot).has_trained_start:
         return ""
     scores = view.metrics if view else snapshot.initial_metrics
-    for name, key, title in _BASELINES:
-        if name in scores and key in scores and scores[name] <= scores[key]:
+    for name, key, title in [baseline for baseline in _BASELINES if baseline[0] in scores][:1]:
+        if key in scores and scores[name] <= scores[key]:
             ours, theirs = format_score(name, scores[name]), format_score(name, scores[key])
             return (
                 f"The model is no better than {title}: {get_score_title(name)} is {ours}, against {theirs}. "

@@ -13,7 +13,7 @@ from neurofed import metrics, units
 from neurofed.events.summary import WORKER_SYMBOLS
 from neurofed.report.charts import sparkline
 from neurofed.report.data import JsonObject
-from neurofed.scoring.best import PSNR, format_score, get_score_title
+from neurofed.scoring.best import DECIBEL_SCORES, format_score, get_score_title
 
 _TEXT_CELL: Final = ' class="text"'
 _MAX_MEDIUM_COLUMNS: Final = 7
@@ -41,7 +41,7 @@ def get_metric_formatter(name: str) -> Callable[[float | None], str]:
 def format_heading(name: str, *, unit: bool = True) -> str:
     """A metric at the start of a sentence, or with its unit above a chart."""
     title = get_score_title(name)
-    return title[:1].upper() + title[1:] + (" in dB" if unit and name == PSNR else "")
+    return title[:1].upper() + title[1:] + (" in dB" if unit and name in DECIBEL_SCORES else "")
 
 
 def format_references(scores: Mapping[str, float | None], name: str) -> str:
@@ -172,12 +172,12 @@ def render_rounds(report: JsonObject) -> str:
         "",
     ]
     head += [("slowest", ""), ("wall time", "measured"), ("model", "")]
-    start_db = report["initial"]["metrics"].get(PSNR)
-    if headline == PSNR and start_db is not None:  # a PSNR says little by itself
+    start_db = report["initial"]["metrics"].get(headline)
+    if headline in DECIBEL_SCORES and start_db is not None:  # such a score says little by itself
         head.insert(2, ("gain over round 0", "measured"))
         for cells, row in zip([*rows, total], [*report["rounds"], final], strict=True):
-            psnr_db = row["metrics"].get(PSNR)
-            cells.insert(2, units.MISSING if psnr_db is None else f"{psnr_db - start_db:+.2f} dB")
+            score_db = row["metrics"].get(headline)
+            cells.insert(2, units.MISSING if score_db is None else f"{score_db - start_db:+.2f} dB")
         first = ["0", show(start_db), "", units.number(report["initial"]["loss"])]
         rows.insert(0, first + [""] * (len(head) - len(first)))
     return render_table(head, rows, total if rows else ())

@@ -19,10 +19,11 @@ SELECTED: Final = "selected on the held-out data"
 """Marks the score of the best round. As the highest of many, it is likely to be lower on new data."""
 
 PSNR: Final = "psnr-db"
-_HIGHER_IS_BETTER: Final = (metrics.ACCURACY, "cider", PSNR)
+DECIBEL_SCORES: Final = (metrics.TEXTURE, PSNR)
+_HIGHER_IS_BETTER: Final = (metrics.ACCURACY, "cider", *DECIBEL_SCORES)
 """The main scores of classifiers, captions and images."""
-_TITLES: Final = {metrics.CIDER: "CIDEr-D", PSNR: "PSNR"}
-_FORMATS: Final = {metrics.CIDER: "{:.3f}", PSNR: "{:.2f} dB"}
+_TITLES: Final = {metrics.CIDER: "CIDEr-D", PSNR: "PSNR", metrics.TEXTURE: "texture score"}
+_FORMATS: Final = {metrics.CIDER: "{:.3f}", **dict.fromkeys(DECIBEL_SCORES, "{:.2f} dB")}
 _REMEMBERED_ROUNDS: Final = 4
 """A restart can undo as many rounds as there are checkpoints. The best round before them must still be known."""
 _STANDARD_ERRORS_IN_INTERVAL: Final = 2 * 1.96

@@ -44,7 +44,7 @@ class Comparison:
     """The mean score of captions or enlarged images, beside that of a baseline without a model.
 
     Attributes:
-        metric: `cider` or `psnr-db`.
+        metric: `cider`, `psnr-db` or `texture-db`.
         baseline_name: `constant` or `bicubic`.
         method: how the scores were measured, as a sentence.
         files: at least one, the worst first.

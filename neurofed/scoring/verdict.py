@@ -12,7 +12,7 @@ from collections.abc import Sequence
 from statistics import NormalDist, fmean, median
 from typing import Final, Literal, NamedTuple, TypeAlias
 
-from neurofed.scoring.best import PSNR, is_fraction, rate
+from neurofed.scoring.best import DECIBEL_SCORES, is_fraction, rate
 from neurofed.scoring.scores import GroupSums, PairedSums
 
 Verdict: TypeAlias = Literal["better", "better-for-one", "not-better", "undecided"]
@@ -156,7 +156,7 @@ def _measure_gains(name: str, pairs: Sequence[ScorePair]) -> dict[int, _Gain]:
         groups = sum(one.groups for one in sums.values())
         return gains | {index: _measure_accuracy_gain(pair, sums[index], groups) for index, pair in scored.items()}
     spread, useful = _GAIN_STD_DB, _USEFUL_GAIN_DB
-    if name != PSNR:
+    if name not in DECIBEL_SCORES:
         spread = median(abs(pair.before + pair.after) / 2 for pair in scored.values()) or 1.0
         useful = _USEFUL_GAIN * spread
     return gains | {index: _measure_mean_gain(name, pair, spread, useful) for index, pair in scored.items()}
@@ -184,7 +184,7 @@ def _measure_mean_gain(name: str, pair: ScorePair, spread: float, useful: float)
     if pair.paired:
         residuals = max(pair.paired.squares / spread / spread - examples * gain * gain, 0.0)
         variance = (residuals + _PRIOR_EXAMPLES) / (examples - 1 + _PRIOR_EXAMPLES)
-    if name == PSNR:
+    if name in DECIBEL_SCORES:
         variance = max(variance, examples * (_MIN_ERROR_DB / spread) ** 2)
     if not math.isfinite(gain * examples + variance * examples):
         return _Gain(0.0, 0.0, 0.0, 0.0)

@@ -85,6 +85,15 @@ def read(path: Path) -> tuple[dict[str, Array], dict[str, Any]]:
         raise DataError(f"the state file {path} is missing or damaged: {error}") from error
 
 
+def is_state_file(path: Path) -> bool:
+    """Whether a file has the header of one. Model files do, and the weights of other programs do not."""
+    try:
+        with safetensors.safe_open(os.fspath(path), framework="numpy") as file:
+            return "facts" in (file.metadata() or {})
+    except (OSError, safetensors.SafetensorError):
+        return False
+
+
 def _compute_checksum(facts: str, arrays: Mapping[str, Array]) -> str:
     """The checksum of the data and tensors of a state file, in hexadecimal."""
     checksum = Checksum(facts.encode())

@@ -38,10 +38,12 @@ INTEGER_UPSCALERS = "integer-upscalers/1"
 """The worker trains super-resolution with integer spikes, and reads pairs of images."""
 BINARY_BLOCKS = "binary-blocks/1"
 """The worker trains the network `spiking_resnet18`."""
+SIGNED_SPIKES = "signed-spikes/1"
+"""The worker trains the converted Real-ESRGAN."""
 CAPABILITIES = frozenset(
     {NUMERICS, OWN_DATA, ROUND_STATE, CLASS_SCORES, FROZEN_FILES, *(f"codec/{name}" for name in spec.CODECS)}
     | {FEATURE_PROGRESS, LATER_SUMS, MODEL_FOR_EACH_DATA, NOISY_SUMS, VALIDATED_SUMS, MODEL_BASES}
-    | {INTEGER_UPSCALERS, BINARY_BLOCKS}
+    | {INTEGER_UPSCALERS, BINARY_BLOCKS, SIGNED_SPIKES}
 )
 REQUIRED = frozenset({NUMERICS})
 _MAX_CHARS = 40

@@ -1,4 +1,4 @@
-"""The model families of super-resolution. The folders `distilled` and `integer` have two each."""
+"""The model families of super-resolution. The folders `distilled` and `integer` have two each, and `esrgan` one."""
 
 from __future__ import annotations
 
@@ -6,8 +6,8 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
 from neurofed.options.earlier_presets import EarlierPreset, omits_changed_values
-from neurofed.transport.protocol import FROZEN_FILES, INTEGER_UPSCALERS
-from workloads.backbone_constants import IMDN
+from neurofed.transport.protocol import FROZEN_FILES, INTEGER_UPSCALERS, SIGNED_SPIKES
+from workloads.backbone_constants import IMDN, REAL_ESRGAN
 from workloads.family import ModelFamily, collect_conflicts, collect_worker_needs, list_settings
 from workloads.pretrained.frozen import split_pin
 from workloads.rules import WorkerNeed, WorkloadConflict
@@ -21,6 +21,8 @@ _READER: Final = "workloads.super_resolution.photos.datasets:create_photo_reader
 _IMDN_LAYERS: Final = 25
 _IMDN_WIDTH: Final = 64
 """So many plain layers of this width have about as many weights as the published IMDN."""
+_REAL_ESRGAN_LAYERS: Final = 33
+_REAL_ESRGAN_WIDTH: Final = 64
 
 # Groups of settings that several families read
 _PATCHES: Final = (
@@ -111,6 +113,7 @@ FAST: ModelFamily[Settings] = ModelFamily(
 def _check_pretrained(settings: Settings) -> None:
     require(settings.integer_spikes, "setting 'backbone' needs integer spikes; use --preset pretrained")
     source = split_pin(settings.backbone)[0]
+    require(source != REAL_ESRGAN, f"setting 'backbone': {REAL_ESRGAN} needs --preset perceptual")
     require(
         source == IMDN or source.endswith((".pth", ".safetensors")),
         f"setting 'backbone': expected {IMDN}, or a .pth or .safetensors file, got {source!r}",
@@ -129,7 +132,33 @@ PRETRAINED: ModelFamily[Settings] = replace(
     check=_check_pretrained,
 )
 
-FAMILIES: Final = (PRETRAINED, FAST, PHOTOS, UNET)
+
+def _check_perceptual(settings: Settings) -> None:
+    source = split_pin(settings.backbone)[0]
+    require(
+        source not in ("", IMDN),
+        f"setting 'backbone': expected {REAL_ESRGAN}, or its file or folder, got {source!r}; use --preset perceptual "
+        "without this setting",
+    )
+
+
+PERCEPTUAL: ModelFamily[Settings] = ModelFamily(
+    name="perceptual",
+    model="a converted Real-ESRGAN",
+    preset="perceptual",
+    applies=lambda settings: settings.perceptual,
+    task="workloads.super_resolution.esrgan.task:PerceptualSuperResolution",
+    reader=_READER,
+    reads=(*_PATCHES, "perceptual", "backbone"),
+    estimate_footprint=lambda s: _estimate(
+        s, layers=_REAL_ESRGAN_LAYERS, width=_REAL_ESRGAN_WIDTH, maps=6 * _REAL_ESRGAN_LAYERS
+    ),
+    check=_check_perceptual,
+    trusts_training=_never_trust,
+    worker_needs=(WorkerNeed(SIGNED_SPIKES, lambda _run, _: True, "cannot train Real-ESRGAN", refused=True),),
+)
+
+FAMILIES: Final = (PERCEPTUAL, PRETRAINED, FAST, PHOTOS, UNET)
 """The first one that applies counts."""
 CONFLICTS: tuple[WorkloadConflict[Settings], ...] = (
     WorkloadConflict(

@@ -17,6 +17,8 @@ from neurofed.storage.files import write_atomically
 from workloads.super_resolution.common.onnx_builder import GraphBuilder, add_bands
 from workloads.super_resolution.distilled.model import Student
 from workloads.super_resolution.distilled.photo_student import CONTRAST_FLOOR, LOG_SHIFT, PhotoStudent, SpikingResNet
+from workloads.super_resolution.esrgan.model import SpikingEsrgan
+from workloads.super_resolution.esrgan.onnx_graph import add_esrgan
 from workloads.super_resolution.integer.model import IntegerUpscaler
 from workloads.super_resolution.integer.onnx_graph import add_network
 from workloads.super_resolution.photos.latent import BLOCK
@@ -35,7 +37,12 @@ def write_onnx(path: Path, student: Student | IntegerUpscaler) -> None:
         )
     g = GraphBuilder()
     low = g("Sub", g("Mul", "image", 2.0), 1.0)
-    pixels = _add_student(g, student, low) if isinstance(student, PhotoStudent) else add_network(g, student, low)
+    if isinstance(student, PhotoStudent):
+        pixels = _add_student(g, student, low)
+    elif isinstance(student, SpikingEsrgan):
+        pixels = add_esrgan(g, student, low)
+    else:
+        pixels = add_network(g, student, low)
     g("Clip", g("Div", g("Add", pixels, 1.0), 2.0), 0.0, 1.0, name="enlarged")
     write_atomically(path, g.serialize(student.build_enlarger().scale))
 

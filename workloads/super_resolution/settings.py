@@ -8,6 +8,7 @@ from types import MappingProxyType
 from typing import Annotated, ClassVar, Literal, TypeAlias
 
 from workloads.backbone_constants import IMDN as IMDN  # noqa: PLC0414 (the folders import only the settings)
+from workloads.backbone_constants import REAL_ESRGAN as REAL_ESRGAN  # noqa: PLC0414
 from workloads.family import FamilySettings
 from workloads.own_data import Layout
 from workloads.pretrained.frozen import FrozenFile
@@ -19,6 +20,8 @@ STUDENTS = {2: "shipped:x2", 4: "shipped:x4"}
 """The students with single spikes for clean and degraded images, by factor."""
 FAST_NETWORKS = {2: "shipped:fast-x2", 4: "shipped:fast-x4"}
 """The networks with integer spikes that `neurofed upscale` uses by default, by factor."""
+_IMDN_FILE = FrozenFile("workloads.super_resolution.integer.source:plan_backbone")
+_REAL_ESRGAN_FILE = FrozenFile("workloads.super_resolution.esrgan.source:plan_backbone")
 UpsamplerName: TypeAlias = Literal["bicubic", "interpolation"]
 
 
@@ -30,9 +33,6 @@ class Settings(FamilySettings):
     enlarges_images: ClassVar[bool] = True
     takes: ClassVar[Layout] = Layout(("images",), by_class=False)
     """Workers may bring photos, in any folders, or pairs of small and large images."""
-    frozen_files: ClassVar[Mapping[str, FrozenFile]] = {
-        "backbone": FrozenFile("workloads.super_resolution.integer.source:plan_backbone")
-    }
 
     rounds: Rounds = 8
     """Number of federated rounds, unless the run sets another."""
@@ -63,7 +63,10 @@ class Settings(FamilySettings):
     integer_spikes: bool = False
     """Whether the network has one time step with many spikes. It has no teacher, and trains on its PSNR."""
     backbone: str = ""
-    """A pretrained IMDN, which is converted to `integer_spikes`: `imdn` downloads it. Or its file on the aggregator."""
+    """A pretrained network, which is converted to integer spikes. `imdn` downloads IMDN, and with `perceptual`,
+    `realesrgan` downloads Real-ESRGAN. Or its file or folder on the aggregator."""
+    perceptual: bool = False
+    """Whether the backbone is Real-ESRGAN, and trains for a sharp look instead of PSNR. It invents texture."""
     teacher: str = ""
     """Checkpoint of a teacher, or `shipped:photos`. Empty means the small one that comes with this package."""
     student: str = ""
@@ -110,6 +113,11 @@ class Settings(FamilySettings):
     """`image`: each worker gets whole images. `iid`: each worker gets patches of all images."""
 
     @property
+    def frozen_files(self) -> Mapping[str, FrozenFile]:
+        """See `WorkloadTraits`."""
+        return {"backbone": _REAL_ESRGAN_FILE if self.perceptual else _IMDN_FILE}
+
+    @property
     def has_trained_start(self) -> bool:
         """See `WorkloadTraits`."""
         return bool(self.backbone or self.student)
@@ -140,6 +148,11 @@ PRESETS: Mapping[str, Settings] = MappingProxyType(
             optimizer="muon", lr=8e-4, augment=False, size=96, batch_size=1, patches=8,
             own_patches=1, rounds=7, local_epochs=1,
         ),
+        "perceptual": Settings(
+            perceptual=True, backbone=REAL_ESRGAN,
+            optimizer="muon", lr=5e-4, degradation="mixed", augment=False, size=96, batch_size=1, patches=8,
+            own_patches=1, rounds=7, local_epochs=1,
+        ),
         "leaves": Settings(data="leaves"),
         "tiny": Settings(
             rounds=2, data="leaves", images=4, patches=8, size=32, test_size=48, width=8, steps=2, local_epochs=1,
@@ -147,5 +160,5 @@ PRESETS: Mapping[str, Settings] = MappingProxyType(
         ),
     }
 )  # fmt: skip
-"""`small` is the default. `full` adds the terms of TAD-SR. `photos`, `fast` and `pretrained` fine-tune.
-`tiny` is for tests: it takes seconds and learns little."""
+"""`small` is the default. `full` adds the terms of TAD-SR. `photos`, `fast`, `pretrained` and `perceptual`
+fine-tune. `tiny` is for tests: it takes seconds and learns little."""

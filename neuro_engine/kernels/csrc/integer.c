@@ -1,7 +1,7 @@
 /* A network of convolutions with integer weights, in one call. Its neurons take one time step, in which they round
  * their current to a number of spikes. Sums of integers are exact, so all instruction sets give the same bits.
  *
- * Maps are channels-last, with a byte for each neuron. Pixels of an image have 16 bits, and currents are floats.
+ * Maps are channels-last, with a byte for each neuron. Pixels and signed spikes have 16 bits, and currents are floats.
  *
  * A convolution takes one of three ways: `convolve_events` for narrow weights without a dot product, `convolve_winograd`
  * for wide 3x3 weights, and `convolve_dense` for the rest. */
@@ -22,6 +22,7 @@ typedef struct {
     int64_t kind, n, h, w, c, oh, ow, oc, kernel, stride, padding;
     int64_t takes_pixels, is_wide, skip_kind;
     int64_t max_spikes;           /* 0: no neurons, the output is the current */
+    int64_t is_signed;            /* whether spikes have a sign; a negative current is first multiplied by `factors` */
     int64_t shift;                /* SUM_POOL divides by 2 to this power */
     int64_t source, skip, target; /* places of maps in the memory */
     double unit;                  /* the value of an input of 1 */
@@ -74,6 +75,12 @@ INLINE int64_t count_spiking(const uint8_t *x, int64_t size) {
     return count;
 }
 
+INLINE int64_t count_signed(const uint8_t *x, int64_t size) {
+    int64_t count = 0;
+    for (int64_t i = 0; i < size; i++) count += ((const int16_t *)x)[i] != 0;
+    return count;
+}
+
 /* The taps along one axis that connect an input at this place with an output. */
 static int64_t count_taps(const step *s, int64_t place, int64_t outputs) {
     int64_t last = minimum((place + s->padding) / s->stride, outputs - 1);
@@ -90,9 +97,7 @@ SEPARATE int count_inputs(const step *s, const uint8_t *x, counts *counted) {
         for (int64_t column = 0, end; column < s->w; column = end) { /* columns with equal taps are counted together */
             for (end = column + 1; end < s->w && taps[end] == taps[column];) end++;
             const int64_t at = (row * s->w + column) * c, size = (end - column) * c;
-            int64_t found = s->takes_pixels ? 0 : count_spiking(x + at, size);
-            if (s->takes_pixels)
-                for (int64_t i = 0; i < size; i++) found += ((const int16_t *)x)[at + i] != 0;
+            const int64_t found = s->takes_pixels ? count_signed(x + 2 * at, size) : count_spiking(x + at, size);
             events += found, connections += found * taps[column];
         }
         counted->events += events;
@@ -204,11 +209,34 @@ INLINE void fire_channels(const step *s, const operands *o, uint8_t *memory, con
         }
 }
 
+/* As `fire_channels` for signed spikes, which have no shortcut. */
+SEPARATE void fire_signed(const step *s, const operands *o, uint8_t *memory, const mask *sums, int vectors, int64_t begin,
+                          int64_t pixels, int64_t first, int64_t channels, int is_half) {
+    typedef int16_t spikes __attribute__((vector_size(2 * LANES)));
+    const int64_t oc = s->oc;
+    const float most = (float)s->max_spikes;
+    for (int k = 0; k * LANES < channels; k++) {
+        const int64_t at = first + k * LANES, left = minimum(LANES, channels - k * LANES);
+        const vec scale = load(o->scale, at, 0, left) * (float)s->unit, bias = load(o->bias, at, 0, left);
+        const vec slopes = load(o->factors, at, 0, left);
+        int16_t *out = (int16_t *)(memory + s->target) + begin * oc + at;
+        for (int64_t p = 0; p < pixels; p++, out += oc) {
+            vec h = unfused(__builtin_convertvector(sums[p * vectors + k], vec) * scale) + bias;
+            h = blend(h < 0.f, unfused(h * slopes), h);
+            const mask sign = h < 0.f, count = round_to_spikes(absolute(h), most, is_half);
+            const spikes fired = __builtin_convertvector((count ^ sign) - sign, spikes);
+            if (left == LANES) memcpy(out, &fired, sizeof(fired));
+            else memcpy(out, &fired, left * sizeof(*out));
+        }
+    }
+}
+
 SEPARATE void fire_block(const step *s, const operands *o, uint8_t *memory, const mask *sums, int vectors, int64_t begin,
                          int64_t pixels, int64_t block, int is_half) {
     const int64_t first = block * vectors * LANES, channels = minimum(vectors * LANES, s->oc - first);
 #define FIRE(VECTORS, CHANNELS, SKIP, IS_HALF) fire_channels(s, o, memory, sums, VECTORS, begin, pixels, first, CHANNELS, SKIP, IS_HALF)
-    if (channels == BLOCK && vectors == 2 && !is_half) FIRE(2, BLOCK, s->skip_kind, 0);
+    if (s->is_signed) fire_signed(s, o, memory, sums, vectors, begin, pixels, first, channels, is_half);
+    else if (channels == BLOCK && vectors == 2 && !is_half) FIRE(2, BLOCK, s->skip_kind, 0);
     else if (channels < vectors * LANES || !is_half) FIRE(vectors, channels, s->skip_kind, is_half);
     else if (vectors == 2) FIRE(2, BLOCK, s->skip_kind, 1);
     else FIRE(2 * EVENT_VECTORS, EVENT_BLOCK, s->skip_kind, 1);
@@ -498,7 +526,9 @@ int run_integer_network(const step *steps, const operands *all, int64_t count, u
         write_outputs(s, all + k, memory + s->target, is_half);
         if (!counted || s->kind != CONVOLUTION) continue;
         if (count_inputs(s, memory + s->source, counted + k)) return 1;
-        if (s->max_spikes) counted[k].fired = count_spiking(memory + s->target, s->n * s->oh * s->ow * s->oc);
+        const int64_t size = s->n * s->oh * s->ow * s->oc;
+        if (s->is_signed) counted[k].fired = count_signed(memory + s->target, size);
+        else if (s->max_spikes) counted[k].fired = count_spiking(memory + s->target, size);
     }
     return 0;
 }

@@ -17,6 +17,8 @@ from neuro_engine.kernels.native.binding import VALUES, address, call, flat_poin
 from neuro_engine.kernels.native.checks import check_per_channel, check_shape, empty_maps
 
 MAX_BYTE = 255
+SIGNED_LIMIT = 2 * MAX_BYTE + 1
+"""The limit of a map of signed spikes. It has as many bits as they need with their sign."""
 _MAX_NARROW_INPUT = 127  # NEON multiplies signed bytes, and AVX2 adds two products in 16 bits
 _MAX_SUM = 2**31 - 1
 _NARROW, _PANEL_PAIRS = 0, 64  # as in csrc/integer.h
@@ -116,6 +118,8 @@ class Step(NamedTuple):
         divisor: 0 for a maximum. With 1 or 4, a pool adds windows of 2x2, divides and rounds. An odd last row or column
             counts twice.
         parts: see `gather`.
+        is_signed: whether spikes have the sign of the current, after a negative one is multiplied by its channel's
+            factor. Such a step has no `skip`.
     """
 
     source: int
@@ -128,6 +132,7 @@ class Step(NamedTuple):
     skip: int | None = None
     divisor: int = 0
     parts: tuple[tuple[int, int, int], ...] = ()
+    is_signed: bool = False
 
     @classmethod
     def gather(cls, parts: Sequence[tuple[int, int, int]]) -> Step:
@@ -144,7 +149,7 @@ class Operands(NamedTuple):
 
 
 class MapFormat(NamedTuple):
-    """A map's shape (N, C, H, W), and the largest magnitude in it: 0 for a current, above 255 for signed pixels."""
+    """A map's shape (N, C, H, W), and the largest magnitude in it: 0 for a current, above 255 for signed numbers."""
 
     shape: tuple[int, int, int, int]
     limit: int
@@ -179,7 +184,7 @@ class IntegerResult(NamedTuple):
 
 
 class _StepStruct(ctypes.Structure):
-    _fields_ = (("sizes", ctypes.c_int64 * 19), ("unit", ctypes.c_double), ("parts", ctypes.c_int64 * 3 * _MAX_PARTS))
+    _fields_ = (("sizes", ctypes.c_int64 * 20), ("unit", ctypes.c_double), ("parts", ctypes.c_int64 * 3 * _MAX_PARTS))
 
 
 class IntegerNetwork:
@@ -227,7 +232,7 @@ class IntegerNetwork:
                 fields[:] = places[source] + start, self.formats[source].shape[1], stop - start
             struct.sizes[:] = (
                 kind, images, h, w, c, oh, ow, oc, step.side, step.stride, step.padding, limit > MAX_BYTE,
-                step.is_wide, skip_kind, step.max_spikes, step.divisor // 2,
+                step.is_wide, skip_kind, step.max_spikes, step.is_signed, step.divisor // 2,
                 places[step.source], places[step.skip or 0], places[n],
             )  # fmt: skip
             struct.unit = 1.0 if step.source else unit
@@ -260,7 +265,10 @@ class IntegerNetwork:
             takes_source = limit > 0 and (limit <= MAX_BYTE or step.is_wide)
             in_bytes = 0 <= made.limit <= MAX_BYTE and skip.limit <= MAX_BYTE
             if takes_source and in_bytes and min(made.shape) > 0 and skip.shape == made.shape:
-                return made
+                if not step.is_signed:
+                    return made
+                if step.max_spikes and step.skip is None:
+                    return made._replace(limit=SIGNED_LIMIT)
         raise ValueError(f"step {len(known)}: {step} does not fit the maps before it")
 
     def _find_gathered_format(self, step: Step) -> MapFormat | None:
@@ -311,7 +319,8 @@ class IntegerNetwork:
         """
         given, asked = self.formats[0], {*maps, *sums}
         check_shape("input", x.shape, *given.shape)
-        if dtype not in VALUES or not all(0 < n < len(self.formats) and self.formats[n].limit for n in asked):
+        are_bytes = all(0 < n < len(self.formats) and 0 < self.formats[n].limit <= MAX_BYTE for n in asked)
+        if dtype not in VALUES or not are_bytes:
             raise ValueError(f"outputs: expected maps of spikes in float16 or float32, got {sorted(asked)} in {dtype}")
         result = IntegerResult(
             {n: empty_maps((1, *self.formats[n].shape), 2, dtype) for n in maps},
@@ -341,11 +350,11 @@ class IntegerNetwork:
         if not step.channels and operands is None:
             return (0,) * (_OPERANDS - 2)
         (_, inputs, _, _), limit = self.formats[step.source]
-        scales_skip = step.skip is not None and self.formats[step.skip].limit > 0
+        has_factors = step.is_signed or (step.skip is not None and self.formats[step.skip].limit > 0)
         if operands is not None:
             weights, bias, factors = operands
             fits = (weights.shape, weights.is_wide) == ((step.channels, inputs, step.side, step.side), step.is_wide)
-            if fits and limit <= weights.limit and scales_skip == (factors is not None):
+            if fits and limit <= weights.limit and has_factors == (factors is not None):
                 by_channel = (_find_vector(x, step.channels) for x in (bias, factors))
                 return *weights._fields, *by_channel
         raise ValueError(f"operands: expected those of {step} with {inputs} inputs up to {limit}, got others")

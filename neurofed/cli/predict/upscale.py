@@ -39,7 +39,7 @@ _FILE_TYPE = click.Path(dir_okay=False, path_type=Path)
 @click.option(
     "--scale",
     type=click.Choice([str(scale) for scale in SCALES]),
-    help="Factor for width and height. Default: 4, or that of --student. A run's model enlarges by 4; for 2 its "
+    help="Factor for width and height. Default: 4, or that of --model. A run's model enlarges by 4; for 2 its "
     "result is halved.",
 )
 @click.option(
@@ -57,10 +57,15 @@ _FILE_TYPE = click.Path(dir_okay=False, path_type=Path)
     help="Use the newest model of this run; RUN@best or RUN@ROUND for another.",
 )
 @click.option(
+    "--model",
     "--student",
-    type=_FILE_TYPE,
-    help="Use this student.safetensors of a training on your photos. `imdn`, or its file, is a published network: "
-    "sharper on clean images, but slower.",
+    "model_name",
+    default="",
+    type=click.Path(),
+    metavar="NAME_OR_FILE",
+    help="Use another network: an exported model, a student.safetensors, or a published one, which is slower. `imdn` "
+    "is sharper on clean images. `realesrgan` is sharpest on real, noisy photos, but invents texture: do not use it "
+    "for measurements or evidence.",
 )
 @out_option
 @click.option(
@@ -75,7 +80,7 @@ def upscale(
     scale: str | None,
     file_format: str | None,
     run_id: str,
-    student: Path | None,
+    model_name: str,
     out: Path,
     output: Path | None,
     onnx: Path | None,
@@ -87,17 +92,17 @@ def upscale(
     """
     if not images and not onnx:
         raise click.UsageError("no input: give an image or a folder")
-    if run_id and student:
-        raise click.UsageError("--run and --student cannot be used together: remove one")
+    if run_id and model_name:
+        raise click.UsageError("--run and --model cannot be used together: remove one")
     if not run_id:
         warn_of_options("out", reason="without --run, because it is the folder of the runs: -o names the result")
     if not images:
         warn_of_options("output", "file_format", reason="without an image")
     with pause_garbage_collection():
-        model = load_scaled_model(int(scale) if scale else None, run_id, str(student or ""), out)
+        model = load_scaled_model(int(scale) if scale else None, run_id, model_name, out)
     jobs = list_jobs(images, output, model.scale, file_format or "")
     if onnx:
-        _export(model, onnx, run_id or str(student))
+        _export(model, onnx, run_id or model_name)
     _print_results((upscale_one(model, job, _show_progress) for job in jobs), len(jobs))
 
 

@@ -9,7 +9,7 @@ from typing import Any, Final
 from neurofed import metrics, units
 from neurofed.events.summary import one_line, run_state_name
 from neurofed.options.standing import format_wait_condition
-from neurofed.scoring.best import PSNR, format_score, get_score_title
+from neurofed.scoring.best import DECIBEL_SCORES, format_score, get_score_title
 from neurofed.v1.monitor_pb2 import Event
 
 
@@ -41,7 +41,7 @@ def _append_reason(text: str, reason: str) -> str:
 
 
 def _format_scores(scores: Mapping[str, float]) -> str:
-    names = (name for name in (metrics.ACCURACY, metrics.CIDER, PSNR) if name in scores)
+    names = (name for name in (metrics.ACCURACY, metrics.CIDER, *DECIBEL_SCORES) if name in scores)
     shown = [f"{get_score_title(name)} {format_score(name, scores[name])}" for name in names]
     return ", ".join([*shown, *([f"loss {units.number(scores[metrics.LOSS])}"] if metrics.LOSS in scores else [])])
 

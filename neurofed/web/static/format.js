@@ -43,19 +43,20 @@ export const clock = (unix) => new Date(unix * 1000).toLocaleTimeString([], { ho
 
 export const day = (unix) => (unix ? new Date(unix * 1000).toLocaleString("sv").slice(0, 16) : MISSING);
 
-export const BALANCED = "balanced-accuracy", PSNR = "psnr-db";
+export const BALANCED = "balanced-accuracy", PSNR = "psnr-db", TEXTURE = "texture-db";
+export const isDecibels = (name) => name === PSNR || name === TEXTURE;
 const isFraction = (name) => name === "accuracy" || name === BALANCED;
 
 const decibels = (value) => (known(value) ? `${fixed(value, 2)} dB` : MISSING);
 
 /** The format of a metric: accuracy in percent, PSNR in dB, others as plain numbers. */
-export const quality = (name) => (isFraction(name) ? (value) => percent(value) : name === PSNR ? decibels : number);
+export const quality = (name) => (isFraction(name) ? (value) => percent(value) : isDecibels(name) ? decibels : number);
 export const onAxis = (name) => (isFraction(name) ? (value, apart) => percent(value, Number.isInteger(Number((100 * apart).toFixed(3))) ? 0 : 1) : (value) => String(Number(value.toPrecision(4))));
 /** The limits of an axis, and its smallest range, because an accuracy always varies by a few points. */
 export const scaleOf = (name) => (isFraction(name) ? { least: 0.1, limits: [0, 1] } : {});
 
-const NAMES = new Map([[PSNR, "PSNR"], ["cider", "CIDEr-D"]]);
+const NAMES = new Map([[PSNR, "PSNR"], ["cider", "CIDEr-D"], [TEXTURE, "texture score"]]);
 /** The name that the literature has for a metric. */
 export const scoreName = (name) => NAMES.get(name) ?? name;
 /** The heading of a metric's chart, whose axis has no unit. */
-export const titleOf = (name) => (name === PSNR ? "PSNR in dB" : scoreName(name)[0].toUpperCase() + scoreName(name).slice(1));
+export const titleOf = (name) => scoreName(name)[0].toUpperCase() + scoreName(name).slice(1) + (isDecibels(name) ? " in dB" : "");

@@ -1,7 +1,7 @@
 // The main figures of a run. The aggregator computes them, for the page as for the report, and each says what it is of.
 
 import { at, h, redraw, spark } from "./shared/dom.js";
-import { bytes, duration, joules, MISSING, number, percent, PSNR, quality, scoreName } from "./shared/format.js";
+import { bytes, duration, isDecibels, joules, MISSING, number, percent, quality, scoreName } from "./shared/format.js";
 import { finished, rangeOf, referencesOf } from "./state.js";
 
 /** A round as text; round 0 is the initial model. */
@@ -11,7 +11,7 @@ export const inRound = (round) => (round ? `round ${round}` : "initial model");
 export const wholeRun = (state) => (state.over ? "whole run" : "run so far");
 
 /** Whether training and evaluation report one quantity as their loss. Interpolation does not, nor did older upscalers. */
-export const sharesLoss = (run) => run.headline !== PSNR;
+export const sharesLoss = (run) => !isDecibels(run.headline);
 
 export function drawTiles(state) {
   const { run, list: rounds } = state, { figures } = run, done = finished(rounds), whole = wholeRun(state);

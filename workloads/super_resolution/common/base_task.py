@@ -10,7 +10,7 @@ from dataclasses import replace
 from functools import cached_property
 from pathlib import Path
 from statistics import fmean
-from typing import Any, TypeVar
+from typing import Any, ClassVar, TypeVar
 
 import numpy.typing as npt
 import torch
@@ -56,12 +56,19 @@ the baselines end with `/bicubic`, with `/shipped` or `/pretrained` for the netw
 `/teacher` if a loss uses its result."""
 GAIN = "psnr-db/gain"
 """Our PSNR minus that of bicubic, in dB."""
+_METHODS = {
+    PSNR: f"PSNR is of the luma, without a border of {BLOCK} pixels.",
+    metrics.TEXTURE: "The texture score compares the local strength of fine detail, and higher is better.",
+}
 _MAX_SAMPLES = 6
 M = TypeVar("M", bound=SpikingNetwork)
 
 
 class UpscalingTask(BaseTask[Settings, M]):
     """With data `own` it has no images until `use_own_data` is called, but its model can be built and calibrated."""
+
+    main_score: ClassVar[str] = PSNR
+    """The name of the score by which models are compared, see `measure_main_score`."""
 
     def __init__(self, settings: Settings, seed: int) -> None:
         super().__init__(settings, seed)
@@ -77,6 +84,13 @@ class UpscalingTask(BaseTask[Settings, M]):
     @abstractmethod
     def enlarger(self, model: M, progress: Progress = ignore_progress) -> Enlarger:
         """The function that enlarges a user's images."""
+
+    def measure_main_score(self, image: npt.NDArray[Any], original: Image) -> float:
+        """The score of an enlarged image, in dB."""
+        return measure_psnr(image, original)
+
+    def _score_image(self, image: npt.NDArray[Any], original: Image) -> dict[str, float]:
+        return {**score_image(image, original), self.main_score: self.measure_main_score(image, original)}
 
     @cached_property
     def _references(self) -> dict[str, Upsampler]:
@@ -116,18 +130,18 @@ class UpscalingTask(BaseTask[Settings, M]):
         if not pairs:
             return {}
         enlarge = self._build_test_enlarger(model)
-        images = [score_image(enlarge(pair.low), pair.original) for pair in pairs]
+        images = [self._score_image(enlarge(pair.low), pair.original) for pair in pairs]
         student = mean_scores(images)
         baselines = [self._score_baselines(pair) for pair in pairs]
         means = {"": student, **{f"/{name}": mean_scores([row[name] for row in baselines]) for name in baselines[0]}}
         scores = {
-            (name if name == PSNR else f"{QUALITY}/{name}") + suffix: value
+            (name if name in (PSNR, self.main_score) else f"{QUALITY}/{name}") + suffix: value
             for suffix, method_scores in means.items()
             for name, value in method_scores.items()
         }
         scores[GAIN] = student[PSNR] - means["/bicubic"][PSNR]
         scores[metrics.LOSS] = fmean(10.0 ** (-image["rgb-psnr-db"] / 10.0) for image in images)
-        return Evaluation(scores, by_example={PSNR: [image[PSNR] for image in images]})
+        return Evaluation(scores, by_example={self.main_score: [image[self.main_score] for image in images]})
 
     @torch.no_grad()
     def samples(self, model: M) -> list[Sample]:
@@ -183,10 +197,10 @@ class UpscalingTask(BaseTask[Settings, M]):
             ours = enlarge(pair.low)
             before = {name: reference(pair.low) for name, reference in self._references.items()}
             return Restoration(
-                measure_psnr(ours, pair.original),
-                measure_psnr(upsample_bicubic(pair.low), pair.original),
+                self.measure_main_score(ours, pair.original),
+                self.measure_main_score(upsample_bicubic(pair.low), pair.original),
                 plot_comparison(pair, ours, **before),
-                next((measure_psnr(result, pair.original) for result in before.values()), None),
+                next((self.measure_main_score(result, pair.original) for result in before.values()), None),
             )
 
         reference = next(iter(self._references), "")
@@ -196,17 +210,18 @@ class UpscalingTask(BaseTask[Settings, M]):
         else:
             inputs = "Each image is reduced bicubically to a quarter and enlarged again."
         method = (
-            f"{inputs} PSNR is of the luma, without a border of {BLOCK} pixels. "
+            f"{inputs} {_METHODS[self.main_score]} "
             f"The page's images show a detail of the input, {shown}, and the original."
         )
-        return replace(compare_with_bicubic(scan, restore, method), shipped_name=reference or metrics.SHIPPED)
+        comparison = compare_with_bicubic(scan, restore, method)
+        return replace(comparison, metric=self.main_score, shipped_name=reference or metrics.SHIPPED)
 
     def _score_baselines(self, pair: EvaluationPair) -> dict[str, dict[str, float]]:
         """Scores of the baselines for an image. They are the same in every round."""
         key = _hash_pair(pair)
         if key not in self._baselines:
-            methods = self._list_baselines().items()
-            self._baselines[key] = {name: score_image(enlarge(pair.low), pair.original) for name, enlarge in methods}
+            results = {name: enlarge(pair.low) for name, enlarge in self._list_baselines().items()}
+            self._baselines[key] = {name: self._score_image(image, pair.original) for name, image in results.items()}
         return self._baselines[key]
 
     def _list_baselines(self) -> dict[str, Upsampler]:

@@ -7,7 +7,9 @@ from typing import NamedTuple
 import torch
 from torch import Tensor, nn
 
+from neuro_engine.kernels.native.integer import SIGNED_LIMIT
 from neuro_engine.layers import SpikingConv2d
+from neuro_engine.layers.stepping import run_lif
 from neuro_engine.spike_units import rounding_neuron
 from neuro_engine.surrogate import rectangle
 
@@ -32,6 +34,7 @@ class ConvNode(NamedTuple):
         side: of its kernel.
         max_spikes: most spikes of a neuron. With 0 there are no neurons, and the map is the current.
         skip: a map that is added to the current.
+        is_signed: whether the spikes have a sign. Only a `SignedConv` fires those.
     """
 
     sources: tuple[Channels, ...]
@@ -39,6 +42,12 @@ class ConvNode(NamedTuple):
     side: int
     max_spikes: int
     skip: str | None = None
+    is_signed: bool = False
+
+    @property
+    def limit(self) -> int:
+        """The limit of its map, see `MapFormat`."""
+        return SIGNED_LIMIT if self.is_signed else self.max_spikes
 
     @property
     def inputs(self) -> int:
@@ -72,6 +81,31 @@ class GraphConv(SpikingConv2d):
         """`calibrate` must not change the weights."""
 
 
+class SignedConv(GraphConv):
+    """Its neurons have two thresholds, and fire positive or negative spikes. So they stand for a PReLU.
+
+    A current of 1 gives one positive spike. A current of -1 / |slope| gives one spike, which is negative if the slope
+    is positive.
+
+    Attributes:
+        slopes: of each channel (O,).
+    """
+
+    slopes: Tensor
+
+    def __init__(self, node: ConvNode, slopes: Tensor) -> None:
+        super().__init__(node)
+        self.register_buffer("slopes", slopes, persistent=False)
+
+    def forward(self, x: Tensor) -> Tensor:
+        """Run the layer on the engines: (1, B, C, H, W) to signed spikes (1, B, O, H, W)."""
+        current = self.current(x).float()
+        gains = torch.where(current < 0, self.slopes.view(-1, 1, 1), 1.0)
+        signs = torch.where(current * gains < 0, -1.0, 1.0)
+        counts = run_lif(self, current * (gains * signs), None, None)
+        return counts * signs.to(counts.dtype)
+
+
 class ConvGraph(nn.Module):
     """Maps whole numbers (1, B, C, H, W) to the current of its last layer (B, C', H, W).
 
@@ -86,10 +120,11 @@ class ConvGraph(nn.Module):
     def __init__(self, convs: dict[str, GraphConv], input_limit: int) -> None:
         super().__init__()
         self.convs = convs
-        self.limits = {INPUT: input_limit} | {name: conv.node.max_spikes for name, conv in convs.items()}
+        self.limits = {INPUT: input_limit} | {name: conv.node.limit for name, conv in convs.items()}
         for name, conv in convs.items():
             self.add_module(name, conv)
-            if self.find_input_limit(conv) <= torch.iinfo(torch.uint8).max:
+            reads_layers = all(source.map != INPUT for source in conv.node.sources)
+            if reads_layers or self.find_input_limit(conv) <= torch.iinfo(torch.uint8).max:
                 conv.input_spikes = self.find_input_limit(conv)
         self._last_readers = {}
         for name, conv in convs.items():

@@ -13,7 +13,7 @@ from neuro_engine.engines.prepared import hash_memory, view_memory
 from neuro_engine.kernels.integer_check import choose_instructions
 from neuro_engine.kernels.native.integer import IntegerNetwork, IntegerWeights, MapFormat, Operands, Step
 from neuro_engine.models.pretrained.stages import StepRecorder
-from workloads.super_resolution.integer.graph import INPUT, ConvGraph, GraphConv
+from workloads.super_resolution.integer.graph import INPUT, ConvGraph, GraphConv, SignedConv
 
 _MAX_WEIGHT = (2**15 - 1) // 9
 """Winograd's transform adds nine weights in 16 bits."""
@@ -62,11 +62,15 @@ class _CompiledGraph:
             weights = IntegerWeights(whole.short().contiguous(), step.flatten(), limit, choose_instructions() == "dot")
             skip = self.maps[node.skip] if node.skip else None
             factors = torch.ones(node.outputs) if node.skip and graph.limits[node.skip] else None
+            if isinstance(conv, SignedConv):
+                factors = conv.slopes
             source = self.maps[node.sources[0].map]
             if not graph.reads_whole_map(conv):
                 source = self._add(Step.gather([(self.maps[x], start, stop) for x, start, stop in node.sources]), None)
             convolution = Step(source, node.side, 1, node.side // 2, node.outputs, True, node.max_spikes, skip)
-            self.maps[name] = self._add(convolution, Operands(weights, bias, factors))
+            self.maps[name] = self._add(
+                convolution._replace(is_signed=node.is_signed), Operands(weights, bias, factors)
+            )
 
     def _add(self, step: Step, operands: Operands | None) -> int:
         self.steps.append(step)

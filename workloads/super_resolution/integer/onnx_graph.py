@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from workloads.super_resolution.common.onnx_builder import GraphBuilder, add_bands
 from workloads.super_resolution.integer import fast, imdn
-from workloads.super_resolution.integer.graph import INPUT, ConvGraph
+from workloads.super_resolution.integer.graph import INPUT, ConvGraph, SignedConv
 from workloads.super_resolution.integer.kernel import round_conv
 from workloads.super_resolution.integer.model import IntegerUpscaler, build_bicubic_filters
 from workloads.super_resolution.photos.latent import MID_GREY
@@ -25,11 +25,11 @@ def add_network(g: GraphBuilder, network: IntegerUpscaler, low: str) -> str:
             g("Mul", add_bands(g, low), fast.BAND_FACTOR),
         ]
         whole = g("Round", g("Mul", g("Concat", *inputs, axis=1), fast.INPUT_GAIN))
-        residual = _add_graph(g, network.graph, g("Clip", whole, float(-fast.INPUT_LIMIT), float(fast.INPUT_LIMIT)))
+        residual = add_graph(g, network.graph, g("Clip", whole, float(-fast.INPUT_LIMIT), float(fast.INPUT_LIMIT)))
         blocks = g("Add", _add_bicubic(g, low, network.scale), g("Mul", residual, contrast))
     else:
         levels = g("Round", g("Mul", g("Add", low, 1.0), MID_GREY))
-        sharp = g("Sub", g("Div", _add_graph(g, network.graph, levels), MID_GREY), 1.0)
+        sharp = g("Sub", g("Div", add_graph(g, network.graph, levels), MID_GREY), 1.0)
         tint = g.local_mean(g("Sub", g("Conv", sharp, imdn.build_block_means()), low))
         smooth = _add_bicubic(g, g("Add", low, tint), network.scale)
         share = g("Pow", g("Min", g("Div", contrast, imdn.SMOOTH_CONTRAST), 1.0), 2.0)
@@ -41,7 +41,8 @@ def _add_bicubic(g: GraphBuilder, low: str, scale: int) -> str:
     return g("Conv", g("Pad", low, [0, 0, 2, 2] * 2, mode="edge"), build_bicubic_filters(scale))
 
 
-def _add_graph(g: GraphBuilder, graph: ConvGraph, x: str) -> str:
+def add_graph(g: GraphBuilder, graph: ConvGraph, x: str) -> str:
+    """The current of a graph's last layer."""
     maps = {INPUT: x}
     for name, conv in graph.convs.items():
         node = conv.node
@@ -54,7 +55,14 @@ def _add_graph(g: GraphBuilder, graph: ConvGraph, x: str) -> str:
         x = g("Conv", x, whole * step, bias, pads=[node.side // 2] * 4)
         if node.skip:
             x = g("Add", x, maps[node.skip])
-        if node.max_spikes:
-            x = g("Floor", g("Add", g("Clip", x, 0.0, float(node.max_spikes)), 0.5))
+        if isinstance(conv, SignedConv):
+            x = g("PRelu", x, conv.slopes.view(-1, 1, 1))
+            x = g("Mul", g("Sign", x), _add_neurons(g, g("Abs", x), node.max_spikes))
+        elif node.max_spikes:
+            x = _add_neurons(g, x, node.max_spikes)
         maps[name] = x
     return x
+
+
+def _add_neurons(g: GraphBuilder, current: str, max_spikes: int) -> str:
+    return g("Floor", g("Add", g("Clip", current, 0.0, float(max_spikes)), 0.5))

@@ -1,0 +1,106 @@
+"""The small Real-ESRGAN (Wang et al. 2021) with signed integer spikes: a plain chain of convolutions and PReLUs.
+
+The network computes what to add to each pixel of the input. Nothing is fitted: the conversion only chooses the value
+that one spike of each channel stands for.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+import torch
+from safetensors import SafetensorError
+from safetensors.torch import load
+from torch import Tensor, nn
+
+from workloads.super_resolution.integer.graph import INPUT, Channels, ConvGraph, ConvNode, GraphConv, SignedConv
+from workloads.super_resolution.integer.model import IntegerUpscaler
+from workloads.super_resolution.photos.latent import BLOCK, CHANNELS, MID_GREY
+
+MAX_SPIKES = 255
+MAX_WIDTH, MAX_LAYERS = 64, 64
+_WHITE = 255
+_TILE = 352
+
+
+class _ChangedWeights(GraphConv):
+    """Its parameters are a change of the source's weights and bias, in their units."""
+
+    base_weight: Tensor
+    base_bias: Tensor
+    input_units: Tensor
+    output_units: Tensor
+
+    def hold_source(self, tensors: Mapping[str, Tensor], name: str, input_units: Tensor) -> None:
+        """Take the tensors of a conversion. Units are the source's values for which one spike stands."""
+        nn.init.zeros_(self.weight)
+        self.register_buffer("base_weight", _take(tensors, f"{name}.weight", self.weight.shape), persistent=False)
+        self.register_buffer("base_bias", _take(tensors, f"{name}.bias", self.bias.shape), persistent=False)
+        self.register_buffer("output_units", _take(tensors, f"{name}.units", self.bias.shape), persistent=False)
+        self.register_buffer("input_units", input_units.view(-1, 1, 1), persistent=False)
+        if not (self.output_units > 0).all():
+            raise ValueError(f"{name}.units: expected positive values")
+
+    def synapse_weights(self) -> tuple[Tensor, Tensor]:
+        gains = self.input_units / self.output_units.view(-1, 1, 1, 1)
+        return (self.base_weight + self.weight) * gains, (self.base_bias + self.bias) / self.output_units
+
+
+class _ChangedSignedConv(_ChangedWeights, SignedConv):
+    """A hidden layer."""
+
+
+class SpikingEsrgan(IntegerUpscaler):
+    """See `IntegerUpscaler`. `tensors` are those of a conversion."""
+
+    def __init__(self, tensors: Mapping[str, Tensor]) -> None:
+        width = tensors["conv1.bias"].numel()
+        hidden = sum(key.endswith(".slopes") for key in tensors)
+        check_size(width, hidden)
+        convs: dict[str, GraphConv] = {}
+        read, units = Channels(INPUT, 0, 3), torch.full((3,), 1 / _WHITE)
+        for name in list_layer_names(hidden):
+            conv: _ChangedWeights
+            if len(convs) < hidden:
+                node = ConvNode((read,), width, 3, MAX_SPIKES, is_signed=True)
+                conv = _ChangedSignedConv(node, _take(tensors, f"{name}.slopes", torch.Size((width,))))
+            else:
+                conv = _ChangedWeights(ConvNode((read,), CHANNELS, 3, 0))
+            conv.hold_source(tensors, name, units)
+            convs[name] = conv
+            read, units = Channels(name, 0, width), conv.output_units
+        super().__init__(ConvGraph(convs, _WHITE), BLOCK, reach=len(convs), tile=_TILE)
+
+    def forward(self, x: Tensor) -> Tensor:
+        """See `IntegerUpscaler`."""
+        low = x[0]
+        levels = ((low + 1) * MID_GREY).round_().clamp_(0, _WHITE)
+        added = self.run_graph(levels).unflatten(1, (3, BLOCK**2))
+        return low.unsqueeze(2).add(added, alpha=1 / MID_GREY).flatten(1, 2)
+
+
+def list_layer_names(hidden: int) -> list[str]:
+    """Those of so many layers with neurons, and of the last one."""
+    return [*(f"conv{number}" for number in range(1, hidden + 1)), "exit"]
+
+
+def check_size(width: int, hidden: int) -> None:
+    """Raise a `ValueError` unless a network can have so many channels, and so many layers with neurons."""
+    if not (0 < width <= MAX_WIDTH and 0 < hidden <= MAX_LAYERS):
+        raise ValueError(f"expected 1 to {MAX_LAYERS} layers of up to {MAX_WIDTH} channels, got {hidden} of {width}")
+
+
+def load_esrgan(content: bytes) -> SpikingEsrgan:
+    """Load a conversion, which may come from the network. Raises a `ValueError` if it is none."""
+    try:
+        with torch.random.fork_rng(devices=[]):
+            return SpikingEsrgan(load(content))
+    except (SafetensorError, KeyError) as error:
+        raise ValueError(f"its file is not a converted Real-ESRGAN ({error}); name the source again") from None
+
+
+def _take(tensors: Mapping[str, Tensor], key: str, shape: torch.Size) -> Tensor:
+    tensor = tensors[key]
+    if (tensor.shape, tensor.dtype) != (shape, torch.float32) or not tensor.isfinite().all():
+        raise ValueError(f"{key}: expected finite values {tuple(shape)} in float32")
+    return tensor
