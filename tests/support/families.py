@@ -5,6 +5,7 @@ from typing import NamedTuple
 
 import numpy as np
 
+from benchmarks.pictures.esrgan_source import write_tiny_esrgan
 from benchmarks.pictures.imdn_source import write_tiny_imdn
 from benchmarks.support.tiny_clip import write_tiny_clip
 from benchmarks.support.tiny_resnet18 import WIDTH, write_tiny_resnet18
@@ -21,6 +22,7 @@ SOURCES = {
     "RESNET": lambda folder: write_tiny_resnet(folder / "resnet.safetensors"),
     "RESNET18": write_tiny_resnet18,
     "CLIP": write_tiny_clip,
+    "ESRGAN": lambda folder: write_tiny_esrgan(folder / "esrgan.safetensors"),
     "IMDN": lambda folder: write_tiny_imdn(folder / "imdn.safetensors"),
 }
 """What writes the file for which a value in `TinyRun.settings` stands."""
@@ -40,6 +42,7 @@ TINY_RUNS = {
     "image-classification resnet18": TinyRun("resnet18", write_image, f"{CLASSES} weights=RESNET18 width={WIDTH}"),
     "super-resolution unet": TinyRun("tiny", write_image, "own_patches=1"),
     "super-resolution photos": TinyRun("photos", write_image, "size=32"),
+    "super-resolution perceptual": TinyRun("perceptual", write_image, "backbone=ESRGAN size=32"),
     "super-resolution fast": TinyRun("fast", write_image, "size=32"),
     "super-resolution pretrained": TinyRun("pretrained", write_image_pair, "size=32 backbone=IMDN"),
     "tclsta two-streams": TinyRun("tiny", write_video, CLASSES),

@@ -35,6 +35,7 @@ NOT_IN_TINY_RUN = {
     "image-classification resnet18": {"tables"},
     "super-resolution unet": {"images", "patches"},
     "super-resolution photos": {"images", "patches", "rate_target"},
+    "super-resolution perceptual": {"images", "patches"},
     "super-resolution fast": {"images", "patches"},
     "super-resolution pretrained": {"images", "patches", "degradation"},
     "tclsta two-streams": {"split", "test_clips", "norm", "joint_lr_factor"},
