@@ -42,6 +42,7 @@ from support.pairs import (
     to_run,
 )
 
+from benchmarks.pictures.esrgan_source import write_tiny_esrgan
 from benchmarks.pictures.imdn_source import write_tiny_imdn
 from benchmarks.support.tiny_clip import write_tiny_clip
 from benchmarks.support.tiny_resnet18 import write_tiny_resnet18
@@ -265,6 +266,8 @@ def prepare(row, folder):
     if (run.workload, run.preset) == ("super-resolution", "pretrained"):
         run.settings["backbone"] = str(write_tiny_imdn(folder / BACKBONE_FILE))
         write = write_image_pair
+    if run.preset == "perceptual":
+        run.settings["backbone"] = str(write_tiny_esrgan(folder / BACKBONE_FILE))
     if run.data:
         write_parts(folder / "parts", write, _list_sizes(run))
         if registry.resolve_settings(run).takes.by_class:

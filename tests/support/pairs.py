@@ -76,6 +76,7 @@ _LEVELS = FACTORS | {"image network": FACTORS["image network"] | {"clip": {"pres
 """The preset `clip` differs from `backbone` only in its features. So it has `list_clip_rows`, and not all pairs."""
 _LEVELS["image network"]["fused"] = {"settings": {"backbone": BACKBONE_FILE, "frozen_backbone": "hog", "size": "16"}}
 _LEVELS["image network"]["resnet18"] = {"preset": "resnet18", "settings": {"weights": BACKBONE_FILE, "width": "0.0625"}}
+_LEVELS["image network"]["perceptual"] = {"settings": {"backbone": BACKBONE_FILE}}
 _DEFAULTS = {factor: next(iter(levels)) for factor, levels in FACTORS.items()}
 _NEEDED_UPDATES = {"krum": 5, "multi-krum": 5, "bulyan": 7}
 
@@ -116,6 +117,11 @@ def to_run(row):
         if row["image network"] == "backbone":
             run.preset = "pretrained"
             run.settings["backbone"] = BACKBONE_FILE
+        elif row["image network"] == "perceptual":
+            run.preset = "perceptual"
+            run.settings["backbone"] = BACKBONE_FILE
+            for name in ("regression", "truth", "psnr"):
+                del run.settings[name]
         else:
             run.preset = "fast"
         run.settings["size"] = "16"
@@ -288,9 +294,13 @@ def list_event_rows():
 
 
 def list_upscaler_rows():
-    """Rows in which super-resolution's preset `pretrained` meets each value of each option, and some with `fast`."""
+    """Rows in which super-resolution's preset `pretrained` meets each value of each option.
+
+    The presets `fast` and `perceptual` share its task, so they take some of its rows.
+    """
     rows = _list_rows_with({"workload": "super-resolution", "private data": "yes", "image network": "backbone"})
-    return [*rows, *({**row, "image network": "varied images"} for row in rows[:2])]
+    fast = [{**row, "image network": "varied images"} for row in rows[:2]]
+    return [*rows, *fast, *({**row, "image network": "perceptual"} for row in rows[::3])]
 
 
 def list_example_privacy_rows():
