@@ -22,7 +22,7 @@ PSNR: Final = "psnr-db"
 DECIBEL_SCORES: Final = (metrics.TEXTURE, PSNR)
 _HIGHER_IS_BETTER: Final = (metrics.ACCURACY, "cider", *DECIBEL_SCORES)
 """The main scores of classifiers, captions and images."""
-_TITLES: Final = {metrics.CIDER: "CIDEr-D", PSNR: "PSNR", metrics.TEXTURE: "texture score"}
+_TITLES: Final = {metrics.CIDER: "CIDEr-D", PSNR: "PSNR", metrics.TEXTURE: "texture"}
 _FORMATS: Final = {metrics.CIDER: "{:.3f}", **dict.fromkeys(DECIBEL_SCORES, "{:.2f} dB")}
 _REMEMBERED_ROUNDS: Final = 4
 """A restart can undo as many rounds as there are checkpoints. The best round before them must still be known."""

@@ -18,6 +18,7 @@ TABLES: Final[Mapping[str, Callable[[Benchmarks], ResultTable]]] = {
     "gesture-attention": videos.tabulate_attention,
     "gesture-costs": videos.tabulate_gesture_costs,
     "disturbances": videos.tabulate_disturbances,
+    "exercises": videos.tabulate_exercises,
     "fusion": videos.tabulate_fusion,
     "frozen-streams": videos.tabulate_frozen_streams,
     "events": videos.tabulate_events,

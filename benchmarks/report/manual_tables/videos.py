@@ -78,6 +78,16 @@ def tabulate_disturbances(benchmarks: Benchmarks) -> ResultTable:
     return ResultTable(["disturbance", "accuracy of `fine-tuned` (measured)"], lines)
 
 
+def tabulate_exercises(benchmarks: Benchmarks) -> ResultTable:
+    """The motion stream on colour video, also with overlays."""
+    rows = benchmarks["real_video"].select(part="recordings")
+    ours = rows.select(variant="fine-tuned")
+    lines = {"**`fine-tuned`**": [ours.average()], "its round 0": [ours.average("round_0")]}
+    for name in ("bars", "a time stamp", "a logo"):
+        lines[f"`fine-tuned` on clips with {name}"] = [rows.select(variant=name).average()]
+    return ResultTable(["ten exercises", "test accuracy (measured)"], lines)
+
+
 def tabulate_fusion(benchmarks: Benchmarks) -> ResultTable:
     """The fused model beside its two parts."""
     lines = {}

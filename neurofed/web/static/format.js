@@ -55,7 +55,7 @@ export const onAxis = (name) => (isFraction(name) ? (value, apart) => percent(va
 /** The limits of an axis, and its smallest range, because an accuracy always varies by a few points. */
 export const scaleOf = (name) => (isFraction(name) ? { least: 0.1, limits: [0, 1] } : {});
 
-const NAMES = new Map([[PSNR, "PSNR"], ["cider", "CIDEr-D"], [TEXTURE, "texture score"]]);
+const NAMES = new Map([[PSNR, "PSNR"], ["cider", "CIDEr-D"], [TEXTURE, "texture"]]);
 /** The name that the literature has for a metric. */
 export const scoreName = (name) => NAMES.get(name) ?? name;
 /** The heading of a metric's chart, whose axis has no unit. */
