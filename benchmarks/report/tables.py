@@ -82,6 +82,29 @@ TABLES: Final[Mapping[str, Sequence[Table]]] = {
             show=units.energy,
         ),
     ),
+    "fine_tuning.ablation": (
+        Table("Accuracy on validation images", "measured", ("mean_of",), {"accuracy": ""}, "set", show=units.percent),
+    ),
+    "pictures.perceptual": (
+        Table(
+            "Scores; for LPIPS and DISTS, lower is better",
+            "measured",
+            ("variant",),
+            {"psnr_db": "PSNR, dB", "texture_db": "texture, dB", "lpips": "LPIPS", "dists": "DISTS"},
+        ),
+        Table(
+            "Rank correlation of two scores over the models",
+            "measured",
+            ("variant",),
+            {
+                "models": "models",
+                "texture_db_with_lpips": "texture and LPIPS",
+                "texture_db_with_dists": "texture and DISTS",
+                "psnr_db_with_lpips": "PSNR and LPIPS",
+                "psnr_db_with_dists": "PSNR and DISTS",
+            },
+        ),
+    ),
     "attention": (
         Table("CPU time of a training step, ms", "measured", ("contestant",), {"cpu_ms": ""}, "channels", show=_whole),
     ),
