@@ -14,5 +14,6 @@ def name_best_alone(rows: Iterable[Mapping[str, Any]]) -> str:
 
 
 def find_best_alone(rows: Iterable[Mapping[str, Any]]) -> Mapping[str, Any]:
-    """The row with the highest `best_alone_measured`."""
-    return max((row for row in rows if "best_alone_measured" in row), key=lambda row: row["best_alone_measured"])
+    """The row with the highest `best_alone_measured`; empty if none has it."""
+    measured = (row for row in rows if "best_alone_measured" in row)
+    return max(measured, key=lambda row: row["best_alone_measured"], default={})
