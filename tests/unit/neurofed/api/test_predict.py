@@ -230,7 +230,8 @@ def test_a_clip_gets_five_classes_and_a_picture_of_the_attention() -> None:
         for more in ([], ["--attention", "seen"])
     )
     assert len(plain["classes"]) == 5
-    assert drawn == {**plain, "picture": f"seen/clip-as-{plain['label']}.png"}
+    label, _confidence = plain["classes"][0].values()
+    assert drawn == {**plain, "picture": f"seen/clip-as-{label}.png"}
     assert Path(drawn["picture"]).read_bytes().startswith(b"\x89PNG")
     assert "this model has no attention" in str(run("new", "--run", "birds", "--attention", "seen").exception)
 
