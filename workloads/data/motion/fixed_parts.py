@@ -97,8 +97,8 @@ class LogoFinder:
     def _is_shaking(self, gains: Floats) -> bool:
         if self._moved_frames < max(_MIN_MOVED_FRAMES, min(self._frames / 2, _REMEMBERED_FRAMES)):
             return False
-        helped = np.mean(gains > _ALIGNED_LEVELS)
-        return bool(helped > max(_MIN_ALIGNED_SHARE, _ALIGNED_FACTOR * np.mean(gains < -_ALIGNED_LEVELS)))
+        helped, harmed = float(np.mean(gains > _ALIGNED_LEVELS)), float(np.mean(gains < -_ALIGNED_LEVELS))
+        return helped > max(_MIN_ALIGNED_SHARE, _ALIGNED_FACTOR * harmed)
 
     def remove(self, changes: Bytes) -> Bytes:
         """One or several maps of change, without the logos that are known by now."""
