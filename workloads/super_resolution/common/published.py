@@ -61,3 +61,12 @@ def load_tensors(content: bytes, name: str, checkpoints: Mapping[str, str]) -> d
             f"{name} is neither the published {known} nor a safetensors file: download it again, or save your own "
             "weights with safetensors.torch.save_file"
         ) from None
+
+
+def check_shapes(tensors: Mapping[str, Tensor], shapes: Mapping[str, tuple[int, ...]], network: str, file: str) -> None:
+    """Require exactly the tensors of a `network` for a factor of 4. `file` is the published one."""
+    for key in (*shapes, *tensors):
+        found = tuple(tensors[key].shape) if key in tensors else None
+        if found != shapes.get(key):
+            problem = "is missing" if found is None else f"has the unexpected shape {found}"
+            raise ValueError(f"expected {network} for a factor of 4, but the tensor {key[:80]!r} {problem}: use {file}")

@@ -11,6 +11,7 @@ from safetensors.torch import save
 from torch import Tensor
 
 from workloads.data.images import read_image
+from workloads.super_resolution.common.published import check_shapes
 from workloads.super_resolution.esrgan.model import MAX_SPIKES, check_size, list_layer_names
 from workloads.super_resolution.integer.conversion import CALIBRATION_FILE, PATCH_SIDE
 from workloads.super_resolution.photos.degradation import degrade_mildly
@@ -46,14 +47,7 @@ def iter_source_outputs(source: Mapping[str, Tensor], image: Tensor) -> Iterator
 def check_source(source: Mapping[str, Tensor]) -> None:
     """Raise a `ValueError` unless the tensors are those of such a network."""
     expected = list_source_shapes(*_find_size(source))
-    for key in (*expected, *source):
-        found = tuple(source[key].shape) if key in source else None
-        if found != expected.get(key):
-            problem = "is missing" if found is None else f"has the unexpected shape {found}"
-            raise ValueError(
-                f"expected the small Real-ESRGAN for a factor of 4, but the tensor {key[:80]!r} {problem}: use "
-                "realesr-general-x4v3.pth"
-            )
+    check_shapes(source, expected, "the small Real-ESRGAN", "realesr-general-x4v3.pth")
     check_size(*_find_size(source))
 
 

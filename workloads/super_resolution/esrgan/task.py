@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from functools import cached_property
 from typing import Any
 
 import numpy.typing as npt
@@ -13,7 +12,6 @@ from workloads.super_resolution.esrgan.source import open_backbone
 from workloads.super_resolution.integer.model import IntegerUpscaler
 from workloads.super_resolution.integer.task import IntegerSuperResolution
 from workloads.super_resolution.photos.images import Image
-from workloads.super_resolution.photos.upsampling import Upsampler
 from workloads.task import Loss, RoundContext
 
 
@@ -31,7 +29,3 @@ class PerceptualSuperResolution(IntegerSuperResolution):
 
     def measure_main_score(self, image: npt.NDArray[Any], original: Image) -> float:
         return measure_texture_db(image, original)
-
-    @cached_property
-    def _references(self) -> dict[str, Upsampler]:
-        return {metrics.PRETRAINED: open_backbone(self.settings).build_enlarger()}

@@ -18,6 +18,7 @@ from torch import Tensor
 
 from neuro_engine.spike_units import round_to_spikes
 from workloads.data.images import read_image
+from workloads.super_resolution.common.published import check_shapes
 from workloads.super_resolution.integer import imdn
 from workloads.super_resolution.integer.graph import INPUT, ConvNode, gather_channels
 from workloads.super_resolution.photos.images import Image
@@ -93,14 +94,7 @@ def _find_size(source: Mapping[str, Tensor]) -> tuple[int, int]:
 
 def _check_source(source: Mapping[str, Tensor]) -> None:
     expected = list_source_shapes(*_find_size(source))
-    for key in (*expected, *source):
-        found = tuple(source[key].shape) if key in source else None
-        if found != expected.get(key):
-            problem = "is missing" if found is None else f"has the unexpected shape {found}"
-            raise ValueError(
-                f"expected IMDN without attention for a factor of 4, but the tensor {key[:80]!r} {problem}: use "
-                "imdn_baseline.pth of NTIRE 2022"
-            )
+    check_shapes(source, expected, "IMDN without attention", "imdn_baseline.pth of NTIRE 2022")
     imdn.check_size(*_find_size(source))
 
 

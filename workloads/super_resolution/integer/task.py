@@ -55,5 +55,5 @@ class IntegerSuperResolution(UpscalingTask[IntegerUpscaler]):
     @cached_property
     def _references(self) -> dict[str, Upsampler]:
         if self.settings.backbone:
-            return {metrics.PRETRAINED: open_backbone(self.settings).build_enlarger()}
+            return {metrics.PRETRAINED: self.create_model().build_enlarger()}
         return {metrics.SHIPPED: load_fast_network(resolve_path(FAST_NETWORKS[BLOCK], "student")).build_enlarger()}
