@@ -63,6 +63,7 @@ REMEDIES: Mapping[str, Mapping[str, str]] = {
     "the preset with equal exposure": {"scaling": "exposure"},
     "the preset with four stages": {"stages": "4"},
     "the preset with half the learning rate": {"lr": "0.0005"},
+    "the preset with twice the learning rate": {"lr": "0.002"},
 }
 TUNED_SHARES = (0.5, 0.75, 1.0)
 """Of the tuned weights in a mean with the first ones. Each mean gets a new head."""
