@@ -1,11 +1,13 @@
-"""A training step of three presets, compared with the ReLU network that a user would train in torch instead.
+"""A training step of the main presets, compared with the ReLU network that a user would train in torch instead.
 
-NeuroFed makes a worker's step: the preset's model, loss and optimizer, in fp16, counting operations. The ReLU network
-has the same layers with batch norms, and one time step. It is channels-last, with fused Adam. For `events`, it sees the
-time steps as channels. `fine-tuned` gets blood cells, after a round of sums. A depthwise network is compared with its
-spiking twin in eager torch. Contestants take turns, and CPU times are compared on one thread.
+NeuroFed makes a worker's step: the preset's model, loss and optimizer, in fp16, counting operations. A classifier's
+peer has the same layers with batch norms, and one time step. It is channels-last, with fused Adam. For `events`, it
+sees the time steps as channels. `fine-tuned` gets blood cells, and the gestures are MSR Action3D's, each after a round
+of sums. The peers of super-resolution are the published networks, with our loss and our Muon. A depthwise network is
+compared with its spiking twin in eager torch. Contestants take turns, and CPU times are compared on one thread.
 
-The speed of two threads is in wall time, so it needs an idle machine. With --quick, the backbone is tiny and random.
+The speed of two threads is in wall time, so it needs an idle machine. Beside it, a loop of matrix products shows what
+two threads can gain there. With --quick, the networks are tiny and random.
 """
 
 from __future__ import annotations
@@ -16,6 +18,7 @@ import statistics
 import tempfile
 import time
 from collections.abc import Callable, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 os.environ.setdefault("OMP_WAIT_POLICY", "passive")  # before torch loads, as in a worker
@@ -26,8 +29,10 @@ from torch import Tensor, nn
 
 from benchmarks import train_step
 from benchmarks.fine_tuning.relu_peer import ReluClassifier
+from benchmarks.pictures.step import prepare_steps, put_channels_last
 from benchmarks.pretrained.federation import write_tiny_backbone
 from benchmarks.pretrained.photos import PhotoSet
+from benchmarks.real_video.motion_twins import ReluStages
 from benchmarks.support.common import finish, must, parse_arguments
 from benchmarks.support.ledger import Row
 from benchmarks.support.snn import timing
@@ -40,13 +45,26 @@ from neuro_engine.trace import Trace
 from worker.memory import reuse_heap
 from worker.trainer import train_batch
 from workloads import registry
-from workloads.task import as_task, evaluation_mode
+from workloads.base import Batch
+from workloads.own_data import OwnData, list_examples
+from workloads.task import AnyTask, as_task, evaluation_mode
+from workloads.tclsta import WORKLOAD as VIDEOS
+from workloads.tclsta.fine_tuned.task import MotionTask
 
 StepFunction = Callable[[], object]
 Contestants = dict[str, StepFunction]
 OURS, RIVAL = "NeuroFed", "torch"
-TARGETS = {"fine-tuned": 1.5, "traffic-signs": 1.3, "events": 1.1, "depthwise": 1.2}
-TWO_THREADS_TARGET = 1.6
+TARGETS = {
+    "fine-tuned": 1.5,
+    "super-resolution, pretrained": 1.0,
+    "super-resolution, perceptual": 0.8,
+    "gestures": 1.1,
+    "traffic-signs": 1.3,
+    "depthwise": 1.2,
+}
+"""`events` and `resnet18` have none: they compute several time steps, and their peers one."""
+TWO_THREADS_TARGET = 0.8
+_CONTROL_PRODUCTS, _CONTROL_SIDE = 16, 512
 _ROUNDS = 15
 _PARTITIONS = 10
 _LR = 1e-5
@@ -57,7 +75,7 @@ def make_torch_step(model: nn.Module, batches: Sequence[tuple[Tensor, Tensor]]) 
     """A step of a ReLU network on the next of some images and labels."""
     model.to(memory_format=torch.channels_last)  # type: ignore[call-overload]
     optimizer = torch.optim.Adam(model.parameters(), _LR, fused=True)
-    upcoming = itertools.cycle([(x.contiguous(memory_format=torch.channels_last), y) for x, y in batches])
+    upcoming = itertools.cycle([(put_channels_last(x), y) for x, y in batches])
 
     def step() -> None:
         images, labels = next(upcoming)
@@ -121,12 +139,51 @@ def prepare_fine_tuned(work: Path, *, quick: bool) -> Contestants:
     workload = registry.load("image-classification")
     settings = workload.settings("fine-tuned", changed)
     task = as_task(workload.prepare(settings, 0))
+    step, batches = _prepare_worker_step(task, _PARTITIONS)
+    shape = -1, 3, settings.size, settings.size
+    pixels = [(batch.inputs.view(shape) * 58 + 115, batch.targets) for batch in batches]
+    return {OURS: step, RIVAL: make_torch_step(ReluClassifier(settings, len(task.classes)), pixels)}
+
+
+def prepare_gestures(work: Path) -> Contestants:
+    """The videos' preset `fine-tuned`, on the clips of one person."""
+    from benchmarks.real_video import clip_sets  # needs the extra video
+
+    parts = clip_sets.give_each_person_a_worker(clip_sets.unpack(clip_sets.GESTURES, work), work / "people")
+    folder = parts / "worker-0"
+    settings = VIDEOS.settings("fine-tuned", {"classes": ",".join(sorted(path.name for path in folder.glob("*/")))})
+    task = MotionTask(settings, 0)
+    task.use_own_data(OwnData(folder, list_examples(folder, settings.takes)))
+    step, batches = _prepare_worker_step(task, 1)
+    size = settings.frames * settings.size**2
+    peer = nn.Sequential(ReluStages(settings), nn.Flatten(0, 1), nn.LazyLinear(len(task.classes)))
+    peer(batches[0].inputs[..., :size])
+    return {OURS: step, RIVAL: make_torch_step(peer, [(batch.inputs[..., :size], batch.targets) for batch in batches])}
+
+
+def prepare_deep(work: Path) -> Contestants:
+    """The preset `resnet18`, on blood cells. It has four time steps; `benchmarks.binary_resnet` has a spiking peer."""
+    workload = registry.load("image-classification")
+    settings = workload.settings("resnet18", {"data": "folder", "folder": str(PhotoSet.unpack("blood", work).folder)})
+    task = as_task(workload.prepare(settings, 0))
+    step, batches = _prepare_worker_step(task, _PARTITIONS)
+    peer = ReluClassifier(workload.settings("fine-tuned", {"stages": "4"}), len(task.classes))
+    pixels = [(batch.inputs[0] * 58 + 115, batch.targets) for batch in batches]
+    return {OURS: step, RIVAL: make_torch_step(peer, pixels)}
+
+
+def _prepare_worker_step(task: AnyTask, partitions: int) -> tuple[StepFunction, list[Batch]]:
+    """A step on the next of the first worker's full batches, and these."""
     model = task.build_model()
-    with evaluation_mode(model):
-        task.apply_totals(model, 0, task.compute_sums(model, 0, 0, _PARTITIONS, lambda *_: None))
+    if sums := task.sums():
+        with evaluation_mode(model):
+            sums.apply_totals(model, 0, sums.compute(model, 0, 0, partitions, lambda *_: None))
+    else:
+        task.calibrate(model)
     group = CoreGroup(model.train(), Chip.load("core20_28nm"))
-    training = task.start_round(model, 0, _PARTITIONS, 1)
-    batches = [batch for batch in training.batches if batch.size == settings.batch_size]
+    training = task.start_round(model, 0, partitions, 1)
+    batches = list(training.batches)
+    batches = [batch for batch in batches if batch.size == batches[0].size]
     upcoming = itertools.cycle(batches)
     of_round = Trace()
 
@@ -134,21 +191,34 @@ def prepare_fine_tuned(work: Path, *, quick: bool) -> Contestants:
         nonlocal of_round
         of_round += train_batch(group, training, next(upcoming)).trace or Trace()
 
-    shape = -1, 3, settings.size, settings.size
-    pixels = [(batch.inputs.view(shape) * 58 + 115, batch.targets) for batch in batches]
-    return {OURS: step, RIVAL: make_torch_step(ReluClassifier(settings, len(task.classes)), pixels)}
+    return step, batches
 
 
 def measure(name: str, contestants: Contestants, rounds: int) -> list[Row]:
-    """A row for each contestant, with our speed over it. Ours also has the speed of two threads over one."""
+    """A row for each contestant, with our speed over it."""
     timings = timing.time_in_turns(contestants, rounds=rounds, passes=1)
     rows: list[Row] = [
         {"net": name, "contestant": who, **timed.row(), "our_speed": timing.ratio(timed, timings[OURS])}
         for who, timed in timings.items()
     ]
-    ratios = [_time_wall_s(contestants[OURS], 1) / _time_wall_s(contestants[OURS], 2) for _ in range(rounds)]
-    rows[0]["two_threads_speed"] = statistics.median(ratios)
     return rows
+
+
+def measure_two_threads(step: StepFunction, rounds: int) -> Row:
+    """The speed of two threads over one: of a step, and of a loop whose threads share nothing."""
+    ours, control = [], []
+    for _ in range(rounds):
+        ours.append(_time_wall_s(step, 1) / _time_wall_s(step, 2))
+        control.append(_time_products_s(1) / _time_products_s(2))
+    return {"two_threads_speed": statistics.median(ours), "two_threads_control": statistics.median(control)}
+
+
+def _time_products_s(threads: int) -> float:
+    matrices = torch.rand(_CONTROL_PRODUCTS, _CONTROL_SIDE, _CONTROL_SIDE)
+    with ThreadPoolExecutor(threads) as pool:
+        began_s = time.perf_counter()
+        list(pool.map(lambda x: x @ x, matrices))
+        return time.perf_counter() - began_s
 
 
 def _time_wall_s(step: StepFunction, threads: int) -> float:
@@ -166,18 +236,27 @@ def main() -> None:
     use_threads(1)
     reuse_heap()  # as in a worker, and for all contestants
     rounds = 1 if options.quick else _ROUNDS
-    with tempfile.TemporaryDirectory() as work:
-        rows = measure("fine-tuned", prepare_fine_tuned(Path(work), quick=options.quick), rounds)
-    rows += measure("traffic-signs", prepare_signs(), rounds)
-    rows += measure("events", prepare_events(), rounds)
-    if not options.quick:
-        rows += measure("depthwise", prepare_depthwise(), rounds // 2)
+    with tempfile.TemporaryDirectory() as temporary:
+        work = Path(temporary)
+        images = prepare_fine_tuned(work, quick=options.quick)
+        rows = measure("fine-tuned", images, rounds)
+        rows[0] |= measure_two_threads(images[OURS], rounds)
+        for preset in ("pretrained", "perceptual"):
+            steps = dict(zip((OURS, RIVAL), prepare_steps(preset, work, quick=options.quick), strict=True))
+            rows += measure(f"super-resolution, {preset}", steps, rounds)
+        rows += measure("traffic-signs", prepare_signs(), rounds)
+        rows += measure("events", prepare_events(), rounds)
+        if not options.quick:
+            rows += measure("gestures", prepare_gestures(work), rounds)
+            rows += measure("resnet18", prepare_deep(work), rounds)
+            rows += measure("depthwise", prepare_depthwise(), rounds // 2)
     targets = [
         must(f"{row['net']}: speed over torch", row["our_speed"], ">=", TARGETS[row["net"]])
         for row in rows
-        if row["contestant"] == RIVAL
+        if row["contestant"] == RIVAL and row["net"] in TARGETS
     ]
-    targets.append(must("fine-tuned: speed of two threads", rows[0]["two_threads_speed"], ">=", TWO_THREADS_TARGET))
+    share = rows[0]["two_threads_speed"] / rows[0]["two_threads_control"]
+    targets.append(must("fine-tuned: speed of two threads, over the control's", share, ">=", TWO_THREADS_TARGET))
     finish("preset_step", options, [0], rows, targets)
 
 

@@ -185,7 +185,9 @@ def _compute_sums(
         report(*disclose_progress(trainer.run, done, total), {})
 
     tensors = {**load_base(config), **load_constants(config)}
-    sums = trainer.compute_sums(tensors, step, task.partition, task.partitions, on_progress)
+    sums = trainer.compute_sums(
+        tensors, step, task.partition, task.partitions, on_progress, only_trained_part=task.sums_only_trained_part
+    )
     return sums, disclose_training(trainer.run, compute_sums_cost(trainer, task, own_data))
 
 

@@ -15,7 +15,7 @@ from flwr.clientapp import ClientApp
 
 from neurofed import flower
 from neurofed.errors import UpdateError
-from neurofed.secagg import fixed_point, messages
+from neurofed.secagg import fixed_point, messages, short_words
 from neurofed.secagg.keystream import Words
 from neurofed.secagg.messages import Keys
 from neurofed.transport.record_names import CONFIG, METRICS
@@ -66,12 +66,15 @@ def mask_vector(context: Context, config: _Config, vector: Words, metrics: Mappi
         metrics: the metrics that the aggregator may see.
 
     Raises:
-        UpdateError: if the letters belong to another round.
+        UpdateError: if the letters belong to another round, or the values are too large for `messages.SHORT`.
     """
+    is_short = messages.SHORT in config
     with _advance_worker(context, config) as worker:
+        if is_short and not short_words.fit(vector, worker.workers):
+            raise UpdateError(messages.TOO_LARGE)
         masked = worker.mask(messages.unpack(_read_bytes(config, messages.LETTERS), messages.SEALED_BYTES), vector)
     context.state[_METRICS_RECORD] = MetricRecord(dict(metrics))
-    array = flower.to_record({messages.MASKED: masked.view("<i8")})
+    array = flower.to_record({messages.MASKED: short_words.pack(masked) if is_short else masked.view("<i8")})
     return {messages.MASKED: array, METRICS: MetricRecord(dict(metrics))}
 
 
@@ -96,8 +99,7 @@ def _create_keys(node_id: int, context: Context, config: _Config) -> dict[str, b
     context.state[_SECRETS_RECORD] = ConfigRecord(worker.state)
     context.state[_METRICS_RECORD] = MetricRecord()
     answers = {messages.KEYS: keys.to_bytes()}
-    if messages.LARGE in config:
-        answers[messages.LARGE] = b""
+    answers |= {name: b"" for name in (messages.LARGE, messages.SHORT) if name in config}
     if trusts_aggregator(context.node_config):
         answers[messages.TRUSTS] = b""
     return answers

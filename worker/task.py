@@ -32,6 +32,7 @@ from neurofed.transport.record_names import (
     STATE_ROUND,
     SUMS_OBSTACLE,
     SUMS_STEP,
+    SUMS_TRAINED_PART,
 )
 from worker.state import State, StateStore, default_folder
 
@@ -150,6 +151,11 @@ class TaskConfig:
     def sums_step(self) -> int:
         """In a round of sums: the step whose sums are requested."""
         return int(self.record[SUMS_STEP])
+
+    @property
+    def sums_only_trained_part(self) -> bool:
+        """In a round of sums: whether the step is one of `SumsMethod.trained_part`."""
+        return SUMS_TRAINED_PART in self.record
 
     @property
     def polls_waiting_examples(self) -> bool:

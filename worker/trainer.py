@@ -167,6 +167,8 @@ class Trainer:
         partition: int,
         partitions: int,
         report: ProgressCallback,
+        *,
+        only_trained_part: bool = False,
     ) -> npt.NDArray[np.int64]:
         """The sums of a step of the round of sums. `constants` replace tensors of the initial model.
 
@@ -178,6 +180,8 @@ class Trainer:
         tensors = {name: array for name, array in constants.items() if not name.startswith(QUERY_PREFIX)}
         load_state(network, {**state_arrays(network), **tensors})
         method = self.task.sums()
+        if method and only_trained_part:
+            method = method.trained_part
         sizes = method.list_sizes(network) if method else ()
         validation = method.validation if method and sizes and step == VALIDATION_STEP else None
         if method is None or not (validation or 0 <= step < len(sizes)):

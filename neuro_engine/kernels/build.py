@@ -21,6 +21,9 @@ import platform
 import shutil
 import subprocess
 import tempfile
+import threading
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import NamedTuple
 
@@ -46,7 +49,9 @@ LEVELS: dict[str, tuple[str, ...]] = {
 """Levels of x86-64 that have kernels, best first, and the CPU flags that each needs."""
 ARM = "aarch64"
 _FLAGS = ("-std=gnu11", "-O3", "-ffp-contract=fast", "-fno-math-errno", "-shared", "-fPIC")
-_SLOW_COMPILE_S = 30.0
+_SLOW_COMPILE_S = 10.0
+_MAX_COMPILERS = 4
+"""At once. Each needs up to 200 MB, and a board has little more than that for each core."""
 _LOG = logging.getLogger(__name__)
 
 
@@ -130,18 +135,47 @@ def compile_library(folder: Path, level: str, library: Library = ENGINES, *, str
     with tempfile.TemporaryDirectory(dir=folder) as name:
         scratch = Path(name).absolute()
         built, digest = scratch / target.name, get_digest_path(scratch / target.name)
-        command = [program, *options(level), "-o", str(built), *map(str, sorted(library.sources.glob("*.c")))]
-        command += ["-s", "-fno-asynchronous-unwind-tables"] if strip else []
-        try:
-            run_compiler([*command, "-fopenmp"] if library.openmp else command, scratch)
-        except subprocess.CalledProcessError:
-            if not library.openmp:
-                raise
-            run_compiler(command, scratch)  # Clang without OpenMP: the kernels then use one thread
+        command = [program, *options(level), *(["-s", "-fno-asynchronous-unwind-tables"] if strip else [])]
+        with _tell_if_slow(program):
+            try:
+                _compile_and_link([*command, "-fopenmp"] if library.openmp else command, library, built)
+            except subprocess.CalledProcessError:
+                if not library.openmp:
+                    raise
+                _compile_and_link(command, library, built)  # Clang without OpenMP: the kernels then use one thread
         digest.write_bytes(_hash_file(built))
         replace_durably(digest, get_digest_path(target))
         replace_durably(built, target)
     return target
+
+
+def _compile_and_link(command: list[str], library: Library, built: Path) -> None:
+    """Compile the files side by side, the largest first."""
+    sources = sorted(library.sources.glob("*.c"))
+    objects = {source: str(built.with_name(f"{source.stem}.o")) for source in sources}
+
+    def compile_file(source: Path) -> None:
+        run_compiler([*command, "-c", "-o", objects[source], str(source)], built.parent)
+
+    cores = len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else os.cpu_count() or 1
+    with ThreadPoolExecutor(min(cores, _MAX_COMPILERS)) as pool:
+        list(pool.map(compile_file, sorted(sources, key=lambda source: -source.stat().st_size)))
+    run_compiler([*command, "-o", str(built), *objects.values()], built.parent)
+
+
+@contextlib.contextmanager
+def _tell_if_slow(program: str) -> Iterator[None]:
+    """Context manager: warns once if the compiler still runs after some seconds."""
+    text = (
+        "%s has compiled the kernels for %g s and goes on. This happens once on this machine. To avoid it, "
+        "install a wheel that was built with a compiler"
+    )
+    timer = threading.Timer(_SLOW_COMPILE_S, _LOG.warning, (text, program, _SLOW_COMPILE_S))
+    timer.start()
+    try:
+        yield
+    finally:
+        timer.cancel()
 
 
 def get_digest_path(library: Path) -> Path:
@@ -168,7 +202,7 @@ def replace_durably(source: Path, target: Path) -> None:
 
 
 def run_compiler(command: list[str], scratch: Path | None = None) -> None:
-    """Run a compiler to its end. There is no time limit, since a slow board needs minutes. A warning says so.
+    """Run a compiler to its end. There is no time limit, since a slow board needs minutes.
 
     Its temporary files go to `scratch`, because a board may have no temporary folder.
 
@@ -177,21 +211,7 @@ def run_compiler(command: list[str], scratch: Path | None = None) -> None:
         subprocess.CalledProcessError: if it fails.
     """
     variables = {**os.environ, "TMPDIR": str(scratch)} if scratch else None
-    with subprocess.Popen(
-        command, env=variables, stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True
-    ) as process:
-        try:
-            _, errors = process.communicate(timeout=_SLOW_COMPILE_S)
-        except subprocess.TimeoutExpired:
-            _LOG.warning(
-                "%s has compiled the kernels for %g s and goes on. This happens once on this machine. To avoid it, "
-                "install a wheel that was built with a compiler",
-                command[0],
-                _SLOW_COMPILE_S,
-            )
-            _, errors = process.communicate()
-    if process.returncode:
-        raise subprocess.CalledProcessError(process.returncode, command, stderr=errors)
+    subprocess.run(command, env=variables, stdin=subprocess.DEVNULL, capture_output=True, text=True, check=True)
 
 
 def _compile_once(folder: Path, level: str, library: Library) -> Path:

@@ -17,6 +17,8 @@ from collections.abc import Collection, Iterator, Mapping
 from pathlib import Path
 from typing import Final
 
+import xxhash
+
 from neuro_engine.kernels.build import cache_folder
 from neurofed.errors import DataError
 from neurofed.storage.files import convert_write_errors, make_folder, sync_folder, write_atomically
@@ -33,7 +35,8 @@ _DIGEST = re.compile(r"[0-9a-f]{64}")
 
 _opened: dict[Path, None] = {}
 """The folders of the stores that this process has opened, in order."""
-_intact: set[tuple[Path, int, int]] = set()
+_intact: dict[tuple[Path, int, int], bytes] = {}
+"""A quick hash of each file whose digest was right. It shows later damage, and SHA-256 takes ten times as long."""
 """Path, inode and size of the files whose digest this process has checked."""
 
 
@@ -148,9 +151,12 @@ def read(digest: str) -> bytes:
     """
     for path in _list_candidates(digest):
         with contextlib.suppress(OSError):
-            if hashlib.sha256(content := path.read_bytes()).hexdigest() == digest:
+            key, content = _identify(path), path.read_bytes()
+            quick_hash = xxhash.xxh3_128_digest(content)
+            if _intact.get(key) == quick_hash or hashlib.sha256(content).hexdigest() == digest:
+                _intact[key] = quick_hash
                 return content
-            _intact.discard(_identify(path))
+            _intact.pop(key, None)
     damaged = next((path for path in _list_candidates(digest) if os.path.exists(path)), digest)  # noqa: PTH110 (never raises)
     raise DataError(
         f"the frozen file {damaged} is missing or damaged: copy it from the folder `{FROZEN_FOLDER}` of the original "
@@ -173,12 +179,13 @@ def _is_intact(path: Path) -> bool:
     try:
         if (key := _identify(path)) in _intact:
             return True
-        if _hash_file(path) != path.name:
+        digest, quick_hash = _hash_file(path)
+        if digest != path.name:
             _LOG.warning("%s is damaged, and is not used", path)
             return False
     except OSError:
         return False
-    _intact.add(key)
+    _intact[key] = quick_hash
     return True
 
 
@@ -187,9 +194,14 @@ def _identify(path: Path) -> tuple[Path, int, int]:
     return path, status.st_ino, status.st_size
 
 
-def _hash_file(path: Path) -> str:
+def _hash_file(path: Path) -> tuple[str, bytes]:
+    """The digest, and the quick hash."""
+    digest, quick_hash = hashlib.sha256(), xxhash.xxh3_128()
     with path.open("rb") as file:
-        return hashlib.file_digest(file, "sha256").hexdigest()
+        while chunk := file.read(CHUNK_BYTES):
+            digest.update(chunk)
+            quick_hash.update(chunk)
+    return digest.hexdigest(), quick_hash.digest()
 
 
 def _require_size(size_bytes: int) -> None:
@@ -240,7 +252,7 @@ class Download:
             self._finish()
 
     def _finish(self) -> None:
-        if _hash_file(self._part) == self._digest:
+        if _hash_file(self._part)[0] == self._digest:
             self._part.replace(self._path)
             sync_folder(self._store.folder)
             self.complete = True

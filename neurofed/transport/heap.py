@@ -4,9 +4,14 @@ from __future__ import annotations
 
 import contextlib
 import ctypes
+from collections.abc import Iterator
 
 _M_TRIM_THRESHOLD, _M_MMAP_THRESHOLD, _M_ARENA_MAX = -1, -3, -8
 """Options of mallopt, from malloc.h."""
+_MOST_BYTES = 32 << 20
+"""The highest limit for blocks that glibc accepts."""
+_limits: list[int] = []
+"""The two that this process has set, if it has."""
 
 
 def retain_freed_memory(largest_bytes: int, spare_bytes: int, *, heaps: int | None = None) -> None:
@@ -21,12 +26,28 @@ def retain_freed_memory(largest_bytes: int, spare_bytes: int, *, heaps: int | No
         spare_bytes: the heap keeps at most this much free memory at its end.
         heaps: most heaps of all threads together; None for glibc's own number, several for each processor.
     """
+    _limits[:] = largest_bytes, spare_bytes
     with contextlib.suppress(OSError, AttributeError):
         mallopt = ctypes.CDLL(None).mallopt
         if heaps is not None:
             mallopt(_M_ARENA_MAX, heaps)
         mallopt(_M_MMAP_THRESHOLD, largest_bytes)
         mallopt(_M_TRIM_THRESHOLD, spare_bytes)
+
+
+@contextlib.contextmanager
+def retain_large_blocks() -> Iterator[None]:
+    """Context manager for work with large tensors, in a process that otherwise keeps little. It then frees them."""
+    if not _limits or _limits[0] >= _MOST_BYTES:
+        yield
+        return
+    largest_bytes, spare_bytes = _limits
+    retain_freed_memory(_MOST_BYTES, 4 * _MOST_BYTES)
+    try:
+        yield
+    finally:
+        retain_freed_memory(largest_bytes, spare_bytes)
+        release_free_memory(spare_bytes)
 
 
 def release_free_memory(spare_bytes: int) -> None:

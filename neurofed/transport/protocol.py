@@ -40,10 +40,12 @@ BINARY_BLOCKS = "binary-blocks/1"
 """The worker trains the network `spiking_resnet18`."""
 SIGNED_SPIKES = "signed-spikes/1"
 """The worker trains the converted Real-ESRGAN."""
+TRAINED_SUMS = "trained-sums/1"
+"""The worker can leave out the sums that training does not change."""
 CAPABILITIES = frozenset(
     {NUMERICS, OWN_DATA, ROUND_STATE, CLASS_SCORES, FROZEN_FILES, *(f"codec/{name}" for name in spec.CODECS)}
     | {FEATURE_PROGRESS, LATER_SUMS, MODEL_FOR_EACH_DATA, NOISY_SUMS, VALIDATED_SUMS, MODEL_BASES}
-    | {INTEGER_UPSCALERS, BINARY_BLOCKS, SIGNED_SPIKES}
+    | {INTEGER_UPSCALERS, BINARY_BLOCKS, SIGNED_SPIKES, TRAINED_SUMS}
 )
 REQUIRED = frozenset({NUMERICS})
 _MAX_CHARS = 40

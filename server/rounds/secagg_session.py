@@ -18,7 +18,7 @@ from google.protobuf.message import Message as Payload
 from neurofed import flower
 from neurofed.errors import UpdateError
 from neurofed.events.summary import one_line
-from neurofed.secagg import messages
+from neurofed.secagg import messages, short_words
 from neurofed.secagg.keystream import Words
 from neurofed.secagg.messages import Keys, Shares
 from neurofed.secagg.shamir import SHARE_BYTES
@@ -95,12 +95,15 @@ class SecAggSession:
         self._session = round_number.to_bytes(8) + secrets.token_bytes(16)
         self._sum = MaskedSum(threshold, self._session, size, failures)
         self._older_nodes: set[int] = set()
+        self._all_know_short = True
+        self._is_short = False
         self.trusting_nodes: set[int] = set()
         """Those with `--trust-aggregator`, once they have sent their keys."""
 
     def exchange_keys(self, nodes: Iterable[int]) -> dict[int, dict[str, bytes]]:
         """Exchange keys and letters. Returns the entries of a masked task, for each node that is left."""
-        self._query(messages.KEYS, nodes, {messages.THRESHOLD: self._threshold, messages.LARGE: b""}, self._add_keys)
+        request = {messages.THRESHOLD: self._threshold, messages.LARGE: b"", messages.SHORT: b""}
+        self._query(messages.KEYS, nodes, request, self._add_keys)
         roster = self._sum.finish_keys()
         table = messages.pack({node_id: keys.to_bytes() for node_id, keys in roster.items()})
         self._query(messages.LETTERS, roster, {messages.ROSTER: table}, self._add_letters)
@@ -115,6 +118,11 @@ class SecAggSession:
             self._sum.resize(size)
         return not self._older_nodes
 
+    def shorten(self) -> bool:
+        """Expect vectors of `short_words`. Returns False, and does not, if a worker is too old."""
+        self._is_short = self._all_know_short
+        return self._is_short
+
     def add(self, reply: Message) -> bool:
         """Add the masked vector of a reply. Returns False if it has none."""
         return self._pool.accept(self._round_number, reply, self._add_masked, self._failures)
@@ -127,7 +135,8 @@ class SecAggSession:
         """The sum of these nodes. Raises `UpdateError` if a worker has sent wrong shares."""
         table = messages.pack(dict.fromkeys(arrived, b""))
         self._query(messages.SHARES, arrived, {messages.ARRIVED: table}, self._add_shares)
-        return self._sum.unmask()
+        total = self._sum.unmask()
+        return short_words.extend_sign(total) if self._is_short else total
 
     def _query(self, step: str, nodes: Iterable[int], entries: Mapping[str, Any], handle: ReplyHandler) -> None:
         """Send a step of the protocol to workers, and pass each reply to `handle`."""
@@ -144,16 +153,20 @@ class SecAggSession:
 
     def _add_keys(self, node_id: int, records: RecordDict) -> None:
         self._sum.add_keys(node_id, Keys.from_bytes(_read_bytes(records, messages.KEYS)))
-        if not any(messages.LARGE in record for record in flower.config_records(records).values()):
+        entries = {name for record in flower.config_records(records).values() for name in record}
+        if messages.LARGE not in entries:
             self._older_nodes.add(node_id)
-        if any(messages.TRUSTS in record for record in flower.config_records(records).values()):
+        if messages.SHORT not in entries:
+            self._all_know_short = False
+        if messages.TRUSTS in entries:
             self.trusting_nodes.add(node_id)
 
     def _add_letters(self, node_id: int, records: RecordDict) -> None:
         self._sum.add_letters(node_id, messages.unpack(_read_bytes(records, messages.LETTERS), messages.SEALED_BYTES))
 
     def _add_masked(self, node_id: int, records: RecordDict) -> None:
-        self._sum.add_vector(node_id, read_vector(records, messages.MASKED))
+        vector = read_vector(records, messages.MASKED)
+        self._sum.add_vector(node_id, short_words.unpack(vector) if self._is_short else vector)
 
     def _add_shares(self, node_id: int, records: RecordDict) -> None:
         seeds = _read_bytes(records, messages.SHARES)

@@ -34,6 +34,8 @@ from server.rounds.secagg_session import ReplyHandler, SecAggSession, WorkerPool
 MAX_GROUP: Final = 20
 """The most workers in one secure sum. A worker computes a mask for each other one, so more workers form groups."""
 _ROUND: Final = 0
+_MIN_SHORT_SIZE: Final = 100_000
+"""From so many sums on, fewer bytes are worth a second attempt if the values are too large for them."""
 _WORKERS_RECORD: Final = "sums-workers"
 """The record of a relay's reply that has one of these states for each worker. Relays of version 0.4 send none."""
 _SUMMED, _TRUSTING, _ABSENT = "summed", "trusting", "absent"
@@ -83,6 +85,7 @@ class SumsCollector:
         self.invited = self.contributors
         self._failures: list[str] = []
         self._restarted: set[str] = set()
+        self._may_shorten = True
         self.late: list[str] = []
         self.trusting: set[str] = set()
         self.required: Mapping[str, str] = {}
@@ -93,6 +96,11 @@ class SumsCollector:
     def contributors(self) -> list[str]:
         """The names of the workers that are in all totals so far."""
         return [member.name for member in self._members.values()]
+
+    @property
+    def has_relays(self) -> bool:
+        """Whether a relay takes part."""
+        return any(member.is_relay for member in self._members.values())
 
     @property
     def absent(self) -> list[str]:
@@ -112,8 +120,8 @@ class SumsCollector:
     def _note_error(self, worker: str, error: Error) -> None:
         if error.code == flower.ERROR_LATE:
             self.late.append(one_line(f"{worker}: {error.reason}"))
-        elif messages.RESTARTED in (error.reason or ""):  # a constant of the protocol; Flower's engines wrap it
-            self._restarted.add(worker)
+        elif any(text in (error.reason or "") for text in (messages.RESTARTED, messages.TOO_LARGE)):
+            self._restarted.add(worker)  # the texts are constants of the protocol; Flower's engines wrap them
 
     def collect(self, config: Mapping[str, Any]) -> Array:
         """The totals of the step that `config` names.
@@ -138,6 +146,7 @@ class SumsCollector:
 
         sessions = self._request_sums(config, dict.fromkeys(relays, add_relay))
         if self._restarted:
+            self._may_shorten = False  # there is no third attempt
             sessions = self._request_sums(config, {})  # nothing is unmasked yet, so a second attempt reveals nothing
         arrivals = {}
         for session in sessions:
@@ -194,7 +203,10 @@ class SumsCollector:
         for group, threshold in self._form_groups(nodes):
             session = SecAggSession(self._pool, _ROUND, threshold, config[SUMS_SIZE], self._failures)
             with contextlib.suppress(NotEnoughWorkersError):  # `_keep_members` decides whether enough are left
-                entries |= session.exchange_keys(group)
+                own_entries = session.exchange_keys(group)
+                is_short = self._may_shorten and config[SUMS_SIZE] >= _MIN_SHORT_SIZE and session.shorten()
+                extra = {messages.SHORT: b""} if is_short else {}
+                entries |= {node_id: own | extra for node_id, own in own_entries.items()}
                 by_node |= dict.fromkeys(group, session)
                 sessions.append(session)
             self.trusting |= {self._members[node_id].name for node_id in session.trusting_nodes}
@@ -218,8 +230,7 @@ class SumsCollector:
     def _form_groups(self, nodes: list[int]) -> list[tuple[list[int], int]]:
         """The workers of each secure sum, and its threshold."""
         if len(nodes) < MIN_WORKERS:
-            has_relays = len(nodes) < len(self._members)
-            return [(nodes, len(nodes))] if nodes and not (has_relays or self._threshold) else []
+            return [(nodes, len(nodes))] if nodes and not (self.has_relays or self._threshold) else []
         count = 1 if self._threshold else math.ceil(len(nodes) / MAX_GROUP)
         groups = (nodes[first::count] for first in range(count))
         return [(group, max(MIN_WORKERS, self._threshold or compute_threshold(len(group)))) for group in groups]

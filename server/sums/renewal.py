@@ -16,10 +16,10 @@ from neurofed.errors import NotEnoughWorkersError, UpdateError
 from neurofed.events.preparation import join_names
 from neurofed.options.compatibility import find_sums_obstacle, is_masked
 from neurofed.options.plan import RunPlan
-from neurofed.options.standing import MIN_NEW_EXAMPLES
-from neurofed.transport.protocol import LATER_SUMS
+from neurofed.options.standing import MIN_NEW_EXAMPLES, is_standing
+from neurofed.transport.protocol import LATER_SUMS, TRAINED_SUMS
 from neurofed.transport.record_names import POLL_SIZE, POLL_STEP, POLL_WAITING, POLL_WAITING_UNIT, SUMS_SIZE, SUMS_STEP
-from neurofed.v1.monitor_pb2 import SumsFinished
+from neurofed.v1.monitor_pb2 import RunNoted, SumsFinished
 from server.rounds.checkpoint import SUMS_KEY, Checkpoint
 from server.rounds.evaluation import GlobalModel
 from server.rounds.grid import BaseGrid
@@ -149,13 +149,29 @@ class SumsRenewal:
                 # As in `begin_burst`, which has admitted the newcomers that trust
                 collector.required = {name: _PRIVACY_REASON for name, trusts in self._members.items() if not trusts}
                 collector.leave_out(set(collector.invited) - self._members.keys())
-            renewed = self._parts.divide(round_number, self._sum(collector, trained, round_number))
+            self._pool.emit(RunNoted(text=f"round {round_number}: the workers add up statistics of the trained model"))
+            is_part = self._can_keep_frozen_part(collector, round_number)
+            whole = self._sum(collector, trained, round_number, only_trained_part=is_part)
+            renewed = self._parts.divide(round_number, whole)
         except (_NoSumsError, NotEnoughWorkersError, UpdateError) as error:
             self._runner.report(SumsFinished(round=round_number, obstacle=str(error)))
             return trained
         poll = self._record.poll if self._record.constants == trained.entries else None
         self._record_totals(round_number, renewed, poll, collector)
         return renewed
+
+    def _can_keep_frozen_part(self, collector: SumsCollector, round_number: int) -> bool:
+        """Whether the sums of round 0 have had all of today's examples. A relay may have workers that are too old."""
+        if self._runner.method.trained_part is None or self._plan.start != "sums" or is_standing(self._run):
+            return False
+        if collector.has_relays or self._runner.list_lacking(TRAINED_SUMS):
+            return False
+        if set(collector.invited) != self._members.keys():
+            return False
+        if not self._run.data:
+            return True
+        changed_round, _ = collector.collect(self._describe_poll(round_number))
+        return not changed_round
 
     def forget_training(self) -> None:
         """Take back `end_training`, because the burst keeps the model that it began with."""
@@ -204,10 +220,12 @@ class SumsRenewal:
                 required[name] = _WAIT_REASON
         return required
 
+    def _describe_poll(self, round_number: int) -> dict[str, Any]:
+        return {**self._runner.config, "server-round": round_number, SUMS_STEP: POLL_STEP, SUMS_SIZE: POLL_SIZE}
+
     def _poll(self, collector: SumsCollector, round_number: int) -> int:
         """Ask whether new sums are worth their bytes. The answers are masked too. Returns the first total."""
-        config = {**self._runner.config, "server-round": round_number, SUMS_STEP: POLL_STEP, SUMS_SIZE: POLL_SIZE}
-        poll, flags = collector.collect({**config, POLL_WAITING: True}).tolist()
+        poll, flags = collector.collect({**self._describe_poll(round_number), POLL_WAITING: True}).tolist()
         newcomers = set(collector.contributors) - self._members.keys() - collector.trusting
         if is_masked(self._run) and self._members and newcomers:  # the difference of two totals would be their sums
             collector.leave_out(newcomers)
@@ -269,10 +287,14 @@ class SumsRenewal:
             waiting=self._record.waiting,
         )
 
-    def _sum(self, collector: SumsCollector, model: GlobalModel, round_number: int) -> Mapping[str, Any]:
+    def _sum(
+        self, collector: SumsCollector, model: GlobalModel, round_number: int, *, only_trained_part: bool = False
+    ) -> Mapping[str, Any]:
         """All tensors of the model, after sums over the examples of this round."""
         self._await_evaluation()
         network = self._runner.task.build_model()
         load_state(network, model.whole)
-        self._runner.set_model(collector, network, round_number, validates=self._plan.validates_sums)
+        self._runner.set_model(
+            collector, network, round_number, validates=self._plan.validates_sums, only_trained_part=only_trained_part
+        )
         return state_arrays(network)

@@ -13,7 +13,7 @@ from neurofed.errors import ConfigError, NotEnoughWorkersError, UpdateError
 from neurofed.events.preparation import describe_sums, join_names
 from neurofed.options.compatibility import find_sums_obstacle
 from neurofed.transport.protocol import VALIDATED_SUMS
-from neurofed.transport.record_names import QUERY_PREFIX, SUMS_SIZE, SUMS_STEP, VALIDATION_STEP
+from neurofed.transport.record_names import QUERY_PREFIX, SUMS_SIZE, SUMS_STEP, SUMS_TRAINED_PART, VALIDATION_STEP
 from neurofed.transport.tensors import Array
 from neurofed.v1.control_pb2 import RunSpec
 from neurofed.v1.monitor_pb2 import RunNoted, SumsFinished
@@ -33,10 +33,18 @@ CollectTotals = Callable[[int, int, Mapping[str, Array]], Array]
 
 
 def apply_steps(
-    task: AnyTask, network: SpikingNetwork, collect: CollectTotals, *, is_trained: bool, validates: bool
+    task: AnyTask,
+    network: SpikingNetwork,
+    collect: CollectTotals,
+    *,
+    is_trained: bool,
+    validates: bool,
+    only_trained_part: bool = False,
 ) -> str:
     """Set a network from the totals of each step. Returns why the validation step has failed, if it has."""
     method = task.sums()
+    if method and only_trained_part:
+        method = method.trained_part
     assert method is not None
 
     def select_tensors(step: int) -> dict[str, Array]:
@@ -115,10 +123,18 @@ class SumsRunner:
         return None
 
     def set_model(
-        self, collector: SumsCollector, network: SpikingNetwork, round_number: int, *, validates: bool
+        self,
+        collector: SumsCollector,
+        network: SpikingNetwork,
+        round_number: int,
+        *,
+        validates: bool,
+        only_trained_part: bool = False,
     ) -> None:
         """Set a network from the workers' examples of a round. Errors are those of `SumsCollector.collect`."""
         config = {**self.config, "server-round": max(1, round_number)}
+        if only_trained_part:
+            config[SUMS_TRAINED_PART] = True
 
         def collect(step: int, size: int, tensors: Mapping[str, Array]) -> Array:
             asked = collector
@@ -128,7 +144,8 @@ class SumsRunner:
             with self._provide(tensors, step, is_trained=round_number > 0) as entries:
                 return asked.collect({**config, **entries, SUMS_STEP: step, SUMS_SIZE: size})
 
-        if failure := apply_steps(self.task, network, collect, is_trained=round_number > 0, validates=validates):
+        options = {"is_trained": round_number > 0, "validates": validates, "only_trained_part": only_trained_part}
+        if failure := apply_steps(self.task, network, collect, **options):
             self.pool.emit(RunNoted(text=f"round {round_number}: the model's confidence is not calibrated: {failure}"))
 
     @contextmanager
@@ -152,9 +169,13 @@ class SumsRunner:
 
     def require_capability(self, capability: str) -> None:
         """Raise `NotEnoughWorkersError` if a worker is too old to have it."""
-        grid = self.pool.grid
-        if isinstance(grid, FleetGrid) and (older := grid.list_lacking(capability)):
+        if older := self.list_lacking(capability):
             raise NotEnoughWorkersError(f"update neurofed on {join_names(older)}")
+
+    def list_lacking(self, capability: str) -> list[str]:
+        """The workers that are too old to have it."""
+        grid = self.pool.grid
+        return grid.list_lacking(capability) if isinstance(grid, FleetGrid) else []
 
     def report(self, outcome: SumsFinished) -> None:
         """Write to the log that sums have set the model, or why there are none."""

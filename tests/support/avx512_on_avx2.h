@@ -45,6 +45,29 @@ CONVERSION(repeat_float, float, f32[0], __m512, floats, y.u32[k] = x.u32[0])
 #define _mm512_extracti64x4_epi64(X, PART) (lanes_of){(zmm)(X)}.parts[PART]
 #define _mm512_castsi512_si256(X) _mm512_extracti64x4_epi64(X, 0)
 
+/* Masked lanes are 0 in a load, and their memory is not touched. */
+#define MASKED(LOAD, STORE, TYPE, WHOLE, ELEMENT, FIELD)        \
+    EMULATED TYPE LOAD(unsigned chosen, const void *p) {        \
+        lanes_of x = {0};                                       \
+        EACH(16) if (chosen >> k & 1) x.FIELD[k] = ((const ELEMENT *)p)[k]; \
+        return x.WHOLE;                                         \
+    }                                                           \
+    EMULATED void STORE(void *p, unsigned chosen, TYPE given) { \
+        lanes_of x;                                             \
+        x.WHOLE = given;                                        \
+        EACH(16) if (chosen >> k & 1) ((ELEMENT *)p)[k] = x.FIELD[k]; \
+    }
+MASKED(load_floats, store_floats, __m512, floats, uint32_t, u32)
+MASKED(load_shorts, store_shorts, __m256i, parts[0], int16_t, i16)
+MASKED(load_bytes_as_words, store_words_as_bytes, zmm, all, uint8_t, u32)
+#define _mm512_maskz_loadu_ps load_floats
+#define _mm512_mask_storeu_ps store_floats
+#define _mm256_maskz_loadu_epi16 load_shorts
+#define _mm256_mask_storeu_epi16 store_shorts
+#define _mm_maskz_loadu_epi8 load_bytes_as_words /* always followed by the next one */
+#define _mm512_cvtepu8_epi32(X) (X)
+#define _mm512_mask_cvtepi32_storeu_epi8(P, CHOSEN, X) store_words_as_bytes(P, CHOSEN, (zmm)(X))
+
 static inline int saturate(int x) { return x < INT16_MIN ? INT16_MIN : x > INT16_MAX ? INT16_MAX : x; }
 
 /* The products of integers, each with the addition to its sums. */

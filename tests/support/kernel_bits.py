@@ -12,6 +12,7 @@ from pathlib import Path
 import numpy as np
 import torch
 from random_chains import draw_chain
+from random_graphs import draw_graph
 from random_stages import draw_stages
 
 from neuro_engine import layers
@@ -32,6 +33,7 @@ from neuro_engine.surrogate import Surrogate
 from neuro_engine.synapse import ConvSynapse, ConvTransposeSynapse, LinearSynapse
 from neuro_engine.trace import Trace
 from neuro_engine.trained_chain import train_at_once
+from workloads.super_resolution.integer.kernel import train_in_kernel
 
 STEPS, BATCH, SIDE = 3, 2, 7
 SYNAPSES = (ConvSynapse(1, 1), ConvSynapse(2, 0), ConvTransposeSynapse(2, 1, 1), LinearSynapse())
@@ -137,6 +139,15 @@ def _fine_tune(seed):
     return [output, *(p.grad for p in network.parameters()), weight, bias, *moments], repr(list(trace))
 
 
+def _train_graph(seed, width):
+    """Results of a training step with joined channels and signed neurons. The wide one has dense tiles."""
+    network, x = draw_graph(seed, width)
+    with network.recording(trace := Trace()):
+        output = train_in_kernel(network.layers["graph"], x)
+        output.backward(torch.from_numpy(np.random.RandomState(seed).uniform(-1, 1, output.shape).astype(np.float32)))
+    return [output, *(p.grad for p in network.parameters())], repr(list(trace))
+
+
 def main():
     torch.set_num_threads(1)
     assert native.library() is not None, native.unavailable_reason()
@@ -160,6 +171,8 @@ def main():
             _print_digest(number, [predict_at_once(network.layers, x)], repr(list(trace)))
     for number in range(2):
         _print_digest(number, *_fine_tune(number))
+    for number, width in enumerate((20, 64)):
+        _print_digest(number, *_train_graph(number, width))
     images = torch.from_numpy(np.random.RandomState(0).uniform(-2, 2, (1, 2, 3, 40, 40)).astype(np.float32))
     for number, (channels, max_spikes) in enumerate(itertools.product((3, 134), (31, 127, 255))):
         network, x, operands = draw_example(number, (2, 3, 21, 30), channels, max_spikes, dot=True)

@@ -23,6 +23,7 @@ from neurofed.errors import ConfigError, DataError, StorageError
 from neurofed.storage import frozen_store
 from neurofed.storage.files import write_atomically
 from neurofed.storage.frozen_store import FrozenStore
+from neurofed.transport import heap
 from workloads.traits import describe_settings
 
 _LOG = logging.getLogger(__name__)
@@ -154,7 +155,8 @@ def make(settings: Any, name: str) -> str:
         if index and frozen_store.find(digest := index.read_text()):
             return digest
     _LOG.info("preparing the %s %s; later runs reuse the result", name, source)
-    content = recipe.build()
+    with heap.retain_large_blocks():
+        content = recipe.build()
     if cache and index:
         try:
             digest = cache.add(content)

@@ -62,6 +62,7 @@ class SumsMethod(Generic[M]):
         advice_if_impossible: why the task cannot train without its sums, and what to do instead. Empty if it can.
         advise_after_run: says which settings are worth trying, from the scores of round 0 and of the run's model.
         validation: tunes the model afterwards, such as its confidence.
+        trained_part: the steps of only those sums that training changes. They serve while the examples are the same.
     """
 
     list_sizes: Callable[[M], Sequence[int]]
@@ -73,3 +74,4 @@ class SumsMethod(Generic[M]):
     advice_if_impossible: str = ""
     advise_after_run: Callable[[_Scores, _Scores], str] | None = None
     validation: SumsValidation[M] | None = None
+    trained_part: SumsMethod[M] | None = None

@@ -3,10 +3,25 @@
 #include "kernels.h"
 
 enum {
-    GROUP = 6,         /* sums that are in registers at once, for one unit of channels */
+    GROUP = 6,         /* sums that are in registers at once */
     LEAST_PIXELS = 96, /* of a band, if the image has as many */
     VECTORS = UNIT / LANES
 };
+
+/* `multiply` for a group of sums, and as many vectors of channels from `column` on as the registers hold. */
+INLINE void multiply_tile(int64_t vectors, const float *const *from, const int32_t *terms, int64_t count, const float *row,
+                          int64_t width, int add, float *const *to, int64_t column) {
+    vec sum[GROUP][4];
+    UNROLLED for (int64_t q = 0; q < GROUP; q++)
+        for (int64_t v = 0; v < vectors; v++) sum[q][v] = add ? load_float(to[q] + column + v * LANES) : splat(0.f);
+    for (const int32_t *term = terms; term < terms + count; term++, row += width)
+        UNROLLED for (int64_t q = 0; q < GROUP; q++) {
+            vec factor = splat(from[q][*term]);
+            for (int64_t v = 0; v < vectors; v++) sum[q][v] += factor * load_float(row + v * LANES);
+        }
+    UNROLLED for (int64_t q = 0; q < GROUP; q++)
+        for (int64_t v = 0; v < vectors; v++) store_float(to[q] + column + v * LANES, sum[q][v]);
+}
 
 /* out [sums][width] = the sum over k < count of x[starts[sum] + terms[k]] times rows[k][width]. With `add`, it begins at
  * what is there. */
@@ -19,19 +34,12 @@ void multiply(const float *x, const int32_t *starts, int64_t sums, const int32_t
             int64_t sum = minimum(first + q, sums - 1);
             from[q] = x + starts[sum], to[q] = out + sum * width;
         }
-        for (int64_t column = 0; column < width; column += UNIT) {
-            vec sum[GROUP][VECTORS];
-            for (int64_t q = 0; q < GROUP; q++)
-                for (int64_t v = 0; v < VECTORS; v++) sum[q][v] = add ? load_float(to[q] + column + v * LANES) : splat(0.f);
-            const float *row = rows + column;
-            for (const int32_t *term = terms; term < terms + count; term++, row += width)
-                for (int64_t q = 0; q < GROUP; q++) {
-                    vec factor = splat(from[q][*term]);
-                    for (int64_t v = 0; v < VECTORS; v++) sum[q][v] += factor * load_float(row + v * LANES);
-                }
-            for (int64_t q = 0; q < GROUP; q++)
-                for (int64_t v = 0; v < VECTORS; v++) store_float(to[q] + column + v * LANES, sum[q][v]);
-        }
+        int64_t column = 0;
+        for (; LANES == 16 && column + 4 * LANES <= width; column += 4 * LANES)
+            multiply_tile(4, from, terms, count, rows + column, width, add, to, column);
+        for (; LANES == 16 && column + 2 * LANES <= width; column += 2 * LANES)
+            multiply_tile(2, from, terms, count, rows + column, width, add, to, column);
+        for (; column < width; column += UNIT) multiply_tile(VECTORS, from, terms, count, rows + column, width, add, to, column);
     }
 }
 

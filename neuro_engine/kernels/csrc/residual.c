@@ -1,22 +1,28 @@
-/* All of FP, or all of BP and WG, of a converted ResNet in one call, in binary16. Its neurons round their current in one
- * time step. Weights and their gradients are [taps][inputs][outputs], which FP and WG need not transpose. */
+/* All of FP, or all of BP and WG, of a network with integer spikes in one call, in binary16. Its neurons round their current
+ * in one time step. Weights and their gradients are [taps][inputs][outputs], which FP and WG need not transpose. */
 #include "training.h"
 
 enum { WEIGHT, ROW_SCALE, BIAS, FACTORS, WEIGHT_GRAD, BIAS_GRAD, TENSORS };
+enum { CONVOLUTION, POOL, JOIN };
+enum { MAX_PARTS = 8 };
 
 /* Matches `ResidualStep` in native/residual.py. Map 0 is the input, and map k + 1 the output of step k. */
 typedef struct {
-    layer l;            /* a maximum over windows has only `l.forward` */
-    int64_t is_pool, source;
+    layer l;            /* a maximum over windows and a join have only `l.forward` */
+    int64_t kind, source;
     int64_t skip;       /* a map that is added to the current, or -1: another current, or spikes times FACTORS */
     int64_t max_spikes; /* with 0, the output is the current, in binary32 */
     int64_t feature;    /* the first of the features to which its spikes are added, or -1 */
     int64_t moments;    /* the first of the features that are its spikes under a ramp across, then down; or 0 */
     int64_t learns;     /* whether its output needs a gradient */
+    int64_t is_signed;  /* whether spikes have the sign of the current, after a negative one is multiplied by FACTORS */
+    int64_t part_count; /* a join concatenates its parts: each is a map, its first channel, and the one after its last */
+    int64_t parts[MAX_PARTS][3];
     float bias_unit;
 } step;
 
-/* A map, and what else FP keeps of the step that made it. A pool's winners are its `membrane`. */
+/* A map, and what else FP keeps of the step that made it. A pool's winners are its `membrane`. That of signed neurons has
+ * the sign of their current. */
 typedef struct {
     void *values, *membrane;
     half *rows, *grad;
@@ -38,13 +44,13 @@ static void *lay_out(const step *steps, int64_t count, uintptr_t *kept, uintptr_
     for (int64_t k = 0; k < count; k++) {
         const step *s = steps + k;
         const geometry *g = &s->l.forward;
-        const int64_t outputs = count_outputs(g) * g->oc, is_current = !s->is_pool && !s->max_spikes;
+        const int64_t outputs = count_outputs(g) * g->oc, is_current = s->kind == CONVOLUTION && !s->max_spikes;
         record *r = records + k + 1;
         *r = (record){0};
         r->values = reserve(kept, outputs * (is_current ? sizeof(float) : sizeof(half)));
-        if (!is_current) r->membrane = reserve(kept, outputs * (s->is_pool ? 1 : sizeof(half)));
+        if (!is_current && s->kind != JOIN) r->membrane = reserve(kept, outputs * (s->kind == POOL ? 1 : sizeof(half)));
         if (s->learns) r->grad = reserve(shared, outputs * sizeof(half));
-        if (s->is_pool) continue;
+        if (s->kind != CONVOLUTION) continue;
         r->rows = reserve(kept, g->kh * g->kw * g->c * padded(g->oc) * sizeof(half));
         r->counts = reserve(kept, count_inputs(g) * sizeof(int32_t));
         bytes = maximum(bytes, s->l.chunks * g->kh * g->kw * padded(g->c) * padded(g->oc) * sizeof(float));
@@ -94,6 +100,20 @@ static int store_rows(const operands *o, int threads) {
     return failed;
 }
 
+INLINE mask sign_of(vec x) { return (mask)x & INT32_MIN; }
+
+/* `fire` for signed neurons. */
+INLINE int fire_signed(const neuron *n, vec x, vec slopes, float *state, void *spikes, void *membrane, int64_t at,
+                       int64_t left) {
+    const mask is_negative = x < 0.f;
+    const vec scaled = blend(is_negative, x * slopes, x);
+    half counts[LANES], sizes[LANES];
+    const int fired = fire(n, absolute(scaled), state, 1, counts, sizes, 0, 1, LANES);
+    store(spikes, at, 1, left, (vec)((mask)load_half(counts) | sign_of(scaled)));
+    store(membrane, at, 1, left, (vec)((mask)load_half(sizes) | (is_negative & INT32_MIN)));
+    return fired;
+}
+
 /* Adds bias and skip to the sums, and fires. */
 static void finish_forward(const geometry *g, const target *to, int64_t t, int64_t begin, int64_t pixels, const float *acc,
                            int64_t width, int64_t column, float *state) {
@@ -102,12 +122,16 @@ static void finish_forward(const geometry *g, const target *to, int64_t t, int64
     const float *factors = o->tensors[FACTORS], *bias = o->tensors[BIAS], unit = o->s->bias_unit;
     const void *skip = o->skip ? o->skip->values : NULL;
     void *values = o->own->values, *membrane = o->own->membrane;
-    const int64_t c = g->oc, end = minimum(c, column + width);
+    const int64_t c = g->oc, end = minimum(c, column + width), is_signed = o->s->is_signed;
     int64_t fired = 0;
     for (int64_t p = 0; p < pixels; p++)
         for (int64_t i = column; i < end; i += LANES) {
             const int64_t at = (begin + p) * c + i, left = c - i;
             vec x = load_float(acc + p * width + i - column) + unfused(load(bias, i, 0, left) * unit);
+            if (is_signed) {
+                fired += fire_signed(&n, x, load(factors, i, 0, left), state, values, membrane, at, left);
+                continue;
+            }
             if (factors) x += unfused(load(skip, at, 1, left) * load(factors, i, 0, left));
             else if (skip) x += load(skip, at, 0, left);
             if (n.max_spikes) fired += fire(&n, x, state, 1, values, membrane, at, 1, left);
@@ -154,6 +178,29 @@ static int run_pool(const operands *o, int backward, int threads) {
     return failed;
 }
 
+/* Concatenates channels of maps. `backward` adds the gradient of each part to that of its map. */
+static void run_join(const step *steps, int64_t k, record *records, int backward) {
+    const step *s = steps + k;
+    const record *own = records + k + 1;
+    const int64_t pixels = count_outputs(&s->l.forward), c = s->l.forward.oc;
+    for (int64_t part = 0, first = 0, count; part < s->part_count; part++, first += count) {
+        const int64_t map = s->parts[part][0], start = s->parts[part][1];
+        const int64_t channels = map ? steps[map - 1].l.forward.oc : steps->l.forward.c;
+        record *source = records + map;
+        count = s->parts[part][2] - start;
+        for (int64_t p = 0; !backward && p < pixels; p++)
+            memcpy((half *)own->values + p * c + first, (half *)source->values + p * channels + start, count * sizeof(half));
+        if (!backward || !source->grad || !own->has_grad) continue;
+        if (!source->has_grad) memset(source->grad, 0, pixels * channels * sizeof(half));
+        source->has_grad = 1;
+        for (int64_t p = 0; p < pixels; p++)
+            for (int64_t i = 0, at = p * channels + start; i < count; i += LANES, at += LANES) {
+                const vec grad = load(own->grad, p * c + first + i, 1, count - i);
+                store(source->grad, at, 1, count - i, load(source->grad, at, 1, count - i) + grad);
+            }
+    }
+}
+
 /* Adds the spikes of each image and channel to sums [n][features]. They are whole numbers. */
 static void add_features(const geometry *g, const half *spikes, float *sums, int64_t features) {
     const int64_t c = g->oc, area = g->oh * g->ow;
@@ -185,21 +232,21 @@ static void write_moments(const geometry *g, const half *spikes, float *sums, in
         }
 }
 
-/* x -> sums [n][features]. They and `numbers` [count][NUMBERS] begin as zeros. *invalid is set where weights are not
- * finite. */
+/* x -> sums [n][features], or without features the last step's current. They and `numbers` [count][NUMBERS] begin as
+ * zeros. *invalid is set where weights are not finite. */
 int residual_forward(const step *steps, int64_t count, float *const *tensors, void *x, uintptr_t kept, uintptr_t shared,
                      float *sums, int64_t features, int64_t *numbers, int32_t *invalid, int threads) {
     record records[count + 1];
     void *space = lay_out(steps, count, &kept, &shared, records);
     records[0].values = x;
+    if (!features) records[count].values = sums;
     for (int64_t k = 0; k < count; k++, numbers += NUMBERS) {
         const operands o = find_operands(steps, k, tensors, records);
         const layer *l = &o.s->l;
         const geometry *g = &l->forward;
-        if (o.s->is_pool) {
-            run_pool(&o, 0, threads);
-            continue;
-        }
+        if (o.s->kind == POOL) run_pool(&o, 0, threads);
+        if (o.s->kind == JOIN) run_join(steps, k, records, 0);
+        if (o.s->kind != CONVOLUTION) continue;
         if ((*invalid = store_rows(&o, threads))) return 0;
         int32_t graded;
         pack(o.source->values, 1, count_inputs(g), g->c, space, o.own->counts, &graded, threads);
@@ -210,6 +257,11 @@ int residual_forward(const step *steps, int64_t count, float *const *tensors, vo
         if (o.s->moments) write_moments(g, o.own->values, sums + o.s->moments, features);
     }
     return 0;
+}
+
+/* The derivative of signed spikes by their current. */
+INLINE vec derive_signed(const neuron *n, vec membrane, vec slopes) {
+    return surrogate(above_threshold(absolute(membrane), n), n) * blend(sign_of(membrane) != 0, slopes, splat(1.f));
 }
 
 /* Turns the gradient of a step's output into that of its current, in place, and passes it on to the skip. Writes its
@@ -235,7 +287,8 @@ static int run_neurons_backward(const operands *o, const float *feature_grad, in
                     grad += unfused(load(of_moments, i, 0, left) * ramp(p % g->ow, g->ow));
                     grad += unfused(load(of_moments, c + i, 0, left) * ramp(p % area / g->ow, g->oh));
                 }
-                if (n.max_spikes) grad *= surrogate(above_threshold(load(own.membrane, at, 1, left), &n), &n);
+                if (o->s->is_signed) grad *= derive_signed(&n, load(own.membrane, at, 1, left), load(factors, i, 0, left));
+                else if (n.max_spikes) grad *= surrogate(above_threshold(load(own.membrane, at, 1, left), &n), &n);
                 grad = store_rounded(own.grad, at, 1, left, grad);
                 store(sum, i, 0, left, load(sum, i, 0, left) + grad);
                 found += __builtin_popcount(nonzero_bits(grad));
@@ -326,17 +379,27 @@ static int run_conv_backward(const operands *o, const float *feature_grad, int64
     return gather_blocks(&l->backward, HALVES, o->own->grad, (weights){space, 1}, &to, 1, threads);
 }
 
-/* The gradient of the sums -> those of the tensors. x, `kept` and `numbers` are those of `residual_forward`; only the
+/* The gradient of the output -> those of the tensors. x, `kept` and `numbers` are those of `residual_forward`; only the
  * last changes. */
 int residual_backward(const step *steps, int64_t count, float *const *tensors, void *x, uintptr_t kept, uintptr_t shared,
                       const float *grad, int64_t features, int64_t *numbers, int threads) {
     record records[count + 1];
     void *space = lay_out(steps, count, &kept, &shared, records);
     records[0].values = x;
+    if (!features) {
+        const geometry *last = &steps[count - 1].l.forward;
+        int32_t overflow; /* the weights' gradients show it */
+        to_half(grad, count_outputs(last) * last->oc, records[count].grad, &overflow, threads);
+        records[count].has_grad = 1;
+    }
     for (int64_t k = count - 1; k >= 0; k--) {
         const operands o = find_operands(steps, k, tensors, records);
         if (!o.s->learns) continue;
-        if (o.s->is_pool) run_pool(&o, 1, threads);
+        if (o.s->kind == JOIN) {
+            run_join(steps, k, records, 1);
+            continue;
+        }
+        if (o.s->kind == POOL) run_pool(&o, 1, threads);
         else if (run_conv_backward(&o, grad, features, space, numbers + k * NUMBERS, threads)) return 1;
         o.source->has_grad = 1;
     }

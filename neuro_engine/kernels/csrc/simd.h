@@ -22,11 +22,15 @@
 
 #define INLINE static inline __attribute__((always_inline))
 #define SEPARATE static __attribute__((noinline)) /* an inner loop that needs all registers */
+#define UNROLLED _Pragma("GCC unroll 8")          /* a loop over sums that must stay in registers */
 
 typedef float vec __attribute__((vector_size(4 * LANES)));
 typedef int32_t mask __attribute__((vector_size(4 * LANES)));
 typedef vec unaligned_vec __attribute__((aligned(4)));
 typedef uint16_t half; /* IEEE binary16, as bits */
+
+INLINE int64_t minimum(int64_t a, int64_t b) { return a < b ? a : b; }
+INLINE int64_t maximum(int64_t a, int64_t b) { return a > b ? a : b; }
 
 INLINE vec splat(float x) { return x - (vec){0}; } /* as x + 0 would lose the sign of -0 */
 INLINE vec load_float(const float *p) { return *(const unaligned_vec *)p; }
@@ -126,10 +130,16 @@ INLINE uint32_t set_bits(mask m) {
 
 INLINE int any(mask m) { return set_bits(m) != 0; }
 
-/* The first n of LANES at element `at`; what is beyond them is 0 and is not touched in memory. */
-INLINE vec load(const void *p, int64_t at, int is_half, int64_t n) {
-    if (n >= LANES) return is_half ? load_half((const half *)p + at) : load_float((const float *)p + at);
-    if (n <= 0) return splat(0.f);
+#if LANES == 16
+INLINE __mmask16 mask_lanes(int64_t n) { return (__mmask16)((1u << minimum(n, LANES)) - 1); }
+#endif
+
+/* `load` for 0 < n < LANES. */
+INLINE vec load_part(const void *p, int64_t at, int is_half, int64_t n) {
+#if LANES == 16
+    if (is_half) return (vec)_mm512_cvtph_ps(_mm256_maskz_loadu_epi16(mask_lanes(n), (const half *)p + at));
+    return (vec)_mm512_maskz_loadu_ps(mask_lanes(n), (const float *)p + at);
+#else
     if (is_half) {
         half x[LANES] = {0};
         memcpy(x, (const half *)p + at, n * sizeof(half));
@@ -138,6 +148,22 @@ INLINE vec load(const void *p, int64_t at, int is_half, int64_t n) {
     float x[LANES] = {0};
     memcpy(x, (const float *)p + at, n * sizeof(float));
     return load_float(x);
+#endif
+}
+
+/* Copies the first n of LANES values in binary16, for 0 < n < LANES. */
+INLINE void copy_halves(half *to, const half *from, int64_t n) {
+#if LANES == 16
+    _mm256_mask_storeu_epi16(to, mask_lanes(n), _mm256_loadu_si256((const __m256i *)from));
+#else
+    memcpy(to, from, n * sizeof(half));
+#endif
+}
+
+/* The first n of LANES at element `at`; what is beyond them is 0 and is not touched in memory. */
+INLINE vec load(const void *p, int64_t at, int is_half, int64_t n) {
+    if (n >= LANES) return is_half ? load_half((const half *)p + at) : load_float((const float *)p + at);
+    return n > 0 ? load_part(p, at, is_half, n) : splat(0.f);
 }
 
 INLINE void store(void *p, int64_t at, int is_half, int64_t n, vec value) {
@@ -147,9 +173,13 @@ INLINE void store(void *p, int64_t at, int is_half, int64_t n, vec value) {
     } else if (n > 0 && is_half) {
         half x[LANES];
         store_half(x, value);
-        memcpy((half *)p + at, x, n * sizeof(half));
+        copy_halves((half *)p + at, x, n);
     } else if (n > 0) {
+#if LANES == 16
+        _mm512_mask_storeu_ps((float *)p + at, mask_lanes(n), (__m512)value);
+#else
         memcpy((float *)p + at, &value, n * sizeof(float));
+#endif
     }
 }
 
@@ -180,12 +210,21 @@ INLINE vec store_rounded(void *p, int64_t at, int is_half, int64_t n, vec value)
     half x[LANES];
     store_half(x, value);
     if (n >= LANES) memcpy((half *)p + at, x, sizeof(x));
-    else memcpy((half *)p + at, x, n * sizeof(half));
+    else copy_halves((half *)p + at, x, n);
     return load_half(x);
 }
 
 /* The first n of LANES bytes, as integers; what is beyond them is 0 and is not touched in memory. */
 typedef uint8_t byte_lanes __attribute__((vector_size(LANES)));
+#if LANES == 16
+INLINE mask load_bytes(const uint8_t *p, int64_t n) {
+    return (mask)_mm512_cvtepu8_epi32(_mm_maskz_loadu_epi8(mask_lanes(n), p));
+}
+
+INLINE void store_bytes(uint8_t *p, int64_t n, mask value) {
+    _mm512_mask_cvtepi32_storeu_epi8(p, mask_lanes(n), (__m512i)value);
+}
+#else
 INLINE mask load_bytes(const uint8_t *p, int64_t n) {
     byte_lanes x = {0};
     if (n >= LANES) memcpy(&x, p, LANES);
@@ -207,6 +246,7 @@ INLINE void store_bytes(uint8_t *p, int64_t n, mask value) {
     if (n >= LANES) memcpy(p, &x, LANES);
     else memcpy(p, &x, n);
 }
+#endif
 
 /* Copies n values from element `at` on as floats. */
 INLINE void widen(const void *x, int is_half, int64_t at, int64_t n, float *to) {
@@ -217,9 +257,6 @@ INLINE void widen(const void *x, int is_half, int64_t at, int64_t n, float *to) 
         for (; i + LANES <= n; i += LANES) store_float(to + i, load_float((const float *)x + at + i));
     if (i < n) store(to, i, 0, n - i, load(x, at + i, is_half, n - i));
 }
-
-INLINE int64_t minimum(int64_t a, int64_t b) { return a < b ? a : b; }
-INLINE int64_t maximum(int64_t a, int64_t b) { return a > b ? a : b; }
 
 /* Lanes of two vectors of the type TYPE, by their numbers. */
 #if defined(__clang__)

@@ -27,7 +27,7 @@ INLINE void add_spikes(int64_t units, int64_t count, const uint64_t *selected, u
 }
 
 /* The values of a panel's events. For FP and BP, those of pixel p begin at first + met[p] c. For WG, they are
- * [pixels][PANEL]. */
+ * floats [pixels][PANEL]. */
 typedef struct {
     const void *x;
     int64_t first, c;
@@ -55,29 +55,44 @@ INLINE void add_pixel(int64_t units, int kind, int is_scatter, uint64_t bits, co
     add_values(units, kind, bits, rows, x, is_scatter ? PANEL : 1, out + p * units * UNIT);
 }
 
-/* A tile of sums that fills the registers: pixels, and vectors of each. A pixel with so many events joins one. */
-enum { TILE_PIXELS = 6, TILE_VECTORS = LANES == 8 ? 2 : 4, TILE_EVENTS = 40 };
+/* A tile that fills the registers: its sums, and the vectors of each. A sum with so many events joins one. With 16 lanes,
+ * a sum alone has too few vectors to hide the latency of an addition, so a tile pays sooner. */
+enum { TILE_SUMS = 6, TILE_VECTORS = LANES == 8 ? 2 : 4, TILE_EVENTS = LANES == 16 ? 26 : 40 };
 
-/* `add_values` for the whole blocks of a tile's pixels, which share each load of a row. `bits` are the rows that any of
+/* `add_values` for the whole blocks of a tile's sums, which share each load of a row. `bits` are the rows that any of
  * them selects. The others multiply such a row by 0, so each sum is the same as alone. */
-SEPARATE void add_tile(int is_half, uint64_t bits, const float *rows, values of, const int64_t *pixels, float *out) {
-    _Alignas(64) float x[TILE_PIXELS][PANEL];
-    for (int q = 0; q < TILE_PIXELS; q++)
-        widen(of.x, is_half, of.first + of.met[pixels[q]] * of.c, PANEL - __builtin_clzll(bits), x[q]);
+INLINE void add_tile(uint64_t bits, const float *rows, const float *const *x, int64_t stride, const int64_t *sums,
+                     float *out) {
     for (int column = 0; column < BLOCK; column += TILE_VECTORS * LANES) {
-        vec sum[TILE_PIXELS][TILE_VECTORS];
-        for (int q = 0; q < TILE_PIXELS; q++)
-            for (int v = 0; v < TILE_VECTORS; v++) sum[q][v] = load_float(out + pixels[q] * BLOCK + column + v * LANES);
+        vec sum[TILE_SUMS][TILE_VECTORS];
+        UNROLLED for (int q = 0; q < TILE_SUMS; q++)
+            for (int v = 0; v < TILE_VECTORS; v++) sum[q][v] = load_float(out + sums[q] * BLOCK + column + v * LANES);
         uint64_t left = bits;
         do {
             const int64_t j = lowest(left);
-            for (int q = 0; q < TILE_PIXELS; q++)
+            UNROLLED for (int q = 0; q < TILE_SUMS; q++)
                 for (int v = 0; v < TILE_VECTORS; v++)
-                    sum[q][v] += splat(x[q][j]) * load_float(rows + j * BLOCK + column + v * LANES);
+                    sum[q][v] += splat(x[q][j * stride]) * load_float(rows + j * BLOCK + column + v * LANES);
         } while (left &= left - 1);
-        for (int q = 0; q < TILE_PIXELS; q++)
-            for (int v = 0; v < TILE_VECTORS; v++) store_float(out + pixels[q] * BLOCK + column + v * LANES, sum[q][v]);
+        UNROLLED for (int q = 0; q < TILE_SUMS; q++)
+            for (int v = 0; v < TILE_VECTORS; v++) store_float(out + sums[q] * BLOCK + column + v * LANES, sum[q][v]);
     }
+}
+
+SEPARATE void gather_tile(int is_half, uint64_t bits, const float *rows, values of, const int64_t *pixels, float *out) {
+    _Alignas(64) float wide[TILE_SUMS][PANEL];
+    const float *x[TILE_SUMS];
+    for (int q = 0; q < TILE_SUMS; q++) {
+        widen(of.x, is_half, of.first + of.met[pixels[q]] * of.c, PANEL - __builtin_clzll(bits), wide[q]);
+        x[q] = wide[q];
+    }
+    add_tile(bits, rows, x, 1, pixels, out);
+}
+
+SEPARATE void scatter_tile(uint64_t bits, const float *gradients, values of, const int64_t *channels, float *out) {
+    const float *x[TILE_SUMS];
+    for (int q = 0; q < TILE_SUMS; q++) x[q] = (const float *)of.x + channels[q];
+    add_tile(bits, gradients, x, PANEL, channels, out);
 }
 
 /* FP and BP: adds a panel of weights to the sums of `count` pixels, out [count][width]. `bits` are the rows that each
@@ -95,40 +110,39 @@ INLINE void add_panel(int64_t units, int kind, int is_scatter, const uint64_t *b
         for (; p < count; p++) add_spikes(units, 1, bits + p, live, rows, out + p * width);
         return;
     }
-    int64_t tile[TILE_PIXELS], waiting = 0;
+    int64_t tile[TILE_SUMS], waiting = 0;
     uint64_t tile_bits = 0;
     for (; p < count; p++) {
         if (!(bits[p] & live)) continue;
-        if (is_scatter || width < BLOCK || __builtin_popcountll(bits[p]) < TILE_EVENTS) {
+        if (width < BLOCK || __builtin_popcountll(bits[p] & live) < TILE_EVENTS) {
             add_pixel(units, kind, is_scatter, bits[p] & live, rows, of, p, out);
             continue;
         }
-        tile_bits |= bits[p]; /* dense values, such as the gradient after a batch norm */
+        tile_bits |= bits[p] & live; /* dense values, such as the gradient after a batch norm */
         tile[waiting++] = p;
-        if (waiting < TILE_PIXELS) continue;
-        add_tile(kind == HALVES, tile_bits, rows, of, tile, out);
+        if (waiting < TILE_SUMS) continue;
+        if (is_scatter) scatter_tile(tile_bits, rows, of, tile, out);
+        else gather_tile(kind == HALVES, tile_bits, rows, of, tile, out);
         tile_bits = waiting = 0;
     }
-    for (int64_t q = 0; q < waiting; q++) add_pixel(units, kind, 0, bits[tile[q]], rows, of, tile[q], out);
+    for (int64_t q = 0; q < waiting; q++) add_pixel(units, kind, is_scatter, bits[tile[q]] & live, rows, of, tile[q], out);
 }
 
-#define KERNELS(UNITS, KIND)                                                                                     \
-    static void gather_##UNITS##_##KIND(const uint64_t *bits, uint64_t live, int64_t count, const float *rows,   \
+#define KERNEL(NAME, UNITS, KIND, IS_SCATTER)                                                                    \
+    static void NAME##_##UNITS##_##KIND(const uint64_t *bits, uint64_t live, int64_t count, const float *rows,   \
                                         values of, float *out) {                                                 \
-        add_panel(UNITS, KIND, 0, bits, live, count, rows, of, out);                                             \
-    }                                                                                                            \
-    static void scatter_##UNITS##_##KIND(const uint64_t *bits, uint64_t live, int64_t count, const float *rows,  \
-                                         values of, float *out) {                                                \
-        add_panel(UNITS, KIND, 1, bits, live, count, rows, of, out);                                             \
+        add_panel(UNITS, KIND, IS_SCATTER, bits, live, count, rows, of, out);                                    \
     }
-#define EACH_KIND(UNITS) KERNELS(UNITS, BITS) KERNELS(UNITS, FLOATS) KERNELS(UNITS, HALVES)
+#define EACH_KIND(UNITS)                                                                                         \
+    KERNEL(gather, UNITS, BITS, 0) KERNEL(gather, UNITS, FLOATS, 0) KERNEL(gather, UNITS, HALVES, 0)             \
+    KERNEL(scatter, UNITS, BITS, 1) KERNEL(scatter, UNITS, FLOATS, 1)
 EACH_KIND(1)
 EACH_KIND(2)
 EACH_KIND(3)
 EACH_KIND(4)
 #define TABLE(NAME, KIND) {NAME##_1_##KIND, NAME##_2_##KIND, NAME##_3_##KIND, NAME##_4_##KIND}
 static kernel *const gathers[3][4] = {TABLE(gather, BITS), TABLE(gather, FLOATS), TABLE(gather, HALVES)};
-static kernel *const scatters[3][4] = {TABLE(scatter, BITS), TABLE(scatter, FLOATS), TABLE(scatter, HALVES)};
+static kernel *const scatters[2][4] = {TABLE(scatter, BITS), TABLE(scatter, FLOATS)};
 
 /* Copies the rows `used` of the panel that begins at element `at`, as floats. */
 INLINE void read_panel(int64_t width, weights w, int64_t at, uint64_t used, float *rows) {
@@ -326,12 +340,12 @@ INLINE void transpose_bits(const uint64_t *x, quad *out) {
 
 /* out [pixels][PANEL] = the values of a panel's channels. In their map, those of one channel would share a few places in
  * the cache. */
-INLINE void copy_values(const events *e, panel at, const int32_t *met, int64_t pixels, int64_t size, char *out) {
-    for (int64_t p = 0; p < pixels; p++, out += PANEL * size) {
+INLINE void copy_values(const events *e, panel at, const int32_t *met, int64_t pixels, int is_half, float *out) {
+    for (int64_t p = 0; p < pixels; p++, out += PANEL) {
         if (met[p] < 0) continue;
-        const char *from = (const char *)e->values + (met[p] * e->g->c + at.channel) * size;
-        if (at.rows == PANEL) memcpy(out, from, PANEL * size); /* faster for the common case */
-        else memcpy(out, from, at.rows * size);
+        const int64_t first = met[p] * e->g->c + at.channel;
+        if (at.rows == PANEL) widen(e->values, is_half, first, PANEL, out); /* faster for the common case */
+        else widen(e->values, is_half, first, at.rows, out);
     }
 }
 
@@ -363,15 +377,15 @@ int synapse_scatter(const geometry *g, int kind, const void *source, const void 
                 for (int64_t k = 0; k < f.panels; k++) {
                     panel at = panel_at(&e, k);
                     _Alignas(64) float copied[64 * PANEL];
-                    if (kind == HALVES) copy_values(&e, at, f.met + at.tap * 64, count, sizeof(half), (char *)copied);
-                    if (kind == FLOATS) copy_values(&e, at, f.met + at.tap * 64, count, sizeof(float), (char *)copied);
+                    if (kind == HALVES) copy_values(&e, at, f.met + at.tap * 64, count, 1, copied);
+                    if (kind == FLOATS) copy_values(&e, at, f.met + at.tap * 64, count, 0, copied);
                     const values of = {copied, 0, 0, NULL};
                     union {
                         quad quads[16];
                         uint64_t words[64];
                     } bits;
                     transpose_bits(f.bits + k * 64, bits.quads);
-                    scatters[kind][units - 1](bits.words, live, at.rows, gradient, of, out + at.row * width);
+                    scatters[kind != BITS][units - 1](bits.words, live, at.rows, gradient, of, out + at.row * width);
                 }
             }
         }

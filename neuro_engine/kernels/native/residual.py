@@ -1,4 +1,4 @@
-"""A training step of a converted ResNet as one call for each direction."""
+"""A training step of a network with integer spikes as one call for each direction."""
 
 from __future__ import annotations
 
@@ -19,6 +19,8 @@ from neuro_engine.kernels.native.weights import outputs_last_pointer
 _NUMBERS = len(SynapseCounts._fields)
 _TENSORS = 6  # as in csrc
 _MAX_WINDOW = 256  # a byte names its winner
+MAX_PARTS = 8  # as in csrc
+CONVOLUTION, POOL, JOIN = range(3)
 
 
 class ResidualStep(ctypes.Structure):
@@ -26,21 +28,23 @@ class ResidualStep(ctypes.Structure):
 
     _fields_ = (
         ("layer", LayerStruct),
-        *(
-            (name, ctypes.c_int64)
-            for name in ("is_pool", "source", "skip", "max_spikes", "feature", "moments", "learns")
-        ),
+        *((name, ctypes.c_int64) for name in ("kind", "source", "skip", "max_spikes", "feature", "moments")),
+        *((name, ctypes.c_int64) for name in ("learns", "is_signed", "part_count")),
+        ("parts", ctypes.c_int64 * 3 * MAX_PARTS),
         ("bias_unit", ctypes.c_float),
     )
 
     @property
     def is_current(self) -> bool:
         """Whether its output is no spikes."""
-        return not self.is_pool and not self.max_spikes
+        return self.kind == CONVOLUTION and not self.max_spikes
 
 
 class ConvTensors(NamedTuple):
-    """Weights after `put_outputs_last`; and for each output their scale, the bias, and the factor of skipped spikes."""
+    """Weights after `put_outputs_last`; and for each output their scale, the bias, and a factor.
+
+    That multiplies the spikes of the skip, or a negative current of signed neurons.
+    """
 
     weight: Tensor
     row_scale: Tensor
@@ -49,16 +53,18 @@ class ConvTensors(NamedTuple):
 
 
 class ResidualPass(NamedTuple):
-    """The sums of spikes (N, F), what BP and WG need, and the numbers for `read_counts`."""
+    """The output, what BP and WG need, and the numbers for `read_counts`."""
 
-    sums: Tensor
+    output: Tensor
     input: Tensor
     record: Tensor
     numbers: list[int]
 
 
 class ResidualNetwork:
-    """Convolutions with skips, and maximum pools. Its output is sums of spikes by channel.
+    """Convolutions with skips, maximum pools, and joins of channels.
+
+    Its output is sums of spikes by channel (N, F). If no step has features, it is the last current (N, H, W, C).
 
     Args:
         steps: the steps. What their addresses point at must outlive this object.
@@ -73,7 +79,11 @@ class ResidualNetwork:
         self._first = self._steps[0].layer.forward
         ends = [step.feature + step.layer.forward.oc for step in steps if step.feature >= 0]
         ends += [step.moments + 2 * step.layer.forward.oc for step in steps if step.moments]
-        self._features = max(ends)
+        self._features = max(ends, default=0)
+        last = steps[-1].layer.forward
+        self._output_shape = (last.n, self._features) if ends else (last.n, last.oh, last.ow, last.oc)
+        if not (ends or (steps[-1].is_current and steps[-1].learns)):
+            raise ValueError("steps: expected features, or a last step that learns and has no neurons")
         self._bytes = (ctypes.c_size_t * 2)()
         kernel("measure_residual")(self._steps, int64(len(steps)), self._bytes)
 
@@ -83,7 +93,7 @@ class ResidualNetwork:
         x = check_map("input", x.half())
         check_shape("input", x.shape, g.n, g.c, g.h, g.w)
         record, shared = (buffers.empty((size,), torch.uint8) for size in self._bytes)
-        sums = x.new_zeros((g.n, self._features), dtype=torch.float32)
+        sums = x.new_zeros(self._output_shape, dtype=torch.float32)
         numbers = (ctypes.c_int64 * (len(self._steps) * _NUMBERS))()
         invalid = ctypes.c_int32(0)
         call(
@@ -96,8 +106,8 @@ class ResidualNetwork:
     def backward(
         self, grad: Tensor, done: ResidualPass, convs: Sequence[ConvTensors]
     ) -> tuple[list[Tensor], list[int]]:
-        """BP and WG, from the gradient of the sums: those of each learning step's weights and bias, and all numbers."""
-        shape = self._first.n, self._features
+        """BP and WG, from the output's gradient: those of each learning step's weights and bias, and all numbers."""
+        shape = self._output_shape
         if grad.shape != shape or len(done.record) != self._bytes[0]:
             raise ValueError(f"gradient: expected {shape} of this network's pass, got {tuple(grad.shape)}")
         addresses = self._point(convs)
@@ -107,7 +117,7 @@ class ResidualNetwork:
                 pair = [buffers.empty_strided(x.shape, x.stride(), torch.float32) for x in (conv.weight, conv.bias)]
                 addresses[n * _TENSORS + len(conv) : (n + 1) * _TENSORS] = [x.data_ptr() for x in pair]
                 grads += pair
-        grad = grad.contiguous()
+        grad = grad.contiguous().view(-1)
         shared = buffers.empty((self._bytes[1],), torch.uint8)
         numbers = (ctypes.c_int64 * (len(self._steps) * _NUMBERS))(*done.numbers)
         call(
@@ -122,7 +132,7 @@ class ResidualNetwork:
         return SynapseCounts(*[(number,) for number in numbers[step * _NUMBERS : (step + 1) * _NUMBERS]])
 
     def _list_convs(self) -> list[tuple[int, ResidualStep]]:
-        return [(n, step) for n, step in enumerate(self._steps) if not step.is_pool]
+        return [(n, step) for n, step in enumerate(self._steps) if step.kind == CONVOLUTION]
 
     def _point(self, convs: Sequence[ConvTensors]) -> ctypes.Array[ctypes.c_void_p]:
         addresses = (ctypes.c_void_p * (len(self._steps) * _TENSORS))()
@@ -130,7 +140,7 @@ class ResidualNetwork:
             g = step.layer.forward
             addresses[n * _TENSORS] = outputs_last_pointer("weights", conv.weight, (g.oc, g.c, g.kh, g.kw))
             skips_spikes = step.skip > 0 and not self._steps[step.skip - 1].is_current
-            vectors = conv[1:] if skips_spikes else conv[1:-1]
+            vectors = conv[1:] if skips_spikes or step.is_signed else conv[1:-1]
             for slot, x in enumerate(vectors, 1):
                 if x is None or x.numel() != g.oc:
                     raise ValueError(f"{conv._fields[slot]}: expected one value for each of {g.oc} channels")
@@ -146,7 +156,8 @@ def _check_steps(steps: Sequence[ResidualStep]) -> None:
     for number, step in enumerate(steps, 1):
         g = step.layer.forward
         shapes.append((g.n, g.oh, g.ow, g.oc))
-        needs_gradient = bool(learning & {step.source, step.skip})
+        parts = step.parts[: step.part_count]
+        needs_gradient = bool(learning & {step.source, step.skip, *(source for source, _, _ in parts)})
         fits = (
             0 <= step.source < number
             and step.source not in currents
@@ -156,7 +167,10 @@ def _check_steps(steps: Sequence[ResidualStep]) -> None:
             and (step.feature < 0 or step.max_spikes)
             and (not step.moments or (step.moments > 0 and step.max_spikes))
             and (step.learns or not needs_gradient)
-            and (not step.is_pool or (g.c == g.oc and g.kh * g.kw <= _MAX_WINDOW and step.learns == needs_gradient))
+            and (step.kind == CONVOLUTION or step.learns == needs_gradient)
+            and (step.kind != POOL or (g.c == g.oc and g.kh * g.kw <= _MAX_WINDOW))
+            and (step.kind != JOIN or (0 < step.part_count <= MAX_PARTS and _can_join(parts, shapes, currents)))
+            and (not step.is_signed or (step.max_spikes and step.skip < 0))
         )
         if not fits:
             raise ValueError(f"steps: step {number} does not fit its maps {step.source} and {step.skip}")
@@ -164,3 +178,14 @@ def _check_steps(steps: Sequence[ResidualStep]) -> None:
             currents.add(number)
         if step.learns:
             learning.add(number)
+
+
+def _can_join(parts: Sequence[Sequence[int]], shapes: Sequence[tuple[int, ...]], currents: set[int]) -> bool:
+    """Whether channels of earlier maps make up the last map."""
+    *earlier, joined = shapes
+    for source, start, stop in parts:
+        if not 0 <= source < len(earlier) or source in currents:
+            return False
+        if earlier[source][:3] != joined[:3] or not 0 <= start < stop <= earlier[source][3]:
+            return False
+    return sum(stop - start for _, start, stop in parts) == joined[3]

@@ -7,6 +7,7 @@ rounding. So an image gives the same spikes in any batch, with any kernel and on
 
 from __future__ import annotations
 
+import logging
 from typing import NamedTuple
 
 import safetensors.torch
@@ -33,6 +34,7 @@ from neuro_engine.models.pretrained.source import Source, find_source
 from neuro_engine.models.pretrained.spiking_resnet import SpikePool, round_input
 from neuro_engine.spike_units import fit_bias, fit_units, round_to_spikes
 
+_LOG = logging.getLogger(__name__)
 _CLIP_HEADROOM = 1.5
 """Real photos drive CLIP's neurons much harder than the calibration images do. So its spikes stand for more."""
 
@@ -74,6 +76,7 @@ def convert_resnet(network: ReluResNet, images: Tensor, max_spikes: int) -> dict
         for block in layout.blocks(stage):
             x = converter.convert_block(block, x)
         converter.tensors[f"layer{stage}.units"] = x.units
+        _LOG.info("converted %d of %d stages", stage, len(layout.stages))
     if network.pool:
         converter.tensors |= {name: tensor.half() for name, tensor in network.pool.tensors.items()}
     return converter.tensors

@@ -9,6 +9,7 @@ from torch import Tensor, nn
 
 from neuro_engine.kernels.native.integer import SIGNED_LIMIT
 from neuro_engine.layers import SpikingConv2d
+from neuro_engine.layers.current import count_current
 from neuro_engine.layers.stepping import run_lif
 from neuro_engine.spike_units import rounding_neuron
 from neuro_engine.surrogate import rectangle
@@ -164,7 +165,12 @@ def gather_channels(maps: dict[str, Tensor], sources: tuple[Channels, ...]) -> T
 def _run_conv(conv: GraphConv, maps: dict[str, Tensor]) -> Tensor:
     node = conv.node
     x = gather_channels(maps, node.sources)
-    if node.skip is None:
-        return conv(x) if node.max_spikes else conv.current(x).float()
-    skip = maps[node.skip].float()
-    return conv.residual(x, skip)[0] if node.max_spikes else conv.current(x).float() + skip
+    skip = None if node.skip is None else maps[node.skip].float()
+    if skip is not None and conv.trace is not None:
+        count_current(conv.trace, conv.name, skip, read=True)
+    if node.max_spikes:
+        return conv(x) if skip is None else conv.residual(x, skip)[0]
+    current = conv.current(x).float()
+    if conv.trace is not None:
+        count_current(conv.trace, conv.name, current, read=False)
+    return current if skip is None else current + skip

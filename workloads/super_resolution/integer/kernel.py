@@ -1,4 +1,4 @@
-"""Predicts with a graph in one call of the integer kernel, with weights of about 12 bits."""
+"""Runs a graph in one call of a kernel: a prediction with weights of about 12 bits, and each direction of training."""
 
 from __future__ import annotations
 
@@ -12,7 +12,10 @@ from torch import Tensor
 from neuro_engine.engines.prepared import hash_memory, view_memory
 from neuro_engine.kernels.integer_check import choose_instructions
 from neuro_engine.kernels.native.integer import IntegerNetwork, IntegerWeights, MapFormat, Operands, Step
-from neuro_engine.models.pretrained.stages import StepRecorder
+from neuro_engine.kernels.native.residual import ConvTensors
+from neuro_engine.models.pretrained.stages import NeedsLayersError, StepRecorder
+from neuro_engine.models.pretrained.trained_steps import TrainedConvs
+from neuro_engine.plain_chain import is_changed
 from workloads.super_resolution.integer.graph import INPUT, ConvGraph, GraphConv, SignedConv
 
 _MAX_WEIGHT = (2**15 - 1) // 9
@@ -47,35 +50,42 @@ def round_conv(conv: GraphConv, input_limit: int) -> RoundedConv:
     return RoundedConv(whole, step, (bias / step.flatten()).round() * step.flatten())
 
 
+def list_steps(graph: ConvGraph) -> tuple[list[Step], dict[str, int]]:
+    """The kernels' steps, and the number of each map. Step n makes map n + 1."""
+    steps: list[Step] = []
+    maps = {INPUT: 0}
+    for name, conv in graph.convs.items():
+        node = conv.node
+        source = maps[node.sources[0].map]
+        if not graph.reads_whole_map(conv):
+            steps.append(Step.gather([(maps[x], start, stop) for x, start, stop in node.sources]))
+            source = len(steps)
+        skip = maps[node.skip] if node.skip else None
+        step = Step(source, node.side, 1, node.side // 2, node.outputs, True, node.max_spikes, skip)
+        steps.append(step._replace(is_signed=node.is_signed))
+        maps[name] = len(steps)
+    return steps, maps
+
+
+def _find_factors(graph: ConvGraph, conv: GraphConv) -> Tensor | None:
+    """Those of a negative current, or of a skip's spikes."""
+    if isinstance(conv, SignedConv):
+        return conv.slopes
+    return torch.ones(conv.node.outputs) if conv.node.skip and graph.limits[conv.node.skip] else None
+
+
 class _CompiledGraph:
-    """The kernel's steps for the weights that have the hashes `version`. `maps` has the number of each map."""
+    """The integer kernel's steps for the weights that have the hashes `version`."""
 
     def __init__(self, graph: ConvGraph, version: list[int]) -> None:
         self.version = version
-        self.steps: list[Step] = []
-        self.operands: list[Operands | None] = []
-        self.maps = {INPUT: 0}
+        self.steps, self.maps = list_steps(graph)
+        self.operands: list[Operands | None] = [None] * len(self.steps)
         for name, conv in graph.convs.items():
-            node = conv.node
             limit = graph.find_input_limit(conv)
             whole, step, bias = round_conv(conv, limit)
             weights = IntegerWeights(whole.short().contiguous(), step.flatten(), limit, choose_instructions() == "dot")
-            skip = self.maps[node.skip] if node.skip else None
-            factors = torch.ones(node.outputs) if node.skip and graph.limits[node.skip] else None
-            if isinstance(conv, SignedConv):
-                factors = conv.slopes
-            source = self.maps[node.sources[0].map]
-            if not graph.reads_whole_map(conv):
-                source = self._add(Step.gather([(self.maps[x], start, stop) for x, start, stop in node.sources]), None)
-            convolution = Step(source, node.side, 1, node.side // 2, node.outputs, True, node.max_spikes, skip)
-            self.maps[name] = self._add(
-                convolution._replace(is_signed=node.is_signed), Operands(weights, bias, factors)
-            )
-
-    def _add(self, step: Step, operands: Operands | None) -> int:
-        self.steps.append(step)
-        self.operands.append(operands)
-        return len(self.steps)
+            self.operands[self.maps[name] - 1] = Operands(weights, bias, _find_factors(graph, conv))
 
 
 _compiled: weakref.WeakKeyDictionary[ConvGraph, _CompiledGraph] = weakref.WeakKeyDictionary()
@@ -98,3 +108,17 @@ def run_in_kernel(graph: ConvGraph, x: Tensor) -> Tensor:
             StepRecorder(network, (layer,))(conv.trace, result.counts[step])
     assert result.current is not None
     return result.current
+
+
+def train_in_kernel(graph: ConvGraph, x: Tensor) -> Tensor | None:
+    """The graph's output for whole numbers (B, C, H, W), differentiable; None if the layers must run one by one."""
+    if any(map(is_changed, (graph, *graph.convs.values()))):
+        return None
+    convs = TrainedConvs()
+    for conv in graph.convs.values():
+        weight, bias = conv.synapse_weights()
+        try:
+            convs.add(conv, ConvTensors(weight, torch.ones_like(bias), bias, _find_factors(graph, conv)))
+        except NeedsLayersError:
+            return None
+    return convs.run(list_steps(graph)[0], x)

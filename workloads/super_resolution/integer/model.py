@@ -15,7 +15,7 @@ from neuro_engine.models.pretrained.stages import suits_one_call
 from neuro_engine.network import SpikingNetwork
 from workloads.super_resolution.common.inference import PixelEnlarger
 from workloads.super_resolution.integer.graph import ConvGraph
-from workloads.super_resolution.integer.kernel import run_in_kernel
+from workloads.super_resolution.integer.kernel import run_in_kernel, train_in_kernel
 from workloads.super_resolution.photos.images import Image
 from workloads.super_resolution.photos.latent import MID_GREY, to_pixels
 from workloads.super_resolution.photos.resize import enlarge
@@ -46,11 +46,13 @@ class IntegerUpscaler(SpikingNetwork):
 
     def run_graph(self, x: Tensor) -> Tensor:
         """The graph's output for whole numbers (B, C, h, w)."""
-        predicts_on_cpu = not torch.is_grad_enabled() and next(self.parameters()).is_cpu
-        if predicts_on_cpu and suits_one_call(x[None]) and choose_instructions():
-            return run_in_kernel(self.graph, x)
-        current: Tensor = self.layers(x[None])
-        return current
+        current = None
+        if next(self.parameters()).is_cpu and suits_one_call(x[None]):
+            if torch.is_grad_enabled():
+                current = train_in_kernel(self.graph, x)
+            elif choose_instructions():
+                current = run_in_kernel(self.graph, x)
+        return self.layers(x[None]) if current is None else current
 
     def build_enlarger(self) -> PixelEnlarger:
         """The network as a function that enlarges images of any size."""

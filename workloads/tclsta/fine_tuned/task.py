@@ -31,6 +31,7 @@ from workloads.samples import MAX_SAMPLES, Sample, png
 from workloads.task import Loss, RoundContext, SumsMethod, SumsValidation, ValidationQuery, evaluation_mode
 from workloads.tclsta.data.video_files import load_video_files
 from workloads.tclsta.fine_tuned.clips import MAX_VIEWS, ChangeReader
+from workloads.tclsta.fine_tuned.feature_cache import FeatureCache
 from workloads.tclsta.fine_tuned.images import compose_images, compose_varied_images, draw_images
 from workloads.tclsta.fine_tuned.model import MotionClassifier
 from workloads.tclsta.settings import COLOURS, Settings
@@ -60,6 +61,7 @@ class MotionTask(ClassificationTask[Settings, MotionClassifier]):
     def __init__(self, settings: Settings, seed: int) -> None:
         self.reader = ChangeReader.from_settings(settings)
         self._copies = _VARIED_COPIES if settings.augment else 0
+        self._features = FeatureCache()
         super().__init__(settings, seed)
 
     @cached_property
@@ -179,13 +181,18 @@ class MotionTask(ClassificationTask[Settings, MotionClassifier]):
         """The sessions of `list_sessions`, without the clips that cannot be read."""
         total = self.partition_sizes(partitions)[partition]
         done = 0
+        self._features.use_weights(model.layers["stages"])
+
+        def compute(view: Array) -> Tensor:
+            return model.compute_features(self._encode_copies(view))
+
         for members in self.list_sessions(partition, partitions):
             clips = []
             features = []
             for index in members:
                 for clip, _ in self.data.train.read([index]):
                     clips.append(clip)
-                    features.append(model.compute_features(self._encode_copies(self.select_views(clip)[:1])))
+                    features.append(self._features.find(self.select_views(clip)[:1], compute))
                 done += 1
                 report(done, total)
             if clips:

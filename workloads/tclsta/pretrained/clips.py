@@ -96,6 +96,11 @@ class ViewReader:
         before, after = (np.stack([cv2.cvtColor(rgb, cv2.COLOR_RGB2GRAY) for rgb in part]) for part in pairs)
         after = np.stack([motion.remove_camera_motion(*pair) for pair in zip(before, after, strict=True)])
         views = [[SquareRegion(0, 0, before.shape[-1])] * self.frames, motion.find_moving_regions(before, after)]
+        return views, self._compute_histograms(before, after, views, intervals_s)
+
+    def _compute_histograms(
+        self, before: Bytes, after: Bytes, views: list[list[SquareRegion]], intervals_s: list[float]
+    ) -> Bytes:
         histograms = []
         fine = self.features == "fine"
         for regions in views:
@@ -107,7 +112,7 @@ class ViewReader:
                 histograms.append(
                     motion.compute_fine_histograms(flow, first) if fine else motion.compute_histograms(flow)
                 )
-        return views, np.rint(np.ravel(histograms) * LEVELS).astype(np.uint8)
+        return np.rint(np.ravel(histograms) * LEVELS).astype(np.uint8)
 
     def unpack(self, vector: Tensor) -> ClipViews:
         """The views in a vector of this reader."""
@@ -130,6 +135,15 @@ class ViewReader:
         pairs = video.sample_pairs(self.frames, gap, start_s=window.start_s, end_s=window.end_s)
         indices = window.select_indices(self.frames, gap)
         return pairs, np.maximum(video.times_s[indices + gap] - video.times_s[indices], video.frame_s / 2).tolist()
+
+
+class FramesReader(ViewReader):
+    """Leaves out the optical flow, which takes most of the time. The backbone sees only the frames."""
+
+    def _compute_histograms(
+        self, before: Bytes, after: Bytes, views: list[list[SquareRegion]], intervals_s: list[float]
+    ) -> Bytes:
+        return np.zeros(self._list_shapes()[-1], np.uint8).ravel()
 
 
 def _resize(image: Bytes, side: int) -> Bytes:

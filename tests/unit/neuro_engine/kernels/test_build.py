@@ -91,7 +91,8 @@ def test_without_kernels_torch_computes_the_same(tmp_path, monkeypatch, ask_agai
 def test_callers_that_start_together_compile_once(tmp_path, monkeypatch):
     compiler = tmp_path / "cc"
     compiler.write_text(
-        f'#!/bin/sh\necho >>{tmp_path}/calls\nsleep 0.3\nuntil [ "$1" = -o ]; do shift; done\ntouch "$2"\n'
+        f'#!/bin/sh\nuntil [ "$1" = -o ]; do shift; done\ntouch "$2"\n'
+        f'case "$2" in *.so) echo >>{tmp_path}/calls; sleep 0.3; esac\n'
     )
     compiler.chmod(0o755)
     monkeypatch.setenv("CC", str(compiler))
@@ -105,9 +106,12 @@ def test_callers_that_start_together_compile_once(tmp_path, monkeypatch):
 
 def test_a_slow_compiler_is_awaited_and_not_in_silence(tmp_path, monkeypatch, caplog):
     monkeypatch.setattr(build, "_SLOW_COMPILE_S", 0.01)
-    build.run_compiler(["sh", "-c", f"sleep 0.2; echo done >{tmp_path}/library"])
-    assert (tmp_path / "library").exists()
-    assert "has compiled the kernels for 0.01 s and goes on" in caplog.text
+    compiler = tmp_path / "cc"
+    compiler.write_text('#!/bin/sh\nsleep 0.03\nuntil [ "$1" = -o ]; do shift; done\ntouch "$2"\n')
+    compiler.chmod(0o755)
+    monkeypatch.setenv("CC", str(compiler))
+    assert build.compile_library(tmp_path, "x86-64-v3").exists()
+    assert caplog.text.count("has compiled the kernels for 0.01 s and goes on") == 1
     with pytest.raises(subprocess.CalledProcessError) as failed:
         build.run_compiler(["sh", "-c", "echo no such option >&2; exit 1"])
     assert failed.value.stderr == "no such option\n"

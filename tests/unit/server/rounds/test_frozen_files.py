@@ -46,7 +46,7 @@ def new_machine(tmp_path, monkeypatch):
     def forget(name="cache"):
         monkeypatch.setenv("NEUROFED_FROZEN_CACHE", str(tmp_path / name))
         monkeypatch.setattr(frozen_store, "_opened", {})
-        monkeypatch.setattr(frozen_store, "_intact", set())
+        monkeypatch.setattr(frozen_store, "_intact", {})
         monkeypatch.setattr(frozen, "_held", {})
 
     load = registry.load

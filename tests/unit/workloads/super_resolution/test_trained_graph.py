@@ -1,0 +1,77 @@
+"""A graph trains in one kernel call for each direction. Its reference is the same layers, one by one."""
+
+import pytest
+import torch
+from support.random_graphs import draw_graph
+
+from neuro_engine.kernels import native
+from neuro_engine.threads import use_threads
+from neuro_engine.trace import Engine, Trace
+from workloads.super_resolution.common.muon import Muon
+from workloads.super_resolution.integer.kernel import train_in_kernel
+
+pytestmark = pytest.mark.skipif(native.library() is None, reason="needs the compiled kernels")
+
+
+def run_passes(function, network, x):
+    with network.recording(trace := Trace()):
+        output = function(network.layers["graph"], x)
+        weights = torch.randn(output.shape, generator=torch.Generator().manual_seed(0))
+        return output, torch.autograd.grad(output, list(network.parameters()), weights), trace
+
+
+def list_sizes(count):
+    moved = [{kind: tensor.elements for kind, tensor in way.items()} for way in (count.reads, count.writes)]
+    return count.dense_ops, count.multiplies, count.neuron_updates, moved
+
+
+@pytest.mark.parametrize(("seed", "width"), [(0, 20), (1, 20), (2, 64), (3, 70)])
+def test_results_and_counts_are_those_of_the_layers(seed, width, monkeypatch):
+    monkeypatch.setenv("NEUROFED_CROSSOVER", "2")
+    network, x = draw_graph(seed, width)
+    wanted_output, wanted, theirs = run_passes(lambda graph, x: graph(x[None]), network, x)
+    output, found, ours = run_passes(train_in_kernel, network, x)
+    assert torch.equal(output, wanted_output)
+    for a, b in zip(found, wanted, strict=True):
+        assert (a - b).norm() < 2e-3 * b.norm()
+    assert (ours.layers, ours.geometry) == (theirs.layers, theirs.geometry)
+    for (layer, engine, a), (*key, b) in zip(ours, theirs, strict=True):
+        assert [layer, engine] == key
+        assert engine is not Engine.FP or a == b
+        assert a.executed_ops == pytest.approx(b.executed_ops, rel=0.005)
+        assert list_sizes(a) == list_sizes(b)
+
+
+def test_bits_do_not_depend_on_threads():
+    results = []
+    for threads in (3, 1):
+        use_threads(threads)
+        results.append(run_passes(train_in_kernel, *draw_graph(0, 64)))
+    torch.testing.assert_close(results[0][:2], results[1][:2], rtol=0, atol=0)
+
+
+@pytest.mark.parametrize(
+    "change",
+    [
+        lambda network: network.layers["graph"].convs["mix"].weight.data[0].fill_(torch.nan),
+        lambda network: network.layers["graph"].convs["mix"].register_forward_hook(lambda *_: None),
+        lambda network: network.layers["graph"].convs["mix"].requires_grad_(False),
+        lambda network: network.set_precision("fp32"),
+    ],
+)
+def test_the_layers_get_what_the_kernel_cannot_run(change):
+    network, x = draw_graph(0)
+    change(network)
+    assert train_in_kernel(network.layers["graph"], x) is None
+
+
+def test_muon_changes_each_weight_as_if_it_were_alone():
+    torch.manual_seed(0)
+    shapes = [(8, 4, 3, 3)] * 11 + [(40, 3, 1, 1), (8,), (8,)]
+    together, alone = ([torch.ones(shape) for shape in shapes] for _ in range(2))
+    for a, b in zip(together, alone, strict=True):
+        a.grad = b.grad = torch.randn(a.shape) * 10 ** torch.empty(()).uniform_(-6, 3)
+        Muon([b], 0.1, 0.01).step()
+    Muon(together, 0.1, 0.01).step()
+    torch.testing.assert_close(together, alone, rtol=0, atol=1e-5)
+    assert all(float((weight - 0.999).square().mean().sqrt()) == pytest.approx(0.02, rel=0.35) for weight in together)
