@@ -1,7 +1,8 @@
-"""Turns the ReLU peer into the preset `fine-tuned`, one difference at a time, to find the step that loses accuracy.
+"""Turns the ReLU peer into `fine-tuned` with `recipe=gradual`, one difference at a time, to find what loses accuracy.
 
-Each step of `PEER_STEPS` and then of `CHIP_STEPS` keeps the changes before it. The last one is the preset. Each of
-`REMEDIES` changes only the preset. The preset's row also scores means of its tuned and its first stages.
+Each step of `PEER_STEPS` and then of `CHIP_STEPS` keeps the changes before it. The last one is that recipe, and its row
+also scores means of its tuned and its first stages. Each of `REMEDIES` changes only that recipe. With ImageNet's scaling
+and shifts only, it is `recipe=plain`.
 
 No test image is read. Five workers train on half of the training images, and the other half is for validation: a
 tenth is too few to show one point. A row takes about 4 CPU minutes. `--keep FILE` keeps finished rows, so that the same
@@ -34,7 +35,7 @@ from worker.memory import reuse_heap
 from workloads import registry
 from workloads.data.private.reading_options import OPTIONS_FILE
 
-PEER, PRESET = "the peer", "updates of 8 bits: the preset"
+PEER, PRESET = "the peer", "updates of 8 bits: the recipe gradual"
 PEER_STEPS: Mapping[str, Mapping[str, Any]] = {
     PEER: {"lr": 2e-3},
     "scaling: each image is standardised": {"standardises": True},
@@ -57,13 +58,13 @@ CHIP_STEPS: Mapping[str, Mapping[str, str]] = {
 }
 """The settings that each step changes. `codec` is the run's, and empty for the preset's."""
 REMEDIES: Mapping[str, Mapping[str, str]] = {
-    "the preset with ImageNet's scaling": {"scaling": "imagenet"},
-    "the preset with shifts only": {"warps": "false"},
-    "the preset with ImageNet's scaling and shifts only": {"scaling": "imagenet", "warps": "false"},
-    "the preset with equal exposure": {"scaling": "exposure"},
-    "the preset with four stages": {"stages": "4"},
-    "the preset with half the learning rate": {"lr": "0.0005"},
-    "the preset with twice the learning rate": {"lr": "0.002"},
+    "gradual with ImageNet's scaling": {"scaling": "imagenet"},
+    "gradual with shifts only": {"warps": "false"},
+    "gradual with ImageNet's scaling and shifts only": {"scaling": "imagenet", "warps": "false"},
+    "gradual with equal exposure": {"scaling": "exposure"},
+    "gradual with four stages": {"stages": "4"},
+    "gradual with half the learning rate": {"lr": "0.0005"},
+    "gradual with twice the learning rate": {"lr": "0.002"},
 }
 TUNED_SHARES = (0.5, 0.75, 1.0)
 """Of the tuned weights in a mean with the first ones. Each mean gets a new head."""
@@ -147,7 +148,7 @@ def _accumulate(steps: Mapping[str, Mapping[str, Any]]) -> Iterator[tuple[str, d
 
 
 def summarise(rows: Sequence[Row]) -> Iterator[Row]:
-    """The means over the seeds, and each one's gain over the step before it, or over the preset."""
+    """The means over the seeds, and each one's gain over the step before it, or over the recipe."""
     chain = [*PEER_STEPS, *CHIP_STEPS]
     compared_with = dict(zip(chain[1:], chain, strict=False)) | dict.fromkeys(REMEDIES, PRESET)
     for name in dict.fromkeys(row["set"] for row in rows):

@@ -21,14 +21,13 @@ from torch import Tensor, nn
 from benchmarks.pretrained.photos import Photos, PhotoSet
 from benchmarks.support.ledger import Row
 from neuro_engine.models.pretrained.relu_resnet import ReluResNet, load_relu_network
-from workloads.data.distortion import warp_or_shift
+from workloads.data.distortion import shift, warp_or_shift
 from workloads.data.transforms import SquareReader
 from workloads.image_classification.settings import Settings
 from workloads.own_data import Layout, list_examples
 
 _HEAD_LR_FACTOR = 5.0
 """The head starts from zeros."""
-_SHIFT_PIXELS = 4
 _CONTRAST_FLOOR = 5.0
 _SMOOTHING = 0.1
 _MEAN = torch.tensor([0.485, 0.456, 0.406]).view(3, 1, 1)
@@ -136,17 +135,9 @@ def _train_epoch(
     for batch in torch.from_numpy(rng.permutation(len(labels))).tensor_split(steps):  # no tiny last batch
         optimizer.zero_grad()
         images = pixels[batch].float()
-        logits = model(warp_or_shift(images, rng, settings.mirror) if model.recipe.warps else shift_images(images, rng))
+        logits = model((warp_or_shift if model.recipe.warps else shift)(images, rng, settings.mirror))
         F.cross_entropy(logits, labels[batch], label_smoothing=_SMOOTHING).backward()
         optimizer.step()
-
-
-def shift_images(images: Tensor, rng: np.random.Generator) -> Tensor:
-    """Shift each image (B, 3, S, S) by some whole pixels."""
-    size = images.shape[-1]
-    padded = F.pad(images, (_SHIFT_PIXELS,) * 4, "reflect")
-    corners = rng.integers(2 * _SHIFT_PIXELS + 1, size=(len(images), 2))
-    return torch.stack([padded[index, :, y : y + size, x : x + size] for index, (y, x) in enumerate(corners)])
 
 
 @torch.no_grad()

@@ -1,4 +1,4 @@
-"""A workload for the preset `fine-tuned`, also with the ReLU peer's scaling or augmentation."""
+"""A workload for the recipe `gradual`, also with the ReLU peer's scaling or augmentation."""
 
 from __future__ import annotations
 
@@ -8,13 +8,14 @@ from typing import Literal
 import numpy as np
 from torch import Tensor
 
-from benchmarks.fine_tuning.relu_peer import shift_images
 from neuro_engine.models import prepare_input
+from workloads.data.distortion import shift
 from workloads.data.transforms import Pixels, as_tensor
 from workloads.image_classification.fine_tuned import FineTunedClassification
 from workloads.image_classification.settings import PRESETS, Settings
 from workloads.plugin import Plugin
 
+_GRADUAL = dataclasses.replace(PRESETS["fine-tuned"], recipe="gradual")
 _WHITE_QUANTILE, _DARK_LEVELS = 0.95, 5.0
 
 
@@ -42,7 +43,7 @@ class VariedClassification(FineTunedClassification):
     def encode(self, arrays: Pixels, rng: np.random.Generator | None = None) -> Tensor:
         if rng is None or self._varied.warps:
             return super().encode(arrays, rng)
-        return super().encode(shift_images(as_tensor(arrays).movedim(3, 1), rng).movedim(1, 3).numpy())
+        return super().encode(shift(as_tensor(arrays).movedim(3, 1), rng, mirror=False).movedim(1, 3).numpy())
 
     @property
     def _varied(self) -> VariedSettings:
@@ -53,7 +54,7 @@ class VariedClassification(FineTunedClassification):
 VARIED = Plugin(
     "varied-fine-tuning",
     "the preset fine-tuned, for an ablation",
-    dict.fromkeys(("small", "fine-tuned"), VariedSettings(**dataclasses.asdict(PRESETS["fine-tuned"]))),
+    dict.fromkeys(("small", "fine-tuned"), VariedSettings(**dataclasses.asdict(_GRADUAL))),
     f"{__name__}:VariedClassification",
     file_reader="workloads.data.transforms:SquareReader.from_settings",
     codecs={"fine-tuned": "int8"},

@@ -3,7 +3,9 @@
 A federation is `neurofed run --preset perceptual`, with a process for each worker and 14 pairs each. The ten validation
 pairs choose its model. Scores are on the 20 test pairs. The noisy photos are the middle 192 pixels of BSD200's last 50,
 reduced, with noise of 5 grey levels and JPEG of quality 60. The ranking compares the texture score with LPIPS and DISTS
-over all rounds of the first run and the other networks, on the validation pairs. It takes about 15 CPU minutes.
+over all rounds of the first run and the other networks, on the validation pairs. A plain loop trains the best worker
+alone with as many steps as the five, and once adds TAD-SR's losses. The peers in ONNX Runtime get 256 x 256 pixels.
+It takes about 20 CPU minutes.
 
 python -m benchmarks.pictures.perceptual --judges FOLDER [--json FILE] [--keep FILE]
 
@@ -28,10 +30,13 @@ from scipy.stats import spearmanr  # type: ignore[import-untyped]
 
 import neurofed
 from benchmarks.pictures.esrgan_source import SourceEsrgan, find_weights
+from benchmarks.pictures.integer import model_energy
 from benchmarks.pictures.judges import Judges
-from benchmarks.pictures.shipped import read_photos
+from benchmarks.pictures.perceptual_twins import train_twin
+from benchmarks.pictures.shipped import read_photos, run_upscale, write_mosaic
 from benchmarks.support.common import data_folder, finish, must
 from benchmarks.support.ledger import Ledger, Row, make_parser, mean_of, summarise
+from benchmarks.support.snn import timing
 from workloads.data.images import read_image
 from workloads.super_resolution.esrgan.losses import measure_texture_db
 from workloads.super_resolution.integer.model import IntegerUpscaler
@@ -46,7 +51,8 @@ from workloads.super_resolution.settings import FAST_NETWORKS
 
 SEEDS = (0, 1, 2)
 FEDERATED, CONVERTED, SOURCE = "five workers", "realesrgan", "Real-ESRGAN without spikes"
-_WORKERS, _SIDE = 5, 192
+ALONE, _SPEED, _COMMAND = "best worker alone", "speed", "upscale of one megapixel"
+_WORKERS, _SIDE, _TIMED_SIDE = 5, 192, 256
 
 
 def read_camera_pairs(part: str) -> list[ImagePair]:
@@ -55,12 +61,16 @@ def read_camera_pairs(part: str) -> list[ImagePair]:
     return [ImagePair(read_image(file), read_image(file.parents[1] / "LR" / file.name)) for file in files]
 
 
+def cut_middle(photo: Image) -> Image:
+    """The middle 192 pixels."""
+    top, left = ((side - _SIDE) // 8 * 4 for side in photo.shape[:2])
+    return photo[top : top + _SIDE, left : left + _SIDE]
+
+
 def make_noisy_pairs() -> list[ImagePair]:
     """See the module."""
     rng, pairs = np.random.default_rng(0), []
-    for photo in read_photos()[-50:]:
-        top, left = ((side - _SIDE) // 8 * 4 for side in photo.shape[:2])
-        original = photo[top : top + _SIDE, left : left + _SIDE]
+    for original in map(cut_middle, read_photos()[-50:]):
         low = shrink(original, 4)
         pairs.append(ImagePair(original, compress_jpeg(to_bytes(low + 5 * rng.standard_normal(low.shape)), 60)))
     return pairs
@@ -137,6 +147,53 @@ def measure(ledger: Ledger, judges: Judges, networks: Mapping[str, Upsampler], w
     ledger.once({"variant": "ranking", "seed": 0}, partial(compare_rankings, judges, networks, work / "runs/0"))
 
 
+def measure_twins(ledger: Ledger, judges: Judges, parts: Path, weights: Path) -> None:
+    """Add the rows of the plain loop. The validation pairs choose the worker, in trials with its own steps."""
+    folders, validation = sorted(parts.glob("worker-*")), read_camera_pairs("val")
+
+    def rate(enlarge: Upsampler) -> float:
+        return statistics.mean(measure_texture_db(enlarge(low), original) for original, low in validation)
+
+    def try_losses(*, adds_tad_sr: bool) -> Row:
+        return score(judges, train_twin(folders, weights, SEEDS[0], rate, adds_tad_sr=adds_tad_sr), validation)
+
+    def choose_worker() -> Row:
+        ratings = [rate(train_twin([folder], weights, SEEDS[0], rate)) for folder in folders]
+        return {"worker": ratings.index(max(ratings))}
+
+    def train_alone(folder: Path, seed: int) -> Row:
+        enlarge = train_twin([folder], weights, seed, rate, length_factor=len(folders))
+        return score(judges, enlarge, read_camera_pairs("test"))
+
+    for name, adds in (("the preset's losses", False), ("with TAD-SR's losses", True)):
+        ledger.once({"variant": f"validation, {name}", "seed": SEEDS[0]}, partial(try_losses, adds_tad_sr=adds))
+    best = folders[ledger.once({"variant": "trials alone", "seed": SEEDS[0]}, choose_worker, needed=True)["worker"]]
+    for seed in SEEDS:
+        ledger.once({"variant": f"camera, {ALONE}", "seed": seed}, partial(train_alone, best, seed))
+
+
+def measure_command(weights: Path, work: Path) -> Row:
+    """`neurofed upscale` on a photo of one megapixel, with its start."""
+    photo = write_mosaic(work / "large.jpg", read_photos()[-50:], (1000, 1000))
+    cpu_s, peak_mb = run_upscale(Path(__file__).parents[2], photo, f"--model={weights}")
+    return {"command_cpu_s": cpu_s, "peak_mb": peak_mb}
+
+
+def measure_speed(ours: Upsampler, weights: Path, work: Path) -> Row:
+    """Our speed over the source in ONNX Runtime. The faster of its two formats for int8 counts."""
+    from benchmarks.backbone_speed.one_image import open_peers
+
+    low = read_image(write_mosaic(work / "timed.jpg", read_photos()[-50:], (_TIMED_SIDE, _TIMED_SIDE)))
+    peers = open_peers(SourceEsrgan(weights), [(torch.tensor(low).movedim(2, 0)[None] / 255).contiguous()], work)
+    timings = timing.time_in_turns({"ours": partial(ours, low), **peers}, rounds=5, passes=1)
+    speeds = {name: timing.ratio(timings[name], timings["ours"]) for name in peers}
+    return {
+        "cpu_s_per_megapixel": statistics.median(timings["ours"].cpu_s) / (4 * _TIMED_SIDE / 1000) ** 2,
+        "speed_over_float32": speeds.pop("float32"),
+        "speed_over_int8": min(speeds.values()),
+    }
+
+
 def list_targets(rows: Sequence[Row]) -> list[Row]:
     """The `must` rows."""
     federated = partial(mean_of, rows, f"camera, {FEDERATED}")
@@ -146,6 +203,8 @@ def list_targets(rows: Sequence[Row]) -> list[Row]:
         must("camera, DISTS after the federation", federated("dists"), "<=", 0.18),
         must("camera, PSNR after the federation, dB", federated("psnr_db"), ">=", 28.0),
         must("CPU s of a run", federated("run_cpu_s"), "<=", 300),
+        must("speed over the source with float32", mean_of(rows, _SPEED, "speed_over_float32"), ">=", 1.5),
+        must(f"{_COMMAND}: peak memory, MB", mean_of(rows, _COMMAND, "peak_mb"), "<=", 600),
     ]
 
 
@@ -161,6 +220,8 @@ def main() -> None:
     with tempfile.TemporaryDirectory() as temporary:
         work = options.keep.absolute().with_suffix(".work") if options.keep else Path(temporary)
         weights = find_weights(Path(temporary), quick=options.quick)
+        if not options.quick:  # this comes first, because the peak memory of a child is at least that of its parent
+            ledger.once({"variant": _COMMAND, "seed": 0}, partial(measure_command, weights, Path(temporary)))
         networks: dict[str, Upsampler] = {
             "bicubic": upsample_bicubic,
             "the default": load_network(FAST_NETWORKS[4]).build_enlarger(),
@@ -171,9 +232,15 @@ def main() -> None:
         agreement_db = measure_psnr(networks[CONVERTED](low), to_bytes(networks[SOURCE](low)))
         ledger.once({"variant": "conversion against its source", "seed": 0}, lambda: {"psnr_db": agreement_db})
         if not options.quick:
-            measure(ledger, Judges(options.judges), networks, work, weights)
+            speed = partial(measure_speed, networks[CONVERTED], weights, Path(temporary))
+            ledger.once({"variant": _SPEED, "seed": 0}, speed)
+            for name, model in ((CONVERTED, str(weights)), ("the default", FAST_NETWORKS[4])):
+                ledger.once({"variant": f"energy, {name}", "seed": 0}, partial(model_energy, model, read_photos()[-3:]))
+            judges = Judges(options.judges)
+            measure(ledger, judges, networks, work, weights)
+            measure_twins(ledger, judges, work / "parts", weights)
     rows = ledger.everything()
-    finish("pictures.perceptual", options, SEEDS, summarise(rows), list_targets(rows))
+    finish("pictures.perceptual", options, SEEDS, summarise(rows), list_targets(rows), ["onnxruntime"])
 
 
 if __name__ == "__main__":

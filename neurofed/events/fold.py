@@ -382,6 +382,7 @@ def _on_frozen_file_sent(snapshot: Snapshot, event: monitor_pb2.FrozenFileSent) 
 
 def _on_run_noted(snapshot: Snapshot, event: monitor_pb2.RunNoted) -> None:
     _add_note(snapshot, event.text)
+    snapshot.spec.settings.update(event.settings)
     if not (snapshot.HasField("sums") or snapshot.HasField("plan")) and parse_earlier_sums(event.text) is not None:
         snapshot.sums_note = one_line(event.text)
 

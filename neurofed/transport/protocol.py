@@ -42,10 +42,12 @@ SIGNED_SPIKES = "signed-spikes/1"
 """The worker trains the converted Real-ESRGAN."""
 TRAINED_SUMS = "trained-sums/1"
 """The worker can leave out the sums that training does not change."""
+PLAIN_RECIPE = "plain-recipe/1"
+"""The worker fine-tunes on images with `recipe=plain`."""
 CAPABILITIES = frozenset(
     {NUMERICS, OWN_DATA, ROUND_STATE, CLASS_SCORES, FROZEN_FILES, *(f"codec/{name}" for name in spec.CODECS)}
     | {FEATURE_PROGRESS, LATER_SUMS, MODEL_FOR_EACH_DATA, NOISY_SUMS, VALIDATED_SUMS, MODEL_BASES}
-    | {INTEGER_UPSCALERS, BINARY_BLOCKS, SIGNED_SPIKES, TRAINED_SUMS}
+    | {INTEGER_UPSCALERS, BINARY_BLOCKS, SIGNED_SPIKES, TRAINED_SUMS, PLAIN_RECIPE}
 )
 REQUIRED = frozenset({NUMERICS})
 _MAX_CHARS = 40

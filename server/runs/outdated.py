@@ -7,6 +7,7 @@ from typing import Any, Final
 from neurofed.metrics import BALANCED_ACCURACY
 from neurofed.options.compatibility import is_masked, protects_examples
 from neurofed.options.plan import RunPlan
+from neurofed.options.settings import key_to_field
 from neurofed.transport.protocol import (
     CLASS_SCORES,
     FROZEN_FILES,
@@ -47,6 +48,15 @@ _NEEDS_OF_OPTIONS: Final[tuple[WorkerNeed[Any], ...]] = (
 def is_refused(run: RunSpec, worker: Worker) -> bool:
     """Whether a worker is too old to take part at all. This is known before the run has a plan."""
     return any(need.refused for need in _list_unmet_needs(run, worker))
+
+
+def find_fallback(run: RunSpec, worker: Worker) -> dict[str, str]:
+    """The settings with which a new run suits an older worker. They replace only values of the preset."""
+    if run.initial:  # its weights fit only its own settings
+        return {}
+    given = set(map(key_to_field, run.settings))
+    fallbacks = [need.fallback for need in _list_unmet_needs(run, worker) if given.isdisjoint(need.fallback)]
+    return {name: value for fallback in fallbacks for name, value in fallback.items()}
 
 
 def describe_outdated(run: RunSpec, worker: Worker, plan: RunPlan | None = None) -> str:

@@ -282,6 +282,7 @@ class Run:
         wait_policy = self._get_wait_policy(fleet)
         fleet.absence_s = self.recent_snapshot.spec.join_timeout_s
         self._await_workers(fleet, data)
+        data.adapt_to_older_workers()
         data.agree_on_data()
         snapshot = self.recent_snapshot
         earlier_attempts = Counter(view.round for view in (*snapshot.undone, *snapshot.rounds))

@@ -12,6 +12,7 @@ from neurofed.events.summary import one_line
 from neurofed.options.data_faults import list_data_faults
 from neurofed.options.plan import RunPlan
 from neurofed.v1 import monitor_pb2
+from neurofed.v1.control_pb2 import RunSpec
 from neurofed.v1.monitor_pb2 import Snapshot
 from server.fleet.service import FleetService
 from server.fleet.workers import Worker
@@ -23,7 +24,7 @@ from server.own_data import (
     find_new_classes,
     select_addable_classes,
 )
-from server.runs.outdated import describe_outdated, is_refused
+from server.runs.outdated import describe_outdated, find_fallback, is_refused
 from server.runs.waiting import list_eligible_workers
 from workloads.own_data import format_class_names
 
@@ -45,16 +46,40 @@ class RunDataTracker:
         self.participants = Participants.from_run(snapshot.spec)
         self._run, self._notes = snapshot.spec, set(snapshot.notes)
         self._noted_faults: set[tuple[str, str]] = set()
+        self._may_fall_back = not snapshot.model_bytes  # the run has no model yet
         self._file_digests = _read_file_digests(snapshot)
 
     def takes_part(self, worker: Worker) -> bool:
         """Whether a worker has the run's data, and is new enough for it."""
-        return self.participants.include(worker) and not is_refused(self._run, worker)
+        return self.participants.include(worker) and not self._is_refused(worker)
+
+    def _is_refused(self, worker: Worker) -> bool:
+        return is_refused(self._adapt_run(worker), worker)
+
+    def _adapt_run(self, worker: Worker) -> RunSpec:
+        """The run as it would begin with this worker."""
+        if not (self._may_fall_back and (fallback := find_fallback(self._run, worker))):
+            return self._run
+        adapted = RunSpec()
+        adapted.CopyFrom(self._run)
+        adapted.settings.update(fallback)
+        return adapted
+
+    def adapt_to_older_workers(self) -> None:
+        """Begin with settings that all present workers know. Older ones that join later cannot change them."""
+        members = list(filter(self.takes_part, self._fleet.workers())) if self._may_fall_back else []
+        for worker in members:
+            if fallback := find_fallback(self._run, worker):
+                changes = ", ".join(f"workload.{name}={value}" for name, value in fallback.items())
+                text = f"{worker.name} has neurofed {worker.version}, so the run has {changes}: update it"
+                self._log.emit(monitor_pb2.RunNoted(text=text, settings=fallback))
+                self._run = self._adapt_run(worker)
+        self._may_fall_back = False
 
     def note_refused(self) -> list[str]:
         """Tell the user which workers are too old to take part. Returns a line for each."""
         workers = filter(self.participants.include, self._fleet.workers())
-        lines = [describe_outdated(self._run, worker) for worker in workers if is_refused(self._run, worker)]
+        lines = [describe_outdated(self._run, worker) for worker in workers if self._is_refused(worker)]
         for line in lines:
             self._note_once(line)
         return lines
@@ -105,7 +130,7 @@ class RunDataTracker:
             worker = next((worker for worker in self._fleet.roster() if worker.name == payload.name), None)
             payload.lacks_data = worker is not None and not self.participants.include(worker)
             if worker and not payload.lacks_data:
-                self._note_once(describe_outdated(self._run, worker))
+                self._note_once(describe_outdated(self._adapt_run(worker), worker))
         if isinstance(payload, monitor_pb2.ResultReceived) and self._run.data:
             self.note_data_faults(worker for worker in self._fleet.roster() if worker.name == payload.worker)
         if isinstance(payload, monitor_pb2.ResultReceived) and payload.metrics.get(metrics.OUTDATED_WORKERS):

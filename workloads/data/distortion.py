@@ -76,6 +76,20 @@ def warp_or_shift(images: Tensor, rng: np.random.Generator, mirror: bool) -> Ten
     return varied
 
 
+def shift(images: Tensor, rng: np.random.Generator, mirror: bool) -> Tensor:
+    """Shift each image (N, C, S, S) by whole pixels, up to a sixteenth of its side. `mirror` flips half."""
+    size = images.shape[-1]
+    margin = round(size / 16)
+    padded = functional.pad(images, (margin,) * 4, "reflect")
+    corners = rng.integers(2 * margin + 1, size=(len(images), 2)).tolist()
+    shifted = torch.stack(
+        [x[:, y : y + size, left : left + size] for x, (y, left) in zip(padded, corners, strict=True)]
+    )
+    if not mirror:
+        return shifted
+    return torch.where(torch.from_numpy(rng.random((len(images), 1, 1, 1)) < 0.5), shifted.flip(3), shifted)
+
+
 def _blur(images: Tensor, rng: np.random.Generator) -> Tensor:
     """Rows and columns get different amounts, as from a moving camera. Most images get little."""
     count, size = len(images), images.shape[-1]

@@ -8,8 +8,7 @@ from typing import TYPE_CHECKING, Final
 
 from neuro_engine.models import find_backbone
 from neurofed.options.earlier_presets import EarlierPreset
-from neurofed.options.settings import key_to_field
-from neurofed.transport.protocol import BINARY_BLOCKS, MODEL_BASES
+from neurofed.transport.protocol import BINARY_BLOCKS, MODEL_BASES, PLAIN_RECIPE
 from workloads.backbone_constants import BINARY_RESNET, PHOTO_SIDE
 from workloads.backbones import choose_width
 from workloads.family import ModelFamily, collect_conflicts, collect_worker_needs, list_settings
@@ -124,15 +123,15 @@ def _find_privacy_obstacle_of_head(settings: Settings) -> str:
     return ""
 
 
-# Workers of version 0.4 do not know the setting `recipe`
 _RECIPE_NEEDS: tuple[WorkerNeed[Settings], ...] = (
     WorkerNeed(
-        MODEL_BASES,
-        lambda run, settings: settings.recipe == "gradual" and "recipe" in map(key_to_field, run.settings),
-        "does not know the setting recipe",
+        PLAIN_RECIPE,
+        lambda _, settings: settings.recipe == "plain",
+        "does not know workload.recipe=plain",
         refused=True,
+        fallback={"recipe": "gradual"},
     ),
-    # Both recipes train the same network, so their updates can be averaged
+    # These two recipes train the same network, so their updates can be averaged
     WorkerNeed(MODEL_BASES, lambda _, settings: settings.recipe == "gradual", "fine-tunes with recipe=direct"),
 )
 
@@ -172,5 +171,6 @@ CONFLICTS: Final = collect_conflicts(FAMILIES)
 WORKER_NEEDS: Final = collect_worker_needs(FAMILIES)
 EARLIER_PRESETS = (
     EarlierPreset("fine-tuned", (0, 4), {"recipe": "direct"}, implied=("recipe",)),
+    EarlierPreset("fine-tuned", (0, 5), {"recipe": "gradual"}, implied=("recipe",)),
     EarlierPreset("", (0, 4), {"tables": "0.4"}, implied=("tables",), only_with="folder"),
 )

@@ -6,9 +6,10 @@ import numpy as np
 import torch
 from torch import Tensor
 
+from neuro_engine.models import prepare_input
 from neuro_engine.trace import Trace
 from workloads.data.dataset import Labelled, Splits
-from workloads.data.distortion import distort, warp, warp_or_shift
+from workloads.data.distortion import distort, shift, warp, warp_or_shift
 from workloads.data.transforms import Pixels, as_tensor
 from workloads.image_classification.datasets import load_images
 from workloads.image_classification.inference import choose_samples, draw_samples
@@ -24,10 +25,9 @@ from workloads.tuning_recipe import TuningRecipe, trace_sums
 
 _CONTRAST_FLOOR = 5.0
 """Grey levels that are added to an image's standard deviation, so that a plain image stays plain."""
-_RECIPES = {
-    "direct": TuningRecipe(),
-    "gradual": TuningRecipe(head_lr_factor=2.0, whitening_rank=18, warms_up=True),
-}
+_GRADUAL = TuningRecipe(head_lr_factor=2.0, whitening_rank=18, warms_up=True)
+_RECIPES = {"direct": TuningRecipe(), "gradual": _GRADUAL, "plain": _GRADUAL}
+_AUGMENTATIONS = {"direct": warp, "gradual": warp_or_shift, "plain": shift}
 
 
 class FineTunedClassification(BackboneClassification[TunedClassifier]):
@@ -38,8 +38,10 @@ class FineTunedClassification(BackboneClassification[TunedClassifier]):
         return load_images(self.settings, own, self.classes if own else ())
 
     def scale_images(self, pixels: Tensor) -> Tensor:
-        """Each image gets the mean 0 and a contrast of nearly 1, so that its light matters little."""
+        """As in the backbone's own training. The other recipes give each image the mean 0 and a contrast near 1."""
         images = pixels.movedim(3, 1).contiguous().float()
+        if self.settings.recipe == "plain":
+            return prepare_input(images / 255, self.backbone.info.input)[None]
         images = images - images.mean((1, 2, 3), keepdim=True)
         return (images / (images.std((1, 2, 3), keepdim=True) + _CONTRAST_FLOOR))[None]
 
@@ -51,8 +53,7 @@ class FineTunedClassification(BackboneClassification[TunedClassifier]):
             if s.distort:
                 pixels = as_tensor(distort(arrays, rng, mirror=mirror))
             else:
-                vary = warp_or_shift if s.recipe == "gradual" else warp
-                pixels = vary(pixels.movedim(3, 1).float(), rng, mirror).movedim(1, 3)
+                pixels = _AUGMENTATIONS[s.recipe](pixels.movedim(3, 1).float(), rng, mirror).movedim(1, 3)
         return self.scale_images(pixels).flatten(2).half().float()
 
     def create_model(self) -> TunedClassifier:

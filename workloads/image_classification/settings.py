@@ -80,9 +80,9 @@ class Settings(FamilySettings, ClassificationSettings):
     """Number of the last of these stages that are fine-tuned with the head."""
     fine_tune: bool = False
     """Whether all `stages` of the backbone train, on augmented images and with a linear head."""
-    recipe: Literal["direct", "gradual"] = "direct"
-    """How `fine_tune` trains. `gradual` keeps more of round 0: its first round and its head take smaller steps, and
-    half of the images stay sharp."""
+    recipe: Literal["direct", "gradual", "plain"] = "direct"
+    """How `fine_tune` trains. `direct` standardises and warps each image. `gradual` takes smaller steps at first, and
+    warps half of the images. `plain` is `gradual` on images that keep their light and colour, and are only shifted."""
     start: Literal["ridge", "random"] = "ridge"
     """The backbone's first head. `ridge`: a linear classifier of the workers' summed statistics. `random`: no sums."""
 
@@ -118,7 +118,7 @@ PRESETS: Mapping[str, Settings] = MappingProxyType(
             backbone=DEFAULT_BACKBONE,
             stages=3,
             fine_tune=True,
-            recipe="gradual",
+            recipe="plain",
             size=64,
             fit="stretch",
             mirror=False,

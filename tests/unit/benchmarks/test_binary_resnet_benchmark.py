@@ -31,7 +31,7 @@ def test_a_quick_run_measures_the_targets_of_the_federations(tmp_path):
     run_variants(Experiment(PhotoSet.unpack("digits", tmp_path), tmp_path, quick=True), [PRESET, DEFAULT, LONG], keep)
     ledger = Ledger.open(keep)
     assert [entry["value"] is None for entry in list_targets(ledger)] == [True, False, False, False, False]
-    assert [row["variant"] for row in ledger.rows if "accuracy" not in row] == ["trial"] * 2
+    assert ["accuracy" in row for row in ledger.rows] == [True] * 5
     binary, relu = (row for row in ledger.rows if row["variant"] == LONG)
     assert (binary["rounds"], binary["chips"]) == (relu["rounds"], relu["chips"]) == (2, ["vcu128_x5"])
     assert binary["training_j_modelled"] != relu["training_j_modelled"]

@@ -18,20 +18,21 @@ from workloads.super_resolution.photos.images import Image
 from workloads.super_resolution.photos.latent import BLOCK, decode, to_pixels
 from workloads.super_resolution.photos.resize import to_bytes
 
-_DETAIL_WEIGHT = _GRID_WEIGHT = 3.0
+_DETAIL_WEIGHT, _GRID_WEIGHT, _DOTS_WEIGHT = 3.0, 2.0, 0.5
 _WINDOW_PIXELS = 8
 _MIN_ENERGY = 1e-4
 """Keeps the root differentiable. It is the square of about one grey level."""
-_GRID_BLOCKS = 12
+_GRID_BLOCKS, _DOTS_BLOCKS = 3, 6
 _SCORED_REDUCTIONS = 1, 2, 4
 _MIN_ERROR = 1e-10
 
 
 def perceptual_loss(z: Tensor, target: Tensor) -> Tensor:
-    """For patches in the latent: the mean absolute errors of their pixels, of their detail, and of a regular grid."""
+    """For patches in the latent: the mean absolute errors of their pixels, of their detail, and of regular patterns."""
     detail_error = F.l1_loss(measure_detail(decode(z)), measure_detail(decode(target)))
-    grid_error = _extract_grid(z - target).abs().mean()
-    return F.l1_loss(z, target) + _DETAIL_WEIGHT * detail_error + _GRID_WEIGHT * grid_error
+    error = z - target
+    pattern_error = _GRID_WEIGHT * _extract_grid(error).abs().mean() + _DOTS_WEIGHT * _measure_dots(error)
+    return error.abs().mean() + _DETAIL_WEIGHT * detail_error + pattern_error
 
 
 def measure_detail(pixels: Tensor) -> Tensor:
@@ -49,6 +50,15 @@ def _extract_grid(error: Tensor) -> Tensor:
     window = min(_GRID_BLOCKS, *error.shape[2:])
     means: Tensor = F.avg_pool2d(error, window).unflatten(1, (3, BLOCK**2))
     return means - means.mean(2, keepdim=True)
+
+
+def _measure_dots(error: Tensor) -> Tensor:
+    """What repeats along a row or a column of blocks. Dots on both sides of an edge cancel in a square window."""
+    rows, columns = (min(_DOTS_BLOCKS, side) for side in error.shape[2:])
+    across = F.avg_pool2d(error, (1, columns), 1).unflatten(1, (3, BLOCK, BLOCK))
+    down = F.avg_pool2d(error, (rows, 1), 1).unflatten(1, (3, BLOCK, BLOCK))
+    size: Tensor = (across - across.mean(3, keepdim=True)).abs().mean()
+    return size + (down - down.mean(2, keepdim=True)).abs().mean()
 
 
 def measure_texture_db(image: npt.NDArray[Any], original: Image) -> float:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import math
+from collections.abc import Callable
 from dataclasses import asdict, replace
 from pathlib import Path
 
@@ -27,6 +28,7 @@ from workloads.super_resolution.training.recipe import FastRecipe
 from workloads.super_resolution.training.revival import revive_channels
 from workloads.super_resolution.training.symmetry import tie_rotations
 
+Degrade = Callable[[Image, np.random.Generator], Image]
 STATE_FILE = "fast-training.safetensors"
 """The file from which a stopped training continues."""
 _STREAM = 7
@@ -45,6 +47,7 @@ def train_fast_network(
     folder: Path,
     device: torch.device,
     progress: Progress,
+    degrade: Degrade = degrade_mildly,
 ) -> None:
     """Train a network, or continue, and write `student.safetensors`. Errors are as in `TrainingLoop.run`."""
     with torch.random.fork_rng(devices=[]):
@@ -56,12 +59,13 @@ def train_fast_network(
         _copy_weights(start, network)
         weights = b"".join(tensor.numpy().tobytes() for tensor in start.state_dict().values())
         config["hash of student"] = hashlib.sha256(weights).hexdigest()[:16]
-        sample, _ = _draw_batch(replace(recipe, clean=24, degraded=8), dataset, np.random.default_rng(recipe.seed))
+        rng = np.random.default_rng(recipe.seed)
+        sample, _ = _draw_batch(replace(recipe, clean=24, degraded=8), dataset, degrade, rng)
         revive_channels(network, sample.to(device), torch.Generator().manual_seed(recipe.seed))
     tie_rotations(network)
 
     def loss(step: int) -> Tensor:
-        low, original = _draw_batch(recipe, dataset, np.random.default_rng([recipe.seed, _STREAM, step]))
+        low, original = _draw_batch(recipe, dataset, degrade, np.random.default_rng([recipe.seed, _STREAM, step]))
         errors = measure_luma_errors(network(low.to(device)[None]), original.to(device))
         return (errors + 1e-3).sqrt().mean()  # without the root, only patches of high contrast would count
 
@@ -83,12 +87,14 @@ def _copy_weights(start: FastUpscaler, network: FastUpscaler) -> None:
     network.graph.load_state_dict(weights, strict=False)
 
 
-def _draw_batch(recipe: FastRecipe, dataset: PatchDataset, rng: np.random.Generator) -> tuple[Tensor, Tensor]:
+def _draw_batch(
+    recipe: FastRecipe, dataset: PatchDataset, degrade: Degrade, rng: np.random.Generator
+) -> tuple[Tensor, Tensor]:
     """Small patches, of which the last are degraded, and their originals as blocks."""
     drawn = [_rotate(patch, recipe.size, rng) for patch in dataset.draw(recipe.clean + recipe.degraded, rng)]
     patches = [_vary_patch(patch, drawn[index - 1], rng) for index, patch in enumerate(drawn)]
     lows = [shrink(patch, recipe.scale) for patch in patches]
-    lows[recipe.clean :] = [degrade_mildly(low, rng) for low in lows[recipe.clean :]]
+    lows[recipe.clean :] = [degrade(low, rng) for low in lows[recipe.clean :]]
     return to_pixels(np.stack(lows)), F.pixel_unshuffle(to_pixels(np.stack(patches)), recipe.scale)
 
 

@@ -21,9 +21,9 @@ from neurofed.options import spec
 from neurofed.options.earlier_presets import add_earlier_values
 from neurofed.transport import protocol
 from neurofed.transport.tensors import MAX_ABS
-from server.runs.outdated import describe_outdated, is_refused
+from server.runs.outdated import describe_outdated, find_fallback, is_refused
 from worker.trainer import Trainer
-from workloads.data.distortion import warp_or_shift
+from workloads.data.distortion import shift, warp_or_shift
 from workloads.image_classification import WORKLOAD
 from workloads.own_data import OwnData, list_examples
 from workloads.prediction import model_file
@@ -207,15 +207,32 @@ def test_a_stored_run_keeps_its_recipe(values, textures, version, number, rates)
 
 
 @pytest.mark.parametrize(
-    ("settings", "note"), [({}, "recipe=direct"), ({"recipe": "direct"}, ""), ({"recipe": "gradual"}, "to take part")]
+    ("settings", "fallback", "note"),
+    [
+        ({}, {"recipe": "gradual"}, "recipe=direct"),
+        ({"recipe": "direct"}, {}, ""),
+        ({"recipe": "gradual"}, {}, "recipe=direct"),
+        ({"recipe": "plain"}, {}, "to take part"),
+    ],
 )
-def test_an_older_worker_takes_part_unless_it_would_get_an_unknown_setting(settings, note):
+def test_an_older_worker_takes_part_unless_it_would_get_an_unknown_setting(settings, fallback, note):
     run = neurofed.run_spec(WORKLOAD.name, preset="fine-tuned")
     run.settings.update(settings)
-    worker = SimpleNamespace(name="old", version="0.4.0", capabilities=protocol.CAPABILITIES - {protocol.MODEL_BASES})
+    capabilities = protocol.CAPABILITIES - {protocol.MODEL_BASES, protocol.PLAIN_RECIPE}
+    worker = SimpleNamespace(name="old", version="0.4.0", capabilities=capabilities)
+    assert find_fallback(run, worker) == fallback
+    run.settings.update(fallback)
     assert is_refused(run, worker) == ("recipe" in json.loads(spec.to_task_config(run)["settings"]))
     assert note in describe_outdated(run, worker)
     assert bool(note) == bool(describe_outdated(run, worker))
+
+
+@pytest.mark.parametrize("mirror", [False, True])
+def test_shifted_images_keep_their_pixels(mirror):
+    images = torch.arange(32.0).expand(200, 3, 32, 32)
+    middles = shift(images, np.random.default_rng(0), mirror)[:, 0, 0, 15:17]
+    assert set(middles[:, 0].tolist()) == set(range(13, 19 if mirror else 18))
+    assert set(middles.diff().flatten().tolist()) == ({-1, 1} if mirror else {1})
 
 
 def test_half_of_the_varied_images_stay_sharp():
