@@ -9,11 +9,7 @@ The versions run one after the other, so run nothing else: other work changes th
 from __future__ import annotations
 
 import contextlib
-import os
-import resource
 import shutil
-import subprocess
-import sys
 import time
 import urllib.request
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -30,6 +26,7 @@ from benchmarks.support.datasets import split_with_links
 from benchmarks.support.fleet.probe import peak_rss_bytes
 from benchmarks.support.fleet.processes import ChildProcess, free_port
 from benchmarks.support.ledger import Ledger, Row
+from benchmarks.support.versions import ROOT, empty_caches, time_run, unpack_release
 from neurofed import metrics
 from neurofed.client import AggregatorClient
 from neurofed.events.log import read_events
@@ -43,7 +40,6 @@ RELEASE = "14e04a4f"
 _LEAST_SPEEDS = {"trashnet": 1.5, clip_sets.ACTIONS: 2.0}
 _RELEASED_VIDEO_SETTINGS = add_earlier_values("tclsta", "pretrained", "0.3", {})
 _MAX_WORKER_MIB = 600
-_ROOT = Path(__file__).parents[2]
 _PREDICTION_INTERVAL_S = 2.0
 
 
@@ -53,43 +49,21 @@ def _split(name: str, work: Path, *, is_video: bool) -> Path:
     return split_with_links(folder, work / f"{name}, parts", f"--workers={WORKERS}", "--seed=0")
 
 
-def _empty_caches(folder: Path) -> dict[str, str]:
-    """An environment whose caches and state are in a new folder."""
-    shutil.rmtree(folder, ignore_errors=True)
-    folder.mkdir()
-    return os.environ | dict.fromkeys(
-        ("NEUROFED_EXAMPLE_CACHE", "NEUROFED_FROZEN_CACHE", "XDG_STATE_HOME"), str(folder)
-    )
-
-
-def _unpack_release(work: Path) -> Path:
-    if not (folder := work / RELEASE).exists():
-        archive = subprocess.check_output(["git", "-C", _ROOT, "archive", RELEASE])
-        folder.mkdir()
-        subprocess.run(["tar", "-x", "-C", folder], input=archive, check=True)
-    return folder
-
-
 def _run(source: Path, name: str, work: Path, settings: Mapping[str, str]) -> Row:
     """Train with the code in `source`."""
     parts, folder = _split(name, work, is_video=name == clip_sets.ACTIONS), work / "run"
-    environment = _empty_caches(folder) | {"PYTHONPATH": str(source)}
     workload = "tclsta" if name == clip_sets.ACTIONS else WORKLOAD
     options = [f"--workload={workload}", "--preset=pretrained", f"--workers={WORKERS}", f"--data=files={parts}"]
     options += [f"--set=workload.{key}={value}" for key, value in settings.items()]
     if workload == WORKLOAD:  # the release has five by default, today's preset none
         options.append(f"--rounds={settings.get('rounds', 5)}")
-    before = resource.getrusage(resource.RUSAGE_CHILDREN)
-    command = [sys.executable, "-m", "neurofed", "run", *options, "--run-id=timed"]
-    subprocess.run(command, cwd=folder, env=environment, stdout=subprocess.DEVNULL, check=True)
-    after = resource.getrusage(resource.RUSAGE_CHILDREN)
-    cpu_s = after.ru_utime + after.ru_stime - before.ru_utime - before.ru_stime
+    run, cpu_s = time_run(source, options, folder)
     products = _count_products(folder / "runs/timed") * sum(file.is_file() for file in parts.glob("*/*/**/*"))
     return {
         "run_cpu_s": cpu_s,
         "products": products,
         "run_of_peak": products / cpu_s / measure_peak(),
-        "accuracy": neurofed.open_run(folder / "runs/timed").rounds[-1]["accuracy"],
+        "accuracy": run.rounds[-1]["accuracy"],
     }
 
 
@@ -107,7 +81,7 @@ def _warm_up(source: Path, work: Path) -> Row:
 
 
 def _time_run(version: str, name: str, work: Path, quick: bool) -> Row:
-    source = _unpack_release(work) if version == RELEASE else _ROOT
+    source = unpack_release(RELEASE, work) if version == RELEASE else ROOT
     tiny = _warm_up(source, work)
     settings = _RELEASED_VIDEO_SETTINGS if name == clip_sets.ACTIONS and version != RELEASE else {}
     return tiny if quick else _run(source, name, work, settings)
@@ -137,7 +111,7 @@ def _serve_while_training(work: Path, quick: bool) -> Row:
     Other workers take part, because one alone has no round of sums, which needs the most memory.
     """
     parts, folder = _split(clip_sets.DIGITS if quick else clip_sets.ACTIONS, work, is_video=True), work / "serving"
-    environment, clips, port = _empty_caches(folder), folder / "clips", free_port()
+    environment, clips, port = empty_caches(folder), folder / "clips", free_port()
     settings = {"workload.backbone": write_tiny_backbone(work), "workload.size": "32"} if quick else {}
     run = neurofed.run_spec(
         "tclsta", preset="pretrained", workers=MIN_WORKERS, rounds=2, data="files", settings=settings

@@ -6,9 +6,9 @@
     long      both networks for 23 rounds; three CPU hours
 
 Each worker holds out a tenth of its images. They choose the round, and only that model is scored on
-the test images. All rows have one seed, and no setting was tuned for either network. The runs use all cores, each on one. With `--keep FILE`, the data and the runs
-stay beside that file, and the same command continues after the last round. With --quick, the images are digits and the
-network is narrow.
+the test images. All rows have one seed, and no setting was tuned for either network. The runs use all cores, each on
+one. With `--keep FILE`, the data and the runs stay beside that file, and the same command continues after the last
+round. With --quick, the images are digits and the network is narrow.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
 """Turns the ReLU peer into `fine-tuned` with `recipe=gradual`, one difference at a time, to find what loses accuracy.
 
 Each step of `PEER_STEPS` and then of `CHIP_STEPS` keeps the changes before it. The last one is that recipe, and its row
-also scores means of its tuned and its first stages. Each of `REMEDIES` changes only that recipe. With ImageNet's scaling
-and shifts only, it is `recipe=plain`.
+also scores means of its tuned and its first stages. Each of `REMEDIES` changes only that recipe. With ImageNet's
+scaling and shifts only, it is `recipe=plain`.
 
 No test image is read. Five workers train on half of the training images, and the other half is for validation: a
 tenth is too few to show one point. A row takes about 4 CPU minutes. `--keep FILE` keeps finished rows, so that the same

@@ -20,6 +20,7 @@ from benchmarks.support.ledger import Ledger, Row, make_parser
 PARTS = (
     "gestures",
     "recordings",
+    "colour_variants",
     "fusion",
     "classification",
     "captioning",

@@ -66,12 +66,14 @@ class AttentiveStages(MotionStages):
         return (features * weights.reshape(1, -1, 1) * weights.shape[1]).reshape(1, -1, self.features)
 
 
-class _TwinTask(MotionTask):
+class TwinTask(MotionTask):
+    """A task whose model may have other stages than the first one."""
+
     def is_trained(self, model: MotionClassifier) -> bool:
         return True
 
 
-class _ReluTask(_TwinTask):
+class _ReluTask(TwinTask):
     def create_optimizer(self, model: MotionClassifier, context: RoundContext) -> torch.optim.Optimizer:
         return torch.optim.Adam(model.parameters(), self.settings.lr_in_round(context.round_number), fused=True)
 
@@ -80,7 +82,7 @@ def train_twin(variant: str, settings: Settings, parts: Path, seed: int) -> Moti
     """Train on the workers' folders of `parts`."""
     workers = []
     for folder in sorted(parts.glob("worker-*")):
-        workers.append((_ReluTask if variant == RELU else _TwinTask)(settings, seed))
+        workers.append((_ReluTask if variant == RELU else TwinTask)(settings, seed))
         workers[-1].use_own_data(OwnData(folder, list_examples(folder, settings.takes)))
     model = workers[0].build_model()
     if variant == ATTENTION:
@@ -90,10 +92,10 @@ def train_twin(variant: str, settings: Settings, parts: Path, seed: int) -> Moti
         for worker in workers:  # the batch norms learn these images first, or they would spoil the first head
             for batch in worker.epoch_batches(RoundContext(seed), 0):
                 model.train().compute_features(batch.inputs)
-    _set_head(model, workers, steps=1)
+    set_head(model, workers, steps=1)
     for round_number in range(1, settings.rounds + 1):
-        _train_round(model, workers, round_number)
-    _set_head(model, workers, steps=2)
+        train_round(model, workers, round_number)
+    set_head(model, workers, steps=2)
     return model
 
 
@@ -101,18 +103,18 @@ def train_alone(
     settings: Settings, folder: Path, seed: int, validate: Callable[[MotionClassifier], Rating], evaluations: int
 ) -> MotionClassifier:
     """Train the plain twin on one folder. `validate` chooses its model, and stops it if it no longer improves."""
-    worker = _TwinTask(settings, seed)
+    worker = TwinTask(settings, seed)
     worker.use_own_data(OwnData(folder, list_examples(folder, settings.takes)))
     best = model = worker.build_model()
-    _set_head(model, [worker], steps=1)
+    set_head(model, [worker], steps=1)
     interval = math.ceil(settings.rounds / evaluations)
     ratings = []
     for round_number in range(1, settings.rounds + 1):
-        _train_round(model, [worker], round_number)
+        train_round(model, [worker], round_number)
         if (settings.rounds - round_number) % interval:
             continue
         candidate = copy.deepcopy(model)
-        _set_head(candidate, [worker], steps=2)
+        set_head(candidate, [worker], steps=2)
         ratings.append(validate(candidate))
         if is_best(ratings):
             best = candidate
@@ -121,14 +123,16 @@ def train_alone(
     return best
 
 
-def _set_head(model: MotionClassifier, workers: Sequence[MotionTask], steps: int) -> None:
+def set_head(model: MotionClassifier, workers: Sequence[MotionTask], steps: int) -> None:
+    """So many steps of a round of sums."""
     with evaluation_mode(model):
         for step in range(steps):
             first, *others = (worker.compute_sums(model, step, 0, 1, lambda *_: None) for worker in workers)
             workers[0].apply_totals(model, step, sum(others, first))
 
 
-def _train_round(model: MotionClassifier, workers: Sequence[MotionTask], round_number: int) -> None:
+def train_round(model: MotionClassifier, workers: Sequence[MotionTask], round_number: int) -> None:
+    """A round of FedAvg."""
     clips = sum(len(worker.data.train) for worker in workers)
     constants = model.list_constant_names()
     mean = {name: torch.zeros(x.shape) for name, x in model.state_dict().items() if name not in constants}

@@ -13,8 +13,7 @@ from numpy.typing import NDArray
 from neurofed.errors import UpdateError
 from neurofed.secagg.keystream import Words
 
-_KEPT_PARTS: Final = 3
-"""Of the four parts of 16 bits in a word."""
+_KEPT_BYTES: Final = 6
 _DROPPED_BITS: Final = 16
 _LIMIT: Final = (1 << 47) - 1
 
@@ -25,17 +24,17 @@ def fit(vector: Words, workers: int) -> bool:
     return max(int(signed.max(initial=0)), -int(signed.min(initial=0))) <= _LIMIT // workers
 
 
-def pack(vector: Words) -> NDArray[np.int16]:
-    """(N, 3): the low bits."""
-    return np.ascontiguousarray(vector.astype("<u8", copy=False).view("<i2").reshape(-1, 4)[:, :_KEPT_PARTS])
+def pack(vector: Words) -> NDArray[np.uint8]:
+    """(N, 6): the low bytes."""
+    return np.ascontiguousarray(vector.astype("<u8", copy=False).view(np.uint8).reshape(-1, 8)[:, :_KEPT_BYTES])
 
 
 def unpack(parts: NDArray[Any]) -> Words:
     """Words whose high bits are 0. Raises `UpdateError` if the array is not a result of `pack`."""
-    if parts.dtype != "<i2" or parts.shape[1:] != (_KEPT_PARTS,):
+    if parts.dtype != np.uint8 or parts.shape[1:] != (_KEPT_BYTES,):
         raise UpdateError(f"secure aggregation: expected integers of 48 bits, got {parts.dtype} {parts.shape}")
     words = np.zeros(len(parts), "<u8")
-    words.view("<i2").reshape(-1, 4)[:, :_KEPT_PARTS] = parts
+    words.view(np.uint8).reshape(-1, 8)[:, :_KEPT_BYTES] = parts
     return words
 
 

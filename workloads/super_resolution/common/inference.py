@@ -89,6 +89,7 @@ class _Tiling(ABC):
                 factor * left,
                 inner[: factor * min(tile, height - top), : factor * min(tile, width - left)],
             )
+            del large, pixels, inner  # else two tiles would be in memory
             self.progress(done, len(corners))
 
 
@@ -185,6 +186,7 @@ def upscale_file(enlarger: Enlarger | Upsampler, source: Path, target: Path) -> 
         result = Pillow.new("L" if is_grey else "RGB", (width, height))
         for top, left, pixels in iter_tiles(low[..., None].repeat(3, axis=2) if is_grey else low):
             result.paste(Pillow.fromarray(to_bytes(pixels.mean(axis=2) if is_grey else pixels)), (left, top))
+            del pixels
         if alpha is not None:
             result.putalpha(Pillow.fromarray(alpha).resize(result.size, Pillow.Resampling.BICUBIC))
         writer.write(result)

@@ -20,7 +20,7 @@ from workloads.super_resolution.photos.latent import BLOCK, CHANNELS, MID_GREY
 MAX_SPIKES = 255
 MAX_WIDTH, MAX_LAYERS = 64, 64
 _WHITE = 255
-_TILE = 352
+_TILE = 336
 
 
 class _ChangedWeights(GraphConv):

@@ -64,39 +64,46 @@ class ChangeReader:
 
     def read_window(self, window: VideoWindow) -> Bytes:
         """Read a part of a video that is open in `FRAME_FORMAT`."""
-        video = window.video
-        window.select_indices(1, following=1)  # refuses a video of one frame
-        length_s = min(window.end_s, video.length_s) - window.start_s
-        step_s = min(max(MIN_STEP_S, length_s / _MAX_FRAMES), length_s / _MIN_FRAMES)
-        padded, times_s = video.read_spaced(step_s, window.start_s, window.end_s)
-        frames = video.scaler.remove_bars(padded)
-        changes = ChangeMeter().measure_clip(frames, times_s.tolist())
+        frames, changes = self._measure_changes(window)
         if len(frames) > 1:  # the first has no change
             changes = changes[1:]
             frames = frames[1:]
         views = (changes, remove_passer_by(changes, frames), remove_bystanders(changes))
         return np.stack([self._condense(view) for view in views if view is not None])
 
+    def _measure_changes(self, window: VideoWindow) -> tuple[Bytes, Bytes]:
+        """Evenly spaced frames, and the change of each."""
+        video = window.video
+        window.select_indices(1, following=1)  # refuses a video of one frame
+        length_s = min(window.end_s, video.length_s) - window.start_s
+        step_s = min(max(MIN_STEP_S, length_s / _MAX_FRAMES), length_s / _MIN_FRAMES)
+        padded, times_s = video.read_spaced(step_s, window.start_s, window.end_s)
+        frames = video.scaler.remove_bars(padded)
+        return frames, ChangeMeter().measure_clip(frames, times_s.tolist())
+
     def _condense(self, changes: Bytes) -> Bytes:
         """The roots of the changes in each step, scaled so that the largest is 255."""
-        cv2 = import_opencv()
         if not changes.any():
             return np.zeros(self.shape, np.uint8)
-        saturated = _saturate(changes)
-        strong = _select_strong(saturated)
+        saturated = saturate(changes)
+        roots = np.sqrt(self._sum_steps(saturated, select_strong(saturated)))
+        levels: Bytes = np.rint(roots * (255 / max(roots.max(), 1e-6))).astype(np.uint8)
+        return levels
+
+    def _sum_steps(self, saturated: Floats, strong: Floats) -> Floats:
+        """The changes in the square and the steps that the strong ones decide."""
+        cv2 = import_opencv()
         top, left, side = _find_square(strong.sum(0))
-        rows, columns = changes.shape[1:]
+        rows, columns = saturated.shape[1:]
         borders = np.maximum((-top, top + side - rows, -left, left + side - columns), 0).tolist()
         squares = []
         for change in saturated[:, max(top, 0) : top + side, max(left, 0) : left + side]:
             square = cv2.copyMakeBorder(change, *borders, cv2.BORDER_CONSTANT)
             squares.append(cv2.resize(square, (self.side, self.side), interpolation=cv2.INTER_AREA))
-        roots = np.sqrt(np.tensordot(_divide_time(strong.sum((1, 2)), self.steps), np.array(squares), 1))
-        levels: Bytes = np.rint(roots * (255 / max(roots.max(), 1e-6))).astype(np.uint8)
-        return levels
+        return np.tensordot(_divide_time(strong.sum((1, 2)), self.steps), np.array(squares), 1)
 
 
-def _saturate(changes: Bytes) -> Floats:
+def saturate(changes: Bytes) -> Floats:
     """From 0 to 1. Whether a place has changed matters more than its contrast, which depends on the background."""
     levels = np.arange(256, dtype=np.float32)
     half = _HALF_SATURATION * max(_MIN_CONTRAST_LEVELS, float(np.quantile(changes.max((1, 2)), 0.75)))
@@ -105,7 +112,7 @@ def _saturate(changes: Bytes) -> Floats:
     return saturated
 
 
-def _select_strong(changes: Floats) -> Floats:
+def select_strong(changes: Floats) -> Floats:
     """What exceeds the weak changes, in cells of some pixels."""
     cv2 = import_opencv()
     rows, columns = (-length % _CELL_PIXELS for length in changes.shape[1:])

@@ -43,8 +43,16 @@ def compose_images(maps: Tensor, size: int) -> Tensor:
 
 def compose_varied_images(maps: Tensor, size: int, rng: np.random.Generator) -> Tensor:
     """As `compose_images`, as if another person had moved before another background. Nothing is mirrored."""
-    changes = _hide_behind_band((maps.float() / 255).square(), rng)
-    changes = _warp_time(changes, rng)
+    return vary_space(vary_time((maps.float() / 255).square(), rng), size, rng)
+
+
+def vary_time(changes: Tensor, rng: np.random.Generator) -> Tensor:
+    """The first half of `compose_varied_images`: from the changes in steps to those in intervals."""
+    return _warp_time(_hide_behind_band(changes, rng), rng)
+
+
+def vary_space(changes: Tensor, size: int, rng: np.random.Generator) -> Tensor:
+    """Its second half."""
     changes = _warp_space(changes, size, rng)
     changes = _add_neighbour(changes, rng)
     return _standardise(_vary_contrast(changes, rng))

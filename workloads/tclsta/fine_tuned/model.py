@@ -27,10 +27,10 @@ _VIEW_ADVANTAGE: Final = 1.15
 class MotionStages(TunedStages):
     """From the images of clips (1, B, intervals S S) to their features (1, B, F), in the order of the images."""
 
-    def __init__(self, backbone: Backbone, settings: Settings) -> None:
-        super().__init__(backbone, STAGES, settings.size)
+    def __init__(self, backbone: Backbone, settings: Settings, stages: int = STAGES) -> None:
+        super().__init__(backbone, stages, settings.size)
         self._size = settings.size
-        channels = [backbone.info.channels(stage + 1) for stage in range(STAGES)]
+        channels = [backbone.info.channels(stage + 1) for stage in range(stages)]
         self.features = settings.frames // COLOURS * (sum(channels) + 2 * channels[0])
 
     def forward(self, x: Tensor) -> Tensor:
@@ -47,8 +47,10 @@ class MotionStages(TunedStages):
 class MotionClassifier(LinearClassifier):
     """From the views of clips (1, B, V intervals S S) to logits. Absent views are 0. Training sees only the first."""
 
-    def __init__(self, backbone: Backbone, settings: Settings, class_names: Sequence[str]) -> None:
-        stages = MotionStages(backbone, settings)
+    def __init__(
+        self, backbone: Backbone, settings: Settings, class_names: Sequence[str], stages: MotionStages | None = None
+    ) -> None:
+        stages = MotionStages(backbone, settings) if stages is None else stages
         super().__init__(stages, stages.features, backbone.info.max_spikes, class_names)
         self.view_size = settings.frames * settings.size**2
 

@@ -1,5 +1,8 @@
 """Sums on a trained model, with the real apps and a tiny backbone."""
 
+import contextlib
+from dataclasses import replace
+
 import numpy as np
 import pytest
 import torch
@@ -8,6 +11,7 @@ from support.backbones import write_tiny_resnet
 from support.folders import write_image, write_parts, write_video
 from support.standing import Boards, create_grid, reopen, start_cameras
 
+from neurofed import flower
 from neurofed.events.preparation import find_sums_warnings
 from neurofed.options import spec
 from neurofed.transport.record_names import SUMS_QUERY
@@ -203,6 +207,40 @@ def test_tclsta_learns_a_new_class_in_one_burst_and_keeps_the_old_ones(tmp_path)
     assert "have renewed" in notes
     assert model.linear.has_sums
     assert boards.run.snapshot.rounds[-1].metrics["accuracy"] == 1
+
+
+@pytest.mark.parametrize("adds_clips", [False, True])
+def test_the_last_sums_leave_the_frozen_streams_out_unless_there_are_new_clips(tmp_path, monkeypatch, adds_clips):
+    """Either way, the model is that of whole sums."""
+    settings = {"backbone": str(write_tiny_resnet(tmp_path / "tiny.safetensors")), "frozen_backbone": "hog"}
+    settings |= {"size": "32", "frames": "3", "data": "own", "classes": "left,right"}
+
+    def train_fused(name):
+        write_parts(parts := tmp_path / name / "parts", write_video, [4, 4, 4])
+        run = spec.default_spec()
+        run.MergeFrom(type(run)(workload="tclsta", preset="fused", workers=3, data="c", settings=settings))
+        run.rounds, run.local_steps, run.trace = 2, 1, False
+        run, grid = new_run(parts.with_name("run"), run), create_grid()
+        for node in grid.apps:
+            own = {"data-c": f"{parts}/worker-{node - 2}", "state-dir": f"{parts.parent}/state-{node}"}
+            grid.configs[node] = own | {"trust-aggregator": True}
+
+        def add_clips():
+            if adds_clips and run.snapshot.rounds:
+                write_video(next(parts.glob("worker-0/train/left")) / "new", "left", np.random.default_rng(9))
+
+        with contextlib.closing(run.log):
+            services = replace(run.services, between_rounds=add_clips)
+            run_app(services, ObservedGrid(grid, run.log.emit), run.snapshot.spec, 1)
+        replies = [flower.array_records(records) for kind, _, records in grid.seen if kind == SUMS_QUERY]
+        return dict(run.checkpoints.newest().model), sum(reply["masked"].count_bytes() for reply in replies if reply)
+
+    monkeypatch.setattr("server.rounds.final_model.FinalModel.choose", lambda *_: None)
+    model, sent_bytes = train_fused("today")
+    monkeypatch.setattr("server.sums.renewal.SumsRenewal._can_keep_frozen_part", lambda *_: False)
+    whole_model, whole_bytes = train_fused("whole")
+    np.testing.assert_equal(model, whole_model)
+    assert (sent_bytes < 0.7 * whole_bytes) != adds_clips
 
 
 def write_still_video(path, top):

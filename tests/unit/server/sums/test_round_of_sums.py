@@ -1,6 +1,7 @@
 """The round of sums, with the real apps and a task whose sums are the workers' class counts."""
 
 import re
+from types import SimpleNamespace
 
 import numpy as np
 import pytest
@@ -109,6 +110,31 @@ def test_the_aggregator_gets_only_masked_sums_and_constants_travel_in_no_round(s
     assert Lineage.read(run.snapshot.spec, saved[0]).privacy_spent(run.snapshot.spec, saved[0]) == {
         "workload/image-classification": None
     }
+
+
+@pytest.mark.parametrize(
+    ("largest", "knows_short", "bytes_per_sum"),
+    [(((1 << 47) - 1) // 3, True, [6] * 3), (1 << 47, True, [6, 6, 8, 8, 8]), (5, False, [8] * 3)],
+)
+def test_many_sums_have_48_bits_if_that_is_enough_for_all_workers(
+    start, monkeypatch, largest, knows_short, bytes_per_sum
+):
+    size, found = 100_000, []
+
+    def compute_sums(_self, _model, _step, partition, _partitions, _report):
+        return np.resize([1, -1, 0], size) * (largest if partition == 0 or largest < 1 << 47 else 1)
+
+    monkeypatch.setattr(ImageClassification, "sum_sizes", lambda *_: (size,))
+    monkeypatch.setattr(ImageClassification, "compute_sums", compute_sums)
+    monkeypatch.setattr(ImageClassification, "apply_totals", lambda *arguments: found.append(arguments[-1]))
+    if not knows_short:
+        monkeypatch.setattr("worker.secagg_app.messages", SimpleNamespace(**{**vars(messages), "SHORT": "unknown"}))
+    run = start(workers=3)
+    train(run, grid := create_grid(run))
+    np.testing.assert_equal(found, [np.resize([1, -1, 0], size) * (3 * largest if largest < 1 << 47 else largest + 2)])
+    replies = [flower.array_records(records) for kind, _, records in grid.seen if kind == SUMS_QUERY]
+    vectors = [flower.to_numpy(reply[messages.MASKED])[messages.MASKED] for reply in replies if reply]
+    assert [vector.nbytes // size for vector in vectors] == bytes_per_sum
 
 
 @pytest.mark.slow
