@@ -38,7 +38,7 @@ INLINE vec clamp_level(vec level, const neuron *n) { return at_most(positive(lev
 INLINE int fire(const neuron *n, vec x, float *v, int first, void *spikes, void *membrane, int64_t at, int is_half,
                 int64_t left) {
     vec h = x * n->gain;
-    if (!first) h = h + n->leak * load_float(v);
+    if (!first) h = unfused(h) + n->leak * load_float(v);
     h = store_rounded(membrane, at, is_half, left, h);
     mask fires = h >= n->threshold;
     if (fires_several(n)) {

@@ -35,7 +35,7 @@ int norm_backward(void *grad, const void *y, int is_half, const float *a, const 
             for (int64_t i = 0; i < c; i += LANES) {
                 int64_t at = p * c + i, left = c - i;
                 vec g = load(grad, at, is_half, left) * load(a, i, 0, left) +
-                        load(y, at, is_half, left) * load(b, i, 0, left) + load(d, i, 0, left);
+                        unfused(load(y, at, is_half, left) * load(b, i, 0, left)) + load(d, i, 0, left);
                 store(grad, at, is_half, left, g);
                 uint32_t bits = nonzero_bits(load(grad, at, is_half, left));
                 count += __builtin_popcount(bits);

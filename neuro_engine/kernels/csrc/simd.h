@@ -49,7 +49,8 @@ INLINE vec larger(vec a, vec b) {
 #endif
 }
 
-/* A product that is rounded: the compiler cannot fuse it with a sum. */
+/* A product that is rounded: the compiler cannot fuse it with a sum. A sum of two products needs it for one of them,
+ * or the compiler's choice would decide the bits. */
 INLINE vec unfused(vec x) {
 #if defined(__aarch64__)
     __asm__("" : "+w"(x));

@@ -111,7 +111,7 @@ int standardise_backward(const float *grad, const float *w, const float *gain, c
         float shift = sum / (float)n;
         gain_grad[r] = p;
         for (int64_t i = 0; i < n; i += LANES) {
-            vec out = (load(g, i, 0, n - i) - shift) * a + (load(from, i, 0, n - i) - m) * b;
+            vec out = (load(g, i, 0, n - i) - shift) * a + unfused((load(from, i, 0, n - i) - m) * b);
             store(w_grad, r * n + i, 0, n - i, out);
         }
     }
