@@ -1,7 +1,11 @@
 """Choose the device that computes: the CPU, or a CUDA GPU.
 
 The engines compute where their tensors are, so `model.to("cuda")` is enough to use a GPU. Call `make_deterministic`
-before, if equal work must give equal results.
+before, if equal work must give equal results. A GPU adds in another order than a CPU, so the weights differ in their
+last bits. In `fp16`, it also rounds the weight gradients of convolutions to binary16, which the CPU keeps in binary32.
+
+In a run, the GPU computes the layers, their operation counts and the optimizer. Data, losses, random numbers,
+aggregation and compression stay on the CPU. So super-resolution and captioning gain least.
 
 `python -m neuro_engine.device` lists the GPUs that torch can use, or says why there are none.
 """

@@ -1,4 +1,7 @@
-"""Chooses the kernels for a tensor by its device."""
+"""Chooses the kernels for a tensor by its device.
+
+Triton supports compute capability 8.0 and later. Its cache, TRITON_CACHE_DIR, must not be mounted `noexec`.
+"""
 
 from __future__ import annotations
 

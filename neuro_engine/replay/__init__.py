@@ -2,6 +2,10 @@
 
 A graph repeats kernels on the same memory, and runs no Python. So it serves only layers that do the same in each step,
 and it is captured again when the layers change. The loss and the optimizer run outside of it.
+
+Graphs change neither the weights nor the operation counts. They do not support grouped or dilated convolutions, hooks,
+or `fp16-stochastic`. A module class of your own may set `replayable = True` if it does the same operations in each
+step, and copies nothing from or to the CPU.
 """
 
 from __future__ import annotations

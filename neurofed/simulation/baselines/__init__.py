@@ -2,6 +2,10 @@
 
 They need all data on this machine. Their scores become events of the run. Until they are complete, the folder
 `RUN/baselines` exists, with the state of each one after its last round.
+
+A baseline gets a new optimizer in each round, as a worker does. It has no aggregation rule, codec, `--max-drop` or
+privacy noise. If workers have fewer examples than a batch, the pooled model sees more examples than the federation,
+because its batches are full.
 """
 
 from __future__ import annotations
