@@ -17,6 +17,7 @@ RECOMMENDATIONS: Final = (
     Recommendation("Gestures and movements before a fixed camera.", "videos", "fine-tuned"),
     Recommendation("Videos whose classes also differ in objects and scenes.", "videos", "fused"),
     Recommendation("Recordings of an event camera.", "videos", "events"),
+    Recommendation("Real photos that should look sharp. It invents texture.", "super-resolution", "perceptual"),
     Recommendation("Clean images, or pairs of small and large ones, to enlarge.", "super-resolution", "pretrained"),
     Recommendation("Noisy or compressed photos to enlarge.", "super-resolution", "fast"),
     Recommendation("Everyday photos, also few of them.", "image-classification", "pretrained"),

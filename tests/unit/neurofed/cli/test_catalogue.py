@@ -64,6 +64,12 @@ def test_meanings_are_inherited_also_by_a_class_without_source():
     assert read_meanings(made) == {"size": "rows and columns.", "rate": "A rate.", "other": ""}
 
 
+def test_the_overview_recommends_perceptual_with_its_caveat():
+    words = " ".join(_print().split())
+    assert "super-resolution perceptual Real photos that should look sharp. It invents texture." in words
+    assert "image-classification resnet18 Tens of thousands" in words
+
+
 def test_each_recommendation_is_a_preset_and_a_run_stores_no_alias():
     for row in RECOMMENDATIONS:
         run = neurofed.run_spec(row.workload, preset=row.preset)
