@@ -1,6 +1,9 @@
 """Chooses the examples of a worker's sums, so that two totals of a run never differ by only a few of them.
 
 The worker decides this alone. It stores what it has summed, as digests, before the sums leave it.
+
+If other workers renew the sums while this one has deleted only a few examples, it leaves out some more examples. The
+difference of the totals then does not reveal the deleted ones.
 """
 
 from __future__ import annotations

@@ -2,6 +2,11 @@
 
 Both models are scored on the same examples, because these change: on the aggregator's validation data, or else on
 its test data, or else on the workers' held-out examples. So no score is stored in a checkpoint.
+
+Of three or more workers, a winsorised mean of the gains is compared too, and a drop of either mean refuses the model.
+So one worker's false scores cannot get a worse model accepted. On the workers, each round sends two more models,
+uncompressed. Round 1 is checked only if round 0 has a trained model. After a refusal, the aggregation rule and the
+workers roll their state back.
 """
 
 from __future__ import annotations

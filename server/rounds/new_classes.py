@@ -2,6 +2,9 @@
 
 New classes come after the old ones, so labels in replay memories and confusion matrices stay valid. The extended
 checkpoint is not stored: it follows from the stored one and the run's settings, so a resumed run has the same bits.
+
+Classes that `workload.classes` left out at the start stay out, and so do other spellings of a known class. Rounds from
+before a new class cannot be the best round. Nothing is marked as unknown until the next round of sums.
 """
 
 from __future__ import annotations

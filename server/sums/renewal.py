@@ -4,6 +4,9 @@
     a burst or a run ends  sums, because training has changed the features (`RunPlan.sums_after_training`)
 
 They belong to a training round, and only its checkpoint stores their result. So a repeated round repeats them too.
+
+The sums that end a burst wait neither for a disconnected worker nor for `--replay`, because the old sums do not fit the
+new features. They still follow the rules of privacy. Pending labels are held back from the sums, not from training.
 """
 
 from __future__ import annotations

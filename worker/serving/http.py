@@ -3,7 +3,12 @@
 POST /predict   an image, video or recording, as the content or as the one file of a form; the answer is JSON
 GET /health     200 and the model in use, or 503 and why it cannot predict; HEAD gives the same without content
 
-Both take `?model=NAME`: the model of this data name, or of this run.
+Both take `?model=NAME`: the model of this data name, or of this run. A refusal has one of these statuses:
+
+    400, 404, 405, 411   the request is wrong
+    408                  the upload has paused for 10 s, or has taken more than 60 s
+    413, 422             the file is too large, or cannot be read
+    503                  there is no trained model, memory is short, or too many files wait
 """
 
 from __future__ import annotations

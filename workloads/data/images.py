@@ -2,6 +2,9 @@
 
 `read_image` returns an image for training, in colour with 8 bits. `open_strips` returns the same piece by piece, which
 takes less memory. `decode_image` returns what the file contains, for workloads that keep grey, transparency and depth.
+
+Of several pages or frames, the first is read. A JPEG may lack about 1 % at its end. An image is refused before it is
+decoded if it would take more than four fifths of the free memory.
 """
 
 from __future__ import annotations

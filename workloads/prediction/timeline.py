@@ -1,4 +1,8 @@
-"""Decides whether a video gets a timeline and how long its windows are, and joins windows with the same answer."""
+"""Decides whether a video gets a timeline and how long its windows are, and joins windows with the same answer.
+
+A run stores the length of its clips as the metric `video/clip-s`: the median of up to 16 held-out videos, averaged over
+the workers. Windows do not overlap.
+"""
 
 from __future__ import annotations
 

@@ -1,6 +1,9 @@
 """Temperature scaling (Guo et al. 2017) from sums: the factor on the logits that makes confidence equal accuracy.
 
 A worker scores examples that the model has not seen, and adds up their confidences under each of some factors.
+
+On a frozen backbone, these are the training examples, by leave-one-group-out cross-validation. After fine-tuning, they
+are the held-out examples.
 """
 
 from __future__ import annotations

@@ -3,6 +3,8 @@
 In training, the logarithm of each class's frequency on this worker is added to its logit. The network then has no
 reason to learn these frequencies, and predicts as if all classes were equally frequent. A class that the worker lacks
 gets no gradient, so the worker does not unlearn it.
+
+A task's own training loop gets this loss from `task.start_round`, not from `task.loss`.
 """
 
 from __future__ import annotations

@@ -1,6 +1,8 @@
 """How much memory a workload's settings need at least. It needs no torch, so absurd settings are refused at once.
 
 Each estimate is a lower bound: what is refused cannot run, but what passes may still run out of memory.
+
+A workload's settings get this check with a method `estimate_footprint`. A GPU's memory and swap are not counted.
 """
 
 from __future__ import annotations

@@ -1,4 +1,7 @@
-"""Answers a camera's request to log in. `httpx` computes the digests."""
+"""Answers a camera's request to log in. `httpx` computes the digests.
+
+Over HTTP, Digest works with MD5, SHA-256 and SHA-512-256 and their `-sess` variants, but not with `auth-int`.
+"""
 
 from __future__ import annotations
 

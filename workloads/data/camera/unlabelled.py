@@ -1,4 +1,9 @@
-"""A folder in which a camera keeps images or clips until their owner labels them."""
+"""A folder in which a camera keeps images or clips until their owner labels them.
+
+A full folder takes only frames of a new scene: the light has changed, the answers have become unknown, or it is another
+day. They replace frames of the most frequent scene, which move to `REPLACED_FOLDER`. Frames that the owner has kept are
+never replaced.
+"""
 
 from __future__ import annotations
 

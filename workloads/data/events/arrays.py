@@ -2,6 +2,8 @@
 
 Accepted are a structured array, four arrays, or one array with four columns in one of the usual orders. Times are whole
 microseconds or fractions of seconds. p is 0 or -1 for OFF and 1 for ON.
+
+The orders of four columns are t, x, y, p and x, y, t, p and x, y, p, t. The values show which one a file has.
 """
 
 from __future__ import annotations

@@ -1,4 +1,8 @@
-"""Checks a folder of examples before a worker trains on it: counts what is used, and reports possible problems."""
+"""Checks a folder of examples before a worker trains on it: counts what is used, and reports possible problems.
+
+A folder cannot be trained on if its layout is ambiguous, a file with labels is unusable, or no training example is
+readable. Neither can one with more than 1000 classes, or with class names that differ only in case or separators.
+"""
 
 from __future__ import annotations
 

@@ -6,6 +6,8 @@
 
 PARENT, NAME and KEY are digests. The checksum also covers the file's size and times, and the versions of the decoders.
 So one test finds entries that are damaged or out of date. No failure of the cache is an error for its user.
+
+While the cache is used, entries of deleted files are removed within about 20 minutes, and unused ones after 30 days.
 """
 
 from __future__ import annotations

@@ -1,4 +1,7 @@
-"""Converts between the entries of images and those of their folders, which are clips if the images are numbered."""
+"""Converts between the entries of images and those of their folders, which are clips if the images are numbered.
+
+A video classifier reads such folders only if the data set has video files of fewer than two classes.
+"""
 
 from __future__ import annotations
 

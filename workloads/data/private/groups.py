@@ -9,6 +9,9 @@ The first of these that an example has is its group:
 5. its track, if names are TRACK_FRAME.
 
 Each follows from the example's own path or row. Only whether a folder has tracks may be guessed from all its names.
+
+A guess of tracks is not used for the held-out set of the layout CLASS/FILE, unless the files are PPM or PGM. With
+`dp-examples`, only names with two numbers of five digits are tracks. The option `tracks` overrides both rules.
 """
 
 from __future__ import annotations

@@ -1,6 +1,10 @@
 """Finds pairs of a small and a large image, such as LR/a.png and HR/a.png, from which super-resolution learns.
 
 A word in a folder's name, or else in the file's, says which side an image is. Partners have the same path without it.
+
+A folder has pairs if it has both sides, and at least half of its images are named like pairs. The small size may be
+rounded up or down. A folder is refused if it has no usable pair, or if an image has two partners, such as DIV2K's
+`bicubic` and `unknown`.
 """
 
 from __future__ import annotations

@@ -1,4 +1,13 @@
-"""Compares the ranges of a table with their recordings, and turns numbers of frames into seconds."""
+"""Compares the ranges of a table with their recordings, and turns numbers of frames into seconds.
+
+A range outside its video is left out. One that ends more than 1 s after its video keeps the frames that exist, with a
+warning. Mostly very short ranges get a warning too, because `1.05` may stand for `1:05`. Raw streams do not store their
+length, so only `data check` finds their impossible ranges.
+
+Clips that were already cut at the table's times are used whole. They count as cut if their names have the times, or if
+each has one range of its own length and most sampled ranges end after their clip. The option `start` turns this test
+off. A table that counts frames at another rate than its videos needs the option `frame_rate` or a column `fps`.
+"""
 
 from __future__ import annotations
 

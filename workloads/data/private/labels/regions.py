@@ -4,6 +4,8 @@
 {"ranges": [{"start": 31, "end": 60}], "timelinelabels": ["fall"]}    Label Studio, in frames
 {"segment": [1.5, 3], "label": "fall"}                                ActivityNet and THUMOS
 [1.5, 3]                                                              a column `segment`
+
+A region's label is its class. If all regions have the same label, the region's choice is the class.
 """
 
 from __future__ import annotations

@@ -1,4 +1,8 @@
-"""Opens the tables of times that name no video: those of ELAN, and others that are named after their video."""
+"""Opens the tables of times that name no video: those of ELAN, and others that are named after their video.
+
+ELAN's export needs the time format `hh:mm:ss.ms` if it has no row of titles. Its export of several files needs the
+column of file names, and each `.eaf` file must have the name of its video.
+"""
 
 from __future__ import annotations
 
