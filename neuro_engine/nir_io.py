@@ -1,8 +1,21 @@
 """Convert networks to and from NIR, the Neuromorphic Intermediate Representation (Pedersen et al. 2024).
 
 It needs the extra `interop`. A network that is converted to NIR and back is the same, bit for bit.
-`docs/reference/interoperability.md` lists what can be converted. `neuro_engine.interop.nir_neuron` explains how neurons
+`docs/engine.md` lists what can be converted. `neuro_engine.interop.nir_neuron` explains how neurons
 with discrete time steps become neurons in continuous time.
+
+| layer or neuron | node |
+|---|---|
+| `SpikingLinear`, `Readout`, `SpikingConv1d`, `SpikingConv2d` | Affine, Conv1d or Conv2d, then neurons |
+| `LIF` with a leak below 1, with a leak of 1, with a `synapse_leak` | LIF, IF, CubaLIF |
+| neurons that never fire | LI, or I if the leak is 1 |
+| `AvgPool2d`, `SumPool2d`, `Flatten` | the node of that name |
+| `Residual` that adds, `BinaryResidual`, `Graph` | several edges to a node |
+| `SpikingRecurrent`, `Loop`, `Scale`, `Delay` (only read) | loops, Scale, Delay |
+
+snnTorch reads a graph only if its leaks are below 1, and needs `start_dim = 1` in its `Flatten` for batches.
+SpikingJelly needs nir 1.0.7 or newer. nir 1.0.8 reports a wrong shape for a grouped Conv2d in a file: read it with
+`nir.read(path, type_check=False)`.
 """
 
 from __future__ import annotations

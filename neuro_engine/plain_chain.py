@@ -2,6 +2,9 @@
 
 Python's share of each layer would take longer than its kernels. The equations and the counts are those of the layers.
 The last bits can differ from theirs. They depend on no crossover, because torch computes nothing.
+
+A plain chain has convolutions, linear and recurrent layers, pools, and a readout at its end. With a residual block, a
+hook, a subclass or a state that is kept between calls, the layers run one by one.
 """
 
 from __future__ import annotations

@@ -43,6 +43,8 @@ def override_attribute(modules: Iterable[nn.Module], attribute: str, value: obje
 def keep_state(network: nn.Module, state: KeptState | None = None) -> Iterator[KeptState]:
     """Context manager: each call of the network continues the sequence of the call before.
 
+    `ParallelNeurons` need `sliding=True` for this.
+
     Args:
         network: a network or a layer.
         state: the state of an earlier context, to continue its sequence.
@@ -57,6 +59,8 @@ def record_membranes(network: nn.Module, names: Iterable[str] | None = None) -> 
     """Context manager: yields the membranes before the reset (T, B, ...) of the last call, by the layer's name.
 
     They are differentiable, so a loss can use them.
+
+    Recorded neurons run step by step in torch, which is slower. Gated layers have no membrane to record.
 
     Args:
         network: a `SpikingNetwork`, or a single layer.

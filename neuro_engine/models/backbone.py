@@ -150,6 +150,9 @@ def build(
 ) -> SpikingNetwork:
     """Build a network by name, with random weights.
 
+    Where a map of `spiking_resnet18` has one pixel, the taps that meet only padding are left out. Its weights then fit
+    only sizes that trim the same kernels. `build_backbone` keeps all taps.
+
     Args:
         name: one of `backbone_names()`.
         classes: outputs of the readout.

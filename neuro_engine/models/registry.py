@@ -35,6 +35,9 @@ ENTRY_POINT_GROUP = "neurofed.backbones"
 class InputSpec:
     """The input of a network.
 
+    A fixed input replaces the preset's `workload.size`, unless `--set` gives one. Its images are scaled by `mean` and
+    `std`, and are not standardised one by one.
+
     Attributes:
         channels: 1 for grey, 3 for RGB, 2 for ON and OFF events.
         size: usual rows and columns, in pixels.

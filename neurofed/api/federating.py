@@ -31,6 +31,12 @@ def federate(model: nn.Module | Callable[..., nn.Module], clients: Any, test: An
 
     It is `neurofed.run(neurofed.define_workload(...))`. The module changes only with `Run.load_into`.
 
+    In the functions that you pass, the module stands for the copy that trains, so a loss can use its weights. With one
+    test set for each client, scores are weighted means, and `clients/N/accuracy` is that of client N.
+
+    One of Flower's strategies gets replies with `num-examples`, `train_loss`, `steps`, the cost and `partition-id`. An
+    `lr` that it changes replaces the run's schedule. The results of its evaluation are the metrics `strategy/NAME`.
+
     Args:
         model: a torch module, or a function that makes one. Notes say where it trains otherwise than in a plain loop.
         clients: a Dataset of torch, Tonic or flwr-datasets for each client, or arrays (X, y); or one, which is divided

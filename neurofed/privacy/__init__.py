@@ -1,4 +1,4 @@
-"""Differential privacy that workers and the aggregator share. `docs/explanation/privacy.md` describes it.
+"""Differential privacy that workers and the aggregator share. `docs/privacy.md` describes it.
 
 accountant          epsilon of Gaussian noise
 guarantee           what `--privacy dp-examples` promises, and the noise that keeps the promise

@@ -20,5 +20,5 @@ secrets of the same worker.
     fixed_point  models as vectors of integers
 
 The two sides are `worker.secagg` and `server.privacy.secagg`. `worker.secagg_app` and `server.rounds.secagg_session`
-connect them by Flower's messages. `docs/explanation/privacy.md` describes the protection and its limits.
+connect them by Flower's messages. `docs/privacy.md` describes the protection and its limits.
 """

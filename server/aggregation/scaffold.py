@@ -8,6 +8,8 @@ Model x, global control c, and a worker's control c_i are arrays with the same n
 
 The aggregator averages the models, and adds (sum of changes) / (number of all workers) to c. The number includes
 workers that were not selected. The rule keeps c between rounds, and sends it to the workers with the model.
+
+A worker that takes over another's partition begins with c_i = 0, so c is then wrong by that worker's share.
 """
 
 from __future__ import annotations

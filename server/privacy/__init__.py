@@ -4,7 +4,7 @@
     dp-examples          differential privacy for examples, from noisy secure sums                   neurofed.privacy
     secure-aggregation   the aggregator sees only the sum of the updates                             secagg
 
-`docs/explanation/privacy.md` describes the protection, its limits and its cost.
+`docs/privacy.md` describes the protection, its limits and its cost.
 """
 
 from __future__ import annotations

@@ -24,6 +24,8 @@ Adaptive clipping (Andrew et al. 2021) adapts C to a quantile of the norms |d_i|
 
 The sum gets the noise (z^-2 - (2 s)^-2)^(-1/2), so that sum and fraction together correspond to noise z (their theorem
 1).
+
+Long updates are clipped, not refused, because that check would depend on the other workers.
 """
 
 from __future__ import annotations

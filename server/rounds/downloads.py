@@ -13,6 +13,9 @@ The first sent model is the network's initial parameters, which each worker can 
 Workers that trained in the last round get the change, and all others get the whole sent model. A worker may have lost
 its last sent model. It then replies that it needs the whole one, and gets it in the same round. So workers never have
 to report which model they have.
+
+Workers need the exact model after a round of sums, and for the comparison with round 0. The aggregator then omits the
+tensors that they already have, unless the run has a relay or an older worker, or uses one of Flower's engines.
 """
 
 from __future__ import annotations

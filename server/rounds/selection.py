@@ -9,6 +9,8 @@ The selection depends only on the seed, the round, the connected workers and the
 the reports, so a resumed run selects the same workers. The order in which updates arrive has no effect.
 
 Workers report their own losses. `utility` limits the highest ones, but a worker that lies is still selected more often.
+
+Unlike Oort, `utility` uses the mean loss, and does not adapt the length of a round. `energy` does not count lost tasks.
 """
 
 from __future__ import annotations

@@ -106,7 +106,11 @@ class Splits(Generic[E]):
 def file_splits(
     own: OwnData | None, classes: tuple[str, ...], decode: Decode, *, partitioned: bool = False
 ) -> Splits[Labelled]:
-    """The examples of a folder, without those of other classes. Without a folder there are only the classes."""
+    """The examples of a folder, without those of other classes. Without a folder there are only the classes.
+
+    A file is skipped if `decode` raises `DataError`. Results are cached in memory, and also on the disk if `decode` has
+    a string attribute `cache_key` that identifies its settings.
+    """
     own = own or OwnData(Path(), ())
     own.keep_classes(classes)
     train, test = (FileDataset(own, examples, classes, decode) for examples in (own.train, own.test))

@@ -64,6 +64,13 @@ class BaseTask(ABC, Generic[S, M]):
 
     Every machine makes its own task, so results may depend only on the settings, the seed, the arguments, and a
     worker's private data. The round is an argument: a task remembers nothing of it.
+
+    The settings may have these optional attributes:
+
+    - `has_trained_start = True`: `calibrate` loads a trained network, which a run keeps unless training is better.
+    - `trusts_training = False`: a run keeps that network if there are too few examples to compare the two.
+    - `privacy_obstacle = ""` allows `--privacy dp-examples`.
+    - `enlarges_images = True`: boards with a camera do not use the model.
     """
 
     epochs: int = 1

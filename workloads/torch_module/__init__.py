@@ -70,6 +70,21 @@ def define_workload(
 ) -> ModuleWorkload:
     """Make a workload of a module and Datasets, for `neurofed.run` or for the entry point of a package.
 
+    An example is a tuple whose last part is the target, or a dictionary with a column `label`. Its other parts are the
+    arguments of the forward method. `(sequence, target, length)` works too. An IterableDataset does not.
+
+    - Inputs become float32 without scaling. Tokens, lengths and masks stay integers.
+    - A PIL image becomes (C, H, W) from 0 to 1. A note gives the divisor of images with more than 8 bits.
+    - Datasets that number their classes differently are matched by `class_to_idx`, `classes` or a `ClassLabel`.
+    - Shorter sequences are padded at their end with zeros, or with NaN for `Masked`. An argument `lengths` of the
+      forward method gets the original lengths.
+    - If the module needs a fixed batch size, pass it as `batch_size`. Repeated examples then fill the last batch.
+    - A module with several inputs cannot use `replay` or `micro_batch`.
+
+    Before each batch, each layer's `reset`, `reset_mem`, `reset_state` or `reset_states` is called. Only parameters and
+    the floating-point buffers that training writes are averaged. A run reports an accuracy only if the loss treats each
+    output as the score of one class. Two trial steps precede the run; in them, the `round` of a step's `context` is 0.
+
     Args:
         model: a torch module, which is copied now; or a function that makes it, which is called with the run's seed.
             Several machines need the function. Its argument `classes` gets the number of classes, and its arguments
