@@ -2,15 +2,21 @@
 
 from __future__ import annotations
 
+import ast
+import asyncio
 import dataclasses
+import importlib
 import inspect
+import itertools
 import re
+import tempfile
 import tomllib
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
 import click
+import yaml
 
 from neurofed.cli.defaults import format_toml_value
 from neurofed.options.meanings import describe_settings_class, read_meanings
@@ -47,6 +53,32 @@ PYTHON = (
     "neurofed.errors",
 )
 """Modules that users build upon: their names are kept in tests/golden/python_api.txt, too."""
+_METRIC_MODULES = ("neurofed.metrics", "workloads.super_resolution.common.base_task", "workloads.interpolation.task")
+_PROVENANCES = ("Measured", "Counted", "Modelled")
+_WITHOUT_OPTION = {
+    "NEUROFED_CACHE": "Folder for compiled kernels and the other caches. Default: `neurofed` in the user's cache.",
+    "NEUROFED_CROSSOVER": "The density of spikes above which all kernels compute densely. It affects rounding.",
+    "NEUROFED_DATA": "Folder with the real data of tests and benchmarks.",
+    "NEUROFED_DATA_NAME": "In a worker's container: the name under which it offers `/data`.",
+    "NEUROFED_DEPLOYMENT": "`compose`, `kubernetes` or `board`: how the process was started, so that its advice fits. "
+    "The files in `deploy` set it.",
+    "NEUROFED_EXAMPLE_CACHE": "Folder in which decoded examples and their features are cached.",
+    "NEUROFED_EXAMPLE_CACHE_MIB": "Size limit of the example cache in MiB. Default: 2048. 0 turns the cache off.",
+    "NEUROFED_FROZEN_CACHE": "Folder in which converted backbones are cached.",
+    "NEUROFED_GRAPHS": "With 0, training on a GPU uses no CUDA graphs.",
+    "NEUROFED_HEALTH_FILE": "A file that the process touches while it works, for a container's health check.",
+    "NEUROFED_IMDN_URL": "A mirror of `imdn_baseline.pth`, the pretrained network of super-resolution.",
+    "NEUROFED_INVITATIONS": "Folder in which the aggregator records the boards' lines. Default: `invitations` in its "
+    "`--tls-dir`.",
+    "NEUROFED_KERNELS": "`reference` replaces our kernels by torch. `fused` with `TRITON_INTERPRET=1` runs the GPU "
+    "kernels on the CPU.",
+    "NEUROFED_LISTEN": "On Flower's engines: the `HOST:PORT` at which `neurofed monitor` can watch the run.",
+    "NEUROFED_PROXY": "The HTTP proxy through which a machine reaches the aggregator, as `http://HOST:PORT`.",
+    "NEUROFED_REALESRGAN_URL": "A mirror of the folder with the two published files of Real-ESRGAN.",
+    "NEUROFED_RUNS": "On Flower's engines: the folder that holds the runs. Default: `runs`.",
+    "NEUROFED_TRACES": "With `otlp`, rounds are sent as OpenTelemetry traces.",
+    "NEUROFED_WORKERS": "The default of `--workers` for `neurofed submit`.",
+}
 
 
 def commands() -> str:
@@ -144,9 +176,8 @@ def protocol() -> str:
     lines = [
         "# Protocol",
         "",
-        "`proto/neurofed/v1`, protocol buffers over gRPC. Why it is as it is: [the fleet protocol]",
+        "`proto/neurofed/v1`, protocol buffers over gRPC. [Formats](../formats.md) explains how the messages are used.",
     ]
-    lines[-1] += "(../explanation/fleet-protocol.md)."
     for path in sorted((ROOT / "proto" / "neurofed" / "v1").glob("*.proto")):
         text = path.read_text()
         lines += ["", f"## {path.name}"]
@@ -178,3 +209,116 @@ def chips() -> str:
 def python() -> str:
     """The modules that users build upon, from their docstrings."""
     return "\n".join(["# Python", *(f"\n::: {name}" for name in PYTHON)]) + "\n"
+
+
+def environment() -> str:
+    """The environment variables of the commands and of Compose."""
+    from neurofed.cli import cli
+
+    sections = {
+        "Options with a shorter variable": dict(sorted(_iter_options(cli))),
+        "Variables without an option": _WITHOUT_OPTION,
+        "Compose, in `deploy/.env`": dict(_iter_compose_variables()),
+    }
+    lines = [
+        "# Environment variables",
+        "",
+        "An option can be set as `NEUROFED_COMMAND_OPTION`, such as `NEUROFED_WORKER_JOIN_THREADS`.",
+        "A flag overrides the variable, and the variable overrides `neurofed --config FILE`.",
+    ]
+    for title, variables in sections.items():
+        lines += _section(title, ("variable", "meaning"), ((f"`{name}`", text) for name, text in variables.items()))
+    return "\n".join(lines) + "\n"
+
+
+def _iter_options(command: click.Command) -> Iterator[tuple[str, str]]:
+    for option in command.params:
+        if isinstance(option, click.Option) and isinstance(option.envvar, str):
+            yield option.envvar, f"`{option.opts[0]}`: {option.help}"
+    if isinstance(command, click.Group):
+        context = click.Context(command)
+        for name in command.list_commands(context):
+            if child := command.get_command(context, name):
+                yield from _iter_options(child)
+
+
+def _iter_compose_variables() -> Iterator[tuple[str, str]]:
+    text = (ROOT / "deploy/env.example").read_text()
+    for comment, variables in re.findall(r"((?:^# .*\n)+)((?:^#\w+=.*\n)+)", text, re.MULTILINE):
+        names = "`, `".join(line.strip("#=") for line in variables.splitlines())
+        yield names, " ".join(line.removeprefix("# ") for line in comment.splitlines())
+
+
+def metrics() -> str:
+    """The metrics of a run, and the series, recording rules and alerts for Prometheus."""
+    from worker.prometheus import WorkerCollector
+
+    lines = ["# Metric names", "", "[Metrics](../metrics.md) explains the parts of these names, and how to read them."]
+    found = [metric for module in _METRIC_MODULES for metric in _iter_run_metrics(module)]
+    for provenance in _PROVENANCES:
+        rows = ((names, meaning) for names, meaning, kind in found if kind == provenance)
+        lines += _section(f"{provenance} in a run", ("name", "meaning"), rows)
+    with tempfile.TemporaryDirectory() as folder:
+        of_aggregator = asyncio.run(_collect_from_aggregator(Path(folder)))
+    for title, families in (("the aggregator", of_aggregator), ("a worker", WorkerCollector().collect())):
+        rows = map(_describe_series, families)
+        lines += _section(f"Series of {title}", ("name", "type", "labels", "meaning"), rows)
+    rows = ((f"`{rule['record']}`", f"`{rule['expr']}`") for rule in _read_rules("rules.yml"))
+    lines += _section("Recording rules", ("name", "expression"), rows)
+    rows = (
+        (f"`{rule['alert']}`", rule["labels"]["severity"], f"`{rule['expr']}`", rule.get("for", ""))
+        for rule in _read_rules("alerts.yml")
+    )
+    lines += _section("Alerts", ("name", "severity", "condition", "for"), rows)
+    return "\n".join(lines) + "\n"
+
+
+def _iter_run_metrics(module_name: str) -> Iterator[tuple[str, str, str]]:
+    """Names, meaning and provenance of a module's constants whose docstring ends with a provenance."""
+    module = importlib.import_module(module_name)
+    for statement, below in itertools.pairwise(ast.parse(inspect.getsource(module)).body):
+        match statement, below:
+            case ast.Assign(targets=[target]), ast.Expr(value=ast.Constant(value=str(docstring))):
+                meaning, _, provenance = " ".join(docstring.split()).removesuffix(".").rpartition(" ")
+                if provenance in _PROVENANCES:
+                    names = [getattr(module, node.id) for node in ast.walk(target) if isinstance(node, ast.Name)]
+                    yield ", ".join(f"`{name}`" for name in names), meaning, provenance
+
+
+async def _collect_from_aggregator(folder: Path) -> list[Any]:
+    """The metric families of an aggregator with an empty run. A family is there even if it has no value."""
+    from neurofed.v1.monitor_pb2 import RunSubmitted
+    from server.fleet.service import FleetService
+    from server.runs.queue import RunManager
+    from server.runs.run import Run
+    from server.web.live_run import Feed
+    from server.web.live_runs import Feeds
+    from server.web.prometheus import _RunCollector
+
+    fleet = FleetService()
+    runs = RunManager(folder, fleet)
+    run = Run(folder / "empty")
+    run.log.emit(RunSubmitted(run_id="empty"))
+    run.log.close()
+    feed = Feed(run, list)
+    try:
+        return list(_RunCollector(feed, Feeds(runs, fleet), folder, ()).collect())
+    finally:
+        feed.close()
+        await asyncio.to_thread(runs.close, stop=False)
+
+
+def _describe_series(family: Any) -> tuple[str, ...]:
+    suffix = "_total" if family.type == "counter" else ""
+    labels = family._labelnames  # a family without values shows them nowhere else
+    return f"`{family.name}{suffix}`", family.type, ", ".join(labels), family.documentation
+
+
+def _read_rules(file: str) -> list[dict[str, Any]]:
+    groups = yaml.safe_load((ROOT / "deploy/monitoring" / file).read_text())["groups"]
+    return [rule for group in groups for rule in group["rules"]]
+
+
+def _section(title: str, columns: Sequence[str], rows: Iterable[Sequence[str]]) -> list[str]:
+    """A heading and a table."""
+    return ["", f"## {title}", "", *(f"| {' | '.join(row)} |" for row in (columns, ["---"] * len(columns), *rows))]

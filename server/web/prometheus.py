@@ -127,7 +127,7 @@ def _board_metrics(boards: list[JsonObject]) -> Iterator[Metric]:
     other = [((board["name"],), has_other_version(board)) for board in boards]
     yield gauge("worker_other_version", "1 if a worker's version is not the aggregator's.", other, ("worker",))
     offered = [((board["name"], data), examples) for board in boards for data, examples in board["data"].items()]
-    yield gauge("worker_examples", "Examples of a worker, by data set.", offered, ("worker", "data"))
+    yield gauge("worker_examples", "Offered examples; 0 if a worker does not report them.", offered, ("worker", "data"))
     labels = ("worker", "data", "problem", "remedy")
     faults = [(tuple(fault[label] for label in labels), 1) for board in boards for fault in board["data_faults"]]
     yield gauge("worker_data_fault", "1 for a folder that lacks all or many of its examples.", faults, labels)
@@ -205,10 +205,10 @@ def _run_metrics(run: JsonObject, rounds: list[JsonObject], all_attempts: list[J
 
 def _quality_metrics(run: JsonObject) -> Iterator[Metric]:
     last: JsonObject = run["figures"]
-    yield gauge("accuracy_ratio", "Accuracy of the global model on the test set, measured.", last["accuracy"])
+    yield gauge("accuracy_ratio", "Accuracy on the test set, or the workers' mean, measured.", last["accuracy"])
     initial_accuracy = run["initial"]["accuracy"]
     yield gauge("initial_accuracy_ratio", "Accuracy of the initial model on the test set, measured.", initial_accuracy)
-    yield gauge("loss", "Loss of the global model on the test set, measured.", last["loss"])
+    yield gauge("loss", "Loss of the global model, measured like its accuracy.", last["loss"])
     yield gauge("train_loss", "Mean training loss of the workers, measured.", last["train_loss"])
     yield gauge("spike_rate_ratio", "Fraction of neurons that fire per time step, measured.", last["spike_rate"])
     layers = limit_series({(name,): rate for name, rate in last["spike_rates"].items()})
@@ -314,13 +314,13 @@ def _standing_metrics(run: JsonObject, boards: list[JsonObject]) -> Iterator[Met
     """The current model of a standing run, its drift, and what waits. Other runs have no values."""
     standing: JsonObject = run["standing"] or {}
     for name, description, value in (
-        ("model_round", "The round that made the current model.", standing.get("model_round")),
+        ("model_round", "The round that made a standing run's current model.", standing.get("model_round")),
         ("model_since_timestamp_seconds", "When that model came into use.", standing.get("model_since_unix_s")),
         ("run_due_timestamp_seconds", "Earliest time at which a waiting run continues.", run["until_unix_s"]),
-        ("run_awaited_workers", "Workers that must be able to train before it does.", run["until_workers"]),
+        ("run_awaited_workers", "Workers that a waiting run needs to continue.", run["until_workers"]),
     ):
         yield gauge(name, description, value)
-    yield counter("models_refused", "New models that were worse.", standing.get("models_refused"))
+    yield counter("models_refused", "New models that --max-drop has refused.", standing.get("models_refused"))
     drift = [
         ((worker, metric), change)
         for worker, changes in standing.get("drift", {}).items()

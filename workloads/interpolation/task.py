@@ -53,9 +53,9 @@ from workloads.settings import require
 from workloads.task import BaseTask, Loss, RoundContext
 
 PSNR, BICUBIC = "psnr-db", "psnr-db/bicubic"
-"""Scores on the test images: our interpolation with the global dictionaries, and bicubic interpolation."""
+"""PSNR on the test images: of `interpolation` with the global dictionaries, and of bicubic interpolation. Measured."""
 PRIVATE, PRIVATE_BICUBIC = "psnr-db/private", "psnr-db/private-bicubic"
-"""The same for all private images together, without dictionaries."""
+"""The same for all private images together, without dictionaries. Measured."""
 _TRAIN_STREAM, _TEST_STREAM, _ORDER_STREAM = 201, 202, 203
 _WHITE = 255.0
 _ERROR_COLUMNS = 2

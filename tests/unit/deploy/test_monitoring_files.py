@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import functools
 import json
 import re
+import runpy
 import subprocess
 from pathlib import Path
 
@@ -17,11 +19,12 @@ FILES = ("rules.yml", "alerts.yml", "grafana/dashboards/neurofed.json")
 SUFFIXES = ("_total", "_bucket", "_sum", "_count")
 
 
+@functools.cache
 def _offered() -> set[str]:
     """Every number in the reference, which a test of its own compares with what is served."""
-    text = (ROOT / "docs" / "reference" / "monitoring.md").read_text()
+    text = runpy.run_path(str(ROOT / "docs/site/pages.py"))["metrics"]()
     recorded = re.findall(r"record: (\S+)", (FOLDER / "rules.yml").read_text())
-    return {*re.findall(r"`(neurofed_[a-z_]+)", text), *recorded}
+    return {*re.findall(r"^\| `(neurofed_[a-z_]+)`", text, re.MULTILINE), *recorded}
 
 
 def _asked(text: str) -> set[str]:

@@ -51,11 +51,11 @@ from workloads.training.optimizers import create_optimizer
 from workloads.training.parameters import load_state
 
 PSNR, QUALITY = "psnr-db", "quality"
-"""Names of the mean scores on the test images: `psnr-db`, and `quality/NAME` for all others. Scores of
+"""Mean scores of super-resolution on the test images: `psnr-db` of the luma, and `quality/NAME` for others. Scores of
 the baselines end with `/bicubic`, with `/shipped` or `/pretrained` for the network that a preset fine-tunes, and with
-`/teacher` if a loss uses its result."""
+`/teacher` if a loss uses its result. Measured."""
 GAIN = "psnr-db/gain"
-"""Our PSNR minus that of bicubic, in dB."""
+"""The model's PSNR minus that of bicubic, in dB. Measured."""
 _METHODS = {
     PSNR: f"PSNR is of the luma, without a border of {BLOCK} pixels.",
     metrics.TEXTURE: "The texture score compares the local strength of fine detail, and higher is better.",

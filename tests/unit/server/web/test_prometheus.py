@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import re
+import runpy
 import subprocess
 from itertools import pairwise
 from pathlib import Path
@@ -227,9 +228,9 @@ def test_promtool_finds_nothing_to_complain_of(text: str) -> None:
 
 
 def test_the_reference_lists_what_is_served(text: str) -> None:
-    reference = (Path(__file__).resolve().parents[4] / "docs" / "reference" / "monitoring.md").read_text()
+    reference = runpy.run_path(str(Path(__file__).resolve().parents[4] / "docs/site/pages.py"))["metrics"]()
     served = {family.name for family in text_string_to_metric_families(text) if family.name.startswith("neurofed")}
-    section = reference.partition("## Metrics of the aggregator")[2].partition("\n## ")[0]
+    section = reference.partition("## Series of the aggregator")[2].partition("\n## ")[0]
     listed = {name.removesuffix("_total") for name in re.findall(r"^\| `(neurofed_\w+)", section, re.MULTILINE)}
     boards = {name for name in listed if name.startswith("neurofed_worker_")}  # no worker is connected here
     assert served <= listed
