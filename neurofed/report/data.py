@@ -87,6 +87,14 @@ _SCORE_OF_WORKLOAD: Final = {"super-resolution": PSNR, "interpolation": PSNR, "v
 def report_data(snapshot: Snapshot) -> JsonObject:
     """The content of `report.json`.
 
+    `data` is None without private data. Its `examples` are those that each worker offered at the start, and its
+    `workers` describe the newest finished `round`. A worker's `share` is its weight in the model; under secure
+    aggregation it is None unless all weights are equal. `until_examples`, `until_unix_s` and `until_workers` are what a
+    waiting run needs. `step` describes the newest training step. A run without training rounds has its backbone's cost
+    in `initial`. In `final`, `link_j` covers all bytes, but `emulated_s` only the rounds.
+
+    `neurofed.report.gain` describes `gain` and `bursts`, and `neurofed.report.quality` describes `quality`.
+
     Args:
         snapshot: the folded events.
 

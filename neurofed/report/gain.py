@@ -26,7 +26,8 @@ def summarize_gain(snapshot: Snapshot) -> dict[str, Any] | None:
     """The main score of round 0 and of a trained model. None if round 0 has random weights or no score.
 
     `kept_round` is the round whose model the run has handed over, and None before its end. If only the comparison
-    has scored the models, `before` and `after` are None.
+    has scored the models, `before` and `after` are None. After a comparison, `verdict` is `better`, `better-for-one`
+    (worker), `not-better` or `undecided`, and `chosen_on` is `validation`, `workers` or `test`.
     """
     run, end = snapshot.spec, snapshot.hand_over
     plan = read_plan(snapshot)
@@ -190,7 +191,11 @@ def _describe_change(name: str, before: float, after: float) -> str:
 
 
 def summarize_bursts(snapshot: Snapshot) -> list[dict[str, Any]]:
-    """The scores before and after each of the last bursts of a standing run, on the same examples."""
+    """The scores before and after each of the last bursts of a standing run, on the same examples.
+
+    `groups` has them for the `old` and the `new` held-out examples. `new_labels` has the number of newly labelled
+    examples, and the previous model's score on them.
+    """
     bursts = [_summarize_burst(burst, has_counts=not is_masked(snapshot.spec)) for burst in snapshot.bursts]
     if bursts and bursts[-1]["round"] == snapshot.comparison.round:
         bursts[-1]["text"] += " " + describe_comparison(snapshot.comparison, read_plan(snapshot), of_burst=True)

@@ -64,7 +64,8 @@ class ModelQuality:
         round_number: the round that made the model.
         evaluated_by: where it was scored, see `find_evaluator`.
         accuracy: fraction of correct examples.
-        balanced_accuracy: mean recall of the classes.
+        balanced_accuracy: mean recall of the classes. If a worker does not disclose its counts by class, it is the
+            mean of the workers' values, weighted by their examples. Each covers only the classes that it holds out.
         scores: the counts behind them. None under secure aggregation, and with workers of an older version.
         remark: which counts by class are missing, and why. Empty if none is.
         selected: whether the examples behind these scores have helped to choose the model.
@@ -147,7 +148,7 @@ def find_warnings(snapshot: Snapshot) -> list[ScoreWarning]:
 
 
 def compute_interval(view: RoundView) -> list[float] | None:
-    """The 95 % interval of a round's accuracy; None if its counts are not known."""
+    """The 95 % Wilson interval of a round's accuracy, widened for groups; None if its counts are not known."""
     try:
         return list(unpack_counts(view.sums, (), 0.0, ()).interval) if view.sums else None
     except ValueError:

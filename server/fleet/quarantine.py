@@ -1,4 +1,9 @@
-"""Workers that broke a rule. They get no more tasks in this run."""
+"""Workers that broke a rule. They get no more tasks in this run.
+
+An invalid or unrequested result, unrequested chunks, and more than three damaged chunks of one upload count at once.
+A result of a withdrawn task counts only the second time, because any worker can be late once. So does an
+acknowledgement with an impossible number of bytes.
+"""
 
 from __future__ import annotations
 

@@ -192,7 +192,11 @@ def board_view(entry: WorkerEntry) -> JsonObject:
 
 
 def _activity_view(activity: BoardActivity) -> JsonObject:
-    """A board's recent answers. A figure that it does not report is None."""
+    """A board's recent answers. A figure that it does not report is None.
+
+    The keys `last_*` describe its last prediction. `unknown_share` and `failed_share` are fractions of `answers`.
+    `waiting_frames` wait for a label. `page_url` has only the scheme, host and port of the board's page.
+    """
     answers = activity.answers
     return {
         "withheld": activity.withheld,
