@@ -26,7 +26,6 @@ from benchmarks.interoperability import (
     own_neuron,
     snntorch_networks,
     spikingjelly_networks,
-    spoken_digits,
 )
 from benchmarks.interoperability.kind import NetworkKind, compare_outputs
 from benchmarks.interoperability.snntorch_tutorials import TUTORIALS
@@ -44,7 +43,6 @@ _PARTS: Mapping[str, Callable[[bool], tuple[list[Row], list[Row]]]] = {
     "flower-strategies": flower_strategies.measure,
     "own-algorithms": own_algorithms.measure,
     "own-neuron": own_neuron.measure,
-    "spoken-digits": spoken_digits.measure,
 }
 """The parts that can be measured alone."""
 
