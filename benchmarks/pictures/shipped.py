@@ -1,7 +1,7 @@
-"""The shipped students with single spikes: quality on clean and degraded images, CPU time and memory.
+"""The shipped upscalers with single spikes: quality on clean and degraded images, CPU time and memory.
 
 The images are Set5 and the last 50 of BSD200, both in `NEUROFED_DATA`. Nothing was trained on them, but the last
-stage of x4 was added with Set5 in view. They are reduced bicubically, and then degraded. Each student was trained once;
+stage of x4 was added with Set5 in view. They are reduced bicubically, and then degraded. Each one was trained once;
 the seeds are those of the noise.
 `--released` is a checkout of commit 56632f8, whose command is timed in turns with ours.
 

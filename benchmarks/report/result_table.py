@@ -8,6 +8,8 @@ from typing import Any
 
 from benchmarks.support.common import format_value
 
+Rows = Sequence[Mapping[str, Any]]
+
 
 @dataclass(frozen=True, slots=True)
 class Table:
@@ -23,6 +25,7 @@ class Table:
         only: values that the rows must have.
         show: function that formats a figure.
         drawn: whether the page also has a picture for each column.
+        derive: function that makes the table's rows from those of the benchmark, such as means over the seeds.
     """
 
     title: str
@@ -34,15 +37,16 @@ class Table:
     only: Mapping[str, Any] = field(default_factory=dict)
     show: Callable[[float], str] = format_value
     drawn: bool = False
+    derive: Callable[[Rows], Rows] = list
 
-    def cells(self, rows: Sequence[Mapping[str, Any]]) -> dict[str, dict[str, tuple[Any, str]]]:
+    def cells(self, rows: Rows) -> dict[str, dict[str, tuple[Any, str]]]:
         """The figures by line and column, each as a value and as a text.
 
         Raises:
             ValueError: if two rows have the same line and column, because only one would be shown.
         """
         found: dict[str, dict[str, tuple[Any, str]]] = {}
-        for row in rows:
+        for row in self.derive(rows):
             if any(row.get(key) != value for key, value in self.only.items()) or self.lines[0] not in row:
                 continue
             line = ", ".join(_name(key, row[key]) for key in self.lines if key in row)

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Final
 
+from benchmarks.report.derived_rows import average, count, keep, list_figures
 from benchmarks.report.result_table import Table
 from neurofed import units
 
@@ -15,6 +16,10 @@ def _whole(value: float) -> str:
 
 def _hundredths(value: float) -> str:
     return f"{value:.2f}"
+
+
+def _yes_or_no(value: float) -> str:
+    return "yes" if value else "no"
 
 
 TABLES: Final[Mapping[str, Sequence[Table]]] = {
@@ -62,6 +67,17 @@ TABLES: Final[Mapping[str, Sequence[Table]]] = {
             {"image_j_modelled": "energy"},
             show=units.energy,
         ),
+        Table(
+            "The detector of unknown images",
+            "measured",
+            ("set",),
+            {
+                "own_marked": "test photos marked",
+                "other_set_marked": "photos of another set marked",
+                "auroc_class_left_out": "AUROC for a new class",
+            },
+            show=_hundredths,
+        ),
     ),
     "fine_tuning": (
         Table(
@@ -81,6 +97,25 @@ TABLES: Final[Mapping[str, Sequence[Table]]] = {
             {"training_j_modelled": "training", "prediction_j_modelled": "a prediction"},
             show=units.energy,
         ),
+        Table(
+            "`fine-tuned`: held-out accuracy in each round",
+            "measured",
+            ("set", "seed"),
+            {"held_out_by_round": "rounds"},
+            only={"variant": "fine-tuned"},
+            show=units.percent,
+        ),
+        Table("CPU time of a simulated run, s", "measured", ("mean_of",), {"run_cpu_s": ""}, "set", show=_whole),
+        Table(
+            "`fine-tuned`: bytes that a worker sends",
+            "measured",
+            ("set",),
+            {"worker_bytes_up": "mean of the seeds"},
+            only={"variant": "fine-tuned"},
+            show=units.data,
+            derive=average("variant", "set"),
+        ),
+        Table("`fine-tuned`: a worker's peak memory", "measured", ("set",), {"worker_peak_mib": "MiB"}, show=_whole),
     ),
     "fine_tuning.ablation": (
         Table("Accuracy on validation images", "measured", ("mean_of",), {"accuracy": ""}, "set", show=units.percent),
@@ -357,6 +392,12 @@ TABLES: Final[Mapping[str, Sequence[Table]]] = {
             "mapping",
             show=_hundredths,
         ),
+        Table(
+            "Rows of the engines in RTL, against the model",
+            "counted",
+            ("row",),
+            {"cases": "random cases", "mismatches": "mismatches"},
+        ),
     ),
     "paper_federation": (
         Table(
@@ -417,6 +458,13 @@ TABLES: Final[Mapping[str, Sequence[Table]]] = {
             {"accuracy": "NeuroFed", "peer_accuracy": "SpikingJelly"},
             show=units.percent,
         ),
+        Table(
+            "A worker's round",
+            "measured",
+            ("variant",),
+            {"peak_mib": "peak memory, MiB", "worker_s": "seconds"},
+            show=_whole,
+        ),
     ),
     "simulate": (
         Table(
@@ -427,6 +475,23 @@ TABLES: Final[Mapping[str, Sequence[Table]]] = {
             "row",
             drawn=True,
         ),
+        Table(
+            "Processor time of a round, s",
+            "measured",
+            ("way",),
+            {"round_cpu_s": "Flower", "ours_cpu_s": "NeuroFed"},
+            derive=keep("way", "Flower's Ray engine, same apps"),
+        ),
+        Table(
+            "A tree of aggregators, against one aggregator",
+            "counted",
+            ("row",),
+            {
+                "differing_bits": "different bits",
+                "bytes_up_per_aggregator": "bytes that an aggregator sends up",
+                "bytes_up_of_its_workers": "bytes of its workers",
+            },
+        ),
     ),
     "real_video": (
         Table(
@@ -435,6 +500,37 @@ TABLES: Final[Mapping[str, Sequence[Table]]] = {
             ("gestures", "seeds"),
             {"accuracy": "accuracy"},
             show=units.percent,
+        ),
+        Table(
+            "Gestures: cost of `fine-tuned` and its F1 on a continuous video, mean of the seeds",
+            "measured",
+            ("variant",),
+            {
+                "run_cpu_s": "CPU s of a run",
+                "worker_peak_mib": "a worker's peak memory, MiB",
+                "cores": "cores for a camera",
+                "f1": "F1",
+            },
+            only={"set": "msr-action3d"},
+            derive=average("variant", "set"),
+        ),
+        Table(
+            "Gestures: energy of a prediction on core20_28nm",
+            "modelled",
+            ("variant",),
+            {"prediction_j_modelled": "energy"},
+            only={"part": "gestures"},
+            show=units.energy,
+            derive=average("part", "variant"),
+        ),
+        Table(
+            "`fine-tuned` on colour video, with overlays, and on slow gestures, mean of the seeds",
+            "measured",
+            ("set", "variant"),
+            {"accuracy": "accuracy", "round_0": "round 0"},
+            only={"part": "recordings"},
+            show=units.percent,
+            derive=average("part", "set", "variant"),
         ),
         Table(
             "Accuracy of `fused` and of the two models that it contains, mean of the seeds",
@@ -544,6 +640,16 @@ TABLES: Final[Mapping[str, Sequence[Table]]] = {
             "measured",
             ("variant",),
             {"psnr_db": "PSNR", "gain_db": "gain", "least_gain_db": "worst image", "gaining_percent": "% that gain"},
+        ),
+        Table(
+            "Cost of `upscale`",
+            "measured",
+            ("variant",),
+            {
+                "ours_cpu_s_per_mp": "CPU s a megapixel",
+                "command_cpu_s": "CPU s of the command",
+                "peak_mb": "peak memory, MB",
+            },
         ),
     ),
     "pictures.integer": (
@@ -675,13 +781,311 @@ TABLES: Final[Mapping[str, Sequence[Table]]] = {
             show=units.percent,
         ),
     ),
-    "continual": tuple(
-        Table(title, source, ("change", "method"), {key: ""}, across="seed")
-        for title, source, key in (
-            ("Accuracy in the new world", "measured", "accuracy_new"),
-            ("Accuracy in the old world", "measured", "accuracy_old"),
-            ("Energy of a round, mJ", "modelled", "round_energy_mj_modelled"),
-        )
+    "continual": (
+        *(
+            Table(title, source, ("change", "method"), {key: ""}, across="seed")
+            for title, source, key in (
+                ("Accuracy in the new world", "measured", "accuracy_new"),
+                ("Accuracy in the old world", "measured", "accuracy_old"),
+                ("Energy of a round, mJ", "modelled", "round_energy_mj_modelled"),
+            )
+        ),
+        Table(
+            "Time of a prediction at the 95th percentile, ms, mean of the seeds",
+            "measured",
+            ("way",),
+            {"idle_p95_ms": "idle", "training_p95_ms": "during training"},
+            derive=average("way"),
+        ),
+        Table(
+            "Memory in a standing run, MiB",
+            "measured",
+            ("process",),
+            {"rss_mib_last": "at the end", "grown_mib": "growth"},
+        ),
+        Table(
+            "A standing run whose processes are killed",
+            "counted",
+            ("rounds",),
+            {"kills": "kills", "rounds_repeated": "rounds repeated", "rounds_lost": "rounds lost"},
+        ),
     ),
+    "binary_resnet": (
+        Table(
+            "Accuracy",
+            "measured",
+            ("variant", "network"),
+            {"accuracy": "test images", "held_out_accuracy": "held-out images"},
+            show=units.percent,
+        ),
+        Table(
+            "Length of the run",
+            "measured",
+            ("variant", "network"),
+            {"rounds": "rounds", "run_cpu_s": "CPU s"},
+            show=_whole,
+        ),
+        Table(
+            "Energy",
+            "modelled",
+            ("variant", "network"),
+            {"training_j_modelled": "training", "prediction_j_modelled": "a prediction"},
+            show=units.energy,
+        ),
+        Table(
+            "CPU time of training for an image, ms",
+            "measured",
+            ("network",),
+            {"cpu_ms_per_image": "NeuroFed", "spikingjelly_cpu_ms_per_image": "SpikingJelly"},
+        ),
+    ),
+    "own_data": (
+        Table(
+            "Accuracy, mean of the seeds",
+            "measured",
+            ("way", "images"),
+            {"accuracy": "test images", "accuracy_held_out": "held-out images"},
+            show=units.percent,
+            derive=average("way", "images"),
+        ),
+        Table(
+            "Accuracy on videos, mean of the seeds",
+            "measured",
+            ("videos",),
+            {"accuracy_clips": "as clips", "accuracy_ranges": "as time ranges"},
+            show=units.percent,
+            derive=average("videos"),
+        ),
+        Table(
+            "Cost of a time range in a long recording, over that in a short one",
+            "measured",
+            ("recording",),
+            {"cpu_ratio": "CPU time", "memory_ratio": "memory"},
+            show=_hundredths,
+        ),
+        Table(
+            "A worker's first and second run on large files",
+            "measured",
+            ("run",),
+            {"files": "files", "opened": "opened", "peak_mb": "peak memory, MB"},
+            show=_whole,
+        ),
+        Table(
+            "`data check`",
+            "measured",
+            ("checked_files",),
+            {"cpu_s": "CPU s", "peak_mb": "peak memory, MB"},
+            show=_whole,
+        ),
+    ),
+    "pictures.outliers": (
+        Table(
+            "PSNR of the new pixels at x2, if 2 % of the known ones are outliers, dB",
+            "measured",
+            ("seed",),
+            {"with": "with the weighted encoding", "without": "without it"},
+            show=_hundredths,
+        ),
+    ),
+    "published_board": (
+        Table(
+            "A worker's round",
+            "measured",
+            ("variant",),
+            {"peak_mib": "peak memory, MiB", "worker_s": "seconds"},
+            show=_whole,
+        ),
+    ),
+    "decoder_fuzz": (Table("Inputs by their outcome", "counted", ("end",), {"inputs": "inputs"}),),
+    "interoperability": (
+        Table(
+            "Converted networks; NIR's tests also have ill-formed graphs",
+            "counted",
+            ("source",),
+            {"rows": "networks", "passed": "with equal outputs"},
+            derive=count("source", "difference", lambda difference: difference is not None and difference <= 1e-5),
+        ),
+        Table(
+            "Spikes of the NIR paper's networks, against their recordings",
+            "counted",
+            ("network", "recorded_by"),
+            {"spikes": "spikes", "different_spikes": "different"},
+        ),
+        Table(
+            "Our exported classifiers in other libraries",
+            "counted",
+            ("source",),
+            {"rows": "tried", "passed": "with our class on 99 % of the inputs"},
+            derive=count("source", "equal_classes", lambda share: share is not None and share >= 0.99),
+        ),
+        Table(
+            "Flower's strategies",
+            "counted",
+            ("source",),
+            {"rows": "tried", "passed": "that train and evaluate"},
+            derive=count("source", "works", bool),
+        ),
+        Table(
+            "CPU time of a round with a hand-written neuron, s",
+            "measured",
+            ("network",),
+            {"round_cpu_s": "NeuroFed", "plain_loop_cpu_s": "plain loop"},
+            show=_hundredths,
+        ),
+        Table("Scripts for other algorithms", "counted", ("algorithm",), {"lines": "lines"}),
+    ),
+    "deploy": (
+        Table(
+            "A native worker, mean of five",
+            "measured",
+            ("what",),
+            {"start_to_joined_s": "seconds until it has joined"},
+            show=_hundredths,
+            derive=average("what"),
+        ),
+        Table(
+            "Times in containers",
+            "measured",
+            ("what",),
+            {"value": "seconds"},
+            show=_hundredths,
+            derive=keep(
+                "what",
+                "six containers healthy after, s",
+                "cut off: lost after, s",
+                "cut off: back after, s",
+                "killed: back after, s",
+            ),
+        ),
+        Table(
+            "Size of the images, and memory",
+            "measured",
+            ("what",),
+            {"value": "size"},
+            show=units.data,
+            derive=keep("what", "neurofed-server image", "neurofed-worker image", "largest idle worker, as it says"),
+        ),
+    ),
+    "board.alerts": (
+        Table(
+            "Faults of a standing run",
+            "measured",
+            ("fault",),
+            {
+                "page_raises": "alert on the page",
+                "page_clears": "it clears",
+                "prometheus_raises_and_clears": "both in Prometheus",
+                "trains_afterwards": "the run continues",
+            },
+            show=_yes_or_no,
+        ),
+    ),
+    "board.camera": (
+        Table(
+            "20 minutes of a stream, while the worker trains",
+            "measured",
+            ("process",),
+            {
+                "delay_s": "delay, s",
+                "delay_growth_s": "its growth",
+                "memory_mib": "memory, MiB",
+                "memory_growth_mib": "growth of memory",
+            },
+            show=_hundredths,
+        ),
+        Table(
+            "Restarts",
+            "measured",
+            ("restarted",),
+            {"restarts": "restarts", "recoveries": "recoveries", "slowest_recovery_s": "slowest recovery, s"},
+        ),
+    ),
+    "board.certificates": (
+        Table(
+            "Workers with certificates of one minute",
+            "counted",
+            ("worker",),
+            {
+                "certificates": "certificates",
+                "manual_steps": "manual steps",
+                "predictions": "predictions",
+                "failed": "failed",
+            },
+        ),
+    ),
+    "board.port": (
+        Table("Requests that are answered, %", "measured", ("variant",), {"answered_percent": "mean of the seeds"}),
+    ),
+    "monitor": (
+        Table(
+            "Time of a round, s, mean of five pairs",
+            "measured",
+            ("what",),
+            {"quiet_s": "without viewers", "watched_s": "with 100 viewers"},
+            derive=average("what"),
+        ),
+        Table(
+            "Delay of an event, s",
+            "measured",
+            ("what",),
+            {"p50_s": "median", "p95_s": "95th percentile"},
+            show=_hundredths,
+        ),
+    ),
+    "chaos": (
+        Table(
+            "Faults",
+            "counted",
+            ("fault",),
+            {
+                "count": "faults",
+                "runs": "runs",
+                "survived": "faults without effect on the weights",
+                "equal": "runs with unchanged weights",
+            },
+        ),
+        Table(
+            "Bad updates of a worker",
+            "measured",
+            ("lie",),
+            {
+                "completed": "the run completes",
+                "quarantined": "the worker is quarantined",
+                "equal": "weights as without it",
+            },
+            show=_yes_or_no,
+        ),
+    ),
+    "soak": (
+        Table(
+            "The aggregator in a long run",
+            "measured",
+            ("figure",),
+            {"value": "result"},
+            show=_whole,
+            derive=list_figures(
+                {
+                    "rounds": "rounds",
+                    "workers": "workers",
+                    "rss_mib_first": "memory after a tenth of the rounds, MiB",
+                    "rss_mib_last": "memory at the end, MiB",
+                    "threads_first": "threads after a tenth",
+                    "threads_last": "threads at the end",
+                    "descriptors_first": "open files after a tenth",
+                    "descriptors_last": "open files at the end",
+                }
+            ),
+        ),
+    ),
+    "maintenance": (
+        Table(
+            "Disturbed runs",
+            "counted",
+            ("what",),
+            {"rows": "runs", "passed": "with the weights of an undisturbed run"},
+            derive=count("what", "equal", bool),
+        ),
+    ),
+    "upgrade": (Table("An upgrade during a run", "measured", ("figure",), {"value": "result"}, derive=list_figures()),),
 }
-"""Tables by name of the benchmark. The report shows only the targets of the other benchmarks."""
+"""Tables by name of the results file. Each file needs at least one, because the report leaves out the met aims."""

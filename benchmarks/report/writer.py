@@ -1,4 +1,4 @@
-"""Makes one report of all saved results: targets that were met or MISSED, and comparisons with other packages.
+"""Makes one report of all saved results: their tables, and the aims that were missed or not measured.
 
 `make bench` writes `benchmarks/report.md` and the README's tables, which are committed, and a page with charts, which
 is not. It does not measure anything. To measure, run `python -m benchmarks.NAME --json benchmarks/results/NAME.json`.
@@ -18,6 +18,7 @@ from benchmarks.report.highlights import list_costs, list_quality, list_readme_c
 from benchmarks.report.origins import NEXT_RELEASE, RELEASES, list_commits, load_origins
 from benchmarks.report.result_table import Table
 from benchmarks.report.tables import TABLES
+from benchmarks.report.tuning import TUNING
 from benchmarks.support.common import format_value
 from neurofed.report import tables as html
 from neurofed.report.charts import bar_chart
@@ -29,10 +30,19 @@ README: Final = HERE.parent / "README.md"
 PAGE: Final = HERE.parent / "build" / "benchmarks.html"
 _ABOUT: Final = (
     "Figures from the model of a chip or GPU are modelled. All others were measured or counted on the named machine. "
-    "It also ran other jobs, so times vary more than their ratios. Each aim is marked as met or MISSED. "
-    '"Before" a commit means that this commit stored the result, and that the measured commit is not in the history.'
+    "It also ran other jobs, so times vary more than their ratios. "
+    '"Before" a commit means that the measured commit is not in the history, and that the named one stored the result.'
 )
-_REPEAT: Final = "[Repeat the benchmarks](../docs/how-to/repeat-the-benchmarks.md) lists the data sets."
+_ABOUT_TUNING: Final = (
+    'The settings count as chosen on "test data" if test data had any part in the choice, or if no record says '
+    "otherwise. Such scores may be optimistic, and the benchmark's section says which. Benchmarks of speed, cost or "
+    'correctness have "nothing to choose", although the code may have been optimised for their cases.'
+)
+_MISSED: Final = "MISSED"
+_NOT_MEASURED: Final = "not measured"
+_AIM_COLUMNS: Final = ("aim", "limit", "result", "verdict")
+_REPEAT: Final = Path(__file__).with_name("repeat.md.in")
+"""The report's last sections. Their links are relative to the report."""
 
 SUBJECTS: Final[Mapping[str, str]] = {
     "The main job": "main_job",
@@ -48,9 +58,6 @@ SUBJECTS: Final[Mapping[str, str]] = {
     "Deployment": "deploy board monitor chaos soak maintenance upgrade",
 }
 """The benchmarks of each chapter, in order. A part, such as `board.port`, follows its benchmark."""
-
-_PASS_OR_FAIL: Final = ("board", "decoder_fuzz", "maintenance", "upgrade")
-"""Benchmarks that get one line, and a table only for the aims that they missed."""
 
 Result = Mapping[str, Any]
 
@@ -75,44 +82,67 @@ def _find_subject(result: Result) -> str:
 def render_markdown(found: Sequence[Result]) -> str:
     """The report as Markdown."""
     lines = ["# Benchmarks", "", "Written by `make bench` from the files in [results](results).", _ABOUT, ""]
-    lines += ["## Results beside peers", "", *_render_summary(found), "", "## All benchmarks", "", _REPEAT, ""]
+    lines += [_count_aims(found), ""]
+    lines += [
+        "The last sections say how to [repeat the benchmarks](#repeat-the-benchmarks), and on [which data](#data-sets)."
+    ]
+    lines += [
+        "",
+        "## Results beside peers",
+        "",
+        *_render_summary(found),
+        "",
+        "## All benchmarks",
+        "",
+        _ABOUT_TUNING,
+        "",
+    ]
     chapters = [(subject, list(results)) for subject, results in groupby(found, _find_subject)]
     rows = []
     for subject, results in chapters:
-        rows += [[f"**{subject}**", "", "", ""]]
+        rows += [[f"**{subject}**", "", "", "", ""]]
         rows += [
             [
                 _link_section(r["name"]),
                 _read_summary(r["name"]),
+                TUNING[r["name"]].data,
                 _describe_span(r, "version"),
                 _describe_span(r, "date"),
             ]
             for r in results
         ]
-    lines += _table(["benchmark", "subject", "version", "date"], rows)
+    lines += _table(["benchmark", "subject", "settings chosen on", "version", "date"], rows)
     for subject, results in chapters:
         lines += ["", f"## {subject}", *(line for result in results for line in _render_result(result))]
-    return "\n".join(lines) + "\n"
+    return "\n".join([*lines, "", _REPEAT.read_text(encoding="utf-8")])
 
 
-def _is_pass_or_fail(result: Result) -> bool:
-    return result["name"].partition(".")[0] in _PASS_OR_FAIL
+def _count_aims(found: Sequence[Result]) -> str:
+    verdicts = [verdict for result in found for *_, verdict in _list_open_aims(result)]
+    return (
+        f"The benchmarks have {sum(len(result['must']) for result in found)} aims. This report lists the "
+        f"{verdicts.count(_MISSED)} that were missed, and the {verdicts.count(_NOT_MEASURED)} that were not measured. "
+        "The results files also have those that were met."
+    )
 
 
 def _render_result(result: Result) -> list[str]:
     name = result["name"]
     about = f"{_read_summary(name)} `python -m benchmarks.{name}`, [all rows](results/{name}.json)."
-    lines = ["", f"### {name}", ""]
-    if _is_pass_or_fail(result):
-        lines += [f"**Aims met: {_score(result)}.** {about}"]
-    else:
-        lines += [about, "", _provenance(result)]
-    for table in TABLES.get(name, ()):
+    lines = ["", f"### {name}", "", about, "", _provenance(result)]
+    if tuning := _describe_tuning(name):
+        lines += ["", tuning]
+    for table in TABLES[name]:
         columns, cells = _grid(table, result)
         lines += ["", f"**{table.title}** ({table.source})", "", *_table(["", *map(_name_releases, columns)], cells)]
-    if aims := _aims(result):
-        lines += ["", *_table(["aim", "", "got", ""], aims)]
+    if aims := _list_open_aims(result):
+        lines += ["", *_table(_AIM_COLUMNS, aims)]
     return lines
+
+
+def _describe_tuning(name: str) -> str:
+    data, reason = TUNING[name]
+    return reason if data == "nothing to choose" else f"Settings chosen on: {data}. {reason}"
 
 
 def _render_summary(found: Sequence[Result]) -> list[str]:
@@ -141,18 +171,19 @@ def render_highlights(found: Sequence[Result]) -> str:
 
 def render_html(found: Sequence[Result]) -> str:
     """The report as one page that loads no other files, in the style of a run's report."""
-    head = f'<header><div class="top"><h1>Benchmarks</h1></div><p class="what">{escape(_ABOUT)}</p></header>'
+    about = escape(f"{_ABOUT} {_count_aims(found)}")
+    head = f'<header><div class="top"><h1>Benchmarks</h1></div><p class="what">{about}</p></header>'
     return render_page("Benchmarks", [head, *(_section(result) for result in found)])
 
 
 def _section(result: Result) -> str:
     rows = [
         [escape(name), escape(limit), escape(got), f'<span class="state {_STATES[verdict]}">{verdict}</span>']
-        for name, limit, got, verdict in _aims(result)
+        for name, limit, got, verdict in _list_open_aims(result)
     ]
-    parts = [html.render_table([("aim", ""), ("", ""), ("got", ""), ("", "")], rows)] if rows else []
+    parts = [html.render_table([(column, "") for column in _AIM_COLUMNS], rows)] if rows else []
     drawings = []
-    for table in TABLES.get(result["name"], ()):
+    for table in TABLES[result["name"]]:
         columns, cells = _grid(table, result)
         drawings += list(_draw_charts(table, columns, result)) if table.drawn else []
         escaped = [list(map(escape, row)) for row in cells]
@@ -160,12 +191,11 @@ def _section(result: Result) -> str:
         parts.append(
             f"<details open><summary>{escape(table.title)}</summary>{html.render_table(head, escaped)}</details>"
         )
-    about = f"{_read_summary(result['name']).replace('`', '')} {_provenance(result)}"
-    title = f"{result['name']}: {_score(result)} met" if result["must"] else result["name"]
-    return render_section(title, about, drawings, "".join(parts))
+    about = f"{_read_summary(result['name'])} {_provenance(result)} {_describe_tuning(result['name'])}"
+    return render_section(result["name"], about.replace("`", "").strip(), drawings, "".join(parts))
 
 
-_STATES: Final = {"met": "completed", "MISSED": "failed"}
+_STATES: Final = {_MISSED: "failed", _NOT_MEASURED: "stopped"}
 
 
 def _draw_charts(table: Table, columns: Sequence[str], result: Result) -> Iterator[str]:
@@ -181,19 +211,21 @@ def _grid(table: Table, result: Result) -> tuple[list[str], list[list[str]]]:
     """The columns of a table, and its rows as texts. Each row begins with its name."""
     cells = table.cells(result["rows"])
     columns = list(dict.fromkeys(column for row in cells.values() for column in row))
-    return columns, [[line, *(row[c][1] if c in row else "" for c in columns)] for line, row in cells.items()]
+    return columns, [
+        [_name_releases(line), *(row[c][1] if c in row else "" for c in columns)] for line, row in cells.items()
+    ]
 
 
-def _aims(result: Result) -> list[list[str]]:
+def _list_open_aims(result: Result) -> list[list[str]]:
+    """The aims that were missed or not measured, with the `_AIM_COLUMNS`."""
     return [
         [
             _name_releases(entry["name"]),
             f"{entry['op']} {format_value(entry['limit'])}",
-            "not measured" if entry["value"] is None else format_value(entry["value"]),
-            "met" if entry["met"] else "MISSED",
+            *(("", _NOT_MEASURED) if entry["value"] is None else (format_value(entry["value"]), _MISSED)),
         ]
         for entry in result["must"]
-        if not (entry["met"] and _is_pass_or_fail(result))
+        if not entry["met"]
     ]
 
 
@@ -202,10 +234,6 @@ def _name_releases(label: str) -> str:
     for version, commit in RELEASES.items():
         label = label.replace(commit, f"version {version}")
     return "the measured commit" if label == "today" else label
-
-
-def _score(result: Result) -> str:
-    return f"{sum(entry['met'] for entry in result['must'])} of {len(result['must'])}"
 
 
 def _provenance(result: Result) -> str:

@@ -12,9 +12,11 @@ import pytest
 from click.testing import CliRunner
 
 from benchmarks.report import writer
+from benchmarks.report.derived_rows import average, count, keep, list_figures
 from benchmarks.report.origins import find_origin, list_commits
 from benchmarks.report.result_table import Table
 from benchmarks.report.tables import TABLES
+from benchmarks.report.tuning import TUNING
 from benchmarks.support.common import must
 from neurofed.cli import bench, cli
 from neurofed.errors import MachineError, UnknownNameError
@@ -38,25 +40,44 @@ def test_the_committed_report_is_that_of_the_committed_results() -> None:
 
 def test_every_missed_aim_is_in_the_report_and_on_the_page() -> None:
     found = writer.load_results()
-    missed = sum(not entry["met"] for result in found for entry in result["must"])
+    missed = sum(not entry["met"] and entry["value"] is not None for result in found for entry in result["must"])
     assert missed > 0
     assert len(re.findall(r"\| MISSED \|$", writer.render_markdown(found), re.MULTILINE)) == missed
     assert writer.render_html(found).count(">MISSED</span>") == missed
 
 
-def test_a_pass_or_fail_benchmark_has_one_line_and_shows_only_missed_aims() -> None:
+def test_met_aims_are_left_out_and_missed_ones_differ_from_unmeasured_ones() -> None:
     found = writer.load_results()
-    upgrade = next(result for result in found if result["name"] == "upgrade")
+    for result in found:
+        result["must"][:] = []
+    found[0]["must"].extend(
+        [must("a met aim", 5, ">=", 5), must("boards", 4, ">=", 5), must("rounds", None, "==", 400)]
+    )
+    text, page = writer.render_markdown(found), writer.render_html(found)
+    assert "| boards | >= 5 | 4 | MISSED |\n| rounds | == 400 |  | not measured |\n" in text
+    assert page.count(">MISSED</span>") == page.count(">not measured</span>") == 1
+    for report in (text, page):
+        assert "a met aim" not in report
+        assert "have 3 aims. This report lists the 1 that were missed, and the 1 that were not measured." in report
 
-    def render_lines() -> list[str]:
-        section = writer.render_markdown(found).partition("### upgrade\n")[2]
-        return section.partition("\n#")[0].strip().splitlines()
 
-    upgrade["must"][:] = [must("boards", 5, ">=", 5)]
-    (line,) = render_lines()
-    assert line.startswith("**Aims met: 1 of 1.**")
-    upgrade["must"].append(must("rounds", None, "==", 400))
-    assert render_lines()[4:] == ["| rounds | == 400 | not measured | MISSED |"]
+def test_each_benchmark_says_which_data_chose_its_settings() -> None:
+    found = writer.load_results()
+    assert set(TUNING) == {result["name"] for result in found}
+    text = writer.render_markdown(found)
+    assert "| benchmark | subject | settings chosen on |" in text
+    for name, (data, reason) in TUNING.items():
+        assert re.search(rf"^\| \[{name}\]\S+ \| [^|]+ \| {data} \|", text, re.MULTILINE), name
+        assert reason or data == "nothing to choose", name
+        assert reason in text.partition(f"### {name}\n")[2].partition("\n#")[0], name
+
+
+def test_the_report_lists_the_data_that_benchmarks_read() -> None:
+    listed = writer.render_markdown(writer.load_results()).partition("\n## Data sets\n")[2]
+    code = "".join(file.read_text() for file in writer.HERE.rglob("*.py")).replace('" / "', "/")
+    paths = set(re.findall(r'data_folder\(\) / "([^"]+)"', code))
+    assert paths
+    assert not {path for path in paths if f"| `{path}" not in listed}
 
 
 def test_the_report_and_the_page_have_no_empty_table() -> None:
@@ -65,10 +86,11 @@ def test_the_report_and_the_page_have_no_empty_table() -> None:
     assert "<tbody></tbody>" not in writer.render_html(found)
 
 
-def test_every_table_has_rows() -> None:
+def test_every_results_file_has_a_table_and_every_table_has_rows() -> None:
     by_name = {result["name"]: result["rows"] for result in writer.load_results()}
-    assert set(TABLES) <= set(by_name)
+    assert set(TABLES) == set(by_name)
     for name, tables in TABLES.items():
+        assert tables, name
         for table in tables:
             assert table.cells(by_name[name]), (name, table.title)
 
@@ -109,6 +131,30 @@ def test_contestants_stand_side_by_side_with_their_spread() -> None:
         "we": {"size: 1": (2.0, "2 (1–3)")},
         "they": {"size: 1": (4.0, "4 (3.5–5)")},
     }
+
+
+def test_a_mean_leaves_out_missing_figures() -> None:
+    assert average("who")(ROWS)[1] == {
+        "who": "they",
+        "size": 1.5,
+        "cpu_ms": 4.0,
+        "low": 3.5,
+        "high": 5.0,
+        "accuracy": 0.5,
+    }
+
+
+def test_a_count_includes_rows_whose_figure_is_none() -> None:
+    assert count("who", "cpu_ms", bool)(ROWS) == [
+        {"who": "we", "rows": 1, "passed": 1},
+        {"who": "they", "rows": 2, "passed": 1},
+    ]
+
+
+def test_a_table_can_show_some_rows_or_the_figures_of_one() -> None:
+    assert keep("size", 2)(ROWS) == [ROWS[2]]
+    assert list_figures({"low": "least"})(ROWS[:1]) == [{"figure": "least", "value": 1.0}]
+    assert list_figures()([{"boards": 5}]) == [{"figure": "boards", "value": 5}]
 
 
 def test_a_figure_that_would_hide_another_is_refused() -> None:

@@ -1,0 +1,66 @@
+"""Functions for `Table.derive`, for results files that have single measurements and no summary."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from statistics import fmean
+from typing import Any
+
+from benchmarks.report.result_table import Rows
+
+Derive = Callable[[Rows], Rows]
+
+
+def average(*keys: str) -> Derive:
+    """One row for each combination of values of these keys, with the mean of each number."""
+
+    def derive(rows: Rows) -> Rows:
+        return [{**_average_numbers(group), **shared} for shared, group in _group(rows, keys)]
+
+    return derive
+
+
+def count(key: str, figure: str, passes: Callable[[Any], bool]) -> Derive:
+    """One row for each value of `key`: the number of `rows` with the figure, and of those whose figure `passed`."""
+
+    def derive(rows: Rows) -> Rows:
+        groups = _group([row for row in rows if figure in row], (key,))
+        return [
+            {**shared, "rows": len(group), "passed": sum(passes(row[figure]) for row in group)}
+            for shared, group in groups
+        ]
+
+    return derive
+
+
+def keep(key: str, *values: object) -> Derive:
+    """The rows that have one of these values."""
+    return lambda rows: [row for row in rows if row.get(key) in values]
+
+
+def list_figures(labels: Mapping[str, str] | None = None) -> Derive:
+    """A row with `figure` and `value` for each figure of a file's only row. `labels` chooses and renames the keys."""
+
+    def derive(rows: Rows) -> Rows:
+        (row,) = rows
+        return [{"figure": labels[key] if labels else key, "value": row[key]} for key in labels or row]
+
+    return derive
+
+
+def _group(rows: Rows, keys: Sequence[str]) -> list[tuple[dict[str, Any], Rows]]:
+    """The values that the rows of each group share, and these rows. Rows that lack a key are left out."""
+    groups: dict[tuple[Any, ...], list[Mapping[str, Any]]] = {}
+    for row in rows:
+        if all(key in row for key in keys):
+            groups.setdefault(tuple(row[key] for key in keys), []).append(row)
+    return [(dict(zip(keys, values, strict=True)), group) for values, group in groups.items()]
+
+
+def _average_numbers(rows: Rows) -> dict[str, float]:
+    numbers: dict[str, list[float]] = {}
+    for row in rows:
+        for key, value in row.items():
+            if isinstance(value, int | float):
+                numbers.setdefault(key, []).append(value)
+    return {key: fmean(values) for key, values in numbers.items()}

@@ -1,0 +1,110 @@
+"""Which data chose the settings of each benchmark. Change an entry when you tune a preset that its benchmark uses."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Final, Literal, NamedTuple
+
+
+class Tuning(NamedTuple):
+    """The data that chose the settings. They are `test data` if those had any part, or if nobody has recorded it."""
+
+    data: Literal["validation data", "test data", "nothing to choose"]
+    reason: str = ""
+
+
+_UNRECORDED: Final = "No record says which data chose the settings, so they count as chosen on the test data."
+_NO_VALIDATION_CLIPS: Final = (
+    "The default workload has no validation clips, so its settings count as chosen on the test clips."
+)
+_WASTE: Final = "The design of the preset `pretrained` was tuned on the test photos of waste."
+_SET5: Final = "`shipped:x4` was tuned on Set5."
+_WITHOUT_SCORES: Final = (
+    "aggregation attention backbone_speed board.alerts board.camera board.certificates board.port chaos chip_model "
+    "decoder_fuzz deploy inference interoperability kernels maintenance monitor preset_step privacy published_board "
+    "round_overhead simulate soak train_step upgrade"
+)
+"""Benchmarks of speed, cost or correctness."""
+
+TUNING: Final[Mapping[str, Tuning]] = {
+    **dict.fromkeys(_WITHOUT_SCORES.split(), Tuning("nothing to choose")),
+    "own_data": Tuning("nothing to choose", "It compares ways to supply the same data, with the same settings."),
+    "binary_resnet": Tuning("validation data", "Held-out images choose the round. No setting was tuned."),
+    "fine_tuning.ablation": Tuning("validation data", "Its scores are on the same images. No test image is read."),
+    "pictures.integer": Tuning(
+        "validation data", "Other photos than the test images chose the settings, among them the first 12 of BSD200."
+    ),
+    "pictures.pretrained": Tuning("validation data", "Validation images also choose the best worker alone."),
+    "tad_sr": Tuning("validation data", "Thirty other photos of BSD200 chose the losses' weights and the distance."),
+    "main_job": Tuning("test data", _NO_VALIDATION_CLIPS),
+    "paper_federation": Tuning(
+        "test data", "The training was tuned once on the test images. They also choose the round of the worker alone."
+    ),
+    "pretrained": Tuning("test data", f"Its settings come from cross-validation. {_WASTE}"),
+    "clip": Tuning("test data", f"{_WASTE} The preset `clip` shares that design."),
+    "fine_tuning": Tuning(
+        "test data",
+        "The settings of `fine-tuned` and of its ReLU network were chosen on validation images, but prototypes had "
+        f"been scored on test images. {_WASTE} The small networks have the preset `traffic-signs`, which was tuned "
+        "once on the test signs.",
+    ),
+    "backbone_conversion": Tuning(
+        "test data", "No images are held out: the same 48 compare the methods and score them."
+    ),
+    "evaluation": Tuning(
+        "test data",
+        "The cap of 95 % on the confidence and the criterion for the ridge penalty were chosen with knowledge of test "
+        "scores. So the gaps between confidence and accuracy are optimistic for Office-31's webcam images, GTSRB, "
+        "blood cells and JHMDB. TrashNet, steel and Office-31's amazon images had no part in that choice. The method "
+        "for rare classes was chosen on validation images.",
+    ),
+    "real_video": Tuning(
+        "test data",
+        "Most settings were chosen on training clips: those of `fine-tuned` on the training people of MSR Action3D, "
+        "and those of the frozen streams by cross-validation. Test data had a part in four choices. The prior of "
+        "`fused` was weakened after a test on the eight topics. The epochs of `events` were raised after the test "
+        "accuracy of a shorter training was known. The backbone of the captions' preset `pretrained` was chosen on the "
+        "test clips. The test clips also choose the best worker alone, which favours that baseline.",
+    ),
+    "pictures": Tuning(
+        "test data",
+        "Nothing was tuned on the photos of the column `photos` and of x2. The noise of the teacher's sampling was "
+        "chosen on Set5 and on the workload's three test photos.",
+    ),
+    "pictures.federation": Tuning(
+        "test data",
+        f"Validation images chose the settings of the runs. They start from a shipped network, and {_SET5} "
+        "The test images choose the best worker alone.",
+    ),
+    "pictures.outliers": Tuning("test data", _UNRECORDED),
+    "pictures.perceptual": Tuning(
+        "test data",
+        "Ten validation pairs chose the settings, but prototypes of the loss were compared on the test pairs.",
+    ),
+    "pictures.shipped": Tuning("test data", f"{_SET5} Nothing was tuned on the last 50 photos of BSD200."),
+    "interpolation": Tuning("test data", "The method was tuned on these ten images. `pictures` scores it on others."),
+    "non_iid": Tuning(
+        "test data", f"The `lr` of `fedadam` is the best of three. The other rules are untuned. {_NO_VALIDATION_CLIPS}"
+    ),
+    "continual": Tuning("test data", _UNRECORDED),
+    "adaptation": Tuning("test data", _WASTE),
+    "codecs": Tuning("test data", "The settings of `top-k` and of its runs were chosen on the test clips."),
+    "published": Tuning(
+        "test data",
+        "Most settings follow published protocols, and the aggregation rules are untuned. No record says which data "
+        "chose the others, so they count as chosen on the test data.",
+    ),
+    "private_accuracy": Tuning(
+        "test data", f"The settings with privacy were chosen on parts of the training images. {_WASTE}"
+    ),
+    "private_workers": Tuning("test data", f"The clipping bound is untuned. {_NO_VALIDATION_CLIPS}"),
+    "byzantine": Tuning("test data", _UNRECORDED),
+    "paper_chip": Tuning(
+        "test data", "The number of time steps was fitted to one of the paper's figures, the speed of VGG-16."
+    ),
+    "snn_libraries": Tuning(
+        "test data", f"Held-out training digits chose each library's learning rate. {_NO_VALIDATION_CLIPS}"
+    ),
+    "from_ann": Tuning("test data", _UNRECORDED),
+}
+"""By the name of the results file."""
