@@ -7,23 +7,37 @@ import shlex
 import sys
 from collections.abc import Mapping, Sequence
 from pathlib import Path
-from typing import Any, NoReturn
+from typing import Any, Final, NoReturn
 
 import click
 
 from neurofed.api.local_run import LocalRun
+from neurofed.api.run_folder import open_stored_run
 from neurofed.cli.baselines import run_baselines
 from neurofed.cli.data.choice import choose_options
 from neurofed.cli.data.options import split_local_data_option
 from neurofed.cli.options import is_default, pop_chip, split_chips
 from neurofed.cli.run_file import merge_settings
-from neurofed.errors import StorageError
+from neurofed.errors import NeuroFedError, StorageError
 from neurofed.events.log import fold_beginning
 from neurofed.options.own_data import derive_data_name
 from neurofed.storage.run_folder import EVENTS_FILE, REPORT_FILE, REPORT_PAGE
 from neurofed.units import format_quantity
 from neurofed.v1.control_pb2 import RunSpec
 from neurofed.v1.monitor_pb2 import Snapshot
+
+_PREDICT: Final = "predict FILE_OR_FOLDER"
+_UPSCALE: Final = "upscale IMAGE_OR_FOLDER"
+_MODEL_COMMANDS: Final = {
+    "changing-world": _PREDICT,
+    "image-classification": _PREDICT,
+    "interpolation": "predict IMAGE_OR_FOLDER",  # `interpolate` takes no run, so it would not use the dictionaries
+    "super-resolution": _UPSCALE,
+    "tclsta": _PREDICT,
+    "video-captioning": "caption VIDEO",
+    "video-classification": _PREDICT,
+}
+"""The command for the model of each built-in workload. To ask its task would import torch, and might read its data."""
 
 
 def split_options(
@@ -61,11 +75,30 @@ def describe_training(run: RunSpec) -> str:
     return f"training {run.workload}, preset {run.preset}, with {format_quantity(run.workers, 'worker')}: {subject}"
 
 
-def _suggest_next_command(local_run: LocalRun) -> str:
+def _list_next_steps(local_run: LocalRun) -> list[str]:
+    """The last one uses the model, if any command can."""
+    steps = []
     if not local_run.data:
-        return "to train on your own files: neurofed data split FOLDER parts && neurofed run --data parts"
-    out = "" if is_default("out") else f" --out {shlex.quote(str(local_run.out))}"
-    return f"to use the model: neurofed predict FILE_OR_FOLDER --run {local_run.run_id}{out}"
+        steps.append("to train on your own files: neurofed data split FOLDER parts && neurofed run --data parts")
+    if command := _MODEL_COMMANDS.get(local_run.spec.workload) or _find_plugin_command(local_run.folder):
+        out = "" if is_default("out") else f" --out {shlex.quote(str(local_run.out))}"
+        steps.append(f"to use the model: neurofed {command} --run {local_run.run_id}{out}")
+    return steps
+
+
+def _find_plugin_command(folder: Path) -> str:
+    """The command that takes the model of another package's workload; empty if that model reads no files."""
+    from workloads.task import as_task
+
+    try:
+        model = open_stored_run(folder).load_model()
+        with model.prepare_task() as task:
+            if as_task(task).upscaler():
+                return _UPSCALE
+            model.reading(task)
+    except NeuroFedError:
+        return ""
+    return _PREDICT
 
 
 def finish_and_exit(
@@ -98,9 +131,9 @@ def finish_and_exit(
         report = (folder / REPORT_FILE).read_text("utf-8")
         click.echo(json.dumps({**json.loads(report), "simulation": simulation}) if simulation else report)
     else:
-        if not snapshot.exit_code:
-            click.echo(f"next, {_suggest_next_command(local_run)}")
         click.echo(f"report: {folder / REPORT_PAGE}  ({folder / REPORT_FILE})")
+        if not snapshot.exit_code and (steps := _list_next_steps(local_run)):
+            click.echo("next, " + "\nor, ".join(steps))
     if snapshot.reason:
         click.echo(f"neurofed: {snapshot.reason}", err=True)
     sys.exit(snapshot.exit_code)

@@ -1,0 +1,90 @@
+"""The last line of a run names a command that takes its model."""
+
+import shlex
+from pathlib import Path
+
+import click
+import numpy as np
+import pytest
+import torch
+from click.testing import CliRunner
+from PIL import Image
+from support.predict import stored_run
+from torch.utils.data import TensorDataset
+
+import neurofed
+from neuro_engine.layers import Readout, SpikingLinear
+from neuro_engine.network import SpikingNetwork
+from neurofed.api.local_run import LocalRun
+from neurofed.cli import cli
+from neurofed.cli.local_run import finish_and_exit
+from neurofed.cli.options import out_option
+from neurofed.local_fleet import LocalData
+from neurofed.v1.control_pb2 import RunSpec
+from neurofed.v1.monitor_pb2 import Snapshot
+from workloads import registry
+
+
+@pytest.fixture(autouse=True)
+def _in_an_empty_folder(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+
+
+def finish(spec, *arguments, data=None, exit_code=0):
+    """The lines that end the run `r`."""
+
+    @click.command()
+    @out_option
+    def command(out):
+        finish_and_exit(LocalRun(spec, (), out, "r", False, data), Snapshot(exit_code=exit_code), (), as_json=False)
+
+    return CliRunner().invoke(command, arguments, catch_exceptions=False).stdout.splitlines()
+
+
+@pytest.mark.parametrize(
+    ("workload", "command"),
+    [
+        ("super-resolution", "upscale IMAGE_OR_FOLDER"),
+        ("interpolation", "predict IMAGE_OR_FOLDER"),
+        ("video-captioning", "caption VIDEO"),
+        *(
+            (name, "predict FILE_OR_FOLDER")
+            for name in ("changing-world", "image-classification", "tclsta", "video-classification")
+        ),
+    ],
+)
+def test_the_last_line_names_the_command_of_the_workload(workload, command):
+    spec, use = RunSpec(workload=workload), f"to use the model: neurofed {command} --run r"
+    report, last = finish(spec, data=LocalData("mine", Path("parts")))
+    assert report.startswith("report: ")
+    assert last == f"next, {use}"
+    _, own_files, last = finish(spec)
+    assert own_files.startswith("next, to train on your own files: ")
+    assert last == f"or, {use}"
+
+
+@pytest.mark.parametrize("workload", ["super-resolution", "interpolation", "image-classification"])
+def test_the_command_works_as_it_is_printed(workload):
+    spec = neurofed.run_spec(workload, preset="tiny")
+    stored_run(Path("my runs"), "r", spec)
+    Image.fromarray(np.random.default_rng(0).integers(256, size=(16, 16, 3), dtype=np.uint8)).save("photo.png")
+    name, _, *options = shlex.split(finish(spec, "--out", "my runs")[-1].partition("neurofed ")[2])
+    done = CliRunner().invoke(cli, [name, "photo.png", *options], catch_exceptions=False)
+    assert done.exit_code == 0, done.output
+
+
+@pytest.mark.parametrize("read", [None, np.load])
+def test_a_plugin_gets_a_command_only_if_its_model_reads_files(read):
+    module = SpikingNetwork({"hidden": SpikingLinear(6, 8), "out": Readout(8, 3)})
+    data = TensorDataset(torch.ones(9, 6), torch.arange(9) % 3)
+    workload = neurofed.define_workload(module, data, data, read=read, steps=4, name="mine")
+    spec = RunSpec(workload="mine", preset=next(iter(workload.presets)))
+    with registry.provide(workload):
+        stored_run(Path("runs"), "r", spec)
+        last = finish(spec)[-1]
+    assert ("neurofed predict FILE_OR_FOLDER --run r" if read else "to train on your own files") in last
+
+
+def test_a_failed_run_ends_with_its_report():
+    (line,) = finish(RunSpec(workload="super-resolution"), exit_code=1)
+    assert line.startswith("report: ")
