@@ -1,9 +1,9 @@
-"""python -m workloads.super_resolution: train a teacher or a student, or measure them.
+"""python -m workloads.super_resolution: train a teacher or an upscaler, or measure them.
 
 train-fast DIR  train the fast network with integer spikes, or continue: DIR/student.safetensors
 train DIR       train a teacher, or continue its training; DIR/teacher.safetensors is its checkpoint
                 with --images also a spiking student, DIR/student.safetensors
-fine-tune DIR   fine-tune a student on clean and degraded images, for a factor of 2 or 4: DIR/student.safetensors
+fine-tune DIR   fine-tune an upscaler on clean and degraded images, for a factor of 2 or 4: DIR/student.safetensors
 measure FOLDER  scores on the images of a folder: bicubic, the teacher, and one naive step of the teacher
 """
 
@@ -69,7 +69,7 @@ def _train_on_photos(args: argparse.Namespace, recipe: PhotoRecipe) -> None:
 
 
 def fine_tune(args: argparse.Namespace) -> None:
-    """Fine-tune a student on clean and degraded images."""
+    """Fine-tune an upscaler with single spikes on clean and degraded images."""
     recipe = override(FineTuningRecipe(), _parse_changes(args.set))
     require(recipe.scale in STUDENTS, f"scale: expected 2 or 4, got {recipe.scale}")
     source = resolve_path(args.student, "student")
@@ -78,7 +78,7 @@ def fine_tune(args: argparse.Namespace) -> None:
     teacher = load_teacher(resolve_path(args.teacher, "teacher"))
     dataset = _open_dataset(args, recipe.size)
     teacher.to(choose_device(args.device))
-    fine_tune_student(recipe, student, teacher, dataset, args.folder, partial(_report, "student", recipe.steps))
+    fine_tune_student(recipe, student, teacher, dataset, args.folder, partial(_report, "upscaler", recipe.steps))
 
 
 def train_fast(args: argparse.Namespace) -> None:
@@ -90,7 +90,7 @@ def train_fast(args: argparse.Namespace) -> None:
     _protect_student(args.folder, fast_training.STATE_FILE)
     start = load_fast_network(resolve_path(args.student, "student")) if args.student else None
     dataset = _open_dataset(args, fast_training.find_drawn_side(recipe))
-    progress = partial(_report, "student", recipe.steps)
+    progress = partial(_report, "upscaler", recipe.steps)
     fast_training.train_fast_network(recipe, start, dataset, args.folder, choose_device(args.device), progress)
 
 
@@ -209,10 +209,12 @@ def main(arguments: list[str] | None = None) -> int:
     names = f"{photo_keys} (without --images: {small_keys})"
     training.add_argument("--set", action="append", default=[], metavar="KEY=VALUE", help=f"one of {names}; repeatable")
     training.set_defaults(command=train)
-    tuning = commands.add_parser("fine-tune", help="fine-tune a student on clean and degraded images")
+    tuning = commands.add_parser(
+        "fine-tune", help="fine-tune an upscaler with single spikes on clean and degraded images"
+    )
     tuning.add_argument("folder", type=Path, metavar="DIR")
     tuning.add_argument("--images", type=Path, required=True, help="folder of sharp images to train on")
-    tuning.add_argument("--student", default=PHOTOS, help="the student to start from; default: %(default)s")
+    tuning.add_argument("--student", default=PHOTOS, help="the upscaler to start from; default: %(default)s")
     tuning.add_argument("--teacher", default=PHOTOS, help="the teacher, for a factor of 4; default: %(default)s")
     tuning.add_argument("--device", default="auto", help="auto, cpu, cuda or cuda:N")
     names = ", ".join(asdict(FineTuningRecipe()))

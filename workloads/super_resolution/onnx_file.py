@@ -1,7 +1,7 @@
 """Writes a network for photos as an ONNX graph, with its time steps unrolled.
 
 The input `image` is float32 (N, 3, H, W), RGB from 0 to 1. The output `enlarged` is (N, 3, S H, S W) for a
-student of the scale S.
+network of the scale S.
 """
 
 from __future__ import annotations

@@ -17,7 +17,7 @@ from workloads.settings import Count, Epochs, NonNegative, Range, Rounds
 PHOTOS = "shipped:photos"
 """The teacher, and the student that learned from it on clean images. They stand wherever a path is expected."""
 STUDENTS = {2: "shipped:x2", 4: "shipped:x4"}
-"""The students with single spikes for clean and degraded images, by factor."""
+"""The upscalers with single spikes for clean and degraded images, by factor."""
 FAST_NETWORKS = {2: "shipped:fast-x2", 4: "shipped:fast-x4"}
 """The networks with integer spikes that `neurofed upscale` uses by default, by factor."""
 _IMDN_FILE = FrozenFile("workloads.super_resolution.integer.source:plan_backbone")
@@ -50,7 +50,7 @@ class Settings(FamilySettings):
     size: Annotated[int, Range(16)] = 64
     """Rows and columns of a patch, in pixels of the original. Rounded down to a multiple of 8."""
     augment: bool = True
-    """Whether patches are scaled, turned and mirrored at random. If not, the student can learn an orientation."""
+    """Whether patches are scaled, turned and mirrored at random. If not, the network can learn an orientation."""
     test_size: Annotated[int, Range(32)] = 256
     """Tests use the middle of an image, with this number of rows and columns. Smaller images are used whole."""
     test_images: Count = 16
@@ -70,13 +70,14 @@ class Settings(FamilySettings):
     teacher: str = ""
     """Checkpoint of a teacher, or `shipped:photos`. Empty means the small one that comes with this package."""
     student: str = ""
-    """File of a trained student to start from, or `shipped:x4`. It must have this `width` and these `blocks`."""
+    """File of a trained upscaler to start from, or a name such as `shipped:x4`. It must have this `width` and these
+    `blocks`."""
     blocks: Annotated[int, Range(0)] = 0
-    """Residual blocks of the student for photos, which takes no `hints`. 0 is the U-Net."""
+    """Number of residual blocks. A network that has any takes no `hints`. 0 is the U-Net student."""
     bands: bool = False
     """Whether the student for photos also gets the energy of the finest detail, which shows noise and JPEG."""
     width: Annotated[int, Range(8)] = 32
-    """Channels of the student's first level. The second level has twice as many."""
+    """Channels of the network. The U-Net has twice as many on its second level."""
     steps: Annotated[int, Range(1, 16)] = 4
     """Number of time steps of the spiking student."""
     regression: NonNegative = 1.0

@@ -49,7 +49,7 @@ class FileUpscaler(NamedTuple):
     enlarge: EnlargeFile
     """Takes the source, the target, and a function for (work done, total). Returns the result's rows and columns."""
     student: Any = None
-    """The student of `super-resolution`, if an ONNX file can hold all that `enlarge` does."""
+    """The network of `super-resolution`, if an ONNX file can hold all that `enlarge` does."""
     enlarge_and_halve: EnlargeFile | None = None
     """As `enlarge`, but a factor of 4 is reduced to 2; None if the model cannot do that."""
 

@@ -1,4 +1,4 @@
-"""Measures the finest detail of an image, which tells a student how it was degraded.
+"""Measures the finest detail of an image, which tells a network how it was degraded.
 
 JPEG and blur empty the highest bands of frequencies, and noise fills them. Spikes are too coarse to measure that.
 """
@@ -20,7 +20,7 @@ WINDOW = 9
 _USUAL_LEVELS = -12.3, -8.7, -14.5, -12.5
 """Mean of each band's logarithm in photos."""
 _MIXING = (4.0, -4.0, 0.0, 0.0), (0.0, 1.5, 0.0, 0.0), (0.0, -0.5, 2.5, 0.0), (0.0, -1.5, 0.0, 3.0)
-"""Takes out the contrast, which all bands share. The results deviate by about 3, so that a student learns to use them
+"""Takes out the contrast, which all bands share. The results deviate by about 3, so that a network learns to use them
 quickly beside its many other inputs."""
 
 
@@ -35,7 +35,7 @@ def build_band_filters() -> Tensor:
 
 
 def build_level_mixing() -> tuple[Tensor, Tensor]:
-    """Weights and bias of the 1x1 convolution that makes a student's inputs from the logarithms."""
+    """Weights and bias of the 1x1 convolution that makes a network's inputs from the logarithms."""
     mixing = torch.tensor(_MIXING)
     return mixing[..., None, None], -mixing @ torch.tensor(_USUAL_LEVELS)
 

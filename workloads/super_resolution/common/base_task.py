@@ -125,7 +125,7 @@ class UpscalingTask(BaseTask[Settings, M]):
 
     @torch.no_grad()
     def evaluate(self, model: M) -> dict[str, float]:
-        """Scores on the test images, for the student and the baselines. Empty if there are no test images."""
+        """Scores on the test images, for the model and the baselines. Empty if there are no test images."""
         pairs = self._patches.test
         if not pairs:
             return {}
@@ -238,12 +238,14 @@ class UpscalingTask(BaseTask[Settings, M]):
     def _check_student(self, shape: Mapping[str, Any], keys: Sequence[str]) -> None:
         """Raise a `ConfigError` unless the file of the setting `student` suits a run, and has these settings."""
         scale = shape["scale"]
-        require(scale == BLOCK, f"setting 'student': a run needs one that enlarges by {BLOCK}, got one for {scale}")
+        require(
+            scale == BLOCK, f"setting 'student': a run needs a network that enlarges by {BLOCK}, got one for {scale}"
+        )
         for key in keys:
             value = getattr(self.settings, key)
             require(
                 shape[key] == value,
-                f"setting {key!r} is {value}, but the student's file has {shape[key]}; set workload.{key}={shape[key]}",
+                f"setting {key!r} is {value}, but the network's file has {shape[key]}; set workload.{key}={shape[key]}",
             )
 
 

@@ -1,4 +1,4 @@
-"""Plots that compare the student's result with others."""
+"""Plots that compare the model's result with others."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ def plot_comparison(
     Args:
         pair: the original and its low-resolution version.
         ours: the enlarged image (H, W, 3).
-        shipped: the same by the shipped student, or None to leave it out.
+        shipped: the same by the shipped upscaler, or None to leave it out.
         pretrained: the same by the pretrained network.
     """
     methods = {"bicubic": enlarge(pair.low, BLOCK), "shipped": shipped, "pretrained": pretrained, "ours": ours}

@@ -1,4 +1,4 @@
-"""Finds the teacher and the students for photos that come with this package.
+"""Finds the teacher and the upscalers for photos that come with this package.
 
 Stored runs contain these names, so a name keeps its weights for ever. New weights get a new name.
 """
@@ -33,5 +33,6 @@ def resolve_path(name: str, kind: Literal["teacher", "student"]) -> Path:
     if not name.startswith(_PREFIX):
         return expand_home(name)
     if name not in _FILES[kind]:
-        raise ConfigError(f"there is no {kind} {name!r}: use a file, or one of {', '.join(_FILES[kind])}")
+        noun = "teacher" if kind == "teacher" else "upscaler"
+        raise ConfigError(f"there is no {noun} {name!r}: use a file, or one of {', '.join(_FILES[kind])}")
     return WEIGHTS_FOLDER / f"{_FILES[kind][name]}.safetensors"

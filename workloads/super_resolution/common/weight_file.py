@@ -1,4 +1,4 @@
-"""The file of a teacher or a student: binary16 weights, plain or packed without loss.
+"""The file of a teacher or an upscaler: binary16 weights, plain or packed without loss.
 
 The low byte of a trained weight is noise, and its high byte has few frequent values. A packed file stores the two
 apart, and the high bytes in a Huffman code. It is 8 % smaller than a plain file in a ZIP archive, such as a wheel.

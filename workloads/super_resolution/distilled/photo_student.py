@@ -137,7 +137,7 @@ def load_student(path: Path) -> PhotoStudent:
         DataError: if it is not the file of a student.
     """
     if not path.is_file():
-        raise ConfigError(f"the student's file {path} does not exist")
+        raise ConfigError(f"the upscaler's file {path} does not exist")
     try:
         weights, header = read_weights(path)
         with torch.random.fork_rng(devices=[]):
@@ -146,5 +146,5 @@ def load_student(path: Path) -> PhotoStudent:
         if student.shape["scale"] not in STUDENTS:
             raise ValueError
     except (SafetensorError, RuntimeError, KeyError, TypeError, ValueError):
-        raise DataError(f"{path} is not a student's file; use the student.safetensors of a training") from None
+        raise DataError(f"{path} is not an upscaler's file; use the student.safetensors of a training") from None
     return student.eval()

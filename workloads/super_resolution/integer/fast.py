@@ -109,7 +109,7 @@ def save_fast_network(path: Path, network: FastUpscaler, metadata: Mapping[str, 
 def load_fast_network(path: Path) -> FastUpscaler:
     """Read a network, in evaluation mode. Errors are those of `load_student`."""
     if not path.is_file():
-        raise ConfigError(f"the student's file {path} does not exist")
+        raise ConfigError(f"the upscaler's file {path} does not exist")
     try:
         weights, header = read_weights(path)
         shape = json.loads(header[FAST_HEADER_KEY])

@@ -16,7 +16,7 @@ from workloads.super_resolution.photos.upsampling import upsample_to_latent
 
 _MIN_SCALE = 0.5
 _GREY_SHARE = 0.08
-"""Share of the patches that are made grey. Otherwise a student would take a lack of colour for a sign of JPEG."""
+"""Share of the patches that are made grey. Otherwise a network would take a lack of colour for a sign of JPEG."""
 
 
 def downsample_bicubic(image: Image) -> Image:

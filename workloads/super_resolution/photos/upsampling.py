@@ -1,4 +1,4 @@
-"""Methods that enlarge an image without training. The student adds its residual to the result."""
+"""Methods that enlarge an image without training. A network adds its residual to the result."""
 
 from __future__ import annotations
 

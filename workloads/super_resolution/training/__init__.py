@@ -1,1 +1,1 @@
-"""Central training of teachers and students."""
+"""Central training of teachers and upscalers."""

@@ -80,7 +80,9 @@ def train_fast_network(
 def _copy_weights(start: FastUpscaler, network: FastUpscaler) -> None:
     """Take the layers that both have. With other blocks or another scale, the network starts as bicubic."""
     width = start.shape["width"]
-    require(width == network.shape["width"], f"width: the student has {width}, got {network.shape['width']}")
+    require(
+        width == network.shape["width"], f"width: the network of --student has {width}, got {network.shape['width']}"
+    )
     weights = start.graph.state_dict()
     if start.shape != network.shape:
         del weights["exit.weight"], weights["exit.bias"]

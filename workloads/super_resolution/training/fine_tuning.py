@@ -1,4 +1,4 @@
-"""Fine-tunes a student for photos on clean and degraded patches, for a factor of 2 or 4."""
+"""Fine-tunes an upscaler with single spikes on clean and degraded patches, for a factor of 2 or 4."""
 
 from __future__ import annotations
 
@@ -71,7 +71,9 @@ def fine_tune_student(
 def _adapt_student(start: PhotoStudent, recipe: FineTuningRecipe) -> PhotoStudent:
     """A copy with `bands`, and the recipe's scale and blocks. If those change, it starts as bicubic interpolation."""
     most_blocks = start.shape["blocks"]
-    require(recipe.blocks <= most_blocks, f"blocks: the student has only {most_blocks}, got {recipe.blocks}")
+    require(
+        recipe.blocks <= most_blocks, f"blocks: the network of --student has only {most_blocks}, got {recipe.blocks}"
+    )
     changes = {"scale": recipe.scale, "blocks": recipe.blocks or most_blocks}
     with torch.random.fork_rng(devices=[]):
         student = PhotoStudent(**{**start.shape, **changes, "bands": True})

@@ -51,9 +51,9 @@ class FineTuningRecipe:
     """Settings for `fine-tune --set KEY=VALUE`."""
 
     scale: Annotated[int, Range(2, 4)] = 4
-    """The factor that the student learns, 2 or 4."""
+    """The factor that the network learns, 2 or 4."""
     blocks: Annotated[int, Range(0, 4096)] = 0
-    """How many of the student's residual blocks are kept. 0 keeps all."""
+    """How many of the network's residual blocks are kept. 0 keeps all."""
     steps: Annotated[int, Range(1, 10**9)] = 3500
     """Number of optimizer steps."""
     clean: Annotated[int, Range(1, 1_000_000)] = 1
@@ -65,7 +65,7 @@ class FineTuningRecipe:
     lr: Annotated[float, Range(0.0)] = 2e-3
     """Highest learning rate."""
     strength: Annotated[float, Range(0.0, 1.0)] = 0.9
-    """Factor on what the student adds to bicubic. Below 1 it does less harm to textures that are unlike those of its
+    """Factor on what the network adds to bicubic. Below 1 it does less harm to textures that are unlike those of its
     training. It can be changed after the training."""
     seed: Annotated[int, Range(0)] = 0
     """Seed of the patches and their degradation."""

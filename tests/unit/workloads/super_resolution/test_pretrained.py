@@ -111,7 +111,7 @@ def test_a_run_starts_from_the_shipped_student(student):
     task.calibrate(model := task.build_model())
     torch.testing.assert_close(model.state_dict(), student.state_dict())
     other = WORKLOAD.prepare(WORKLOAD.settings("photos", {"width": "16"}), 0)
-    with pytest.raises(ConfigError, match="'width' is 16, but the student's file has 48"):
+    with pytest.raises(ConfigError, match="'width' is 16, but the network's file has 48"):
         other.calibrate(other.build_model())
 
 

@@ -107,7 +107,7 @@ def test_the_model_of_a_run_is_halved_for_a_scale_of_2():
     [
         (["--student=shipped:x2", "--scale=4"], "enlarges only by 2, got 4"),
         (["--student=shipped:x4", "--scale=2", "--onnx=a.onnx"], "leave out --scale"),
-        (["--student=shipped:x3"], "there is no student 'shipped:x3'"),
+        (["--student=shipped:x3"], "there is no upscaler 'shipped:x3'"),
         (["--format=jpeg", "-o", "a.png"], "a.png has another ending"),
     ],
 )
