@@ -9,7 +9,7 @@
 | TOGETHER | everything | all of them |
 
 A part that is not trained gets no gradient. So the optimizer does not change it, and the core group does no BP and WG
-for it.
+for it. Updates still contain the part, so an aggregation rule with momentum keeps changing it for some rounds.
 """
 
 from __future__ import annotations
