@@ -3,7 +3,7 @@
 #   docker compose up --detach --wait
 #   docker compose exec aggregator entrypoint page     prints the page's address and token
 #
-# deploy/env.example lists the settings. See docs/how-to/deploy-with-compose.md.
+# deploy/env.example lists the settings. See docs/compose.md.
 name: neurofed
 
 include:

@@ -39,8 +39,20 @@ validation:
 nav:
   - NeuroFed: index.md
   - Contents: contents.md
-  - Tutorials: tutorials/
-  - How-to: how-to/
-  - Reference: reference/
-  - Explanation: explanation/
+  - Start: [first-run.md, presets.md, data.md, compose.md, boards.md, monitor.md, runs.md]
+  - Use a model: [predict.md, cameras.md]
+  - Workloads: [video.md, images.md, super-resolution.md, captions.md]
+  - The chip: [chip.md, cost-model.md]
+  - Build on it: [python.md, engine.md, algorithms.md, design.md]
+  - Look up: [install.md, upgrade.md, errors.md, privacy.md, formats.md, metrics.md, glossary.md]
+  - Reference:
+      - reference/cli.md
+      - reference/settings.md
+      - reference/environment.md
+      - reference/metrics.md
+      - reference/protocol.md
+      - reference/chips.md
+      - reference/python.md
+  - Benchmarks: benchmarks.md
   - Changelog: changelog.md
+  - Contributing: contributing.md

@@ -3,12 +3,15 @@
 A run is `neurofed run` with five workers. Its CPU time is that of all its processes, with imports and conversions. The
 caches of features and of converted networks are empty. Those of the hub and of compiled kernels are not. The videos are
 six of each class of the exercises, with 20 test clips. Super-resolution has 100 photos of BSD200, and the preset
-`pretrained`. The versions take turns, once. It takes 8 CPU minutes. With --quick, only this version runs, on tiny data.
+`pretrained`. The versions take turns, once. A small image classifier also answers one file from a cold start,
+beside its export in ONNX Runtime. It takes 9 CPU minutes. With --quick, only this version runs, on tiny data.
 """
 
 from __future__ import annotations
 
 import shutil
+import statistics
+import sys
 import tempfile
 from collections.abc import Sequence
 from functools import partial
@@ -18,17 +21,23 @@ from PIL import Image as Pillow
 
 from benchmarks.pictures import imdn_source
 from benchmarks.pictures.shipped import read_photos
-from benchmarks.pretrained.photos import WORKERS
+from benchmarks.pretrained.photos import WORKERS, PhotoSet
 from benchmarks.support.common import finish, must
 from benchmarks.support.datasets import split_with_links
 from benchmarks.support.ledger import Ledger, Row, make_parser
-from benchmarks.support.versions import ROOT, time_run, unpack_release
+from benchmarks.support.versions import ROOT, time_command, time_run, unpack_release
 from workloads.super_resolution.photos.images import Image, generate_leaves
 
 RELEASE, TODAY = "4d13a6c4", "today"
 VIDEOS, PHOTOS = "fused on 60 clips", "super-resolution, one round"
 _LEAST_SPEEDS = {VIDEOS: 1.2, PHOTOS: 1.4}
 _CLIPS_OF_A_CLASS = {"train": 6, "test": 2}
+_ONNX_SCRIPT = """
+import sys, numpy, onnxruntime, PIL.Image
+session = onnxruntime.InferenceSession(sys.argv[1])
+image = PIL.Image.open(sys.argv[2]).convert("RGB").resize(session.get_inputs()[0].shape[1:3])
+print(session.run(None, {"images": numpy.asarray(image)[None]})[0].argmax())
+"""
 
 
 def prepare_videos(work: Path) -> list[str]:
@@ -63,6 +72,20 @@ def measure(source: Path, options: Sequence[str], work: Path) -> Row:
     return {"run_cpu_s": cpu_s, "upload_mb": final["bytes_up"] / 1e6, "accuracy": final.get("accuracy")}
 
 
+def measure_cold_start(work: Path) -> Row:
+    """`neurofed predict` and a script of ONNX Runtime, each as a new process that answers one image."""
+    digits = PhotoSet.unpack("digits", work)
+    options = ["--workload=image-classification", "--preset=small", f"--data=files={digits.split(0)}", "--rounds=1"]
+    run, _ = time_run(ROOT, [f"--workers={WORKERS}", *options], work / "run")
+    image, models = digits.list_test().files[0], [work / f"small.{suffix}" for suffix in ("safetensors", "onnx")]
+    for model in models:
+        run.export(model)
+    commands = (["-m", "neurofed", "predict", image, "--model", models[0]], ["-c", _ONNX_SCRIPT, models[1], image])
+    turns = [[time_command([sys.executable, *command]) for command in commands] for _ in range(5)]
+    ours_s, onnx_s = map(statistics.median, zip(*turns, strict=True))
+    return {"ours_s": ours_s, "onnx_s": onnx_s, "speed_over_onnx": statistics.median(b / a for a, b in turns)}
+
+
 def list_targets(ledger: Ledger) -> list[Row]:
     """The `must` rows."""
     targets = []
@@ -91,6 +114,7 @@ def main() -> None:
             for name, run in runs.items():
                 for code, source in sources.items():
                     ledger.once({"variant": name, "code": code}, partial(measure, source, run, work))
+            ledger.once({"variant": "predict from a cold start", "code": TODAY}, partial(measure_cold_start, work))
     finish("first_runs", options, [0], ledger.everything(), list_targets(ledger))
 
 

@@ -32,7 +32,7 @@
         UnfitError                    61   `neurofed doctor` found a problem, or a GPU is missing
         EngineError                   62   no container engine, or it refused the request
 
-`docs/reference/exit-codes.md` has a line for each; a test keeps the two equal.
+`docs/errors.md` has a line for each; a test keeps the two equal.
 """
 
 from __future__ import annotations

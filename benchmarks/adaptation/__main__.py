@@ -46,7 +46,7 @@ ONE_BOARD, VIDEOS, ALERTS, STILL = "one board", "night videos", "alerts", "still
 _PRESET, _NIGHT_FRAMES = "pretrained", 100
 _ONE_STATE = "1/worker-0/neurofed/worker-0"
 """The state folder of the one board, which has its model."""
-_TUTORIAL = Path(__file__).parents[2] / "docs/tutorials/three-cameras.md"
+_TUTORIAL = Path(__file__).parents[2] / "docs/cameras.md"
 
 
 def measure_change(change: scenes.Change, seed: int, settings: Mapping[str, str]) -> Row:
@@ -130,7 +130,7 @@ def list_targets(rows: Sequence[Row]) -> Iterator[Row]:
     yield must("alerts in 100,000 answers, if 5 % are unknown", find_most(ALERTS, "false_alerts"), "==", 0)
     yield must("CPU time for a still scene, over that without skipping", mean_of(rows, STILL, "cpu_ratio"), "<=", 0.5)
     yield must("changes of a still scene that are missed, of 50", find_most(STILL, "missed_changes"), "==", 0)
-    commands = count_lasting_commands(_TUTORIAL.read_text())
+    commands = count_lasting_commands(_TUTORIAL.read_text().partition("## Try three cameras\n")[2].split("\n## ")[0])
     yield must("lasting commands for three camera boards and their aggregator, counted", commands, "<=", 4)
 
 

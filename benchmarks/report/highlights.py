@@ -15,6 +15,7 @@ from neurofed import units
 
 Results = Mapping[str, Mapping[str, Any]]
 """Results files by the name of their benchmark."""
+_NETWORKS = "binary", "ReLU"
 
 
 class Highlight(NamedTuple):
@@ -31,24 +32,73 @@ class Highlight(NamedTuple):
 
 def list_quality(results: Results) -> list[Highlight]:
     """A score for each task."""
-    return [*list_readme_quality(results), _describe_photos(results)]
+    others = (_describe_super_resolution, _describe_signs, _describe_fine_tuning, _describe_photos)
+    return [*list_readme_quality(results), *(describe(results) for describe in others)]
 
 
 def list_readme_quality(results: Results) -> list[Highlight]:
-    """The scores of the tasks in which all layers train on the chip."""
-    rows = (_describe_gestures, _describe_super_resolution, _describe_signs, _describe_fine_tuning)
+    """The scores of the main tasks. All layers train on the chip."""
+    rows = (_describe_exercises, _describe_real_photos, _describe_binary_resnet, _describe_gestures)
     return [describe(results) for describe in rows]
 
 
 def list_readme_costs(results: Results) -> list[Highlight]:
     """An energy, and the speeds of training and prediction."""
-    return [_describe_energy(results), _describe_tuning_step(results), _describe_prediction(results)]
+    rows = (_describe_training_energy, _describe_tuning_step, _describe_prediction, _describe_cold_start)
+    return [describe(results) for describe in rows]
 
 
 def list_costs(results: Results) -> list[Highlight]:
     """Those of the README, and the speeds of other networks, backbones and simulations."""
-    others = [_describe_step(results), _describe_backbone(results), *_describe_simulation(results)]
+    others = [
+        _describe_energy(results),
+        _describe_step(results),
+        _describe_backbone(results),
+        *_describe_simulation(results),
+    ]
     return [*list_readme_costs(results), *others]
+
+
+def _describe_exercises(results: Results) -> Highlight:
+    seeds = _find_rows(results, "real_video", part="recordings", variant="fine-tuned")
+    return Highlight(
+        "real_video",
+        "ten exercises in colour video (UCF101)",
+        _format_percent(fmean(row["accuracy"] for row in seeds)),
+        "the same network, frozen",
+        _format_percent(fmean(row["round_0"] for row in seeds)),
+        "integer",
+        "docs/video.md#colour-video",
+    )
+
+
+def _describe_real_photos(results: Results) -> Highlight:
+    ours, alone, source = (
+        _find_row(results, "pictures.perceptual", "lpips", variant=f"camera, {name}")["lpips"]
+        for name in ("five workers", "best worker alone", "Real-ESRGAN without spikes")
+    )
+    return Highlight(
+        "pictures.perceptual",
+        "a real camera's photos, x4 (LPIPS, lower is better)",
+        f"{ours:.3f}",
+        "best worker alone; Real-ESRGAN",
+        f"{alone:.3f}; {source:.3f}",
+        "integer",
+        "docs/super-resolution.md#real-photos-the-preset-perceptual",
+    )
+
+
+def _describe_binary_resnet(results: Results) -> Highlight:
+    ours, relu = (_find_row(results, "binary_resnet", "accuracy", variant="long", network=one) for one in _NETWORKS)
+    return Highlight(
+        "binary_resnet",
+        "CIFAR-10, ResNet-18 on twenty cores, one seed",
+        _format_percent(ours["accuracy"]),
+        "the same with ReLUs",
+        _format_percent(relu["accuracy"]),
+        "binary",
+        "docs/images.md#a-deep-binary-network-the-preset-resnet18",
+    )
 
 
 def _describe_gestures(results: Results) -> Highlight:
@@ -56,12 +106,12 @@ def _describe_gestures(results: Results) -> Highlight:
     alone = _find_row(results, "real_video", "accuracy", gestures="best worker alone")
     return Highlight(
         "real_video",
-        "20 gestures in videos (MSR Action3D)",
+        "20 gestures in depth video (MSR Action3D)",
         _format_percent(ours["accuracy"]),
         name_best_alone(results["real_video"]["rows"]),
         _format_percent(alone["accuracy"]),
         "integer",
-        "docs/explanation/motion-stream.md",
+        "docs/video.md",
     )
 
 
@@ -76,7 +126,7 @@ def _describe_super_resolution(results: Results) -> Highlight:
         name_best_alone(rows),
         f"{alone_db:.1f} dB",
         "integer",
-        "docs/explanation/workload-super-resolution.md",
+        "docs/super-resolution.md",
     )
 
 
@@ -90,7 +140,7 @@ def _describe_signs(results: Results) -> Highlight:
         f"{name_best_alone([baselines])}, one seed",
         _format_percent(baselines["best_alone_measured"]),
         "binary",
-        "docs/explanation/the-paper.md",
+        "docs/chip.md",
     )
 
 
@@ -104,7 +154,7 @@ def _describe_fine_tuning(results: Results) -> Highlight:
         "FedAvg on the ReLU network",
         _format_percent(relu["accuracy"]),
         "integer",
-        "docs/explanation/workload-image-classification.md#fine-tune-the-backbone-on-the-chip",
+        "docs/images.md#cells-and-signs-the-preset-fine-tuned",
     )
 
 
@@ -118,7 +168,7 @@ def _describe_photos(results: Results) -> Highlight:
         "its ReLU network, central",
         _format_percent(relu["accuracy"]),
         "integer",
-        "docs/explanation/workload-image-classification.md",
+        "docs/images.md",
     )
 
 
@@ -133,9 +183,29 @@ def _describe_energy(results: Results) -> Highlight:
     )
 
 
+def _describe_training_energy(results: Results) -> Highlight:
+    ours, relu = (_find_row(results, "binary_resnet", "accuracy", variant="long", network=one) for one in _NETWORKS)
+    return Highlight(
+        "binary_resnet",
+        "modelled energy of training that ResNet-18 (lower is better)",
+        units.energy(ours["training_j_modelled"]),
+        "the same with ReLUs",
+        units.energy(relu["training_j_modelled"]),
+    )
+
+
 def _describe_tuning_step(results: Results) -> Highlight:
-    row = _find_row(results, "preset_step", "our_speed", net="fine-tuned", contestant="torch")
-    return _compare_speed(results, "preset_step", "a fine-tuning step", [row["our_speed"]], "ReLUs in torch")
+    ratios = [
+        row["our_speed"] for row in _find_rows(results, "preset_step", contestant="torch") if row["net"] != "depthwise"
+    ]
+    subject = f"a training step of {len(ratios)} presets"
+    return _compare_speed(results, "preset_step", subject, ratios, "their ReLU networks in torch, with one time step")
+
+
+def _describe_cold_start(results: Results) -> Highlight:
+    row = _find_row(results, "first_runs", "speed_over_onnx")
+    subject = "`predict` from a cold start"
+    return _compare_speed(results, "first_runs", subject, [row["speed_over_onnx"]], "its export in ONNX Runtime")
 
 
 def _describe_step(results: Results) -> Highlight:
@@ -148,7 +218,7 @@ def _describe_step(results: Results) -> Highlight:
 
 def _describe_prediction(results: Results) -> Highlight:
     ratios = [row["with_cost_over_onnx"] for row in results["inference"]["rows"]]
-    subject = f"a prediction, range of {len(ratios)} networks"
+    subject = f"a prediction of {len(ratios)} networks"
     return _compare_speed(results, "inference", subject, ratios, "ONNX Runtime")
 
 
@@ -170,7 +240,9 @@ def _describe_simulation(results: Results) -> list[Highlight]:
 
 def _compare_speed(results: Results, benchmark: str, subject: str, ratios: Sequence[float], peer: str) -> Highlight:
     processor = results[benchmark]["machine"]["processor"]
-    return Highlight(benchmark, f"speed of {subject}, on {processor}", _format_range(ratios), peer, "1")
+    return Highlight(
+        benchmark, f"speed of {subject}, on {processor} (higher is faster)", _format_range(ratios), peer, "1"
+    )
 
 
 def _find_rows(results: Results, benchmark: str, **values: object) -> list[Mapping[str, Any]]:

@@ -139,6 +139,23 @@ TABLES: Final[Mapping[str, Sequence[Table]]] = {
                 "psnr_db_with_dists": "PSNR and DISTS",
             },
         ),
+        Table(
+            "Prediction; a speed above 1 is faster than the source in ONNX Runtime",
+            "measured",
+            ("variant",),
+            {
+                "cpu_s_per_megapixel": "CPU s for a megapixel written",
+                "speed_over_float32": "speed over float32",
+                "speed_over_int8": "speed over int8",
+                "peak_mb": "peak memory, MB",
+            },
+        ),
+        Table(
+            "Energy for a megapixel written, mJ",
+            "modelled",
+            ("variant",),
+            {"core20_28nm_mj": "core20_28nm", "core32_28nm_mj": "core32_28nm"},
+        ),
     ),
     "attention": (
         Table("CPU time of a training step, ms", "measured", ("contestant",), {"cpu_ms": ""}, "channels", show=_whole),
@@ -184,8 +201,22 @@ TABLES: Final[Mapping[str, Sequence[Table]]] = {
             show=units.percent,
         ),
     ),
+    "first_runs": (
+        Table("Whole runs", "measured", ("variant", "code"), {"run_cpu_s": "CPU s", "upload_mb": "uploads, MB"}),
+        Table("CPU s for one image", "measured", ("variant",), {"ours_s": "NeuroFed", "onnx_s": "ONNX Runtime"}),
+    ),
+    "pictures.camera_noise": (
+        Table("LPIPS; lower is better", "measured", ("variant",), {"lpips": ""}, "set"),
+        Table("Y-PSNR, dB", "measured", ("variant",), {"psnr_db": ""}, "set"),
+    ),
     "preset_step": (
-        Table("CPU time of a training step, ms: median", "measured", ("contestant",), {"cpu_ms": ""}, "net"),
+        Table("CPU time of a training step, ms: median", "measured", ("net",), {"cpu_ms": ""}, "contestant"),
+        Table(
+            "Speed of two threads over one",
+            "measured",
+            ("net",),
+            {"two_threads_speed": "our step", "two_threads_control": "matrix products"},
+        ),
     ),
     "train_step": (
         Table(

@@ -22,7 +22,7 @@ _SET5: Final = "`shipped:x4` was tuned on Set5."
 _WITHOUT_SCORES: Final = (
     "aggregation attention backbone_speed board.alerts board.camera board.certificates board.port chaos chip_model "
     "decoder_fuzz deploy inference interoperability kernels maintenance monitor preset_step privacy published_board "
-    "round_overhead simulate soak train_step upgrade"
+    "first_runs round_overhead simulate soak train_step upgrade"
 )
 """Benchmarks of speed, cost or correctness."""
 
@@ -31,6 +31,7 @@ TUNING: Final[Mapping[str, Tuning]] = {
     "own_data": Tuning("nothing to choose", "It compares ways to supply the same data, with the same settings."),
     "binary_resnet": Tuning("validation data", "Held-out images choose the round. No setting was tuned."),
     "fine_tuning.ablation": Tuning("validation data", "Its scores are on the same images. No test image is read."),
+    "pictures.camera_noise": Tuning("nothing to choose", "It is one trial, and no shipped network comes from it."),
     "pictures.integer": Tuning(
         "validation data", "Other photos than the test images chose the settings, among them the first 12 of BSD200."
     ),

@@ -53,7 +53,7 @@ SUBJECTS: Final[Mapping[str, str]] = {
     "Federated learning": "non_iid continual adaptation codecs aggregation simulate published published_board",
     "Privacy and attacks": "private_accuracy privacy private_workers byzantine decoder_fuzz",
     "The chip": "paper_chip chip_model",
-    "Speed": "train_step preset_step inference backbone_speed kernels round_overhead",
+    "Speed": "train_step preset_step first_runs inference backbone_speed kernels round_overhead",
     "Other libraries": "interoperability snn_libraries from_ann",
     "Deployment": "deploy board monitor chaos soak maintenance upgrade",
 }

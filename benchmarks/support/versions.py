@@ -9,6 +9,7 @@ import subprocess
 import sys
 from collections.abc import Sequence
 from pathlib import Path
+from typing import Any
 
 import neurofed
 
@@ -36,9 +37,14 @@ def empty_caches(folder: Path) -> dict[str, str]:
 def time_run(source: Path, options: Sequence[str], folder: Path) -> tuple[neurofed.Run, float]:
     """`neurofed run` with the code in `source`, in a new folder with empty caches. Returns it, and its CPU seconds."""
     environment = empty_caches(folder) | {"PYTHONPATH": str(source)}
-    before = resource.getrusage(resource.RUSAGE_CHILDREN)
     command = [sys.executable, "-m", "neurofed", "run", *options, "--run-id=timed"]
-    subprocess.run(command, cwd=folder, env=environment, stdout=subprocess.DEVNULL, check=True)
-    after = resource.getrusage(resource.RUSAGE_CHILDREN)
-    cpu_s = after.ru_utime + after.ru_stime - before.ru_utime - before.ru_stime
+    cpu_s = time_command(command, cwd=folder, env=environment)
     return neurofed.open_run(folder / "runs/timed"), cpu_s
+
+
+def time_command(command: Sequence[Any], **options: Any) -> float:
+    """The CPU seconds of a command and its children. The options are those of `subprocess.run`."""
+    before = resource.getrusage(resource.RUSAGE_CHILDREN)
+    subprocess.run(command, stdout=subprocess.DEVNULL, check=True, **options)
+    after = resource.getrusage(resource.RUSAGE_CHILDREN)
+    return after.ru_utime + after.ru_stime - before.ru_utime - before.ru_stime

@@ -1,4 +1,4 @@
-# An aggregator with its volume, five workers, and who may talk to whom. See docs/how-to/deploy-with-compose.md.
+# An aggregator with its volume, five workers, and who may talk to whom. See docs/compose.md.
 #
 #   neurofed provision init pki --host aggregator --host aggregator.neurofed.svc \
 #     --worker worker-0 --worker worker-1 --worker worker-2 --worker worker-3 --worker worker-4

@@ -111,7 +111,7 @@ tests:
           - exp_labels: {severity: warning, instance: a, worker: w1}
             exp_annotations:
               summary: "Another version than the aggregator's: w1"
-              action: Install the aggregator's version on the board, as docs/how-to/run-a-worker-on-an-edge-board.md shows.
+              action: Install the aggregator's version on the board, as docs/boards.md shows.
       - eval_time: 6m
         alertname: NeuroFedRunWaits
         exp_alerts:
@@ -210,7 +210,7 @@ tests:
           - exp_labels: {severity: critical, instance: a, job: neurofed}
             exp_annotations:
               summary: The aggregator a does not answer
-              action: "Its runs go on when it is started again: see docs/how-to/recover-from-a-crash.md."
+              action: "Its runs go on when it is started again: see docs/runs.md."
       - eval_time: 1m
         alertname: NeuroFedRunFailed
         exp_alerts:
@@ -235,7 +235,7 @@ tests:
           - exp_labels: {severity: warning, role: worker, name: w}
             exp_annotations:
               summary: "A certificate has expired, or will within 30 days: worker w"
-              action: "A worker renews its own while it is connected; if it does not, see its log. For the others, run `neurofed provision renew`. See docs/how-to/secure-a-federation.md."
+              action: "A worker renews its own while it is connected; if it does not, see its log. For the others, run `neurofed provision renew`. See docs/boards.md."
       - eval_time: 15m
         alertname: NeuroFedCertificateExpiring
         exp_alerts: []

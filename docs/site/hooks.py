@@ -31,22 +31,12 @@ _LINK = re.compile(r"(!?)\[((?:[^\[\]`]|`[^`]*`)*)\]\(([^()\s]+)\)")
 GENERATED: Mapping[str, Callable[[], str]] = {
     "reference/cli.md": pages.commands,
     "reference/settings.md": pages.settings,
+    "reference/environment.md": pages.environment,
+    "reference/metrics.md": pages.metrics,
     "reference/protocol.md": pages.protocol,
     "reference/chips.md": pages.chips,
     "reference/python.md": pages.python,
 }
-
-
-def on_config(config: Any) -> Any:
-    """A section of the navigation that names a folder has all its pages, by title."""
-    for entry in config.nav:
-        for title, value in list(entry.items()):
-            if isinstance(value, str) and value.endswith("/"):
-                found = {path.relative_to(ROOT / "docs").as_posix() for path in (ROOT / "docs" / value).glob("*.md")}
-                entry[title] = sorted(found | {name for name in GENERATED if name.startswith(value)})
-    about = ("Benchmarks", "benchmarks/report.md"), ("Changelog", "CHANGELOG.md"), ("Contributing", "CONTRIBUTING.md")
-    config.nav[-1:] = [{title: COPIED[source]} for title, source in about]
-    return config
 
 
 def on_files(files: Files, config: Any) -> Files:

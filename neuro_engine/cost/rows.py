@@ -1,6 +1,6 @@
 """The cycles of the rows of an array: exact for given bits, and their mean for a density.
 
-They are checked against rows in Verilog. docs/explanation/cost-model.md says what that shows.
+They are checked against rows in Verilog. docs/cost-model.md says what that shows.
 
 A row processes one unit of work after the other: words of a bitmap in FP and WG, groups of channels in BP. A unit takes
 one cycle for each of its non-zeros. A unit without any takes `empty_word_cycles`: 1 if the row looks ahead and knows

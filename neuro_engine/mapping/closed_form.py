@@ -3,7 +3,7 @@
 A micro-batch passes each stage forwards and backwards. The FP, BP and WG engines of a stage and its port to the network
 on chip work on different micro-batches at the same time. For M equal micro-batches this is a flow shop. Its time is the
 sum of all its steps plus M - 1 times the longest step: `fill + steady`. The fill is a sum over the stages, the steady
-part is that of the slowest stage. `docs/explanation/cost-model.md` has the equations and their limits.
+part is that of the slowest stage.
 """
 
 from __future__ import annotations

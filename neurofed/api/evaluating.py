@@ -23,7 +23,7 @@ def evaluate(
 
     Args:
         folder: examples in any layout that a worker can use. If it has a test split, only that is scored.
-        run: a run, or its name or folder. Its newest model is used; `RUN@best` and `RUN@ROUND` choose another.
+        run: a run, or its name or folder. Its current model is used; `RUN@best` and `RUN@ROUND` choose another.
         model: a file of `neurofed export RUN --model FILE`, in place of a run.
         out: folder of the runs, for a name.
         html: file for a page with the scores and the worst mistakes. It contains small copies of these examples.

@@ -29,7 +29,7 @@ def predict(
 
     Args:
         files: a file, a folder, or several of them. Of a folder, all files are used that the model can read.
-        run: a run, or its name or folder. Its newest model is used; `RUN@best` and `RUN@ROUND` choose another.
+        run: a run, or its name or folder. Its current model is used; `RUN@best` and `RUN@ROUND` choose another.
         model: a file of `neurofed export RUN --model FILE`, in place of a run.
         out: folder of the runs, for a name.
         chip: the chip whose time and energy are modelled. By default it is that of the run.

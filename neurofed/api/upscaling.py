@@ -76,7 +76,7 @@ def upscale(
             that exists is only replaced if this names it.
         scale: 2 or 4. By default it is 4, or that of `model`.
         file_format: `png`, `jpeg`, `webp` or `tiff`. By default it is that of the file `output`, or `png`.
-        run: use the newest model of this run, in place of the shipped one. `RUN@best` and `RUN@ROUND` choose another.
+        run: use the current model of this run, in place of the shipped one. `RUN@best` and `RUN@ROUND` choose another.
         model: use this network in place of the shipped one: an exported model file, the `student.safetensors` of a
             training, or a published network. `imdn` suits clean images. `realesrgan` suits noisy photos, and invents
             texture. Their files may be named too.

@@ -146,7 +146,7 @@ def model_options(function: F) -> F:
         default="",
         metavar="RUN",
         shell_complete=complete_runs,
-        help="Use the newest model of this run; RUN@best or RUN@ROUND for another.",
+        help="Use the current model of this run; RUN@best or RUN@ROUND for another.",
     )
     model = click.option(
         "--model",

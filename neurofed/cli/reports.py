@@ -155,7 +155,7 @@ def _render_trend(run: JsonObject) -> str:
     "--model",
     type=click.Path(dir_okay=False, path_type=Path),
     metavar="FILE",
-    help="Write the newest model to FILE, for `neurofed predict --model FILE` on any machine. FILE.onnx is for "
+    help="Write the current model to FILE, for `neurofed predict --model FILE` on any machine. FILE.onnx is for "
     "ONNX Runtime (extra `onnx`), FILE.nir for other spiking libraries and chips (extra `interop`).",
 )
 def export(

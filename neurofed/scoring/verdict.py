@@ -2,7 +2,7 @@
 
 It is a one-sided paired z-test; for accuracies, McNemar's. Where the paired sums are missing, the errors of both models
 count as independent, which overestimates the standard error. A report may be false, so the influence of any one worker
-is limited. `docs/how-to/report-and-compare-runs.md` has the rules.
+is limited.
 """
 
 from __future__ import annotations

@@ -971,7 +971,7 @@ class ResultReceived(_message.Message):
     """examples is the weight of the update."""
     @_builtins.property
     def metrics(self) -> _containers.ScalarMap[_builtins.str, _builtins.float]:
-        """metrics are the metrics that the worker reported, see `docs/reference/metrics.md`."""
+        """metrics are the metrics that the worker reported, see `docs/metrics.md`."""
 
     def __init__(
         self,

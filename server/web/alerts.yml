@@ -9,7 +9,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "The aggregator {{ $labels.instance }} does not answer"
-          action: "Its runs go on when it is started again: see docs/how-to/recover-from-a-crash.md."
+          action: "Its runs go on when it is started again: see docs/runs.md."
       - alert: NeuroFedWorkerLost
         expr: neurofed_worker_up == 0
         for: 15s
@@ -45,14 +45,14 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "A certificate has expired, or will within 30 days: {{ printf `%s %s` $labels.role $labels.name }}"
-          action: "A worker renews its own while it is connected; if it does not, see its log. For the others, run `neurofed provision renew`. See docs/how-to/secure-a-federation.md."
+          action: "A worker renews its own while it is connected; if it does not, see its log. For the others, run `neurofed provision renew`. See docs/boards.md."
       - alert: NeuroFedWorkerVersion
         expr: neurofed_worker_other_version == 1
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: "Another version than the aggregator's: {{ $labels.worker }}"
-          action: "Install the aggregator's version on the board, as docs/how-to/run-a-worker-on-an-edge-board.md shows."
+          action: "Install the aggregator's version on the board, as docs/boards.md shows."
       - alert: NeuroFedWorkerDiskFull
         expr: >-
           neurofed_worker_disk_free_bytes / neurofed_worker_disk_size_bytes < 0.05

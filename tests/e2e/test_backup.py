@@ -1,4 +1,4 @@
-"""The commands of docs/how-to/recover-from-a-crash.md that back up an aggregator, and move it to another address."""
+"""The commands of docs/runs.md that back up an aggregator, and move it to another address."""
 
 import json
 import os
@@ -16,7 +16,7 @@ from benchmarks.support.fleet.processes import free_port
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow]
 
-PAGE = Path(__file__).parents[2] / "docs/how-to/recover-from-a-crash.md"
+PAGE = Path(__file__).parents[2] / "docs/runs.md"
 
 
 def _ask_for_model(port):

@@ -533,7 +533,7 @@ def test_a_worker_outside_joins_by_the_steps_of_the_manual(
     engine: Any, compose: Compose, federation: ContainerFederation, tmp_path: Path
 ) -> None:
     """The federation has its certificates already. A container in Docker's default network is the other machine."""
-    manual = (ROOT / "docs/how-to/deploy-with-compose.md").read_text()
+    manual = (ROOT / "docs/compose.md").read_text()
     _, settings, _, commands, *_ = manual.split("## Workers on other machines")[1].split("```")
     host = engine.networks.get("bridge").attrs["IPAM"]["Config"][0]["Subnet"].replace(".0/16", ".1")
     port = str(free_port())

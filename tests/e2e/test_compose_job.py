@@ -1,4 +1,4 @@
-"""The commands of docs/how-to/deploy-with-compose.md, from a folder to an answer. Each test builds on the one before.
+"""The commands of docs/compose.md, from a folder to an answer. Each test builds on the one before.
 
 deploy/ci/image.sh has run their `docker compose build`. The engine reaches no hub, so the backbone is a tiny file.
 These tests use the oldest Compose, and test_compose.py uses the newest.
@@ -24,6 +24,7 @@ from support.docker import (
 )
 from support.folders import CLASSES, write_image, write_video
 
+from benchmarks.pictures.esrgan_source import write_tiny_esrgan
 from benchmarks.pictures.imdn_source import write_tiny_imdn
 from benchmarks.support.fleet.processes import free_port
 
@@ -34,7 +35,7 @@ REMOVE_ALL = "docker compose --profile '*' down --volumes --remove-orphans"
 
 
 def read_commands(heading):
-    page = (ROOT / "docs/how-to/deploy-with-compose.md").read_text()
+    page = (ROOT / "docs/compose.md").read_text()
     section = page.split(f"# {heading}\n")[1].split("\n#")[0]
     return re.findall(r"```sh\n(.*?)```", section.replace("docker compose build\n", ""), re.DOTALL)
 
@@ -153,12 +154,13 @@ def test_from_a_folder_of_images_to_an_upscaled_file(shell, files):
         assert image.size == (96, 96)
 
 
-def test_the_workers_fine_tune_a_pretrained_upscaler(shell, files, tmp_path):
-    weights = write_tiny_imdn(tmp_path / "imdn.safetensors")
+@pytest.mark.parametrize(("preset", "write"), [("pretrained", write_tiny_imdn), ("perceptual", write_tiny_esrgan)])
+def test_the_workers_fine_tune_a_pretrained_upscaler(shell, files, tmp_path, preset, write):
+    weights = write(tmp_path / f"{preset}.safetensors")
     weights.chmod(0o644)
     shell(f"docker compose cp {weights} aggregator:/cache/")
-    options = "--preset pretrained --set workload.backbone=/cache/imdn.safetensors --rounds 1"
-    shell(f"docker compose run --rm cli submit --data scans --run-id sharper {options}")
-    shell("docker compose run --rm cli monitor sharper")
-    assert count_updates(shell, "sharper") == ("super-resolution", 5)
-    assert "96x96" in shell("docker compose run --rm cli upscale small.png --run sharper -o sharper.png")
+    options = f"--preset {preset} --set workload.backbone=/cache/{weights.name} --rounds 1"
+    shell(f"docker compose run --rm cli submit --data scans --run-id {preset} {options}")
+    shell(f"docker compose run --rm cli monitor {preset}")
+    assert count_updates(shell, preset) == ("super-resolution", 5)
+    assert "96x96" in shell(f"docker compose run --rm cli upscale small.png --run {preset} -o {preset}.png")

@@ -1,4 +1,4 @@
-"""The commands of docs/how-to/keep-learning.md, and what else a standing run does with real processes."""
+"""The commands of docs/cameras.md, and what else a standing run does with real processes."""
 
 from __future__ import annotations
 
@@ -15,6 +15,7 @@ from typing import Any
 import pytest
 from support.common import need
 from support.docker import ROOT, Compose, need_engine
+from support.manual import read_section
 from support.pictures import pictures
 
 from benchmarks.support.fleet.processes import free_port
@@ -25,7 +26,7 @@ RUN = ("--workload", "image-classification", "--preset", "tiny", "--data", "came
 
 
 def _commands(section: str) -> str:
-    text = (ROOT / "docs/how-to/keep-learning.md").read_text().partition(f"## {section}\n")[2].partition("\n## ")[0]
+    text = read_section("cameras", section)
     return "".join(re.findall(r"```sh\n(.*?)```", text, re.DOTALL))
 
 

@@ -91,7 +91,7 @@ def test_a_terminal_gets_the_next_step_after_monitor_and_submit(stage, tmux):
 
 def test_the_lines_for_a_notebook_do_what_the_guide_says(stage: Stage) -> None:
     stage.play("field-trial", m.RunFinished(state=c.RUN_STATE_COMPLETED))
-    guide = (ROOT / "docs" / "how-to" / "monitor-a-federation.md").read_text()
+    guide = (ROOT / "docs" / "monitor.md").read_text()
     (lines,) = (block for block in re.findall(r"```python\n(.*?)```", guide, re.DOTALL) if "neurofed.connect" in block)
     told = io.StringIO()
     names: dict[str, Any] = {}

@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from support.manual import read_section
 
 import neurofed
 from benchmarks.support.fleet.processes import free_port
@@ -35,7 +36,7 @@ def test_every_example_of_the_page_runs(
     monkeypatch.chdir(federation.folder)
     federation.start_server("--out", "served")
     federation.start_workers(2)
-    text = (ROOT / "docs/how-to/from-python.md").read_text().replace("127.0.0.1:9050", federation.address)
+    text = read_section("python", "Runs from Python").replace("127.0.0.1:9050", federation.address)
     names: dict[str, Any] = {}
     for code in re.findall(r"^```python\n(.*?)^```$", text, re.M | re.S):
         folder = str(names["run"].folder) if "run" in names else "none yet"

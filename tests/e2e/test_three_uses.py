@@ -32,7 +32,7 @@ FOLDERS = (*(f"parts/worker-{number}" for number in range(1, 6)), "board")
 
 def read_commands(link):
     """The README's block of commands after a link to the manual."""
-    return (ROOT / "README.md").read_text().split(f"(docs/how-to/{link}.md)")[1].split("```")[1]
+    return (ROOT / "README.md").read_text().split(f"(docs/{link}.md)")[1].split("```")[1]
 
 
 def write_real_videos(folder, archive_path):
@@ -121,7 +121,7 @@ def board(videos):
 @pytest.fixture
 def page(shell):
     """The aggregator's page, after the operator's login."""
-    show_page, _ = read_commands("monitor-a-federation").strip().splitlines()
+    show_page, _ = read_commands("monitor").strip().splitlines()
     _, url, _, token = shell(show_page).split()
     with forward_published_port(int(url.rpartition(":")[2])), launch_browser() as browser:
         page = browser.new_context(ignore_https_errors=True).new_page()
@@ -133,7 +133,7 @@ def page(shell):
 
 
 def test_compose_starts_five_workers(shell):
-    start, _ = read_commands("deploy-with-compose").strip().splitlines()
+    start, _ = read_commands("compose").strip().splitlines()
     shell(start)
     assert len(json.loads(shell("docker compose run --rm cli workers --json"))) == 5
 
@@ -146,7 +146,7 @@ def test_the_dialog_says_what_to_change_until_the_host_has_a_name(page):
 
 
 def test_a_board_joins_by_its_line_and_only_once(shell, board):
-    line = shell(read_commands("run-a-worker-on-an-edge-board").replace("agg.example", HOST))
+    line = shell(read_commands("boards").replace("agg.example", HOST))
 
     code, told = board.try_command("sh", "-c", line.replace(" && echo", ' && echo >>"$f" && echo', 1))
     assert (code, "FAILED" in told) == (1, True), "a changed installer"
@@ -164,8 +164,8 @@ def test_a_board_joins_by_its_line_and_only_once(shell, board):
 
 def test_all_six_train_a_round(shell, videos):
     folder, _, options = videos
-    _, submit = read_commands("deploy-with-compose").strip().splitlines()
-    _, monitor = read_commands("monitor-a-federation").strip().splitlines()
+    _, submit = read_commands("compose").strip().splitlines()
+    _, monitor = read_commands("monitor").strip().splitlines()
     shell(f"docker compose cp {folder}/resnet.safetensors aggregator:/cache/")
     options += " --data own --run-id six --set workload.backbone=/cache/resnet.safetensors"
     shell(f"{submit.replace('--rounds 3', '--rounds 1')} {options}")

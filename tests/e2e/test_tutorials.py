@@ -27,6 +27,7 @@ from support.browser import Look, launch_browser
 from support.common import need
 from support.docker import copy_compose_files, need_engine
 from support.gate_page import GatePage
+from support.manual import read_section
 
 from benchmarks.support.fleet.link import Link
 from benchmarks.support.fleet.processes import free_port
@@ -37,7 +38,6 @@ from workloads.data.transforms import SquareReader
 pytestmark = [pytest.mark.e2e, pytest.mark.slow, pytest.mark.timeout(900)]
 
 ROOT = Path(__file__).resolve().parents[2]
-PAGES = ROOT / "docs" / "tutorials"
 BLOCK = re.compile(r'^```(\w+)(?: title="([^"]+)")?\n(.*?)^```$', re.MULTILINE | re.DOTALL)
 STAYING = {"neurofed server": "aggregator listening", "neurofed worker": "joined the aggregator"}
 """Commands that stay up, and what they say when they are there."""
@@ -125,9 +125,9 @@ def reader(tmp_path: Path, port: int) -> Iterator[Reader]:
         reader.close()
 
 
-def page(name: str, here: Mapping[str, str]) -> str:
-    """A page's text, with what has another name here."""
-    text = (PAGES / name).read_text()
+def page(name: str, heading: str, here: Mapping[str, str]) -> str:
+    """A section's text, with what has another name here."""
+    text = read_section(name, heading)
     for there, instead in here.items():
         assert there in text
         text = text.replace(there, instead)
@@ -137,7 +137,7 @@ def page(name: str, here: Mapping[str, str]) -> str:
 def test_first_run(reader: Reader) -> None:
     make = f"make -C {ROOT} -o .venv/run BIN={Path(sys.executable).parent} ARGS='--out {reader.folder}/runs' run"
     here = {"\nmake run\n": f"\n{make}\n"}
-    said = reader.follow(page("first-run.md", here))
+    said = reader.follow(page("first-run", "Train and predict", here))
     assert said.count("report: ") == 2
     assert "using --workload image-classification" in said
     assert "first  completed" in said.rpartition("report: ")[2]
@@ -145,13 +145,13 @@ def test_first_run(reader: Reader) -> None:
 
 def test_your_own_workload(reader: Reader) -> None:
     del reader.environment["NEUROFED_RUN_PRESET"]  # a new project has only its default preset
-    said = reader.follow(page("your-own-workload.md", {"pip install -e .": "pip install ."}))
+    said = reader.follow(page("python", "Your own workload", {"pip install -e .": "pip install ."}))
     assert "bird-songs: " in said
     assert "report: " in said
 
 
 def test_your_own_chip(reader: Reader) -> None:
-    said = reader.follow(page("your-own-chip.md", {}))
+    said = reader.follow(page("chip", "Your own chip", {}))
     assert "my_chip is valid" in said
     assert "report: " in said
 
@@ -164,13 +164,13 @@ def test_two_machines(reader: Reader, port: int) -> None:
         "9050": str(port),
     }
     (reader.folder / "board-1").mkdir()
-    said = reader.follow(page("two-machines.md", here))
+    said = reader.follow(page("boards", "Join a machine by hand", here))
     assert re.search(r"completed +round 3/3", said)
 
 
 def test_from_snntorch(reader: Reader) -> None:
     need("snntorch", "interop")
-    said = reader.follow(page("from-snntorch.md", {"rounds=5": "rounds=2"}))
+    said = reader.follow(page("python", "From snnTorch", {"rounds=5": "rounds=2"}))
     assert re.search(r"the run: (\S+), snnTorch: \1\n", said)
 
 
@@ -186,7 +186,9 @@ def test_three_cameras(reader: Reader, port: int) -> None:
         ten, look = find_free_ten(), Look(browser)
         here = {"127.0.0.1:9050": link.address, "8554": f"{ten}4", "8080": f"{ten}0", "808$n": f"{ten}$n"}
         here["' images'"] = "'16 images'"  # the test is quicker than a worker's next look at its folder
-        cameras, start, train, night = (block[0] for block in BLOCK.finditer(page("three-cameras.md", here)))
+        cameras, start, train, night = (
+            block[0] for block in BLOCK.finditer(page("cameras", "Try three cameras", here))
+        )
         tokens = re.findall(r"operator (\S+)", reader.follow(f"{cameras}\n{start}"))
         assert len(tokens) == 3
         boards = [GatePage(look, f"{ten}{n}", token, reader.folder / f"gate-{n}") for n, token in enumerate(tokens, 1)]
@@ -268,7 +270,7 @@ def test_gestures(reader: Reader, port: int) -> None:
         "--top 1\n": "--top 1 | head -n 3\n",
     }
     try:
-        said = reader.follow(page("gestures.md", here))
+        said = reader.follow(page("compose", "Recognise gestures", here))
     finally:
         reader.follow("```sh\ndocker compose --profile '*' down --volumes\n```")
     answers = re.findall(r"(up|down) [\d.]+ %", said.partition(" showing ")[2])
@@ -287,8 +289,3 @@ def write_gestures(folder: Path) -> None:
         frames = gestures.draw_gesture(label, *rng.integers((60, 10), (100, 16)))
         frames = np.concatenate([[frames[0]] * gestures.RATE, frames])
         write_grey(folder / ("train" if person else "test") / label / f"person{person}/{take}.mp4", frames)
-
-
-def test_every_tutorial_is_followed() -> None:
-    tests = {name.removeprefix("test_").replace("_", "-") for name in globals() if name.startswith("test_")}
-    assert {path.stem for path in PAGES.glob("*.md")} <= tests

@@ -1,4 +1,4 @@
-"""The routes of a board's page. docs/how-to/watch-a-camera.md lists them."""
+"""The routes of a board's page."""
 
 from __future__ import annotations
 

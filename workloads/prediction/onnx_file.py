@@ -57,7 +57,7 @@ class _Pipeline(nn.Module):
 def write_onnx(model: TrainedModel, path: Path, given: TensorInput | None = None) -> None:
     """Write the graph, if it has the model's answers in ONNX Runtime. `given` is as in `prepare_export`.
 
-    `docs/how-to/use-a-trained-model.md` describes its input, outputs and metadata.
+    `docs/engine.md` describes its input, outputs and metadata.
 
     Raises:
         ConfigError: if the model cannot be traced, or the extra `onnx` is missing.

@@ -4,9 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from benchmarks.report.baseline_names import find_best_alone, name_best_alone
-from benchmarks.report.manual_tables.grid import Benchmarks, ResultRows, ResultTable, format_hundredths, format_whole
-from neurofed import units
+from benchmarks.report.manual_tables.grid import Benchmarks, ResultRows, ResultTable, format_hundredths
 
 _SET_LABELS: Final = {"blood": "blood cells", "signs": "traffic signs", "trashnet": "photos of waste"}
 
@@ -30,19 +28,6 @@ def tabulate_frozen_backbones(benchmarks: Benchmarks) -> ResultTable:
     )
 
 
-def tabulate_backbone_energy(benchmarks: Benchmarks) -> ResultTable:
-    """The energy of ResNet-18 with spikes and with ReLUs."""
-    lines = {}
-    for chip in ("core20_28nm", "core32_28nm"):
-        for batch in (1, 10):
-            rows = benchmarks["pretrained"].select(chip=chip, batch=batch)
-            cells = [rows.average(figure, units.energy) for figure in ("spikes_j_modelled", "relu_j_modelled")]
-            lines[f"`{chip}`, batch of {batch}"] = cells
-    return ResultTable(
-        ["energy of ResNet-18 for one image (modelled)", "integer spikes", "ReLUs, with multipliers"], lines
-    )
-
-
 def _select_fine_tuning(benchmarks: Benchmarks, variant: str) -> list[ResultRows]:
     return [benchmarks["fine_tuning"].select(variant=variant, set=name) for name in _SET_LABELS]
 
@@ -55,9 +40,7 @@ def tabulate_fine_tuning(benchmarks: Benchmarks) -> ResultTable:
         "`fine-tuned`, round 0": ("fine-tuned", "accuracy_of_round_0"),
         "**`fine-tuned`**": ("fine-tuned", "accuracy"),
         "FedAvg on the same network with ReLUs and batch norms": ("ReLU ResNet, FedAvg", "accuracy"),
-        "`recipe=direct`": ("fine-tuned (recipe=direct)", "accuracy"),
-        "`recipe=direct`, non-IID (Dirichlet 0.3)": ("Dirichlet 0.3 (recipe=direct)", "accuracy"),
-        "`recipe=direct`, all data pooled": ("pooled (recipe=direct)", "accuracy"),
+        "`fine-tuned` with `recipe=gradual`": ("fine-tuned (recipe=gradual)", "accuracy"),
     }
     lines = {}
     for label, (variant, figure) in figures.items():
@@ -65,36 +48,25 @@ def tabulate_fine_tuning(benchmarks: Benchmarks) -> ResultTable:
     return ResultTable(["test accuracy (measured)", *_SET_LABELS.values()], lines)
 
 
-def tabulate_fine_tuning_run(benchmarks: Benchmarks) -> ResultTable:
-    """The first rounds of `fine-tuned`, and its time, traffic, memory and energy."""
+def tabulate_binary_resnet(benchmarks: Benchmarks) -> ResultTable:
+    """The preset `resnet18`, and a long run beside the same network with ReLUs."""
+    runs = {
+        "**the preset**": ("preset", "binary"),
+        "**a long run**": ("long", "binary"),
+        "the same with ReLUs": ("long", "ReLU"),
+    }
     lines = {}
-    for index in range(3):
-        runs = _select_fine_tuning(benchmarks, "fine-tuned")
-        cells = [rows.average("held_out_by_round", index=index) for rows in runs]
-        lines[f"held-out accuracy after round {index + 1} (measured)"] = cells
-    figures = {
-        "CPU seconds of a simulated run (measured)": ("fine-tuned", "run_cpu_s", format_whole),
-        "bytes that a worker sends (measured)": ("fine-tuned", "worker_bytes_up", units.data),
-        "peak memory of a worker in MiB (measured)": ("memory", "worker_peak_mib", format_whole),
-        "energy of a prediction on `core20_28nm` (modelled)": ("fine-tuned", "prediction_j_modelled", units.energy),
-    }
-    for label, (variant, figure, show) in figures.items():
-        lines[label] = [rows.average(figure, show) for rows in _select_fine_tuning(benchmarks, variant)]
-    return ResultTable(["`fine-tuned`", *_SET_LABELS.values()], lines)
-
-
-def tabulate_traffic_signs(benchmarks: Benchmarks) -> ResultTable:
-    """The paper's federation, repeated on GTSRB."""
-    rows = benchmarks["paper_federation"]
-    alone = find_best_alone(rows.rows)
-    lines = {
-        "**five workers**": [rows.select(variant="federated").average("accuracy_measured")],
-        f"the {name_best_alone([alone])}": [ResultRows([alone]).average("best_alone_measured")],
-        "all data pooled": [rows.average("pooled_measured")],
-        "a model trained on 32 of the 43 classes": [rows.average("all_classes_before_measured")],
-        "that model after fine-tuning on all 43": [rows.average("all_classes_after_measured")],
-    }
-    return ResultTable(["model", "accuracy on all classes (measured)"], lines)
+    for label, (variant, network) in runs.items():
+        rows = benchmarks["binary_resnet"].select(variant=variant, network=network)
+        lines[label] = [
+            rows.average("rounds", format_whole),
+            rows.average(),
+            rows.average("run_cpu_s", lambda cpu_s: format_whole(cpu_s / 60)),
+            rows.average("training_j_modelled", units.energy),
+            rows.average("prediction_j_modelled", units.energy),
+        ]
+    energies = ["energy of the run (modelled)", "energy of a prediction (modelled)"]
+    return ResultTable(["CIFAR-10", "epochs", "test accuracy (measured)", "CPU minutes (measured)", *energies], lines)
 
 
 def tabulate_privacy(benchmarks: Benchmarks) -> ResultTable:

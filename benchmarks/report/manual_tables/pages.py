@@ -15,21 +15,14 @@ DOCS: Final = writer.HERE.parent / "docs"
 TABLES: Final[Mapping[str, Callable[[Benchmarks], ResultTable]]] = {
     "moving-digits": videos.tabulate_moving_digits,
     "gestures": videos.tabulate_gestures,
-    "gesture-attention": videos.tabulate_attention,
-    "gesture-costs": videos.tabulate_gesture_costs,
-    "disturbances": videos.tabulate_disturbances,
     "exercises": videos.tabulate_exercises,
-    "fusion": videos.tabulate_fusion,
-    "frozen-streams": videos.tabulate_frozen_streams,
-    "events": videos.tabulate_events,
     "captions": videos.tabulate_captions,
     "frozen-backbones": images.tabulate_frozen_backbones,
-    "backbone-energy": images.tabulate_backbone_energy,
     "fine-tuning": images.tabulate_fine_tuning,
-    "fine-tuning-run": images.tabulate_fine_tuning_run,
-    "traffic-signs": images.tabulate_traffic_signs,
+    "binary-resnet": images.tabulate_binary_resnet,
     "dp-examples": images.tabulate_privacy,
     "upscalers": super_resolution.tabulate_networks,
+    "perceptual": super_resolution.tabulate_perceptual,
     "upscaler-fine-tuning": super_resolution.tabulate_fine_tuning,
 }
 """The function of each table, by the name in its marker."""

@@ -62,6 +62,23 @@ def tabulate_fine_tuning(benchmarks: Benchmarks) -> ResultTable:
     return ResultTable(["Y-PSNR at x4, dB (measured)", *_DOMAINS], lines)
 
 
+def tabulate_perceptual(benchmarks: Benchmarks) -> ResultTable:
+    """The preset `perceptual` on a real camera's pairs."""
+    models = {
+        "bicubic interpolation": "bicubic",
+        "the default network": "the default",
+        "`realesrgan`, before fine-tuning": "realesrgan",
+        "the best worker alone, with as many steps": "best worker alone",
+        "**five workers**": "five workers",
+    }
+    lines = {}
+    for label, name in models.items():
+        rows = benchmarks["pictures.perceptual"].select(variant=f"camera, {name}")
+        distances = [rows.average(judge, "{:.3f}".format) for judge in ("lpips", "dists")]
+        lines[label] = [rows.average("psnr_db", format_hundredths), *distances]
+    return ResultTable(["City100 (measured)", "PSNR, dB", "LPIPS", "DISTS"], lines)
+
+
 def _score_best_worker(rows: ResultRows, domain: str) -> ResultCell:
     alone = [row for row in rows.rows if row["variant"].startswith(f"{domain}, ") and "alone" in row["variant"]]
     alone.sort(key=lambda row: row["domain_db"])

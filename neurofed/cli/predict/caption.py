@@ -56,7 +56,7 @@ _CAPTION_WORKLOAD = "video-captioning"
 def caption(
     video: str, run_id: str, out: Path, picture: Path | None, boxes: Path | None, window_s: float | None, as_json: bool
 ) -> None:
-    """Caption VIDEO with the newest model of RUN, and draw the trajectories of its objects.
+    """Caption VIDEO with the current model of RUN, and draw the trajectories of its objects.
 
     VIDEO is a video file (extra `video`), or test:N for video N of the run's test set. A long video gets a timeline:
     a line for each stretch with the same caption, or with --json for each window.

@@ -54,7 +54,7 @@ _FILE_TYPE = click.Path(dir_okay=False, path_type=Path)
     default="",
     metavar="RUN",
     shell_complete=complete_runs,
-    help="Use the newest model of this run; RUN@best or RUN@ROUND for another.",
+    help="Use the current model of this run; RUN@best or RUN@ROUND for another.",
 )
 @click.option(
     "--model",

@@ -9,11 +9,9 @@ from collections import defaultdict
 from pathlib import Path
 
 import pytest
-from support.common import need
 
 from benchmarks.report.manual_tables.grid import NOT_MEASURED, ResultCell, ResultRows, ResultTable
 from benchmarks.report.manual_tables.pages import DOCS, TABLES, fill_tables, render_stale_pages
-from benchmarks.report.manual_tables.videos import DISTURBANCE_LABELS
 
 
 def test_the_committed_tables_are_those_of_the_committed_results() -> None:
@@ -65,14 +63,6 @@ def test_two_experiments_are_not_averaged() -> None:
 def test_a_line_names_each_of_its_numbers_of_seeds() -> None:
     grid = ResultTable(["", "a", "b", "c"], {"ours": [ResultCell("5", 3), ResultCell("6", 1), NOT_MEASURED]})
     assert grid.render().endswith("| ours | 5 | 6 | not measured | 1 or 3 |")
-
-
-def test_every_disturbance_has_a_line() -> None:
-    need("av", "video")
-    need("cv2", "video")
-    from benchmarks.real_video.disturbances import DISTURBANCES
-
-    assert set(DISTURBANCE_LABELS) == set(DISTURBANCES)
 
 
 def test_the_command_does_not_import_torch() -> None:

@@ -244,7 +244,7 @@ SETTINGS = {
 
 def test_each_documented_setting_is_tested() -> None:
     listed = set(re.findall(r"(?m)^#(\w+)=", (ROOT / "deploy/env.example").read_text()))
-    named = set(re.findall(r"\b(?:NEUROFED|HF)_\w+", (ROOT / "docs/how-to/deploy-with-compose.md").read_text()))
+    named = set(re.findall(r"\b(?:NEUROFED|HF)_\w+", (ROOT / "docs/compose.md").read_text()))
     assert listed | named - {"NEUROFED_ARM64"} == SETTINGS.keys()
 
 

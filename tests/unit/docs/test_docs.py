@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import dataclasses
 import re
 import runpy
 import tomllib
@@ -16,7 +15,7 @@ import support.processes
 from click.testing import CliRunner
 from PIL import Image
 
-from neurofed import __version__, codecs
+from neurofed import __version__
 from neurofed.cli import cli
 from neurofed.errors import NeuroFedError
 from workloads.guide import RECOMMENDATIONS
@@ -32,7 +31,7 @@ def _tree(kind: type[NeuroFedError]) -> Iterator[type[NeuroFedError]]:
 
 
 def test_every_error_has_its_line_in_the_table_of_exit_codes() -> None:
-    table = (ROOT / "docs" / "reference" / "exit-codes.md").read_text()
+    table = (ROOT / "docs" / "errors.md").read_text()
     listed = {name: int(code) for code, name in re.findall(r"^\| (\d+) \| `(\w+)` \|", table, re.MULTILINE)}
     assert listed == {kind.__name__: kind.exit_code for kind in _tree(NeuroFedError)}
 
@@ -51,7 +50,7 @@ def test_the_newest_version_in_the_changelog_is_this_one() -> None:
 
 
 def test_every_extra_has_its_line_in_the_table_of_extras() -> None:
-    table = (ROOT / "docs" / "reference" / "extras.md").read_text()
+    table = (ROOT / "docs" / "install.md").read_text()
     listed = {
         extra: re.findall(r"`([^`]+)`", brings)
         for extra, brings in re.findall(r"^\| `(\w+)` \|.*\| (.+) \|$", table, re.MULTILINE)
@@ -62,13 +61,6 @@ def test_every_extra_has_its_line_in_the_table_of_extras() -> None:
         for extra, libraries in extras.items()
         if extra != "dev"
     }
-
-
-def test_every_setting_of_codecs_is_in_their_table_with_its_default() -> None:
-    table = (ROOT / "docs" / "explanation" / "codecs.md").read_text().partition("| setting | default |")[2]
-    listed = re.findall(r"^\| `([a-z-]+)` \| (\S+) \|", table.partition("\n\n")[0], re.MULTILINE)
-    settings = dataclasses.asdict(codecs.Settings())
-    assert listed == [(name.replace("_", "-"), str(default)) for name, default in settings.items()]
 
 
 def test_links_lead_to_files_and_every_page_is_linked() -> None:
@@ -82,16 +74,30 @@ def test_links_lead_to_files_and_every_page_is_linked() -> None:
     assert set(PAGES[1:]) <= linked
 
 
-def test_the_page_of_variables_is_current_and_has_all_that_the_packages_name() -> None:
-    page = (ROOT / "docs/reference/environment.md").read_text()
-    assert page == runpy.run_path(str(ROOT / "docs/site/environment.py"))["render_page"](), "run that script"
+def test_links_lead_to_headings() -> None:
+    for page in PAGES:
+        for target, anchor in re.findall(r"\]\(((?:[\w./-]+\.md)?)#([\w-]+)\)", page.read_text()):
+            headings = re.findall(r"^#+ (.*)", (page.parent / (target or page.name)).read_text(), re.MULTILINE)
+            anchors = {re.sub(r"[^\w -]", "", heading).lower().replace(" ", "-") for heading in headings}
+            assert anchor in anchors, f"{page.name} links to {target}#{anchor}"
+
+
+def test_each_page_that_the_source_names_exists() -> None:
+    for folder in ("neurofed", "neuro_engine", "server", "worker", "workloads", "deploy", "proto"):
+        for path in (path for path in (ROOT / folder).rglob("*") if path.is_file() and path.suffix != ".pyc"):
+            for name in re.findall(rb"docs/[\w/-]+\.md", path.read_bytes()):
+                assert (ROOT / name.decode()).exists(), path
+
+
+def test_the_page_of_variables_has_all_that_the_packages_name() -> None:
+    page = runpy.run_path(str(ROOT / "docs/site/pages.py"))["environment"]()
     for package in ("neurofed", "neuro_engine", "server", "worker", "workloads"):
         for path in (ROOT / package).rglob("*.py"):
             assert set(re.findall(r'"(NEUROFED_[A-Z_]*[A-Z])"', path.read_text())) <= set(re.findall(r"\w+", page))
 
 
 def test_the_page_on_presets_has_each_recommendation() -> None:
-    page = (ROOT / "docs/how-to/choose-a-preset.md").read_text()
+    page = (ROOT / "docs/presets.md").read_text()
     assert all(f"| `{row.workload}` | `{row.preset}` |" in page for row in RECOMMENDATIONS)
 
 
@@ -131,9 +137,7 @@ def test_a_model_of_private_pictures_is_used_as_the_page_says(
     support.processes.run("simulate", *options.split(), *more.split(), folder=tmp_path).check_returncode()
     Path("new").mkdir()
     Path("new.jpg").rename("new/a picture.JPG")
-    in_onnx, code = re.findall(
-        r"^```python\n(.*?)^```$", (ROOT / "docs/how-to/use-a-trained-model.md").read_text(), re.M | re.S
-    )
+    in_onnx, code = re.findall(r"^```python\n(.*?)^```$", (ROOT / "docs/predict.md").read_text(), re.M | re.S)
     Image.fromarray(pixels).save("photo.jpg")
     CliRunner().invoke(cli, ["export", "RUN", "--model", "birds.onnx"], catch_exceptions=False)
     exec(in_onnx, {})

@@ -12,8 +12,8 @@ from neurofed.cli import cli
 from neurofed.v1 import control_pb2, monitor_pb2
 
 ROOT = Path(__file__).resolve().parents[3]
-FAULTS = (ROOT / "docs" / "reference" / "exit-codes.md").read_text()
-ROUNDS = (ROOT / "docs" / "how-to" / "rounds-that-do-not-wait.md").read_text()
+FAULTS = (ROOT / "docs" / "errors.md").read_text()
+ROUNDS = (ROOT / "docs" / "runs.md").read_text()
 ROWS = re.findall(r"^\| ([^|]*(?:`\w+`|\").*?) \|", FAULTS.partition("## A worker is lost")[2], re.MULTILINE)
 EVENTS = {field.name for field in monitor_pb2.Event.DESCRIPTOR.oneofs_by_name["payload"].fields}
 SOURCES = "\n".join(

@@ -15,7 +15,7 @@ from neuro_engine.cost.networks import NetworkShape, network
 from neuro_engine.models import MODELS, backbone_names, build, find_backbone
 from neuro_engine.trace import Trace
 
-PAGE = Path(__file__).parents[4] / "docs/reference/models.md"
+PAGE = Path(__file__).parents[4] / "docs/engine.md"
 
 
 def weights(model):

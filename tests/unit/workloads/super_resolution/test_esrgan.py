@@ -26,7 +26,7 @@ from workloads.prediction.model_file import TrainedModel
 from workloads.pretrained import frozen
 from workloads.super_resolution import WORKLOAD
 from workloads.super_resolution.esrgan import source
-from workloads.super_resolution.esrgan.losses import measure_texture_db, perceptual_loss
+from workloads.super_resolution.esrgan.losses import _measure_dots, measure_texture_db, perceptual_loss
 from workloads.super_resolution.esrgan.model import load_esrgan
 from workloads.super_resolution.loading import load_network
 from workloads.super_resolution.onnx_file import write_onnx
@@ -117,6 +117,15 @@ def test_loss_and_score_prefer_another_grain_to_blur_but_psnr_does_not():
     assert measure_texture_db(grainy, original) > measure_texture_db(blurred, original) + 10
     losses = [perceptual_loss(to_latent(image), to_latent(original)) for image in (grainy, blurred)]
     assert losses[0] < losses[1]
+
+
+def test_the_loss_prefers_grain_to_dots_whose_sides_of_an_edge_cancel():
+    original = torch.zeros(1, 3, 48, 48)
+    dots = original + 0.1 * torch.tensor([1.0, -1, -1, 1]).repeat(12) * torch.tensor([1.0, -1]).repeat(24)[:, None]
+    dots[:, :, torch.arange(48) % 8 < 4] *= -1
+    grain = 0.1 * torch.randn(original.shape, generator=torch.Generator().manual_seed(0)).sign()
+    errors = [_measure_dots(torch.nn.functional.pixel_unshuffle(image, 4)) for image in (dots, grain)]
+    assert errors[0] > 1.5 * errors[1]
 
 
 def test_all_layers_train_in_fp16_and_the_exported_model_enlarges(weights, tmp_path):
