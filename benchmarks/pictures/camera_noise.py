@@ -74,7 +74,7 @@ def main() -> None:
     photos, judges, rng = read_photos(), Judges(options.judges), np.random.default_rng(0)
     clean = [ImagePair(original, shrink(original, 4)) for original in map(cut_middle, photos[100:120])]
     noisy = [ImagePair(original, add_coarse_noise(low, rng)) for original, low in clean]
-    networks = {
+    networks: dict[str, Upsampler] = {
         "the default": load_fast_network(_SHIPPED).build_enlarger(),
         "trained on as before": train(photos[:100], _RECIPE, degrade_mildly),
         "trained on with coarse noise": train(photos[:100], _RECIPE, _degrade_more),

@@ -29,7 +29,7 @@ _LR = 1e-6
 _BATCHES = 8
 
 
-def prepare_steps(preset: str, work: Path, *, quick: bool) -> tuple[Callable[[], None], Callable[[], None]]:
+def prepare_steps(preset: str, work: Path, *, quick: bool) -> tuple[Callable[[], object], Callable[[], object]]:
     """Our step of `pretrained` or `perceptual`, and torch's. The source is channels-last."""
     is_imdn = preset == "pretrained"
     path = (imdn_source if is_imdn else esrgan_source).find_weights(work, quick=quick)
@@ -56,7 +56,7 @@ def prepare_steps(preset: str, work: Path, *, quick: bool) -> tuple[Callable[[],
         else:
             result = deque(iter_source_outputs(source, image), 1).pop() + image.repeat_interleave(BLOCK**2, 1)
         optimizer.zero_grad()
-        training.loss(2 * result - 1, batch.targets).backward()  # type: ignore[no-untyped-call]
+        training.loss(2 * result - 1, batch.targets).backward()
         optimizer.step()
 
     return step_ours, step_theirs

@@ -151,7 +151,7 @@ class ResidualNetwork:
 def _check_steps(steps: Sequence[ResidualStep]) -> None:
     g = steps[0].layer.forward
     shapes = [(g.n, g.h, g.w, g.c)]
-    currents = set()
+    currents: set[int] = set()
     learning: set[int] = set()
     for number, step in enumerate(steps, 1):
         g = step.layer.forward

@@ -36,7 +36,8 @@ def orthogonalize(matrix: Tensor) -> Tensor:
         gram = factor @ gram @ factor
         factor = _evaluate_quintic(gram)
         product = factor @ product
-    return (product @ x).view(matrix.shape)
+    orthogonal: Tensor = product @ x
+    return orthogonal.view(matrix.shape)
 
 
 def _evaluate_quintic(gram: Tensor) -> Tensor:

@@ -57,8 +57,9 @@ def _measure_dots(error: Tensor) -> Tensor:
     rows, columns = (min(_DOTS_BLOCKS, side) for side in error.shape[2:])
     across = F.avg_pool2d(error, (1, columns), 1).unflatten(1, (3, BLOCK, BLOCK))
     down = F.avg_pool2d(error, (rows, 1), 1).unflatten(1, (3, BLOCK, BLOCK))
-    size: Tensor = (across - across.mean(3, keepdim=True)).abs().mean()
-    return size + (down - down.mean(2, keepdim=True)).abs().mean()
+    in_rows: Tensor = (across - across.mean(3, keepdim=True)).abs().mean()
+    in_columns: Tensor = (down - down.mean(2, keepdim=True)).abs().mean()
+    return in_rows + in_columns
 
 
 def measure_texture_db(image: npt.NDArray[Any], original: Image) -> float:
