@@ -2,11 +2,11 @@
 
     step      the time of a training step, beside SpikingJelly's; one CPU minute
     preset    the preset as it is; about 20 CPU minutes
-    default   the preset from random weights, and the ReLU network with the preset's settings; 30 CPU minutes
-    long      both networks for 23 rounds; three CPU hours
+    default   the preset from random weights, and the ReLU network for as many epochs; 40 CPU minutes
+    long      both networks for 23 rounds; 3.5 CPU hours
 
 Each worker holds out a tenth of its images. They choose the round, and only that model is scored on
-the test images. All rows have one seed, and no setting was tuned for either network. The runs use all cores, each on
+the test images. All rows have one seed. The ReLU network has a lower learning rate. The runs use all cores, each on
 one. With `--keep FILE`, the data and the runs stay beside that file, and the same command continues after the last
 round. With --quick, the images are digits and the network is narrow.
 """
@@ -35,6 +35,8 @@ from worker.memory import reuse_heap
 STEP, PRESET, DEFAULT, LONG = VARIANTS = ("step", "preset", "default", "long")
 RANDOM_START = "binary, from random weights"
 _LONG_ROUNDS = 23
+_RELU_SETTINGS = {"lr": "0.0005"}
+"""With the preset's rate, it had only 34 % on the held-out images after round 1."""
 _DEFAULT_CPU_S, _LONG_CPU_S = 30 * 60, 4 * 3600
 Job = tuple[Row, Callable[[], Row]]
 
@@ -52,10 +54,10 @@ class Experiment:
         long = {"rounds": str(2 if self.quick else _LONG_ROUNDS)}
         federations = {
             (LONG, BINARY): self._describe(BINARY, long),
-            (LONG, RELU): self._describe(RELU, long),
+            (LONG, RELU): self._describe(RELU, {**long, **_RELU_SETTINGS}),
             (PRESET, BINARY): self._describe(BINARY, {}),
             (DEFAULT, RANDOM_START): self._describe(BINARY, {"weights": "random"}),
-            (DEFAULT, RELU): self._describe(RELU, {}),
+            (DEFAULT, RELU): self._describe(RELU, _RELU_SETTINGS),
         }
         return [(_make_key(*key), partial(one.test, self.photos)) for key, one in federations.items()]
 

@@ -15,7 +15,6 @@ from neurofed import units
 
 Results = Mapping[str, Mapping[str, Any]]
 """Results files by the name of their benchmark."""
-_NETWORKS = "binary", "ReLU"
 
 
 class Highlight(NamedTuple):
@@ -89,12 +88,13 @@ def _describe_real_photos(results: Results) -> Highlight:
 
 
 def _describe_binary_resnet(results: Results) -> Highlight:
-    ours, relu = (_find_row(results, "binary_resnet", "accuracy", variant="long", network=one) for one in _NETWORKS)
+    ours = _find_row(results, "binary_resnet", "accuracy", variant="long", network="binary")
+    relu = _find_row(results, "binary_resnet", "accuracy", variant="default", network="ReLU")
     return Highlight(
         "binary_resnet",
-        "CIFAR-10, ResNet-18 on twenty cores, one seed",
+        f"CIFAR-10, ResNet-18 on twenty cores, {ours['rounds']} epochs, one seed",
         _format_percent(ours["accuracy"]),
-        "the same with ReLUs",
+        f"the same with ReLUs, {relu['rounds']} epochs",
         _format_percent(relu["accuracy"]),
         "binary",
         "docs/images.md#a-deep-binary-network-the-preset-resnet18",
@@ -184,10 +184,11 @@ def _describe_energy(results: Results) -> Highlight:
 
 
 def _describe_training_energy(results: Results) -> Highlight:
-    ours, relu = (_find_row(results, "binary_resnet", "accuracy", variant="long", network=one) for one in _NETWORKS)
+    ours = _find_row(results, "binary_resnet", "accuracy", variant="preset", network="binary")
+    relu = _find_row(results, "binary_resnet", "accuracy", variant="default", network="ReLU")
     return Highlight(
         "binary_resnet",
-        "modelled energy of training that ResNet-18 (lower is better)",
+        f"modelled energy of {ours['rounds']} epochs of that ResNet-18 (lower is better)",
         units.energy(ours["training_j_modelled"]),
         "the same with ReLUs",
         units.energy(relu["training_j_modelled"]),

@@ -29,7 +29,9 @@ _WITHOUT_SCORES: Final = (
 TUNING: Final[Mapping[str, Tuning]] = {
     **dict.fromkeys(_WITHOUT_SCORES.split(), Tuning("nothing to choose")),
     "own_data": Tuning("nothing to choose", "It compares ways to supply the same data, with the same settings."),
-    "binary_resnet": Tuning("validation data", "Held-out images choose the round. No setting was tuned."),
+    "binary_resnet": Tuning(
+        "validation data", "Held-out images choose the round, and chose the ReLU network's learning rate from two."
+    ),
     "fine_tuning.ablation": Tuning("validation data", "Its scores are on the same images. No test image is read."),
     "pictures.camera_noise": Tuning("nothing to choose", "It is one trial, and no shipped network comes from it."),
     "pictures.integer": Tuning(

@@ -223,7 +223,7 @@ def environment() -> str:
     lines = [
         "# Environment variables",
         "",
-        "An option can be set as `NEUROFED_COMMAND_OPTION`, such as `NEUROFED_WORKER_JOIN_THREADS`.",
+        "An option can be set as `NEUROFED_COMMAND_OPTION`, such as `NEUROFED_SERVER_HTTP`.",
         "A flag overrides the variable, and the variable overrides `neurofed --config FILE`.",
     ]
     for title, variables in sections.items():

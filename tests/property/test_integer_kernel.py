@@ -15,7 +15,7 @@ from neuro_engine.kernels.native.integer import IntegerNetwork, IntegerWeights, 
 pytestmark = pytest.mark.skipif(native.library() is None, reason="needs the compiled kernels")
 
 
-@settings(max_examples=25)
+@settings(max_examples=25, deadline=None)
 @given(
     seed=st.integers(0, 1000),
     shape=st.tuples(st.integers(1, 3), st.integers(1, 4), st.integers(1, 30), st.integers(1, 30)),

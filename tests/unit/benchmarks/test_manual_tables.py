@@ -25,9 +25,9 @@ def test_every_table_is_on_one_page() -> None:
 
 def test_a_stale_table_is_replaced_and_the_prose_stays(tmp_path: Path) -> None:
     page = tmp_path / "page.md"
-    page.write_text("Before.\n<!-- table: events -->\n| stale |\n<!-- end -->\nAfter.\n")
+    page.write_text("Before.\n<!-- table: gestures -->\n| stale |\n<!-- end -->\nAfter.\n")
     text = render_stale_pages(tmp_path)[page]
-    assert re.fullmatch(r"Before.\n<!-- table: events -->\n\n(\|.*\n)+\n<!-- end -->\nAfter.\n", text)
+    assert re.fullmatch(r"Before.\n<!-- table: gestures -->\n\n(\|.*\n)+\n<!-- end -->\nAfter.\n", text)
     assert "stale" not in text
 
 
@@ -35,7 +35,7 @@ def test_a_stale_table_is_replaced_and_the_prose_stays(tmp_path: Path) -> None:
     ("text", "message"),
     [
         ("<!-- table: typo -->\n<!-- end -->", "unknown table 'typo'"),
-        ("<!-- table: events -->\nProse.\n<!-- table: fusion -->\n<!-- end -->", "'events' has no end"),
+        ("<!-- table: gestures -->\nProse.\n<!-- table: exercises -->\n<!-- end -->", "'gestures' has no end"),
     ],
 )
 def test_a_wrong_marker_is_refused(text: str, message: str) -> None:
