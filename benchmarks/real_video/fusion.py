@@ -1,12 +1,16 @@
-"""The preset `fused` on four sets, in simulated runs of five workers. It takes about 60 CPU minutes.
+"""The preset `fused` on five sets, in simulated runs of five workers. It takes about 90 CPU minutes.
 
 A fused model contains those of `fine-tuned` and of `pretrained`, so one run scores all three. Their scores on
 validation clips choose the preset of `run --data`. These are the workers' held-out clips; for MSR Action3D, whose
 workers hold nothing out, they are two of the training people, in a run of the other three.
+
+The best worker alone has one seed. The test clips choose it by its round 0, which favours this baseline. It then trains
+with as many steps as the five together, and the better of its first and its final model counts.
 """
 
 from __future__ import annotations
 
+import shutil
 import statistics
 from collections import defaultdict
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -19,8 +23,9 @@ import torch
 from benchmarks.pretrained.federation import describe_run, simulate, write_tiny_backbone
 from benchmarks.pretrained.photos import WORKERS
 from benchmarks.real_video import clip_sets
-from benchmarks.real_video.clip_sets import ACTIONS, DIGITS, FILMS, GESTURES, TOPICS
-from benchmarks.real_video.gestures import FROZEN, OURS, VALIDATORS, hold_out_all, open_model
+from benchmarks.real_video.clip_sets import ACTIONS, DIGITS, EXERCISES, FILMS, GESTURES, TOPICS
+from benchmarks.real_video.gestures import ALONE, FROZEN, OURS, VALIDATORS, hold_out_all, open_model
+from benchmarks.real_video.recordings import split_exercises
 from benchmarks.support.common import must
 from benchmarks.support.datasets import split_with_links
 from benchmarks.support.ledger import Ledger, Row, mean_of
@@ -32,7 +37,7 @@ from workloads.tclsta.fused.model import FusedClassifier
 
 FUSED = "fused"
 _VALIDATION = f"{GESTURES}, three people"
-_LEAST_ACCURACY = {GESTURES: 0.9, FILMS: 0.63, ACTIONS: 0.96, TOPICS: 0.77}
+_LEAST_ACCURACY = {GESTURES: 0.9, EXERCISES: 0.82, FILMS: 0.68, ACTIONS: 0.96, TOPICS: 0.77}
 
 
 def measure(ledger: Ledger, work: Path, seeds: Sequence[int], quick: bool) -> tuple[list[Row], list[Row]]:
@@ -46,18 +51,21 @@ def measure(ledger: Ledger, work: Path, seeds: Sequence[int], quick: bool) -> tu
 def list_jobs(work: Path, seeds: Sequence[int]) -> list[tuple[Row, Callable[[], Row]]]:
     """The key of each row, and its function. All splits come first, because they would empty the caches."""
     runs = [(_VALIDATION, seeds[0]), *((name, seed) for seed in seeds for name in _LEAST_ACCURACY)]
-    return [
-        (
-            {"variant": FUSED, "set": name, "seed": seed},
-            partial(_train, _split(name, work, seed), seed, work / "run", {}),
-        )
-        for name, seed in runs
-    ]
+    jobs: list[tuple[Row, Callable[[], Row]]] = []
+    for name, seed in runs:
+        job = partial(_train, _split(name, work, seed), seed, work / "run", {})
+        jobs.append(({"variant": FUSED, "set": name, "seed": seed}, job))
+    for name in (EXERCISES, FILMS):
+        job = partial(_train_best_alone, _split(name, work, seeds[0]), seeds[0], work)
+        jobs.append(({"variant": ALONE, "set": name, "seed": seeds[0]}, job))
+    return jobs
 
 
 def _split(name: str, work: Path, seed: int) -> Path:
     if name == _VALIDATION:
         return clip_sets.give_each_person_a_worker(clip_sets.unpack(GESTURES, work), work / "three people", VALIDATORS)
+    if name == EXERCISES:
+        return split_exercises(work, seed)
     folder = clip_sets.unpack(name, work)
     if name == GESTURES:
         return clip_sets.give_each_person_a_worker(folder, work / "people")
@@ -91,6 +99,22 @@ def _train(parts: Path, seed: int, folder: Path, settings: Mapping[str, str]) ->
     }
 
 
+def _train_best_alone(parts: Path, seed: int, work: Path) -> Row:
+    def train(worker: Path, rounds: int) -> float:
+        alone = work / "alone"
+        shutil.rmtree(alone, ignore_errors=True)
+        shutil.copytree(worker, alone / "worker-0", symlinks=True)
+        shutil.copytree(parts / "test", alone / "test", symlinks=True)
+        run = describe_run(FUSED, seed, {"rounds": str(rounds)}, WORKLOAD.name)
+        run.workers = 1
+        return float(simulate(run, alone, work / "run").report["final"]["accuracy"])
+
+    first = {worker: train(worker, 0) for worker in sorted(parts.glob("worker-*"))}
+    best = max(first, key=first.__getitem__)
+    rounds = WORKLOAD.settings(FUSED, {}).rounds * len(first)
+    return {"accuracy": max(first[best], train(best, rounds)), "round_0": first[best], "equal_steps": True}
+
+
 @torch.no_grad()
 def _compute_logits(model: FusedClassifier, inputs: torch.Tensor) -> Iterator[tuple[str, torch.Tensor]]:
     views, summaries = model.split_input(inputs)
@@ -102,14 +126,15 @@ def _compute_logits(model: FusedClassifier, inputs: torch.Tensor) -> Iterator[tu
 def summarise(rows: Sequence[Row]) -> tuple[list[Row], list[Row]]:
     """The rows after their means over the seeds, and the targets."""
 
-    def mean(name: str, figure: str) -> float | None:
-        return mean_of([row for row in rows if row["set"] == name], FUSED, figure)
+    def mean(name: str, figure: str, variant: str = FUSED) -> float | None:
+        return mean_of([row for row in rows if row["set"] == name], variant, figure)
 
     means: list[Row] = []
     targets = []
     for name, least in _LEAST_ACCURACY.items():
         figures = {figure: mean(name, figure) for figure in ("accuracy", "round_0", FUSED, OURS, FROZEN)}
-        means.append({"fusion_on": name, "seeds": sum(row["set"] == name for row in rows), **figures})
+        seeds = sum((row["set"], row["variant"]) == (name, FUSED) for row in rows)
+        means.append({"fusion_on": name, "seeds": seeds, **figures, "best_alone": mean(name, "accuracy", ALONE)})
         targets.append(must(f"{name}, {FUSED}, accuracy", figures["accuracy"], ">=", least))
     validation = {}
     for preset in (FUSED, OURS, FROZEN):

@@ -61,18 +61,19 @@ def measure(ledger: Ledger, work: Path, seeds: Sequence[int], quick: bool) -> tu
     if quick:
         return [], []
     rows = [ledger.once(key, job, needed=True) for key, job in list_jobs(work, seeds)]
-    return summarise([*rows, *_measure_alone(ledger, work / "people", seeds)])
+    return summarise([*rows, *measure_alone(ledger, GESTURES, work / "people", seeds)])
 
 
-def _measure_alone(ledger: Ledger, parts: Path, seeds: Sequence[int]) -> list[Row]:
+def measure_alone(ledger: Ledger, name: str, parts: Path, seeds: Sequence[int]) -> list[Row]:
+    """The rows of the trials, of the other candidates, and of the best worker alone on the set `name`."""
     trials = {}
     for worker in sorted(parts.glob("worker-*")):
-        key: Row = {"variant": f"trial of {worker.name}", "set": GESTURES, "seed": seeds[0]}
+        key: Row = {"variant": f"trial of {worker.name}", "set": name, "seed": seeds[0]}
         trials[worker] = ledger.once(key, partial(_train_alone, worker, seeds[0], is_trial=True), needed=True)
     least = max(trial["validation_accuracy"] for trial in trials.values()) - _TRIAL_MARGIN
     candidates = []
     for worker in (worker for worker, trial in trials.items() if trial["validation_accuracy"] >= least):
-        keys = [{"variant": f"{worker.name} alone", "set": GESTURES, "seed": seed} for seed in seeds]
+        keys = [{"variant": f"{worker.name} alone", "set": name, "seed": seed} for seed in seeds]
         jobs = [partial(_train_alone, worker, seed) for seed in seeds]
         candidates.append([ledger.once(key, job, needed=True) for key, job in zip(keys, jobs, strict=True)])
     candidates.sort(key=lambda rows: sum(row["accuracy"] for row in rows))

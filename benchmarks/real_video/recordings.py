@@ -2,7 +2,8 @@
 
 The exercises are ten classes of UCF101, and other people are in the test. Bars, a time stamp or a logo are added only
 to the test clips, and are compared with the same clips encoded again without them. The slow gestures are those of MSR
-Action3D with blended frames between theirs, in training and in the continuous video. A seed takes 20 CPU minutes.
+Action3D with blended frames between theirs, in training and in the continuous video. A seed takes 25 CPU minutes.
+The best worker alone is found as for the gestures, in the parts of the first seed.
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ from benchmarks.pretrained.photos import WORKERS
 from benchmarks.real_video import clip_sets
 from benchmarks.real_video.clip_sets import EXERCISES, GESTURES
 from benchmarks.real_video.disturbances import RATE, read_grey, resample, write_grey
-from benchmarks.real_video.gestures import OURS, find_actions, open_model, score_folder
+from benchmarks.real_video.gestures import OURS, find_actions, measure_alone, open_model, score_folder
 from benchmarks.support.common import must
 from benchmarks.support.datasets import split_with_links
 from benchmarks.support.ledger import Ledger, Row, mean_of, subtract
@@ -73,15 +74,21 @@ def measure(ledger: Ledger, work: Path, seeds: Sequence[int], quick: bool) -> tu
         jobs |= {name: partial(_score_overlay, name, run, work) for name in OVERLAYS}
         for variant, job in jobs.items():
             rows.append(ledger.once({"variant": variant, "set": EXERCISES, "seed": seed}, job, needed=True))
+    rows += measure_alone(ledger, EXERCISES, split_exercises(work, seeds[0]), seeds)
     for seed in seeds:
         key = {"variant": SLOW, "set": GESTURES, "seed": seed}
         rows.append(ledger.once(key, partial(_find_slow_gestures, work, seed), needed=True))
     return rows, _list_targets(rows)
 
 
-def _train_on_exercises(work: Path, seed: int, run: Path) -> Row:
+def split_exercises(work: Path, seed: int) -> Path:
+    """The workers' parts. The people's numbers begin anew in each class."""
     options = (f"--workers={WORKERS}", f"--seed={seed}", "--read=sessions=per-class")
-    parts = split_with_links(clip_sets.unpack(EXERCISES, work), work / f"{EXERCISES}, {seed}", *options)
+    return split_with_links(clip_sets.unpack(EXERCISES, work), work / f"{EXERCISES}, {seed}", *options)
+
+
+def _train_on_exercises(work: Path, seed: int, run: Path) -> Row:
+    parts = split_exercises(work, seed)
     report = simulate(describe_run(OURS, seed, {}, WORKLOAD.name), parts, run).report
     return {**score_folder(*open_model(run), parts / "test"), "round_0": report["initial"]["accuracy"]}
 

@@ -572,7 +572,15 @@ TABLES: Final[Mapping[str, Sequence[Table]]] = {
                 "round_0": "fused, round 0",
                 "fine-tuned": "motion stream (fine-tuned)",
                 "pretrained": "frozen streams (pretrained)",
+                "best_alone": "fused, best worker alone (one seed)",
             },
+            show=units.percent,
+        ),
+        Table(
+            "Variants of the motion stream: cross-validation on training clips, one seed",
+            "measured",
+            ("colour_variant", "set"),
+            {"round_0": "round 0", "accuracy": "trained", "gain": "gain", "gain_standard_error": "its standard error"},
             show=units.percent,
         ),
         Table(
