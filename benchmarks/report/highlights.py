@@ -88,12 +88,13 @@ def _describe_real_photos(results: Results) -> Highlight:
 
 
 def _describe_binary_resnet(results: Results) -> Highlight:
-    ours = _find_row(results, "binary_resnet", "accuracy", variant="long", network="binary")
+    ours = _find_row(results, "binary_resnet", "accuracy", variant="preset", network="binary")
+    long = _find_row(results, "binary_resnet", "accuracy", variant="long", network="binary")
     relu = _find_row(results, "binary_resnet", "accuracy", variant="default", network="ReLU")
     return Highlight(
         "binary_resnet",
-        f"CIFAR-10, ResNet-18 on twenty cores, {ours['rounds']} epochs, one seed",
-        _format_percent(ours["accuracy"]),
+        f"CIFAR-10, ResNet-18 on twenty cores, one seed: {ours['rounds']}; {long['rounds']} epochs",
+        f"{_format_percent(ours['accuracy'])}; {_format_percent(long['accuracy'])}",
         f"the same with ReLUs, {relu['rounds']} epochs",
         _format_percent(relu["accuracy"]),
         "binary",

@@ -107,12 +107,18 @@ ACCURACIES: Final = (
     ),
     Figure("accuracy with new classes, vehicles", "%", (91.3,), None, Basis.NOT_RUN, "the data set is not named"),
     Figure("accuracy with new classes, DVS128 Gesture", "%", (85.47,), None, Basis.NOT_RUN, "needs the data set"),
-    *(
-        Figure(f"accuracy of ResNet-18, {data}", "%", (theirs,), None, Basis.NOT_RUN, "needs a training run")
-        for data, theirs in (("MNIST", 99.23), ("CIFAR-10", 85.5), ("CIFAR-100", 63.89))
+    Figure("accuracy of ResNet-18, MNIST", "%", (99.23,), None, Basis.NOT_RUN, "needs a training run"),
+    Figure(
+        "accuracy of ResNet-18, CIFAR-10",
+        "%",
+        (85.5,),
+        76.55,
+        Basis.MEASURED,
+        "five workers, 23 epochs from ImageNet's weights, one seed; theirs is central",
     ),
+    Figure("accuracy of ResNet-18, CIFAR-100", "%", (63.89,), None, Basis.NOT_RUN, "needs a training run"),
 )
-"""Figures of training runs, which the cost model cannot give. Ours are from `benchmarks.paper_federation`."""
+"""Figures of training runs. Ours are from the benchmarks `paper_federation` and `binary_resnet`."""
 _NOT_MODELLED: Final = (
     Figure("area", "mm2", (218.63,), None, Basis.NOT_MODELLED, "the model has no area"),
     Figure("speed over an AGX Orin's", "x", (1.9, 3.3), None, Basis.NOT_MODELLED, "the model has no Orin"),

@@ -61,7 +61,7 @@ def _probe_without_certificate(host: str, port: int, where: str) -> UntrustedErr
     context.set_alpn_protocols(["h2"])
     try:
         with open_connection(host, port, _TIMEOUT_S) as connection, context.wrap_socket(connection):
-            return UntrustedError(f"the aggregator at {where} requires TLS: use --tls-dir, or --token-file")
+            return UntrustedError(f"the aggregator at {where} requires TLS: use --tls-dir, or tls_dir in Python")
     except ssl.SSLError:
         return None
 

@@ -442,15 +442,16 @@ def _describe_baseline(scores: Scores) -> str:
         return ""
     accuracy = confusion.correct / confusion.examples
     if accuracy <= confusion.baseline:
-        verdict = "no better"
+        verdict, reason = "no better", ""
     elif confusion.examples == scores.examples and scores.interval[0] <= confusion.baseline:
         verdict = "not clearly better"
+        reason = f" With so little test data, the true accuracy may be as low as {units.percent(scores.interval[0])}."
     else:
         return ""
     return (
         f"The accuracy of {units.percent(accuracy)} is {verdict} than the majority class: always answering "
         f"{confusion.majority_class!r} gives {units.percent(confusion.baseline)}. The balanced accuracy is "
-        f"{units.percent(confusion.balanced_accuracy)}, against {units.percent(1 / present)} for that answer."
+        f"{units.percent(confusion.balanced_accuracy)}, against {units.percent(1 / present)} for that answer.{reason}"
     )
 
 

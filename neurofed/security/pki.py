@@ -153,7 +153,10 @@ class Pki:
             StorageError: if the folder cannot be written.
         """
         if root.exists() and not (root.is_dir() and not any(root.iterdir())):
-            raise ConfigError(f"{root} exists and is not an empty folder: choose another folder")
+            raise ConfigError(
+                f"{root} exists and is not an empty folder: `neurofed provision issue` adds a certificate to it. For a "
+                "new federation, choose another folder"
+            )
         if root.resolve() == Path.cwd():  # replacing it would leave the user's shell in a deleted folder
             raise ConfigError(f"{root} is the current folder, which would be replaced: give the name of a new folder")
         parent = root.absolute().parent

@@ -217,7 +217,7 @@ def transfer_weights(
     note = f"starts with the weights of {initial.title}"
     last_layer = _get_layer_name(next(reversed(list(new))))
     heads = heads or [name for name in {**new, **trained} if _get_layer_name(name) == last_layer]
-    _require_same_body(new, trained, heads)
+    _require_same_body(new, initial, heads)
     body = {name: array if name in heads else trained[name] for name, array in new.items()}
     named = _has_rows(new, heads, classes) and _has_rows(trained, heads, initial.classes)
     if not named and all(_get_shape(new, name) == _get_shape(trained, name) for name in heads):
@@ -245,13 +245,15 @@ def _arrange_rows(head: Array, rows: Mapping[str, int], classes: Sequence[str]) 
     return np.stack([head[rows[name]] if name in rows else mean for name in classes])
 
 
-def _require_same_body(new: Model, trained: Model, heads: Collection[str]) -> None:
+def _require_same_body(new: Model, initial: InitialModel, heads: Collection[str]) -> None:
+    trained = initial.weights
+    preset = f", with --preset {initial.preset}" if initial.preset else ""
     for name in {**new, **trained}:
         if name not in heads and _get_shape(new, name) != _get_shape(trained, name):
             raise ConfigError(
                 f"--initial: expected {format_tensor_name(name)} with the shape {_get_shape(new, name)}, got "
                 f"{_get_shape(trained, name)}: only the last layer may differ, so use the workload and the model "
-                "settings of that model"
+                f"settings of that model{preset}"
             )
 
 

@@ -212,7 +212,7 @@ class SumsCollector:
             self.trusting |= {self._members[node_id].name for node_id in session.trusting_nodes}
             if threshold < MIN_WORKERS and (protects_others or len(session.trusting_nodes) < len(group)):
                 raise NotEnoughWorkersError(
-                    f"its secure aggregation needs at least {MIN_WORKERS} workers, but there are {len(group)}; fewer "
+                    f"its secure aggregation needs at least {MIN_WORKERS} workers, but has {len(group)}; fewer "
                     "are enough only if all workers in a run's sums have --trust-aggregator"
                 )
         replies = 0

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 from safetensors import SafetensorError, safe_open
 
 from neurofed.errors import ConfigError
-from workloads.super_resolution.common.pretrained import IMDN, resolve_path
+from workloads.super_resolution.common.pretrained import IMDN, IMDN_CHECKPOINT, resolve_path
 from workloads.super_resolution.common.weight_file import is_fast_network
 from workloads.super_resolution.integer.fast import load_fast_network
 from workloads.super_resolution.integer.model import IntegerUpscaler
@@ -50,7 +50,7 @@ def load_network(name: str) -> IntegerUpscaler | PhotoStudent:
 
 def _find_preset(name: str, path: Path) -> str:
     """The preset that converts a published network; empty for any other file."""
-    if name == IMDN:
+    if name == IMDN or (path / IMDN_CHECKPOINT).is_file():
         return "pretrained"
     if name == REAL_ESRGAN or path.is_dir():
         return "perceptual"

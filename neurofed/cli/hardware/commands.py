@@ -103,6 +103,8 @@ def profile(target: str, chip: str | None, out: Path | None, as_json: bool, **op
     console = make_console()
     for data in reports:
         show_profile(data, console)
+    if out is not None:
+        click.echo(f"pictures and JSON: {out}", err=True)
 
 
 @click.command()

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
@@ -37,6 +38,7 @@ def show_profile(data: JsonObject, console: TextConsole) -> None:
     console.print(_tabulate_mapping(data["schedule"]["stages"]))
     console.print(_tabulate_schedule(data))
     console.print(_tabulate_gpu(data["gpu"], data["dram_bytes"]))
+    console.print(Text(_describe_costliest_layer(data["layers"]), "bold"))
 
 
 def show_sweep(data: JsonObject, console: TextConsole) -> None:
@@ -98,6 +100,15 @@ def show_claims(data: JsonObject, console: TextConsole) -> None:
     console.print(Text("yellow, o: outside 55-85 %; ~: outside, but inside within the error of the GPU's bytes"))
     console.print(Text("mask1 is right for rectangular surrogates alone; recompute runs FP twice", "dim"))
     console.print(_tabulate_scaling(data["scaling"]))
+
+
+def _describe_costliest_layer(rows: Sequence[Mapping[str, Any]]) -> str:
+    energies_j = defaultdict[str, float](float)
+    for row in rows:
+        energies_j[row["layer"]] += row["energy_j"]
+    layer = max(energies_j, key=energies_j.__getitem__)
+    total_j = sum(energies_j.values())
+    return f"costliest layer: {layer}, with {units.energy(energies_j[layer])} of all layers' {units.energy(total_j)}"
 
 
 def _tabulate_layers(rows: Sequence[Mapping[str, Any]]) -> Table:

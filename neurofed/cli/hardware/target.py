@@ -197,11 +197,14 @@ def _load_run(events: Path) -> ProfileTarget:
     if not (stored and stored["counts"]):
         raise ConfigError(
             f"the run {name!r} has not stored a training step: it has trained no round, is from before version 0.6, or "
-            f"its workers have disclosed no counts. Use `neurofed profile {WORKLOAD_PREFIX}{run.spec.workload}`"
+            f"its workers have disclosed no counts. Use `neurofed profile {WORKLOAD_PREFIX}{run.spec.workload}`, with "
+            f"`--sparsity {events.with_name('report.json')}` for its measured sparsity"
         )
     with translate_errors(f"the run {name!r}"):
         step = read_step(stored, name)
-    description = f"{run.spec.workload}, preset {run.spec.preset}; a frozen backbone that is not listed is left out"
+    description = (
+        f"{run.spec.workload}, preset {run.spec.preset}; only the layers below count, without any frozen backbone"
+    )
     shape = replace(step.shape, description=description, source="counted: the network that the run has trained")
     return ProfileTarget(shape, step.batch, step.sparsity, step.optimizer_moments)
 

@@ -65,7 +65,7 @@ _FILE_TYPE = click.Path(dir_okay=False, path_type=Path)
     metavar="NAME_OR_FILE",
     help="Use another network: an exported model, a student.safetensors, or a published one, which is slower. `imdn` "
     "is sharper on clean images. `realesrgan` is sharpest on real, noisy photos, but invents texture: do not use it "
-    "for measurements or evidence.",
+    "for measurements or evidence. Without internet, give the folder with their files.",
 )
 @out_option
 @click.option(
@@ -164,7 +164,7 @@ def _print_results(images: Iterable[UpscaledImage], count: int) -> None:
         if image.size:
             click.echo(f"{image.target}: {image.size[0]}x{image.size[1]}")
         elif image.error is None:
-            click.echo(f"{image.target}: exists already, left as it is", err=True)
+            click.echo(f"{image.target}: exists already, left as it is; -o chooses another name", err=True)
         elif count == 1:
             raise image.error
         else:

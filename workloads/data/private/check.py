@@ -160,9 +160,9 @@ def check_folder(
         ),
         **_check_classes(by_class),
         "few held out": Finding(
-            "their scores say little: add examples to the test split"
+            "the scores of these classes say little: add examples to the test split"
             if listing.divided
-            else "their scores say little: add examples, or divide all into the folders train and test",
+            else "the scores of these classes say little: add examples, or divide all into the folders train and test",
             _find_few_held_out(by_class or {"all": used}, divided=listing.divided),
         ),
     }

@@ -102,8 +102,8 @@ def partition_folder(
     trainable = [not group[0].held_out for group in groups]
     if sum(trainable) < len(workers):
         problem = (
-            f"{folder} has {len(groups)} sessions or single files to divide, of which {sum(trainable)} are not held "
-            f"out, but each of the {len(workers)} workers needs one to train on: add examples, or lower --workers"
+            f"each of the {len(workers)} workers needs a session or single file to train on, but {folder} has only "
+            f"{sum(trainable)} to divide: add examples, or lower --workers"
         )
         raise ConfigError("; ".join(filter(None, (problem, _advise_on_groups(listing)))))
     warnings = [*listing.list_warnings(), *_warn_of_copies(folder, examples, [*test_examples, *listing.validation])]

@@ -12,8 +12,9 @@ from neurofed.errors import ConfigError
 from neurofed.storage.folders import expand_home
 from workloads.super_resolution.settings import FAST_NETWORKS, IMDN, PHOTOS, STUDENTS
 
-__all__ = ["FAST_NETWORKS", "IMDN", "PHOTOS", "STUDENTS", "WEIGHTS_FOLDER", "resolve_path"]
+__all__ = ["FAST_NETWORKS", "IMDN", "IMDN_CHECKPOINT", "PHOTOS", "STUDENTS", "WEIGHTS_FOLDER", "resolve_path"]
 
+IMDN_CHECKPOINT = "imdn_baseline.pth"
 WEIGHTS_FOLDER = Path(__file__).parents[1]
 _PREFIX = "shipped:"
 _FILES = {

@@ -11,7 +11,7 @@ from neurofed.storage.folders import expand_home
 from workloads.backbones import blame_setting
 from workloads.pretrained import frozen
 from workloads.super_resolution.common import published
-from workloads.super_resolution.common.pretrained import IMDN
+from workloads.super_resolution.common.pretrained import IMDN, IMDN_CHECKPOINT
 from workloads.super_resolution.integer.conversion import convert_imdn
 from workloads.super_resolution.integer.imdn import SpikingImdn, load_imdn
 from workloads.super_resolution.settings import Settings
@@ -31,7 +31,9 @@ def plan_backbone(settings: Settings) -> frozen.Recipe:
     Raises:
         ConfigError: if there is no such file. The recipe raises it if it cannot be downloaded or converted.
     """
-    name, advice = settings.backbone, f"give the path of imdn_baseline.pth, or {IMDN} to download it"
+    name, advice = settings.backbone, f"give the path of {IMDN_CHECKPOINT}, or {IMDN} to download it"
+    if name != IMDN and expand_home(name).is_dir():
+        name = str(expand_home(name) / IMDN_CHECKPOINT)
     with blame_setting("backbone"):
         content = None if name == IMDN else published.read_file(expand_home(name), advice)
 
@@ -51,7 +53,7 @@ def open_backbone(settings: Settings) -> SpikingImdn:
 
 def load_tensors(content: bytes, name: str) -> dict[str, Tensor]:
     """The tensors of a safetensors file, or of the published checkpoint. Raises a `ValueError` for any other file."""
-    return published.load_tensors(content, name, {"imdn_baseline.pth": SHA256})
+    return published.load_tensors(content, name, {IMDN_CHECKPOINT: SHA256})
 
 
 def _download() -> bytes:

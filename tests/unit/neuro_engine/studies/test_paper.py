@@ -40,6 +40,8 @@ def test_the_figures_are_those_that_the_manual_reports(data):
 def test_the_accuracies_are_those_that_were_measured():
     targets = json.loads(RESULTS.with_name("paper_federation.json").read_text())["must"]
     measured = [100 * target["value"] for target in targets if target["name"].startswith("accuracy")]
+    deep_runs = json.loads(RESULTS.with_name("binary_resnet.json").read_text())["rows"]
+    measured += [100 * row["accuracy"] for row in deep_runs if (row["variant"], row["network"]) == ("long", "binary")]
     stated = [figure.ours for figure in ACCURACIES if figure.basis is Basis.MEASURED]
     assert stated == pytest.approx(measured, abs=0.005), "update ACCURACIES in neuro_engine/studies/paper.py"
 

@@ -38,6 +38,12 @@ def test_the_parts_of_a_profile_add_up():
     assert data["provenance"] == "modelled"
 
 
+def test_the_last_line_names_the_costliest_layer():
+    rows = json.loads(invoke("vgg11", "--json").output)["layers"]
+    costliest = max(rows, key=lambda own: sum(row["energy_j"] for row in rows if row["layer"] == own["layer"]))
+    assert invoke("vgg11").output.splitlines()[-1].startswith(f"costliest layer: {costliest['layer']}, with ")
+
+
 def test_a_profile_writes_its_charts(tmp_path):
     result = invoke("nmnist", "--batch", "2", "--out", str(tmp_path))
     assert result.exit_code == 0, result.output

@@ -156,7 +156,7 @@ def test_codecs_optimizers_and_selections_do_not_touch_the_sums(start, options):
 @pytest.mark.parametrize(
     ("options", "reason"),
     [
-        ({"workers": 2}, "needs at least 3 workers, but there are 2"),
+        ({"workers": 2}, "needs at least 3 workers, but has 2"),
         ({"workers": 3, "strategy": "median"}, "--strategy median"),
     ],
 )

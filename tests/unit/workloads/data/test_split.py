@@ -182,7 +182,7 @@ def test_what_was_written_before_an_error_is_removed(photos, tmp_path):
 
 
 @pytest.mark.parametrize(
-    ("names", "told"), [([], "no examples to divide"), (["cat/1.png", "cat/2.png"], "2 sessions or single")]
+    ("names", "told"), [([], "no examples to divide"), (["cat/1.png", "cat/2.png"], "only 2 to divide")]
 )
 def test_too_few_examples_are_told(tmp_path, names, told):
     (tmp_path / "photos").mkdir()

@@ -169,6 +169,12 @@ def test_the_weights_are_downloaded_once(mirror, weights):
     np.testing.assert_array_equal(results[1], results[2])
 
 
+def test_a_folder_stands_for_the_checkpoint_in_it(mirror, weights, tmp_path):
+    (tmp_path / "imdn_baseline.pth").write_bytes(mirror.content)
+    results = [load_network(str(path)).build_enlarger()(LOW) for path in (tmp_path, weights)]
+    np.testing.assert_array_equal(*results)
+
+
 def test_after_its_file_the_name_needs_no_download(mirror, tmp_path):
     (tmp_path / "copy.pth").write_bytes(mirror.content)
     load_network(str(tmp_path / "copy.pth"))
