@@ -30,6 +30,8 @@ def load_network(name: str) -> IntegerUpscaler | PhotoStudent:
         DataError: if the file is damaged.
     """
     path = resolve_path(name, "student")
+    if (path / IMDN_CHECKPOINT).is_file():
+        return load_network(str(path / IMDN_CHECKPOINT))
     if is_fast_network(path):
         return load_fast_network(path)
     open_backbone: Callable[[Settings], IntegerUpscaler]
@@ -50,7 +52,7 @@ def load_network(name: str) -> IntegerUpscaler | PhotoStudent:
 
 def _find_preset(name: str, path: Path) -> str:
     """The preset that converts a published network; empty for any other file."""
-    if name == IMDN or (path / IMDN_CHECKPOINT).is_file():
+    if name == IMDN:
         return "pretrained"
     if name == REAL_ESRGAN or path.is_dir():
         return "perceptual"

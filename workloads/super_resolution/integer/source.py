@@ -32,8 +32,6 @@ def plan_backbone(settings: Settings) -> frozen.Recipe:
         ConfigError: if there is no such file. The recipe raises it if it cannot be downloaded or converted.
     """
     name, advice = settings.backbone, f"give the path of {IMDN_CHECKPOINT}, or {IMDN} to download it"
-    if name != IMDN and expand_home(name).is_dir():
-        name = str(expand_home(name) / IMDN_CHECKPOINT)
     with blame_setting("backbone"):
         content = None if name == IMDN else published.read_file(expand_home(name), advice)
 

@@ -69,7 +69,7 @@ def test_sessions_stay_together(tmp_path):
 
 def test_equal_names_are_one_group_unless_the_owner_says_that_they_are_unrelated(tmp_path):
     folder = filled(tmp_path / "photos", [f"{label}/take{n % 2}/{n}.png" for label in "abc" for n in range(4)])
-    with pytest.raises(ConfigError, match=r'has 2 sessions.*`sessions = "per-class"`'):
+    with pytest.raises(ConfigError, match=r'has only 2 to divide.*`sessions = "per-class"`'):
         split(folder, tmp_path / "parts")
     division, _ = split(folder, tmp_path / "two", "classes", workers=WORKERS[:2])
     assert "2 of 2 groups have several classes" in division.warnings[0]
