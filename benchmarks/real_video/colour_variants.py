@@ -2,7 +2,7 @@
 
 Each variant trains as the preset `fine-tuned` does, with five workers in a plain FedAvg loop. No test clip is read: the
 training clips of the exercises and of JHMDB are cross-validated in two folds, by person or source. All variants share
-one reader, and see only the view with all changes. There is one seed. It takes about a CPU hour.
+one reader, and see only the view with all changes. There is one seed. It takes about 65 CPU minutes.
 """
 
 from __future__ import annotations

@@ -88,8 +88,9 @@ def list_jobs(work: Path, seeds: Sequence[int]) -> Iterator[tuple[Row, Callable[
     validation = clip_sets.give_each_person_a_worker(clips, work / "three people", VALIDATORS)
     for seed in seeds:
         run = work / "runs" / f"gestures-{seed}"
+        default_run = run.with_name(f"gestures-default-{seed}")
         jobs = {
-            OURS: partial(_train, parts, seed, run.with_name(f"gestures-default-{seed}")),
+            OURS: partial(_train, parts, seed, default_run),
             WHOLE: partial(_train, _hold_out_nothing(parts), seed, run),
             **{name: partial(_score_disturbed, name, run, work) for name in DISTURBANCES},
             CONTINUOUS: partial(find_actions, run, work),
@@ -97,7 +98,7 @@ def list_jobs(work: Path, seeds: Sequence[int]) -> Iterator[tuple[Row, Callable[
         }
         if seed == seeds[0]:
             jobs[FROZEN] = partial(_train_frozen, parts, work / "run")  # its sums do not depend on the seed
-            jobs[CAMERA] = partial(_watch_camera, run, clips / "test")
+            jobs[CAMERA] = partial(_watch_camera, default_run, clips / "test")
             for twin in (PLAIN, ATTENTION):
                 jobs[f"{twin}, on validation"] = partial(_train_twin, twin, validation, seed)
         for variant, job in jobs.items():
