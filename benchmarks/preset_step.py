@@ -168,8 +168,19 @@ def prepare_deep(work: Path) -> Contestants:
     task = as_task(workload.prepare(settings, 0))
     step, batches = _prepare_worker_step(task, _PARTITIONS)
     peer = ReluClassifier(workload.settings("fine-tuned", {"stages": "4"}), len(task.classes))
+    _trim_kernels(peer.stages.get_submodule("layer4"))
     pixels = [(batch.inputs[0] * 58 + 115, batch.targets) for batch in batches]
     return {OURS: step, RIVAL: make_torch_step(peer, pixels)}
+
+
+def _trim_kernels(stage: nn.Module) -> None:
+    """Drop the weights that see only padding, as the preset does. The stage's maps must have one pixel."""
+    for conv in stage.modules():
+        if isinstance(conv, nn.Conv2d) and conv.kernel_size == (3, 3):
+            end = 1 + conv.stride[0]
+            weight = conv.weight.detach()[..., 1:end, 1:end]
+            conv.weight = nn.Parameter(weight.contiguous(memory_format=torch.channels_last))
+            conv.padding = (0, 0)
 
 
 def _prepare_worker_step(task: AnyTask, partitions: int) -> tuple[StepFunction, list[Batch]]:
