@@ -224,6 +224,7 @@ def environment() -> str:
         "# Environment variables",
         "",
         "An option can be set as `NEUROFED_COMMAND_OPTION`, such as `NEUROFED_SERVER_HTTP`.",
+        "`NEUROFED_WORKER_JOIN_THREADS` also applies to the workers that `neurofed run` starts.",
         "A flag overrides the variable, and the variable overrides `neurofed --config FILE`.",
     ]
     for title, variables in sections.items():
