@@ -74,6 +74,8 @@ class Board:
         volumes |= {str(path): {"bind": str(path), "mode": "rw"} for path in hierarchies}
         if installed:
             volumes[str(installed)] = {"bind": "/opt/neurofed", "mode": "rw"}
+        for left in engine.containers.list(all=True, filters={"name": f"^/{name}$"}):  # by a run that was killed
+            left.remove(force=True, v=True)
         self.container = engine.containers.run(
             image,
             name=name,

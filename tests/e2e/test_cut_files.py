@@ -200,7 +200,7 @@ def test_each_cut_file_is_made_again_or_named(federation, monkeypatch, caplog):
     cache.mkdir()
     compiler = Path("cc").absolute()  # the real one needs ten seconds for the engines
     compiler.write_text(
-        f'#!/bin/sh\ncase "$*" in *fixed.c*) exec {build.compiler()} "$@";; esac\n'
+        f'#!/bin/sh\ncase "$*" in */fixed.[co]*) exec {build.compiler()} "$@";; esac\n'
         f'until [ "$1" = -o ]; do shift; done\ncp {library} "$2"\n'
     )
     compiler.chmod(0o755)

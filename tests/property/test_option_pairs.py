@@ -430,7 +430,8 @@ def assert_sums_are_exact_or_left_out(row, run, done, models, task):
         validated += summed and run.preset == "fused"
     else:
         validated = summed and run.workload != "video-captioning"
-    assert queries == run.workers * (steps * (summed + renewed) + validated)
+    polled = summed and run.preset == "fused" and bool(run.data)  # whether the frozen streams' sums still hold
+    assert queries == run.workers * (steps * (summed + renewed) + validated + polled)
     assert not any("the sums are empty" in note for note in done.snapshot.notes)  # trusting boards sum few examples too
     noted = any(note.startswith("starts from random weights") for note in done.snapshot.notes)
     assert noted == (wanted and not possible and not run.initial)
