@@ -100,19 +100,20 @@ def _train(parts: Path, seed: int, folder: Path, settings: Mapping[str, str]) ->
 
 
 def _train_best_alone(parts: Path, seed: int, work: Path) -> Row:
-    def train(worker: Path, rounds: int) -> float:
+    def train(worker: Path, rounds: int) -> Row:
         alone = work / "alone"
         shutil.rmtree(alone, ignore_errors=True)
         shutil.copytree(worker, alone / "worker-0", symlinks=True)
         shutil.copytree(parts / "test", alone / "test", symlinks=True)
         run = describe_run(FUSED, seed, {"rounds": str(rounds)}, WORKLOAD.name)
         run.workers = 1
-        return float(simulate(run, alone, work / "run").report["final"]["accuracy"])
+        return simulate(run, alone, work / "run").report
 
-    first = {worker: train(worker, 0) for worker in sorted(parts.glob("worker-*"))}
+    first = {worker: train(worker, 1)["initial"]["accuracy"] for worker in sorted(parts.glob("worker-*"))}
     best = max(first, key=first.__getitem__)
     rounds = WORKLOAD.settings(FUSED, {}).rounds * len(first)
-    return {"accuracy": max(first[best], train(best, rounds)), "round_0": first[best], "equal_steps": True}
+    final = train(best, rounds)["final"]["accuracy"]
+    return {"accuracy": max(first[best], final), "round_0": first[best], "equal_steps": True}
 
 
 @torch.no_grad()
