@@ -8,6 +8,7 @@ import pytest
 from click.testing import CliRunner
 from support.common import be_unknown
 
+from neuro_engine.kernels import build
 from neurofed.cli.doctor import doctor
 from neurofed.errors import ConfigError
 from neurofed.storage.folders import expand_home, state_home
@@ -34,8 +35,9 @@ def test_without_a_home_folder_others_can_be_named(monkeypatch: pytest.MonkeyPat
 
 @pytest.mark.slow
 def test_the_doctor_says_where_state_has_no_place(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+    kernels = build.cache_folder()
     be_unknown(monkeypatch)
-    monkeypatch.setenv("NEUROFED_CACHE", str(tmp_path))
+    monkeypatch.setenv("NEUROFED_CACHE", str(kernels))
     found = CliRunner().invoke(doctor).stdout
     assert "failure  disk         there is no home folder for the worker's state: use --state-dir" in found
     found = CliRunner().invoke(doctor, ["--state-dir", str(tmp_path)]).stdout
