@@ -39,6 +39,7 @@ RELEASE = "14e04a4f"
 """The commit of version 0.3."""
 _LEAST_SPEEDS = {"trashnet": 1.5, clip_sets.ACTIONS: 2.0}
 _RELEASED_VIDEO_SETTINGS = add_earlier_values("tclsta", "pretrained", "0.3", {})
+_RELEASED_ROUNDS = {WORKLOAD: 5, "tclsta": 8}  # today's presets have none
 _MAX_WORKER_MIB = 600
 _PREDICTION_INTERVAL_S = 2.0
 
@@ -55,8 +56,7 @@ def _run(source: Path, name: str, work: Path, settings: Mapping[str, str]) -> Ro
     workload = "tclsta" if name == clip_sets.ACTIONS else WORKLOAD
     options = [f"--workload={workload}", "--preset=pretrained", f"--workers={WORKERS}", f"--data=files={parts}"]
     options += [f"--set=workload.{key}={value}" for key, value in settings.items()]
-    if workload == WORKLOAD:  # the release has five by default, today's preset none
-        options.append(f"--rounds={settings.get('rounds', 5)}")
+    options.append(f"--rounds={settings.get('rounds', _RELEASED_ROUNDS[workload])}")
     run, cpu_s = time_run(source, options, folder)
     products = _count_products(folder / "runs/timed") * sum(file.is_file() for file in parts.glob("*/*/**/*"))
     return {
