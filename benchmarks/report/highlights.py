@@ -36,7 +36,7 @@ def list_quality(results: Results) -> list[Highlight]:
 
 
 def list_readme_quality(results: Results) -> list[Highlight]:
-    """The scores of the main tasks. All layers train on the chip."""
+    """The scores of the main tasks."""
     rows = (_describe_exercises, _describe_real_photos, _describe_binary_resnet, _describe_gestures)
     return [describe(results) for describe in rows]
 
@@ -59,15 +59,19 @@ def list_costs(results: Results) -> list[Highlight]:
 
 
 def _describe_exercises(results: Results) -> Highlight:
-    seeds = _find_rows(results, "real_video", part="recordings", variant="fine-tuned")
+    seeds, alone = (
+        _find_rows(results, "real_video", part="fusion", set="ucf-exercises", variant=variant)
+        for variant in ("fused", "best worker alone")
+    )
+    baselines = [row["accuracy"] for row in alone], [row["round_0"] for row in seeds]
     return Highlight(
         "real_video",
-        "ten exercises in colour video (UCF101)",
+        "ten exercises in colour video (UCF101), preset `fused`",
         _format_percent(fmean(row["accuracy"] for row in seeds)),
-        "the same network, frozen",
-        _format_percent(fmean(row["round_0"] for row in seeds)),
+        "best worker alone; round 0",
+        "; ".join(_format_percent(fmean(scores)) for scores in baselines),
         "integer",
-        "docs/video.md#colour-video",
+        "docs/video.md#both-the-preset-fused",
     )
 
 

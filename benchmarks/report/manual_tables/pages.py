@@ -16,6 +16,7 @@ TABLES: Final[Mapping[str, Callable[[Benchmarks], ResultTable]]] = {
     "moving-digits": videos.tabulate_moving_digits,
     "gestures": videos.tabulate_gestures,
     "exercises": videos.tabulate_exercises,
+    "fusion": videos.tabulate_fusion,
     "captions": videos.tabulate_captions,
     "frozen-backbones": images.tabulate_frozen_backbones,
     "fine-tuning": images.tabulate_fine_tuning,

@@ -35,10 +35,30 @@ def tabulate_exercises(benchmarks: Benchmarks) -> ResultTable:
     """The motion stream on colour video, also with overlays."""
     rows = benchmarks["real_video"].select(part="recordings")
     ours = rows.select(variant="fine-tuned")
-    lines = {"**`fine-tuned`**": [ours.average()], "its round 0": [ours.average("round_0")]}
+    lines = {
+        "**`fine-tuned`**": [ours.average()],
+        "its round 0": [ours.average("round_0")],
+        "the best worker alone": [rows.select(variant="best worker alone").average()],
+    }
     for name in ("bars", "a time stamp", "a logo"):
         lines[f"`fine-tuned` on clips with {name}"] = [rows.select(variant=name).average()]
     return ResultTable(["ten exercises", "test accuracy (measured)"], lines)
+
+
+def tabulate_fusion(benchmarks: Benchmarks) -> ResultTable:
+    """The preset `fused` on colour video, beside its parts and its baselines."""
+    sets = [benchmarks["real_video"].select(part="fusion", set=name) for name in ("ucf-exercises", "jhmdb")]
+    figures = {
+        "**`fused`**": ("fused", "accuracy"),
+        "its round 0": ("fused", "round_0"),
+        "only its motion stream": ("fused", "fine-tuned"),
+        "only its frozen streams": ("fused", "pretrained"),
+        "the best worker alone": ("best worker alone", "accuracy"),
+    }
+    lines = {}
+    for label, (variant, figure) in figures.items():
+        lines[label] = [rows.select(variant=variant).average(figure) for rows in sets]
+    return ResultTable(["test accuracy (measured)", "ten exercises", "JHMDB, split 1"], lines)
 
 
 def tabulate_captions(benchmarks: Benchmarks) -> ResultTable:
