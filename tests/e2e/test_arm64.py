@@ -111,6 +111,6 @@ def test_kernels_compute_the_same_bits(python: Path, cpu: str, instructions: str
     given = {"NEUROFED_CROSSOVER": "2", "OMP_NUM_THREADS": "1"}
     *here, _ = _run(sys.executable, *program, environment={**os.environ, **given}).splitlines()
     on_board = {**ON_BOARD, "HOME": str(tmp_path), "QEMU_CPU": cpu, **given}
-    assert len(here) == 283
+    assert len(here) == 285
     assert here[-1] == here[-2] == here[-3]
     assert _run(python, *program, environment=on_board).splitlines() == [*here, instructions]
