@@ -199,7 +199,9 @@ class Feed:
             fold(self.snapshot, event)
             self._pending.append(event)
             self._event_arrived.set()
-            if len(self._pending) >= _BATCH_EVENTS:
+            # Viewers drop the rounds after a frame's `last_round`, so a step back ends its frame
+            steps_back = event.HasField("round_started") and event.round_started.round < max(self.rounds, default=0)
+            if steps_back or len(self._pending) >= _BATCH_EVENTS:
                 self._publish()
 
     def _publish(self) -> None:

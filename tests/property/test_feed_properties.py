@@ -10,7 +10,7 @@ from pathlib import Path
 from unittest import mock
 
 import pytest
-from hypothesis import given, settings
+from hypothesis import example, given, settings
 from hypothesis import strategies as st
 from support.web import COMPLETED, Viewer, new_run
 
@@ -39,7 +39,11 @@ STEPS = st.lists(
 
 
 @pytest.mark.slow
-@settings(max_examples=60, deadline=None)
+@settings(max_examples=60, deadline=None, derandomize=True)
+@example(
+    [("emit and wait", [m.RoundStarted(round=2)]), ("read", 2), ("emit", [m.RoundStarted(round=n) for n in (1, 3)])],
+    512,
+)
 @given(STEPS, st.sampled_from([2, 512]))
 def test_each_event_once_and_the_state_at_the_end(steps: list[tuple[str, object]], ring: int) -> None:
     with (
