@@ -20,7 +20,15 @@ import torch
 from flwr.app import Context, RecordDict
 from flwr.proto.node_pb2 import NodeInfo
 from support.backbones import write_tiny_resnet
-from support.folders import WRITERS, write_folder, write_image, write_image_pair, write_parts, write_video
+from support.folders import (
+    WRITERS,
+    write_equal_pair,
+    write_folder,
+    write_image,
+    write_image_pair,
+    write_parts,
+    write_video,
+)
 from support.pairs import (
     BACKBONE_FILE,
     CLIP,
@@ -268,6 +276,12 @@ def prepare(row, folder):
         write = write_image_pair
     if run.preset == "perceptual":
         run.settings["backbone"] = str(write_tiny_esrgan(folder / BACKBONE_FILE))
+    if row["image network"] == "equal pairs":
+        write = write_equal_pair
+        owners = [folder / f"parts/worker-{index}" for index in range(run.workers)]
+        for owner in (*owners, folder / "test") if row["test data"] == "yes" else owners:
+            owner.mkdir(parents=True)
+            (owner / "neurofed-data.toml").write_text('layout = "PAIRS"')
     if run.data:
         write_parts(folder / "parts", write, _list_sizes(run))
         if registry.resolve_settings(run).takes.by_class:

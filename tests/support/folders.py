@@ -23,6 +23,13 @@ def write_image_pair(path, label, rng):
         large.reduce(4).point(lambda level: level // 2).save(path.with_name(f"{path.name}_LR.png"))
 
 
+def write_equal_pair(path, label, rng):
+    """An image, and a darker one of the same size. Only `layout=PAIRS` makes them a pair."""
+    write_image(path.with_name(f"{path.name}_HR"), label, rng)
+    with Image.open(path.with_name(f"{path.name}_HR.png")) as large:
+        large.point(lambda level: level // 2).save(path.with_name(f"{path.name}_LR.png"))
+
+
 def write_recording(path, label, rng):
     """Events of a bar that moves to one side."""
     start, way = int(rng.integers(32)), 2 * CLASSES.index(label) - 1

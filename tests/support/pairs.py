@@ -77,6 +77,7 @@ _LEVELS = FACTORS | {"image network": FACTORS["image network"] | {"clip": {"pres
 _LEVELS["image network"]["fused"] = {"settings": {"backbone": BACKBONE_FILE, "frozen_backbone": "hog", "size": "16"}}
 _LEVELS["image network"]["resnet18"] = {"preset": "resnet18", "settings": {"weights": BACKBONE_FILE, "width": "0.0625"}}
 _LEVELS["image network"]["perceptual"] = {"settings": {"backbone": BACKBONE_FILE}}
+_LEVELS["image network"]["equal pairs"] = _LEVELS["image network"]["perceptual"]
 _DEFAULTS = {factor: next(iter(levels)) for factor, levels in FACTORS.items()}
 _NEEDED_UPDATES = {"krum": 5, "multi-krum": 5, "bulyan": 7}
 
@@ -117,7 +118,7 @@ def to_run(row):
         if row["image network"] == "backbone":
             run.preset = "pretrained"
             run.settings["backbone"] = BACKBONE_FILE
-        elif row["image network"] == "perceptual":
+        elif row["image network"] in ("perceptual", "equal pairs"):
             run.preset = "perceptual"
             run.settings["backbone"] = BACKBONE_FILE
             for name in ("regression", "truth", "psnr"):
@@ -296,11 +297,13 @@ def list_event_rows():
 def list_upscaler_rows():
     """Rows in which super-resolution's preset `pretrained` meets each value of each option.
 
-    The presets `fast` and `perceptual` share its task, so they take some of its rows.
+    The presets `fast` and `perceptual` share its task, so they take some of its rows. So does `layout=PAIRS`.
     """
     rows = _list_rows_with({"workload": "super-resolution", "private data": "yes", "image network": "backbone"})
     fast = [{**row, "image network": "varied images"} for row in rows[:2]]
-    return [*rows, *fast, *({**row, "image network": "perceptual"} for row in rows[::3])]
+    perceptual = [{**row, "image network": "perceptual"} for row in rows[::3]]
+    equal_pairs = [{**row, "image network": "equal pairs"} for row in rows[1::3]]
+    return [*rows, *fast, *perceptual, *equal_pairs]
 
 
 def list_example_privacy_rows():
