@@ -3,7 +3,7 @@
     step      the time of a training step, beside SpikingJelly's; one CPU minute
     preset    the preset as it is; about 20 CPU minutes
     default   the preset from random weights, and the ReLU network for as many epochs; 40 CPU minutes
-    long      both networks for 23 rounds; 3.5 CPU hours
+    long      both networks for 23 rounds, with momentum on the aggregator; 3 CPU hours
 
 Each worker holds out a tenth of its images. They choose the round, and only that model is scored on
 the test images. All rows have one seed. The ReLU network has a lower learning rate. The runs use all cores, each on
@@ -35,8 +35,10 @@ from worker.memory import reuse_heap
 STEP, PRESET, DEFAULT, LONG = VARIANTS = ("step", "preset", "default", "long")
 RANDOM_START = "binary, from random weights"
 _LONG_ROUNDS = 23
-_RELU_SETTINGS = {"lr": "0.0005"}
-"""With the preset's rate, it had only 34 % on the held-out images after round 1."""
+_LONG_MOMENTUM = 0.6
+"""The mean of five updates has less noise than one, so the aggregator can take longer steps."""
+_RELU_SETTINGS = {"lr": "0.001"}
+"""Half and twice this rate were worse on validation images, after 200 central steps."""
 _DEFAULT_CPU_S, _LONG_CPU_S = 30 * 60, 4 * 3600
 Job = tuple[Row, Callable[[], Row]]
 
@@ -53,19 +55,19 @@ class Experiment:
         """The longest come first."""
         long = {"rounds": str(2 if self.quick else _LONG_ROUNDS)}
         federations = {
-            (LONG, BINARY): self._describe(BINARY, long),
-            (LONG, RELU): self._describe(RELU, {**long, **_RELU_SETTINGS}),
+            (LONG, BINARY): self._describe(BINARY, long, _LONG_MOMENTUM),
+            (LONG, RELU): self._describe(RELU, {**long, **_RELU_SETTINGS}, _LONG_MOMENTUM),
             (PRESET, BINARY): self._describe(BINARY, {}),
             (DEFAULT, RANDOM_START): self._describe(BINARY, {"weights": "random"}),
             (DEFAULT, RELU): self._describe(RELU, _RELU_SETTINGS),
         }
         return [(_make_key(*key), partial(one.test, self.photos)) for key, one in federations.items()]
 
-    def _describe(self, network: str, settings: Mapping[str, str]) -> Federation:
+    def _describe(self, network: str, settings: Mapping[str, str], momentum: float = 0.0) -> Federation:
         if self.quick:
             weights = str(tiny_resnet18.write_tiny_resnet18(self.work))
             settings = {"weights": weights, "width": str(tiny_resnet18.WIDTH), "size": "8", "rounds": "1", **settings}
-        return Federation(network, settings, deal_images(self.photos), self.work)
+        return Federation(network, settings, deal_images(self.photos), self.work, momentum)
 
 
 def _make_key(variant: str, network: str) -> Row:

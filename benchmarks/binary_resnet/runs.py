@@ -64,16 +64,19 @@ class Federation:
         settings: what differs from the preset.
         parts: the workers' folders.
         work: the folder for all runs. Equal federations share their run.
+        momentum: that of the rule `fedavgm`; 0 for `fedavg`.
     """
 
     network: str
     settings: Mapping[str, str]
     parts: Path
     work: Path
+    momentum: float = 0.0
 
     @property
     def _folder(self) -> Path:
         changes = sorted(f"{name}-{Path(value).name[:8]}" for name, value in self.settings.items())
+        changes.append(f"m{self.momentum:g}")
         return self.work / "runs" / "-".join([self.network, self.parts.name, *changes]).lower().replace(".", "_")
 
     def validate(self) -> Row:
@@ -84,6 +87,7 @@ class Federation:
         curve = [view["accuracy"] for view in report["rounds"]]
         return {
             "settings": {name: Path(value).name for name, value in self.settings.items()},
+            "server_momentum": self.momentum,
             "rounds": len(curve),
             "held_out_accuracy": max(curve),
             "held_out_by_round": curve,
@@ -108,6 +112,9 @@ class Federation:
         """The completed run, and the CPU seconds of all its attempts."""
         folder, workload = self._folder, RELU_TWIN.name if self.network == RELU else WORKLOAD
         spec, clock = describe_run("resnet18", SEED, self.settings, workload), folder.with_suffix(".cpu_s")
+        if self.momentum:
+            spec.strategy = "fedavgm"
+            spec.strategy_settings["momentum"] = str(self.momentum)
         data = LocalData(spec.data, self.parts)
         folder.parent.mkdir(exist_ok=True)
         if not ((folder / REPORT_FILE).exists() and neurofed.open_run(folder).state == "completed"):

@@ -80,7 +80,7 @@ def _make_neurons() -> Any:
     from spikingjelly.activation_based import neuron, surrogate
 
     triangle = surrogate.PiecewiseQuadratic(1.0)
-    return neuron.IFNode(v_reset=None, surrogate_function=triangle, detach_reset=True, step_mode="m")
+    return neuron.IFNode(v_reset=None, surrogate_function=triangle, detach_reset=False, step_mode="m")
 
 
 def _prepare_peer(ours: Classifier, inputs: Tensor, labels: Tensor, order: torch.memory_format) -> Callable[[], None]:

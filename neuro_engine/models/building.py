@@ -91,7 +91,8 @@ def build_modules(
     layers: Sequence[topology.Layer], channels: int, side: int, options: BuildOptions, readout_leak: float = 0.0
 ) -> dict[str, nn.Module]:
     """Build the modules of `assemble`, by name. The layers already have their width."""
-    neurons: dict[str, Any] = {"neuron": LIF(leak=options.leak, reset=options.reset), "surrogate": options.surrogate}
+    neuron = LIF(leak=options.leak, reset=options.reset, detach_reset=options.detach_reset)
+    neurons: dict[str, Any] = {"neuron": neuron, "surrogate": options.surrogate}
     convolution = SpikingConv2d if options.neuron == "lif" else RectifiedConv2d
     modules: dict[str, nn.Module] = {}
     counts: Counter[str] = Counter()

@@ -27,6 +27,7 @@ class BuildOptions:
         analog_input: whether the input is values, such as pixels, not spikes.
         neuron: "relu" replaces the neurons of the convolutions, for a comparison with the same network without spikes.
         reset: a neuron that fires goes back to 0 ("hard"), or loses the threshold ("soft").
+        detach_reset: True if no gradient flows through the reset.
     """
 
     width: float = 1.0
@@ -36,6 +37,7 @@ class BuildOptions:
     analog_input: bool = True
     neuron: Literal["lif", "relu"] = "lif"
     reset: Literal["hard", "soft"] = "hard"
+    detach_reset: bool = True
 
 
 @dataclass(frozen=True, slots=True)

@@ -8,7 +8,7 @@ from types import MappingProxyType
 from typing import Annotated, ClassVar, Literal
 
 from neuro_engine.models.pretrained import CLIP_BACKBONE, DEFAULT_BACKBONE, DEFAULT_SPIKES, MAX_SPIKES
-from workloads.backbone_constants import BINARY_RESNET, PHOTO_SIDE, RANDOM_WEIGHTS
+from workloads.backbone_constants import BINARY_RESNET, BINARY_RESNET_WEIGHTS, PHOTO_SIDE, RANDOM_WEIGHTS
 from workloads.data.fit import Fit
 from workloads.family import FamilySettings
 from workloads.own_data import Layout
@@ -129,7 +129,7 @@ PRESETS: Mapping[str, Settings] = MappingProxyType(
         "resnet18": Settings(
             rounds=4,
             model=BINARY_RESNET,
-            weights=DEFAULT_BACKBONE,
+            weights=BINARY_RESNET_WEIGHTS,
             leak=1.0,
             batch_size=32,
             lr=2e-3,

@@ -29,6 +29,7 @@ _CLIP_INPUT = InputSpec(3, 128, (0.48145466, 0.4578275, 0.40821073), (0.26862954
 _IMAGENET_INPUT = InputSpec(3, 128, (0.485, 0.456, 0.406), (0.229, 0.224, 0.225))
 _LICENCES = {  # by digest, so that a copy of the file has its licence too
     "80c49dee3da4822c009c5a7fe591e9223c5a2cfcf95a4067ca4dfb5a7b89c612": "Apache-2.0",  # timm/resnet18.a1_in1k
+    "694f673df6520a3158624e8a89af086f59923ee4cd7436fe5bc3bc71d295ad81": "BSD-3-Clause",  # timm/resnet18.tv_in1k
     "773525d5821de224f8f30c33377b7a795d7863e08522698200d3217d3f2a41bb": "Apache-2.0",  # timm/resnet50.a1_in1k
     "da0baa37fb2211eee5729ab69ed587eb10d48f5b7076ceeed01552fc3d4cb4ee": "MIT",  # timm/resnet50_clip.openai
 }

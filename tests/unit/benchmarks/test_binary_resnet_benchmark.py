@@ -14,7 +14,7 @@ from neuro_engine.models import BuildOptions, build_classifier
 def test_the_peer_has_our_logits_and_gradients():
     need("spikingjelly", "interop")
     torch.manual_seed(0)
-    options = BuildOptions(width=0.0625, norm="batch", leak=1.0, reset="soft")
+    options = BuildOptions(width=0.0625, norm="batch", leak=1.0, reset="soft", detach_reset=False)
     ours = build_classifier("spiking_resnet18", 3, size=32, options=options).double()
     peer, images = JellyResNet(ours).double(), torch.randn(4, 3, 32, 32).double().expand(4, -1, -1, -1, -1)
     found = []

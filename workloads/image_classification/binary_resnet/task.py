@@ -31,8 +31,12 @@ class BinaryResNetClassification(ImageClassification):
 
     @property
     def build_options(self) -> BuildOptions:
-        """With a soft reset, a neuron's rate follows its current as a ReLU does."""
-        return BuildOptions(width=self.settings.width, norm="batch", leak=self.settings.leak, reset="soft")
+        """With a soft reset, a neuron's rate follows its current as a ReLU does.
+
+        The gradient flows through the reset. Otherwise it would credit a current with all later spikes of its neuron.
+        """
+        s = self.settings
+        return BuildOptions(width=s.width, norm="batch", leak=s.leak, reset="soft", detach_reset=False)
 
     def calibrate(self, model: Classifier) -> None:
         """Set the first weights, and the statistics of the batch norms on photos that are nobody's data."""

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Any
 from neuro_engine.models import pretrained
 from neuro_engine.models.pretrained.header import read_header
 from neuro_engine.models.pretrained.layout import infer_layout
+from workloads.backbone_constants import BINARY_RESNET_WEIGHTS
 from workloads.backbones import blame_setting
 from workloads.pretrained import frozen
 
@@ -35,7 +36,7 @@ def plan_weights(settings: Any) -> frozen.Recipe:
         with blame_setting("weights"):
             network = load_relu_network(source)
             if network.layout.bottleneck or network.layout.depths != _DEPTHS:
-                raise ValueError(f"{source.name} is no ResNet-18; choose one such as {pretrained.DEFAULT_BACKBONE}")
+                raise ValueError(f"{source.name} is no ResNet-18; choose one such as {BINARY_RESNET_WEIGHTS}")
             tensors = {name: x.detach().half().contiguous() for name, x in network.named_parameters()}
             check_finite(tensors)
         statistics = {name: x for name, x in network.named_buffers() if x.is_floating_point()}

@@ -23,7 +23,7 @@ STEPS, LABELS = 4, torch.tensor([0, 1, 2, 0, 1, 2])
 
 def build_resnet(size=32, width=0.125, norm="batch"):
     torch.manual_seed(0)
-    options = BuildOptions(width=width, norm=norm, leak=1.0, reset="soft")
+    options = BuildOptions(width=width, norm=norm, leak=1.0, reset="soft", detach_reset=False)
     return build_classifier("spiking_resnet18", 3, size=size, options=options)
 
 
@@ -41,7 +41,7 @@ def fire(current):
         ramp = above - above * above.abs() / 2
         fired = (membrane >= 1).to(now.dtype)
         spikes.append(fired + (ramp - ramp.detach()))
-        membrane = membrane - fired
+        membrane = membrane - spikes[-1]
     return torch.stack(spikes)
 
 
@@ -86,7 +86,7 @@ def test_the_gradients_equal_those_of_autograd(dtype, size, width, tolerance):
 def test_in_fp16_a_block_has_the_gradients_of_fp32():
     """A rounded membrane may fire otherwise. That would spread through further layers, so the body has only one."""
     torch.manual_seed(0)
-    options = {"norm": "batch", "neuron": LIF(1.0, reset="soft")}
+    options = {"norm": "batch", "neuron": LIF(1.0, reset="soft", detach_reset=False)}
     block = BinaryResidual([SpikingConv2d(32, 64, 3, 2, 1, **options)], SpikingConv2d(32, 64, 1, 2, **options))
     found = []
     spikes, errors = (torch.rand(STEPS, 4, 32, 8, 8) < 0.3).float(), torch.randn(STEPS, 4, 64, 4, 4)
