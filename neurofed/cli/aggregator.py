@@ -312,6 +312,8 @@ def workers(address: str, security: Security, as_json: bool) -> None:
     if as_json:
         click.echo(json.dumps(table))
         return
+    if table and sys.stdout.isatty():  # scripts expect one line for each worker
+        click.echo(f"{'worker':<20} {'state':<11} {'last seen':>13} {'memory':>9}  chip, device, version and data")
     for entry, row in zip(entries, table, strict=True):
         age, memory = units.duration(entry.heartbeat_age_s), units.data(entry.rss_bytes)
         data = "".join(f"  {format_offer(offer)}" for offer in entry.data)

@@ -3,14 +3,17 @@
 from __future__ import annotations
 
 import json
+import sys
 from typing import Any
 
 import pytest
 
+from neurofed.cli import cli
+
 pytestmark = [pytest.mark.e2e, pytest.mark.timeout(170)]
 
 
-def test_who_has_joined_is_listed(federation: Any) -> None:
+def test_who_has_joined_is_listed(federation: Any, monkeypatch: pytest.MonkeyPatch, capsys: Any) -> None:
     federation.start_server("--out", "runs")
     address = ("--address", federation.address)
     empty = federation.command("workers", *address, "--json")
@@ -32,3 +35,7 @@ def test_who_has_joined_is_listed(federation: Any) -> None:
     ]
     lines = federation.command("workers", *address).stdout.splitlines()
     assert [line.split()[:2] for line in lines] == [["worker-0", "idle"], ["worker-1", "idle"]]
+    monkeypatch.setattr(sys.stdout, "isatty", lambda: True)
+    cli.main(["workers", *address], standalone_mode=False)
+    titles, first, _ = capsys.readouterr().out.splitlines()
+    assert (titles.index("state"), titles.index("chip")) == (first.index("idle"), first.index("core20_28nm"))
