@@ -1,9 +1,9 @@
 """Five workers of twenty cores train the binary ResNet-18 on CIFAR-10 (JPEG), beside the same network with ReLUs.
 
     step      the time of a training step, beside SpikingJelly's; one CPU minute
-    preset    the preset as it is; about 20 CPU minutes
+    preset    the preset as it is; about 25 CPU minutes
     default   the preset from random weights, and the ReLU network for as many epochs; 40 CPU minutes
-    long      both networks for 23 rounds, with momentum on the aggregator; 3 CPU hours
+    long      both networks for 23 rounds, with momentum on the aggregator; 3.5 CPU hours
 
 Each worker holds out a tenth of its images. They choose the round, and only that model is scored on
 the test images. All rows have one seed. The ReLU network has a lower learning rate. The runs use all cores, each on

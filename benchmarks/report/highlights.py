@@ -92,14 +92,13 @@ def _describe_real_photos(results: Results) -> Highlight:
 
 
 def _describe_binary_resnet(results: Results) -> Highlight:
-    ours = _find_row(results, "binary_resnet", "accuracy", variant="preset", network="binary")
-    long = _find_row(results, "binary_resnet", "accuracy", variant="long", network="binary")
-    relu = _find_row(results, "binary_resnet", "accuracy", variant="default", network="ReLU")
+    ours = _find_row(results, "binary_resnet", "accuracy", variant="long", network="binary")
+    relu = _find_row(results, "binary_resnet", "accuracy", variant="long", network="ReLU")
     return Highlight(
         "binary_resnet",
-        f"CIFAR-10, ResNet-18 on twenty cores, one seed: {ours['rounds']}; {long['rounds']} epochs",
-        f"{_format_percent(ours['accuracy'])}; {_format_percent(long['accuracy'])}",
-        f"the same with ReLUs, {relu['rounds']} epochs",
+        f"CIFAR-10, ResNet-18 on twenty cores, {ours['rounds']} epochs, one seed",
+        _format_percent(ours["accuracy"]),
+        "the same with ReLUs",
         _format_percent(relu["accuracy"]),
         "binary",
         "docs/images.md#a-deep-binary-network-the-preset-resnet18",
@@ -189,8 +188,8 @@ def _describe_energy(results: Results) -> Highlight:
 
 
 def _describe_training_energy(results: Results) -> Highlight:
-    ours = _find_row(results, "binary_resnet", "accuracy", variant="preset", network="binary")
-    relu = _find_row(results, "binary_resnet", "accuracy", variant="default", network="ReLU")
+    ours = _find_row(results, "binary_resnet", "accuracy", variant="long", network="binary")
+    relu = _find_row(results, "binary_resnet", "accuracy", variant="long", network="ReLU")
     return Highlight(
         "binary_resnet",
         f"modelled energy of {ours['rounds']} epochs of that ResNet-18 (lower is better)",

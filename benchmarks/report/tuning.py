@@ -30,7 +30,9 @@ TUNING: Final[Mapping[str, Tuning]] = {
     **dict.fromkeys(_WITHOUT_SCORES.split(), Tuning("nothing to choose")),
     "own_data": Tuning("nothing to choose", "It compares ways to supply the same data, with the same settings."),
     "binary_resnet": Tuning(
-        "validation data", "Held-out images choose the round, and chose the ReLU network's learning rate from two."
+        "validation data",
+        "Held-out images choose the round. Central trials of 200 steps, scored on other training images, chose the "
+        "first weights and both networks' learning rates. The aggregator's momentum is untuned.",
     ),
     "fine_tuning.ablation": Tuning("validation data", "Its scores are on the same images. No test image is read."),
     "pictures.camera_noise": Tuning("nothing to choose", "It is one trial, and no shipped network comes from it."),

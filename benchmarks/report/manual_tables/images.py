@@ -50,11 +50,12 @@ def tabulate_fine_tuning(benchmarks: Benchmarks) -> ResultTable:
 
 
 def tabulate_binary_resnet(benchmarks: Benchmarks) -> ResultTable:
-    """The preset `resnet18`, the same network with ReLUs, and a long run."""
+    """The preset `resnet18` and a long run, each beside the same network with ReLUs."""
     runs = {
         "**the preset**": ("preset", "binary"),
-        "the same with ReLUs": ("default", "ReLU"),
+        "the preset with ReLUs": ("default", "ReLU"),
         "**a long run**": ("long", "binary"),
+        "the long run with ReLUs": ("long", "ReLU"),
     }
     lines = {}
     for label, (variant, network) in runs.items():
