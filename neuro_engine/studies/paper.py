@@ -112,7 +112,7 @@ ACCURACIES: Final = (
         "accuracy of ResNet-18, CIFAR-10",
         "%",
         (85.5,),
-        76.55,
+        78.83,
         Basis.MEASURED,
         "five workers, 23 epochs from ImageNet's weights, one seed; theirs is central",
     ),
