@@ -119,10 +119,16 @@ def build_backbone(
 def build_classifier(
     name: str, classes: int, *, in_channels: int = 0, size: int = 0, options: BuildOptions = _DEFAULTS
 ) -> Classifier:
-    """Build a whole network with random weights. Arguments and errors are those of `build_backbone`."""
+    """Build a whole network with random weights. Arguments and errors are those of `build_backbone`.
+
+    The transformer refuses a change of the options `neuron`, `reset` and `detach_reset`.
+    """
     spec = find_backbone(name)
     if spec.name != "transformer":
         return Classifier(*_build_parts(spec, (*spec.head, topology.Readout(classes)), in_channels, size, options))
+    for option in ("neuron", "reset", "detach_reset"):
+        if (value := getattr(options, option)) != getattr(_DEFAULTS, option):
+            raise ValueError(f"the transformer does not take {option}={value!r}; remove it, or choose another network")
     transformer = spiking_transformer(
         classes=classes,
         channels=in_channels or spec.input.channels,

@@ -12,7 +12,7 @@ from neuro_engine.calibration import calibrate
 from neuro_engine.chip import Chip
 from neuro_engine.core_group import CoreGroup
 from neuro_engine.cost.networks import NetworkShape, network
-from neuro_engine.models import MODELS, backbone_names, build, find_backbone
+from neuro_engine.models import MODELS, BuildOptions, backbone_names, build, build_classifier, find_backbone
 from neuro_engine.trace import Trace
 
 PAGE = Path(__file__).parents[4] / "docs/engine.md"
@@ -101,3 +101,9 @@ def test_a_batch_in_parts_has_the_update_and_the_operations_of_the_whole():
         assert (step.trace.steps, step.trace.samples) == (3 if micro_batch else 1, 5)
         found.append((step.loss, step.outputs, model.state_dict(), [count.executed_ops for *_, count in step.trace]))
     torch.testing.assert_close(*found)
+
+
+@pytest.mark.parametrize(("option", "value"), [("neuron", "relu"), ("reset", "soft"), ("detach_reset", False)])
+def test_the_transformer_refuses_options_that_it_would_ignore(option, value):
+    with pytest.raises(ValueError, match=f"does not take {option}={value!r}"):
+        build_classifier("transformer", 3, options=BuildOptions(**{option: value}))
