@@ -1,10 +1,13 @@
-"""Chooses Triton's interpreter, restores Ctrl-C, moves the cache of examples, and adds the option `--passed=FILE`."""
+"""Orders the tests, chooses Triton's interpreter, restores Ctrl-C, moves the caches, and adds `--passed=FILE`."""
 
 import gc
 import os
 import signal
 import tempfile
 from pathlib import Path
+
+import pytest
+from xdist.scheduler import LoadFileScheduling
 
 LONGEST_FILES = (
     "property/test_option_pairs.py",
@@ -21,6 +24,7 @@ LONGEST_FILES = (
     "unit/docs/test_examples.py",
     "unit/benchmarks/test_pretrained_benchmark.py",
 )
+LONGEST_TEST = "test_each_option_meets_each_other"
 
 # Without a GPU, the interpreter runs the kernels for GPUs. It must be chosen before anything imports triton
 if not Path("/dev/nvidiactl").exists():
@@ -43,6 +47,11 @@ def pytest_collection_modifyitems(items):
     items.sort(key=lambda item: rank.get(item.path, len(rank)))
 
 
+@pytest.hookimpl(optionalhook=True)
+def pytest_xdist_make_scheduler(config, log):
+    return FileScheduler(config, log) if config.getoption("dist") == "loadfile" else None
+
+
 def pytest_collection_finish():
     gc.freeze()  # else each full garbage collection visits all modules and tests
 
@@ -61,6 +70,13 @@ def pytest_configure(config):
     os.environ.pop("NEUROFED_EXAMPLE_CACHE_MIB", None)
     if path := config.getoption("--passed"):
         config.pluginmanager.register(PassedTests(path))
+
+
+class FileScheduler(LoadFileScheduling):
+    """Gives each file to one process. The longest test counts as a file, or its own file would outlast all others."""
+
+    def _split_scope(self, nodeid):
+        return LONGEST_TEST if LONGEST_TEST in nodeid else super()._split_scope(nodeid)
 
 
 class PassedTests:
