@@ -12,6 +12,7 @@ Images are CIFAR-10 (JPEG) of NEUROFED_DATA; with --quick they are digits. Spiki
 
 from __future__ import annotations
 
+import json
 import statistics
 import tempfile
 from collections.abc import Callable, Iterator, Sequence
@@ -30,6 +31,7 @@ from benchmarks.support.datasets import nmnist_folds, write_digits
 from benchmarks.support.ledger import Row, in_parallel, make_parser, mean_of, subtract, summarise
 
 SEEDS = (0, 1, 2)
+PARTS = ("protocol", "full step", "N-MNIST", "norm", "worker", "trade-off")
 _PROTOCOL = {"steps": 4, "rounds": 5, "lr_drops": "2,3,4"}
 _NORM = {"model": "vgg9", "rounds": 2, "lr_drops": 1}
 _TRADE_OFF = {"channels": 16, "steps": 2, "rounds": 8}
@@ -91,7 +93,7 @@ def make_table(rows: Sequence[Row]) -> list[Row]:
 
 
 def check_targets(rows: Sequence[Row]) -> Iterator[Row]:
-    """The aims."""
+    """The aims, from the rows of `make_table`."""
     mean = partial(mean_of, rows)
     for name in ("protocol, iid", "protocol, dirichlet"):
         yield must(
@@ -110,19 +112,24 @@ def check_targets(rows: Sequence[Row]) -> Iterator[Row]:
 
 def main() -> None:
     """Run the benchmark."""
-    options = make_parser(__doc__).parse_args()
+    parser = make_parser(__doc__)
+    parser.add_argument("--part", choices=PARTS, help="measure only this part, and keep the others in the JSON file")
+    options = parser.parse_args()
+    if options.part and not (options.json and options.json.is_file()):
+        parser.error("--part needs --json with the file of an earlier result")
     with tempfile.TemporaryDirectory() as folder, nmnist_folds() as folds:
         jobs = _quick_jobs(Path(folder)) if options.quick else _full_jobs(Path(folder), folds)
+        if options.part:
+            jobs = [job for job in jobs if job[0].startswith(options.part)]
+        if not jobs:
+            parser.error(f"the part {options.part} needs real data; set NEUROFED_DATA, and leave out --quick")
         work = [({"variant": name, "seed": run.seed}, partial(measure, run)) for name, measure, run in jobs]
-        rows = in_parallel(options.keep, work)
-    finish(
-        "published",
-        options,
-        SEEDS[:1] if options.quick else SEEDS,
-        make_table(rows),
-        list(check_targets(rows)),
-        ["spikingjelly"],
-    )
+        table = make_table(in_parallel(options.keep, work))
+    if options.part:
+        stored = json.loads(options.json.read_text())["rows"]
+        table = list({line["variant"]: line for line in (*stored, *table)}.values())
+    seeds = SEEDS[:1] if options.quick else SEEDS
+    finish("published", options, seeds, table, list(check_targets(table)), ["spikingjelly"])
 
 
 if __name__ == "__main__":

@@ -63,6 +63,10 @@ def test_a_quick_run_measures_each_kind_of_row_and_can_be_drawn(tmp_path):
     figure.draw(result, tmp_path / "picture.png")
     with Image.open(tmp_path / "picture.png") as picture:
         assert picture.convert("HSV").getextrema()[1][1] > 100, "no coloured line"
+    subprocess.run([*command, "--part", "trade-off"], check=True)
+    repeated = json.loads((tmp_path / "result.json").read_text())
+    for before, after in zip(result["rows"], repeated["rows"], strict=True):
+        assert (before != after) == before["variant"].startswith("trade-off"), "only that part has a new CPU time"
 
 
 @pytest.mark.slow
