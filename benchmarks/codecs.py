@@ -7,7 +7,7 @@ compares them with a run of real processes. All figures are measured.
 
 Each message is encoded and decoded as on a network, so that its bytes can be counted. Counting operations does not
 change the training, but takes twice as long. So only the first task counts them. Its table of numbers is also used for
-the bytes of the other tasks.
+the bytes of the other tasks, without the description of a step in the rounds that have none.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ from google.protobuf.message import Message as Payload
 
 from benchmarks.support.common import finish, must
 from benchmarks.support.ledger import in_parallel, make_parser
-from neurofed import codecs, flower
+from neurofed import codecs, flower, metrics
 from neurofed.errors import RunFailedError
 from neurofed.options import spec
 from neurofed.options.plan import RunPlan
@@ -45,6 +45,7 @@ from server.rounds.loop import LoopHooks, RoundLoop
 from server.rounds.model_exchange import ModelExchange
 from server.rounds.strategy import RoundPolicy, RuleStrategy
 from worker.client_app import build_app
+from worker.measured_step import is_described
 from workloads import registry
 from workloads.training.parameters import load_state, state_arrays
 
@@ -153,7 +154,9 @@ class _Grid:
                 group=message.metadata.group_id,
             )
             reply = self._app(asked, self._context(node))
-            records = self._counted(reply.content, task.task_id)
+            (config,) = flower.config_records(message.content).values()
+            describes_step = is_described(task.round, cast(int, config["num-server-rounds"]))
+            records = self._counted(reply.content, task.task_id, describes_step)
             return Message(records, reply_to=message)
         finally:
             flower.set_identity(1, flower.SERVER_NODE_ID)
@@ -162,16 +165,19 @@ class _Grid:
         config: dict[str, bool | int | float | str] = {"state-dir": str(self._folder / str(node)), "run-id": RUN_ID}
         return Context(run_id=1, node_id=node, node_config=config, state=RecordDict(), run_config={})
 
-    def _counted(self, records: RecordDict, task_id: str) -> RecordDict:
+    def _counted(self, records: RecordDict, task_id: str, describes_step: bool) -> RecordDict:
         """Encode and decode the records, and count their bytes."""
         plain = flower.unpack_metrics(records)
         if self._numbers is None:
             (self._numbers,) = flower.metric_records(plain).values()
+        numbers = dict(self._numbers)
+        if not describes_step:
+            numbers = {name: value for name, value in numbers.items() if not name.startswith(f"{metrics.STEP}/")}
         sent = dict(records)
         if NUMBERS in sent:
-            sent[NUMBERS] = flower.pack_metrics(dict(self._numbers))  # type: ignore[arg-type]
+            sent[NUMBERS] = flower.pack_metrics(numbers)  # type: ignore[arg-type]
         elif METRICS in sent:
-            sent[METRICS] = self._numbers
+            sent[METRICS] = MetricRecord(numbers)
         content, blob = flower.records_to_content(RecordDict(sent))
         result = fleet_pb2.Result(task_id=task_id, content=content)
         self.bytes_up += fleet_pb2.WorkRequest(result=result).ByteSize() + _chunk_bytes(fleet_pb2.WorkRequest, blob)
