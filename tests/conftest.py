@@ -73,7 +73,7 @@ def pytest_configure(config):
 
 
 class FileScheduler(LoadFileScheduling):
-    """Gives each file to one process. The longest test counts as a file, or its own file would outlast all others."""
+    """Gives each file to one process. The longest test counts as a file, so that two processes share the pairs."""
 
     def _split_scope(self, nodeid):
         return LONGEST_TEST if LONGEST_TEST in nodeid else super()._split_scope(nodeid)
