@@ -95,13 +95,13 @@ class Figure:
 
 
 ACCURACIES: Final = (
-    Figure("accuracy, 5 workers, traffic signs", "%", (94.75,), 97.00, Basis.MEASURED, "GTSRB, mean of three seeds"),
+    Figure("accuracy, 5 workers, traffic signs", "%", (94.75,), 96.97, Basis.MEASURED, "GTSRB, mean of three seeds"),
     Figure("accuracy, 5 workers, DVS128 Gesture", "%", (84.03,), None, Basis.NOT_RUN, "needs the data set"),
     Figure(
         "accuracy with new classes, traffic signs",
         "%",
         (92.98,),
-        96.02,
+        96.26,
         Basis.MEASURED,
         "GTSRB, 32 classes and then 43",
     ),
