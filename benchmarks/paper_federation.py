@@ -76,11 +76,11 @@ class Experiment:
 
     def train_federation(self, seed: int) -> Row:
         """Accuracy and modelled cost of the preset."""
-        resumed = (self.folder / f"runs/seed-{seed}").exists()
+        resumed = self._mark_if_resumed(f"seed-{seed}")
         report = self._train(f"seed-{seed}", seed)
         quality = report["quality"]
         return {
-            **({"resumed": True} if resumed else {}),
+            **resumed,
             "accuracy_measured": quality["accuracy"],
             "interval": quality["accuracy_interval"],
             "balanced_accuracy_measured": quality["balanced_accuracy"],
@@ -114,10 +114,12 @@ class Experiment:
                 shutil.copytree(parts / "test", unfinished / "test", symlinks=True)
                 unfinished.rename(own)
         epochs = f"--set=workload.local_epochs={len(list(parts.glob('worker-*')))}"
+        resumed = self._mark_if_resumed(f"{worker}-alone-{seed}")
         rounds = self._train(f"{worker}-alone-{seed}", seed, (epochs,), parts=own)["rounds"]
         held_out = [row["metrics"]["workers/accuracy"] for row in rounds]
         best = max(range(len(rounds)), key=lambda index: (held_out[index], index))
         return {
+            **resumed,
             "best_alone_measured": max(rounds[best]["accuracy"], rounds[-1]["accuracy"]),
             "equal_steps": True,
             "chosen_round": best + 1,
@@ -129,14 +131,20 @@ class Experiment:
         """Accuracy on old and new classes together, before and after fine-tuning."""
         classes = sorted(path.name for path in (self.folder / "signs/train").iterdir())
         old_classes = f"--set=workload.classes={','.join(classes[: self.size.old_classes])}"
+        resumed = self._mark_if_resumed("old")
         old = self._train("old", seed, (old_classes, f"--rounds={self.size.old_rounds}"))["quality"]
         new = self._train("new", seed, ("--initial=old", f"--rounds={self.size.fine_tuning_rounds}"))["quality"]
         return {
+            **resumed,
             "old_classes_before_measured": old["accuracy"],
             "all_classes_before_measured": old["accuracy"] * old["examples"] / new["examples"],
             "all_classes_after_measured": new["accuracy"],
             "rounds": [self.size.old_rounds, self.size.fine_tuning_rounds],
         }
+
+    def _mark_if_resumed(self, name: str) -> Row:
+        """The CPU time of a row with this mark lacks the rounds of an earlier process."""
+        return {"resumed": True} if (self.folder / "runs" / name).exists() else {}
 
     def _split(self, seed: int) -> Path:
         parts = self.folder / f"parts-{seed}"

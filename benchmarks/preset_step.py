@@ -7,17 +7,19 @@ of sums. The peers of super-resolution are the published networks, with our loss
 compared with its spiking twin in eager torch. Contestants take turns, and CPU times are compared on one thread.
 
 The speed of two threads is in wall time, so it needs an idle machine. Beside it, a loop of matrix products shows what
-two threads can gain there. With --quick, the networks are tiny and random.
+two threads can gain there. The rows of other processors stay in the file of `--json`. With --quick, the networks are
+tiny and random.
 """
 
 from __future__ import annotations
 
 import itertools
+import json
 import os
 import statistics
 import tempfile
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
@@ -33,7 +35,7 @@ from benchmarks.pictures.step import prepare_steps, put_channels_last
 from benchmarks.pretrained.federation import write_tiny_backbone
 from benchmarks.pretrained.photos import PhotoSet
 from benchmarks.real_video.motion_twins import ReluStages
-from benchmarks.support.common import finish, must, parse_arguments
+from benchmarks.support.common import finish, must, name_processor, parse_arguments
 from benchmarks.support.ledger import Row
 from benchmarks.support.snn import timing
 from benchmarks.support.snn.cases import SpeedCase, build_case
@@ -42,6 +44,7 @@ from neuro_engine.chip import Chip
 from neuro_engine.core_group import CoreGroup
 from neuro_engine.threads import use_threads
 from neuro_engine.trace import Trace
+from neurofed.revision import commit
 from worker.memory import reuse_heap
 from worker.trainer import train_batch
 from workloads import registry
@@ -241,6 +244,24 @@ def _time_wall_s(step: StepFunction, threads: int) -> float:
     return wall_s
 
 
+def read_other_processors(file: Path | None) -> list[Row]:
+    """The rows that other processors have measured, if the file exists."""
+    if not file or not file.is_file():
+        return []
+    return [row for row in json.loads(file.read_text())["rows"] if row["processor"] != name_processor()]
+
+
+def list_targets(rows: Sequence[Row]) -> Iterator[Row]:
+    """The targets of each processor."""
+    for row in rows:
+        name = f"{row['processor']}, {row['net']}"
+        if row["contestant"] == RIVAL and row["net"] in TARGETS:
+            yield must(f"{name}: speed over torch", row["our_speed"], ">=", TARGETS[row["net"]])
+        if "two_threads_speed" in row:
+            share = row["two_threads_speed"] / row["two_threads_control"]
+            yield must(f"{name}: speed of two threads, over the control's", share, ">=", TWO_THREADS_TARGET)
+
+
 def main() -> None:
     """Run the benchmark."""
     options = parse_arguments(__doc__)
@@ -261,14 +282,9 @@ def main() -> None:
             rows += measure("gestures", prepare_gestures(work), rounds)
             rows += measure("resnet18", prepare_deep(work), rounds)
             rows += measure("depthwise", prepare_depthwise(), rounds // 2)
-    targets = [
-        must(f"{row['net']}: speed over torch", row["our_speed"], ">=", TARGETS[row["net"]])
-        for row in rows
-        if row["contestant"] == RIVAL and row["net"] in TARGETS
-    ]
-    share = rows[0]["two_threads_speed"] / rows[0]["two_threads_control"]
-    targets.append(must("fine-tuned: speed of two threads, over the control's", share, ">=", TWO_THREADS_TARGET))
-    finish("preset_step", options, [0], rows, targets)
+    rows = [{"processor": name_processor(), **row, "commit": commit()} for row in rows]
+    rows = [*read_other_processors(options.json), *rows]
+    finish("preset_step", options, [0], rows, list(list_targets(rows)))
 
 
 if __name__ == "__main__":

@@ -11,6 +11,7 @@ from statistics import fmean
 from typing import Any, NamedTuple
 
 from benchmarks.report.baseline_names import find_best_alone, name_best_alone
+from benchmarks.support.common import get_processor, list_commits
 from neurofed import units
 
 Results = Mapping[str, Mapping[str, Any]]
@@ -200,10 +201,9 @@ def _describe_training_energy(results: Results) -> Highlight:
 
 
 def _describe_tuning_step(results: Results) -> Highlight:
-    ratios = [
-        row["our_speed"] for row in _find_rows(results, "preset_step", contestant="torch") if row["net"] != "depthwise"
-    ]
-    subject = f"a training step of {len(ratios)} presets"
+    rows = [row for row in _find_rows(results, "preset_step", contestant="torch") if row["net"] != "depthwise"]
+    ratios = [row["our_speed"] for row in rows]
+    subject = f"a training step of {len({row['net'] for row in rows})} presets"
     return _compare_speed(results, "preset_step", subject, ratios, "their ReLU networks in torch, with one time step")
 
 
@@ -244,7 +244,8 @@ def _describe_simulation(results: Results) -> list[Highlight]:
 
 
 def _compare_speed(results: Results, benchmark: str, subject: str, ratios: Sequence[float], peer: str) -> Highlight:
-    processor = results[benchmark]["machine"]["processor"]
+    result = results[benchmark]
+    processor = " and ".join(sorted({get_processor(result, commit) for commit in list_commits(result)}))
     return Highlight(
         benchmark, f"speed of {subject}, on {processor} (higher is faster)", _format_range(ratios), peer, "1"
     )

@@ -8,10 +8,10 @@ from __future__ import annotations
 
 import json
 import subprocess
-from collections.abc import Mapping
 from pathlib import Path
-from typing import Any, Final
+from typing import Final
 
+from benchmarks.support.common import list_commits
 from neurofed.storage.files import write_atomically
 
 _FILE: Final = Path(__file__).parent.parent / "origins.json"
@@ -23,12 +23,6 @@ def load_origins() -> dict[str, dict[str, str]]:
     """The saved origins, by `NAME COMMIT` of a result."""
     origins: dict[str, dict[str, str]] = json.loads(_FILE.read_text())
     return origins
-
-
-def list_commits(result: Mapping[str, Any]) -> list[str]:
-    """The commits that the rows were measured at. A resumed benchmark has others than the one that wrote its file."""
-    commits = [commit for row in result["rows"] for commit in row.get("commits") or [row.get("commit")] if commit]
-    return list(dict.fromkeys([*commits, result["commit"]]))
 
 
 def find_origin(file: Path, commit: str) -> dict[str, str] | None:

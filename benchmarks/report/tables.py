@@ -210,11 +210,20 @@ TABLES: Final[Mapping[str, Sequence[Table]]] = {
         Table("Y-PSNR, dB", "measured", ("variant",), {"psnr_db": ""}, "set"),
     ),
     "preset_step": (
-        Table("CPU time of a training step, ms: median", "measured", ("net",), {"cpu_ms": ""}, "contestant"),
+        Table(
+            "Speed of a training step over torch: median",
+            "measured",
+            ("net",),
+            {"our_speed": ""},
+            "processor",
+            only={"contestant": "torch"},
+            show=_hundredths,
+        ),
+        Table("CPU time of a step, ms: median", "measured", ("processor", "net"), {"cpu_ms": ""}, "contestant"),
         Table(
             "Speed of two threads over one",
             "measured",
-            ("net",),
+            ("processor", "net"),
             {"two_threads_speed": "our step", "two_threads_control": "matrix products"},
         ),
     ),
@@ -446,7 +455,7 @@ TABLES: Final[Mapping[str, Sequence[Table]]] = {
             show=units.percent,
         ),
         Table("Energy of all boards", "modelled", ("variant",), {"energy_j_modelled": ""}, "seed", show=units.energy),
-        Table("CPU time, s", "measured", ("variant",), {"cpu_s": ""}, "seed", show=_whole),
+        Table("CPU time, s", "measured", ("variant",), {"cpu_s": ""}, "seed", only={"resumed": None}, show=_whole),
     ),
     "paper_chip": (
         Table("Dense energy over the port's", "modelled", ("network",), {"ratio": ""}, "engine", show=_hundredths),

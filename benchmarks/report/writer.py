@@ -15,11 +15,11 @@ from pathlib import Path
 from typing import Any, Final
 
 from benchmarks.report.highlights import list_costs, list_quality, list_readme_costs, list_readme_quality
-from benchmarks.report.origins import NEXT_RELEASE, RELEASES, list_commits, load_origins
+from benchmarks.report.origins import NEXT_RELEASE, RELEASES, load_origins
 from benchmarks.report.result_table import Table
 from benchmarks.report.tables import TABLES
 from benchmarks.report.tuning import TUNING
-from benchmarks.support.common import format_value
+from benchmarks.support.common import format_value, list_commits
 from neurofed.report import tables as html
 from neurofed.report.charts import bar_chart
 from neurofed.report.page import render_figure, render_page, render_section
@@ -29,8 +29,8 @@ HERE: Final = Path(__file__).parent.parent
 README: Final = HERE.parent / "README.md"
 PAGE: Final = HERE.parent / "build" / "benchmarks.html"
 _ABOUT: Final = (
-    "Figures from the model of a chip or GPU are modelled. All others were measured or counted on the named machine. "
-    "It also ran other jobs, so times vary more than their ratios. "
+    "Figures from the model of a chip or GPU are modelled. All others were measured or counted on the named machine, "
+    "unless their commit names another processor. It also ran other jobs, so times vary more than their ratios. "
     '"Before" a commit means that the measured commit is not in the history, and that the named one stored the result.'
 )
 _ABOUT_TUNING: Final = (
@@ -250,7 +250,8 @@ def _describe_commits(result: Result) -> str:
     texts = []
     for commit, origin in sorted(result["origins"].items(), key=lambda item: item[1].get("date", "")):
         name = f"before {origin['recorded_in']}" if "recorded_in" in origin else commit
-        texts.append(f"{name} ({origin['date']})" if "date" in origin else name)
+        details = ", on ".join(filter(None, [origin.get("date"), result.get("other_processors", {}).get(commit)]))
+        texts.append(f"{name} ({details})" if details else name)
     return f"Commit{'s' if len(texts) > 1 else ''}: {', '.join(texts)}"
 
 

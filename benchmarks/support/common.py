@@ -8,6 +8,7 @@ import json
 import operator
 import os
 import platform
+import re
 import sys
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
@@ -64,11 +65,15 @@ def finish(
         value, limit = format_value(entry["value"]), format_value(entry["limit"])
         print(f"{verdict}: {entry['name']} = {value} ({entry['op']} {limit})")
     if options.json:
-        result = {
+        result: dict[str, Any] = {
             "name": name,
             "quick": options.quick,
             "commit": commit(),
-            "machine": {"processor": _processor(), "cores": os.cpu_count(), "system": platform.platform(terse=True)},
+            "machine": {
+                "processor": name_processor(),
+                "cores": os.cpu_count(),
+                "system": platform.platform(terse=True),
+            },
             "versions": {
                 "python": platform.python_version(),
                 **{p: importlib.metadata.version(p) for p in (*_PACKAGES, *packages)},
@@ -77,7 +82,30 @@ def finish(
             "rows": list(rows),
             "must": list(musts),
         }
+        if others := _find_other_processors(result, options.json):
+            result["other_processors"] = others
         write_atomically(options.json, (json.dumps(result, indent=1) + "\n").encode())
+
+
+def list_commits(result: Mapping[str, Any]) -> list[str]:
+    """The commits that the rows were measured at. A resumed benchmark has others than the one that wrote its file."""
+    commits = [commit for row in result["rows"] for commit in row.get("commits") or [row.get("commit")] if commit]
+    return list(dict.fromkeys([*commits, result["commit"]]))
+
+
+def get_processor(result: Mapping[str, Any], measured_at: str) -> str:
+    """The processor that measured the rows of a commit."""
+    return str(result.get("other_processors", {}).get(measured_at, result["machine"]["processor"]))
+
+
+def _find_other_processors(result: Mapping[str, Any], earlier_file: Path) -> dict[str, str]:
+    """By commit, the processors of the rows that were kept from another machine's result."""
+    kept = [one for one in list_commits(result) if one != result["commit"]]
+    if not kept or not earlier_file.is_file():
+        return {}
+    earlier = json.loads(earlier_file.read_text())
+    processors = {one: get_processor(earlier, one) for one in list_commits(earlier) if one in kept}
+    return {one: name for one, name in processors.items() if name != result["machine"]["processor"]}
 
 
 def format_value(value: object) -> str:
@@ -85,7 +113,9 @@ def format_value(value: object) -> str:
     return f"{value:.4g}" if isinstance(value, float) else str(value)
 
 
-def _processor() -> str:
+def name_processor() -> str:
+    """The model of this machine's processor, without trademark signs and clock rate."""
     info = Path("/proc/cpuinfo")
     lines = info.read_text().splitlines() if info.exists() else []
-    return next((line.partition(":")[2].strip() for line in lines if line.startswith("model name")), platform.machine())
+    model = next((line.partition(":")[2] for line in lines if line.startswith("model name")), platform.machine())
+    return re.sub(r"\((R|TM)\)| (CPU|Processor)\b| @.*", "", model).strip()

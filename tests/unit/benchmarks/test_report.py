@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import argparse
 import json
 import re
 import subprocess
@@ -13,11 +14,11 @@ from click.testing import CliRunner
 
 from benchmarks.report import writer
 from benchmarks.report.derived_rows import average, count, keep, list_figures
-from benchmarks.report.origins import find_origin, list_commits
+from benchmarks.report.origins import find_origin
 from benchmarks.report.result_table import Table
 from benchmarks.report.tables import TABLES
 from benchmarks.report.tuning import TUNING
-from benchmarks.support.common import must
+from benchmarks.support.common import finish, get_processor, list_commits, must, name_processor
 from neurofed.cli import bench, cli
 from neurofed.errors import MachineError, UnknownNameError
 
@@ -124,6 +125,20 @@ def test_a_resumed_benchmark_shows_the_commits_and_dates_of_its_older_rows() -> 
     text = writer.render_markdown([{**first, "origins": origins}, *others])
     assert "| 2026-01-02 to 2026-01-03 |" in text
     assert "Commits: before ddd (2026-01-02), bbb (2026-01-03); seeds " in text
+
+
+def test_rows_that_are_kept_from_another_machine_keep_its_processor(tmp_path: Path) -> None:
+    options = argparse.Namespace(json=tmp_path / "result.json", quick=False)
+    rows = [{"commit": "aaa"}, {"commit": "bbb"}]
+    options.json.write_text(json.dumps({"commit": "bbb", "machine": {"processor": "Z80"}, "rows": rows}))
+    for _ in range(2):
+        finish("main_job", options, [0], rows[:1], [])
+        result = json.loads(options.json.read_text())
+        assert result["other_processors"] == {"aaa": "Z80"}
+        assert get_processor(result, result["commit"]) == name_processor()
+    first, *others = writer.load_results()
+    mixed = {**first, "other_processors": {"aaa": "Z80"}, "origins": {"aaa": {"date": "2026-01-02"}}}
+    assert "Commit: aaa (2026-01-02, on Z80); seeds " in writer.render_markdown([mixed, *others])
 
 
 def test_contestants_stand_side_by_side_with_their_spread() -> None:
