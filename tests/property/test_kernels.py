@@ -296,6 +296,19 @@ def test_a_whole_layer_is_its_two_halves(g, neuron, surrogate, steps, density, d
     assert all(torch.equal(a, b) for a, b in zip(found, wanted, strict=True))
 
 
+@pytest.mark.parametrize("reset", ["hard", "soft"])
+@pytest.mark.parametrize("dtype", [torch.float16, torch.float32])
+def test_a_norm_rounds_its_product_before_the_sum(reset, dtype):
+    """With so many values, a fused multiply-add shows even in float16."""
+    generator = torch.Generator().manual_seed(0)
+    current = torch.randn((8, 40, 32, 32), generator=generator).to(dtype)
+    scale, shift = torch.randn((2, 40), generator=generator)
+    normal = current.float() * scale.view(-1, 1, 1) + shift.view(-1, 1, 1)
+    neurons = 2, LIF(reset=reset), Surrogate("triangle", 1.0), dtype
+    _, membrane, _ = native.neuron_forward(current, *neurons, scale=scale, shift=shift)
+    assert torch.equal(membrane, native.neuron_forward(normal, *neurons)[1])
+
+
 @SETTINGS
 @given(neurons, surrogates, st.integers(1, 4), channels, st.booleans(), dtypes, seeds)
 def test_a_normalised_current_is_that_current(neuron, surrogate, steps, c, constant, dtype, seed):

@@ -15,6 +15,7 @@ enum { BLOCK = 2 * LANES };        /* output channels whose weights lie together
 enum { TILE = 6, SHORT_TILE = 4 }; /* pixels whose sums of a block fit the registers */
 enum { CHUNK = 16 * TILE };        /* pixels whose inputs stay in the cache while all blocks pass */
 enum { EVENT_VECTORS = LANES == 16 ? 4 : 8, EVENT_BLOCK = EVENT_VECTORS * BLOCK }; /* the block of the mode NARROW */
+#undef UNROLLED
 #define UNROLLED _Pragma("GCC unroll 12")
 
 /* Matches `_StepStruct` in native/integer.py. */

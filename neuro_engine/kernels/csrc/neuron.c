@@ -19,7 +19,7 @@ typedef struct {
 
 INLINE vec normalised(const currents *x, int64_t at, int64_t i, int64_t left) {
     vec v = load(x->values, at, x->is_half, left);
-    return x->scale ? v * load(x->scale, i, 0, left) + load(x->shift, i, 0, left) : v;
+    return x->scale ? unfused(v * load(x->scale, i, 0, left)) + load(x->shift, i, 0, left) : v;
 }
 
 INLINE void forward(const neuron *n, const currents *x, void *spikes, void *membrane, int is_half, int64_t *fired,
