@@ -1,9 +1,10 @@
-"""Orders the tests, chooses Triton's interpreter, restores Ctrl-C, moves the caches, and adds `--passed=FILE`."""
+"""Orders the tests, chooses Triton's interpreter, restores Ctrl-C, moves the caches, and adds the options of CI."""
 
 import gc
 import os
 import signal
 import tempfile
+from collections import defaultdict
 from pathlib import Path
 
 import pytest
@@ -25,6 +26,7 @@ LONGEST_FILES = (
     "unit/benchmarks/test_pretrained_benchmark.py",
 )
 LONGEST_TEST = "test_each_option_meets_each_other"
+TURNS = 4
 
 # Without a GPU, the interpreter runs the kernels for GPUs. It must be chosen before anything imports triton
 if not Path("/dev/nvidiactl").exists():
@@ -39,12 +41,30 @@ def pytest_addoption(parser):
     parser.addoption(
         "--passed", type=Path, metavar="FILE", help="leave out the tests that FILE lists, and add those that pass to it"
     )
+    parser.addoption(
+        "--turn", type=int, metavar="N", help=f"of the tests marked `long`, run only part N modulo {TURNS}"
+    )
 
 
-def pytest_collection_modifyitems(items):
+@pytest.hookimpl(tryfirst=True)  # a test's turn must not depend on which others are deselected
+def pytest_collection_modifyitems(config, items):
     """The longest files start first, so that no process works alone at the end."""
+    if config.getoption("--turn") is not None:
+        skip_other_turns(items, config.getoption("--turn") % TURNS)
     rank = {Path(__file__).parent / name: index for index, name in enumerate(LONGEST_FILES)}
     items.sort(key=lambda item: rank.get(item.path, len(rank)))
+
+
+def skip_other_turns(items, turn):
+    """Deal the long tests out to the turns. If a whole file has the mark, its tests stay together."""
+    groups = defaultdict(list)
+    for item in items:
+        for marked, _ in item.iter_markers_with_node("long"):
+            groups[marked.nodeid].append(item)
+    for index, group in enumerate(groups.values()):
+        if index % TURNS != turn:
+            for item in group:
+                item.add_marker(pytest.mark.skip(reason=f"a long test, which runs with --turn={index % TURNS}"))
 
 
 @pytest.hookimpl(optionalhook=True)

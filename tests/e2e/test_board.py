@@ -13,7 +13,7 @@ from support.docker import ROOT, need_engine, wait_until
 
 from benchmarks.upgrade import INSTALL, NEUROFED, UNIT, Board, make_folders, upgrade, wheel_folders
 
-pytestmark = [pytest.mark.e2e, pytest.mark.slow, pytest.mark.timeout(1800)]
+pytestmark = [pytest.mark.e2e, pytest.mark.slow, pytest.mark.long, pytest.mark.timeout(1800)]
 
 CAMERA = "/home/pi/my camera"
 

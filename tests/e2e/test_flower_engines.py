@@ -53,6 +53,7 @@ def test_the_app_can_be_told_all_that_a_run_can() -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.long
 def test_a_stock_deployment_with_tls_and_known_nodes_trains_the_same_bits_and_can_be_watched(
     tmp_path: Path, digests: list[str]
 ) -> None:
@@ -69,6 +70,7 @@ def test_a_stock_deployment_with_tls_and_known_nodes_trains_the_same_bits_and_ca
 
 
 @pytest.mark.slow
+@pytest.mark.long
 def test_a_node_brings_a_folder_of_its_own_and_one_without_ends_no_run(tmp_path: Path) -> None:
     brought = f'data-camera="{pictures(tmp_path / "my pictures", "blue green", 25)}"'
     config = (
@@ -88,6 +90,7 @@ def test_a_node_brings_a_folder_of_its_own_and_one_without_ends_no_run(tmp_path:
 
 
 @pytest.mark.slow
+@pytest.mark.long
 def test_a_node_gets_the_backbone_in_messages_that_belong_to_no_round(tmp_path: Path) -> None:
     brought = f'data-camera="{pictures(tmp_path / "images", "blue green", 10)}"'
     backbone = write_tiny_resnet(tmp_path / "resnet.safetensors")
@@ -115,6 +118,7 @@ def _watched(address: str) -> list[Event]:
 
 
 @pytest.mark.slow
+@pytest.mark.long
 def test_the_simulation_engine_trains_the_same_bits(tmp_path: Path, digests: list[str]) -> None:
     need("ray", "simulation")
     environment = {

@@ -53,6 +53,7 @@ def _walk(commands: str, folder: Path, **variables: str) -> list[str]:
 
 @pytest.mark.slow
 @pytest.mark.timeout(500)
+@pytest.mark.long
 def test_the_walk_on_one_machine(federation: Any) -> None:
     need("av", "video")
     address, port = f"127.0.0.1:{free_port()}", free_port()
@@ -69,6 +70,7 @@ def test_the_walk_on_one_machine(federation: Any) -> None:
 
 
 @pytest.mark.timeout(600)
+@pytest.mark.long
 def test_the_walk_with_compose(tmp_path: Path) -> None:
     """Its bursts are short. The other walk shows what is learnt, and test_compose.py that containers learn the same."""
     compose = Compose(need_engine(), "neurofed-walk", tmp_path, "compose.yaml")

@@ -26,6 +26,7 @@ def boards(federation):
     return federation
 
 
+@pytest.mark.long
 def test_short_runs_all_end_with_the_same_scores_and_their_model_predicts(boards):
     outcomes = []
     for index in range(REPEATS):

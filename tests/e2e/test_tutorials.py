@@ -174,6 +174,7 @@ def test_from_snntorch(reader: Reader) -> None:
     assert re.search(r"the run: (\S+), snnTorch: \1\n", said)
 
 
+@pytest.mark.long
 def test_three_cameras(reader: Reader, port: int) -> None:
     need("av", "video")
     try:
@@ -253,6 +254,7 @@ def find_frames(frames: Sequence[Path], traffic: bytes) -> set[Path]:
     return {path for path in frames if any(map(was_sent, pieces[path]))}
 
 
+@pytest.mark.long
 def test_gestures(reader: Reader, port: int) -> None:
     """deploy/ci/image.sh has built the images. Their engine reaches no hub, so the backbone is a tiny file."""
     need_engine().close()

@@ -262,6 +262,7 @@ def test_layers_keep_few_bytes(monkeypatch):
 @pytest.mark.slow
 @pytest.mark.skipif(not INTERPRETED, reason="the other tests compile the kernels for this machine's GPU")
 @pytest.mark.parametrize("capability", ["90", "87"], ids=["H200", "Jetson Orin"])
+@pytest.mark.long
 def test_the_kernels_compile_for_a_gpu(tmp_path, capability):
     environment = {k: v for k, v in os.environ.items() if k != "TRITON_INTERPRET"}
     done = subprocess.run(

@@ -551,6 +551,7 @@ def check_noted_row(row, index, tmp_path, spy, sources):
 @pytest.mark.slow
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize("group", range(ROW_GROUPS))
+@pytest.mark.long
 def test_each_option_meets_each_other(group, tmp_path, spy, sources):
     for index, row in list(enumerate(covering_array().rows))[group::ROW_GROUPS]:
         check_noted_row(row, index, tmp_path, spy, sources)
@@ -560,6 +561,7 @@ def test_each_option_meets_each_other(group, tmp_path, spy, sources):
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize("group", range(VIDEO_GROUPS))
 @pytest.mark.parametrize("workload", ["tclsta", "video-captioning"])
+@pytest.mark.long
 def test_the_video_backbone_meets_each_option(workload, group, tmp_path, spy, sources):
     for index, row in list(enumerate(list_video_backbone_rows(workload)))[group::VIDEO_GROUPS]:
         check_noted_row(row, index, tmp_path, spy, sources)
@@ -567,6 +569,7 @@ def test_the_video_backbone_meets_each_option(workload, group, tmp_path, spy, so
 
 @pytest.mark.slow
 @pytest.mark.timeout(600)
+@pytest.mark.long
 def test_clip_for_images_meets_each_option(tmp_path, spy, sources):
     for index, row in enumerate(list_clip_rows()):
         check_noted_row(row, index, tmp_path, spy, sources)
@@ -574,6 +577,7 @@ def test_clip_for_images_meets_each_option(tmp_path, spy, sources):
 
 @pytest.mark.slow
 @pytest.mark.timeout(600)
+@pytest.mark.long
 def test_the_binary_resnet_meets_each_option(tmp_path, spy, sources):
     for index, row in enumerate(list_resnet18_rows()):
         check_noted_row(row, index, tmp_path, spy, sources)
@@ -581,6 +585,7 @@ def test_the_binary_resnet_meets_each_option(tmp_path, spy, sources):
 
 @pytest.mark.slow
 @pytest.mark.timeout(600)
+@pytest.mark.long
 def test_clip_for_captions_meets_each_option(tmp_path, spy, sources):
     for index, row in enumerate(list_clip_caption_rows()):
         check_noted_row(row, index, tmp_path, spy, sources)
@@ -588,6 +593,7 @@ def test_clip_for_captions_meets_each_option(tmp_path, spy, sources):
 
 @pytest.mark.slow
 @pytest.mark.timeout(600)
+@pytest.mark.long
 def test_the_motion_stream_meets_each_option(tmp_path, spy, sources):
     for index, row in enumerate(list_motion_rows()):
         check_noted_row(row, index, tmp_path, spy, sources)
@@ -595,6 +601,7 @@ def test_the_motion_stream_meets_each_option(tmp_path, spy, sources):
 
 @pytest.mark.slow
 @pytest.mark.timeout(600)
+@pytest.mark.long
 def test_the_preset_events_meets_each_option(tmp_path, spy, sources):
     for index, row in enumerate(list_event_rows()):
         check_noted_row(row, index, tmp_path, spy, sources)
@@ -602,6 +609,7 @@ def test_the_preset_events_meets_each_option(tmp_path, spy, sources):
 
 @pytest.mark.slow
 @pytest.mark.timeout(600)
+@pytest.mark.long
 def test_upscalers_with_integer_spikes_meet_each_option(tmp_path, spy, sources):
     for index, row in enumerate(list_upscaler_rows()):
         check_noted_row(row, index, tmp_path, spy, sources)
@@ -625,6 +633,7 @@ def test_privacy_for_examples_meets_each_option_or_refuses_it(tmp_path, spy):
 
 
 @pytest.mark.slow
+@pytest.mark.long
 def test_the_sums_of_a_burst_meet_each_option(tmp_path, spy):
     """A worker gets new examples before the last burst, which the aggregator then loses and repeats."""
     for index, row in enumerate(list_renewal_rows()):
@@ -697,6 +706,7 @@ def test_a_pretrained_head_with_replay_takes_a_new_class(network, tmp_path, spy,
 @pytest.mark.slow
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize("group", range(NEW_CLASS_GROUPS))
+@pytest.mark.long
 def test_a_new_class_meets_each_option(group, tmp_path, spy, sources):
     for index, row in list(enumerate(list_new_class_rows()))[1 + group :: NEW_CLASS_GROUPS]:
         try:

@@ -27,6 +27,7 @@ def test_row(row, empty):
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("queue", "empty"), [(0, 1), (1, 2), (3, 1)])
+@pytest.mark.long
 def test_rows_that_share_weights(queue, empty):
     rtl, model = run_fp_cases(1000, rows=4, queue=queue, empty=empty)
     assert rtl == model

@@ -1,5 +1,6 @@
 """A test that needs an extra or a program is skipped without it, unless CI says that it has to be there."""
 
+import functools
 import json
 import os
 import re
@@ -59,6 +60,15 @@ def test_with_the_program_it_goes_on(monkeypatch, tmp_path, required):
     need_program("a-program")
 
 
+def run_pytest(folder, *options):
+    """The names of the tests that have run."""
+    command = [sys.executable, "-m", "pytest", "-rA", *options]
+    environment = {**os.environ, "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1", "PYTEST_PLUGINS": "xdist.plugin"}
+    environment["PYTEST_DEBUG_TEMPROOT"] = str(folder)  # else it deletes the large folders of earlier sessions
+    done = subprocess.run(command, cwd=folder, env=environment, capture_output=True, text=True, check=False)
+    return set(re.findall(r"^(?:PASSED|FAILED) \S+::test_(\S+)", done.stdout, re.MULTILINE))
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize("options", [(), ("--numprocesses", "2")], ids=["one process", "xdist"])
 def test_a_second_session_runs_only_what_has_not_passed(tmp_path, options):
@@ -69,13 +79,22 @@ def test_a_second_session_runs_only_what_has_not_passed(tmp_path, options):
         "def test_extra(): pytest.importorskip('extra')"
     )
 
-    def run_tests(*selection):
-        command = [sys.executable, "-m", "pytest", "-rA", "--passed=passed.txt", *options, *selection]
-        environment = {**os.environ, "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1", "PYTEST_PLUGINS": "xdist.plugin"}
-        environment["PYTEST_DEBUG_TEMPROOT"] = str(tmp_path)  # else it deletes the large folders of earlier sessions
-        done = subprocess.run(command, cwd=tmp_path, env=environment, capture_output=True, text=True, check=False)
-        return set(re.findall(r"^(?:PASSED|FAILED) \S+::test_(\w+)", done.stdout, re.MULTILINE))
-
+    run_tests = functools.partial(run_pytest, tmp_path, "--passed=passed.txt", *options)
     assert run_tests("-k", "not slow") == {"plain", "wrong"}
     (tmp_path / "extra.py").touch()
     assert run_tests() == {"plain_slow", "extra", "whole", "wrong"}
+
+
+@pytest.mark.slow
+def test_the_turns_run_each_long_test_once_and_every_other_test_always(tmp_path):
+    shutil.copy(Path(__file__).parents[1] / "conftest.py", tmp_path)
+    (tmp_path / "test_file.py").write_text(
+        "import pytest\npytestmark = pytest.mark.long\ndef test_first(): pass\ndef test_second(): pass"
+    )
+    (tmp_path / "test_single.py").write_text(
+        "import pytest\ndef test_plain(): pass\n"
+        "@pytest.mark.long\n@pytest.mark.parametrize('n', range(4))\ndef test_long(n): pass"
+    )
+    turns = [run_pytest(tmp_path, f"--turn={turn}") for turn in range(4)]
+    assert turns == [{"plain", "first", "second", "long[3]"}, *({"plain", f"long[{n}]"} for n in range(3))]
+    assert run_pytest(tmp_path) == set().union(*turns)

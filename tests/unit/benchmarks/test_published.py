@@ -55,6 +55,7 @@ def test_a_short_federation_in_fp32_ends_with_the_weights_of_the_loop(tmp_path):
 
 
 @pytest.mark.slow
+@pytest.mark.long
 def test_a_quick_run_measures_each_kind_of_row_and_can_be_drawn(tmp_path):
     command = [sys.executable, "-m", "benchmarks.published", "--quick", "--json", tmp_path / "result.json"]
     subprocess.run(command, check=True)
@@ -70,6 +71,7 @@ def test_a_quick_run_measures_each_kind_of_row_and_can_be_drawn(tmp_path):
 
 
 @pytest.mark.slow
+@pytest.mark.long
 def test_a_quick_round_of_a_board_is_scored_and_fits(tmp_path):
     command = [sys.executable, "-m", "benchmarks.published_board", "--quick", "--json", tmp_path / "result.json"]
     subprocess.run(command, check=True)

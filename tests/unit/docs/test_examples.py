@@ -84,6 +84,7 @@ def test_the_notebook_runs_in_a_kernel_and_shows_table_and_curves(tmp_path: Path
 
 
 @pytest.mark.slow
+@pytest.mark.long
 def test_a_stock_flower_app_trains_on_core_groups_in_flowers_simulation(tmp_path: Path) -> None:
     need("ray", "simulation")
     command = [sys.executable, str(EXAMPLES / "flower_app.py")]
