@@ -41,7 +41,6 @@ def tabulate_fine_tuning(benchmarks: Benchmarks) -> ResultTable:
         "`fine-tuned`, round 0": ("fine-tuned", "accuracy_of_round_0"),
         "**`fine-tuned`**": ("fine-tuned", "accuracy"),
         "FedAvg on the same network with ReLUs and batch norms": ("ReLU ResNet, FedAvg", "accuracy"),
-        "`fine-tuned` with `recipe=gradual`": ("fine-tuned (recipe=gradual)", "accuracy"),
     }
     lines = {}
     for label, (variant, figure) in figures.items():
