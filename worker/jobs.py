@@ -8,12 +8,12 @@ import time
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass, field
 
+from neurofed.events.summary import MAX_MESSAGE_CHARS
 from neurofed.transport.buffers import Buffer, Rope
 from neurofed.v1 import fleet_pb2, records_pb2
 
 _LOG = logging.getLogger(__name__)
 _PROGRESS_INTERVAL_S = 0.2
-_MAX_REASON_CHARS = 500
 
 
 class TaskCancelled(Exception):  # noqa: N818 (not an error: the aggregator decided it)
@@ -208,4 +208,4 @@ def _is_same_work(task: fleet_pb2.Task, other: fleet_pb2.Task) -> bool:
 
 
 def _error_result(task: fleet_pb2.Task, reason: str) -> fleet_pb2.Result:
-    return fleet_pb2.Result(task_id=task.task_id, error=fleet_pb2.TaskError(reason=reason[:_MAX_REASON_CHARS]))
+    return fleet_pb2.Result(task_id=task.task_id, error=fleet_pb2.TaskError(reason=reason[:MAX_MESSAGE_CHARS]))

@@ -34,7 +34,9 @@ WORKER_SYMBOLS: Final = {
 EVALUATED_BY_WORKERS, EVALUATED_BY_AGGREGATOR = "workers", "aggregator"
 """Where the global model is evaluated: on the workers, with their held-out examples, or on the aggregator."""
 
-_MAX_NOTE_CHARS: Final = 300
+MAX_MESSAGE_CHARS: Final = 1000
+"""Where a message from another machine is cut. Errors end with their advice, so the longest must fit."""
+
 _SPACES: Final = re.compile(r"[ \t-\r\x85\u2028\u2029]+")
 _FINAL_RUN_STATES: Final = frozenset(
     {control_pb2.RUN_STATE_COMPLETED, control_pb2.RUN_STATE_STOPPED, control_pb2.RUN_STATE_FAILED}
@@ -211,7 +213,7 @@ def worker_condition(entry: WorkerEntry) -> str:
     return "resting" if entry.resting else worker_state_name(entry.state)
 
 
-def one_line(text: str, limit: int = _MAX_NOTE_CHARS) -> str:
+def one_line(text: str, limit: int = MAX_MESSAGE_CHARS) -> str:
     """Make text from the network safe to print: one line without control characters, of limited length."""
     line = CONTROLS.sub("\ufffd", _SPACES.sub(" ", decode_names(text).strip()))
     return line if len(line) <= limit else line[: limit - 1] + "…"

@@ -10,7 +10,7 @@ from typing import Protocol
 from google.protobuf.message import Message as Payload
 
 from neurofed.errors import DamagedError, DataError, StorageError
-from neurofed.events.summary import one_line
+from neurofed.events.summary import MAX_MESSAGE_CHARS, one_line
 from neurofed.transport.protocol import FEATURE_PROGRESS
 from neurofed.transport.record_names import SUMS_QUERY
 from neurofed.v1 import fleet_pb2, monitor_pb2
@@ -20,7 +20,6 @@ from server.fleet.stream import ResultState, WorkerFrame, WorkStream
 from server.fleet.workers import Assignment, TaskOutcome, Worker, is_hand_out
 
 _MAX_VALUES, _MAX_NAME = 64, 100
-_MAX_REASON = 500
 _MAX_TASK_ID = 500
 _PROGRESS_INTERVAL_S = 0.05
 """More frequent reports of progress are dropped. Workers send fewer, and nobody can read more."""
@@ -185,7 +184,7 @@ def _start_upload(fleet: FleetEvents, worker: Worker, stream: WorkStream, frame:
     if state is ResultState.UNKNOWN or assignment is None:
         raise DataError(f"the result is for {_quote_task_id(result)}, which is not the current task")
     if result.WhichOneof("outcome") != "content":
-        reason = result.error.reason[:_MAX_REASON] or "the worker gave no reason"
+        reason = result.error.reason[:MAX_MESSAGE_CHARS] or "the worker gave no reason"
         finish_task(worker, TaskOutcome(result.task_id, error=reason))
         return
     arrived_bytes = worker.uploads.open(assignment.task, result, frame.size_bytes)

@@ -13,6 +13,8 @@ from pathlib import Path
 import pytest
 from support.backbones import write_tiny_resnet
 
+from neurofed.events.summary import one_line
+
 pytestmark = pytest.mark.slow
 _FIND_SOURCES = """
 import errno, sys
@@ -110,6 +112,7 @@ def test_a_busy_hub_is_asked_again_and_each_failure_has_its_cause(hub, tmp_path)
     assert cached == hub.found
     assert "no connection: Connection refused" in error
     assert "lab/other/resolve/main/model.safetensors on another machine" in error
+    assert one_line(f"setting 'backbone': {error}").endswith("instead of the name"), "a monitor shows the advice"
     assert "a SOCKS proxy needs the package socksio" in proxied
 
 

@@ -198,9 +198,9 @@ def test_notes_are_bounded_and_keep_the_newest() -> None:
 
 
 def test_a_note_is_one_safe_line() -> None:
-    note = folded(m.WorkerLost(name="a\x1b[2J", reason="x\ny" + "z" * 999)).notes[0]
+    note = folded(m.WorkerLost(name="a\x1b[2J", reason="x\ny" + "z" * 9999)).notes[0]
     assert note.isprintable()
-    assert len(note) <= 300
+    assert len(note) == 1000
 
 
 def test_duplicates_are_ignored() -> None:
