@@ -26,6 +26,9 @@ if TYPE_CHECKING:
     from workloads.prediction.model_file import TrainedModel
 
 
+_WAIT_ADVICE = "wait until the run has finished a round, or resume it if it has stopped"
+
+
 class StoredRun:
     """The models of a run, which may still be training. From now on, tasks in this process find its frozen files.
 
@@ -54,11 +57,9 @@ class StoredRun:
         """As `find_checkpoint`, but it also raises `CheckpointError` if there is no trained model yet."""
         checkpoint = self.find_checkpoint(choice)
         if checkpoint is None:
-            raise CheckpointError(f"{self.folder} has no checkpoint yet: wait until the run has finished a round")
+            raise CheckpointError(f"{self.folder} has no checkpoint yet: {_WAIT_ADVICE}")
         if Lineage.is_untrained(checkpoint):
-            raise CheckpointError(
-                f"the last layer of the model in {self.folder} is untrained: wait until a round has finished"
-            )
+            raise CheckpointError(f"the last layer of the model in {self.folder} is untrained: {_WAIT_ADVICE}")
         return checkpoint
 
     def resolve_settings(self, checkpoint: Checkpoint | None = None) -> Any:

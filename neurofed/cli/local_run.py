@@ -18,7 +18,7 @@ from neurofed.cli.data.choice import choose_options
 from neurofed.cli.data.options import split_local_data_option
 from neurofed.cli.options import is_default, pop_chip, split_chips
 from neurofed.cli.run_file import merge_settings
-from neurofed.errors import NeuroFedError, StorageError
+from neurofed.errors import NeuroFedError, StoppedError, StorageError
 from neurofed.events.log import fold_beginning
 from neurofed.options.own_data import derive_data_name
 from neurofed.storage.run_folder import EVENTS_FILE, REPORT_FILE, REPORT_PAGE
@@ -81,9 +81,18 @@ def _list_next_steps(local_run: LocalRun) -> list[str]:
     if not local_run.data:
         steps.append("to train on your own files: neurofed data split FOLDER parts && neurofed run --data parts")
     if command := _MODEL_COMMANDS.get(local_run.spec.workload) or _find_plugin_command(local_run.folder):
-        out = "" if is_default("out") else f" --out {shlex.quote(str(local_run.out))}"
-        steps.append(f"to use the model: neurofed {command} --run {local_run.run_id}{out}")
+        steps.append(f"to use the model: neurofed {command} --run {local_run.run_id}{_format_out(local_run)}")
     return steps
+
+
+def _format_resume_command(local_run: LocalRun) -> str:
+    command = click.get_current_context().info_name
+    data = f" --data {shlex.quote(f'{local_run.data.name}={local_run.data.folder}')}" if local_run.data else ""
+    return f"neurofed {command} --resume {local_run.run_id}{data}{_format_out(local_run)}"
+
+
+def _format_out(local_run: LocalRun) -> str:
+    return "" if is_default("out") else f" --out {shlex.quote(str(local_run.out))}"
 
 
 def _find_plugin_command(folder: Path) -> str:
@@ -134,6 +143,11 @@ def finish_and_exit(
         click.echo(f"report: {folder / REPORT_PAGE}  ({folder / REPORT_FILE})")
         if not snapshot.exit_code and (steps := _list_next_steps(local_run)):
             click.echo("next, " + "\nor, ".join(steps))
+        if snapshot.exit_code == StoppedError.exit_code:
+            click.echo(f"next, to continue the run: {_format_resume_command(local_run)}")
+    if local_run.completed and not local_run.baselines:
+        advice = f"To train its model further, start a new run with --initial {local_run.run_id}"
+        click.echo(f"neurofed: the run was already complete, so nothing was trained. {advice}", err=True)
     if snapshot.reason:
         click.echo(f"neurofed: {snapshot.reason}", err=True)
     sys.exit(snapshot.exit_code)

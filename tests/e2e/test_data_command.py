@@ -116,4 +116,4 @@ def test_the_commands_of_the_page_run_as_written(digits: Path, tmp_path: Path) -
     (tmp_path / "my-videos").symlink_to(digits)
     for command in commands:
         assert run(*command.split(), folder=tmp_path).returncode == 0
-    assert len(list((tmp_path / "parts").glob("worker-?/?/*.png"))) == 600
+    assert len(list((tmp_path / "video-parts").glob("worker-?/?/*.png"))) == 600

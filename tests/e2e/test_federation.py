@@ -100,6 +100,8 @@ def test_ctrl_c_stops_cleanly_and_the_run_can_go_on(federation: Any) -> None:
     report = federation.report("r")
     assert report["state"] == "completed"
     assert [view["round"] for view in report["rounds"]] == list(range(1, 9))
+    assert "already complete" not in resumed.stderr
+    assert "already complete, so nothing was trained" in federation.command("run", "--resume", "r").stderr
 
 
 def test_ctrl_c_before_the_first_round_stops_the_same_way(federation: Any) -> None:
@@ -107,6 +109,7 @@ def test_ctrl_c_before_the_first_round_stops_the_same_way(federation: Any) -> No
     federation.wait_for("r", "run_submitted")
     os.kill(run.pid, signal.SIGINT)
     assert run.wait(60) == 35, federation.log_of(run)
+    assert "next, to continue the run: neurofed run --resume r\n" in federation.log_of(run)
     assert federation.report("r")["state"] == "stopped"
     assert federation.others() == []
 

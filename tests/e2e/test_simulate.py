@@ -104,11 +104,13 @@ def test_a_killed_simulation_goes_on_with_the_same_bits_and_leaves_no_process(fe
 
 
 def test_ctrl_c_keeps_what_is_trained(federation: Any) -> None:
-    process = federation.start("simulate", *support.paced.CHOSEN, *CHOSEN, "--processes", "1", "--run-id", "r")
+    options = [option for option in CHOSEN if option != "--json"]
+    process = federation.start("simulate", *support.paced.CHOSEN, *options, "--processes", "1", "--run-id", "r")
     federation.wait_for("r", "run_started")
     os.kill(process.pid, signal.SIGINT)
     federation.wait_until(lambda: process.poll() is not None, "the end")
     assert process.returncode == 35, federation.log_of(process)
+    assert "next, to continue the run: neurofed simulate --resume r\n" in federation.log_of(process)
     assert federation.report("r")["state"] == "stopped"
 
 

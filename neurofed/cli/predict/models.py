@@ -82,7 +82,7 @@ def models(run_id: str, out: Path, address: str, security: Security, use: ModelC
     for line in _list_comparisons(address, security, out, run_id):
         click.echo(line, err=True)
     if not rows:
-        click.echo("no models yet: wait until the run has finished a round", err=True)
+        click.echo("no models yet: wait until the run has finished a round, or resume it if it has stopped", err=True)
 
 
 def _list_comparisons(address: str | None, security: Security, out: Path, run_id: str) -> list[str]:
