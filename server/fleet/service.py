@@ -385,7 +385,8 @@ class FleetService(FleetServiceServicer):
     def _give_up(self, worker: Worker, timeout_s: float) -> None:
         if worker.connected or worker.lost:
             return
-        reason = f"its stream broke and it did not come back within {timeout_s:g} s"
+        cause = "its process ended" if worker.leaving else "its stream broke"
+        reason = f"{cause} and it did not come back within {timeout_s:g} s"
         emit_task_sent(self, worker)
         worker.lost = True
         _LOG.warning("worker %s is lost: %s", worker.name, reason)
