@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import importlib.util
 import logging
 from collections.abc import Mapping
+from contextlib import suppress
 from pathlib import Path
 
-from neurofed.errors import ConfigError
+from neurofed.errors import ConfigError, DataError
 from neurofed.events.summary import one_line
 from neurofed.local_fleet import LocalData
 from neurofed.options.compatibility import protects_examples
@@ -15,6 +17,7 @@ from workloads import registry
 from workloads.data.private.groups import describe_groups, find_private_group
 from workloads.data.private.listing import CAPTIONS, KINDS, Layout, Listing, read_content, read_folder
 from workloads.data.private.walk import Reason
+from workloads.data.videos import is_video
 
 _MAX_LINE_CHARS = 1000
 _LOG = logging.getLogger(__name__)
@@ -25,6 +28,7 @@ def check_examples(data: LocalData, run_spec: RunSpec) -> list[str]:
 
     Raises:
         ConfigError: if a folder is ambiguous, or too few workers have examples: the run would wait for them in vain.
+            Also if the videos need PyAV, and it is not installed.
     """
     settings = registry.resolve_settings(run_spec)
     layout = registry.find_layout(settings) or Layout(())
@@ -49,6 +53,7 @@ def check_examples(data: LocalData, run_spec: RunSpec) -> list[str]:
     if len(listings) < (run_spec.min_workers or run_spec.workers):
         raise ConfigError(f"--data: {unusable[0]}: give each worker examples, for instance with `neurofed data split`")
     first = next(iter(listings))
+    _require_video_decoder(run_spec.workload, settings, first / listings[first].examples[0].path)
     if advice := registry.advise_on_files(settings, first, listings[first].examples):
         _LOG.warning("%s", advice)
     for folder, listing in listings.items():
@@ -58,6 +63,15 @@ def check_examples(data: LocalData, run_spec: RunSpec) -> list[str]:
     if protects_examples(run_spec):
         _warn_of_shared_groups(listings)
     return _describe_reading(listings)
+
+
+def _require_video_decoder(workload: str, settings: object, path: Path) -> None:
+    """Let the workload's reader refuse before a backbone is downloaded. That of a plug-in may not need PyAV."""
+    if not is_video(path) or importlib.util.find_spec("av"):
+        return
+    if read := registry.create_file_reader(workload, settings):
+        with suppress(DataError, OSError):
+            read(path)
 
 
 def _describe_reading(listings: Mapping[Path, Listing]) -> list[str]:

@@ -1,6 +1,9 @@
 """What a run on this machine says of its workers' folders before it starts."""
 
+import sys
+
 import pytest
+from support.common import need
 
 from neurofed.api.local_examples import check_examples
 from neurofed.errors import ConfigError
@@ -34,7 +37,21 @@ def test_a_group_on_two_workers_is_a_warning_for_its_epsilon(tmp_path, caplog, p
     assert ("such as 'ann'. If these belong together, epsilon does not hold" in caplog.text) == bool(privacy)
 
 
+@pytest.mark.parametrize(
+    ("workload", "preset"), [("tclsta", "fused"), ("tclsta", "pretrained"), ("video-captioning", "clip")]
+)
+def test_videos_are_refused_at_once_without_pyav(tmp_path, monkeypatch, workload, preset):
+    monkeypatch.setitem(sys.modules, "av", None)
+    (tmp_path / "worker-0/cat").mkdir(parents=True)
+    (tmp_path / "worker-0/cat/a.mp4").write_text("content")
+    (tmp_path / "worker-0/captions.csv").write_text("cat/a.mp4,a cat sits down")
+    run = RunSpec(workload=workload, preset=preset, data="own", workers=1)
+    with pytest.raises(ConfigError, match="video files need PyAV"):
+        check_examples(LocalData("own", tmp_path), run)
+
+
 def test_videos_without_captions_are_refused_for_a_captioner(tmp_path):
+    need("av", "video")
     (tmp_path / "worker-0").mkdir()
     (tmp_path / "worker-0/a.mp4").write_text("content")
     run = RunSpec(workload="video-captioning", preset="clip", data="own", workers=1)
