@@ -12,11 +12,13 @@ from __future__ import annotations
 
 import codecs
 import io
+import itertools
 import json
 import os
 import re
 import stat
 import sys
+import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from typing import Any, ClassVar, Final, TextIO, cast
@@ -24,6 +26,7 @@ from typing import Any, ClassVar, Final, TextIO, cast
 CONTROLS: Final = re.compile(r"[\x00-\x08\x0b-\x1f\x7f-\x9f\u2028-\u202e\u2066-\u2069\ud800-\udfff]")
 """Characters that move the cursor, start an escape sequence, reverse the text, or cannot be encoded."""
 _ERROR_HANDLER: Final = "neurofed-text"
+_PROGRESS_LINE_S = 10.0
 _ASCII_SYMBOLS: Final = dict(zip("·…–—µ±×→●◐◔○⊘✕▁▂▃▄▅▆▇█", "-~--u~x>#+:o/x__--==##", strict=True))
 """Replacements for our own symbols. Each is one character, so that tables stay aligned."""
 _UNDECODED: Final = re.compile(r"[\udc80-\udcff]+")
@@ -143,11 +146,27 @@ codecs.register_error(_ERROR_HANDLER, _replace_unencodable)
 
 @contextmanager
 def show_progress(files: int, label: str) -> Iterator[Callable[[], object]]:
-    """Yield a function to call after each file. On a terminal it moves a progress bar."""
-    if not sys.stderr.isatty():
-        yield lambda: None
-        return
+    """Yield a function to call after each file."""
+    done = itertools.count(1)
+    with show_share_done(label) as show:
+        yield lambda: show(next(done), files)
+
+
+@contextmanager
+def show_share_done(label: str) -> Iterator[Callable[[int, int], None]]:
+    """Yield a function that takes the work done and the total. It moves a bar on a terminal, or else writes lines."""
     import click
 
-    with click.progressbar(length=files, label=label, file=sys.stderr) as bar:
-        yield lambda: bar.update(1)
+    if sys.stderr.isatty():
+        with click.progressbar(length=100, label=label, file=sys.stderr) as bar:
+            yield lambda done, total: bar.update(100 * done // total - bar.pos)
+        return
+    last_s = time.monotonic()
+
+    def write_line(done: int, total: int) -> None:
+        nonlocal last_s
+        if done < total and time.monotonic() - last_s >= _PROGRESS_LINE_S:
+            last_s = time.monotonic()
+            click.echo(f"{label}: {100 * done // total} %", err=True)
+
+    yield write_line

@@ -3,10 +3,8 @@
 from __future__ import annotations
 
 import json
-import sys
-import time
-from collections.abc import Iterable, Iterator
-from contextlib import contextmanager
+from collections.abc import Iterable
+from contextlib import AbstractContextManager
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -26,11 +24,11 @@ from neurofed.cli.ignored import warn_of_options
 from neurofed.cli.imports import pause_garbage_collection
 from neurofed.cli.options import json_option, out_option
 from neurofed.errors import ConfigError, DataError
+from neurofed.system.terminal import show_share_done
 
 if TYPE_CHECKING:
     from workloads.progress import Progress
 
-_PROGRESS_LINE_S = 10.0
 _FILE_TYPE = click.Path(dir_okay=False, path_type=Path)
 
 
@@ -139,22 +137,8 @@ def interpolate(image: Path, scale: str, passes: int, output: Path, as_json: boo
         click.echo(f"{output}: {sizes.width}x{sizes.height}")
 
 
-@contextmanager
-def _show_progress(image: Path) -> Iterator[Progress]:
-    """Yield a function that takes the work done and the total. It moves a bar on a terminal, or else writes lines."""
-    if sys.stderr.isatty():
-        with click.progressbar(length=100, label=image.name, file=sys.stderr) as bar:
-            yield lambda done, total: bar.update(100 * done // total - bar.pos)
-        return
-    last_s = time.monotonic()
-
-    def write_line(done: int, total: int) -> None:
-        nonlocal last_s
-        if done < total and time.monotonic() - last_s >= _PROGRESS_LINE_S:
-            last_s = time.monotonic()
-            click.echo(f"{image}: {100 * done // total} %", err=True)
-
-    yield write_line
+def _show_progress(image: Path) -> AbstractContextManager[Progress]:
+    return show_share_done(image.name)
 
 
 def _print_results(images: Iterable[UpscaledImage], count: int) -> None:

@@ -13,7 +13,7 @@ from rich.text import Text
 
 from neurofed.cli.console import TextConsole
 from neurofed.events.summary import one_line
-from neurofed.system.terminal import protect_streams
+from neurofed.system.terminal import protect_streams, show_progress
 
 NAME = "猫 é \x1b[2J\x9b\r\u202e caf\udce9"
 
@@ -71,6 +71,15 @@ def test_a_progress_bar_moves_the_cursor_but_its_label_does_not(printed, monkeyp
     text = printed("utf-8", show)
     assert text.startswith("\r\x1b[?25l\\x1b[2J")
     assert text.endswith("\x1b[?25h\n")
+
+
+@pytest.mark.parametrize(("pause_s", "expected"), [(0.0, "opening files: 50 %\n"), (1e9, "")])
+def test_slow_work_writes_its_progress_into_a_pipe(capsys, monkeypatch, pause_s, expected):
+    monkeypatch.setattr("neurofed.system.terminal._PROGRESS_LINE_S", pause_s)
+    with show_progress(2, "opening files") as step:
+        step()
+        step()
+    assert capsys.readouterr() == ("", expected)
 
 
 def test_one_line_keeps_the_spaces_and_joiners_of_other_scripts():

@@ -11,7 +11,6 @@ from support.predict import stored_run
 
 import neurofed
 from neurofed.cli import cli
-from neurofed.cli.predict import upscale as command
 from neurofed.errors import ConfigError, DataError
 from neurofed.events.log import to_json_line
 from neurofed.v1.control_pb2 import RunSpec
@@ -125,7 +124,7 @@ def test_python_gets_an_entry_for_each_image():
 
 
 def test_a_log_shows_progress(monkeypatch):
-    monkeypatch.setattr(command, "_PROGRESS_LINE_S", 0.0)
+    monkeypatch.setattr("neurofed.system.terminal._PROGRESS_LINE_S", 0.0)
     save("wide.png", np.zeros((4, 300, 3), np.uint8))
     assert upscale("wide.png").stderr == "wide.png: 50 %\n"
 
