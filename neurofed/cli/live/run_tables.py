@@ -184,6 +184,8 @@ def render_final_table(snapshot: Snapshot, *, rounds: bool = True) -> Renderable
         for row in report["rounds"]:
             table.add_row(str(row["round"]), *format_cells(row))
     remarks = [Text(final["cost_remark"], "dim")] if final["cost_remark"] else []
+    if report["rounds"] and snapshot.sums_round.workers and read_sums(snapshot):
+        remarks.append(Text("The wall time leaves out the first sums. Their energy is in round 1.", "dim"))
     if references := format_references(final["metrics"], name):
         remarks.insert(0, Text(f"{title} {show(final['metrics'].get(name))}, {references}, measured"))
     return Group(table, *remarks) if remarks else table

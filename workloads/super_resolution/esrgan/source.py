@@ -76,5 +76,5 @@ def average_files(files: Mapping[str, bytes]) -> dict[str, Tensor]:
 
 def _download() -> dict[str, bytes]:
     folder = (os.environ.get("NEUROFED_REALESRGAN_URL") or URL).rstrip("/")
-    instead = "the folder with both files"
+    instead = f"the folder with both {' and '.join(CHECKPOINTS)}"
     return {name: published.download(f"{folder}/{name}", sha256, instead) for name, sha256 in CHECKPOINTS.items()}

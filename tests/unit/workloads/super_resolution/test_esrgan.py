@@ -161,7 +161,7 @@ def test_a_name_and_a_folder_give_the_mean_of_both_published_files(tmp_path, mon
         (mirror / name).write_bytes(content.getvalue())
         monkeypatch.setitem(source.CHECKPOINTS, name, hashlib.sha256(content.getvalue()).hexdigest())
     save_file({key: (x + sources[1][key]) / 2 for key, x in sources[0].items()}, tmp_path / "mean.safetensors")
-    with pytest.raises(ConfigError, match=r"cannot download .* give the folder"):
+    with pytest.raises(ConfigError, match=r"cannot download .* give the folder with both .*-wdn-x4v3.pth"):
         load_network("realesrgan")
     monkeypatch.setenv("NEUROFED_REALESRGAN_URL", mirror.as_uri())
     expected = load_network(str(tmp_path / "mean.safetensors")).build_enlarger()(LOW)
