@@ -8,6 +8,7 @@ import time
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass, field
 
+from neurofed.errors import NeuroFedError
 from neurofed.events.summary import MAX_MESSAGE_CHARS
 from neurofed.transport.buffers import Buffer, Rope
 from neurofed.v1 import fleet_pb2, records_pb2
@@ -187,7 +188,8 @@ class TaskRunner:
         except Exception as error:
             if running.cancelled:
                 return
-            _LOG.exception("task %s failed", task.task_id)
+            is_expected = isinstance(error, NeuroFedError)  # its text says all
+            _LOG.error("task %s failed: %s", task.task_id, error, exc_info=not is_expected)
             finished = FinishedTask(task, _error_result(task, f"{type(error).__name__}: {error}"))
         if self._running is running:
             self._running = None

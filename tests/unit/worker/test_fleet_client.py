@@ -8,6 +8,7 @@ import pytest
 from support.fleet import PATIENCE_S, Aggregator, content_of, model_of
 
 from benchmarks.support.fleet.link import Link
+from neurofed.errors import UpdateError
 from neurofed.transport import tensors
 from neurofed.transport.transfer import CHUNK_BYTES, WINDOW_BYTES
 from neurofed.v1 import monitor_pb2
@@ -182,6 +183,18 @@ def test_a_task_that_fails_is_told_in_one_line(aggregator, worker):
     worker.work = worker._add_one
     aggregator.assign("w", MODEL, number=2)
     assert aggregator.outcome().content is not None
+
+
+@pytest.mark.parametrize(("kind", "has_traceback"), [(UpdateError, False), (RuntimeError, True)])
+def test_only_an_unexpected_error_is_logged_with_a_traceback(aggregator, worker, caplog, kind, has_traceback):
+    def fail(_):
+        raise kind("no keys")
+
+    worker.work = fail
+    aggregator.assign("w", MODEL)
+    aggregator.outcome()
+    assert "failed: no keys" in caplog.text
+    assert ("Traceback" in caplog.text) == has_traceback
 
 
 def test_a_task_that_ends_as_withdrawn_and_is_not_is_answered(aggregator, worker):
