@@ -195,11 +195,7 @@ def _load_run(events: Path) -> ProfileTarget:
 
     (run, stored), name = _read_run(events), events.parent.name
     if not (stored and stored["counts"]):
-        raise ConfigError(
-            f"the run {name!r} has not stored a training step: it has trained no round, is from before version 0.6, or "
-            f"its workers have disclosed no counts. Use `neurofed profile {WORKLOAD_PREFIX}{run.spec.workload}`, with "
-            f"`--sparsity {events.with_name('report.json')}` for its measured sparsity"
-        )
+        raise ConfigError(f"the run {name!r} has not stored a training step: {_explain_missing_step(run, events)}")
     with translate_errors(f"the run {name!r}"):
         step = read_step(stored, name)
     description = (
@@ -207,6 +203,24 @@ def _load_run(events: Path) -> ProfileTarget:
     )
     shape = replace(step.shape, description=description, source="counted: the network that the run has trained")
     return ProfileTarget(shape, step.batch, step.sparsity, step.optimizer_moments)
+
+
+def _explain_missing_step(run: Snapshot, events: Path) -> str:
+    """The cause, and what to profile instead."""
+    from neurofed.options.plan import read_plan
+    from neurofed.report.data import report_data
+
+    if read_plan(run).skips_rounds:
+        return "its backbone is frozen, and sums have set its head. Profile a run with --preset fine-tuned"
+    if not any(view.updates for view in run.rounds):
+        return "it has trained no round. Wait for one, or resume the run"
+    cause = "it is from before version 0.6, or its workers have disclosed no counts"
+    if run.spec.data:  # its network depends on the private data
+        return f"{cause}. Profile a new run with --rounds 1, and without --no-trace or secure aggregation"
+    command = f"neurofed profile {WORKLOAD_PREFIX}{run.spec.workload} --preset {run.spec.preset}"
+    if report_data(run)["final"]["spike_rates"]:
+        command += f" --sparsity {events.with_name('report.json')}"
+    return f"{cause}. Use `{command}`"
 
 
 def _trace_network(name: str) -> NetworkShape:
@@ -234,7 +248,10 @@ def _measure_workload(name: str, preset: str) -> ProfileTarget:
     from workloads import registry
 
     workload = registry.load(name)
-    task = workload.prepare(workload.settings(preset, {}), 0)
+    settings = workload.settings(preset, {})
+    if registry.describe_settings(settings).data == registry.OWN:
+        raise ConfigError(f"the preset {preset!r} of {name} needs your own data: train it, and profile that run")
+    task = workload.prepare(settings, 0)
 
     from neuro_engine.core_group import CoreGroup  # imports torch, so only after the checks
     from neuro_engine.slow_layers import describe_slow_layers

@@ -86,6 +86,8 @@ def test_batch_normalisation_costs_more_memory_traffic():
         (["vgg11", "--chip", "core20_28nm,"], ConfigError, "--chip"),
         (["workload:video-clasification"], UnknownNameError, "video-classification"),
         (["workload:video-classification", "--preset", "huge"], UnknownNameError, "tiny"),
+        (["workload:video-captioning", "--preset", "clip"], ConfigError, "needs your own data"),
+        (["workload:tclsta", "--preset", "fused"], ConfigError, "needs your own data"),
         (["workload:video-classification", "--steps", "3"], ConfigError, "--steps"),
         (["none.nir"], ConfigError, "none.nir"),
         (["NONE.NIR"], ConfigError, "no such NIR file"),

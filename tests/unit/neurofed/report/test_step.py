@@ -6,6 +6,7 @@ from xml.etree import ElementTree
 import pytest
 from click.testing import CliRunner
 from support.steps import list_step_metrics, write_run_with_step
+from support.web import Run
 
 from neuro_engine.chip import Chip
 from neuro_engine.cost.networks import network
@@ -18,6 +19,8 @@ from neurofed.errors import ConfigError
 from neurofed.events.log import fold_log
 from neurofed.report import encode_json, render_html, report_data
 from neurofed.report.step import draw_step
+from neurofed.v1 import monitor_pb2 as m
+from neurofed.v1.control_pb2 import RunSpec
 
 METRICS = list_step_metrics()
 CHIP = Chip.load("core20_28nm")
@@ -93,7 +96,8 @@ def test_profile_takes_a_run_with_its_chip_and_densities(tmp_path, monkeypatch):
 @pytest.mark.parametrize(
     ("metrics", "chip", "options", "text"),
     [
-        ({}, "vcu128", [], "has not stored a training step"),
+        ({}, "vcu128", [], "Use `neurofed profile workload:w --preset small`"),
+        ({"spike-rate/conv1": 0.1}, "vcu128", [], "--preset small --sparsity "),
         (METRICS, "mine", [], "--chip FILE"),
         (METRICS, "vcu128", ["--steps", "2"], "--steps cannot change"),
     ],
@@ -103,3 +107,20 @@ def test_profile_says_what_a_run_lacks(tmp_path, metrics, chip, options, text):
     error = CliRunner().invoke(commands.profile, [str(folder), *options]).exception
     assert isinstance(error, ConfigError)
     assert text in str(error)
+
+
+@pytest.mark.parametrize(
+    ("events", "text"),
+    [
+        ([m.RunPlanned(start="sums", rounds=0)], "Profile a run with --preset fine-tuned"),
+        ([m.RunPlanned(start="sums", rounds=2)], "it has trained no round"),
+        ([m.RoundStarted(round=1, workers=["a"])], "it has trained no round"),
+        ([m.RoundStarted(round=1, workers=["a"]), m.RoundAggregated(round=1, updates=1)], "a new run with --rounds 1"),
+    ],
+)
+def test_profile_advises_no_command_that_fails_on_private_data(tmp_path, events, text):
+    run = Run(tmp_path / "one")
+    for event in (m.RunSubmitted(run_id="one", spec=RunSpec(workload="tclsta", preset="fused", data="own")), *events):
+        run.log.emit(event)
+    run.log.close()
+    assert text in str(CliRunner().invoke(commands.profile, [str(run.folder)]).exception)
