@@ -220,6 +220,8 @@ class FleetClient:
                     last_problem = type(error).__name__
                     notify(WATCHDOG="1")
                     await self._use_fresh_token()
+                if self._leaving:
+                    break
                 if credentials and credentials.reload() != credentials:
                     continue
                 pause_s = backoff_s * random.uniform(0.5, 1.0)  # noqa: S311 (spreads reconnects, no secret)
