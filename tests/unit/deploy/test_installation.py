@@ -77,7 +77,18 @@ def test_an_extra_that_brings_torchvision_keeps_the_installed_torch(in_clone, tm
     assert shlex.split(extras.install_command("interop"))[-1] == f"torch=={torch.__version__.partition('+')[0]}"
 
 
-@pytest.mark.parametrize("path", ["photos/cat/1.jpg", "parts/worker-0/cat/1.jpg", "pki/ca/ca.key", "board-3.token"])
+@pytest.mark.parametrize(
+    "path",
+    [
+        "photos/cat/1.jpg",
+        "parts/worker-0/cat/1.jpg",
+        "clip-parts/worker-0/cat/1.mp4",
+        "pki/ca/ca.key",
+        "board-3.token",
+        "worker-board-3/tls.key",
+        "frames/1.jpg",
+    ],
+)
 def test_git_ignores_the_private_files_of_the_readme(path, tmp_path) -> None:
     shutil.copy(ROOT / ".gitignore", tmp_path)
     subprocess.run(["git", "init", "--quiet"], cwd=tmp_path, check=True)
