@@ -130,12 +130,17 @@ run_as_owner() {
   exec $as_owner tini -- entrypoint "$@"
 }
 
+# Archives reach gigabytes, so tar prints a line for each 100 MB
+archive() {
+  tar --gzip --checkpoint=10000 --checkpoint-action='echo=%{read,written}T' -C / "$@"
+}
+
 restore() {
   if [ -n "$(find /pki /runs /state /camera -type f -print -quit)" ]; then
     echo "entrypoint: the volumes are not empty. Back them up, and remove them with: docker compose --profile '*' down --volumes" >&2
     exit 10
   fi
-  tar -xpz -C /
+  archive -xp
 }
 
 case ${1:-} in
@@ -187,7 +192,7 @@ case ${1:-} in
     provision "$@"
     ;;
   backup)
-    exec tar -cz -C / --exclude=.tmp pki runs state camera
+    archive -c --exclude=.tmp pki runs state camera
     ;;
   restore)
     restore
