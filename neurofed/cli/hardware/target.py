@@ -246,10 +246,11 @@ def _measure_workload(name: str, preset: str) -> ProfileTarget:
     from neuro_engine.cost.networks import NetworkShape
     from neuro_engine.cost.sparsity import Sparsity
     from workloads import registry
+    from workloads.traits import describe_settings
 
     workload = registry.load(name)
     settings = workload.settings(preset, {})
-    if registry.describe_settings(settings).data == registry.OWN:
+    if describe_settings(settings).data == registry.OWN:
         raise ConfigError(f"the preset {preset!r} of {name} needs your own data: train it, and profile that run")
     task = workload.prepare(settings, 0)
 
