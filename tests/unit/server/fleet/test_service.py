@@ -359,7 +359,8 @@ def test_a_worker_that_announces_its_end_is_not_awaited_for_ever(aggregator, joi
     worker.receive("task")
     worker.send(heartbeat=fleet_pb2.Heartbeat(leaving=True))
     assert aggregator.outcome().lost
-    assert "0.1 s" in aggregator.wait_for(monitor_pb2.WorkerLost).reason
+    reason = aggregator.wait_for(monitor_pb2.WorkerLost).reason
+    assert reason == "its process ended and it did not come back within 0.1 s"
 
 
 def test_a_drained_worker_gets_no_more_tasks_until_it_joins_again(aggregator, join):
