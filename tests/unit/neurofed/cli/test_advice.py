@@ -10,6 +10,7 @@ import pytest
 from click.shell_completion import ShellComplete
 from click.testing import CliRunner
 from PIL import Image
+from support.common import need
 from support.predict import stored_run
 
 import neurofed
@@ -122,6 +123,8 @@ def test_too_few_folders_and_a_folder_that_is_not_split():
     ],
 )
 def test_a_folder_alone_is_enough(ending, classes, workload, preset):
+    if ending == "mp4":
+        need("av", "video")
     write_files("my parts", (1, 2, 3), ending, classes)
     for folder in Path("my parts").iterdir() if workload == "video-captioning" else ():
         (folder / "captions.csv").write_text("".join(f"{number}.mp4,a cat\n" for number in range(4)))
