@@ -220,10 +220,8 @@ class FleetClient:
                     last_problem = type(error).__name__
                     notify(WATCHDOG="1")
                     await self._use_fresh_token()
-                if self._leaving:
-                    break
-                if credentials and credentials.reload() != credentials:
-                    continue
+                if self._leaving or (credentials and credentials.reload() != credentials):
+                    continue  # without a pause
                 pause_s = backoff_s * random.uniform(0.5, 1.0)  # noqa: S311 (spreads reconnects, no secret)
                 _LOG.info("%s, trying again in %.1f s", status, pause_s)
                 notify(STATUS=status, WATCHDOG="1")
