@@ -128,11 +128,13 @@ def test_a_run_from_the_page_shows_samples_and_cost_and_gives_a_model(
     assert [event.round_aggregated.updates for event in compose.events(run_id, "round_aggregated")] == [WORKERS]
     page.locator("#run-name").filter(has_text=run_id).wait_for()
     page.locator("#run-state").filter(has_text="completed").wait_for()
-    page.locator("#samples img").first.scroll_into_view_if_needed()
-    page.wait_for_function("document.querySelector('#samples img').naturalWidth > 0")
+    sample = page.locator("#samples img").first
+    sample.scroll_into_view_if_needed()
+    # Playwright's own wait for a script polls with `eval`, which the page's content security policy forbids
+    wait_until(lambda: sample.evaluate("image => image.naturalWidth > 0"), "a sample")
     if workload == "super-resolution":
         assert page.locator("#quality-title").inner_text() == "PSNR in dB"
-        page.wait_for_function("document.querySelector('#samples img').width >= 380")
+        wait_until(lambda: sample.evaluate("image => image.width >= 380"), "a large sample")
     page.get_by_text("The chips in detail").click()
     page.locator("#energy", has_text=re.compile(r"\d\s.?J")).wait_for()
 

@@ -65,7 +65,7 @@ def compose(engine: Any, parts: Path, tmp_path_factory: pytest.TempPathFactory) 
     compose = Compose(engine, PROJECT, tmp_path_factory.mktemp("compose"))
     compose("down", "--volumes", "--remove-orphans")
     try:
-        up = compose("up", "--detach", "--no-build", "--wait", "--wait-timeout", "300", timeout=400)
+        up = compose("up", "--detach", "--no-build", "--wait", timeout=600)
         assert up.returncode == 0, up.stderr + compose("logs", "--tail", "5").stdout
         yield compose
     finally:
