@@ -1,4 +1,4 @@
-"""Orders the tests, chooses Triton's interpreter, restores Ctrl-C, moves the caches, and adds the options of CI."""
+"""Orders the tests, chooses Triton's interpreter, restores Ctrl-C, sets the environment, and adds the options of CI."""
 
 import gc
 import os
@@ -88,6 +88,7 @@ def pytest_configure(config):
     for name in ("NEUROFED_IMDN_URL", "NEUROFED_REALESRGAN_URL"):
         os.environ[name] = f"file://{cache.name}/tests-download-nothing"
     os.environ.pop("NEUROFED_EXAMPLE_CACHE_MIB", None)
+    os.environ["RAY_worker_niceness"] = "0"  # noqa: SIM112  # with Ray's 15, the other tests starve its workers
     if path := config.getoption("--passed"):
         config.pluginmanager.register(PassedTests(path))
 

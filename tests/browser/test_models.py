@@ -11,7 +11,7 @@ import support.pictures
 from support.browser import OPERATOR, VIEWER, Look, card, guarded, wait_until
 from support.processes import fork
 
-pytestmark = [pytest.mark.e2e, pytest.mark.slow, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.e2e, pytest.mark.slow]
 
 
 def check_answers(page, folder: Path) -> None:

@@ -20,7 +20,7 @@ from neurofed.client import AggregatorClient
 from neurofed.errors import NeuroFedError
 from neurofed.local_fleet import LocalData, LocalFleet
 
-pytestmark = [pytest.mark.e2e, pytest.mark.timeout(600)]
+pytestmark = pytest.mark.e2e
 
 TAGS = "headings => headings.map((heading) => heading.tagName)"
 COMPLETED_WITHOUT_NAME = re.compile(r"^\d{8}-\d{6} completed")

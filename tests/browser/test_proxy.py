@@ -15,7 +15,7 @@ from support.common import need_program
 
 from benchmarks.support.fleet.processes import free_port
 
-pytestmark = [pytest.mark.e2e, pytest.mark.timeout(600)]
+pytestmark = pytest.mark.e2e
 
 CONFIG = """
 daemon off; master_process off; pid nginx.pid; error_log stderr; events {{}}

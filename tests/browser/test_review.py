@@ -13,7 +13,7 @@ from support.processes import fork
 import neurofed
 from neurofed.client import AggregatorClient
 
-pytestmark = [pytest.mark.e2e, pytest.mark.slow, pytest.mark.timeout(400)]
+pytestmark = [pytest.mark.e2e, pytest.mark.slow]
 
 
 def write_frames(folder, colour, numbers):

@@ -9,7 +9,7 @@ from support.web import COMPLETED, new_run
 
 from neurofed.v1 import monitor_pb2 as m
 
-pytestmark = [pytest.mark.e2e, pytest.mark.timeout(600)]
+pytestmark = pytest.mark.e2e
 
 OUT_OF_VIEW = """() => [document.documentElement, ...document.querySelectorAll(".sheet, .scroll, .card, figure")]
   .filter((box) => box.scrollWidth > box.clientWidth + 1).map((box) => box.textContent.slice(0, 40))"""

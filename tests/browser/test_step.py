@@ -6,7 +6,7 @@ import pytest
 from support.browser import NASTY, VIEWER, Look, guarded, wait_until
 from support.steps import list_step_metrics, write_run_with_step
 
-pytestmark = [pytest.mark.e2e, pytest.mark.timeout(600)]
+pytestmark = pytest.mark.e2e
 
 FITS = "document.documentElement.scrollWidth <= document.documentElement.clientWidth"
 

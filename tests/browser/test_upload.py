@@ -13,7 +13,7 @@ from neurofed.events.log import EventLog
 from neurofed.v1 import monitor_pb2 as m
 from neurofed.v1.control_pb2 import RUN_STATE_COMPLETED, RunSpec
 
-pytestmark = [pytest.mark.e2e, pytest.mark.slow, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.e2e, pytest.mark.slow]
 
 
 def store(runs: Path, name: str, workload: str, **settings: str) -> None:

@@ -11,7 +11,7 @@ from support.common import need_program
 from benchmarks.board import alerts
 from neurofed.events.log import read_events
 
-pytestmark = [pytest.mark.e2e]
+pytestmark = pytest.mark.e2e
 
 
 def _count_served_classes(fleet: alerts.MonitoredFederation) -> int:

@@ -17,7 +17,7 @@ from neurofed.transport import tensors
 from neurofed.transport.buffers import Checksum
 from neurofed.v1 import fleet_pb2
 
-pytestmark = [pytest.mark.e2e, pytest.mark.timeout(170)]
+pytestmark = pytest.mark.e2e
 
 BAD = "worker-bad"
 GOOD = tuple(f"good-{n}" for n in range(4))

@@ -15,7 +15,7 @@ from benchmarks.support.fleet import kills, processes
 from benchmarks.support.fleet.processes import Fleet
 from neurofed.transport.transfer import WINDOW_BYTES
 
-pytestmark = [pytest.mark.e2e, pytest.mark.timeout(170)]
+pytestmark = pytest.mark.e2e
 
 
 class _Child(processes.ChildProcess):

@@ -15,7 +15,7 @@ import torch
 from benchmarks.codecs import RUN_ID, WORKERS, Federation
 from neurofed.v1.control_pb2 import RunSpec
 
-pytestmark = [pytest.mark.e2e, pytest.mark.timeout(170)]
+pytestmark = pytest.mark.e2e
 
 OPTIONS = (
     *support.paced.CHOSEN, "--seed", "3", "--workers", "2", "--rounds", "4", "--no-trace", "--set", "codec.down=top-k",

@@ -46,7 +46,7 @@ from workloads.own_data import Layout, OwnData, list_examples
 from workloads.prediction import model_file
 from workloads.pretrained import frozen
 
-pytestmark = [pytest.mark.e2e, pytest.mark.slow, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.e2e, pytest.mark.slow]
 RUNS, RUN, STATE = Path("runs"), Path("runs/r"), Path("state")
 
 

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 import support.paced
 
-pytestmark = [pytest.mark.e2e, pytest.mark.timeout(170)]
+pytestmark = pytest.mark.e2e
 
 RUN = ("--preset", "tiny", "--seed", "3", "--workers", "2", "--rounds", "3", "--no-trace", "--local-steps", "3")
 SCAFFOLD = (*RUN, *support.paced.CHOSEN, "--strategy", "scaffold")

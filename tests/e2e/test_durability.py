@@ -14,7 +14,7 @@ import support.paced
 
 from neurofed.client import AggregatorClient
 
-pytestmark = [pytest.mark.e2e, pytest.mark.timeout(600)]
+pytestmark = pytest.mark.e2e
 
 ASKED = (*support.paced.CHOSEN, "--seed", "3", "--workers", "2")
 

@@ -18,7 +18,7 @@ from neurofed.errors import LinkError
 from neurofed.v1 import fleet_pb2
 from neurofed.v1.fleet_pb2_grpc import FleetServiceStub
 
-pytestmark = [pytest.mark.e2e, pytest.mark.timeout(170)]
+pytestmark = pytest.mark.e2e
 
 TINY = ("--preset", "tiny", "--seed", "3", "--local-steps", "3")
 

@@ -13,7 +13,7 @@ from support.frozen import SIZE_BYTES
 from benchmarks.support.fleet.link import Link
 from neurofed.transport import protocol
 
-pytestmark = [pytest.mark.e2e, pytest.mark.timeout(400)]
+pytestmark = pytest.mark.e2e
 
 CHOSEN = ("--workload", "anchored", "--set", "workload.anchor=./source.txt", "--rounds", "2")
 

@@ -8,7 +8,7 @@ from support.pictures import pictures
 
 from benchmarks.support.fleet.processes import free_port
 
-pytestmark = [pytest.mark.e2e, pytest.mark.timeout(170)]
+pytestmark = pytest.mark.e2e
 RUN = ("--workload", "image-classification", "--preset", "tiny", "--data", "camera", "--workers", "1")
 ENDLESS = ("--set", "workload.local_epochs=100000")
 

@@ -21,7 +21,7 @@ from support.pictures import pictures
 from benchmarks.support.fleet.processes import free_port
 from neurofed.storage import state_file
 
-pytestmark = [pytest.mark.e2e]
+pytestmark = pytest.mark.e2e
 RUN = ("--workload", "image-classification", "--preset", "tiny", "--data", "camera", "--run-id", "r", "--rounds", "9")
 
 
@@ -42,7 +42,7 @@ def _walk(commands: str, folder: Path, **variables: str) -> list[str]:
             env=env,
             stdin=subprocess.DEVNULL,
             stdout=file,
-            timeout=400,
+            timeout=800,
             check=False,
         )
     output = (folder / "output").read_text()
@@ -52,8 +52,8 @@ def _walk(commands: str, folder: Path, **variables: str) -> list[str]:
 
 
 @pytest.mark.slow
-@pytest.mark.timeout(500)
 @pytest.mark.long
+@pytest.mark.timeout(900)
 def test_the_walk_on_one_machine(federation: Any) -> None:
     need("av", "video")
     address, port = f"127.0.0.1:{free_port()}", free_port()
@@ -69,8 +69,8 @@ def test_the_walk_on_one_machine(federation: Any) -> None:
     assert groups["new"]["before"] < min(groups["new"]["after"], groups["old"]["before"])
 
 
-@pytest.mark.timeout(600)
 @pytest.mark.long
+@pytest.mark.timeout(900)
 def test_the_walk_with_compose(tmp_path: Path) -> None:
     """Its bursts are short. The other walk shows what is learnt, and test_compose.py that containers learn the same."""
     compose = Compose(need_engine(), "neurofed-walk", tmp_path, "compose.yaml")

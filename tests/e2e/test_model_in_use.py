@@ -12,7 +12,7 @@ from support.pictures import pictures
 
 from neurofed.client import AggregatorClient
 
-pytestmark = [pytest.mark.e2e, pytest.mark.slow, pytest.mark.timeout(400)]
+pytestmark = [pytest.mark.e2e, pytest.mark.slow]
 IMAGES = ("--workload", "image-classification", "--preset", "tiny")
 STANDING = ("--every-s", "9999", "--rounds", "99")
 

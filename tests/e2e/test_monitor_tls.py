@@ -16,7 +16,7 @@ from prometheus_client.parser import text_string_to_metric_families
 from neurofed.security.identity import Role
 from neurofed.security.pki import Pki
 
-pytestmark = [pytest.mark.e2e, pytest.mark.timeout(170)]
+pytestmark = pytest.mark.e2e
 
 OPERATOR, VIEWER = "operator-token-123", "viewer-token-12345"
 

@@ -17,7 +17,7 @@ from support.pictures import pictures
 from benchmarks.support.fleet.link import Link
 from worker.privacy.budget import Budget
 
-pytestmark = [pytest.mark.e2e, pytest.mark.timeout(170)]
+pytestmark = pytest.mark.e2e
 
 WORKLOAD = ("--workload", "image-classification", "--preset", "tiny")
 

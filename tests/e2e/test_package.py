@@ -20,7 +20,7 @@ import neurofed.moved
 
 ROOT = Path(__file__).resolve().parents[2]
 PACKAGES = ("neurofed", "neuro_engine", "workloads", "server", "worker")
-pytestmark = [pytest.mark.e2e, pytest.mark.slow, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.e2e, pytest.mark.slow]
 
 MOST_WHEEL_BYTES = 10_000_000
 

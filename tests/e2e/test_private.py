@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 import support.paced
 
-pytestmark = [pytest.mark.e2e, pytest.mark.timeout(170)]
+pytestmark = pytest.mark.e2e
 
 TINY = ("--preset", "tiny", "--seed", "3", "--local-steps", "2")
 

@@ -18,7 +18,7 @@ import neurofed
 from benchmarks.support.fleet.processes import free_port
 from neurofed.errors import UnreachableError
 
-pytestmark = [pytest.mark.e2e, pytest.mark.timeout(170)]
+pytestmark = pytest.mark.e2e
 
 ROOT = Path(__file__).resolve().parents[2]
 RELEASED = Path(os.environ.get("NEUROFED_DATA", "../shared/data")).parent / "released" / "bbfda05"

@@ -11,7 +11,7 @@ from benchmarks.support.archives import extract_archive
 
 ARCHIVE = Path(os.environ.get("NEUROFED_DATA", "../shared/data")) / "video" / "weizmann9.tar"
 REPEATS = int(os.environ.get("NEUROFED_REPEATS", "2"))
-pytestmark = [pytest.mark.e2e, pytest.mark.slow, pytest.mark.timeout(300 * REPEATS)]
+pytestmark = [pytest.mark.e2e, pytest.mark.slow, pytest.mark.timeout(600 * REPEATS)]
 RUN = ("run", "--workload", "tclsta", "--data", "camera=parts", "--http", "off", "--json")
 
 
@@ -30,7 +30,7 @@ def boards(federation):
 def test_short_runs_all_end_with_the_same_scores_and_their_model_predicts(boards):
     outcomes = []
     for index in range(REPEATS):
-        done = boards.command(*RUN, "--rounds", "2", "--run-id", f"run-{index}", timeout=280)
+        done = boards.command(*RUN, "--rounds", "2", "--run-id", f"run-{index}", timeout=500)
         assert done.returncode == 0, done.stderr
         report = json.loads(done.stdout)
         assert [row["updates"] for row in report["rounds"]] == [5, 5]

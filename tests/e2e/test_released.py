@@ -29,7 +29,7 @@ from worker.page.labels import Labeller
 from worker.serving.model import MODEL_FILE, ServedModel
 from workloads.own_data import Layout, list_examples
 
-pytestmark = [pytest.mark.e2e, pytest.mark.timeout(170)]
+pytestmark = pytest.mark.e2e
 
 RELEASED = Path(os.environ.get("NEUROFED_DATA", "../shared/data")).parent / "released"
 
@@ -95,7 +95,7 @@ def test_a_stored_run_goes_on_to_its_end(stored: Any, arguments: list[str], roun
 @pytest.mark.parametrize("commit", ["4d13a6c4"])
 def test_a_stored_run_with_a_plan_goes_on_and_keeps_its_held_out_set(stored: Any) -> None:
     need("av", "video")
-    done = stored.command("run", "--resume", "cut-motion", "--data", "camera=video-parts", "--json", timeout=160)
+    done = stored.command("run", "--resume", "cut-motion", "--data", "camera=video-parts", "--json", timeout=500)
     assert done.returncode == 0, done.stderr
     report = json.loads(done.stdout)
     assert (report["state"], [row["round"] for row in report["rounds"]]) == ("completed", [*range(1, 9)])

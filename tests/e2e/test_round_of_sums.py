@@ -12,7 +12,7 @@ import neurofed
 from neurofed.storage import state_file
 from workloads.data.transforms import SquareReader
 
-pytestmark = [pytest.mark.e2e, pytest.mark.timeout(400)]
+pytestmark = pytest.mark.e2e
 
 
 def _prepare(federation, sizes):

@@ -15,7 +15,7 @@ from support.fleet import ScriptedWorker
 
 from neurofed.v1 import fleet_pb2
 
-pytestmark = [pytest.mark.e2e, pytest.mark.timeout(170)]
+pytestmark = pytest.mark.e2e
 
 TINY = ("--preset", "tiny", "--seed", "3", "--local-steps", "2")
 

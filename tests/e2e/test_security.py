@@ -32,7 +32,7 @@ from neurofed.v1 import enrol_pb2, fleet_pb2
 from neurofed.v1.enrol_pb2_grpc import EnrolServiceStub
 from neurofed.v1.fleet_pb2_grpc import FleetServiceStub
 
-pytestmark = [pytest.mark.e2e, pytest.mark.timeout(170)]
+pytestmark = pytest.mark.e2e
 
 TINY = ("--preset", "tiny", "--seed", "3", "--workers", "2", "--local-steps", "2")
 

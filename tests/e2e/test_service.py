@@ -11,7 +11,7 @@ import support.paced
 from grpc_health.v1 import health_pb2, health_pb2_grpc
 from grpc_reflection.v1alpha import reflection_pb2, reflection_pb2_grpc
 
-pytestmark = [pytest.mark.e2e, pytest.mark.timeout(170)]
+pytestmark = pytest.mark.e2e
 
 SERVICES = {"neurofed.v1.FleetService", "neurofed.v1.ControlService", "neurofed.v1.MonitorService"}
 

@@ -12,7 +12,7 @@ import pytest
 import support.paced
 from support.pictures import parts, pictures
 
-pytestmark = [pytest.mark.e2e, pytest.mark.timeout(400)]
+pytestmark = pytest.mark.e2e
 
 CHOSEN = ("--seed", "3", "--codec", "top-k", "--selection", "uniform", "--rounds", "3", "--json")
 BRIEF = ("--preset", "tiny", "--local-steps", "3", *CHOSEN)

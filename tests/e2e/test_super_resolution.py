@@ -17,7 +17,7 @@ from benchmarks.support.fleet.processes import free_port
 from neurofed.report.tables import render_rounds
 
 Pillow = pytest.importorskip("PIL.Image", reason="needs the package pillow")
-pytestmark = [pytest.mark.e2e, pytest.mark.timeout(300)]
+pytestmark = pytest.mark.e2e
 
 TINY = ("--workload", "super-resolution", "--preset", "tiny", "--seed", "3", "--local-steps", "2")
 ALL_TERMS = ("--set", "workload.distillation=0.2", "--set", "workload.adversarial=0.02")

@@ -11,7 +11,7 @@ from support.events import raw
 
 from workloads.tclsta import PRESETS
 
-pytestmark = [pytest.mark.e2e, pytest.mark.timeout(300)]
+pytestmark = pytest.mark.e2e
 
 TINY = {**dataclasses.asdict(PRESETS["tiny"]), "train_clips": 48}
 

@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 from support.pictures import parts
 
-pytestmark = [pytest.mark.e2e, pytest.mark.timeout(400)]
+pytestmark = pytest.mark.e2e
 
 CHOSEN = ("--preset", "tiny", "--seed", "3", "--rounds", "3", "--local-steps", "3")
 

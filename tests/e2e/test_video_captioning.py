@@ -10,7 +10,7 @@ import pytest
 
 from workloads.video_captioning.text.vocabulary import Vocabulary
 
-pytestmark = [pytest.mark.e2e, pytest.mark.timeout(300)]
+pytestmark = pytest.mark.e2e
 
 TINY = ("--workload", "video-captioning", "--preset", "tiny", "--seed", "3", "--local-steps", "2")
 

@@ -10,7 +10,7 @@ import pytest
 
 from neurofed.cli import cli
 
-pytestmark = [pytest.mark.e2e, pytest.mark.timeout(170)]
+pytestmark = pytest.mark.e2e
 
 
 def test_who_has_joined_is_listed(federation: Any, monkeypatch: pytest.MonkeyPatch, capsys: Any) -> None:

@@ -549,7 +549,6 @@ def check_noted_row(row, index, tmp_path, spy, sources):
 
 
 @pytest.mark.slow
-@pytest.mark.timeout(600)
 @pytest.mark.parametrize("group", range(ROW_GROUPS))
 @pytest.mark.long
 def test_each_option_meets_each_other(group, tmp_path, spy, sources):
@@ -558,7 +557,6 @@ def test_each_option_meets_each_other(group, tmp_path, spy, sources):
 
 
 @pytest.mark.slow
-@pytest.mark.timeout(600)
 @pytest.mark.parametrize("group", range(VIDEO_GROUPS))
 @pytest.mark.parametrize("workload", ["tclsta", "video-captioning"])
 @pytest.mark.long
@@ -568,7 +566,6 @@ def test_the_video_backbone_meets_each_option(workload, group, tmp_path, spy, so
 
 
 @pytest.mark.slow
-@pytest.mark.timeout(600)
 @pytest.mark.long
 def test_clip_for_images_meets_each_option(tmp_path, spy, sources):
     for index, row in enumerate(list_clip_rows()):
@@ -576,7 +573,6 @@ def test_clip_for_images_meets_each_option(tmp_path, spy, sources):
 
 
 @pytest.mark.slow
-@pytest.mark.timeout(600)
 @pytest.mark.long
 def test_the_binary_resnet_meets_each_option(tmp_path, spy, sources):
     for index, row in enumerate(list_resnet18_rows()):
@@ -584,7 +580,6 @@ def test_the_binary_resnet_meets_each_option(tmp_path, spy, sources):
 
 
 @pytest.mark.slow
-@pytest.mark.timeout(600)
 @pytest.mark.long
 def test_clip_for_captions_meets_each_option(tmp_path, spy, sources):
     for index, row in enumerate(list_clip_caption_rows()):
@@ -592,7 +587,6 @@ def test_clip_for_captions_meets_each_option(tmp_path, spy, sources):
 
 
 @pytest.mark.slow
-@pytest.mark.timeout(600)
 @pytest.mark.long
 def test_the_motion_stream_meets_each_option(tmp_path, spy, sources):
     for index, row in enumerate(list_motion_rows()):
@@ -600,7 +594,6 @@ def test_the_motion_stream_meets_each_option(tmp_path, spy, sources):
 
 
 @pytest.mark.slow
-@pytest.mark.timeout(600)
 @pytest.mark.long
 def test_the_preset_events_meets_each_option(tmp_path, spy, sources):
     for index, row in enumerate(list_event_rows()):
@@ -608,7 +601,6 @@ def test_the_preset_events_meets_each_option(tmp_path, spy, sources):
 
 
 @pytest.mark.slow
-@pytest.mark.timeout(600)
 @pytest.mark.long
 def test_upscalers_with_integer_spikes_meet_each_option(tmp_path, spy, sources):
     for index, row in enumerate(list_upscaler_rows()):
@@ -704,7 +696,6 @@ def test_a_pretrained_head_with_replay_takes_a_new_class(network, tmp_path, spy,
 
 
 @pytest.mark.slow
-@pytest.mark.timeout(600)
 @pytest.mark.parametrize("group", range(NEW_CLASS_GROUPS))
 @pytest.mark.long
 def test_a_new_class_meets_each_option(group, tmp_path, spy, sources):

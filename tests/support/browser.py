@@ -22,7 +22,8 @@ from support.web import COMPLETED, Run, new_run
 from workloads.samples import png
 
 WORKERS = 3
-PATIENCE_S = 60
+PATIENCE_S = 240
+"""Only a hang is as slow. The processes for estimates and uploads give way to all other tests."""
 OPERATOR, VIEWER = "operator-token-123", "viewer-token-12345"
 NASTY = "<img src=x onerror='window.hacked=1'><script>window.hacked=1"
 

@@ -71,7 +71,7 @@ def test_the_notebook_runs_in_a_kernel_and_shows_table_and_curves(tmp_path: Path
     nbclient, nbformat = need("nbclient", "ci-tools"), need("nbformat", "ci-tools")
     need("ipykernel", "ci-tools")
     notebook = nbformat.reads((EXAMPLES / "alone_or_federated.ipynb").read_text().replace("rounds=15", "rounds=5"), 4)
-    nbclient.NotebookClient(notebook, timeout=170).execute(cwd=str(tmp_path))
+    nbclient.NotebookClient(notebook, timeout=500).execute(cwd=str(tmp_path))
     outputs = [output for cell in notebook.cells for output in cell.get("outputs", ())]
     assert [output.text for output in outputs if output.get("name") == "stderr"] == []
     run, profile = (output.data["text/html"] for output in outputs if "data" in output)

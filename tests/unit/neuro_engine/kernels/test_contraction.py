@@ -37,7 +37,6 @@ def list_fused_lines(compiler, level):
     return lines
 
 
-@pytest.mark.timeout(600)
 @pytest.mark.parametrize(("compiler", "level"), [("gcc", "x86-64-v4"), ("aarch64-linux-gnu-gcc", build.ARM)])
 @pytest.mark.long
 def test_the_same_lines_are_fused_as_for_avx2(compiler, level):

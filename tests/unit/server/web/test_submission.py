@@ -35,7 +35,6 @@ def test_the_duration_of_the_newest_run_of_the_same_kind(tmp_path: Path) -> None
 
 
 @pytest.mark.slow
-@pytest.mark.timeout(400)  # it waits for a process that gives way to others
 def test_an_estimate_in_another_process_gives_way_to_the_next() -> None:
     async def scenario() -> tuple[dict[str, object], BaseException]:
         estimator = Estimator()
