@@ -27,6 +27,9 @@ from neurofed.v1.monitor_pb2_grpc import MonitorServiceStub
 from neurofed.version import __version__
 
 _CALL_TIMEOUT_S = 20.0
+_SLOW_CALL_TIMEOUT_S = 300.0
+"""For commands that import libraries or read a run. The aggregator finishes them even if the client has given up, and a
+second attempt would submit a second run. gRPC's pings find a lost connection sooner."""
 _Response = TypeVar("_Response")
 
 
@@ -106,7 +109,7 @@ class AggregatorClient:
             request.spec.round_timeout_s = get_round_timeout_s(run_spec)
         if content := read_initial_file(run_spec):
             request.spec.initial = self._upload_model(Path(run_spec.initial).name, content)
-        return self._call(self._control.SubmitRun, request).run_id
+        return self._call_slow(self._control.SubmitRun, request).run_id
 
     def _upload_model(self, file_name: str, content: bytes) -> str:
         chunks = (content[start : start + CHUNK_BYTES] for start in range(0, len(content), CHUNK_BYTES))
@@ -129,7 +132,7 @@ class AggregatorClient:
 
     def resume(self, run_id: str) -> None:
         """Continue a paused, stopped or failed run."""
-        self._call(self._control.ResumeRun, control_pb2.ResumeRunRequest(run_id=run_id))
+        self._call_slow(self._control.ResumeRun, control_pb2.ResumeRunRequest(run_id=run_id))
 
     def models(self, run_id: str) -> list[control_pb2.ModelEntry]:
         """The stored models of a run, newest first."""
@@ -139,7 +142,7 @@ class AggregatorClient:
         """Go back to the stored model of a round, or of the best one. The run must not be in a round."""
         if model_round == BEST:
             model_round = find_best_entry(self.models(run_id))
-        self._call(self._control.UseModel, control_pb2.UseModelRequest(run_id=run_id, round=model_round))
+        self._call_slow(self._control.UseModel, control_pb2.UseModelRequest(run_id=run_id, round=model_round))
 
     def models_in_use(self) -> list[control_pb2.ModelInUse]:
         """The model that the boards predict with, for each data name."""
@@ -153,7 +156,7 @@ class AggregatorClient:
             pinned_round = find_best_entry(self.models(run_id))
         request = control_pb2.ChooseModelRequest(run_id=run_id, pinned_round=pinned_round)
         with self._require_new_aggregator("a choice of the model in use"):
-            self._control.ChooseModel(request, timeout=_CALL_TIMEOUT_S)
+            self._control.ChooseModel(request, timeout=_SLOW_CALL_TIMEOUT_S)
 
     def unpin_model(self, name: str) -> None:
         """End the pin of a data name, or of a run's model."""
@@ -173,7 +176,7 @@ class AggregatorClient:
         """
         request = control_pb2.InviteBoardRequest(name=name, options=options)
         with self._require_new_aggregator("lines for boards"):
-            response: control_pb2.InviteBoardResponse = self._control.InviteBoard(request, timeout=_CALL_TIMEOUT_S)
+            response: control_pb2.InviteBoardResponse = self._control.InviteBoard(request, timeout=_SLOW_CALL_TIMEOUT_S)
         return response
 
     def workers(self) -> list[monitor_pb2.WorkerEntry]:
@@ -209,6 +212,10 @@ class AggregatorClient:
     def _call(self, method: Callable[..., _Response], request: object) -> _Response:
         with self._convert_errors():
             return method(request, timeout=_CALL_TIMEOUT_S)
+
+    def _call_slow(self, method: Callable[..., _Response], request: object) -> _Response:
+        with self._convert_errors():
+            return method(request, timeout=_SLOW_CALL_TIMEOUT_S)
 
     @contextmanager
     def _require_new_aggregator(self, feature: str) -> Iterator[None]:
