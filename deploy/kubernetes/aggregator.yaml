@@ -91,7 +91,7 @@ spec:
             capabilities:
               drop: [ALL]
           resources:
-            requests: {cpu: 500m, memory: 512Mi}
+            requests: {cpu: 200m, memory: 512Mi}
             limits: {memory: 2Gi}
           volumeMounts:
             - {name: runs, mountPath: /runs}

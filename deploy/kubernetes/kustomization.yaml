@@ -1,9 +1,4 @@
-# An aggregator with its volume, five workers, and who may talk to whom. See docs/compose.md.
-#
-#   neurofed provision init pki --host aggregator --host aggregator.neurofed.svc \
-#     --worker worker-0 --worker worker-1 --worker worker-2 --worker worker-3 --worker worker-4
-#   deploy/kubernetes/secrets.sh pki | kubectl apply -f -
-#   kubectl apply -k deploy/kubernetes
+# An aggregator with its volume, five workers, and who may talk to whom. docs/compose.md has the commands.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 namespace: neurofed

@@ -78,7 +78,7 @@ spec:
             capabilities:
               drop: [ALL]
           resources:
-            requests: {cpu: 500m, memory: 384Mi}
+            requests: {cpu: 200m, memory: 384Mi} # all pods fit on a node with two CPUs; they use more if it is free
             limits: {memory: 2Gi}
           volumeMounts:
             - {name: state, mountPath: /state} # also takes the renewed certificate, so the secret need not change

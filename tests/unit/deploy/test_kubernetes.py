@@ -191,6 +191,16 @@ def test_pods_have_no_more_rights_than_they_need() -> None:
             assert container["image"] in {image["name"] for image in _kustomization()["images"]}
 
 
+def test_all_pods_fit_on_a_node_with_two_cpus():
+    node_millicpus, system_pods_millicpus = 2000, 750
+    requested_millicpus = 0
+    for manifest in _of_kind("StatefulSet").values():
+        (container,) = manifest["spec"]["template"]["spec"]["containers"]
+        pod_millicpus = int(container["resources"]["requests"]["cpu"].removesuffix("m"))
+        requested_millicpus += manifest["spec"]["replicas"] * pod_millicpus
+    assert requested_millicpus <= node_millicpus - system_pods_millicpus
+
+
 def test_policies_let_workers_reach_the_aggregator_and_nothing_reach_workers() -> None:
     policies = _of_kind("NetworkPolicy")
     labels = {name: m["spec"]["template"]["metadata"]["labels"] for name, m in _of_kind("StatefulSet").items()}
