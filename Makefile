@@ -12,7 +12,7 @@ INSTALL_CPU_TORCH = $(BIN)/python -m pip install -q -c constraints.txt uv && \
 	$(BIN)/uv pip install --python $(BIN)/python --torch-backend cpu -c constraints.txt torch
 unexport PYTHONDONTWRITEBYTECODE # hundreds of processes import the same
 
-.PHONY: run test coverage lint docs release bench protos format clean help
+.PHONY: run test coverage lint docs release bench protos files format clean help
 
 help:
 	@echo "make run     train on five workers of this machine (ARGS=... are passed to neurofed run)"
@@ -22,6 +22,7 @@ help:
 	@echo "make docs    build the documentation as a site in build/site"
 	@echo "make bench   put the benchmarks' results into benchmarks/report.md, the README and the manual"
 	@echo "make protos  generate neurofed/v1 from proto/"
+	@echo "make files   list the files that git knows as those to pack"
 	@echo "make format  format the code"
 
 .venv/cpu: constraints.txt # before the first `make run`: torch without CUDA, also beside a GPU
@@ -96,6 +97,10 @@ protos: .venv/dev
 	PATH="$(BIN):$$PATH" $(BIN)/python -m grpc_tools.protoc -I proto --python_out=. --grpc_python_out=. --mypy_out=. --mypy_grpc_out=. proto/neurofed/v1/*.proto
 	rm neurofed/v1/records_pb2_grpc.py*
 	$(BIN)/python proto/write_option_lists.py
+
+files:
+	git ls-files neurofed neuro_engine workloads server worker deploy/edge \
+		pyproject.toml hatch_build.py constraints.txt README.md LICENSE >server/boards/project_files.txt
 
 clean:
 	rm -rf .venv .mypy_cache .ruff_cache .pytest_cache .hypothesis

@@ -1,4 +1,4 @@
-"""Gives each build its own version, and compiles the kernels into wheels: an installation needs no compiler.
+"""Gives each build its version and its files, and compiles the kernels into wheels: an installation needs no compiler.
 
 Without a compiler the wheel has only the C sources, and they are compiled at first use, or torch runs in their place.
 An editable installation always compiles at first use. Wheels also get type stubs for old import paths, and the files
@@ -25,8 +25,6 @@ from typing import Any
 from hatchling.builders.hooks.plugin.interface import BuildHookInterface
 
 _LIBRARIES = "neuro_engine/kernels/lib"
-_PROJECT = "server/boards/project"
-_PROJECT_LIST = "server/boards/project_files.txt"
 _MOVED_TABLES = ("neurofed/moved.py", "neuro_engine/moved.py")
 _WITHOUT_KERNELS = """
 **********************************************************************
@@ -79,9 +77,9 @@ def _run_git(root: Path, *arguments: str) -> str:
     ).stdout.strip()
 
 
-def _load_kernel_builder(root: Path) -> ModuleType:
-    """`neuro_engine/kernels/build.py`, which needs nothing but the standard library."""
-    spec = importlib.util.spec_from_file_location("kernels_build", root / "neuro_engine/kernels/build.py")
+def _load_module(path: Path) -> ModuleType:
+    """A module of the project that needs nothing but the standard library."""
+    spec = importlib.util.spec_from_file_location(f"neurofed_{path.stem}", path)
     assert spec is not None
     assert spec.loader is not None
     module = importlib.util.module_from_spec(spec)
@@ -106,24 +104,28 @@ def _make_stubs(root: Path) -> dict[str, str]:
     }
 
 
-class WheelHook(BuildHookInterface[Any]):
-    """Hatchling's hook: adds the generated files to a wheel."""
+class FilesHook(BuildHookInterface[Any]):
+    """Hatchling's hook: adds the project's own files to a build, and the generated ones to a wheel."""
 
     def initialize(self, version: str, build_data: dict[str, Any]) -> None:
-        """Write stubs and kernels into a temporary folder, unless the installation is editable."""
+        """Choose the files, unless the installation is editable. Stubs and kernels go into a temporary folder."""
         self._generated = tempfile.TemporaryDirectory()
         if version == "editable":
             return
+        root = Path(self.root)
+        project = _load_module(root / "server/boards/project_files.py")
+        is_wheel = self.target_name == "wheel"
+        for name, path in project.find_project_files(root).items():
+            is_moved = is_wheel and not project.is_in_package(name)
+            build_data["force_include"][str(path)] = f"{project.WHEEL_FOLDER}/{name}" if is_moved else name
+        if not is_wheel:
+            return
         folder = Path(self._generated.name)
-        for name, text in _make_stubs(Path(self.root)).items():
+        for name, text in _make_stubs(root).items():
             (folder / name).parent.mkdir(parents=True, exist_ok=True)
             (folder / name).write_text(text, "utf-8")
             build_data["force_include"][str(folder / name)] = name
-        root = Path(self.root)
-        for pattern in (root / _PROJECT_LIST).read_text("utf-8").split():
-            for path in root.glob(pattern):
-                build_data["force_include"][str(path)] = f"{_PROJECT}/{path.relative_to(root).as_posix()}"
-        self._add_kernels(_load_kernel_builder(root), folder, build_data)
+        self._add_kernels(_load_module(root / "neuro_engine/kernels/build.py"), folder, build_data)
 
     def _add_kernels(self, build: ModuleType, folder: Path, build_data: dict[str, Any]) -> None:
         """Add the libraries of all levels of this kind of processor, and set the wheel's platform."""

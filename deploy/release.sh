@@ -58,7 +58,7 @@ board() { # MACHINE
     "$PYTHON" -m pip wheel --quiet --no-deps --wheel-dir "$folder" .
   dependencies "$1" "$folder" "$extras"
   echo "$extras" >"$folder/extras.txt"
-  cp deploy/edge/*.sh deploy/edge/neurofed-worker.service "$folder"
+  grep '^deploy/edge/' server/boards/project_files.txt | xargs cp -t "$folder"
 }
 
 # Before the wheels, which take minutes
@@ -77,8 +77,8 @@ check_engine() {
 # run on the engine's own processor, several times as fast, and uv.toml says which one the files are for
 context() { # MACHINE BOARDS FOLDER
   local wheels=$3/wheels
-  mkdir -p "$3/deploy" "$wheels/dependencies" "$wheels/package" "$3"/{neurofed,neuro_engine,server,worker,workloads}
-  cp -r deploy/docker deploy/edge "$3/deploy"
+  mkdir -p "$3"/deploy/{docker,edge} "$wheels/dependencies" "$wheels/package" "$3"/{neurofed,neuro_engine,server,worker,workloads}
+  cp deploy/docker/{entrypoint.sh,install.sh,requirements.py} "$3/deploy/docker"
   cp pyproject.toml hatch_build.py README.md LICENSE "$3"
   cp -l "$2/board-$1"/*.whl "$wheels/dependencies"
   dependencies "$1" "$wheels/dependencies" "privacy,video,$extras"

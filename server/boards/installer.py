@@ -11,19 +11,14 @@ import gzip
 import hashlib
 import io
 import tarfile
-from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
-from neuro_engine.kernels.build import BUILT
+from neurofed.errors import CredentialsError
 from neurofed.revision import version
-from neurofed.system.siblings import SIBLING_PACKAGES
+from server.boards.project_files import find_project_files, refuse_private_key
 
 _ROOT = Path(__file__).resolve().parents[2]
-_PROJECT_LIST = Path(__file__).with_name("project_files.txt")
-"""The files beside the packages that a board needs."""
-_PACKED = _ROOT / "server" / "boards" / "project"
-"""In a wheel, hatch_build.py puts them here."""
 _SCRIPT = b"""#!/bin/sh
 # Installs a NeuroFed worker. `sed '1,/^exit$/d' THIS_FILE | tar -tz` lists the source that follows the last line.
 set -eu
@@ -46,8 +41,16 @@ class Installer:
 
 @functools.lru_cache(maxsize=1)
 def build_installer(authority_pem: bytes) -> Installer:
-    """The installer for the boards that trust an authority. It has no secret."""
-    files = {name: path.read_bytes() for name, path in _list_sources()}
+    """The installer for the boards that trust an authority. It has no secret.
+
+    Raises:
+        CredentialsError: if it would contain a private key, or lack a file.
+    """
+    try:
+        refuse_private_key("the certificate of the CA", authority_pem)
+        files = {name: path.read_bytes() for name, path in find_project_files(_ROOT).items()}
+    except ValueError as error:
+        raise CredentialsError(f"cannot make the boards' installer: {error}") from None
     files["PKG-INFO"] = f"Metadata-Version: 2.1\nName: neurofed\nVersion: {version()}\n".encode()
     files["deploy/edge/ca.crt"] = authority_pem
     archive = io.BytesIO()
@@ -58,24 +61,3 @@ def build_installer(authority_pem: bytes) -> Installer:
             writer.addfile(entry, io.BytesIO(files[name]))
     content = _SCRIPT + gzip.compress(archive.getvalue(), compresslevel=6, mtime=0)
     return Installer(content, hashlib.sha256(content).hexdigest())
-
-
-def _list_sources() -> Iterator[tuple[str, Path]]:
-    """The name in the archive, and the path, of each file that a wheel is built from."""
-    project = _PACKED if _PACKED.is_dir() else _ROOT
-    for pattern in _PROJECT_LIST.read_text("utf-8").split():
-        for path in project.glob(pattern):
-            yield path.relative_to(project).as_posix(), path
-    for package in ("neurofed", *SIBLING_PACKAGES):
-        for path in (_ROOT / package).rglob("*"):
-            if path.is_file() and _is_source(path):
-                yield path.relative_to(_ROOT).as_posix(), path
-
-
-def _is_source(path: Path) -> bool:
-    """False for hidden files, and for what a build or Python has generated."""
-    if path.is_relative_to(_PACKED) or path.is_relative_to(BUILT):
-        return False
-    if path.suffix == ".pyi":
-        return path.with_suffix(".py").exists()  # the others are the stubs of old import paths
-    return not any(part.startswith((".", "__pycache__")) for part in path.relative_to(_ROOT).parts)
