@@ -3,17 +3,19 @@
 from __future__ import annotations
 
 import contextlib
+import csv
 import functools
 import hashlib
+import io
 import re
 import unicodedata
 from collections import Counter
-from collections.abc import Iterable, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from pathlib import Path, PurePosixPath
 
 from neurofed.errors import DataError
 from workloads.data.private.listing import CAPTIONS, Example
-from workloads.data.tables import FILE, Column, read_table
+from workloads.data.tables import FILE, Column, Row, read_table
 from workloads.data.videos import ENDINGS
 from workloads.notices import warn_once
 
@@ -65,8 +67,21 @@ def read_captions(folder: Path, examples: Sequence[Example]) -> dict[str, list[W
     return dict(_match_captions(path, digest, tuple(examples)))
 
 
-@functools.lru_cache(maxsize=16)  # each task of each round asks again, and a large table takes seconds
-def _match_captions(path: Path, _digest: bytes, examples: tuple[Example, ...]) -> dict[str, list[Words]]:
+def divide_captions(folder: Path, examples: Sequence[Example], parts: Mapping[str, Collection[str]]) -> dict[str, str]:
+    """For each part, the text of a `captions.csv` with only the rows of its clips. `parts` has their paths."""
+    matched = _match_rows(folder / CAPTIONS, examples)
+    tables = {}
+    for name, paths in parts.items():
+        text = io.StringIO()
+        writer = csv.writer(text, quoting=csv.QUOTE_ALL, lineterminator="\n")
+        writer.writerow([FILE.name, CAPTION.name])
+        writer.writerows([row["file"], row["caption"]] for row, clips in matched if any(one in paths for one in clips))
+        tables[name] = text.getvalue()
+    return tables
+
+
+def _match_rows(path: Path, examples: Sequence[Example]) -> list[tuple[Row, set[str]]]:
+    """The rows that name some of the examples, each with the paths of these."""
     rows = read_table(path, (FILE, CAPTION), "lines FILE,CAPTION", extra_cells="join").rows
     paths: dict[str, set[str]] = {}
     for example in examples:
@@ -80,9 +95,14 @@ def _match_captions(path: Path, _digest: bytes, examples: tuple[Example, ...]) -
         got = f"line {rows[0].line} names {rows[0]['file'][:80]!r}" if rows else "the table has no rows"
         such_as = f", such as {examples[0].path!r}" if examples else ""
         raise DataError(f"{path}: no row names a video of this folder{such_as}: {got}; write lines FILE,CAPTION")
+    return matched
+
+
+@functools.lru_cache(maxsize=16)  # each task of each round asks again, and a large table takes seconds
+def _match_captions(path: Path, _digest: bytes, examples: tuple[Example, ...]) -> dict[str, list[Words]]:
     captions: dict[str, list[Words]] = {}
     short = []
-    for row, clips in matched:
+    for row, clips in _match_rows(path, examples):
         words = split_words(row["caption"])
         if len(words) < MIN_WORDS:
             short.append(row)

@@ -6,7 +6,7 @@ import contextlib
 import shutil
 from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Final
 
@@ -14,6 +14,7 @@ import numpy as np
 
 from neurofed.errors import ConfigError
 from neurofed.storage.files import convert_write_errors, write_atomically
+from workloads.data.captions import divide_captions
 from workloads.data.clip_paths import ClipPath
 from workloads.data.private.duplicates import find_equal_files, group_by
 from workloads.data.private.groups import advise_on_sessions
@@ -39,14 +40,14 @@ class FolderPartition:
         folder: the folder of the examples.
         listing: how it was read, and what is left out.
         parts: the new folders, by name.
-        shared: paths of files that all workers get.
+        captions: the text of each part's `captions.csv`, if the folder has one.
         warnings: what makes the parts less useful than they seem.
     """
 
     folder: Path
     listing: Listing
     parts: Mapping[str, Part]
-    shared: tuple[str, ...] = ()
+    captions: Mapping[str, str] = field(default_factory=dict)
     warnings: Sequence[str] = ()
 
     @property
@@ -82,6 +83,7 @@ def partition_folder(
 
     Raises:
         ConfigError: if the layout is ambiguous, or there are not enough examples.
+        DataError: if the captions cannot be read.
         OSError: if the folder cannot be read.
     """
     captioned = (folder / CAPTIONS).is_file()
@@ -131,7 +133,9 @@ def partition_folder(
     if test_examples:
         members[TEST] = test_examples
     parts = {name: arrange_part(chosen, listing, captioned=captioned) for name, chosen in members.items()}
-    return FolderPartition(folder, listing, parts, (CAPTIONS,) if captioned else (), warnings)
+    paths = {name: part.files for name, part in parts.items()}
+    captions = divide_captions(folder, [*listing.examples, *listing.validation], paths) if captioned else {}
+    return FolderPartition(folder, listing, parts, captions, warnings)
 
 
 def _read_all_kinds(folder: Path, stated: Mapping[str, Any] | None) -> Listing:
@@ -239,12 +243,10 @@ def write_partition(partition: FolderPartition, target: Path, on_file: Callable[
     copied = 0
     try:
         for name, part in partition.parts.items():
-            for path in partition.shared:
-                _link_or_copy(partition.folder / path, target / name / path)
+            if partition.captions:
+                _write_table(target / name / CAPTIONS, partition.captions[name])
             if part.labels:
-                with convert_write_errors(target / name / LABELS):
-                    (target / name).mkdir(parents=True, exist_ok=True)
-                    (target / name / LABELS).write_text(part.labels, encoding="utf-8")
+                _write_table(target / name / LABELS, part.labels)
             if part.options:
                 write_atomically(target / name / RECORD_FILE, f"{format_options(part.options)}\n".encode())
             if name not in (TEST, VALIDATION) and _needs_sides(examples := list(part.examples.values())):
@@ -257,6 +259,12 @@ def write_partition(partition: FolderPartition, target: Path, on_file: Callable[
             shutil.rmtree(target / name, ignore_errors=True)
         raise
     return copied
+
+
+def _write_table(path: Path, text: str) -> None:
+    with convert_write_errors(path):
+        path.parent.mkdir(parents=True, exist_ok=True)
+        path.write_text(text, encoding="utf-8")
 
 
 def _needs_sides(examples: Sequence[Example]) -> bool:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import csv
 import errno
 from collections import Counter
 from pathlib import Path
@@ -9,7 +10,9 @@ from pathlib import Path
 import pytest
 
 from neurofed.errors import ConfigError, StorageError
+from workloads.data.captions import CAPTION
 from workloads.data.private.split import partition_folder, write_partition
+from workloads.data.tables import FILE, read_table
 from workloads.own_data import Layout, list_examples
 
 WORKERS = ("worker-0", "worker-1", "worker-2")
@@ -123,12 +126,19 @@ def test_the_owners_validation_split_gets_its_own_folder(tmp_path):
 
 
 @pytest.mark.parametrize("base", ["", "train/"])
-def test_all_get_the_captions_and_clips_keep_the_paths_in_them(tmp_path, base):
+def test_a_part_gets_only_its_own_captions_and_clips_keep_the_paths_in_them(tmp_path, base):
     clips = [f"{base}day {number % 3}/{number}.mp4" for number in range(9)]
-    split(filled(tmp_path / "clips", [*clips, "captions.csv", *(["test/a.mp4"] if base else [])]), tmp_path / "parts")
+    captions = {clip: f'Zoë says "hi", and waves; in {clip}' for clip in [*clips, *(["test/a.mp4"] if base else [])]}
+    folder = filled(tmp_path / "clips", captions)
+    with (folder / "captions.csv").open("w", encoding="utf-16", newline="") as table:
+        csv.writer(table, delimiter=";").writerows([*captions.items(), ("gone.mp4", "a clip of no part")])
+    split(folder, tmp_path / "parts")
+    for part in (tmp_path / "parts").iterdir():
+        rows = read_table(part / "captions.csv", (FILE, CAPTION), "captions").rows
+        own = {clip: caption for clip, caption in captions.items() if (part / clip).exists()}
+        assert {row["file"]: row["caption"] for row in rows} == own
     parts = [files(tmp_path / "parts" / worker) for worker in WORKERS]
-    assert [part.pop("captions.csv") for part in parts] == ["captions.csv"] * 3
-    assert sorted(name for part in parts for name in part) == sorted(clips)
+    assert sorted(name for part in parts for name in part if name != "captions.csv") == sorted(clips)
     if base:
         assert files(tmp_path / "parts" / "test").keys() == {"captions.csv", "test/a.mp4"}
 
