@@ -9,6 +9,8 @@ true labels, and judged as a run judges them. One worker also stands for the agg
 
 Drawn answers: five workers with 20 held-out examples each, unless a row says otherwise. See `drawn_answers.py`.
 
+Error rates: each kind of score, with and without masks, and 1 to 300 examples on a worker. See `error_rates.py`.
+
 Rare classes: see `rare_classes.py`. With --quick, digits and a tiny backbone stand in everywhere.
 `--part NAME` measures one part, and leaves the others in the file of `--json` as they are.
 """
@@ -24,17 +26,19 @@ from pathlib import Path
 from statistics import fmean
 
 import torch
+from rich.progress import track
 
 from benchmarks.evaluation.chance import measure_claims, record_answers
 from benchmarks.evaluation.confidence import measure_confidence, split_set, unpack_sets
 from benchmarks.evaluation.drawn_answers import SITUATIONS, measure_situation
+from benchmarks.evaluation.error_rates import CELLS, list_targets, measure_cell
 from benchmarks.evaluation.rare_classes import SEEDS, measure_balancing
 from benchmarks.pretrained.federation import share_caches, write_tiny_backbone
 from benchmarks.pretrained.photos import PhotoSet
 from benchmarks.support.common import finish, must
 from benchmarks.support.ledger import Ledger, Row, make_parser
 
-PARTS = ("drawn answers", "chance", "confidence", "rare classes")
+PARTS = ("drawn answers", "error rates", "chance", "confidence", "rare classes")
 _FIGURES = ("accuracy", "mean_confidence", "expected_calibration_error", "kept_round")
 
 
@@ -75,6 +79,11 @@ def _measure_drawn_answers(*, quick: bool) -> tuple[list[Row], list[Row]]:
     return [row for row, _ in measured], [target for _, target in measured]
 
 
+def _measure_error_rates(*, quick: bool) -> tuple[list[Row], list[Row]]:
+    rows = [measure_cell(cell, 2 if quick else 4000) for cell in track(CELLS, "error rates")]
+    return rows, list_targets(rows)
+
+
 def _measure_rare_classes(ledger: Ledger, *, quick: bool) -> tuple[list[Row], list[Row]]:
     balancing = ledger.once({"part": "rare classes"}, partial(measure_balancing, quick=quick), needed=True)
     return balancing["rows"], [balancing["target"]]
@@ -95,6 +104,7 @@ def main() -> None:
         share_caches(work / "caches")
         measures: Sequence[Callable[..., tuple[list[Row], list[Row]]]] = (
             _measure_drawn_answers,
+            _measure_error_rates,
             partial(_measure_chance, ledger, work),
             partial(_measure_confidences, ledger, work, seeds),
             partial(_measure_rare_classes, ledger),

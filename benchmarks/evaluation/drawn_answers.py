@@ -42,10 +42,10 @@ SITUATIONS = (
 )
 
 
-def create_judge(rounds: int) -> ModelJudge:
+def create_judge(rounds: int, run: RunSpec | None = None) -> ModelJudge:
     """The judge of a run whose workers choose, and which keeps its trained model when in doubt."""
     plan = RunPlan(start="sums", rounds=rounds, choice="compared", choice_data="workers")
-    return ModelJudge(RunSpec(), plan, Evaluator(None, print, InlineWork()), lambda _model, _purpose: {})
+    return ModelJudge(run or RunSpec(), plan, Evaluator(None, print, InlineWork()), lambda _model, _purpose: {})
 
 
 def score_answers(is_correct: Sequence[float]) -> WorkerScores:

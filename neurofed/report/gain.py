@@ -15,7 +15,14 @@ from neurofed.options.standing import is_standing
 from neurofed.scoring.best import choose_score, format_score, get_score_title, is_fraction, rate
 from neurofed.scoring.bursts import ALL
 from neurofed.scoring.scores import GroupSums
-from neurofed.scoring.verdict import ASSUMED_EXAMPLES, ScorePair, find_clear_changes, judge_gain
+from neurofed.scoring.verdict import (
+    ASSUMED_EXAMPLES,
+    ScorePair,
+    find_clear_changes,
+    has_mean_risen,
+    judge_gain,
+    read_verdict,
+)
 from neurofed.v1.monitor_pb2 import BurstScores, ModelsCompared, Snapshot
 
 _MIN_COMPARED: Final = 10
@@ -26,8 +33,8 @@ def summarize_gain(snapshot: Snapshot) -> dict[str, Any] | None:
     """The main score of round 0 and of a trained model. None if round 0 has random weights or no score.
 
     `kept_round` is the round whose model the run has handed over, and None before its end. If only the comparison
-    has scored the models, `before` and `after` are None. After a comparison, `verdict` is `better`, `better-for-one`
-    (worker), `not-better` or `undecided`, and `chosen_on` is `validation`, `workers` or `test`.
+    has scored the models, `before` and `after` are None. After a comparison, `verdict` is a `Verdict`,
+    and `chosen_on` is `validation`, `workers` or `test`.
     """
     run, end = snapshot.spec, snapshot.hand_over
     plan = read_plan(snapshot)
@@ -64,7 +71,7 @@ def summarize_gain(snapshot: Snapshot) -> dict[str, Any] | None:
         "after": after,
         "round": round_number,
         "kept_round": kept,
-        "verdict": one_line(snapshot.comparison.verdict) if is_compared else None,
+        "verdict": one_line(read_verdict(snapshot.comparison)) if is_compared else None,
         "chosen_on": one_line(plan.choice_data) if is_compared else None,
         "text": text,
         "advice": one_line(end.advice, 500),
@@ -93,17 +100,40 @@ def describe_comparison(
         outcome = f"the run keeps the model of round {compared.round if compared.keeps_trained else 0}"
     if not compared.score:
         return f"No {kind} example was scored, so by default {outcome}."
+    return f"{examples} {_describe_finding(compared, plan)} {outcome}.{_describe_disagreement(compared)}"
+
+
+def _describe_finding(compared: ModelsCompared, plan: RunPlan) -> str:
     better = _join_names(compared.better_workers)
     findings = {
         "better": "show a gain beyond chance, so",
-        "better-for-one": f"show a gain beyond chance on {better}, and no loss on the others, so",
-        "not-better": "show no gain, so",
+        "better-for-one": f"show a gain beyond chance on {better}, and no clear loss on the others, so",
+        "disputed": "score better on some workers, which outvote the others, so",
+        "not-better": "show no gain that the workers share, so" if better else "show no gain, so",
     }
-    text = f"{examples} {findings.get(compared.verdict, 'are too few to decide, so by default')} {outcome}."
-    if compared.worse_workers:
-        text += f" The trained model is clearly worse on {_join_names(compared.worse_workers)}"
-        text += f", and clearly better on {better}." if better else "."
-    return text
+    if finding := findings.get(read_verdict(compared)):
+        return finding
+    follows_score = compared.keeps_trained and has_mean_risen(compared)
+    if not compared.examples and follows_score:
+        return "score better, which may be chance because their number is not known, and"
+    if not compared.examples:
+        return "do not decide, so by default"
+    if follows_score and not plan.trusts_training:
+        return "score better, which may be chance because they are few, and"
+    return "are too few to decide, so by default"
+
+
+def _describe_disagreement(compared: ModelsCompared) -> str:
+    """A further sentence, with its leading space; or empty."""
+    verdict = read_verdict(compared)
+    if not (compared.worse_workers and compared.examples):
+        return " The workers disagree." if verdict == "disputed" else ""
+    loss = f"trained model is clearly worse on {_join_names(compared.worse_workers)}"
+    if compared.better_workers:
+        return f" The workers disagree: the {loss}, and clearly better on {_join_names(compared.better_workers)}."
+    if verdict in ("better", "disputed"):
+        return f" The workers disagree: the {loss}."
+    return f" The {loss}."
 
 
 def _join_names(workers: Iterable[str]) -> str:
@@ -117,10 +147,10 @@ def describe_worse_result(snapshot: Snapshot) -> str:
         return ""
     subject = "burst" if is_standing(snapshot.spec) else "run"
     if snapshot.HasField("hand_over") or (plan.choice != "last" and is_standing(snapshot.spec)):
-        if change := _describe_clear_loss(snapshot):
-            subject = "run"
-        else:
-            change = _describe_workers_loss(snapshot)
+        change = _describe_clear_loss(snapshot)
+        if not change:
+            return _warn_of_outvoted_workers(snapshot)
+        subject = "run"
     elif is_standing(snapshot.spec):
         change = _describe_burst_loss(snapshot)
     else:
@@ -155,11 +185,14 @@ def _describe_clear_loss(snapshot: Snapshot) -> str:
     return ""
 
 
-def _describe_workers_loss(snapshot: Snapshot) -> str:
+def _warn_of_outvoted_workers(snapshot: Snapshot) -> str:
     compared = snapshot.comparison
-    if compared.keeps_trained and compared.worse_workers and compared.round == snapshot.model_round:
-        return f"the held-out examples of {_join_names(compared.worse_workers)} show a clear loss"
-    return ""
+    text = _describe_disagreement(compared).strip()
+    if not (text and compared.keeps_trained and compared.round == snapshot.model_round):
+        return ""
+    if _is_loss(compared.score, compared.before, compared.after):
+        text += f" The mean has fallen: {_describe_change(compared.score, compared.before, compared.after)}."
+    return f"{text} Check the data of the workers that lose, or train with a lower workload.lr."
 
 
 def _describe_final_loss(snapshot: Snapshot) -> str:
@@ -196,18 +229,22 @@ def summarize_bursts(snapshot: Snapshot) -> list[dict[str, Any]]:
     `groups` has them for the `old` and the `new` held-out examples. `new_labels` has the number of newly labelled
     examples, and the previous model's score on them.
     """
-    bursts = [_summarize_burst(burst, has_counts=not is_masked(snapshot.spec)) for burst in snapshot.bursts]
+    has_counts = not is_masked(snapshot.spec)
+    bursts = [
+        _summarize_burst(burst, has_counts=has_counts, has_verdict=burst.round == snapshot.comparison.round)
+        for burst in snapshot.bursts
+    ]
     if bursts and bursts[-1]["round"] == snapshot.comparison.round:
         bursts[-1]["text"] += " " + describe_comparison(snapshot.comparison, read_plan(snapshot), of_burst=True)
     return bursts
 
 
-def _summarize_burst(burst: BurstScores, *, has_counts: bool) -> dict[str, Any]:
+def _summarize_burst(burst: BurstScores, *, has_counts: bool, has_verdict: bool) -> dict[str, Any]:
     name, groups, parts = one_line(burst.score, 20), {}, []
     for group in burst.groups:
         examples = group.examples if has_counts else None
         groups[group.name] = {"examples": examples, "before": finite(group.before), "after": finite(group.after)}
-        parts.append(_describe_group(name, group, examples))
+        parts.append(_describe_group(name, group, examples, has_verdict=has_verdict))
     rounds = f"round {burst.round}" if burst.round == burst.first_round else f"rounds {burst.first_round}–{burst.round}"
     text = (
         f"Burst of {rounds}: {get_score_title(name)} {', '.join(parts) or 'not compared, because nothing is held out'}."
@@ -221,14 +258,15 @@ def _summarize_burst(burst: BurstScores, *, has_counts: bool) -> dict[str, Any]:
     return {**summary, "new_labels": new_labels, "text": text}
 
 
-def _describe_group(name: str, group: BurstScores.Group, examples: int | None) -> str:
+def _describe_group(name: str, group: BurstScores.Group, examples: int | None, *, has_verdict: bool) -> str:
+    """Where a verdict follows, only that speaks of chance."""
     kind = "held-out" if group.name == ALL else group.name
     change = format_change(name, group.before, group.after)
     if examples is None:
         return f"on {kind} examples {change}"
     if is_fraction(name) and examples < _MIN_COMPARED:
         return f"on {kind} examples not compared (too few are held out: {examples})"
-    if group.before != group.after and _may_be_chance(name, group.before, group.after, examples):
+    if not has_verdict and group.before != group.after and _may_be_chance(name, group.before, group.after, examples):
         change = change.removesuffix(")") + ", may be chance)"
     return f"on {examples} {kind} examples {change}"
 

@@ -32,7 +32,7 @@ WARNING_TITLES: Final[Mapping[str, str]] = {
     "missing-workers": "A worker's updates are missing",
     "unreadable-data": "A worker cannot read many of its examples",
     "skipped-steps": "Training steps were skipped",
-    "worse-than-start": "Training has made the model worse",
+    "worse-than-start": "Training has lowered a score",
     "majority-class": "No better than the majority class",
     "baseline": "No better than a method without a model",
     "never-predicted": "A class is never predicted",

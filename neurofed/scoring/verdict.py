@@ -1,8 +1,8 @@
 """Decides whether a model is better than another by more than chance, from their scores on the same examples.
 
-It is a one-sided paired z-test; for accuracies, McNemar's. Where the paired sums are missing, the errors of both models
-count as independent, which overestimates the standard error. A report may be false, so the influence of any one worker
-is limited.
+It is a one-sided paired z-test: the sum of the examples' gains over the root of the sum of their squares. For
+accuracies, this is McNemar's test. It holds for any spread of the gains, and one example gives a z of at most 1.
+Where the paired sums are missing, a spread is assumed. A report may be false, so any one worker's influence is limited.
 """
 
 from __future__ import annotations
@@ -12,25 +12,25 @@ from collections.abc import Sequence
 from statistics import NormalDist, fmean, median
 from typing import Final, Literal, NamedTuple, TypeAlias
 
-from neurofed.scoring.best import DECIBEL_SCORES, is_fraction, rate
+from neurofed import metrics
+from neurofed.scoring.best import DECIBEL_SCORES, PSNR, is_fraction, rate
 from neurofed.scoring.scores import GroupSums, PairedSums
+from neurofed.v1.monitor_pb2 import ModelsCompared
 
-Verdict: TypeAlias = Literal["better", "better-for-one", "not-better", "undecided"]
+Verdict: TypeAlias = Literal["better", "better-for-one", "disputed", "not-better", "undecided"]
 """`better-for-one` means that one worker shows a clear gain, which the others neither confirm nor contradict.
-`undecided` means that the examples are too few: they neither show a gain nor rule out a useful one."""
+`disputed` means that the workers that gain have outvoted those that lose, although the mean has not risen.
+`undecided` means that the examples neither show a gain beyond chance nor rule out a useful one."""
 
 SIGNIFICANCE: Final = 0.05
 ASSUMED_EXAMPLES: Final = 20
-"""Stands for a number of examples that is not known, as a worker's under secure aggregation."""
+"""The size of a small test set. Fewer examples object to another worker's gain only with a clear loss."""
 MIN_WINSORISED: Final = 3
 _USEFUL_GAIN: Final = 0.01
 """One point of an accuracy, or this fraction of another score."""
 _USEFUL_GAIN_DB: Final = 0.05
-_GAIN_STD_DB: Final = 0.3
-"""How much the gain of PSNR is assumed to vary between images. Other scores are assumed to vary by their own size."""
-_MIN_ERROR_DB: Final = 0.02
-_PRIOR_EXAMPLES: Final = 2
-"""The weight of that assumption beside the measured variance."""
+_GAIN_STD_DB: Final = {PSNR: 0.3, metrics.TEXTURE: 1.6}
+"""How much a gain usually varies between images. Other scores are assumed to vary by their own size."""
 _GROUP_CORRELATION: Final = 0.2
 """The assumed correlation of the changes within a group."""
 _PRIOR_GROUPS: Final = 3
@@ -39,10 +39,22 @@ _FREE_VARIANCE: Final = 9
 """A worker may add the variance of so many changed answers, however little the others have."""
 _OBJECTION_Z: Final = 0.5
 """The loss, in standard errors, with which the others contradict one worker's gain."""
-_OBJECTION_Z_OF_FEW: Final = 2.33
-"""The same, if they have few examples."""
-_MIN_DECIDING_EXAMPLES: Final = 5
-"""With fewer, a worker's gain counts only if others share it. One image can show any gain of PSNR."""
+
+
+class Decision(NamedTuple):
+    """The result of a comparison.
+
+    Attributes:
+        verdict: what the examples show.
+        prefers_second: whether to keep the second model; None leaves that to the run's default.
+        better: the indices of the pairs that show a clear gain by themselves.
+        worse: those of the pairs that show a clear loss.
+    """
+
+    verdict: Verdict
+    prefers_second: bool | None
+    better: Sequence[int] = ()
+    worse: Sequence[int] = ()
 
 
 class ScorePair(NamedTuple):
@@ -82,8 +94,55 @@ class _Gain(NamedTuple):
     def z(self) -> float:
         return self.total / self.error
 
+    def is_loss(self, min_z: float) -> bool:
+        return self.z < -min_z and self.total < -self.useful
+
     def scale(self, weight: float) -> _Gain:
         return _Gain(self.total * weight, self.variance * weight**2, self.useful * weight, self.examples)
+
+
+def decide_by_test(name: str, pairs: Sequence[ScorePair], candidates: int = 1) -> Decision:
+    """Choose between two models. The arguments are those of `judge_gain`."""
+    verdict = judge_gain(name, pairs, candidates)
+    better, worse = find_clear_changes(name, pairs)
+    if verdict != "undecided":
+        return Decision(verdict, verdict != "not-better", better, worse)
+    gains = list(_measure_gains(name, pairs).values())
+    if gains and not worse and name in DECIBEL_SCORES:
+        combined = _combine(gains)
+        if combined.total > combined.useful:  # a few images can hardly prove a gain, however large it is
+            return Decision(verdict, True, better)
+    return Decision(verdict, None, better, worse)
+
+
+def decide_by_mean(name: str, pairs: Sequence[ScorePair]) -> Decision:
+    """Choose without the numbers of examples, which secure aggregation hides. Nothing is then called significant."""
+    known = [pair for pair in pairs if math.isfinite(pair.before)]
+    if not known:
+        return Decision("undecided", None)
+    gains = [rate(name, pair.after) - rate(name, pair.before) for pair in known]
+    _, useful = _find_scale(name, known)
+    mean_gain = fmean(gains)
+    robust_gain = estimate_gain(gains, [1] * len(gains))
+    if robust_gain > useful:
+        return Decision("undecided" if mean_gain > 0 else "disputed", True)
+    if min(mean_gain, robust_gain) < -useful:
+        return Decision("not-better", False)
+    return Decision("undecided", True if mean_gain > useful else None)
+
+
+def read_verdict(compared: ModelsCompared) -> str:
+    """The verdict that fits the figures shown beside it. Up to version 0.6, a run may have stored a stronger one."""
+    if compared.verdict not in ("better", "better-for-one"):
+        return compared.verdict
+    if not has_mean_risen(compared) or (compared.verdict == "better-for-one" and compared.worse_workers):
+        return "disputed"
+    return compared.verdict if compared.examples else "undecided"
+
+
+def has_mean_risen(compared: ModelsCompared) -> bool:
+    """Whether the trained model has the better mean score."""
+    return rate(compared.score, compared.after) > rate(compared.score, compared.before)
 
 
 def judge_gain(name: str, pairs: Sequence[ScorePair], candidates: int = 1) -> Verdict:
@@ -100,8 +159,9 @@ def judge_gain(name: str, pairs: Sequence[ScorePair], candidates: int = 1) -> Ve
     clear_z = _find_threshold(candidates * len(gains))
     if middle and worst.z < -clear_z and _combine(middle).z > clear_z:  # one worker is outvoted
         return "better"
-    if len(gains) > 1 and best.z > clear_z and best.examples >= _MIN_DECIDING_EXAMPLES:
-        return "not-better" if _shows_objection(_combine(gains[:-1])) else "better-for-one"
+    # This second way to a gain has a stricter level, so that both together stay near `SIGNIFICANCE`
+    if len(gains) > 1 and best.z > _find_threshold(candidates * len(gains) ** 2):
+        return "not-better" if _is_contradicted(best, gains[:-1]) else "better-for-one"
     return "not-better" if combined.total + combined.error < combined.useful else "undecided"
 
 
@@ -110,7 +170,7 @@ def find_clear_changes(name: str, pairs: Sequence[ScorePair]) -> tuple[list[int]
     gains = _measure_gains(name, pairs)
     clear_z = _find_threshold(max(len(gains), 1))
     better = [index for index, gain in gains.items() if gain.z > clear_z]
-    return better, [index for index, gain in gains.items() if gain.z < -clear_z]
+    return better, [index for index, gain in gains.items() if gain.is_loss(clear_z)]
 
 
 def estimate_gain(gains: Sequence[float], examples: Sequence[float]) -> float:
@@ -126,9 +186,13 @@ def _find_threshold(tests: int) -> float:
     return NormalDist().inv_cdf(1 - SIGNIFICANCE / tests)
 
 
-def _shows_objection(others: _Gain) -> bool:
-    limit = _OBJECTION_Z if others.examples >= ASSUMED_EXAMPLES else _OBJECTION_Z_OF_FEW
-    return others.z < -limit and others.total < -others.useful
+def _is_contradicted(best: _Gain, others: Sequence[_Gain]) -> bool:
+    """Whether one of the other workers clearly loses, or they lose together."""
+    clear_z = _find_threshold(len(others) + 1)
+    if any(gain.is_loss(clear_z) for gain in others) or best.total + sum(gain.total for gain in others) <= 0:
+        return True
+    together = _combine(others)
+    return together.is_loss(_OBJECTION_Z if together.examples >= ASSUMED_EXAMPLES else clear_z)
 
 
 def _combine(gains: Sequence[_Gain]) -> _Gain:
@@ -155,11 +219,19 @@ def _measure_gains(name: str, pairs: Sequence[ScorePair]) -> dict[int, _Gain]:
         sums = {index: pair.paired or _assume_independent_errors(pair) for index, pair in scored.items()}
         groups = sum(one.groups for one in sums.values())
         return gains | {index: _measure_accuracy_gain(pair, sums[index], groups) for index, pair in scored.items()}
-    spread, useful = _GAIN_STD_DB, _USEFUL_GAIN_DB
-    if name not in DECIBEL_SCORES:
-        spread = median(abs(pair.before + pair.after) / 2 for pair in scored.values()) or 1.0
-        useful = _USEFUL_GAIN * spread
+    spread, useful = _find_scale(name, list(scored.values()))
     return gains | {index: _measure_mean_gain(name, pair, spread, useful) for index, pair in scored.items()}
+
+
+def _find_scale(name: str, pairs: Sequence[ScorePair]) -> tuple[float, float]:
+    """The assumed spread of the examples' gains, and the smallest useful gain."""
+    if is_fraction(name):
+        return 1.0, _USEFUL_GAIN
+    if name in DECIBEL_SCORES:
+        return _GAIN_STD_DB[name], _USEFUL_GAIN_DB
+    sizes = [abs(pair.before + pair.after) / 2 for pair in pairs if math.isfinite(pair.after)]
+    spread = median(sizes or [0.0]) or 1.0
+    return spread, _USEFUL_GAIN * spread
 
 
 def _assume_independent_errors(pair: ScorePair) -> PairedSums:
@@ -180,12 +252,8 @@ def _measure_accuracy_gain(pair: ScorePair, sums: PairedSums, all_groups: float)
 def _measure_mean_gain(name: str, pair: ScorePair, spread: float, useful: float) -> _Gain:
     examples = pair.paired.examples if pair.paired else pair.examples
     gain = (rate(name, pair.after) - rate(name, pair.before)) / spread
-    variance = 1.0
-    if pair.paired:
-        residuals = max(pair.paired.squares / spread / spread - examples * gain * gain, 0.0)
-        variance = (residuals + _PRIOR_EXAMPLES) / (examples - 1 + _PRIOR_EXAMPLES)
-    if name in DECIBEL_SCORES:
-        variance = max(variance, examples * (_MIN_ERROR_DB / spread) ** 2)
-    if not math.isfinite(gain * examples + variance * examples):
+    squares = pair.paired.squares / spread / spread if pair.paired else examples
+    squares = max(squares, examples * gain * gain)  # equal gains have the smallest sum of squares
+    if not math.isfinite(squares):
         return _Gain(0.0, 0.0, 0.0, 0.0)
-    return _Gain(gain * examples, variance * examples, useful / spread * examples, examples)
+    return _Gain(gain * examples, squares, useful / spread * examples, examples)

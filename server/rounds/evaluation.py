@@ -97,8 +97,10 @@ class Evaluator:
             if on_validation_data:
                 return self._validate(model) if self._validate else WorkerScores(1, {})
             scores = self._test(replace(model, is_shown=False)) if self._test else {}
-            counts = _get_counts(scores)
-            return WorkerScores(counts.examples if counts else 1, scores)
+            if counts := _get_counts(scores):
+                return WorkerScores(counts.examples, scores)
+            by_example = scores.by_example if isinstance(scores, Evaluation) else {}
+            return WorkerScores(max([1, *map(len, by_example.values())]), scores)
 
         return self.thread.submit(work).result()
 

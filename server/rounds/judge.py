@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 from collections import Counter
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, replace
 from typing import Final
 
@@ -14,7 +14,7 @@ from neurofed.options.plan import RunPlan
 from neurofed.scoring.best import choose_score, is_fraction
 from neurofed.scoring.paired import list_example_scores, name_pair, sum_differences
 from neurofed.scoring.scores import Evaluation, PairedSums
-from neurofed.scoring.verdict import ASSUMED_EXAMPLES, ScorePair, find_clear_changes, judge_gain
+from neurofed.scoring.verdict import ScorePair, decide_by_mean, decide_by_test, has_mean_risen, judge_gain, read_verdict
 from neurofed.transport.record_names import CANDIDATE, COMPARED
 from neurofed.v1.control_pb2 import RunSpec
 from neurofed.v1.monitor_pb2 import ModelsCompared
@@ -69,21 +69,22 @@ class ModelJudge:
         names = Counter(choose_score(self.run, before[node].scores) for node in nodes)
         name = max(sorted(names), key=names.__getitem__, default="")
         pairs = [self._pair(before[node], after[node], name, before_number) for node in nodes]
-        verdict = judge_gain(name, pairs, candidates)
-        keeps_trained = self.plan.trusts_training if verdict == "undecided" else verdict != "not-better"
-        compared = ModelsCompared(round=round_number, verdict=verdict, keeps_trained=keeps_trained)
+        knows_counts = all(self._knows_count(before[node]) for node in nodes)
+        decision = decide_by_test(name, pairs, candidates) if knows_counts else decide_by_mean(name, pairs)
+        keeps_trained = self.plan.trusts_training if decision.prefers_second is None else decision.prefers_second
+        compared = ModelsCompared(round=round_number, verdict=decision.verdict, keeps_trained=keeps_trained)
         if len(nodes) > 1:
-            better, worse = find_clear_changes(name, pairs)
-            compared.better_workers.extend(sorted(self.name_worker(nodes[index]) for index in better)[:_MAX_NAMES])
-            compared.worse_workers.extend(sorted(self.name_worker(nodes[index]) for index in worse)[:_MAX_NAMES])
+            compared.better_workers.extend(self._list_names(nodes[index] for index in decision.better))
+            compared.worse_workers.extend(self._list_names(nodes[index] for index in decision.worse))
         mean_before, mean_after = combine_common_scores(before, after)
         if name in mean_before:
             compared.score = name
             compared.before = mean_before[name]
             compared.after = mean_after.get(name, math.nan)
             compared.known_groups = metrics.KNOWN_GROUPS in mean_before
-            if all(self._knows_count(before[node]) for node in nodes):
+            if knows_counts:
                 compared.examples = min(sum(before[node].examples for node in nodes), 2**63 - 1)
+            compared.verdict = read_verdict(compared)
         return compared
 
     def compare_rounds(
@@ -97,8 +98,10 @@ class ModelJudge:
         compared = self.compare(score_round(0), score_round(last), last)
         if not best or best == last:
             return compared
+        if compared.keeps_trained and not compared.examples:  # without a test, the best round's lead may be luck
+            return compared
         if compared.keeps_trained and best_scores and compared.score in best_scores:
-            examples = sum(self._count_examples(one) for one in score_round(last).values())
+            examples = sum(one.examples for one in score_round(last).values())
             logged = ScorePair(compared.after, best_scores[compared.score], examples)
             if is_fraction(compared.score):  # at best, no other answer has changed
                 changes = abs(logged.after - logged.before) * examples
@@ -106,15 +109,18 @@ class ModelJudge:
             if judge_gain(compared.score, [logged], candidates=last) != "better":
                 return compared
         against_start = self.compare(score_round(0), score_round(best), best, candidates=last)
+        if not against_start.examples:
+            return against_start if against_start.keeps_trained and has_mean_risen(against_start) else compared
         against_last = self.compare(score_round(last), score_round(best), best, candidates=last, before_number=last)
         if against_start.verdict == "better" and (against_last.verdict == "better" or not compared.keeps_trained):
             return against_start
         return compared
 
+    def _list_names(self, nodes: Iterable[int]) -> list[str]:
+        return sorted(map(self.name_worker, nodes))[:_MAX_NAMES]
+
     def _pair(self, before: WorkerScores, after: WorkerScores, name: str, before_number: int) -> ScorePair:
-        pair = ScorePair(
-            before.scores.get(name, math.nan), after.scores.get(name, math.nan), self._count_examples(before)
-        )
+        pair = ScorePair(before.scores.get(name, math.nan), after.scores.get(name, math.nan), before.examples)
         if paired := _find_paired_sums(before.scores, after.scores, name, before_number):
             return pair._replace(paired=paired)
         counts = before.scores.scores if isinstance(before.scores, Evaluation) else None
@@ -131,9 +137,6 @@ class ModelJudge:
         if self._asks_workers:
             return not is_masked(self.run)
         return found.examples > 1  # see `Evaluator.score_for_choice`
-
-    def _count_examples(self, found: WorkerScores) -> int:
-        return found.examples if self._knows_count(found) else ASSUMED_EXAMPLES
 
 
 def _find_paired_sums(before: Scores, after: Scores, name: str, before_number: int) -> PairedSums | None:

@@ -140,7 +140,9 @@ def test_an_outvoted_worker_is_named_in_a_warning(fleet):
     (worse,) = fleet.run.snapshot.comparison.worse_workers
     assert report["final"]["round"] == 2
     assert f"clearly worse on {worse}, and clearly better on" in report["gain"]["text"]
-    assert f"examples of {worse} show a clear loss" in report["warnings"][0]["text"]
+    assert report["warnings"][0]["text"].startswith(
+        f"The workers disagree: the trained model is clearly worse on {worse}"
+    )
 
 
 @pytest.mark.parametrize("has_test_data", [False, True])
