@@ -200,6 +200,7 @@ class Relay:
             raise DataError(f"the task must have one model and one configuration, but has {sorted(records)}")
         config = configs[CONFIG]
         run = spec.from_run_config(config)
+        config.update(spec.format_task_settings(run))  # so workers up to 0.6 follow the aggregator's preset too
         if run.strategy != tree.TREE.name:
             raise ConfigError(f"`neurofed relay` needs --strategy {tree.TREE.name}, but the run has {run.strategy!r}")
         if kind != EVALUATE or run_id != self._run_id:

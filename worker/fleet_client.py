@@ -32,6 +32,7 @@ from neurofed.errors import (
 from neurofed.health import touch_health_file
 from neurofed.link import channels
 from neurofed.link.renewal import renew_when_due
+from neurofed.options.spec import AGGREGATOR_VERSION_KEY
 from neurofed.revision import version
 from neurofed.storage.frozen_store import FrozenStore
 from neurofed.system.sdnotify import notify
@@ -301,6 +302,8 @@ class FleetClient:
             background_tasks.append(asyncio.create_task(self._end_on_new_certificate(call, stream, self._credentials)))
         try:
             async for frame in call:
+                if frame.kind == "task" and protocol.PRESET_VALUES not in joined.capabilities:
+                    _add_aggregator_version(frame.message.task, joined.version)
                 self._handle(stream, frame)
         except grpc.aio.AioRpcError as error:
             # The aggregator may have refused the session, because it restarted or another worker took this worker's
@@ -493,6 +496,13 @@ class FleetClient:
         """Announce a result if this stream asked for it. Otherwise it waits until the task is announced again."""
         if self._stream and self._stream.announced_task_id == finished.task.task_id:
             self._stream.offer(finished)
+
+
+def _add_aggregator_version(task: fleet_pb2.Task, aggregator_version: str) -> None:
+    """Let the task's preset mean what it does in that version. A relay above may have done so already."""
+    for config in task.content.configs.values():
+        if "preset" in config.values and AGGREGATOR_VERSION_KEY not in config.values:
+            config.values[AGGREGATOR_VERSION_KEY].text = aggregator_version
 
 
 async def _write(call: Any, stream: _Stream) -> None:

@@ -415,4 +415,4 @@ def run_key(config: Mapping[str, Any]) -> str:
     return json.dumps({key: config[key] for key in _RUN_KEYS if key in config})
 
 
-_RUN_KEYS = tuple(spec.to_run_config(spec.default_spec()))
+_RUN_KEYS = (*spec.to_run_config(spec.default_spec()), *spec.TASK_SETTINGS_KEYS)

@@ -306,6 +306,7 @@ def workers(address: str, security: Security, as_json: bool) -> None:
             "data": [offer_to_dict(offer) for offer in entry.data],
             "data_faults": [fault._asdict() for fault in find_data_faults(entry)],
             "models": list_board_models(entry),
+            "model_problem": entry.model_problem,
         }
         for entry in entries
     ]
@@ -323,5 +324,8 @@ def workers(address: str, security: Security, as_json: bool) -> None:
         click.echo(f"{entry.name:<20} {row['condition']:<11} {age:>9} ago {memory:>9}  {details}")
     for fault in (fault for entry in entries for fault in find_data_faults(entry)):
         click.echo(f"warning: {fault}", err=True)
+    for entry in entries:
+        if entry.model_problem:
+            click.echo(one_line(f"warning: {entry.name} {entry.model_problem}", 1000), err=True)
     if not table:
         click.echo("no workers yet: `neurofed worker join` starts one", err=True)

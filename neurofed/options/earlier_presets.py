@@ -78,9 +78,10 @@ def add_earlier_values(workload: str, preset: str, version: str, settings: Mappi
     return complete
 
 
-def omits_changed_values(run: RunSpec, version: str) -> bool:
-    """Whether a worker of this version would fill in other values of the run's preset than the aggregator."""
-    return add_earlier_values(run.workload, run.preset, version, run.settings) != dict(run.settings)
+def find_misread_values(run: RunSpec, version: str) -> dict[str, str]:
+    """The values that a worker of an earlier version would take from its own preset, instead of the run's."""
+    filled_in = add_earlier_values(run.workload, run.preset, version, run.settings)
+    return {name: value for name, value in filled_in.items() if name not in run.settings}
 
 
 def _list_presets(workload: str) -> Sequence[EarlierPreset]:

@@ -98,6 +98,11 @@ def override(settings: S, overrides: Mapping[str, object]) -> S:
     return dataclasses.replace(settings, **values)
 
 
+def format_value(value: object) -> str:
+    """A setting's value as the text that `parse` reads."""
+    return str(value).lower() if isinstance(value, bool) else str(value)
+
+
 def key_to_field(key: str) -> str:
     """The field of a key: `down-fraction` means `down_fraction`."""
     return key.replace("-", "_")

@@ -23,9 +23,11 @@ from neurofed.options.compatibility import (
     is_strategy_object,
     require_compatible,
 )
-from neurofed.options.earlier_presets import find_implied_values
+from neurofed.options.earlier_presets import add_earlier_values, find_implied_values
 from neurofed.options.model_choice import split_model_choice
 from neurofed.options.own_data import require_data_name
+from neurofed.options.preset_values import encode_preset, find_differing_values
+from neurofed.options.settings import key_to_field
 from neurofed.plugins import installed
 from neurofed.v1.control_pb2 import RunSpec
 
@@ -413,6 +415,12 @@ _OPTION_CONFIG_KEYS = {name: option.key for name, option in OPTIONS.items()} | {
 """Key of each field in Flower's configuration, in kebab case. The number of rounds has Flower's own key."""
 _IMPLIED_KEY = "implied-settings"
 """The key of `find_implied_values` in a task. Older workers ignore it."""
+PRESET_VALUES_KEY = "preset-values"
+"""The key of `encode_preset` in a task."""
+AGGREGATOR_VERSION_KEY = "aggregator-version"
+"""Aggregators up to 0.6 state no values. A worker or relay adds their version to a task, under this key."""
+TASK_SETTINGS_KEYS = (_IMPLIED_KEY, PRESET_VALUES_KEY, AGGREGATOR_VERSION_KEY)
+"""The keys that `from_run_config` reads beside those of `to_run_config`."""
 
 
 def to_run_config(spec: RunSpec) -> dict[str, bool | int | float | str]:
@@ -432,10 +440,21 @@ def to_task_config(spec: RunSpec) -> dict[str, bool | int | float | str]:
         if one.omit_default and getattr(spec, name) == one.default
     }
     config = {**to_run_config(spec), "initial": split_model_choice(spec.initial)[0]}  # older workers refuse RUN@best
-    if implied := find_implied_values(spec.workload, spec.settings):
-        known = {key: value for key, value in spec.settings.items() if key not in implied}
-        config |= {"settings": json.dumps(known, sort_keys=True), _IMPLIED_KEY: json.dumps(implied, sort_keys=True)}
+    config |= format_task_settings(spec)
+    if encoded := encode_preset(spec.workload, spec.preset):
+        config[PRESET_VALUES_KEY] = encoded
     return {key: value for key, value in config.items() if key not in unused}
+
+
+def format_task_settings(spec: RunSpec) -> dict[str, str]:
+    """The entries of a task's configuration with the settings that a run has changed."""
+    implied = find_implied_values(spec.workload, spec.settings)
+    known = json.dumps({key: value for key, value in spec.settings.items() if key not in implied}, sort_keys=True)
+    if not implied:
+        return {"settings": known}
+    implied_text = json.dumps(implied, sort_keys=True)
+    # Workers up to 0.6 keep the previous run's trainer unless the text of `settings` differs
+    return {"settings": known + " " * len(implied_text), _IMPLIED_KEY: implied_text}
 
 
 def from_run_config(config: Mapping[str, object]) -> RunSpec:
@@ -466,4 +485,16 @@ def from_run_config(config: Mapping[str, object]) -> RunSpec:
         if choice.names and not getattr(spec, kind):
             setattr(spec, kind, choice.names[0])
     validate(spec)
+    _follow_aggregators_preset(spec, values)
     return spec
+
+
+def _follow_aggregators_preset(spec: RunSpec, config: Mapping[str, object]) -> None:
+    """Add the values in which the aggregator's preset differs from this version's to the settings of a run."""
+    if PRESET_VALUES_KEY in config:
+        differing = find_differing_values(spec.workload, spec.preset, str(config[PRESET_VALUES_KEY]))
+        given = set(map(key_to_field, spec.settings))
+        spec.settings.update({name: value for name, value in differing.items() if name not in given})
+    elif AGGREGATOR_VERSION_KEY in config:
+        version = str(config[AGGREGATOR_VERSION_KEY])
+        spec.settings.update(add_earlier_values(spec.workload, spec.preset, version, spec.settings))

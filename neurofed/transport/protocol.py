@@ -44,10 +44,12 @@ TRAINED_SUMS = "trained-sums/1"
 """The worker can leave out the sums that training does not change."""
 PLAIN_RECIPE = "plain-recipe/1"
 """The worker fine-tunes on images with `recipe=plain`."""
+PRESET_VALUES = "preset-values/1"
+"""Each task states the values of its preset, and the worker follows them."""
 CAPABILITIES = frozenset(
     {NUMERICS, OWN_DATA, ROUND_STATE, CLASS_SCORES, FROZEN_FILES, *(f"codec/{name}" for name in spec.CODECS)}
     | {FEATURE_PROGRESS, LATER_SUMS, MODEL_FOR_EACH_DATA, NOISY_SUMS, VALIDATED_SUMS, MODEL_BASES}
-    | {INTEGER_UPSCALERS, BINARY_BLOCKS, SIGNED_SPIKES, TRAINED_SUMS, PLAIN_RECIPE}
+    | {INTEGER_UPSCALERS, BINARY_BLOCKS, SIGNED_SPIKES, TRAINED_SUMS, PLAIN_RECIPE, PRESET_VALUES}
 )
 REQUIRED = frozenset({NUMERICS})
 _MAX_CHARS = 40

@@ -246,6 +246,7 @@ class WorkerEntry(_message.Message):
     MODELS_FIELD_NUMBER: _builtins.int
     SERVING_PROBLEM_FIELD_NUMBER: _builtins.int
     ACTIVITY_FIELD_NUMBER: _builtins.int
+    MODEL_PROBLEM_FIELD_NUMBER: _builtins.int
     STORAGE_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     """name identifies the worker."""
@@ -281,6 +282,8 @@ class WorkerEntry(_message.Message):
     """reports_models is false for a worker that is too old to report its models."""
     serving_problem: _builtins.str
     """serving_problem is as in the worker's last heartbeat."""
+    model_problem: _builtins.str
+    """model_problem says why the worker has not got a model in use, for example because its version is too old."""
     @_builtins.property
     def data(self) -> _containers.RepeatedCompositeFieldContainer[_fleet_pb2.DataOffer]:
         """data lists the private data that the worker offers."""
@@ -320,11 +323,12 @@ class WorkerEntry(_message.Message):
         models: _abc.Iterable[_fleet_pb2.BoardModel] | None = ...,
         serving_problem: _builtins.str = ...,
         activity: _fleet_pb2.BoardActivity | None = ...,
+        model_problem: _builtins.str = ...,
         storage: _fleet_pb2.WorkerStorage | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_temperature_c", b"_temperature_c", "activity", b"activity", "storage", b"storage", "temperature_c", b"temperature_c"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_temperature_c", b"_temperature_c", "activity", b"activity", "chip", b"chip", "cpu_s", b"cpu_s", "data", b"data", "device", b"device", "heartbeat_age_s", b"heartbeat_age_s", "leaving", b"leaving", "models", b"models", "name", b"name", "outside_hours", b"outside_hours", "quarantined", b"quarantined", "reports_models", b"reports_models", "rested_s", b"rested_s", "resting", b"resting", "rss_bytes", b"rss_bytes", "serves", b"serves", "serving_problem", b"serving_problem", "state", b"state", "storage", b"storage", "temperature_c", b"temperature_c", "version", b"version"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_temperature_c", b"_temperature_c", "activity", b"activity", "chip", b"chip", "cpu_s", b"cpu_s", "data", b"data", "device", b"device", "heartbeat_age_s", b"heartbeat_age_s", "leaving", b"leaving", "model_problem", b"model_problem", "models", b"models", "name", b"name", "outside_hours", b"outside_hours", "quarantined", b"quarantined", "reports_models", b"reports_models", "rested_s", b"rested_s", "resting", b"resting", "rss_bytes", b"rss_bytes", "serves", b"serves", "serving_problem", b"serving_problem", "state", b"state", "storage", b"storage", "temperature_c", b"temperature_c", "version", b"version"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__temperature_c: _TypeAlias = _typing.Literal["temperature_c"]  # noqa: Y015
     _WhichOneofArgType__temperature_c: _TypeAlias = _typing.Literal["_temperature_c", b"_temperature_c"]  # noqa: Y015
@@ -1641,7 +1645,7 @@ class ModelsCompared(_message.Message):
     round: _builtins.int
     """round made the trained model."""
     verdict: _builtins.str
-    """verdict is `better`, `better-for-one` worker, `not-better`, or `undecided` if the examples are too few."""
+    """verdict is `better`, `better-for-one` worker, `disputed`, `not-better` or `undecided`."""
     keeps_trained: _builtins.bool
     """keeps_trained is true if the run has kept the trained model."""
     score: _builtins.str

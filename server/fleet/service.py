@@ -346,6 +346,7 @@ class FleetService(FleetServiceServicer):
         worker.chip, worker.cores, worker.version = request.chip, request.cores, request.version
         worker.device, worker.serves = request.device, request.serves
         worker.serves_data = tuple(request.serves_data[: own_data.MAX_OFFERS])
+        worker.model_problems.clear()
         worker.heartbeat.duty.CopyFrom(request.duty)
         worker.draining = worker.leaving = False
         self._workers[name] = worker

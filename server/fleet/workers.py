@@ -156,6 +156,7 @@ class Worker:
         resting: True while it pauses training to cool down.
         serves: True if it answers predictions.
         serves_data: the data names whose models it wants; empty if it has no private data, or is of an older version.
+        model_problems: why it has not got the model in use, by data name.
         last_progress_s: the time of its last `TaskProgress` event.
         reconnect_timer: a timer. It marks the worker as lost if the worker does not reconnect in time.
         certificate: the certificate with which it last joined; None without TLS.
@@ -184,6 +185,7 @@ class Worker:
     resting: bool = False
     serves: bool = False
     serves_data: tuple[str, ...] = ()
+    model_problems: dict[str, str] = field(default_factory=dict)
     last_progress_s: float = 0.0
     reconnect_timer: asyncio.TimerHandle | None = None
     certificate: x509.Certificate | None = None
@@ -224,6 +226,7 @@ class Worker:
                 for model in self.heartbeat.models[:MAX_OFFERS]
             ],
             serving_problem=one_line(self.heartbeat.serving_problem),
+            model_problem="; ".join(self.model_problems.values()),
             activity=self._check_activity(),
             storage=self.heartbeat.storage,
         )

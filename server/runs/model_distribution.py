@@ -19,12 +19,14 @@ from neurofed.events.summary import one_line
 from neurofed.report.in_use import describe_missing
 from neurofed.storage.run_folder import EVENTS_FILE
 from neurofed.transport.protocol import MODEL_FOR_EACH_DATA
+from neurofed.v1.control_pb2 import RunSpec
 from neurofed.v1.monitor_pb2 import Snapshot
 from server.fleet.service import FleetService
 from server.fleet.workers import Assignment, TaskOutcome, Worker
 from server.rounds.checkpoint import Checkpoint
 from server.rounds.hand_out import create_hand_outs
 from server.runs.models_in_use import ModelsInUse, RunModel
+from server.runs.outdated import find_refusal
 from server.stored_run import StoredRun
 from workloads.prediction.timeline import read_clip_s
 
@@ -60,13 +62,14 @@ class ModelDistributor:
         if not self._in_use.follows(run) or data not in self._list_data_names(worker, data):
             return False
         self._sent.pop((worker.name, data), None)
+        worker.model_problems.pop(data, None)
         return True
 
     def distribute_before_round(self, run: Snapshot, wanted: Callable[[], bool]) -> None:
         """Send what the tasks of a run will not bring. Wait for its workers while `wanted`, as each has one task."""
         while wanted():
             self._ended.clear()
-            self.distribute(run.spec.data if self._in_use.follows(run) else None)
+            self.distribute(run.spec if self._in_use.follows(run) else None)
             members = (
                 w for w in self._fleet.workers() if w.connected and (not run.spec.data or run.spec.data in w.data)
             )
@@ -75,8 +78,8 @@ class ModelDistributor:
                 return
             self._ended.wait(0.2)
 
-    def distribute(self, skipped_data: str | None = None) -> None:
-        """Send each idle worker one model that it lacks, and do not wait for it."""
+    def distribute(self, training: RunSpec | None = None) -> None:
+        """Send each idle worker one model that it lacks, and do not wait for it. `training` brings its own."""
         for data, model in self._in_use.list_models().items():
             lacking = [
                 worker
@@ -84,7 +87,7 @@ class ModelDistributor:
                 if worker.serves and worker.connected and not worker.assignment and worker.name not in self._open
                 if data in self._list_data_names(worker, data)
                 and self._sent.get((worker.name, data)) != (worker.session, model)
-                and not (data == skipped_data and (not data or data in worker.data))
+                and not (training and _gets_model_in_tasks(worker, data, training))
             ]
             if lacking and (run := self._read_run(model)):
                 self._sent.update({(worker.name, data): (worker.session, model) for worker in lacking})
@@ -130,16 +133,33 @@ class ModelDistributor:
         return next(filter(None, map(read_clip_s, reversed(scores))), None)
 
     def _send(self, run: Snapshot, checkpoint: Checkpoint, workers: list[Worker]) -> None:
-        for worker, task, shared_blob in create_hand_outs(run, checkpoint, workers, self._read_clip_s(run, checkpoint)):
-            assignment = Assignment(task, shared_blob, partial(self._end_task, worker.name, run.spec.data))
+        able = []
+        for worker in workers:
+            worker.model_problems.pop(run.spec.data, None)
+            if refusal := find_refusal(run.spec, worker):
+                _note_problem(worker, run, f"it has neurofed {worker.version}, which {refusal}: update it")
+            else:
+                able.append(worker)
+        for worker, task, shared_blob in create_hand_outs(run, checkpoint, able, self._read_clip_s(run, checkpoint)):
+            assignment = Assignment(task, shared_blob, partial(self._end_task, worker, run))
             self._open[worker.name] = assignment
             self._fleet.assign(worker.node_id, assignment)
 
-    def _end_task(self, worker: str, data: str, outcome: TaskOutcome) -> None:
+    def _end_task(self, worker: Worker, run: Snapshot, outcome: TaskOutcome) -> None:
         """Called in the event loop. A hand-out that did not arrive is repeated; one that failed is not."""
         if outcome.lost:
-            self._sent.pop((worker, data), None)
+            self._sent.pop((worker.name, run.spec.data), None)
         elif outcome.error:
-            _LOG.warning("worker %s cannot use the model of %s: %s", worker, outcome.task_id, one_line(outcome.error))
-        del self._open[worker]
+            _note_problem(worker, run, outcome.error)
+        del self._open[worker.name]
         self._ended.set()
+
+
+def _gets_model_in_tasks(worker: Worker, data: str, training: RunSpec) -> bool:
+    return data == training.data and (not data or data in worker.data) and not find_refusal(training, worker)
+
+
+def _note_problem(worker: Worker, run: Snapshot, reason: str) -> None:
+    text = one_line(f"cannot use the model of run {run.run_id}, and keeps any that it has: {reason}", 400)
+    worker.model_problems[run.spec.data] = text
+    _LOG.warning("worker %s %s", worker.name, text)

@@ -6,6 +6,7 @@ from typing import Any, Final
 
 from neurofed.metrics import BALANCED_ACCURACY
 from neurofed.options.compatibility import is_masked, protects_examples
+from neurofed.options.earlier_presets import find_misread_values
 from neurofed.options.plan import RunPlan
 from neurofed.options.settings import key_to_field
 from neurofed.transport.protocol import (
@@ -14,6 +15,7 @@ from neurofed.transport.protocol import (
     LATER_SUMS,
     NOISY_SUMS,
     OWN_DATA,
+    PRESET_VALUES,
     ROUND_STATE,
 )
 from neurofed.v1.control_pb2 import RunSpec
@@ -47,7 +49,12 @@ _NEEDS_OF_OPTIONS: Final[tuple[WorkerNeed[Any], ...]] = (
 
 def is_refused(run: RunSpec, worker: Worker) -> bool:
     """Whether a worker is too old to take part at all. This is known before the run has a plan."""
-    return any(need.refused for need in _list_unmet_needs(run, worker))
+    return bool(find_refusal(run, worker))
+
+
+def find_refusal(run: RunSpec, worker: Worker) -> str:
+    """The fault for which a worker gets neither a task nor a model of a run; empty if it has none."""
+    return next((need.fault for need in _list_unmet_needs(run, worker) if need.refused), "")
 
 
 def find_fallback(run: RunSpec, worker: Worker) -> dict[str, str]:
@@ -62,10 +69,9 @@ def find_fallback(run: RunSpec, worker: Worker) -> dict[str, str]:
 def describe_outdated(run: RunSpec, worker: Worker, plan: RunPlan | None = None) -> str:
     """A line for the user that names the worker and what it does wrong in this run; empty if it is new enough."""
     subject = f"{worker.name} has neurofed {worker.version}"
-    unmet = _list_unmet_needs(run, worker)
-    if refusals := [need.fault for need in unmet if need.refused]:
-        return f"{subject}, which {refusals[0]}: update it to take part"
-    faults = [need.fault for need in unmet]
+    if refusal := find_refusal(run, worker):
+        return f"{subject}, which {refusal}: update it to take part"
+    faults = [need.fault for need in _list_unmet_needs(run, worker)]
     if plan and LATER_SUMS not in worker.capabilities:
         if plan.sums_in_bursts:
             faults.append("keeps all bursts from renewing their sums")
@@ -77,4 +83,9 @@ def describe_outdated(run: RunSpec, worker: Worker, plan: RunPlan | None = None)
 def _list_unmet_needs(run: RunSpec, worker: Worker) -> list[WorkerNeed[Any]]:
     needs = (*_NEEDS_OF_OPTIONS, *registry.list_worker_needs(run.workload))
     lacking = [need for need in needs if need.capability not in worker.capabilities]
-    return [need for need in lacking if need.applies(run, registry.resolve_settings(run))]
+    unmet = [need for need in lacking if need.applies(run, registry.resolve_settings(run))]
+    if PRESET_VALUES not in worker.capabilities and (misread := find_misread_values(run, worker.version)):
+        name = min(misread)
+        fault = f"has other values of the preset {run.preset}, such as workload.{name}={misread[name]}"
+        unmet.append(WorkerNeed(PRESET_VALUES, lambda _run, _settings: True, fault, refused=True))
+    return unmet

@@ -68,7 +68,7 @@ class RunDataTracker:
     def adapt_to_older_workers(self) -> None:
         """Begin with settings that all present workers know. Older ones that join later cannot change them."""
         members = list(filter(self.takes_part, self._fleet.workers())) if self._may_fall_back else []
-        for worker in members:
+        for worker in sorted(members, key=lambda worker: len(worker.capabilities)):  # the oldest decides
             if fallback := find_fallback(self._run, worker):
                 changes = ", ".join(f"workload.{name}={value}" for name, value in fallback.items())
                 text = f"{worker.name} has neurofed {worker.version}, so the run has {changes}: update it"

@@ -185,6 +185,7 @@ def board_view(entry: WorkerEntry) -> JsonObject:
         "data_faults": [fault._asdict() for fault in find_data_faults(entry)],
         "serves": entry.serves,
         "serving_problem": entry.serving_problem,
+        "model_problem": entry.model_problem,
         "models": list_board_models(entry),
         "many_unknown": has_many_unknown(entry.activity.unknown, entry.activity.answers),
         "activity": _activity_view(entry.activity) if entry.HasField("activity") else None,

@@ -54,27 +54,36 @@ class Federation:
             )
         return support.processes.run(*arguments, folder=self.folder, timeout=timeout)
 
-    def start(self, *arguments: str, forked: bool = True) -> Process:
-        """Start a command and go on; as a fork, but where a test is about a process's memory."""
+    def start(self, *arguments: str, forked: bool = True, source: Path | None = None) -> Process:
+        """Start a command and go on; as a fork, but where a test is about memory, or runs the code in `source`."""
         log = self.folder / f"process-{len(self.processes)}.log"
         process: Process
-        if forked:
+        if forked and not source:
             process = fork(*arguments, folder=self.folder, output=log, module=self.module)
         else:
             command = [sys.executable, "-m", "neurofed", *arguments]
+            environment = {**os.environ, "PYTHONPATH": str(source)} if source else None
             with log.open("w") as file:
                 process = subprocess.Popen(
-                    command, stdout=file, stderr=file, text=True, cwd=self.folder, start_new_session=True
+                    command,
+                    stdout=file,
+                    stderr=file,
+                    text=True,
+                    cwd=self.folder,
+                    env=environment,
+                    start_new_session=True,
                 )
         self.processes.append(process)
         return process
 
-    def start_server(self, *options: str, listen: str = "") -> Process:
+    def start_server(self, *options: str, listen: str = "", source: Path | None = None) -> Process:
         """Start an aggregator and wait until it answers; where nothing is said, on a port that stays its own."""
         file = self.folder / "address"
         file.unlink(missing_ok=True)
         listen = listen or f"127.0.0.1:{free_port()}"
-        server = self.start("server", "--listen", listen, "--address-file", str(file), "--grace-s", "1", *options)
+        server = self.start(
+            "server", "--listen", listen, "--address-file", str(file), "--grace-s", "1", *options, source=source
+        )
         self.wait_until(lambda: file.exists() or server.poll() is not None, "an aggregator")
         assert server.poll() is None, self.log_of(server)
         self.address = file.read_text()

@@ -55,6 +55,7 @@ def stored(federation: Any, commit: str) -> Any:
         ("11feaa6a", "sr"),
         ("11feaa6a", "cut-private"),
         ("4d13a6c4", "cut-motion"),
+        ("98202758", "cut-resnet"),
     ],
 )
 def test_a_stored_run_is_reported_as_it_was(stored: Any, name: str) -> None:
@@ -80,15 +81,18 @@ def test_a_stored_run_is_reported_as_it_was(stored: Any, name: str) -> None:
         ("56632f8", ["cut-replay", "--data", "camera=parts"], 8),
         ("14e04a4f", ["cut-photos", "--data", "camera=parts"], 12),
         ("11feaa6a", ["cut-tuned", "--data", "camera=parts"], 8),
+        ("98202758", ["cut-resnet", "--data", "images=image-parts"], 24),
     ],
 )
 def test_a_stored_run_goes_on_to_its_end(stored: Any, arguments: list[str], rounds: int) -> None:
+    events = stored.runs / arguments[0] / "events.jsonl"
+    plans = events.read_text().count("run_planned")
     done = stored.command("run", "--resume", *arguments, "--json")
     assert done.returncode == 0, done.stderr
     report = json.loads(done.stdout)
     assert (report["state"], [row["round"] for row in report["rounds"]]) == ("completed", [*range(1, rounds + 1)])
-    log = (stored.runs / arguments[0] / "events.jsonl").read_text()
-    assert "run_planned" not in log, "it keeps the plan of its version"
+    log = events.read_text()
+    assert log.count("run_planned") == plans, "it keeps the plan of its version"
     assert ("model_chosen" in log) == (arguments[0] == "cut-tuned")
 
 
@@ -104,7 +108,7 @@ def test_a_stored_run_with_a_plan_goes_on_and_keeps_its_held_out_set(stored: Any
     assert len({frozenset((one.name, one.held_out) for one in view.workers) for view in rounds}) == 1
 
 
-@pytest.mark.parametrize("commit", ["4d13a6c4"])
+@pytest.mark.parametrize("commit", ["4d13a6c4", "98202758"])
 def test_stored_parts_with_pairs_are_read_whole(stored: Any) -> None:
     for part in (stored.folder / "pair-parts").iterdir():
         examples = list_examples(part, Layout(("images",), by_class=False))
@@ -143,6 +147,7 @@ def test_a_stored_run_file_is_taken(stored: Any) -> None:
         ("14e04a4f", "cut-photos", "stopped", 2),
         ("11feaa6a", "cut-tuned", "stopped", 2),
         ("4d13a6c4", "cut-motion", "stopped", 2),
+        ("98202758", "cut-resnet", "stopped", 14),
     ],
 )
 def test_a_stored_run_on_private_data_opens(stored: Any, name: str, state: str, rounds: int) -> None:
@@ -167,6 +172,7 @@ def test_a_stored_run_on_private_data_opens(stored: Any, name: str, state: str, 
         ("11feaa6a", "new-events", "--model=events.safetensors", "answers-events.json"),
         ("4d13a6c4", "new-clips", "--model=motion.safetensors", "answers-motion.json"),
         ("4d13a6c4", "new-clips", "--model=fused.safetensors", "answers-fused.json"),
+        ("98202758", "new-images", "--model=resnet18.safetensors", "answers-resnet18.json"),
     ],
 )
 def test_a_stored_model_predicts_as_it_did(stored: Any, commit: str, files: str, source: str, recorded: str) -> None:
@@ -188,7 +194,7 @@ def test_a_stored_model_predicts_as_it_did(stored: Any, commit: str, files: str,
         assert now["modelled"]["time_s"] > 0
     with pytest.MonkeyPatch.context() as patch:
         patch.chdir(stored.folder)
-        if commit != "4d13a6c4":  # since then, they stay on the chip
+        if commit not in ("4d13a6c4", "98202758"):  # since then, they stay on the chip
             patch.setattr("workloads.prediction.chip_cost._keep_maps_on_chip", lambda trace, _chip: trace)
         with_maps_in_dram = CliRunner().invoke(cli, ["predict", files, source, "--json"]).stdout.splitlines()
     for now, then in zip(map(json.loads, with_maps_in_dram), map(json.loads, answers), strict=True):
@@ -236,6 +242,7 @@ def test_a_project_of_a_released_init_trains(stored: Any, name: str, options: li
         ("11feaa6a", "--student=shipped:x4", "large-shipped.png"),
         ("4d13a6c4", "--model=fast.safetensors", "large-fast.png"),
         ("4d13a6c4", "--student=shipped:fast-x4", "large-shipped.png"),
+        ("98202758", "--model=perceptual.safetensors", "large-perceptual.png"),
     ],
 )
 def test_a_stored_model_enlarges_as_it_did(stored: Any, source: str, recorded: str) -> None:

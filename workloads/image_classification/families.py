@@ -131,8 +131,13 @@ _RECIPE_NEEDS: tuple[WorkerNeed[Settings], ...] = (
         refused=True,
         fallback={"recipe": "gradual"},
     ),
-    # These two recipes train the same network, so their updates can be averaged
-    WorkerNeed(MODEL_BASES, lambda _, settings: settings.recipe == "gradual", "fine-tunes with recipe=direct"),
+    WorkerNeed(
+        MODEL_BASES,
+        lambda _, settings: settings.recipe != "direct",
+        "knows only workload.recipe=direct",
+        refused=True,
+        fallback={"recipe": "direct"},
+    ),
 )
 
 PRETRAINED: ModelFamily[Settings] = ModelFamily(

@@ -15,6 +15,7 @@ from neuro_engine.chip import Chip, ChipError
 from neurofed.errors import ConfigError, DataError, UnknownChipError
 from neurofed.options import spec
 from neurofed.options.earlier_presets import add_earlier_values
+from neurofed.options.settings import format_value
 from neurofed.storage import frozen_store, state_file
 from neurofed.storage.frozen_store import FrozenStore
 from neurofed.storage.run_folder import FROZEN_FOLDER
@@ -161,9 +162,7 @@ def write(model: TrainedModel, path: Path, *, embed: bool = True) -> None:
         "neurofed": __version__,
         "workload": model.workload,
         "preset": model.preset,
-        "settings": {
-            field.name: _format_setting(getattr(settings, field.name)) for field in dataclasses.fields(settings)
-        },
+        "settings": {field.name: format_value(getattr(settings, field.name)) for field in dataclasses.fields(settings)},
         "seed": model.seed,
         "classes": list(model.classes),
         "endings": list(model.endings),
@@ -183,10 +182,6 @@ def write(model: TrainedModel, path: Path, *, embed: bool = True) -> None:
         else:
             FrozenStore(path.parent).adopt(digest)
     state_file.write(path, {**model.weights, **files}, metadata)
-
-
-def _format_setting(value: object) -> str:
-    return str(value).lower() if isinstance(value, bool) else str(value)
 
 
 def read(path: Path) -> TrainedModel:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
-from neurofed.options.earlier_presets import EarlierPreset, omits_changed_values
+from neurofed.options.earlier_presets import EarlierPreset
 from neurofed.transport.protocol import FROZEN_FILES, INTEGER_UPSCALERS, SIGNED_SPIKES
 from workloads.backbone_constants import IMDN, REAL_ESRGAN
 from workloads.family import ModelFamily, collect_conflicts, collect_worker_needs, list_settings
@@ -167,14 +167,7 @@ CONFLICTS: tuple[WorkloadConflict[Settings], ...] = (
     ),
     *collect_conflicts(FAMILIES),
 )
-WORKER_NEEDS: tuple[WorkerNeed[Settings], ...] = (
-    *collect_worker_needs(FAMILIES),
-    WorkerNeed(
-        FROZEN_FILES,
-        lambda run, _settings: omits_changed_values(run, "0.2"),
-        "trains with its own, earlier values of the preset",
-    ),
-)
+WORKER_NEEDS = collect_worker_needs(FAMILIES)
 EARLIER_PRESETS = (
     EarlierPreset(
         "photos",

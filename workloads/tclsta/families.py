@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Final
 
 from neuro_engine.models.pretrained import DEFAULT_SPIKES
 from neuro_engine.models.topology import output_shape
-from neurofed.options.earlier_presets import EarlierPreset, omits_changed_values
+from neurofed.options.earlier_presets import EarlierPreset
 from neurofed.transport.protocol import LATER_SUMS, VALIDATED_SUMS
 from workloads.backbone_constants import COLOURS, HOG
 from workloads.backbones import choose_width
@@ -261,7 +261,7 @@ CONFLICTS: Final = collect_conflicts(FAMILIES)
 WORKER_NEEDS: tuple[WorkerNeed[Settings], ...] = (
     WorkerNeed(
         LATER_SUMS,
-        lambda run, settings: settings.features != "coarse" or omits_changed_values(run, "0.3"),
+        lambda _, settings: settings.features != "coarse",
         "cannot compute today's features of a clip",
         refused=True,
     ),

@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from neurofed.options.compatibility import find_sums_obstacle
+from neurofed.options.earlier_presets import EarlierPreset
 from neurofed.transport.protocol import ROUND_STATE
 from neurofed.v1.control_pb2 import RunSpec
 from workloads.backbones import choose_width
@@ -161,4 +162,9 @@ WORKER_NEEDS: tuple[WorkerNeed[Settings], ...] = (
         "clips and corrects gradients that still have their loss scale",
     ),
     *collect_worker_needs(FAMILIES),
+)
+EARLIER_PRESETS = tuple(
+    EarlierPreset(name, version, {"validation_clips": "60", "test_clips": "180"})
+    for name in ("msvd", "msr-vtt")
+    for version in ((0, 1), (0, 2))
 )

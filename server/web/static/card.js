@@ -74,6 +74,7 @@ function findReason({ board, inRun, state: now }, state) {
   if (now === "quarantined") return board?.quarantined || inRun?.worker.quarantined;
   if (now === "lost") return (inRun?.part?.state === "lost" && inRun.part.reason) || "the connection broke";
   if (board?.connected && board.serving_problem) return `cannot predict: ${board.serving_problem}`;
+  if (board?.connected && board.model_problem) return board.model_problem;
   return ["failed", "rejected"].includes(now) ? inRun?.part?.reason ?? "" : lack ?? "";
 }
 

@@ -15,7 +15,7 @@ def create_worker(version, capabilities):
     return SimpleNamespace(name=f"board-{version}", version=version, capabilities=capabilities)
 
 
-OLD = create_worker("0.5.0", protocol.CAPABILITIES - {protocol.PLAIN_RECIPE})
+OLD = create_worker("0.5.0", protocol.CAPABILITIES - {protocol.PLAIN_RECIPE, protocol.PRESET_VALUES})
 NEW = create_worker("0.6.0", protocol.CAPABILITIES)
 
 

@@ -1,6 +1,5 @@
 """The preset that trains a converted backbone, with a tiny one."""
 
-import json
 from types import SimpleNamespace
 
 import numpy as np
@@ -209,20 +208,20 @@ def test_a_stored_run_keeps_its_recipe(values, textures, version, number, rates)
 @pytest.mark.parametrize(
     ("settings", "fallback", "note"),
     [
-        ({}, {"recipe": "gradual"}, "recipe=direct"),
+        ({}, {"recipe": "direct"}, ""),
         ({"recipe": "direct"}, {}, ""),
-        ({"recipe": "gradual"}, {}, "recipe=direct"),
+        ({"recipe": "gradual"}, {}, "to take part"),
         ({"recipe": "plain"}, {}, "to take part"),
     ],
 )
-def test_an_older_worker_takes_part_unless_it_would_get_an_unknown_setting(settings, fallback, note):
+def test_an_older_worker_takes_part_unless_it_would_train_with_another_recipe(settings, fallback, note):
     run = neurofed.run_spec(WORKLOAD.name, preset="fine-tuned")
     run.settings.update(settings)
-    capabilities = protocol.CAPABILITIES - {protocol.MODEL_BASES, protocol.PLAIN_RECIPE}
+    capabilities = protocol.CAPABILITIES - {protocol.MODEL_BASES, protocol.PLAIN_RECIPE, protocol.PRESET_VALUES}
     worker = SimpleNamespace(name="old", version="0.4.0", capabilities=capabilities)
     assert find_fallback(run, worker) == fallback
     run.settings.update(fallback)
-    assert is_refused(run, worker) == ("recipe" in json.loads(spec.to_task_config(run)["settings"]))
+    assert is_refused(run, worker) == (run.settings["recipe"] != "direct")
     assert note in describe_outdated(run, worker)
     assert bool(note) == bool(describe_outdated(run, worker))
 

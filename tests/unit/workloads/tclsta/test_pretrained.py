@@ -170,8 +170,9 @@ def test_a_worker_of_0_3_takes_part_only_in_a_run_that_0_3_has_begun(settings, i
     run = spec.default_spec()
     run.workload, run.preset, run.data = "tclsta", "pretrained", "camera"
     run.settings.update(add_earlier_values("tclsta", "pretrained", "0.3.0" if is_stored else "0.4.0", settings))
-    capabilities = tuple(protocol.CAPABILITIES - {protocol.LATER_SUMS})
-    assert is_refused(run, Worker("door", 1, UploadReceiver("door"), capabilities=capabilities)) == refused
+    capabilities = tuple(protocol.CAPABILITIES - {protocol.LATER_SUMS, protocol.PRESET_VALUES})
+    worker = Worker("door", 1, UploadReceiver("door"), version="0.3.0", capabilities=capabilities)
+    assert is_refused(run, worker) == refused
     config = spec.to_task_config(run)
     assert "features" not in config["settings"], "it would not know this setting"
     assert spec.from_run_config(config).settings == run.settings

@@ -1,0 +1,65 @@
+"""The values of a preset as each task states them, so that a worker of another version trains the same model.
+
+A new setting's default must mean what earlier versions did. So a worker gives that default to a setting that the
+aggregator does not know, and can ignore one that it does not know itself while that has its default.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import functools
+import json
+from collections.abc import Mapping
+from typing import Any
+
+from neurofed.errors import ConfigError
+from neurofed.options.settings import format_value
+from neurofed.plugins import find_workload
+from neurofed.version import __version__
+
+
+def encode_preset(workload: str, preset: str) -> str:
+    """Two JSON objects in a list: the settings that have their default, and the others. Empty without such a preset."""
+    values, defaults = _read_preset(workload, preset)
+    if not values:
+        return ""
+    usual = {name: value for name, value in values.items() if value == defaults.get(name)}
+    chosen = {name: value for name, value in values.items() if name not in usual}
+    return json.dumps([usual, chosen], separators=(",", ":"))
+
+
+@functools.lru_cache(maxsize=8)  # each task asks several times
+def find_differing_values(workload: str, preset: str, encoded: str) -> Mapping[str, str]:
+    """The settings that turn this version's preset into that of the aggregator, which has `encoded` it.
+
+    Raises:
+        ConfigError: if the aggregator's preset needs a setting that this version lacks, or the text is malformed.
+    """
+    values, defaults = _read_preset(workload, preset)
+    if not values:  # a relay need not have the workload, and a worker refuses an unknown preset later
+        return {}
+    try:
+        usual, chosen = json.loads(encoded)
+        wanted = {**defaults, **usual, **chosen}
+    except (TypeError, ValueError, RecursionError):
+        raise ConfigError(f"expected a preset's values as two JSON objects, got {encoded[:80]!r}") from None
+    if unknown := sorted(chosen.keys() - values.keys()):
+        raise ConfigError(
+            f"the aggregator's preset {preset!r} of {workload!r} sets {unknown[0][:80]!r}, which is unknown to this "
+            f"worker (neurofed {__version__}): update it"
+        )
+    texts = {name: format_value(value) for name, value in wanted.items() if name in values}
+    return {name: text for name, text in texts.items() if text != format_value(values[name])}
+
+
+def _read_preset(workload: str, preset: str) -> tuple[dict[str, Any], dict[str, Any]]:
+    """The values of a preset that travel, and the defaults of these settings."""
+    settings = getattr(find_workload(workload), "presets", {}).get(preset)
+    if not dataclasses.is_dataclass(settings):
+        return {}, {}
+    # A plug-in's text may be a path or a secret of the machine that has imported it
+    is_built_in = type(settings).__module__.startswith("workloads.")
+    kinds = (bool, int, float, str) if is_built_in else (bool, int, float)
+    fields = [one for one in dataclasses.fields(settings) if one.init and type(getattr(settings, one.name)) in kinds]
+    values = {field.name: getattr(settings, field.name) for field in fields}
+    return values, {field.name: field.default for field in fields if type(field.default) in kinds}

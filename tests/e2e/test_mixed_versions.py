@@ -1,0 +1,145 @@
+"""The code of released versions trains and answers beside today's as one version does alone, or is refused by name."""
+
+import dataclasses
+import json
+import subprocess
+import sys
+from importlib.metadata import distribution
+from pathlib import Path
+
+import pytest
+from PIL import Image
+from sklearn.datasets import load_digits
+from support.backbones import write_tiny_resnet
+
+from benchmarks.support.fleet.processes import free_port
+from neurofed.client import AggregatorClient
+from neurofed.options.earlier_presets import add_earlier_values
+from server.boards.project_files import PACKAGES
+from workloads import registry
+
+pytestmark = [pytest.mark.e2e, pytest.mark.slow]
+
+ROOT = Path(__file__).resolve().parents[2]
+COMMITS = {"0.5.0": "4d13a6c4", "0.6.0": "98202758"}
+CHANGED_PRESETS = {("image-classification", "fine-tuned")}
+PRINT_PRESETS = """
+import dataclasses, json
+from workloads import registry
+print(json.dumps([(w.name, p, dataclasses.asdict(s)) for w in registry.load_all() for p, s in w.presets.items()]))
+"""
+
+
+@pytest.fixture(scope="module")
+def sources(tmp_path_factory):
+    """The folder with the code of each version. Today's has none."""
+    folders = {"today": None}
+    for version, commit in COMMITS.items():
+        archive = subprocess.run(["git", "archive", commit, *PACKAGES], cwd=ROOT, capture_output=True, check=False)
+        if archive.returncode:
+            pytest.skip("needs a clone with its history")
+        folders[version] = tmp_path_factory.mktemp(commit)
+        subprocess.run(["tar", "-x"], input=archive.stdout, cwd=folders[version], check=True)
+        metadata = folders[version] / f"neurofed-{version}.dist-info"
+        metadata.mkdir()
+        (metadata / "METADATA").write_text(f"Metadata-Version: 2.1\nName: neurofed\nVersion: {version}\n")
+        (metadata / "entry_points.txt").write_text(distribution("neurofed").read_text("entry_points.txt"))
+    return folders
+
+
+@pytest.fixture(scope="module")
+def data(tmp_path_factory):
+    folder = tmp_path_factory.mktemp("data")
+    write_tiny_resnet(folder / "tiny.safetensors")
+    digits = load_digits(n_class=4)
+    for number, place in enumerate(["board/train"] * 60 + ["board/test"] * 20 + ["new"] * 12):
+        file = folder / place / str(digits.target[number]) / f"{number}.png"
+        file.parent.mkdir(parents=True, exist_ok=True)
+        Image.fromarray((digits.images[number] * 15).astype("uint8")).save(file)
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv("NEUROFED_KERNELS", "reference")  # else each version compiles its own
+        yield folder
+
+
+def start_board(federation, data, source):
+    """Returns the process, and the address at which it predicts."""
+    port = free_port()
+    options = ("--name", "board", "--threads", "1", "--state-dir", "state", "--data", f"own={data}/board")
+    serving = ("--trust-aggregator", "--serve", f"127.0.0.1:{port}")
+    board = federation.start("worker", "join", federation.address, *options, *serving, source=source)
+    federation.wait_for_join(board)
+    return board, f"127.0.0.1:{port + 1}"
+
+
+def read_board(federation):
+    with AggregatorClient(federation.address) as client:
+        return client.workers()[0]
+
+
+def train(federation, data, run_id, *options):
+    """Returns the digest of the trained model."""
+    ((workload, preset),) = CHANGED_PRESETS
+    run = ("--workload", workload, "--preset", preset, "--data", "own", "--workers", "1", "--rounds", "1")
+    settings = ("--set", f"workload.backbone={data}/tiny.safetensors", "--set", "workload.size=16")
+    done = federation.command("submit", "--address", federation.address, "--run-id", run_id, *run, *settings, *options)
+    assert done.returncode == 0, done.stderr
+    report = federation.runs / run_id / "report.json"
+    federation.wait_until(report.exists, "the report")
+    stored = json.loads(report.read_text())
+    assert stored["state"] == "completed", stored["reason"]
+    return stored["rounds"][0]["model_sha256"]
+
+
+def predict(federation, data, address, run_id):
+    federation.wait_until(lambda: run_id in [one.run_id for one in read_board(federation).models], "the model")
+    wanted = federation.events(run_id, "model_chosen")[0].model_chosen.model_round
+    federation.wait_until(lambda: read_board(federation).models[0].round == wanted, "the kept round")
+    done = federation.command("predict", str(data / "new"), "--worker", address, "--json")
+    assert done.returncode == 0, done.stderr
+    return [json.loads(line)["classes"] for line in done.stdout.splitlines()]
+
+
+@pytest.mark.parametrize("version", COMMITS)
+def test_each_changed_value_of_a_preset_is_known(sources, version):
+    """Stored runs need `earlier_presets`, and so do aggregators and workers up to 0.6."""
+    printed = subprocess.check_output([sys.executable, "-c", PRINT_PRESETS], cwd=sources[version])
+    for name, preset, values in json.loads(printed):
+        earlier = add_earlier_values(name, preset, version, {})
+        settings = registry.load(name).settings(preset, earlier)
+        defaults = {field.name: field.default for field in dataclasses.fields(settings)}
+        assert dataclasses.asdict(settings) == {**defaults, **values}, (name, preset)
+        assert not earlier or (name, preset) in CHANGED_PRESETS
+
+
+@pytest.mark.parametrize("version", COMMITS)
+def test_either_role_of_a_released_version_gives_what_it_gives_alone(federation, sources, data, version):
+    results = []
+    for aggregator, workers in ((version, (version, "today")), ("today", (version,))):
+        server = federation.start_server("--out", "runs", source=sources[aggregator])
+        for worker in workers:
+            board, address = start_board(federation, data, sources[worker])
+            run_id = f"{aggregator}-{worker}"
+            results.append((train(federation, data, run_id), predict(federation, data, address, run_id)))
+            board.terminate()
+            board.wait()
+        server.terminate()
+        server.wait()
+    assert results[1:] == [results[0]] * 2
+
+
+def test_a_board_that_is_too_old_keeps_its_model_and_is_named(federation, sources, data):
+    federation.start_server("--out", "runs")
+    board, address = start_board(federation, data, None)
+    train(federation, data, "plain")
+    train(federation, data, "gradual", "--set", "workload.recipe=gradual")
+    answers = predict(federation, data, address, "gradual")
+    board.terminate()
+    board.wait()
+    _, address = start_board(federation, data, sources["0.5.0"])
+    assert predict(federation, data, address, "gradual") == answers
+    assert federation.command("use", "plain", "--address", federation.address).returncode == 0
+    federation.wait_until(lambda: read_board(federation).model_problem, "the refusal")
+    warning = federation.command("workers", "--address", federation.address).stderr
+    assert "board cannot use the model of run plain" in warning
+    assert "neurofed 0.5.0, which does not know workload.recipe=plain" in warning
+    assert predict(federation, data, address, "gradual") == answers
