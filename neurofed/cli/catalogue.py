@@ -36,7 +36,7 @@ def workloads(workload: str | None, preset: str | None, as_json: bool) -> None:
     table = {one: _describe_workload(one) for one in ([workload] if workload else registry.available())}
     preset = preset or DEFAULT_PRESET
     if workload:
-        table[workload]["settings"] = _describe_read_settings(registry.load(workload).settings(preset, {}))
+        table[workload] |= _explain_settings(registry.load(workload).settings(preset, {}))
     if as_json:
         click.echo(json.dumps(table))
         return
@@ -48,12 +48,13 @@ def workloads(workload: str | None, preset: str | None, as_json: bool) -> None:
     click.echo(text.getvalue(), nl=False)
 
 
-def _describe_read_settings(settings: object) -> dict[str, str]:
-    """The meaning of each setting that the model of these settings reads."""
+def _explain_settings(settings: object) -> dict[str, Any]:
+    """The meaning of each setting, and the names of those that the model of these settings reads."""
     from workloads.traits import describe_settings
 
+    meanings = describe_settings_class(type(settings))
     unread = describe_settings(settings).unread_settings
-    return {name: text for name, text in describe_settings_class(type(settings)).items() if name not in unread}
+    return {"settings": meanings, "read_settings": [name for name in meanings if name not in unread]}
 
 
 def _write_overview(text: click.HelpFormatter, table: dict[str, Any]) -> None:
@@ -77,8 +78,9 @@ def _write_workload(text: click.HelpFormatter, name: str, entry: dict[str, Any],
     with text.indentation():
         text.write_dl(list(entry["descriptions"].items()))
     values = entry["presets"][preset]
+    meanings = entry["settings"]
     with text.section(f"Settings of --preset {preset}. Change one with --set workload.KEY=VALUE"):
-        text.write_dl([(f"{key}={format_toml_value(values[key])}", why) for key, why in entry["settings"].items()])
+        text.write_dl([(f"{key}={format_toml_value(values[key])}", meanings[key]) for key in entry["read_settings"]])
 
 
 def _describe_workload(name: str) -> dict[str, Any]:

@@ -13,6 +13,7 @@ from typing import Any
 import pytest
 from support.common import need
 from support.docker import ROOT, need_engine
+from support.golden_lists import check_json_keys
 
 from neurofed.cluster.layout import ClusterLayout, get_worker_name
 
@@ -55,6 +56,7 @@ def engine() -> Iterator[Any]:
 def _rows(*arguments: str) -> dict[str, dict[str, Any]]:
     done = _cluster(*arguments, "--name", NAME, "--json")
     assert done.returncode == 0, done.stderr
+    check_json_keys(f"cluster {arguments[0]}", done.stdout)
     return {row["container"]: row for row in json.loads(done.stdout)}
 
 
@@ -78,7 +80,8 @@ def test_a_federation_comes_up_trains_grows_shrinks_and_goes(engine: Any, tmp_pa
     gone = _cluster("fault", "kill", "worker-2", "--name", NAME)
     assert gone.returncode == 10
     assert "did you mean 'worker-1'" in gone.stderr
-    assert _cluster("down", "--name", NAME).returncode == 0
+    assert len(_rows("status")) == 2
+    check_json_keys("cluster down", _cluster("down", "--name", NAME, "--json").stdout)
     assert _cluster("status", "--name", NAME).returncode == 62
 
 

@@ -3,6 +3,7 @@
 import shutil
 
 import pytest
+from support.golden_lists import check_json_keys
 from support.lines import HOST, free_ports, paste
 
 from neurofed.errors import AccessError, TokenError
@@ -18,10 +19,11 @@ def test_a_board_joins_without_the_authoritys_key_and_can_be_revoked(federation,
     options = ("--tls-dir=pki/server", f"--public-address={HOST}:{port}")
     server = federation.start_server(*options, listen=f"127.0.0.1:{port}")
 
-    def invite(role):
-        return federation.command("invite", "board-1", "--address", federation.address, f"--tls-dir=pki/{role}")
+    def invite(role, *more):
+        return federation.command("invite", "board-1", "--address", federation.address, f"--tls-dir=pki/{role}", *more)
 
     assert invite("viewer").returncode == AccessError.exit_code
+    check_json_keys("invite", invite("operator", "--json").stdout)
     line = invite("operator").stdout
     server.kill()
     server.wait()

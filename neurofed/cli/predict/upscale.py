@@ -58,6 +58,7 @@ _FILE_TYPE = click.Path(dir_okay=False, path_type=Path)
     "--model",
     "--student",
     "model_name",
+    envvar=["NEUROFED_UPSCALE_MODEL_NAME", "NEUROFED_UPSCALE_STUDENT"],
     default="",
     type=click.Path(),
     metavar="NAME_OR_FILE",

@@ -11,6 +11,7 @@ from pathlib import Path
 
 import pytest
 from click.testing import CliRunner
+from support.golden_lists import check_json_keys
 
 from benchmarks.report import writer
 from benchmarks.report.derived_rows import average, count, keep, list_figures
@@ -184,6 +185,7 @@ def test_bench_runs_a_benchmark_and_tells_what_is_met() -> None:
     (result,) = json.loads(done.stdout)
     assert (result["name"], result["quick"]) == ("byzantine", True)
     assert result["must"]
+    check_json_keys("bench", json.dumps({**result, "rows": []}))  # each benchmark has its own rows
 
 
 def test_bench_suggests_the_nearest_name() -> None:

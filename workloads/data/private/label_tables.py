@@ -27,6 +27,7 @@ from workloads.data.private.labels.table_names import (
     select_dividing_tables,
 )
 from workloads.data.private.labels.table_names import LABELS as LABELS  # noqa: PLC0414 (a released path)
+from workloads.data.private.labels.time_columns import find_time_role
 from workloads.data.private.labels.unread_times import describe_unread_times
 from workloads.data.private.labels.video_tables import find_own_video
 from workloads.data.private.layouts import Entry
@@ -242,6 +243,10 @@ def _read_table(
         if not has_classes:
             report.time_doubts.append(f"the times in {survey.path} are dates, so whole videos are used: {advice}")
         return read(has_time=False)
+    if survey.video and any(classes) and not survey.is_elan:
+        whole = read(has_time=False)
+        if "label" not in whole.titles and not _cuts_without_labels(survey, whole, report):
+            return whole
     table = read(has_time=True)
     cut = probe_cut(folder, match_rows(survey, table)[0], table.unit, options)
     if not cut.is_beyond or not (has_classes or cut.has_lengths):
@@ -249,6 +254,19 @@ def _read_table(
     if not cut.has_lengths:
         report.time_doubts.append(f"the times in {survey.path} end after its videos, so these are used whole: {advice}")
     return read(has_time=False)
+
+
+def _cuts_without_labels(survey: TableSurvey, table: LabelTable, report: TableReport) -> bool:
+    """Whether a video's own table cuts it, although its folder gives the class. A transcript does not."""
+    assert survey.stream is not None
+    if all(map(find_time_role, table.other_titles)):
+        report.time_doubts.append(
+            f"{survey.path} cuts its video to its times: to use whole videos, {advise_option('start', '')}"
+        )
+        return True
+    advice = advise_option("start", survey.stream.titles[survey.positions["start"]])
+    report.time_doubts.append(f"{survey.path} has no classes, so its video is used whole: to cut it, {advice}")
+    return False
 
 
 def _has_dates(survey: TableSurvey) -> bool:

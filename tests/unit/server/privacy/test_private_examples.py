@@ -9,6 +9,7 @@ from click.testing import CliRunner
 from flwr.app import ConfigRecord, Message, RecordDict
 from support.apps import AppGrid
 from support.backbones import write_tiny_resnet
+from support.golden_lists import check_json_keys
 from support.pictures import pictures
 
 from neurofed import flower, metrics
@@ -192,6 +193,7 @@ def test_a_budget_adds_up_runs_and_refuses_one_that_would_exceed_it(tmp_path):
     boards = Boards(tmp_path, budget=3)
     assert "to epsilon 3.72, but this worker's privacy budget is 3" in boards.start("first", epsilon=2).reason
     shown = CliRunner().invoke(cli, ["worker", "budget", "--state-dir", f"{tmp_path}/state-2", "--json"])
+    check_json_keys("worker budget", shown.stdout)
     both = pytest.approx(compute_spent_epsilon(2 * compute_allowance(2, 1e-5), 1e-5), rel=1e-4)
     assert json.loads(shown.stdout) == [{"data": "own", "epsilon": both, "delta": 1e-5, "runs": 2}]
     assert not boards.seen

@@ -225,3 +225,21 @@ def test_only_a_run_of_version_0_5_counts_from_the_first_frame(tmp_path):
     watch.look()
     assert watch.offers
     assert list_paths("old", 4) == ["a.mp4#t=0,2"]
+
+
+@pytest.mark.parametrize(
+    ("name", "table", "stated", "is_cut", "warning"),
+    [
+        ("a.csv", "start,end,text\n1,2,Are you ready?", {}, False, "is used whole"),
+        ("a.tsv", "start\tend\ttext\n1000\t2000\tAre you ready?", {}, False, "is used whole"),
+        ("a.csv", "start,end,speaker,transcript\n1,2,Ann,Are you ready?", {}, False, "is used whole"),
+        ("a.txt", "1.000\t2.000\tAre you ready?\n3.000\t4.000\tGo on then", {}, False, "a.txt"),
+        ("a.csv", "start,end,text\n1,2,Are you ready?", {"start": "start"}, True, ""),
+        ("a.csv", "start,end\n1,2", {}, True, "cuts its video"),
+    ],
+)
+def test_a_transcript_cuts_no_clip_of_a_class_folder_unless_asked(tmp_path, name, table, stated, is_cut, warning):
+    tables = {f"{label}/{name}": table for label in ("fall", "sit")}
+    examples, warnings = read(write(tmp_path, tables, ("fall/a.mp4", "sit/a.mp4")), **stated)
+    assert examples == {f"{label}/a.mp4" + "#t=1,2" * is_cut: label for label in ("fall", "sit")}
+    assert warning in " ".join(warnings)
