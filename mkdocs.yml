@@ -54,5 +54,6 @@ nav:
       - reference/chips.md
       - reference/python.md
   - Benchmarks: benchmarks.md
+  - Records: records.md
   - Changelog: changelog.md
   - Contributing: contributing.md

@@ -23,8 +23,8 @@ import numpy as np
 import torch
 from flwr.app import Array, ArrayRecord, MetricRecord, RecordDict
 from flwr.serverapp.strategy.strategy_utils import aggregate_arrayrecords
+from support.results import finish, must, parse_arguments
 
-from benchmarks.support.common import finish, must, parse_arguments
 from server.aggregation import BUILT_IN, native, rule
 from server.aggregation.base import Memory, Model, Rule, Update
 

@@ -4,7 +4,7 @@ The features are the means of the last stage's channels, for 48 training images 
 correlation is over all images and channels, after each channel's mean is subtracted. All conversions run for one time
 step, and are calibrated on the same public images. With --quick, the images are digits.
 
-python -m benchmarks.backbone_conversion --json benchmarks/results/backbone_conversion.json
+python -m benchmarks.backbone_conversion --json benchmarks/records/backbone_conversion.json
 """
 
 from __future__ import annotations
@@ -16,10 +16,10 @@ from pathlib import Path
 from typing import Any
 
 import torch
+from support.results import finish, parse_arguments
 from torch import Tensor
 
 from benchmarks.pretrained.photos import PhotoSet
-from benchmarks.support import common
 from neuro_engine.convert import from_ann
 from neuro_engine.models import prepare_input, pretrained
 from neuro_engine.models.pretrained.calibration_images import CALIBRATION_IMAGES, make_calibration_images
@@ -85,13 +85,13 @@ def measure_network(name: str, data: str, *, with_from_ann: bool) -> list[dict[s
 
 def main() -> None:
     """Measure ResNet-18 and ResNet-50."""
-    options = common.parse_arguments(__doc__)
+    options = parse_arguments(__doc__)
     torch.set_num_threads(1)
     data = "digits" if options.quick else "trashnet"
     rows = measure_network(pretrained.DEFAULT_BACKBONE, data, with_from_ann=not options.quick)
     if not options.quick:
         rows += measure_network(RESNET50, data, with_from_ann=False)
-    common.finish("backbone_conversion", options, [0], rows, [])
+    finish("backbone_conversion", options, [0], rows, [])
 
 
 if __name__ == "__main__":

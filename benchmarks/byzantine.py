@@ -28,10 +28,10 @@ import numpy as np
 import numpy.typing as npt
 import torch
 from sklearn.datasets import load_digits
+from support.results import finish, must
 from torch import Tensor
 from torch.nn.functional import cross_entropy
 
-from benchmarks.support.common import finish, must
 from benchmarks.support.ledger import in_parallel, make_parser
 from neuro_engine.calibration import calibrate
 from neuro_engine.encoding import direct

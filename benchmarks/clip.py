@@ -14,13 +14,13 @@ from functools import partial
 from pathlib import Path
 
 import torch
+from support.results import finish, must
+from support.tiny_clip import write_tiny_clip
 
 from benchmarks.backbone_conversion import BATCH, correlate, read_images
 from benchmarks.pretrained.federation import describe_run, run_in_processes, share_caches, simulate
 from benchmarks.pretrained.photos import PhotoSet
-from benchmarks.support.common import finish, must
 from benchmarks.support.ledger import Ledger, Row, make_parser, mean_of
-from benchmarks.support.tiny_clip import write_tiny_clip
 from neuro_engine.models import prepare_input, pretrained
 from workloads.image_classification import WORKLOAD
 from workloads.pretrained.backbone import compute_maps

@@ -26,8 +26,8 @@ from flwr.app import ConfigRecord, Context, Message, MetricRecord, RecordDict
 from flwr.proto.node_pb2 import NodeInfo
 from flwr.serverapp import Grid
 from google.protobuf.message import Message as Payload
+from support.results import finish, must
 
-from benchmarks.support.common import finish, must
 from benchmarks.support.ledger import in_parallel, make_parser
 from neurofed import codecs, flower, metrics
 from neurofed.errors import RunFailedError

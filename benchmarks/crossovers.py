@@ -8,9 +8,9 @@ import time
 from collections.abc import Callable
 
 import torch
+from support.results import finish, parse_arguments
 
-from benchmarks.kernels import use_threads
-from benchmarks.support.common import finish, parse_arguments
+from benchmarks.support.snn.timing import use_threads
 from neuro_engine.kernels import native
 from neuro_engine.kernels.crossover import CROSSOVERS, INPUTS, OUTPUTS, SCATTER, VALUED, crossover
 from neuro_engine.neuron import LIF

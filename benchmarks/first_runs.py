@@ -18,12 +18,12 @@ from functools import partial
 from pathlib import Path
 
 from PIL import Image as Pillow
+from support import imdn_source
+from support.datasets import split_with_links
+from support.results import finish, must
 
-from benchmarks.pictures import imdn_source
 from benchmarks.pictures.shipped import read_photos
 from benchmarks.pretrained.photos import WORKERS, PhotoSet
-from benchmarks.support.common import finish, must
-from benchmarks.support.datasets import split_with_links
 from benchmarks.support.ledger import Ledger, Row, make_parser
 from benchmarks.support.versions import ROOT, time_command, time_run, unpack_release
 from workloads.super_resolution.photos.images import Image, generate_leaves

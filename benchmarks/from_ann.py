@@ -3,7 +3,7 @@
 The network has four convolutions with batch norms, and max pools. It trains for two passes. 256 training images
 calibrate the thresholds. Accuracy is measured on 2,000 test images.
 
-python -m benchmarks.from_ann --json benchmarks/results/from_ann.json
+python -m benchmarks.from_ann --json benchmarks/records/from_ann.json
 """
 
 from __future__ import annotations
@@ -12,9 +12,10 @@ from collections.abc import Sequence
 from typing import Any
 
 import torch
+from support import datasets
+from support.results import finish, parse_arguments
 from torch import Tensor, nn
 
-from benchmarks.support import common, datasets
 from neuro_engine.convert import from_ann
 from neuro_engine.encoding import direct
 
@@ -53,7 +54,7 @@ def accuracies(network: Any, x: Tensor, labels: Tensor, steps: Sequence[int]) ->
 
 def main() -> None:
     """Train, convert and evaluate with each seed."""
-    options = common.parse_arguments(__doc__)
+    options = parse_arguments(__doc__)
     torch.set_num_threads(1)
     seeds, (data, train, test) = [0] if options.quick else [0, 1, 2], datasets.load_cifar10(options.quick)
     (x, labels), rows = test.batch(torch.arange(len(test.labels))[:2000]), []
@@ -64,7 +65,7 @@ def main() -> None:
         for most, steps in STEPS.items():
             found = accuracies(from_ann(relu, train.batch(torch.arange(256))[0], max_spikes=most), x, labels, steps)
             rows.append({"data": data, "seed": seed, "max_spikes": most, "relu": exact, **found})
-    common.finish("from_ann", options, seeds, rows, [])
+    finish("from_ann", options, seeds, rows, [])
 
 
 if __name__ == "__main__":

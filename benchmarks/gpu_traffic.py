@@ -22,11 +22,11 @@ from typing import Any
 
 import torch
 import torch.nn.functional as F
+from support.results import finish, must, parse_arguments
 from torch import Tensor, nn
 from torch.utils._python_dispatch import TorchDispatchMode
 from torch.utils._pytree import tree_leaves
 
-from benchmarks.support.common import finish, must, parse_arguments
 from neuro_engine.cost.gpu import ERROR_BAND, GPUS, gpu_cost
 from neuro_engine.cost.networks import NetworkShape, Window, network
 

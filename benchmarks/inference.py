@@ -19,9 +19,9 @@ from typing import Any
 import numpy as np
 import onnxruntime
 import torch
+from support.results import finish, must, parse_arguments
 from torch import Tensor
 
-from benchmarks.support.common import finish, must, parse_arguments
 from benchmarks.support.snn import timing
 from benchmarks.support.snn.cases import build_case, draw_case
 from benchmarks.support.snn.twin import build_twin

@@ -22,8 +22,10 @@ from typing import Any
 import numpy as np
 import torch
 from scipy import ndimage  # type: ignore[import-untyped]
+from support.patch_moments import sum_moments
+from support.places import data_folder
+from support.results import finish, must
 
-from benchmarks.support.common import data_folder, finish, must
 from benchmarks.support.ledger import Ledger, Row, make_parser
 from neuro_engine.chip import Chip
 from workloads.data.image_files import Image
@@ -32,7 +34,7 @@ from workloads.data.resampling import box, lanczos3, triangle
 from workloads.interpolation.api import convert_like, interpolate, interpolate_with_kernel
 from workloads.interpolation.lca import LcaCoder
 from workloads.interpolation.options import Options
-from workloads.interpolation.prior import CLASSES, Coder, Prior, augment_patches, classify, encode_closed_form
+from workloads.interpolation.prior import CLASSES, Coder, Prior, encode_closed_form
 from workloads.settings import override
 
 BORDER = 5
@@ -144,12 +146,6 @@ def ablate(ledger: Ledger, images: Mapping[str, Image]) -> None:
     usual = ledger.once({"part": "model as it is"}, lambda: {"psnr": mean_psnr(Options())}, needed=True)["psnr"]
     for label, option in TERMS.items():
         ledger.once({"part": "ablation", "term": label}, partial(worth, option))
-
-
-def sum_moments(patches: torch.Tensor) -> torch.Tensor:
-    """Sums of z z^T (CLASSES, P P + 1, P P + 1) over patches (B, P P)."""
-    z, classes = augment_patches(patches), classify(patches)
-    return torch.stack([z[classes == patch_class].T @ z[classes == patch_class] for patch_class in range(CLASSES)])
 
 
 def lca(ledger: Ledger, image: Image, train: Iterable[Image], chip: Chip) -> None:

@@ -17,7 +17,7 @@ import time
 from pathlib import Path
 from typing import Any
 
-from benchmarks.support.common import finish, must, parse_arguments
+from support.results import finish, must, parse_arguments
 
 SEEDS = (0, 1, 2)
 

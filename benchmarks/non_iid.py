@@ -23,8 +23,9 @@ from pathlib import Path
 from types import MappingProxyType
 from typing import Any
 
-from benchmarks.support.common import finish
-from benchmarks.support.datasets import nmnist_folds
+from support.datasets import nmnist_folds
+from support.results import finish
+
 from benchmarks.support.ledger import Row, in_parallel, make_parser
 from benchmarks.support.rounds import LocalFederation
 from neurofed import metrics

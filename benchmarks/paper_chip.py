@@ -16,7 +16,8 @@ from collections.abc import Sequence
 from importlib.util import find_spec
 from typing import Any
 
-from benchmarks.support.common import finish, must, parse_arguments
+from support.results import finish, must, parse_arguments
+
 from neuro_engine.chip import Chip
 from neuro_engine.cost import Component, cost
 from neuro_engine.cost.gpu import Variant, gpu_cost

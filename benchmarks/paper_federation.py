@@ -30,10 +30,12 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
+from support.archives import extract_archive
+from support.datasets import split_folder, write_digits
+from support.places import data_folder
+from support.results import finish, must
+
 from benchmarks.report.baseline_names import find_best_alone
-from benchmarks.support.archives import extract_archive
-from benchmarks.support.common import data_folder, finish, must
-from benchmarks.support.datasets import split_folder, write_digits
 from benchmarks.support.figures import write_figure
 from benchmarks.support.ledger import Ledger, Row, make_parser
 from neurofed import units

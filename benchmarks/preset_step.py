@@ -27,6 +27,7 @@ os.environ.setdefault("OMP_WAIT_POLICY", "passive")  # before torch loads, as in
 
 import torch
 import torch.nn.functional as F
+from support.results import finish, must, name_processor, parse_arguments
 from torch import Tensor, nn
 
 from benchmarks import train_step
@@ -35,7 +36,6 @@ from benchmarks.pictures.step import prepare_steps, put_channels_last
 from benchmarks.pretrained.federation import write_tiny_backbone
 from benchmarks.pretrained.photos import PhotoSet
 from benchmarks.real_video.motion_twins import ReluStages
-from benchmarks.support.common import finish, must, name_processor, parse_arguments
 from benchmarks.support.ledger import Row
 from benchmarks.support.snn import timing
 from benchmarks.support.snn.cases import SpeedCase, build_case

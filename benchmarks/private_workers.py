@@ -18,8 +18,9 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from functools import partial
 
+from support.results import finish
+
 from benchmarks import non_iid
-from benchmarks.support.common import finish
 from benchmarks.support.ledger import Row, in_parallel, make_parser
 from neurofed.privacy import accountant
 from server.aggregation import rule

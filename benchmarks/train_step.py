@@ -20,9 +20,9 @@ os.environ.setdefault("OMP_WAIT_POLICY", "passive")  # before torch loads: waiti
 
 import torch
 import torch.nn.functional as F
+from support.results import finish, must, parse_arguments
 from torch import Tensor, nn
 
-from benchmarks.support.common import finish, must, parse_arguments
 from benchmarks.support.snn import timing
 from benchmarks.support.snn.cases import SpeedCase, build_case, draw_case
 from benchmarks.support.snn.library_neurons import LIBRARY_NEURONS

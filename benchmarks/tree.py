@@ -22,8 +22,8 @@ from typing import Any
 
 import numpy as np
 import numpy.typing as npt
+from support.results import finish, must, parse_arguments
 
-from benchmarks.support.common import finish, must, parse_arguments
 from server.aggregation.base import Rule, Update
 from server.aggregation.fedavg import FEDAVG
 from server.aggregation.tree import PARTIAL, TREE

@@ -4,7 +4,6 @@ import gc
 import os
 import signal
 import tempfile
-from collections import defaultdict
 from pathlib import Path
 
 import pytest
@@ -15,18 +14,15 @@ LONGEST_FILES = (
     "e2e/test_compose.py",
     "e2e/test_three_uses.py",
     "e2e/test_compose_job.py",
-    "e2e/test_board.py",
     "e2e/test_tutorials.py",
     "browser/test_mission.py",
-    "e2e/test_flower_engines.py",
+    "e2e/test_mixed_versions.py",
     "e2e/test_keep_learning.py",
     "e2e/test_round_of_sums.py",
     "e2e/test_package.py",
     "unit/docs/test_examples.py",
-    "unit/benchmarks/test_pretrained_benchmark.py",
 )
 LONGEST_TEST = "test_each_option_meets_each_other"
-TURNS = 4
 
 # Without a GPU, the interpreter runs the kernels for GPUs. It must be chosen before anything imports triton
 if not Path("/dev/nvidiactl").exists():
@@ -38,33 +34,22 @@ if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
 
 
 def pytest_addoption(parser):
+    parser.addoption("--full", action="store_true", help="give each drill its full length, which takes hours in all")
     parser.addoption(
         "--passed", type=Path, metavar="FILE", help="leave out the tests that FILE lists, and add those that pass to it"
     )
-    parser.addoption(
-        "--turn", type=int, metavar="N", help=f"of the tests marked `long`, run only part N modulo {TURNS}"
-    )
 
 
-@pytest.hookimpl(tryfirst=True)  # a test's turn must not depend on which others are deselected
-def pytest_collection_modifyitems(config, items):
+@pytest.hookimpl(tryfirst=True)  # before -m selects by the marks
+def pytest_collection_modifyitems(items):
     """The longest files start first, so that no process works alone at the end."""
-    if config.getoption("--turn") is not None:
-        skip_other_turns(items, config.getoption("--turn") % TURNS)
+    for item in items:
+        if item.path.parent.name == "drills":
+            item.add_marker("drill")
+        if item.path.parent.name in ("browser", "e2e") and not item.get_closest_marker("quick"):
+            item.add_marker("slow")
     rank = {Path(__file__).parent / name: index for index, name in enumerate(LONGEST_FILES)}
     items.sort(key=lambda item: rank.get(item.path, len(rank)))
-
-
-def skip_other_turns(items, turn):
-    """Deal the long tests out to the turns. If a whole file has the mark, its tests stay together."""
-    groups = defaultdict(list)
-    for item in items:
-        for marked, _ in item.iter_markers_with_node("long"):
-            groups[marked.nodeid].append(item)
-    for index, group in enumerate(groups.values()):
-        if index % TURNS != turn:
-            for item in group:
-                item.add_marker(pytest.mark.skip(reason=f"a long test, which runs with --turn={index % TURNS}"))
 
 
 @pytest.hookimpl(optionalhook=True)

@@ -25,6 +25,7 @@ from pathlib import Path
 from typing import cast
 
 import torch
+from support.results import finish, must
 
 from benchmarks.adaptation import scenes
 from benchmarks.adaptation.alerts import measure_alerts
@@ -37,7 +38,6 @@ from benchmarks.pretrained.federation import describe_run, share_caches, simulat
 from benchmarks.pretrained.photos import Photos, PhotoSet
 from benchmarks.pretrained.relu import score_ridge
 from benchmarks.real_video import clip_sets
-from benchmarks.support.common import finish, must
 from benchmarks.support.ledger import Ledger, Row, make_parser, mean_of, subtract, summarise
 from workloads.image_classification.model import FeatureClassifier
 

@@ -9,9 +9,10 @@ from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
+from support.testbed.processes import ChildProcess
+
 import neurofed
 from benchmarks.pretrained.photos import WORKERS
-from benchmarks.support.fleet.processes import ChildProcess
 from neurofed.client import AggregatorClient
 from neurofed.v1.control_pb2 import RunSpec, RunState
 

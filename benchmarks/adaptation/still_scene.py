@@ -16,8 +16,8 @@ from unittest import mock
 
 import numpy as np
 from PIL import Image
+from support.cameras import iter_attempts
 
-from benchmarks.support.cameras import iter_attempts
 from benchmarks.support.ledger import Row
 from worker.camera import BoardCamera
 from worker.serving.model import ServedModel

@@ -22,13 +22,13 @@ from importlib.util import find_spec
 from pathlib import Path
 
 import torch
+from support import tiny_resnet18
+from support.results import finish, must
 
 from benchmarks.binary_resnet.runs import BINARY, RELU, SEED, Federation, deal_images, unpack_cifar10
 from benchmarks.binary_resnet.step import measure_step
 from benchmarks.pretrained.federation import share_caches
 from benchmarks.pretrained.photos import PhotoSet
-from benchmarks.support import tiny_resnet18
-from benchmarks.support.common import finish, must
 from benchmarks.support.ledger import Ledger, Row, in_parallel, make_parser
 from worker.memory import reuse_heap
 
@@ -90,10 +90,17 @@ def list_targets(ledger: Ledger) -> list[Row]:
     step, default, long = (ledger.find(_make_key(variant, BINARY)) or {} for variant in (STEP, PRESET, LONG))
     return [
         must("speed of a training step over SpikingJelly's", step.get("speed_over_spikingjelly"), ">=", 1.3),
-        must("the preset as it is, test accuracy", default.get("accuracy"), ">=", 0.62),
-        must("the preset as it is, CPU s", default.get("run_cpu_s"), "<=", _DEFAULT_CPU_S),
+        *list_preset_targets(default),
         must("the long run, test accuracy", long.get("accuracy"), ">=", 0.8),
         must("the long run, CPU s", long.get("run_cpu_s"), "<=", _LONG_CPU_S),
+    ]
+
+
+def list_preset_targets(row: Row) -> list[Row]:
+    """Those of the preset's row."""
+    return [
+        must("the preset as it is, test accuracy", row.get("accuracy"), ">=", 0.62),
+        must("the preset as it is, CPU s", row.get("run_cpu_s"), "<=", _DEFAULT_CPU_S),
     ]
 
 

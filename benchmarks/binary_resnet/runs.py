@@ -11,13 +11,14 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
+from support.archives import extract_archive
+from support.datasets import cifar10_archive
+
 import neurofed
 from benchmarks.binary_resnet.relu_twin import RELU_TWIN
 from benchmarks.fine_tuning.runs import model_prediction_j, score_model
 from benchmarks.pretrained.federation import WORKLOAD, describe_run
 from benchmarks.pretrained.photos import WORKERS, PhotoSet
-from benchmarks.support.archives import extract_archive
-from benchmarks.support.datasets import cifar10_archive
 from benchmarks.support.ledger import Row
 from neurofed.local_fleet import LocalData
 from neurofed.simulation import run as simulation

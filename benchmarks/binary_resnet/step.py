@@ -13,10 +13,10 @@ from typing import Any
 
 import torch
 import torch.nn.functional as F
+from support import tiny_resnet18
 from torch import Tensor, nn
 
 from benchmarks.pretrained.photos import PhotoSet
-from benchmarks.support import tiny_resnet18
 from benchmarks.support.ledger import Row
 from benchmarks.support.snn.peers import ResidualBlock
 from benchmarks.support.snn.timing import ratio, ratio_quartiles, time_in_turns

@@ -12,9 +12,11 @@ import shutil
 from pathlib import Path
 from typing import Any
 
-from benchmarks.chip_model import counts, figures, rtl
-from benchmarks.chip_model.golden import compute_golden_costs
-from benchmarks.support.common import finish, make_parser, must
+from support import chip_rtl
+from support.chip_golden import compute_golden_costs
+from support.results import finish, make_parser, must
+
+from benchmarks.chip_model import counts, figures
 from neuro_engine.cost.gpu import Variant
 from neuro_engine.cost.networks.shape import BATCH_NORMS
 from neuro_engine.studies.claims import DRAM_BAND
@@ -57,12 +59,12 @@ def scale_sim() -> tuple[Rows, Rows]:
 def rows_in_rtl(quick: bool) -> tuple[Rows, Rows]:
     """Random cases for one row of each engine, with both costs of an empty word."""
     cases, rows, musts = 50 if quick else 3000, [], []
-    here = shutil.which(rtl.SIMULATOR) is not None
-    for engine, row in rtl.ROWS.items():
+    here = shutil.which(chip_rtl.SIMULATOR) is not None
+    for engine, row in chip_rtl.ROWS.items():
         found = [row(cases, empty=empty) for empty in (1, 2)] if here else []
         ran = sum(len(lines) for lines, _ in found) if here else None
-        differ = sum(rtl.count_mismatches(*lines) for lines in found) if here else None
-        reason = "" if here else f"needs the program {rtl.SIMULATOR}"
+        differ = sum(chip_rtl.count_mismatches(*lines) for lines in found) if here else None
+        reason = "" if here else f"needs the program {chip_rtl.SIMULATOR}"
         rows.append({"row": engine, "cases": ran, "mismatches": differ, "reason": reason})
         musts.append(must(f"{engine.upper()} row in RTL, random cases", ran, ">=", 3000))
         musts.append(must(f"{engine.upper()} row in RTL, mismatches", differ, "==", 0))

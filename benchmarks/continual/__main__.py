@@ -10,8 +10,9 @@ import sys
 import tempfile
 from pathlib import Path
 
+from support.results import finish, format_value, make_parser
+
 from benchmarks.continual import change, delay, standing
-from benchmarks.support.common import finish, format_value, make_parser
 
 _PARTS = {"delay": delay.measure, "standing": standing.measure, "change": change.measure}
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 
-from benchmarks.support.fleet.processes import ChildProcess, Fleet
+from support.testbed.processes import ChildProcess, Fleet
 
 
 def start_board(fleet: Fleet, index: int) -> ChildProcess:

@@ -14,7 +14,8 @@ from pathlib import Path
 from statistics import mean
 from typing import Any
 
-from benchmarks.support.common import must
+from support.results import must
+
 from neurofed.cli import cli
 from neurofed.storage.run_folder import REPORT_FILE
 

@@ -16,11 +16,11 @@ from pathlib import Path
 from typing import Any
 
 import numpy as np
+from support.datasets import write_digits
+from support.results import must
+from support.testbed.processes import ChildProcess, Fleet
 
 from benchmarks.continual.boards import start_board
-from benchmarks.support.common import must
-from benchmarks.support.datasets import write_digits
-from benchmarks.support.fleet.processes import ChildProcess, Fleet
 from neurofed.api.options import run_spec
 from neurofed.client import AggregatorClient
 from neurofed.link import channels

@@ -12,12 +12,12 @@ from pathlib import Path
 from typing import Any
 
 import numpy as np
+from support.datasets import split_folder, write_digits
+from support.results import must
+from support.testbed import probe
+from support.testbed.processes import Fleet
 
 from benchmarks.continual.boards import start_board
-from benchmarks.support.common import must
-from benchmarks.support.datasets import split_folder, write_digits
-from benchmarks.support.fleet import probe
-from benchmarks.support.fleet.processes import Fleet
 from neurofed.api.options import run_spec
 
 Row = dict[str, Any]

@@ -27,6 +27,7 @@ from statistics import fmean
 
 import torch
 from rich.progress import track
+from support.results import finish, must
 
 from benchmarks.evaluation.chance import measure_claims, record_answers
 from benchmarks.evaluation.confidence import measure_confidence, split_set, unpack_sets
@@ -35,7 +36,6 @@ from benchmarks.evaluation.error_rates import CELLS, list_targets, measure_cell
 from benchmarks.evaluation.rare_classes import SEEDS, measure_balancing
 from benchmarks.pretrained.federation import share_caches, write_tiny_backbone
 from benchmarks.pretrained.photos import PhotoSet
-from benchmarks.support.common import finish, must
 from benchmarks.support.ledger import Ledger, Row, make_parser
 
 PARTS = ("drawn answers", "error rates", "chance", "confidence", "rare classes")

@@ -9,12 +9,12 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 import torch
+from support.datasets import split_with_links
 
 from benchmarks.fine_tuning.runs import unpack_signs
 from benchmarks.pretrained.federation import WORKLOAD, describe_run, simulate, write_tiny_backbone
 from benchmarks.pretrained.photos import WORKERS, PhotoSet
 from benchmarks.real_video import clip_sets
-from benchmarks.support.datasets import split_with_links
 from benchmarks.support.ledger import Row
 from neurofed.local_fleet import TEST_FOLDER
 from workloads.own_data import Example, OwnData

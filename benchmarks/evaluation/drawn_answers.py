@@ -6,8 +6,8 @@ from collections.abc import Sequence
 from typing import Literal, NamedTuple
 
 import numpy as np
+from support.results import must
 
-from benchmarks.support.common import must
 from benchmarks.support.ledger import Row
 from neurofed import metrics
 from neurofed.options.plan import RunPlan

@@ -11,9 +11,9 @@ from collections.abc import Sequence
 from typing import NamedTuple, cast
 
 import numpy as np
+from support.results import must
 
 from benchmarks.evaluation.drawn_answers import create_judge
-from benchmarks.support.common import must
 from benchmarks.support.ledger import Row
 from neurofed import metrics
 from neurofed.scoring.best import PSNR, is_fraction

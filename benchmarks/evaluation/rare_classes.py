@@ -18,11 +18,11 @@ from pathlib import Path
 from typing import Any
 
 import torch
+from support.datasets import cifar10_archive, write_cifar10, write_digits
+from support.results import must
 from torch.nn.functional import cross_entropy
 
 import neurofed
-from benchmarks.support.common import must
-from benchmarks.support.datasets import cifar10_archive, write_cifar10, write_digits
 from benchmarks.support.rounds import ignore_progress
 from neurofed import metrics
 from neurofed.options import spec

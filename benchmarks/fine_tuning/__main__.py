@@ -18,17 +18,18 @@ from functools import partial
 from pathlib import Path
 
 import torch
+from support.results import finish, must
 
 from benchmarks.fine_tuning.from_scratch import FROM_SCRATCH
 from benchmarks.fine_tuning.relu_peer import RECIPES, measure_peer
 from benchmarks.fine_tuning.runs import SKEWED, measure_pooled, measure_run, split, unpack_signs
 from benchmarks.pretrained.federation import describe_run, run_in_processes, share_caches, write_tiny_backbone
 from benchmarks.pretrained.photos import PhotoSet
-from benchmarks.support.common import finish, must
 from benchmarks.support.ledger import Ledger, Row, make_parser, subtract
 from worker.memory import reuse_heap
 from workloads import registry
 
+LEAST_ACCURACY = {"signs": 0.88, "blood": 0.95}
 TUNED, FROZEN, POOLED, MEMORY = "fine-tuned", "pretrained", "pooled", "memory"
 TRAINED_HEAD = "pretrained with five rounds"
 PEER, PEER_TRIAL = "ReLU ResNet, FedAvg", "recipe of the ReLU ResNet"
@@ -143,7 +144,7 @@ def list_targets(rows: Sequence[Row], plan: Plan) -> Iterator[Row]:
     def find_largest(figure: str, *variants: str) -> float | None:
         return max((row[figure] for row in rows if row["variant"] in variants and figure in row), default=None)
 
-    for photos, least in zip(plan.sets, (0.88, 0.95), strict=False):
+    for photos, least in zip(plan.sets, LEAST_ACCURACY.values(), strict=False):
         name, tuned = photos.name, get(TUNED, photos)
         yield must(f"{name}, accuracy", tuned, ">=", least)
         yield must(f"{name}, accuracy lost with {SKEWED}", subtract(tuned, get(SKEWED, photos)), "<=", 0.02)

@@ -21,6 +21,8 @@ from pathlib import Path
 from typing import Any
 
 import torch
+from support.datasets import split_with_links
+from support.results import finish
 
 import neurofed
 from benchmarks.fine_tuning.relu_peer import PeerRecipe, measure_peer
@@ -28,8 +30,6 @@ from benchmarks.fine_tuning.runs import SIGNS, fit_head, pool_training_images, s
 from benchmarks.fine_tuning.varied_preset import VARIED
 from benchmarks.pretrained.federation import describe_run, share_caches, simulate, write_tiny_backbone
 from benchmarks.pretrained.photos import PhotoSet
-from benchmarks.support.common import finish
-from benchmarks.support.datasets import split_with_links
 from benchmarks.support.ledger import Ledger, Row, make_parser, mean_of, subtract
 from worker.memory import reuse_heap
 from workloads import registry

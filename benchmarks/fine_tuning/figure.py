@@ -33,5 +33,5 @@ def draw(rows: Sequence[Row], path: Path) -> None:
 
 
 if __name__ == "__main__":
-    results = json.loads((_ROOT / "benchmarks/results/fine_tuning.json").read_text())
+    results = json.loads((_ROOT / "benchmarks/records/fine_tuning.json").read_text())
     draw(results["rows"], _ROOT / "docs/pictures/spikes-energy.svg")

@@ -11,12 +11,12 @@ from typing import Any
 
 import numpy as np
 import torch
+from support.datasets import split_with_links
 from torch import nn
 
 import neurofed
 from benchmarks.pretrained.federation import simulate
 from benchmarks.pretrained.photos import WORKERS, Photos, PhotoSet
-from benchmarks.support.datasets import split_with_links
 from benchmarks.support.ledger import Row
 from neurofed.local_fleet import TEST_FOLDER
 from neurofed.options import spec

@@ -22,10 +22,10 @@ from importlib.util import find_spec
 from pathlib import Path
 
 import torch
+from support.results import finish, make_parser
 
 from benchmarks.gpu import checks, speed, steps
 from benchmarks.gpu.parts import PartResult
-from benchmarks.support.common import finish, make_parser
 from benchmarks.support.snn.peers import installed_libraries
 from neuro_engine.device import DeviceError, choose_device, make_deterministic
 from neurofed.errors import UnfitError

@@ -13,9 +13,9 @@ from pathlib import Path
 
 import torch
 import torch.nn.functional as F
+from support.results import must
 
 from benchmarks.gpu.parts import PartResult
-from benchmarks.support.common import must
 from benchmarks.support.snn import ours
 from benchmarks.support.snn.nets import NETS, batch
 from benchmarks.support.snn.trainers import sgd

@@ -5,9 +5,9 @@ from __future__ import annotations
 from typing import Any
 
 import torch
+from support.results import must
 
 from benchmarks.gpu.parts import PartResult, time_call
-from benchmarks.support.common import must
 from neuro_engine.kernels.choice import kernels_of
 from neuro_engine.neuron import LIF
 from neuro_engine.surrogate import atan

@@ -12,10 +12,10 @@ os.environ.setdefault("SJ_LIF_CUDA_IMPLEMENTATION", "triton")  # SpikingJelly re
 
 import torch
 import torch.nn.functional as F
+from support.results import must
 from torch import Tensor
 
 from benchmarks.gpu.parts import PartResult, time_call, wait
-from benchmarks.support.common import must
 from benchmarks.support.snn import peers, timing
 from benchmarks.support.snn.nets import NETS, Net, batch
 from benchmarks.support.snn.ours import OurTrainer, Variant

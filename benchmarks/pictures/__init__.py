@@ -2,5 +2,5 @@
 
 A long part is a module with its own `main`, whose results have the name `pictures.PART`:
 
-python -m benchmarks.pictures.PART --json benchmarks/results/pictures.PART.json
+python -m benchmarks.pictures.PART --json benchmarks/records/pictures.PART.json
 """

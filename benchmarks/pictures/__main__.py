@@ -17,9 +17,10 @@ from pathlib import Path
 import numpy as np
 import torch
 from PIL import Image, ImageOps
+from support.places import data_folder
+from support.results import finish, must
 
 from benchmarks.pictures import interpolating, upscaling
-from benchmarks.support.common import data_folder, finish, must
 from benchmarks.support.ledger import Ledger, Row, make_parser, mean_of, subtract, summarise
 from workloads.super_resolution.photos import images
 from workloads.super_resolution.photos.patch_dataset import PatchDataset

@@ -16,11 +16,11 @@ from pathlib import Path
 
 import numpy as np
 import torch
+from support.results import finish, make_parser
 
 from benchmarks.pictures.judges import Judges
 from benchmarks.pictures.perceptual import cut_middle, read_camera_pairs, score
 from benchmarks.pictures.shipped import read_photos
-from benchmarks.support.common import finish, make_parser
 from workloads.super_resolution.common.pretrained import FAST_NETWORKS, resolve_path
 from workloads.super_resolution.integer.fast import load_fast_network
 from workloads.super_resolution.photos.degradation import blur_kernel, compress_jpeg, convolve, degrade_mildly

@@ -13,10 +13,10 @@ import matplotlib
 import numpy as np
 from PIL import Image, ImageDraw, ImageFont
 from scipy.signal import fftconvolve  # type: ignore[import-untyped]
+from support.archives import extract_archive
+from support.places import data_folder
 
 from benchmarks.pictures.shipped import read_photos
-from benchmarks.support.archives import extract_archive
-from benchmarks.support.common import data_folder
 from workloads.super_resolution.photos.degradation import blur_kernel, compress_jpeg
 from workloads.super_resolution.photos.resize import resize, to_bytes
 

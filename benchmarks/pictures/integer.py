@@ -18,11 +18,12 @@ from functools import partial
 from pathlib import Path
 
 import torch
+from support.imdn_source import SourceImdn, find_weights
+from support.places import data_folder
+from support.results import finish, must
 
 from benchmarks.pictures import shipped
-from benchmarks.pictures.imdn_source import SourceImdn, find_weights
 from benchmarks.pictures.shipped import DEGRADATIONS, NOISY_JPEG, measure_quality
-from benchmarks.support.common import data_folder, finish, must
 from benchmarks.support.ledger import Ledger, Row, make_parser, mean_of, summarise
 from benchmarks.support.snn import timing
 from neuro_engine.chip import Chip
@@ -60,7 +61,7 @@ def time_commands(released: Path, photos: Sequence[Image], side: int, rounds: in
 
 def time_imdn(weights: Path, photos: Sequence[Image], size: tuple[int, int], rounds: int, folder: Path) -> Row:
     """Medians for one image. The faster of ONNX Runtime's two formats for int8 counts."""
-    from benchmarks.backbone_speed.one_image import open_peers
+    from benchmarks.support.onnx_peers import open_peers
 
     low = read_image(shipped.write_mosaic(folder / "timed.jpg", photos, size))
     peers = open_peers(SourceImdn(weights), [_to_source_input(low).contiguous()], folder)

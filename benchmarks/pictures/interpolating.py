@@ -10,9 +10,9 @@ from collections.abc import Callable, Mapping, Sequence
 import numpy as np
 import torch
 from PIL import Image as Pillow
+from support.nedi import nedi
 
 from benchmarks.interpolation import BORDER, decimate, spline
-from benchmarks.pictures.nedi import nedi
 from benchmarks.support.ledger import Row
 from workloads.data.image_files import Image
 from workloads.data.image_metrics import psnr

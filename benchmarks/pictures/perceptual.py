@@ -27,14 +27,15 @@ from pathlib import Path
 import numpy as np
 import torch
 from scipy.stats import spearmanr  # type: ignore[import-untyped]
+from support.esrgan_source import SourceEsrgan, find_weights
+from support.places import data_folder
+from support.results import finish, must
 
 import neurofed
-from benchmarks.pictures.esrgan_source import SourceEsrgan, find_weights
 from benchmarks.pictures.integer import model_energy
 from benchmarks.pictures.judges import Judges
 from benchmarks.pictures.perceptual_twins import train_twin
 from benchmarks.pictures.shipped import read_photos, run_upscale, write_mosaic
-from benchmarks.support.common import data_folder, finish, must
 from benchmarks.support.ledger import Ledger, Row, make_parser, mean_of, summarise
 from benchmarks.support.snn import timing
 from workloads.data.images import read_image
@@ -50,6 +51,7 @@ from workloads.super_resolution.photos.upsampling import Upsampler, upsample_bic
 from workloads.super_resolution.settings import FAST_NETWORKS
 
 SEEDS = (0, 1, 2)
+MOST_LPIPS = 0.18
 FEDERATED, CONVERTED, SOURCE = "five workers", "realesrgan", "Real-ESRGAN without spikes"
 ALONE, _SPEED, _COMMAND = "best worker alone", "speed", "upscale of one megapixel"
 _WORKERS, _SIDE, _TIMED_SIDE = 5, 192, 256
@@ -181,7 +183,7 @@ def measure_command(weights: Path, work: Path) -> Row:
 
 def measure_speed(ours: Upsampler, weights: Path, work: Path) -> Row:
     """Our speed over the source in ONNX Runtime. The faster of its two formats for int8 counts."""
-    from benchmarks.backbone_speed.one_image import open_peers
+    from benchmarks.support.onnx_peers import open_peers
 
     low = read_image(write_mosaic(work / "timed.jpg", read_photos()[-50:], (_TIMED_SIDE, _TIMED_SIDE)))
     peers = open_peers(SourceEsrgan(weights), [(torch.tensor(low).movedim(2, 0)[None] / 255).contiguous()], work)
@@ -199,7 +201,7 @@ def list_targets(rows: Sequence[Row]) -> list[Row]:
     federated = partial(mean_of, rows, f"camera, {FEDERATED}")
     return [
         must("noisy photos, LPIPS of the conversion", mean_of(rows, f"noisy, {CONVERTED}", "lpips"), "<=", 0.355),
-        must("camera, LPIPS after the federation", federated("lpips"), "<=", 0.18),
+        must("camera, LPIPS after the federation", federated("lpips"), "<=", MOST_LPIPS),
         must("camera, DISTS after the federation", federated("dists"), "<=", 0.18),
         must("camera, PSNR after the federation, dB", federated("psnr_db"), ">=", 28.0),
         must("CPU s of a run", federated("run_cpu_s"), "<=", 300),

@@ -27,12 +27,13 @@ from functools import partial
 from pathlib import Path
 
 import torch
+from support.imdn_source import find_weights
+from support.places import data_folder
+from support.results import finish, must
 
 import neurofed
 from benchmarks.pictures import domains
-from benchmarks.pictures.imdn_source import find_weights
 from benchmarks.pictures.options import parse_options
-from benchmarks.support.common import data_folder, finish, must
 from benchmarks.support.ledger import Ledger, Row, mean_of, subtract, summarise
 from neuro_engine.chip import Chip
 from neuro_engine.core_group import CoreGroup

@@ -24,8 +24,9 @@ from pathlib import Path
 import numpy as np
 import torch
 from PIL import Image as Pillow
+from support.places import data_folder
+from support.results import finish, must
 
-from benchmarks.support.common import data_folder, finish, must
 from benchmarks.support.ledger import Ledger, Row, make_parser, mean_of, summarise
 from workloads.super_resolution.common.inference import Enlarger
 from workloads.super_resolution.common.pretrained import PHOTOS, STUDENTS, resolve_path

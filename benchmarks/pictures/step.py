@@ -8,9 +8,9 @@ from collections.abc import Callable
 from pathlib import Path
 
 import torch
+from support import esrgan_source, imdn_source
 from torch import Tensor
 
-from benchmarks.pictures import esrgan_source, imdn_source
 from neuro_engine.chip import Chip
 from neuro_engine.core_group import CoreGroup
 from neuro_engine.trace import Trace

@@ -12,8 +12,8 @@ from pathlib import Path
 import numpy as np
 import torch
 from safetensors import safe_open
+from support.distillation import DistillationSettings, distil
 
-from benchmarks.support.distillation import DistillationSettings, distil
 from benchmarks.support.energy import energy_ratios
 from benchmarks.support.ledger import Ledger, Row
 from neuro_engine.trace import Trace

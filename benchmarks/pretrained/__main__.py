@@ -18,13 +18,13 @@ from functools import partial
 from pathlib import Path
 
 import torch
+from support.results import finish, must
 
 from benchmarks.pretrained import features
 from benchmarks.pretrained.federation import describe_run, run_in_processes, share_caches, simulate, write_tiny_backbone
 from benchmarks.pretrained.flower_peer import FlowerPeer
 from benchmarks.pretrained.photos import PARTITIONS, PhotoSet
 from benchmarks.pretrained.relu import measure_frozen_relu
-from benchmarks.support.common import finish, must
 from benchmarks.support.ledger import Ledger, Row, make_parser
 from neuro_engine.models.pretrained import DEFAULT_BACKBONE, DEFAULT_SPIKES, MAX_SPIKES
 from neurofed.scoring.scores import GroupSums

@@ -11,10 +11,10 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 
 from safetensors.torch import save_file
+from support.testbed.processes import ChildProcess
 
 import neurofed
 from benchmarks.pretrained.photos import WORKERS
-from benchmarks.support.fleet.processes import ChildProcess
 from benchmarks.support.ledger import Row
 from neuro_engine.models.pretrained.layout import ResNetLayout
 from neuro_engine.models.pretrained.relu_resnet import ReluResNet

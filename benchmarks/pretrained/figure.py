@@ -27,5 +27,5 @@ def draw(rows: Sequence[Row], path: Path) -> None:
 
 
 if __name__ == "__main__":
-    results = json.loads((_ROOT / "benchmarks/results/pretrained.json").read_text())
+    results = json.loads((_ROOT / "benchmarks/records/pretrained.json").read_text())
     draw(results["rows"], _ROOT / "docs/pictures/accuracy-energy.svg")

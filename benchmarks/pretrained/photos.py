@@ -3,18 +3,15 @@
 from __future__ import annotations
 
 import functools
-import shutil
 from dataclasses import dataclass
 from pathlib import Path
 from typing import NamedTuple
 
 import numpy as np
 import torch
+from support.datasets import split_with_links, unpack_photos
 from torch import Tensor
 
-from benchmarks.support.archives import extract_archive
-from benchmarks.support.common import data_folder
-from benchmarks.support.datasets import split_with_links, write_digits
 from workloads.data.transforms import SquareReader
 from workloads.own_data import Layout, list_examples
 
@@ -51,19 +48,8 @@ class PhotoSet:
 
     @classmethod
     def unpack(cls, name: str, work: Path) -> PhotoSet:
-        """Unpack a set into `work`, unless it is there. The set `digits` needs no archive."""
-        folder, partial = work / name, work / "partial"
-        if not folder.exists():
-            shutil.rmtree(partial, ignore_errors=True)
-            if name == "digits":
-                for file in write_digits(partial, classes=4).glob("*/*/*[1-68-9].png"):
-                    file.unlink()
-            elif (archive := data_folder() / f"images/{name}.tar.gz").is_file():
-                extract_archive(archive, partial)
-            else:
-                raise SystemExit(f"there is no {archive}: set NEUROFED_DATA, or use --quick")
-            (partial / name if (partial / name).is_dir() else partial).rename(folder)  # some archives have a top folder
-        return cls(folder)
+        """See `unpack_photos`."""
+        return cls(unpack_photos(name, work))
 
     @property
     def name(self) -> str:

@@ -21,13 +21,13 @@ from itertools import product
 from pathlib import Path
 
 import torch
+from support.results import finish, must
 
 import neurofed
 from benchmarks.pretrained.federation import WORKLOAD, run_in_processes, share_caches, write_tiny_backbone
 from benchmarks.pretrained.photos import WORKERS, PhotoSet
 from benchmarks.private_accuracy.fleet import SharedFleet
 from benchmarks.private_accuracy.membership import audit
-from benchmarks.support.common import finish, must
 from benchmarks.support.ledger import Ledger, Row, make_parser, mean_of, subtract, summarise
 from neurofed.options.compatibility import EXAMPLE_PRIVACY
 from neurofed.v1.control_pb2 import RunSpec

@@ -10,9 +10,10 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Self
 
+from support.testbed.processes import ChildProcess
+
 import neurofed
 from benchmarks.pretrained.photos import WORKERS
-from benchmarks.support.fleet.processes import ChildProcess
 from benchmarks.support.ledger import Row
 from neurofed.client import AggregatorClient
 from neurofed.events.summary import is_over

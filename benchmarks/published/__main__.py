@@ -22,12 +22,12 @@ from itertools import product
 from pathlib import Path
 
 import numpy as np
+from support.datasets import nmnist_folds, write_digits
+from support.results import finish, must
 
 from benchmarks.published import training
 from benchmarks.published.figure import CODECS, PARTITIONS, RULES, variant_of
 from benchmarks.published.training import FEDSNN, QUICK, Training
-from benchmarks.support.common import finish, must
-from benchmarks.support.datasets import nmnist_folds, write_digits
 from benchmarks.support.ledger import Row, in_parallel, make_parser, mean_of, subtract, summarise
 
 SEEDS = (0, 1, 2)

@@ -59,7 +59,7 @@ def draw(result: Mapping[str, Any], picture: Path) -> None:
 def main() -> None:
     """Draw the picture of the manual."""
     options = argparse.ArgumentParser(description=__doc__)
-    options.add_argument("results", type=Path, nargs="?", default=_ROOT / "benchmarks/results/published.json")
+    options.add_argument("results", type=Path, nargs="?", default=_ROOT / "benchmarks/records/published.json")
     options.add_argument("picture", type=Path, nargs="?", default=_ROOT / "docs/pictures/trade-off.png")
     chosen = options.parse_args()
     draw(json.loads(chosen.results.read_text()), chosen.picture)

@@ -15,10 +15,11 @@ from functools import cache
 from pathlib import Path
 from typing import Any
 
-from benchmarks.own_data import worker_usage
+from support.datasets import cifar10_archive, write_cifar10
+
 from benchmarks.published import spikingjelly_loop
-from benchmarks.support.datasets import cifar10_archive, write_cifar10
 from benchmarks.support.ledger import Row
+from benchmarks.support.usage import worker_usage
 from neuro_engine.chip import Chip
 from neuro_engine.core_group import CoreGroup
 from neurofed.cli.simulate import simulate

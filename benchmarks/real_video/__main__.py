@@ -12,9 +12,9 @@ import tempfile
 from pathlib import Path
 
 import torch
+from support.results import finish
 
 from benchmarks.pretrained.federation import share_caches
-from benchmarks.support.common import finish
 from benchmarks.support.ledger import Ledger, Row, make_parser
 
 PARTS = (

@@ -18,14 +18,14 @@ from typing import cast
 import numpy as np
 from sklearn.feature_extraction.text import CountVectorizer
 from sklearn.preprocessing import normalize
+from support.datasets import split_folder
+from support.results import must
+from support.tiny_clip import write_tiny_clip
 
 from benchmarks.pretrained.federation import describe_run, run_in_processes, simulate, write_tiny_backbone
 from benchmarks.pretrained.photos import WORKERS
 from benchmarks.real_video import clip_sets
-from benchmarks.support.common import must
-from benchmarks.support.datasets import split_folder
 from benchmarks.support.ledger import Ledger, Row
-from benchmarks.support.tiny_clip import write_tiny_clip
 from neurofed.api.run_folder import load_latest_checkpoint
 from neurofed.local_fleet import TEST_FOLDER
 from workloads.data.captions import Words, join_words
@@ -41,6 +41,7 @@ from workloads.video_captioning.text.ngrams import ORDERS, CaptionCorpus, bleu, 
 from workloads.video_captioning.text.scores import find_best_constant
 
 PRESET, NEAREST, CONSTANT = "preset", "5 nearest clips", "constant caption"
+LEAST_CIDER = 0.80
 AUTHORS_CIDER = 0.91
 """Of the captions that the paper's authors released for these test clips. They trained on 1200 clips."""
 FORWARD = "without the backward graph"
@@ -241,7 +242,7 @@ def measure(ledger: Ledger, work: Path, seeds: Sequence[int], quick: bool) -> tu
         ]
     cpu_min = (preset["run_cpu_s"] + preset["features_cpu_s"] + preset["embeddings_cpu_s"]) / 60
     return list(rows.values()), [
-        must("msvd514, clip: CIDEr-D", preset["cider"], ">=", 0.80),
+        must("msvd514, clip: CIDEr-D", preset["cider"], ">=", LEAST_CIDER),
         must("msvd514, clip: CIDEr-D above the 5 nearest clips", rows[NEAREST]["gain"], ">=", 0.15),
         must("msvd514, clip: a run with its features and embeddings, CPU min", cpu_min, "<=", 15),
         must("msvd514, clip: a worker's peak memory, MiB", preset.get("worker_peak_mib"), "<=", 900),

@@ -5,8 +5,9 @@ from __future__ import annotations
 from collections.abc import Sequence
 from pathlib import Path
 
+from support.results import must
+
 from benchmarks.real_video.captioning import NEAREST, ONE_BRANCH, PRESET, compare_variants, unpack
-from benchmarks.support.common import must
 from benchmarks.support.ledger import Ledger, Row
 
 

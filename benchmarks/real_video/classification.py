@@ -17,6 +17,9 @@ from pathlib import Path
 
 import numpy as np
 import torch
+from support.datasets import split_with_links
+from support.results import must
+from support.tiny_clip import write_tiny_clip
 
 from benchmarks.pretrained.federation import describe_run, run_in_processes, simulate, write_tiny_backbone
 from benchmarks.pretrained.photos import WORKERS
@@ -34,10 +37,7 @@ from benchmarks.real_video.clip_sets import (
     TOPICS,
     TWO_CLASSES,
 )
-from benchmarks.support.common import must
-from benchmarks.support.datasets import split_with_links
 from benchmarks.support.ledger import Ledger, Row
-from benchmarks.support.tiny_clip import write_tiny_clip
 from neurofed import metrics
 from neurofed.v1.control_pb2 import RunSpec
 from workloads.own_data import OwnData, list_examples

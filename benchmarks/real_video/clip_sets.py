@@ -11,9 +11,9 @@ from pathlib import Path
 import av
 import cv2
 import numpy as np
+from support.archives import extract_archive
+from support.places import data_folder
 
-from benchmarks.support.archives import extract_archive
-from benchmarks.support.common import data_folder
 from workloads.data.synthetic.moving_actions import CLASSES, MovingActions, labels
 from workloads.data.videos import Bytes, read_frames, read_video
 

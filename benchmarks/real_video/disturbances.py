@@ -5,18 +5,17 @@ Training shares nothing with these functions: it varies maps of change, and neve
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Sequence
-from fractions import Fraction
+from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 import av
 import cv2
 import numpy as np
+from support.grey_videos import RATE, write_grey
 
 from workloads.data.events.frames import Floats
 
-RATE = 15
 _FADE_FRAMES = 12
 _PERSON_LEVEL = 40
 """Brighter pixels belong to the person."""
@@ -41,19 +40,6 @@ def read_grey(path: Path, most: int = 1000) -> Floats:
     with av.open(str(path)) as file:
         frames = zip(range(most), file.decode(video=0), strict=False)
         return np.array([scaler.reformat(frame, format="gray").to_ndarray() for _, frame in frames], np.float32)
-
-
-def write_grey(path: Path, frames: Iterable[Floats], rate: int | Fraction = RATE) -> None:
-    """Write frames as H.264, whose losses belong to each disturbance."""
-    path.parent.mkdir(parents=True, exist_ok=True)
-    with av.open(str(path), "w") as container:
-        options = {"preset": "ultrafast", "crf": "18", "threads": "1"}
-        stream: Any = container.add_stream("libx264", Fraction(rate), options=options)
-        for number, frame in enumerate(frames):
-            if not number:
-                stream.height, stream.width = frame.shape
-            container.mux(stream.encode(av.VideoFrame.from_ndarray(frame.clip(0, 255).astype(np.uint8), "gray")))
-        container.mux(stream.encode())
 
 
 def add_noise(clip: Floats, scenery: Scenery) -> Floats:

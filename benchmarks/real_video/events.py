@@ -18,13 +18,13 @@ from functools import partial
 from pathlib import Path
 
 import numpy as np
+from support.datasets import split_with_links
+from support.results import must
 
 import neurofed
 from benchmarks.pretrained.federation import describe_run, run_in_processes, simulate
 from benchmarks.pretrained.photos import WORKERS
 from benchmarks.real_video import clip_sets, event_baselines
-from benchmarks.support.common import must
-from benchmarks.support.datasets import split_with_links
 from benchmarks.support.ledger import Ledger, Row
 from neurofed.v1.control_pb2 import RunSpec
 from workloads import registry

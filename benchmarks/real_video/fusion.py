@@ -19,6 +19,8 @@ from pathlib import Path
 from typing import cast
 
 import torch
+from support.datasets import split_with_links
+from support.results import must
 
 from benchmarks.pretrained.federation import describe_run, simulate, write_tiny_backbone
 from benchmarks.pretrained.photos import WORKERS
@@ -26,8 +28,6 @@ from benchmarks.real_video import clip_sets
 from benchmarks.real_video.clip_sets import ACTIONS, DIGITS, EXERCISES, FILMS, GESTURES, TOPICS
 from benchmarks.real_video.gestures import ALONE, FROZEN, OURS, VALIDATORS, hold_out_all, open_model
 from benchmarks.real_video.recordings import split_exercises
-from benchmarks.support.common import must
-from benchmarks.support.datasets import split_with_links
 from benchmarks.support.ledger import Ledger, Row, mean_of
 from workloads import registry
 from workloads.own_data import OwnData, list_examples
@@ -37,7 +37,7 @@ from workloads.tclsta.fused.model import FusedClassifier
 
 FUSED = "fused"
 _VALIDATION = f"{GESTURES}, three people"
-_LEAST_ACCURACY = {GESTURES: 0.9, EXERCISES: 0.82, FILMS: 0.68, ACTIONS: 0.96, TOPICS: 0.77}
+LEAST_ACCURACY = {GESTURES: 0.9, EXERCISES: 0.82, FILMS: 0.68, ACTIONS: 0.96, TOPICS: 0.77}
 
 
 def measure(ledger: Ledger, work: Path, seeds: Sequence[int], quick: bool) -> tuple[list[Row], list[Row]]:
@@ -50,15 +50,18 @@ def measure(ledger: Ledger, work: Path, seeds: Sequence[int], quick: bool) -> tu
 
 def list_jobs(work: Path, seeds: Sequence[int]) -> list[tuple[Row, Callable[[], Row]]]:
     """The key of each row, and its function. All splits come first, because they would empty the caches."""
-    runs = [(_VALIDATION, seeds[0]), *((name, seed) for seed in seeds for name in _LEAST_ACCURACY)]
-    jobs: list[tuple[Row, Callable[[], Row]]] = []
-    for name, seed in runs:
-        job = partial(_train, _split(name, work, seed), seed, work / "run", {})
-        jobs.append(({"variant": FUSED, "set": name, "seed": seed}, job))
+    runs = [(_VALIDATION, seeds[0]), *((name, seed) for seed in seeds for name in LEAST_ACCURACY)]
+    jobs = [create_job(name, work, seed) for name, seed in runs]
     for name in (EXERCISES, FILMS):
         job = partial(_train_best_alone, _split(name, work, seeds[0]), seeds[0], work)
         jobs.append(({"variant": ALONE, "set": name, "seed": seeds[0]}, job))
     return jobs
+
+
+def create_job(name: str, work: Path, seed: int) -> tuple[Row, Callable[[], Row]]:
+    """The key and the function of the preset's row on one set."""
+    train = partial(_train, _split(name, work, seed), seed, work / "run", {})
+    return {"variant": FUSED, "set": name, "seed": seed}, train
 
 
 def _split(name: str, work: Path, seed: int) -> Path:
@@ -132,7 +135,7 @@ def summarise(rows: Sequence[Row]) -> tuple[list[Row], list[Row]]:
 
     means: list[Row] = []
     targets = []
-    for name, least in _LEAST_ACCURACY.items():
+    for name, least in LEAST_ACCURACY.items():
         figures = {figure: mean(name, figure) for figure in ("accuracy", "round_0", FUSED, OURS, FROZEN)}
         seeds = sum((row["set"], row["variant"]) == (name, FUSED) for row in rows)
         means.append({"fusion_on": name, "seeds": seeds, **figures, "best_alone": mean(name, "accuracy", ALONE)})

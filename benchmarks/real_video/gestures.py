@@ -24,6 +24,9 @@ from functools import partial
 from pathlib import Path
 
 import numpy as np
+from support.cameras import wait_for_port
+from support.results import must
+from support.testbed.processes import free_port
 
 import neurofed
 from benchmarks.pretrained.federation import describe_run, read_usage, run_in_processes, simulate
@@ -31,9 +34,6 @@ from benchmarks.real_video import clip_sets
 from benchmarks.real_video.clip_sets import GESTURES, TOPICS
 from benchmarks.real_video.disturbances import DISTURBANCES, Scenery, join_clips
 from benchmarks.real_video.motion_twins import ATTENTION, PLAIN, RELU, train_alone, train_twin
-from benchmarks.support.cameras import wait_for_port
-from benchmarks.support.common import must
-from benchmarks.support.fleet.processes import free_port
 from benchmarks.support.ledger import Ledger, Row, mean_of, subtract
 from neurofed import metrics
 from neurofed.api.trained_model import load_from_run
@@ -44,6 +44,7 @@ from workloads.tclsta.fine_tuned.task import MotionTask
 from workloads.tclsta.fused.task import FusedTask
 from workloads.training.parameters import load_state
 
+LEAST_ACCURACY = 0.91
 OURS, FROZEN = "fine-tuned", "pretrained"
 WHOLE = "nothing held out"
 ALONE, CONTINUOUS, CAMERA = "best worker alone", "continuous video", "camera"
@@ -262,7 +263,7 @@ def summarise(rows: Sequence[Row]) -> tuple[list[Row], list[Row]]:
     ours_j, frozen_j = (mean(variant, "prediction_j_modelled") for variant in (OURS, FROZEN))
     name = f"{GESTURES}, {OURS}"
     targets = [
-        must(f"{name}, accuracy", mean(OURS), ">=", 0.91),
+        must(f"{name}, accuracy", mean(OURS), ">=", LEAST_ACCURACY),
         must(f"{name}, loss by what is held out", subtract(mean(WHOLE), mean(OURS)), "<=", 0.01),
         must(f"{name}, CPU seconds of all processes", mean(OURS, "run_cpu_s"), "<=", 300.0),
         must(f"{name}, minus its round 0", subtract(mean(OURS), mean(OURS, "round_0")), ">=", 0.03),

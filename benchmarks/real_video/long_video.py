@@ -18,11 +18,12 @@ from pathlib import Path
 from typing import Any
 
 import av
+from support.places import data_folder
+from support.results import must
 
 from benchmarks.pretrained.federation import describe_run, simulate, write_tiny_backbone
 from benchmarks.pretrained.photos import WORKERS
 from benchmarks.real_video import clip_sets
-from benchmarks.support.common import data_folder, must
 from benchmarks.support.ledger import Ledger, Row
 from neurofed.local_fleet import TEST_FOLDER
 

@@ -16,15 +16,16 @@ from pathlib import Path
 import av
 import cv2
 import numpy as np
+from support.datasets import split_with_links
+from support.grey_videos import RATE, write_grey
+from support.results import must
 
 from benchmarks.pretrained.federation import describe_run, simulate
 from benchmarks.pretrained.photos import WORKERS
 from benchmarks.real_video import clip_sets
 from benchmarks.real_video.clip_sets import EXERCISES, GESTURES
-from benchmarks.real_video.disturbances import RATE, read_grey, resample, write_grey
+from benchmarks.real_video.disturbances import read_grey, resample
 from benchmarks.real_video.gestures import OURS, find_actions, measure_alone, open_model, score_folder
-from benchmarks.support.common import must
-from benchmarks.support.datasets import split_with_links
 from benchmarks.support.ledger import Ledger, Row, mean_of, subtract
 from workloads.data.events.frames import Floats
 from workloads.tclsta import WORKLOAD

@@ -38,16 +38,6 @@ def keep(key: str, *values: object) -> Derive:
     return lambda rows: [row for row in rows if row.get(key) in values]
 
 
-def list_figures(labels: Mapping[str, str] | None = None) -> Derive:
-    """A row with `figure` and `value` for each figure of a file's only row. `labels` chooses and renames the keys."""
-
-    def derive(rows: Rows) -> Rows:
-        (row,) = rows
-        return [{"figure": labels[key] if labels else key, "value": row[key]} for key in labels or row]
-
-    return derive
-
-
 def _group(rows: Rows, keys: Sequence[str]) -> list[tuple[dict[str, Any], Rows]]:
     """The values that the rows of each group share, and these rows. Rows that lack a key are left out."""
     groups: dict[tuple[Any, ...], list[Mapping[str, Any]]] = {}

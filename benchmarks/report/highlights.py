@@ -10,8 +10,9 @@ from collections.abc import Mapping, Sequence
 from statistics import fmean
 from typing import Any, NamedTuple
 
+from support.results import get_processor, list_commits
+
 from benchmarks.report.baseline_names import find_best_alone, name_best_alone
-from benchmarks.support.common import get_processor, list_commits
 from neurofed import units
 
 Results = Mapping[str, Mapping[str, Any]]
@@ -49,11 +50,10 @@ def list_readme_costs(results: Results) -> list[Highlight]:
 
 
 def list_costs(results: Results) -> list[Highlight]:
-    """Those of the README, and the speeds of other networks, backbones and simulations."""
+    """Those of the README, and the speeds of other networks and simulations."""
     others = [
         _describe_energy(results),
         _describe_step(results),
-        _describe_backbone(results),
         *_describe_simulation(results),
     ]
     return [*list_readme_costs(results), *others]
@@ -107,12 +107,12 @@ def _describe_binary_resnet(results: Results) -> Highlight:
 
 
 def _describe_gestures(results: Results) -> Highlight:
-    ours = _find_row(results, "real_video", "accuracy", gestures="fine-tuned")
+    seeds = _find_rows(results, "real_video", part="gestures", variant="fine-tuned")
     alone = _find_row(results, "real_video", "accuracy", gestures="best worker alone")
     return Highlight(
         "real_video",
         "20 gestures in depth video (MSR Action3D)",
-        _format_percent(ours["accuracy"]),
+        _format_percent(fmean(row["accuracy"] for row in seeds)),
         name_best_alone(results["real_video"]["rows"]),
         _format_percent(alone["accuracy"]),
         "integer",
@@ -150,12 +150,12 @@ def _describe_signs(results: Results) -> Highlight:
 
 
 def _describe_fine_tuning(results: Results) -> Highlight:
-    tuned = _find_row(results, "fine_tuning", "accuracy", mean_of="fine-tuned", set="blood")
+    seeds = _find_rows(results, "fine_tuning", variant="fine-tuned", set="blood")
     relu = _find_row(results, "fine_tuning", "accuracy", mean_of="ReLU ResNet, FedAvg", set="blood")
     return Highlight(
         "fine_tuning",
         "blood cells",
-        _format_percent(tuned["accuracy"]),
+        _format_percent(fmean(row["accuracy"] for row in seeds)),
         "FedAvg on the ReLU network",
         _format_percent(relu["accuracy"]),
         "integer",
@@ -225,11 +225,6 @@ def _describe_prediction(results: Results) -> Highlight:
     ratios = [row["with_cost_over_onnx"] for row in results["inference"]["rows"]]
     subject = f"a prediction of {len(ratios)} networks"
     return _compare_speed(results, "inference", subject, ratios, "ONNX Runtime")
-
-
-def _describe_backbone(results: Results) -> Highlight:
-    ratios = [row["over_int8"] for row in results["backbone_speed"]["rows"] if "net" in row]
-    return _compare_speed(results, "backbone_speed", "converted ResNets", ratios, "ReLUs in ONNX Runtime with int8")
 
 
 def _describe_simulation(results: Results) -> list[Highlight]:

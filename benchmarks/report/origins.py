@@ -11,12 +11,25 @@ import subprocess
 from pathlib import Path
 from typing import Final
 
-from benchmarks.support.common import list_commits
+from support.results import list_commits
+
 from neurofed.storage.files import write_atomically
 
 _FILE: Final = Path(__file__).parent.parent / "origins.json"
-RELEASES: Final = {"0.1": "bbfda05", "0.2": "56632f8", "0.3": "14e04a4f", "0.4": "11feaa6a", "0.5": "4d13a6c4"}
-NEXT_RELEASE: Final = "0.6"
+RELEASES: Final = {
+    "0.1": "bbfda05",
+    "0.2": "56632f8",
+    "0.3": "14e04a4f",
+    "0.4": "11feaa6a",
+    "0.5": "4d13a6c4",
+    "0.6": "98202758",
+}
+NEXT_RELEASE: Final = "0.7"
+
+
+def list_result_files() -> list[Path]:
+    """The records, and the results of the suite."""
+    return [file for folder in ("records", "results") for file in sorted(_FILE.with_name(folder).glob("*.json"))]
 
 
 def load_origins() -> dict[str, dict[str, str]]:
@@ -48,7 +61,7 @@ def _is_ancestor(file: Path, commit: str, later: str) -> bool:
 def main() -> None:
     """Write the origins of all committed results."""
     origins = {}
-    for file in sorted(_FILE.with_name("results").glob("*.json")):
+    for file in list_result_files():
         result = json.loads(file.read_text())
         for commit in list_commits(result):
             if origin := find_origin(file, commit):

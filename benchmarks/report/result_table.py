@@ -6,7 +6,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
-from benchmarks.support.common import format_value
+from support.results import format_value
 
 Rows = Sequence[Mapping[str, Any]]
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Final
 
-from benchmarks.report.derived_rows import average, count, keep, list_figures
+from benchmarks.report.derived_rows import average, count, keep
 from benchmarks.report.result_table import Table
 from neurofed import units
 
@@ -22,7 +22,15 @@ def _yes_or_no(value: float) -> str:
     return "yes" if value else "no"
 
 
+_ACCURACIES: Final = Table(
+    "Test accuracy", "measured", ("variant", "set"), {"accuracy": ""}, "seed", show=units.percent
+)
 TABLES: Final[Mapping[str, Sequence[Table]]] = {
+    "suite.video": (_ACCURACIES,),
+    "suite.images": (_ACCURACIES,),
+    "suite.resnet18": (_ACCURACIES,),
+    "suite.captions": (Table("Test clips", "measured", ("variant",), {"cider": "CIDEr-D"}),),
+    "suite.upscaling": (Table("Test pairs", "measured", ("variant",), {"psnr_db": "PSNR, dB", "lpips": "LPIPS"}),),
     "main_job": (
         Table("Accuracy on the test clips", "measured", ("variant",), {"accuracy": ""}, "seed", show=units.percent),
         Table(
@@ -157,9 +165,6 @@ TABLES: Final[Mapping[str, Sequence[Table]]] = {
             {"core20_28nm_mj": "core20_28nm", "core32_28nm_mj": "core32_28nm"},
         ),
     ),
-    "attention": (
-        Table("CPU time of a training step, ms", "measured", ("contestant",), {"cpu_ms": ""}, "channels", show=_whole),
-    ),
     "clip": (
         Table(
             "Accuracy on TrashNet",
@@ -261,27 +266,6 @@ TABLES: Final[Mapping[str, Sequence[Table]]] = {
             show=_hundredths,
         ),
     ),
-    "backbone_speed": (
-        Table(
-            "One image of 128 pixels, with counting, against the ReLU network in ONNX Runtime",
-            "measured",
-            ("net",),
-            {
-                "ours_ms": "CPU ms",
-                "float32_ms": "float32's",
-                "int8_ms": "int8's",
-                "over_int8": "speed over int8",
-                "of_peak": "share of the integer peak",
-            },
-            show=_hundredths,
-        ),
-        Table("CPU seconds of a whole run", "measured", ("set",), {"run_cpu_s": ""}, "code", show=_whole),
-        Table("Its share of the integer peak", "measured", ("set",), {"run_of_peak": ""}, "code", show=_hundredths),
-    ),
-    "snn_libraries": (
-        Table("Peak memory of a training step, MB", "measured", ("contestant",), {"peak_mb": ""}, "net", show=_whole),
-        Table("Accuracy, by seed", "measured", ("task", "contestant"), {"accuracies": "accuracy"}, show=units.percent),
-    ),
     "aggregation": (
         Table("FedAvg: GB of updates in a second", "measured", ("fedavg",), {"gb_per_s": ""}, "updates", drawn=True),
         Table("FedAvg: peak extra memory, models", "measured", ("fedavg",), {"extra_models": ""}, "updates"),
@@ -380,32 +364,6 @@ TABLES: Final[Mapping[str, Sequence[Table]]] = {
             "measured",
             ("workers", "variant", "noise"),
             {"epsilon": "epsilon", "accuracy_measured": "accuracy"},
-        ),
-    ),
-    "round_overhead": (
-        Table(
-            "A round of 5 workers without training, 24 MB, s",
-            "measured",
-            ("block",),
-            {"round_s": "NeuroFed", "bare_round_s": "bare gRPC stream"},
-        ),
-        Table("The same with stock Flower, s", "measured", ("stock_flower_nodes",), {"round_s": "each round"}),
-    ),
-    "kernels": (
-        Table(
-            "Processor time by that of torch's dense operation: 64 channels, 32x32, 5 % active",
-            "measured",
-            ("operation",),
-            {"c x86-64-v4": "ours, AVX-512", "c x86-64-v3": "ours, AVX2"},
-            only={"channels": 64, "density": 0.05},
-        ),
-    ),
-    "privacy": (
-        Table(
-            "Processor time of a round, s",
-            "measured",
-            ("what", "workers", "gone"),
-            {"worker_cpu_s": "a worker", "aggregator_cpu_s": "aggregator", "fedavg_cpu_s": "aggregator, plain FedAvg"},
         ),
     ),
     "chip_model": (
@@ -718,15 +676,6 @@ TABLES: Final[Mapping[str, Sequence[Table]]] = {
     "pictures.pretrained": (
         Table("PSNR at x4, dB", "measured", ("variant",), {"domain_db": "domain", "set5_db": "Set5", "seeds": "seeds"}),
     ),
-    "pictures.federation": (
-        Table("PSNR at x4 after fine-tuning, dB", "measured", ("variant",), {"domain_db": "domain", "set5_db": "Set5"}),
-        Table(
-            "The same with noise and JPEG, dB",
-            "measured",
-            ("variant",),
-            {"domain_jpeg_db": "domain", "set5_jpeg_db": "Set5"},
-        ),
-    ),
     "evaluation": (
         Table(
             "The presets `pretrained` on test files, seeds 0, 1 and 2",
@@ -744,6 +693,17 @@ TABLES: Final[Mapping[str, Sequence[Table]]] = {
             "measured",
             ("trained_model",),
             {"called_better": "it is called better", "kept": "it is kept"},
+            show=units.percent,
+        ),
+        Table(
+            "Errors of the comparison, five workers: how often in 4000 draws",
+            "measured",
+            ("score", "spread", "masked", "examples"),
+            {
+                "called_better": "an equal model is called better",
+                "worker_called_worse": "it is called clearly worse on a worker",
+                "worse_model_kept": "a model that is 7 points worse is kept",
+            },
             show=units.percent,
         ),
         Table(
@@ -887,64 +847,6 @@ TABLES: Final[Mapping[str, Sequence[Table]]] = {
             {"cpu_ms_per_image": "NeuroFed", "spikingjelly_cpu_ms_per_image": "SpikingJelly"},
         ),
     ),
-    "own_data": (
-        Table(
-            "Accuracy, mean of the seeds",
-            "measured",
-            ("way", "images"),
-            {"accuracy": "test images", "accuracy_held_out": "held-out images"},
-            show=units.percent,
-            derive=average("way", "images"),
-        ),
-        Table(
-            "Accuracy on videos, mean of the seeds",
-            "measured",
-            ("videos",),
-            {"accuracy_clips": "as clips", "accuracy_ranges": "as time ranges"},
-            show=units.percent,
-            derive=average("videos"),
-        ),
-        Table(
-            "Cost of a time range in a long recording, over that in a short one",
-            "measured",
-            ("recording",),
-            {"cpu_ratio": "CPU time", "memory_ratio": "memory"},
-            show=_hundredths,
-        ),
-        Table(
-            "A worker's first and second run on large files",
-            "measured",
-            ("run",),
-            {"files": "files", "opened": "opened", "peak_mb": "peak memory, MB"},
-            show=_whole,
-        ),
-        Table(
-            "`data check`",
-            "measured",
-            ("checked_files",),
-            {"cpu_s": "CPU s", "peak_mb": "peak memory, MB"},
-            show=_whole,
-        ),
-    ),
-    "pictures.outliers": (
-        Table(
-            "PSNR of the new pixels at x2, if 2 % of the known ones are outliers, dB",
-            "measured",
-            ("seed",),
-            {"with": "with the weighted encoding", "without": "without it"},
-            show=_hundredths,
-        ),
-    ),
-    "published_board": (
-        Table(
-            "A worker's round",
-            "measured",
-            ("variant",),
-            {"peak_mib": "peak memory, MiB", "worker_s": "seconds"},
-            show=_whole,
-        ),
-    ),
-    "decoder_fuzz": (Table("Inputs by their outcome", "counted", ("end",), {"inputs": "inputs"}),),
     "interoperability": (
         Table(
             "Converted networks; NIR's tests also have ill-formed graphs",
@@ -982,158 +884,5 @@ TABLES: Final[Mapping[str, Sequence[Table]]] = {
         ),
         Table("Scripts for other algorithms", "counted", ("algorithm",), {"lines": "lines"}),
     ),
-    "deploy": (
-        Table(
-            "A native worker, mean of five",
-            "measured",
-            ("what",),
-            {"start_to_joined_s": "seconds until it has joined"},
-            show=_hundredths,
-            derive=average("what"),
-        ),
-        Table(
-            "Times in containers",
-            "measured",
-            ("what",),
-            {"value": "seconds"},
-            show=_hundredths,
-            derive=keep(
-                "what",
-                "six containers healthy after, s",
-                "cut off: lost after, s",
-                "cut off: back after, s",
-                "killed: back after, s",
-            ),
-        ),
-        Table(
-            "Size of the images, and memory",
-            "measured",
-            ("what",),
-            {"value": "size"},
-            show=units.data,
-            derive=keep("what", "neurofed-server image", "neurofed-worker image", "largest idle worker, as it says"),
-        ),
-    ),
-    "board.alerts": (
-        Table(
-            "Faults of a standing run",
-            "measured",
-            ("fault",),
-            {
-                "page_raises": "alert on the page",
-                "page_clears": "it clears",
-                "prometheus_raises_and_clears": "both in Prometheus",
-                "trains_afterwards": "the run continues",
-            },
-            show=_yes_or_no,
-        ),
-    ),
-    "board.camera": (
-        Table(
-            "20 minutes of a stream, while the worker trains",
-            "measured",
-            ("process",),
-            {
-                "delay_s": "delay, s",
-                "delay_growth_s": "its growth",
-                "memory_mib": "memory, MiB",
-                "memory_growth_mib": "growth of memory",
-            },
-            show=_hundredths,
-        ),
-        Table(
-            "Restarts",
-            "measured",
-            ("restarted",),
-            {"restarts": "restarts", "recoveries": "recoveries", "slowest_recovery_s": "slowest recovery, s"},
-        ),
-    ),
-    "board.certificates": (
-        Table(
-            "Workers with certificates of one minute",
-            "counted",
-            ("worker",),
-            {
-                "certificates": "certificates",
-                "manual_steps": "manual steps",
-                "predictions": "predictions",
-                "failed": "failed",
-            },
-        ),
-    ),
-    "board.port": (
-        Table("Requests that are answered, %", "measured", ("variant",), {"answered_percent": "mean of the seeds"}),
-    ),
-    "monitor": (
-        Table(
-            "Time of a round, s, mean of five pairs",
-            "measured",
-            ("what",),
-            {"quiet_s": "without viewers", "watched_s": "with 100 viewers"},
-            derive=average("what"),
-        ),
-        Table(
-            "Delay of an event, s",
-            "measured",
-            ("what",),
-            {"p50_s": "median", "p95_s": "95th percentile"},
-            show=_hundredths,
-        ),
-    ),
-    "chaos": (
-        Table(
-            "Faults",
-            "counted",
-            ("fault",),
-            {
-                "count": "faults",
-                "runs": "runs",
-                "survived": "faults without effect on the weights",
-                "equal": "runs with unchanged weights",
-            },
-        ),
-        Table(
-            "Bad updates of a worker",
-            "measured",
-            ("lie",),
-            {
-                "completed": "the run completes",
-                "quarantined": "the worker is quarantined",
-                "equal": "weights as without it",
-            },
-            show=_yes_or_no,
-        ),
-    ),
-    "soak": (
-        Table(
-            "The aggregator in a long run",
-            "measured",
-            ("figure",),
-            {"value": "result"},
-            show=_whole,
-            derive=list_figures(
-                {
-                    "rounds": "rounds",
-                    "workers": "workers",
-                    "rss_mib_first": "memory after a tenth of the rounds, MiB",
-                    "rss_mib_last": "memory at the end, MiB",
-                    "threads_first": "threads after a tenth",
-                    "threads_last": "threads at the end",
-                    "descriptors_first": "open files after a tenth",
-                    "descriptors_last": "open files at the end",
-                }
-            ),
-        ),
-    ),
-    "maintenance": (
-        Table(
-            "Disturbed runs",
-            "counted",
-            ("what",),
-            {"rows": "runs", "passed": "with the weights of an undisturbed run"},
-            derive=count("what", "equal", bool),
-        ),
-    ),
-    "upgrade": (Table("An upgrade during a run", "measured", ("figure",), {"value": "result"}, derive=list_figures()),),
 }
 """Tables by name of the results file. Each file needs at least one, because the report leaves out the met aims."""

@@ -19,16 +19,11 @@ _NO_VALIDATION_CLIPS: Final = (
 )
 _WASTE: Final = "The design of the preset `pretrained` was tuned on the test photos of waste."
 _SET5: Final = "`shipped:x4` was tuned on Set5."
-_WITHOUT_SCORES: Final = (
-    "aggregation attention backbone_speed board.alerts board.camera board.certificates board.port chaos chip_model "
-    "decoder_fuzz deploy inference interoperability kernels maintenance monitor preset_step privacy published_board "
-    "first_runs round_overhead simulate soak train_step upgrade"
-)
+_WITHOUT_SCORES: Final = "aggregation chip_model first_runs inference interoperability preset_step simulate train_step"
 """Benchmarks of speed, cost or correctness."""
 
 TUNING: Final[Mapping[str, Tuning]] = {
     **dict.fromkeys(_WITHOUT_SCORES.split(), Tuning("nothing to choose")),
-    "own_data": Tuning("nothing to choose", "It compares ways to supply the same data, with the same settings."),
     "binary_resnet": Tuning(
         "validation data",
         "Held-out images choose the round. Central trials of 200 steps, scored on other training images, chose the "
@@ -76,12 +71,6 @@ TUNING: Final[Mapping[str, Tuning]] = {
         "Nothing was tuned on the photos of the column `photos` and of x2. The noise of the teacher's sampling was "
         "chosen on Set5 and on the workload's three test photos.",
     ),
-    "pictures.federation": Tuning(
-        "test data",
-        f"Validation images chose the settings of the runs. They start from a shipped network, and {_SET5} "
-        "The test images choose the best worker alone.",
-    ),
-    "pictures.outliers": Tuning("test data", _UNRECORDED),
     "pictures.perceptual": Tuning(
         "test data",
         "Ten validation pairs chose the settings, but prototypes of the loss were compared on the test pairs.",
@@ -106,9 +95,6 @@ TUNING: Final[Mapping[str, Tuning]] = {
     "byzantine": Tuning("test data", _UNRECORDED),
     "paper_chip": Tuning(
         "test data", "The number of time steps was fitted to one of the paper's figures, the speed of VGG-16."
-    ),
-    "snn_libraries": Tuning(
-        "test data", f"Held-out training digits chose each library's learning rate. {_NO_VALIDATION_CLIPS}"
     ),
     "from_ann": Tuning("test data", _UNRECORDED),
 }

@@ -1,7 +1,7 @@
 """Makes one report of all saved results: their tables, and the aims that were missed or not measured.
 
-`make bench` writes `benchmarks/report.md` and the README's tables, which are committed, and a page with charts, which
-is not. It does not measure anything. To measure, run `python -m benchmarks.NAME --json benchmarks/results/NAME.json`.
+`make report` writes `report.md` for the suite, `records.md` for all other benchmarks, and the README's tables. These
+are committed; a page with charts is not. It does not measure anything.
 """
 
 from __future__ import annotations
@@ -12,14 +12,17 @@ from collections.abc import Iterator, Mapping, Sequence
 from html import escape
 from itertools import groupby
 from pathlib import Path
-from typing import Any, Final
+from typing import Final
 
+from support.results import format_value, list_commits
+
+from benchmarks.report.current_rows import Result, merge_results
 from benchmarks.report.highlights import list_costs, list_quality, list_readme_costs, list_readme_quality
-from benchmarks.report.origins import NEXT_RELEASE, RELEASES, load_origins
+from benchmarks.report.origins import NEXT_RELEASE, RELEASES, list_result_files, load_origins
 from benchmarks.report.result_table import Table
 from benchmarks.report.tables import TABLES
-from benchmarks.report.tuning import TUNING
-from benchmarks.support.common import format_value, list_commits
+from benchmarks.report.tuning import TUNING, Tuning
+from benchmarks.suite import SUITE
 from neurofed.report import tables as html
 from neurofed.report.charts import bar_chart
 from neurofed.report.page import render_figure, render_page, render_section
@@ -28,6 +31,7 @@ from neurofed.storage.files import write_atomically
 HERE: Final = Path(__file__).parent.parent
 README: Final = HERE.parent / "README.md"
 PAGE: Final = HERE.parent / "build" / "benchmarks.html"
+_DRILLS: Final = HERE.parent / "tests" / "drills"
 _ABOUT: Final = (
     "Figures from the model of a chip or GPU are modelled. All others were measured or counted on the named machine, "
     "unless their commit names another processor. It also ran other jobs, so times vary more than their ratios. "
@@ -45,27 +49,23 @@ _REPEAT: Final = Path(__file__).with_name("repeat.md.in")
 """The report's last sections. Their links are relative to the report."""
 
 SUBJECTS: Final[Mapping[str, str]] = {
-    "The main job": "main_job",
-    "Images": "paper_federation binary_resnet pretrained clip fine_tuning backbone_conversion own_data evaluation "
-    "attention",
+    "The main job and the presets": "main_job suite",
+    "Images": "paper_federation binary_resnet pretrained clip fine_tuning backbone_conversion evaluation",
     "Videos and captions": "real_video",
     "Super-resolution and interpolation": "pictures tad_sr interpolation",
-    "Federated learning": "non_iid continual adaptation codecs aggregation simulate published published_board",
-    "Privacy and attacks": "private_accuracy privacy private_workers byzantine decoder_fuzz",
+    "Federated learning": "non_iid continual adaptation codecs aggregation simulate published",
+    "Privacy and attacks": "private_accuracy private_workers byzantine",
     "The chip": "paper_chip chip_model",
-    "Speed": "train_step preset_step first_runs inference backbone_speed kernels round_overhead",
-    "Other libraries": "interoperability snn_libraries from_ann",
-    "Deployment": "deploy board monitor chaos soak maintenance upgrade",
+    "Speed": "train_step preset_step first_runs inference",
+    "Other libraries": "interoperability from_ann",
 }
-"""The benchmarks of each chapter, in order. A part, such as `board.port`, follows its benchmark."""
-
-Result = Mapping[str, Any]
+"""The benchmarks of each chapter, in order. A part, such as `pictures.integer`, follows its benchmark."""
 
 
 def load_results() -> list[Result]:
     """The saved results with their origins, in the order of `SUBJECTS`."""
     origins = load_origins()
-    found = [json.loads(path.read_text()) for path in sorted((HERE / "results").glob("*.json"))]
+    found = [{**json.loads(path.read_text()), "folder": path.parent.name} for path in list_result_files()]
     for result in found:
         result["origins"] = {
             commit: origins.get(f"{result['name']} {commit}", {"version": NEXT_RELEASE})
@@ -80,23 +80,34 @@ def _find_subject(result: Result) -> str:
 
 
 def render_markdown(found: Sequence[Result]) -> str:
-    """The report as Markdown."""
-    lines = ["# Benchmarks", "", "Written by `make bench` from the files in [results](results).", _ABOUT, ""]
-    lines += [_count_aims(found), ""]
-    lines += [
-        "The last sections say how to [repeat the benchmarks](#repeat-the-benchmarks), and on [which data](#data-sets)."
-    ]
-    lines += [
+    """The report: the headline figures, and the benchmarks of the suite."""
+    lines = [
+        "# Benchmarks",
+        "",
+        "Written by `make report`. This page has the suite, which `make bench` repeats for each release.",
+        "Baselines, long runs and studies are [records](records.md), each of the version that measured it.",
+        "See how to [repeat the benchmarks](#repeat-the-benchmarks), and on [which data](#data-sets).",
         "",
         "## Results beside peers",
         "",
         *_render_summary(found),
         "",
-        "## All benchmarks",
+        "## The suite",
         "",
-        _ABOUT_TUNING,
-        "",
+        *_render_chapters([result for result in found if result["name"] in SUITE]),
     ]
+    return "\n".join([*lines, "", _REPEAT.read_text(encoding="utf-8")])
+
+
+def render_records(found: Sequence[Result]) -> str:
+    """The page of the benchmarks that are repeated only when their code changes."""
+    about = "Written by `make report`. A record is repeated when its code changes. [The report](report.md) says how."
+    chapters = _render_chapters([result for result in found if result["name"] not in SUITE])
+    return "\n".join(["# Records", "", about, "", *chapters, ""])
+
+
+def _render_chapters(found: Sequence[Result]) -> list[str]:
+    lines = [_ABOUT, "", _count_aims(found), "", _ABOUT_TUNING, ""]
     chapters = [(subject, list(results)) for subject, results in groupby(found, _find_subject)]
     rows = []
     for subject, results in chapters:
@@ -105,7 +116,7 @@ def render_markdown(found: Sequence[Result]) -> str:
             [
                 _link_section(r["name"]),
                 _read_summary(r["name"]),
-                TUNING[r["name"]].data,
+                _get_tuning(r).data,
                 _describe_span(r, "version"),
                 _describe_span(r, "date"),
             ]
@@ -114,7 +125,7 @@ def render_markdown(found: Sequence[Result]) -> str:
     lines += _table(["benchmark", "subject", "settings chosen on", "version", "date"], rows)
     for subject, results in chapters:
         lines += ["", f"## {subject}", *(line for result in results for line in _render_result(result))]
-    return "\n".join([*lines, "", _REPEAT.read_text(encoding="utf-8")])
+    return lines
 
 
 def _count_aims(found: Sequence[Result]) -> str:
@@ -128,9 +139,10 @@ def _count_aims(found: Sequence[Result]) -> str:
 
 def _render_result(result: Result) -> list[str]:
     name = result["name"]
-    about = f"{_read_summary(name)} `python -m benchmarks.{name}`, [all rows](results/{name}.json)."
+    command = f"PYTHONPATH=tests python -m drills.{name}" if _is_drill(name) else f"python -m benchmarks.{name}"
+    about = f"{_read_summary(name)} `{command}`, [all rows]({result['folder']}/{name}.json)."
     lines = ["", f"### {name}", "", about, "", _provenance(result)]
-    if tuning := _describe_tuning(name):
+    if tuning := _describe_tuning(result):
         lines += ["", tuning]
     for table in TABLES[name]:
         columns, cells = _grid(table, result)
@@ -140,13 +152,18 @@ def _render_result(result: Result) -> list[str]:
     return lines
 
 
-def _describe_tuning(name: str) -> str:
-    data, reason = TUNING[name]
+def _get_tuning(result: Result) -> Tuning:
+    """Rows that repeat those of a record have its settings."""
+    return TUNING[result["rows"][0].get("record", result["name"])]
+
+
+def _describe_tuning(result: Result) -> str:
+    data, reason = _get_tuning(result)
     return reason if data == "nothing to choose" else f"Settings chosen on: {data}. {reason}"
 
 
 def _render_summary(found: Sequence[Result]) -> list[str]:
-    by_name = {result["name"]: result for result in found}
+    by_name = merge_results(found)
     rows = []
     for one in (*list_quality(by_name), *list_costs(by_name)):
         version = _describe_span(by_name[one.benchmark], "version")
@@ -156,13 +173,13 @@ def _render_summary(found: Sequence[Result]) -> list[str]:
 
 def render_highlights(found: Sequence[Result]) -> str:
     """The README's tables: quality on real data, then energy and speed."""
-    by_name = {result["name"]: result for result in found}
+    by_name = merge_results(found)
     quality = [
         [f"[{one.subject}]({one.page})", one.spikes, one.ours, one.peer, one.theirs]
         for one in list_readme_quality(by_name)
     ]
     costs = [
-        [f"[{one.subject}](benchmarks/report.md#{one.benchmark})", one.ours, one.peer, one.theirs]
+        [f"[{one.subject}](benchmarks/{_find_section(one.benchmark)})", one.ours, one.peer, one.theirs]
         for one in list_readme_costs(by_name)
     ]
     lines = _table(["task", "spikes", "NeuroFed", "baseline", "its result"], quality)
@@ -191,7 +208,7 @@ def _section(result: Result) -> str:
         parts.append(
             f"<details open><summary>{escape(table.title)}</summary>{html.render_table(head, escaped)}</details>"
         )
-    about = f"{_read_summary(result['name'])} {_provenance(result)} {_describe_tuning(result['name'])}"
+    about = f"{_read_summary(result['name'])} {_provenance(result)} {_describe_tuning(result)}"
     return render_section(result["name"], about.replace("`", "").strip(), drawings, "".join(parts))
 
 
@@ -262,12 +279,20 @@ def _describe_span(result: Result, field: str) -> str:
 
 
 def _link_section(name: str) -> str:
-    return f"[{name}](#{name.replace('.', '')})"
+    return f"[{name}]({_find_section(name)})"
+
+
+def _find_section(name: str) -> str:
+    return f"{'report' if name in SUITE else 'records'}.md#{name.replace('.', '')}"
+
+
+def _is_drill(name: str) -> bool:
+    return (_DRILLS / f"{name}.py").exists()
 
 
 def _read_summary(name: str) -> str:
     """The first line of the docstring of a benchmark, or of a part such as `pictures.upscaling`. Imports nothing."""
-    module = HERE.joinpath(*name.split("."))
+    module = (_DRILLS if _is_drill(name) else HERE).joinpath(*name.split("."))
     file = module / "__main__.py" if module.is_dir() else module.with_suffix(".py")
     text = ast.get_docstring(ast.parse(file.read_text())) or ""
     return text.splitlines()[0]
@@ -282,6 +307,7 @@ def main() -> None:
     """Write the report."""
     found = load_results()
     write_atomically(HERE / "report.md", render_markdown(found).encode())
+    write_atomically(HERE / "records.md", render_records(found).encode())
     before, mark, rest = README.read_text().partition("<!-- measured -->\n")
     _, end, after = rest.partition("<!-- end -->")
     write_atomically(README, f"{before}{mark}{render_highlights(found)}\n{end}{after}".encode())

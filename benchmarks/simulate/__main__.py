@@ -21,10 +21,12 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
+from support.flower_engines import start_flower
+from support.places import PEERS
+from support.results import finish, must, parse_arguments
+
 from benchmarks.simulate import peers, workload
-from benchmarks.simulate.flower_engines import start_flower
 from benchmarks.simulate.hand import HandLoop
-from benchmarks.support.common import PEERS, finish, must, parse_arguments
 from neurofed.options import spec
 from neurofed.simulation import run as simulation
 from neurofed.storage.run_folder import EVENTS_FILE, STATE_FOLDER

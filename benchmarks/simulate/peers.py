@@ -16,11 +16,11 @@ from pathlib import Path
 from typing import Any
 
 import torch
+from support.offline_ray import prepare_offline_ray
+from support.testbed.journal import Journal
 from torch.nn import functional
 
 from benchmarks.simulate import workload
-from benchmarks.support.fleet.journal import Journal
-from benchmarks.support.offline_ray import prepare_offline_ray
 from neurofed.storage.run_folder import EVENTS_FILE, REPORT_FILE
 
 _POLL_S, _PATIENCE_S = 0.05, 500.0
@@ -160,7 +160,7 @@ def _ray(folder: Path, config: Mapping[str, object]) -> tuple[list[float], dict[
         "NEUROFED_RUNS": str(runs),
         "XDG_STATE_HOME": str(folder / "state"),
     }
-    command = [sys.executable, "-m", "benchmarks.simulate.flower_ray", str(config["workers"]), json.dumps(config)]
+    command = [sys.executable, "-m", "tests.support.flower_ray", str(config["workers"]), json.dumps(config)]
     with (folder / "ray.log").open("wb") as log:
         process = subprocess.Popen(command, env=environment, stdout=log, stderr=log)
     deadline, stamps = time.monotonic() + _PATIENCE_S, list[float]()

@@ -18,8 +18,8 @@ from typing import Any
 
 import numpy as np
 import torch
+from support.results import make_parser as make_plain_parser
 
-from benchmarks.support import common
 from neurofed.revision import commit
 from neurofed.storage.files import write_atomically
 
@@ -30,7 +30,7 @@ _METADATA_KEYS = ("variant", "seed", "cpu_s", "commit")
 
 def make_parser(doc: str | None) -> argparse.ArgumentParser:
     """A parser with the options of every benchmark, and `--keep FILE`."""
-    options = common.make_parser(doc)
+    options = make_plain_parser(doc)
     options.add_argument("--keep", type=Path, help="file for finished rows, so that a stopped benchmark can continue")
     return options
 

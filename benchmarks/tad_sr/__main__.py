@@ -16,8 +16,8 @@ from pathlib import Path
 
 import numpy as np
 import torch
+from support.results import finish, make_parser, must
 
-from benchmarks.support.common import finish, make_parser, must
 from benchmarks.support.ledger import Ledger, Row
 from benchmarks.tad_sr.judge import MEASURES, estimate_interval
 from benchmarks.tad_sr.study import REGRESSION_ALONE, DistillationStudy, StudySizes

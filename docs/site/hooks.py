@@ -23,10 +23,11 @@ ROOT = Path(__file__).resolve().parents[2]
 COPIED = {
     "README.md": "index.md",
     "benchmarks/report.md": "benchmarks.md",
+    "benchmarks/records.md": "records.md",
     "CHANGELOG.md": "changelog.md",
     "CONTRIBUTING.md": "contributing.md",
 }
-RESULTS = "benchmarks/results"
+RESULTS = ("benchmarks/results", "benchmarks/records")
 _LINK = re.compile(r"(!?)\[((?:[^\[\]`]|`[^`]*`)*)\]\(([^()\s]+)\)")
 GENERATED: Mapping[str, Callable[[], str]] = {
     "reference/cli.md": pages.commands,
@@ -45,7 +46,7 @@ def on_files(files: Files, config: Any) -> Files:
         files.append(File.generated(config, target, content=relinked((ROOT / source).read_text(), source, target)))
     for target, page in GENERATED.items():
         files.append(File.generated(config, target, content=page()))
-    for path in sorted((ROOT / RESULTS).glob("*.json")):
+    for path in sorted(path for folder in RESULTS for path in (ROOT / folder).glob("*.json")):
         files.append(File.generated(config, f"results/{path.name}", abs_src_path=str(path)))
     return files
 
@@ -77,7 +78,7 @@ def relinked(markdown: str, source: str, target: str) -> str:
         if not (ROOT / found).exists():
             raise FileNotFoundError(f"{source}: expected a file at the end of the link to {where!r}, got none")
         site = COPIED.get(found) or (found.removeprefix("docs/") if found.startswith("docs/") else "")
-        if posixpath.dirname(found) == RESULTS:
+        if posixpath.dirname(found) in RESULTS:
             site = f"results/{posixpath.basename(found)}"
         if not site or site.endswith("/"):
             return words if "`" in words else f"{words} (`{found}`)"

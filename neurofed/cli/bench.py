@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import json
+import os
 import pkgutil
+import runpy
 import subprocess
 import sys
 import tempfile
@@ -16,14 +18,23 @@ from neurofed.cli.options import json_option
 from neurofed.errors import MachineError, UnknownNameError, nearest
 
 _ROOT = Path(__file__).resolve().parents[2]
-_NOT_BENCHMARKS = {"report", "support"}
-_NEED_FOLDERS = ("pictures", "tad_sr")
+_NOT_BENCHMARKS = {"container_faults", "report", "suite", "support"}
 _SUCCESSORS = {
+    "attention": "train_step",
+    "backbone_speed": "inference",
     "idle": "monitor",
+    "kernels": "crossovers",
+    "own_data": "first_runs",
+    "pictures.federation": "pictures.pretrained",
+    "pictures.outliers": "interpolation",
     "predict": "inference",
+    "privacy": "private_accuracy",
+    "published_board": "published",
+    "round_overhead": "aggregation",
+    "snn_libraries": "train_step",
     "start": "main_job",
-    "super_resolution": "pictures.federation",
-    "transformer": "attention",
+    "super_resolution": "pictures.pretrained",
+    "transformer": "train_step",
     "video_captioning": "real_video",
     "video_classification": "real_video",
 }
@@ -35,24 +46,25 @@ _SUCCESSORS = {
 @click.option("--quick", is_flag=True, help="Run each benchmark for about a minute. The results are rough.")
 @json_option
 def bench(names: tuple[str, ...], quick: bool, as_json: bool) -> None:
-    """Run benchmarks, and check whether they meet their targets. Default: the benchmarks of the report.
+    """Run benchmarks or drills, and check whether they meet their targets. Default: the suite of the report.
 
     This takes hours without --quick. It needs a checkout of the source; the installed package has no benchmarks.
     Results of full runs are in benchmarks/report.md.
     """
     folder = _ROOT / "benchmarks"
-    if not (folder / "results").is_dir():
+    if not (folder / "suite").is_dir():
         raise MachineError(
             f"the package installed in {_ROOT} has no benchmarks; "
             "clone the repository, then run `make run` and `.venv/bin/neurofed bench` in it"
         )
     names = _replace_retired(names)
-    known = {module.name for module in pkgutil.iter_modules([str(folder)])} - _NOT_BENCHMARKS
-    if unknown := next((name for name in names if name.partition(".")[0] not in known), None):
+    suite = runpy.run_path(str(folder / "suite" / "__init__.py"))["SUITE"]
+    known = {*suite, *_list_programs("benchmarks"), *_list_programs("tests/drills")}
+    if unknown := next((name for name in names if known.isdisjoint((name, name.partition(".")[0]))), None):
         raise UnknownNameError(f"unknown benchmark {unknown!r}: {nearest(unknown, known)}")
     results: list[dict[str, Any]] = []
     failed = []
-    for name in names or _list_reported(folder):
+    for name in names or suite:
         result = _run_benchmark(name, quick, verbose=not as_json)
         if result is None:
             failed.append(name)
@@ -61,14 +73,17 @@ def bench(names: tuple[str, ...], quick: bool, as_json: bool) -> None:
     if as_json:
         click.echo(json.dumps(results))
     if failed:
-        raise MachineError(f"these benchmarks failed: {', '.join(failed)}; run `python -m benchmarks.NAME` to see why")
+        command = f"PYTHONPATH=tests python -m {_find_module(failed[0])}"
+        raise MachineError(f"these benchmarks failed: {', '.join(failed)}; run `{command}` to see why")
 
 
-def _list_reported(folder: Path) -> list[str]:
-    """The benchmarks of the report that need no options. A note on stderr names the others."""
-    for name in _NEED_FOLDERS:
-        click.echo(f"Skipping {name}, which needs folders: see `python -m benchmarks.{name} --help`.", err=True)
-    return sorted(path.stem for path in (folder / "results").glob("*.json") if path.stem not in _NEED_FOLDERS)
+def _list_programs(folder: str) -> set[str]:
+    names = {module.name for module in pkgutil.iter_modules([str(_ROOT / folder)])}
+    return {name for name in names - _NOT_BENCHMARKS if not name.startswith("test_")}
+
+
+def _find_module(name: str) -> str:
+    return f"drills.{name}" if name.partition(".")[0] in _list_programs("tests/drills") else f"benchmarks.{name}"
 
 
 def _replace_retired(names: tuple[str, ...]) -> tuple[str, ...]:
@@ -89,10 +104,12 @@ def _run_benchmark(name: str, quick: bool, verbose: bool) -> dict[str, Any] | No
     """Run a benchmark and return its results. If it fails, print the reason and return None."""
     with tempfile.TemporaryDirectory() as folder:
         file = Path(folder) / "result.json"
-        command = [sys.executable, "-m", f"benchmarks.{name}", "--json", str(file), *(["--quick"] if quick else [])]
+        command = [sys.executable, "-m", _find_module(name), "--json", str(file), *(["--quick"] if quick else [])]
         if verbose:
             click.echo(f"{name}:")
-        done = subprocess.run(command, cwd=_ROOT, capture_output=True, text=True, check=False)
+        path = os.pathsep.join(filter(None, (os.environ.get("PYTHONPATH"), str(_ROOT / "tests"))))
+        environment = {**os.environ, "PYTHONPATH": path}
+        done = subprocess.run(command, cwd=_ROOT, env=environment, capture_output=True, text=True, check=False)
         if verbose:
             verdicts = (line for line in done.stdout.splitlines() if line.startswith(("met: ", "MISSED: ")))
             click.echo("".join(f"  {line}\n" for line in verdicts), nl=False)

@@ -13,8 +13,8 @@ from PIL import Image
 from support.common import need
 from support.docker import PATIENCE_S, Compose, forward_published_port, need_engine, wait_until
 from support.folders import CLASSES, write_folder, write_image, write_video
+from support.testbed.processes import free_port
 
-from benchmarks.support.fleet.processes import free_port
 from neurofed.cluster.federation import ContainerFederation
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow, pytest.mark.timeout(900)]

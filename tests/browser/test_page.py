@@ -13,8 +13,8 @@ from typing import Any
 
 import pytest
 from support.browser import NASTY, OPERATOR, VIEWER, WORKERS, Look, card, finished_run, guarded, submit, wait_until
+from support.datasets import write_digits
 
-from benchmarks.support.datasets import write_digits
 from neurofed import units
 from neurofed.client import AggregatorClient
 from neurofed.errors import NeuroFedError

@@ -12,8 +12,7 @@ from typing import Any
 import pytest
 from support.browser import OPERATOR, Look, finished_run, guarded, wait_until
 from support.common import need_program
-
-from benchmarks.support.fleet.processes import free_port
+from support.testbed.processes import free_port
 
 pytestmark = pytest.mark.e2e
 

@@ -15,6 +15,7 @@ ROOT = Path(__file__).resolve().parents[2]
 PROTOS = sorted((ROOT / "proto" / "neurofed" / "v1").glob("*.proto"))
 
 
+@pytest.mark.slow
 def test_generated_code_is_fresh(tmp_path: Path) -> None:
     pytest.importorskip("grpc_tools", reason="the extra 'dev' is not installed")
     outputs = [f"--{kind}_out={tmp_path}" for kind in ("python", "grpc_python", "mypy", "mypy_grpc")]
@@ -31,6 +32,7 @@ def test_generated_code_is_fresh(tmp_path: Path) -> None:
     assert {p.name: p.read_bytes() for p in folder.glob("*_pb2*.py*")} == generated, "run `make protos`"
 
 
+@pytest.mark.slow
 def test_protos_keep_the_style() -> None:
     buf = Path(sys.executable).parent / "buf"
     if not buf.exists() and not shutil.which("buf"):

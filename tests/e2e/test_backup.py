@@ -11,8 +11,7 @@ from pathlib import Path
 
 import pytest
 from support.folders import write_folder, write_image
-
-from benchmarks.support.fleet.processes import free_port
+from support.testbed.processes import free_port
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow]
 

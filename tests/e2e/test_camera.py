@@ -18,12 +18,12 @@ import numpy as np
 import pytest
 from click.testing import CliRunner
 from PIL import Image
+from support.cameras import RtspServer, SimulatedCamera, iter_attempts, wait_for_port
 from support.common import need, need_program
 from support.predict import stored_run
+from support.testbed.processes import free_port
 
 import neurofed
-from benchmarks.support.cameras import RtspServer, SimulatedCamera, iter_attempts, wait_for_port
-from benchmarks.support.fleet.processes import free_port
 from neurofed import metrics
 from neurofed.api import trained_model
 from neurofed.api.run_folder import load_latest_checkpoint

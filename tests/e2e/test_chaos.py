@@ -1,4 +1,4 @@
-"""A little of `benchmarks.chaos`: kills and cuts that a run outlives with its very weights, a liar it does without."""
+"""A little of `drills.chaos`: kills and cuts that a run outlives with its very weights, a liar it does without."""
 
 from __future__ import annotations
 
@@ -7,12 +7,12 @@ from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 
 import pytest
+from drills.chaos import cuts, lies
+from drills.chaos.liar import REPLAYED
 from support.processes import fork
+from support.testbed import kills, processes
+from support.testbed.processes import Fleet
 
-from benchmarks.chaos import cuts, lies
-from benchmarks.chaos.liar import REPLAYED
-from benchmarks.support.fleet import kills, processes
-from benchmarks.support.fleet.processes import Fleet
 from neurofed.transport.transfer import WINDOW_BYTES
 
 pytestmark = pytest.mark.e2e

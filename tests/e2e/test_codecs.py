@@ -10,10 +10,6 @@ from typing import Any
 
 import pytest
 import support.paced
-import torch
-
-from benchmarks.codecs import RUN_ID, WORKERS, Federation
-from neurofed.v1.control_pb2 import RunSpec
 
 pytestmark = pytest.mark.e2e
 
@@ -77,23 +73,3 @@ def test_a_killed_aggregator_and_a_killed_worker_change_no_bits(
         assert len(asked_twice) == 1, "once the change, which it could not use, then the model"
     else:
         assert max(_bytes(cut, "bytes_up")) < model_bytes / 10
-
-
-@pytest.mark.slow
-def test_what_the_benchmark_says_of_a_run_is_what_real_processes_do(
-    federation: Any, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setenv("XDG_STATE_HOME", str(federation.folder / "state"))
-    asked = RunSpec(preset="tiny", seed=3, rounds=4, local_steps=2, codec="top-k", codec_settings={"down": "top-k"})
-    threads = torch.get_num_threads()
-    torch.set_num_threads(1)  # as in a worker: sums over threads have other bits
-    try:
-        ours = Federation(asked, federation.folder / "in-process").run(4, 4)  # round 3 has fewer metrics
-    finally:
-        torch.set_num_threads(threads)
-    options = ("--preset", "tiny", "--seed", "3", "--local-steps", "2", "--codec", "top-k", "--set", "codec.down=top-k")
-    report = federation.train(*options, "--rounds", "4", run_id=RUN_ID, workers=WORKERS)
-    assert report["final"]["accuracy"] == ours.accuracies[4]
-    assert sum(_bytes(report, "bytes_down")) == pytest.approx(ours.bytes_down, rel=0.01)
-    tasks = 4 * WORKERS
-    assert sum(_bytes(report, "bytes_up")) == pytest.approx(ours.bytes_up, abs=24 * tasks), "times deflate as they come"

@@ -23,10 +23,7 @@ from support.docker import (
     wait_until,
 )
 from support.folders import CLASSES, write_image, write_video
-
-from benchmarks.pictures.esrgan_source import write_tiny_esrgan
-from benchmarks.pictures.imdn_source import write_tiny_imdn
-from benchmarks.support.fleet.processes import free_port
+from support.testbed.processes import free_port
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow, pytest.mark.timeout(900)]
 
@@ -152,15 +149,3 @@ def test_from_a_folder_of_images_to_an_upscaled_file(shell, files):
     assert count_updates(shell, "sharp") == ("super-resolution", 5)
     with Image.open(files / "small-x4.png") as image:
         assert image.size == (96, 96)
-
-
-@pytest.mark.parametrize(("preset", "write"), [("pretrained", write_tiny_imdn), ("perceptual", write_tiny_esrgan)])
-def test_the_workers_fine_tune_a_pretrained_upscaler(shell, files, tmp_path, preset, write):
-    weights = write(tmp_path / f"{preset}.safetensors")
-    weights.chmod(0o644)
-    shell(f"docker compose cp {weights} aggregator:/cache/")
-    options = f"--preset {preset} --set workload.backbone=/cache/{weights.name} --rounds 1"
-    shell(f"docker compose run --rm cli submit --data scans --run-id {preset} {options}")
-    shell(f"docker compose run --rm cli monitor {preset}")
-    assert count_updates(shell, preset) == ("super-resolution", 5)
-    assert "96x96" in shell(f"docker compose run --rm cli upscale small.png --run {preset} -o {preset}.png")

@@ -27,6 +27,7 @@ def _digests(report: dict[str, Any]) -> list[str]:
     return [view["model_sha256"] for view in report["rounds"]]
 
 
+@pytest.mark.quick
 def test_one_command_trains_on_five_workers_and_prints_the_bill(federation: Any) -> None:
     done = federation.command("run", *TINY, "--json", "--run-id", "first", forked=False)
     assert done.returncode == 0, done.stderr
@@ -41,7 +42,11 @@ def test_one_command_trains_on_five_workers_and_prints_the_bill(federation: Any)
             assert part["examples"] == 24
             for figure in ("energy_j", "dram_bytes", "cycles", "bytes_up", "bytes_down", "spike_rate"):
                 assert part[figure] > 0, figure
-    bare = federation.train(*TINY, "--no-trace", run_id="bare", workers=5)
+
+
+def test_counting_changes_no_weight(federation: Any) -> None:
+    report = federation.train(*TINY, run_id="counted")
+    bare = federation.train(*TINY, "--no-trace", run_id="bare")
     assert _digests(bare) == _digests(report), "counting changed the weights"
     assert bare["final"]["energy_j"] is None, "nothing was counted, so nothing may be billed"
 

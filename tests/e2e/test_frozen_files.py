@@ -9,8 +9,8 @@ import pytest
 import support.frozen
 from support.fleet import ScriptedWorker
 from support.frozen import SIZE_BYTES
+from support.testbed.link import Link
 
-from benchmarks.support.fleet.link import Link
 from neurofed.transport import protocol
 
 pytestmark = pytest.mark.e2e

@@ -17,8 +17,7 @@ from pathlib import Path
 import pytest
 from support.common import need_program
 from support.docker import ROOT, wait_until
-
-from benchmarks.support.fleet.processes import free_port
+from support.testbed.processes import free_port
 
 pytestmark = [
     pytest.mark.e2e,

@@ -5,8 +5,7 @@ import urllib.request
 
 import pytest
 from support.pictures import pictures
-
-from benchmarks.support.fleet.processes import free_port
+from support.testbed.processes import free_port
 
 pytestmark = pytest.mark.e2e
 RUN = ("--workload", "image-classification", "--preset", "tiny", "--data", "camera", "--workers", "1")

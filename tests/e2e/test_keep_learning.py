@@ -17,8 +17,8 @@ from support.common import need
 from support.docker import ROOT, Compose, need_engine
 from support.manual import read_section
 from support.pictures import pictures
+from support.testbed.processes import free_port
 
-from benchmarks.support.fleet.processes import free_port
 from neurofed.storage import state_file
 
 pytestmark = pytest.mark.e2e
@@ -52,7 +52,7 @@ def _walk(commands: str, folder: Path, **variables: str) -> list[str]:
 
 
 @pytest.mark.slow
-@pytest.mark.long
+@pytest.mark.drill
 @pytest.mark.timeout(900)
 def test_the_walk_on_one_machine(federation: Any) -> None:
     need("av", "video")
@@ -69,7 +69,7 @@ def test_the_walk_on_one_machine(federation: Any) -> None:
     assert groups["new"]["before"] < min(groups["new"]["after"], groups["old"]["before"])
 
 
-@pytest.mark.long
+@pytest.mark.drill
 @pytest.mark.timeout(900)
 def test_the_walk_with_compose(tmp_path: Path) -> None:
     """Its bursts are short. The other walk shows what is learnt, and test_compose.py that containers learn the same."""

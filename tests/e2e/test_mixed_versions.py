@@ -11,8 +11,8 @@ import pytest
 from PIL import Image
 from sklearn.datasets import load_digits
 from support.backbones import write_tiny_resnet
+from support.testbed.processes import free_port
 
-from benchmarks.support.fleet.processes import free_port
 from neurofed.client import AggregatorClient
 from neurofed.options.earlier_presets import add_earlier_values
 from server.boards.project_files import PACKAGES

@@ -13,8 +13,8 @@ import pytest
 from PIL import Image
 from support.backbones import write_tiny_resnet
 from support.pictures import pictures
+from support.testbed.link import Link
 
-from benchmarks.support.fleet.link import Link
 from worker.privacy.budget import Budget
 
 pytestmark = pytest.mark.e2e

@@ -23,10 +23,9 @@ from pathlib import Path
 import pytest
 from PIL import Image
 from support.docker import ROOT, wait_until
+from support.imdn_source import find_weights
 from support.lines import free_ports
 from support.pi import AGGREGATOR, INDEX_PORT, PATIENCE_S, EmulatedPi
-
-from benchmarks.pictures.imdn_source import find_weights
 
 pytestmark = [
     pytest.mark.e2e,

@@ -13,9 +13,9 @@ from typing import Any
 
 import pytest
 from support.manual import read_section
+from support.testbed.processes import free_port
 
 import neurofed
-from benchmarks.support.fleet.processes import free_port
 from neurofed.errors import UnreachableError
 
 pytestmark = pytest.mark.e2e

@@ -5,9 +5,8 @@ import os
 from pathlib import Path
 
 import pytest
+from support.archives import extract_archive
 from support.common import need
-
-from benchmarks.support.archives import extract_archive
 
 ARCHIVE = Path(os.environ.get("NEUROFED_DATA", "../shared/data")) / "video" / "weizmann9.tar"
 REPEATS = int(os.environ.get("NEUROFED_REPEATS", "2"))
@@ -26,7 +25,7 @@ def boards(federation):
     return federation
 
 
-@pytest.mark.long
+@pytest.mark.drill
 def test_short_runs_all_end_with_the_same_scores_and_their_model_predicts(boards):
     outcomes = []
     for index in range(REPEATS):

@@ -18,8 +18,8 @@ import pytest
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.serialization import Encoding
+from support.testbed.processes import free_port
 
-from benchmarks.support.fleet.processes import free_port
 from neurofed.link import channels
 from neurofed.security.ca import new_key
 from neurofed.security.credentials import Credentials

@@ -10,10 +10,10 @@ from typing import Any
 import numpy as np
 import pytest
 from support.folders import write_folder, write_image_pair
+from support.imdn_source import write_tiny_imdn
+from support.testbed.processes import free_port
 
 import neurofed
-from benchmarks.pictures.imdn_source import write_tiny_imdn
-from benchmarks.support.fleet.processes import free_port
 from neurofed.report.tables import render_rounds
 
 Pillow = pytest.importorskip("PIL.Image", reason="needs the package pillow")

@@ -13,14 +13,13 @@ from pathlib import Path
 
 import numpy as np
 import pytest
+from drills.upgrade import NEUROFED, Board
 from support.backbones import write_tiny_resnet
 from support.browser import launch_browser, upload
 from support.common import need
 from support.docker import ROOT, choose_oldest_compose, copy_compose_files, forward_published_port, need_engine
 from support.folders import CLASSES, write_video
-
-from benchmarks.support.fleet.processes import free_port
-from benchmarks.upgrade import NEUROFED, Board
+from support.testbed.processes import free_port
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow, pytest.mark.timeout(1800)]
 

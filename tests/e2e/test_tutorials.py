@@ -28,9 +28,9 @@ from support.common import need
 from support.docker import copy_compose_files, need_engine
 from support.gate_page import GatePage
 from support.manual import read_section
+from support.testbed.link import Link
+from support.testbed.processes import free_port
 
-from benchmarks.support.fleet.link import Link
-from benchmarks.support.fleet.processes import free_port
 from neuro_engine.models.pretrained import DEFAULT_BACKBONE, find_source
 from workloads.data.images import read_image
 from workloads.data.transforms import SquareReader
@@ -174,7 +174,7 @@ def test_from_snntorch(reader: Reader) -> None:
     assert re.search(r"the run: (\S+), snnTorch: \1\n", said)
 
 
-@pytest.mark.long
+@pytest.mark.drill
 def test_three_cameras(reader: Reader, port: int) -> None:
     need("av", "video")
     try:
@@ -254,7 +254,7 @@ def find_frames(frames: Sequence[Path], traffic: bytes) -> set[Path]:
     return {path for path in frames if any(map(was_sent, pieces[path]))}
 
 
-@pytest.mark.long
+@pytest.mark.drill
 def test_gestures(reader: Reader, port: int) -> None:
     """deploy/ci/image.sh has built the images. Their engine reaches no hub, so the backbone is a tiny file."""
     need_engine().close()
@@ -284,7 +284,7 @@ def test_gestures(reader: Reader, port: int) -> None:
 def write_gestures(folder: Path) -> None:
     """Six people train, and one tests."""
     need("av", "video")
-    from benchmarks.real_video.disturbances import write_grey
+    from support.grey_videos import write_grey
 
     rng = np.random.default_rng(0)
     for person, label, take in itertools.product(range(7), gestures.CLASSES, range(3)):

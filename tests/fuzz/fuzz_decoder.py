@@ -1,7 +1,7 @@
 """The decoder under atheris, guided by coverage: with the extra `fuzz`, `python tests/fuzz/fuzz_decoder.py`.
 
 Options are libFuzzer's: `-max_total_time=600`, a folder to keep a corpus in, a file to reproduce a crash from. The same
-function runs without atheris as `python -m benchmarks.decoder_fuzz`.
+function runs without atheris as `python -m drills.decoder_fuzz`.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ import sys
 import atheris
 
 with atheris.instrument_imports(include=["neurofed", "server.fleet.uploads"]):
-    from benchmarks.decoder_fuzz import Mutator, decode_input
+    from drills.decoder_fuzz import Mutator, decode_input
 
 _STARTS = [Mutator(seed).input() for seed in range(32)]
 

@@ -4,8 +4,8 @@ import json
 from pathlib import Path
 
 import pytest
+from support.chip_golden import REGENERATE, compute_step_cost, hash_chip
 
-from benchmarks.chip_model.golden import REGENERATE, compute_step_cost, hash_chip
 from neuro_engine.chip import Chip, available
 from neuro_engine.cost.networks import available as networks
 
@@ -24,6 +24,7 @@ def test_the_chips_are_those_of_the_bills(chip):
     assert hash_chip(Chip.load(chip)) == GOLDEN["chips"].get(chip), f"{chip} has changed; {HOW}"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("chip", available())
 @pytest.mark.parametrize("network", networks())
 def test_a_bill_is_as_it_was(network, chip):

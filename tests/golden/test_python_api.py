@@ -8,6 +8,8 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
+import pytest
+
 ROOT = Path(__file__).resolve().parents[2]
 GOLDEN = Path(__file__).with_name("python_api.txt")
 REWRITE = "python tests/golden/test_python_api.py"
@@ -41,6 +43,7 @@ def _names(place: Any, path: str) -> Iterator[str]:
             yield own
 
 
+@pytest.mark.slow
 def test_no_public_name_changes_unseen() -> None:
     from support.common import need
 

@@ -29,6 +29,7 @@ def test_an_old_path_gives_the_module_at_its_new_place(moved):
         assert importlib.import_module(old) is importlib.import_module(new), old
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("old", ["neuro_engine.chip_schema", "neurofed.files"])
 def test_an_old_path_warns_at_the_line_that_imports_it(old):
     new = {**neuro_engine.moved.MOVED, **neurofed.moved.MOVED}[old]

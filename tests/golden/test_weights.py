@@ -125,6 +125,7 @@ def assert_golden(case, found):
     assert found == golden[case], f"if the weights are meant to change, run {REWRITE}"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("case", CASES)
 def test_weights_do_not_depend_on_when_batches_are_drawn_and_are_what_they_were(case):
     found = digest(case)

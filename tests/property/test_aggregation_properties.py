@@ -6,6 +6,8 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 from hypothesis.extra import numpy as arrays
 
+from neurofed import codecs
+from neurofed.options import spec
 from server.aggregation import BUILT_IN, rule
 from server.aggregation.base import Update, most_examples
 
@@ -73,3 +75,21 @@ def test_what_all_agree_on_is_the_direction(name, pair, count):
         assert np.all(moved * asked >= -1e-4)
         if not BUILT_IN[name].defaults.__class__.__name__.startswith("Adaptive"):
             np.testing.assert_allclose(result[key], wanted, rtol=1e-5, atol=1e-5)
+
+
+@pytest.mark.parametrize("codec_name", spec.CODECS)
+@pytest.mark.parametrize("name", BUILT_IN)
+def test_each_rule_follows_the_updates_of_each_codec(name, codec_name):
+    """Whole runs pair only the kinds of rule with the codecs. Here all workers raise all weights."""
+    codec = codecs.choose(codec_name, {"turns": "false", "fraction": "0.5"} if codec_name == "top-k" else {}, 7).up
+    start = {key: START[key] for key in "wv"}
+    given_updates = []
+    for worker in range(7):
+        change = {key: np.full(array.shape, 0.1 + worker / 100, np.float32) for key, array in start.items()}
+        sent = codecs.write(codec, change, 1, codecs.Context((0, 1, worker), {}))
+        got = codecs.read(codec, sent.body, start, 1)
+        given_updates.append(_update([start[key] + got[key] for key in start], 1))
+    model, _ = _round(name, given_updates)
+    moves = np.concatenate([(model[key] - start[key]).ravel() for key in start])
+    assert moves.min() >= 0
+    assert 0 < moves.max() < 1

@@ -27,6 +27,7 @@ def trace_of(name, rate, density, batch=2):
     return synthetic_trace(SHAPES[name], Sparsity(rate, density, input_density=rate), batch)
 
 
+@pytest.mark.slow
 @untimed
 @given(chips, shapes, densities, densities)
 def test_no_layer_beats_its_roofline_or_does_more_than_all(chip, shape, rate, density):

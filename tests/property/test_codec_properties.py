@@ -45,6 +45,7 @@ def change_of(model, seed, scale=1.0):
     return {name: (scale * rng.standard_normal(a.shape)).astype(np.float32) for name, a in model.items()}
 
 
+@pytest.mark.slow
 @untimed
 @given(models, choices, st.integers(0, 99), st.sampled_from([0.0, 1e-30, 1e-3, 1.0, 1e30]))
 def test_what_is_written_is_read_and_never_farther_away_than_nothing_at_all(model, choice, seed, scale):
@@ -60,6 +61,7 @@ def test_what_is_written_is_read_and_never_farther_away_than_nothing_at_all(mode
         assert left <= total * 1.001 + 1e-12
 
 
+@pytest.mark.slow
 @untimed
 @given(models, choices, st.binary(max_size=200))
 def test_any_bytes_are_a_change_or_refused(model, choice, data):
@@ -74,6 +76,7 @@ def test_any_bytes_are_a_change_or_refused(model, choice, data):
         assert all(np.isfinite(a).all() for a in got.values())
 
 
+@pytest.mark.slow
 @untimed
 @given(
     models,
@@ -118,6 +121,7 @@ def test_nothing_takes_more_memory_than_a_few_models(name, seed):
         assert peak <= 6 * model_bytes
 
 
+@pytest.mark.slow
 @untimed
 @given(st.sets(st.integers(0, 5000)), st.integers(0, 14))
 def test_any_set_of_numbers_comes_back(chosen, bits):
@@ -131,6 +135,7 @@ def test_any_set_of_numbers_comes_back(chosen, bits):
     assert rice.gaps_to_indices((quotients << bits) | rice.bits_to_integers(low)).tolist() == indices.tolist()
 
 
+@pytest.mark.slow
 @untimed
 @given(st.integers(1, 6).map(lambda n: 10.0**-n), st.integers(0, 9))
 def test_random_sets_take_little_more_than_their_entropy(density, seed):
@@ -158,6 +163,7 @@ def test_any_table_of_numbers_comes_back(table):
             assert got[name] == expected or got[name] != got[name]
 
 
+@pytest.mark.slow
 @untimed
 @given(st.binary(max_size=100))
 def test_any_bytes_are_a_table_or_refused(data):

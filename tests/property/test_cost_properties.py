@@ -45,6 +45,7 @@ def summed(a, b):
     return total
 
 
+@pytest.mark.slow
 @untimed
 @given(st.integers(0, 3), st.integers(0, 9))
 def test_no_work_costs_nothing(steps, samples):
@@ -134,6 +135,7 @@ def test_more_bandwidth_is_never_slower(trace, factor):
 loads = st.lists(st.floats(0, 1e6, allow_subnormal=False) | st.integers(0, 50).map(float), max_size=9)
 
 
+@pytest.mark.slow
 @untimed
 @given(loads, st.integers(1, 12))
 def test_a_mapping_keeps_layers_order_cores_and_load(values, cores):
@@ -147,6 +149,7 @@ def test_a_mapping_keeps_layers_order_cores_and_load(values, cores):
     assert 0 <= mapping.balance <= 1 + 1e-9
 
 
+@pytest.mark.slow
 @untimed
 @given(loads.filter(lambda values: len(values) > 1), st.data())
 def test_sharing_cores_is_no_worse_than_any_partition(values, data):

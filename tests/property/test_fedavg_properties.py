@@ -32,6 +32,7 @@ def _average(given_updates):
     return FEDAVG.finish(state)["w"]
 
 
+@pytest.mark.slow
 @untimed
 @given(st.lists(updates, min_size=1, max_size=8), st.randoms(use_true_random=False))
 def test_the_order_of_arrival_is_without_effect(given_updates, shuffler):
@@ -41,6 +42,7 @@ def test_the_order_of_arrival_is_without_effect(given_updates, shuffler):
     assert _average(shuffled).tobytes() == expected
 
 
+@pytest.mark.slow
 @untimed
 @given(st.lists(updates, min_size=1, max_size=8))
 def test_the_result_is_the_weighted_mean(given_updates):
@@ -51,6 +53,7 @@ def test_the_result_is_the_weighted_mean(given_updates):
     np.testing.assert_allclose(_average(given_updates), mean, rtol=1e-6, atol=1e-9)
 
 
+@pytest.mark.slow
 @untimed
 @given(st.lists(updates, min_size=1, max_size=8))
 def test_the_result_lies_between_the_least_and_the_greatest(given_updates):
@@ -60,6 +63,7 @@ def test_the_result_lies_between_the_least_and_the_greatest(given_updates):
     assert np.all(result <= stack.max(0) + 1e-9)
 
 
+@pytest.mark.slow
 @untimed
 @given(
     st.lists(updates, min_size=1, max_size=7),

@@ -35,6 +35,7 @@ def _as_we_have_it(kind, data):
     return frame.kind, None if frame.chunk is None else tuple(frame.chunk)
 
 
+@pytest.mark.slow
 @given(KINDS, CHUNKS)
 def test_a_chunk_is_read_as_protocol_buffers_read_it(kind, chunk):
     data = kind(chunk=chunk).SerializeToString()
@@ -43,6 +44,7 @@ def test_a_chunk_is_read_as_protocol_buffers_read_it(kind, chunk):
     assert (frame.kind, frame.size_bytes) == ("chunk", len(data))
 
 
+@pytest.mark.slow
 @given(KINDS, CHUNKS, st.data())
 def test_whatever_is_done_to_a_frame_both_read_the_same(kind, chunk, data):
     frame = bytearray(kind(chunk=chunk).SerializeToString())
@@ -60,6 +62,7 @@ def test_whatever_is_done_to_a_frame_both_read_the_same(kind, chunk, data):
     assert _as_we_have_it(kind, bytes(frame)) == _as_protobuf_has_it(kind, bytes(frame))
 
 
+@pytest.mark.slow
 @given(KINDS, st.binary(max_size=60))
 def test_any_bytes_are_read_the_same(kind, data):
     assert _as_we_have_it(kind, data) == _as_protobuf_has_it(kind, data)

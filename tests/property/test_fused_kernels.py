@@ -67,6 +67,7 @@ def test_neurons_have_the_bits_of_the_c_kernels(neuron, surrogate):
         torch.testing.assert_close(found[1].cpu(), wanted[1], rtol=1e-5, atol=1e-4)  # added in another order
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("constant", [False, True])
 def test_neurons_normalise_their_current(constant):
     generator = torch.Generator().manual_seed(0)
@@ -113,6 +114,7 @@ def test_spikes_become_bits_and_spikes_again(shape):
     assert fused.pack(there)[0] is None  # nobody said that these are spikes
 
 
+@pytest.mark.slow
 def test_the_bits_of_neurons_are_known_until_their_map_changes():
     (current,) = _there(_map(0, 4, 20, torch.float16))
     made, _, _ = fused.neuron_forward(current, 2, LIF(), SURROGATES[0], torch.float16)
@@ -135,6 +137,7 @@ def test_bits_live_as_long_as_their_map(monkeypatch):
     assert bits() is None
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("k", [2, 3])
 def test_pools_are_those_of_the_c_kernels(k):
     x = _map(0, 3, 20, torch.float16)
@@ -149,6 +152,7 @@ def test_pools_are_those_of_the_c_kernels(k):
     assert _equal(found, wanted)
 
 
+@pytest.mark.slow
 def test_pooled_spikes_have_bits():
     (current,) = _there(_map(0, 4, 20, torch.float16))
     made, _, _ = fused.neuron_forward(current, 2, LIF(), SURROGATES[0], torch.float16)
@@ -176,6 +180,7 @@ def test_batch_norms_are_those_of_the_c_kernels(channels, dtype):
     torch.testing.assert_close(grad_there.cpu(), grad)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("shape", [(4, 27), (3, 2500)])
 def test_weights_are_standardised_as_by_the_c_kernels(shape):
     rows, grad = torch.randn((2, *shape), generator=torch.Generator().manual_seed(0)).unbind()
@@ -239,6 +244,7 @@ def test_a_network_trains_as_on_the_c_kernels(monkeypatch, norm, precision):
         assert (x - y).norm() <= {"fp16": 2e-3, "fp32": 1e-5}[precision] * y.norm()
 
 
+@pytest.mark.slow
 def test_layers_keep_few_bytes(monkeypatch):
     """By neuron and step: 2 bytes for the current, a bit for the spike. Counts take 4 bytes a pixel."""
     monkeypatch.setattr(choice, "_uses_interpreter", lambda: INTERPRETED)
@@ -262,7 +268,7 @@ def test_layers_keep_few_bytes(monkeypatch):
 @pytest.mark.slow
 @pytest.mark.skipif(not INTERPRETED, reason="the other tests compile the kernels for this machine's GPU")
 @pytest.mark.parametrize("capability", ["90", "87"], ids=["H200", "Jetson Orin"])
-@pytest.mark.long
+@pytest.mark.drill
 def test_the_kernels_compile_for_a_gpu(tmp_path, capability):
     environment = {k: v for k, v in os.environ.items() if k != "TRITON_INTERPRET"}
     done = subprocess.run(

@@ -15,6 +15,7 @@ from neuro_engine.kernels.native.integer import IntegerNetwork, IntegerWeights, 
 pytestmark = pytest.mark.skipif(native.library() is None, reason="needs the compiled kernels")
 
 
+@pytest.mark.slow
 @settings(max_examples=25, deadline=None)
 @given(
     seed=st.integers(0, 1000),

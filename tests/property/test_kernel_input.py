@@ -53,6 +53,7 @@ def _answers(call, *arguments, **keywords):
     return result
 
 
+@pytest.mark.slow
 @SETTINGS
 @given(tensors())
 def test_pack(x):
@@ -76,18 +77,21 @@ def test_scatter(x, grad, geometry):
     _answers(native.scatter, x, grad, geometry, (geometry.oc, geometry.c, geometry.kh, geometry.kw))
 
 
+@pytest.mark.slow
 @SETTINGS
 @given(tensors(), tensors(), geometries)
 def test_count_pairs(counts, grad_counts, geometry):
     _answers(native.count_pairs, geometry, counts, grad_counts)
 
 
+@pytest.mark.slow
 @SETTINGS
 @given(tensors(), st.integers(-1, 4), tensors(), tensors())
 def test_tally(counts, steps, by_row, by_column):
     _answers(native.tally, counts, steps, by_row, by_column)
 
 
+@pytest.mark.slow
 @SETTINGS
 @given(tensors(), tensors(), st.integers(-1, 4), st.booleans())
 def test_neurons(current, grad, steps, constant):
@@ -96,6 +100,7 @@ def test_neurons(current, grad, steps, constant):
     _answers(native.neuron_backward, grad, membrane, steps, NEURON, SURROGATE, constant=constant)
 
 
+@pytest.mark.slow
 @SETTINGS
 @given(tensors(), tensors(), st.integers(-1, 17))
 def test_pool(x, grad, k):
@@ -113,6 +118,7 @@ def test_more_channels_than_the_lists_can_name():
         )  # fmt: skip
 
 
+@pytest.mark.slow
 @SETTINGS
 @given(tensors(), tensors(), tensors())
 def test_weights(x, gain, grad):

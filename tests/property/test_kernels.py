@@ -58,6 +58,7 @@ def _swapped(g):
     return Geometry(g.n, g.oh, g.ow, g.oc, g.h, g.w, g.c, g.kh, g.kw, g.stride, g.padding, 1 - g.transposed)
 
 
+@pytest.mark.slow
 @SETTINGS
 @given(convolutions(), densities, dtypes, dtypes, st.booleans(), st.booleans(), st.booleans(), seeds)
 def test_gather_is_the_convolution_and_its_transpose(g, density, dtype, out_dtype, graded, back, with_bias, seed):
@@ -79,6 +80,7 @@ def test_gather_is_the_convolution_and_its_transpose(g, density, dtype, out_dtyp
         _close(packed, wanted, terms, most)
 
 
+@pytest.mark.slow
 @SETTINGS
 @given(convolutions(), densities, densities, dtypes, dtypes, st.booleans(), st.booleans(), seeds)
 def test_scatter_is_the_gradient_of_the_weights(g, density, grad_density, dtype, grad_dtype, graded, back, seed):
@@ -98,6 +100,7 @@ def test_scatter_is_the_gradient_of_the_weights(g, density, grad_density, dtype,
         _close(native.scatter(spikes, grad, geometry, shape), wanted, terms, most)
 
 
+@pytest.mark.slow
 @SETTINGS
 @given(convolutions(), st.booleans(), seeds)
 def test_weights_of_binary16_are_those_numbers(g, back, seed):
@@ -112,6 +115,7 @@ def test_weights_of_binary16_are_those_numbers(g, back, seed):
     assert torch.equal(found, wanted)
 
 
+@pytest.mark.slow
 @SETTINGS
 @given(st.integers(1, 40), st.integers(1, 300), st.sampled_from([1e-3, 1.0, 300.0]), seeds)
 def test_standardised_rows_and_their_gradients_are_those_of_the_reference(outputs, fan_in, spread, seed):
@@ -127,6 +131,7 @@ def test_standardised_rows_and_their_gradients_are_those_of_the_reference(output
     torch.testing.assert_close(found, tuple(x.float() for x in wanted), rtol=1e-3, atol=1e-3 * scale)
 
 
+@pytest.mark.slow
 @SETTINGS
 @given(st.integers(0, 5000), st.sampled_from([1e-9, 1e-4, 1.0, 7e4]), seeds)
 def test_rounding_of_weights_is_torchs(count, spread, seed):
@@ -136,6 +141,7 @@ def test_rounding_of_weights_is_torchs(count, spread, seed):
     assert finite == is_finite
 
 
+@pytest.mark.slow
 @SETTINGS
 @given(st.integers(1, 70), channels, channels, densities, dtypes, seeds)
 def test_linear_is_a_convolution_of_one_pixel(n, c, o, density, dtype, seed):
@@ -148,6 +154,7 @@ def test_linear_is_a_convolution_of_one_pixel(n, c, o, density, dtype, seed):
     _close(native.scatter(x, grad, g, (o, c)), sums, n, grad.abs().double().T @ x.double())
 
 
+@pytest.mark.slow
 @SETTINGS
 @given(convolutions(), densities, dtypes, st.booleans(), seeds)
 def test_bits_and_counts_are_those_of_the_spikes(g, density, dtype, back, seed):
@@ -163,6 +170,7 @@ def test_bits_and_counts_are_those_of_the_spikes(g, density, dtype, back, seed):
     assert torch.equal(counted, reference.count_pairs(geometry, spikes.counts, grad_counts))
 
 
+@pytest.mark.slow
 @SETTINGS
 @given(st.integers(1, 4), st.integers(0, 3), st.integers(1, 40), st.integers(1, 40), st.booleans(), seeds)
 def test_counts_are_summed_by_time_step(steps, batch, h, w, flat, seed):
@@ -174,6 +182,7 @@ def test_counts_are_summed_by_time_step(steps, batch, h, w, flat, seed):
     assert found == reference.tally(counts, steps, *weights)
 
 
+@pytest.mark.slow
 @given(st.sampled_from([0.5, -1.0, 2.0, math.inf]), st.integers(0, 199), dtypes)
 def test_values_other_than_spikes_are_not_packed(value, where, dtype):
     x = torch.zeros(20, 10, dtype=dtype)
@@ -198,6 +207,7 @@ surrogates = st.builds(
 )
 
 
+@pytest.mark.slow
 @SETTINGS
 @given(neurons, surrogates, st.integers(1, 5), st.integers(1, 3), channels, st.booleans(), dtypes, seeds)
 def test_neurons_are_those_of_the_reference(neuron, surrogate, steps, batch, c, constant, dtype, seed):
@@ -222,6 +232,7 @@ def test_neurons_are_those_of_the_reference(neuron, surrogate, steps, batch, c, 
     assert not sums[1].any()
 
 
+@pytest.mark.slow
 @SETTINGS
 @given(st.integers(1, 3), channels, st.integers(2, 9), st.integers(2, 9), st.integers(1, 3), densities, dtypes, seeds)
 def test_pooling_is_torchs(n, c, h, w, k, density, dtype, seed):
@@ -280,6 +291,7 @@ def test_results_do_not_depend_on_the_number_of_threads(threads):
         torch.set_num_threads(before)
 
 
+@pytest.mark.slow
 @SETTINGS
 @given(convolutions(), neurons, surrogates, st.integers(1, 4), densities, dtypes, st.booleans(), seeds)
 def test_a_whole_layer_is_its_two_halves(g, neuron, surrogate, steps, density, dtype, back, seed):
@@ -309,6 +321,7 @@ def test_a_norm_rounds_its_product_before_the_sum(reset, dtype):
     assert torch.equal(membrane, native.neuron_forward(normal, *neurons)[1])
 
 
+@pytest.mark.slow
 @SETTINGS
 @given(neurons, surrogates, st.integers(1, 4), channels, st.booleans(), dtypes, seeds)
 def test_a_normalised_current_is_that_current(neuron, surrogate, steps, c, constant, dtype, seed):

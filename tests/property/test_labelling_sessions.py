@@ -70,6 +70,7 @@ class Board:
         assert dict(zip(CLASSES, apply_renames(self.folder, CLASSES), strict=True)).items() >= names.items()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(4))
 def test_examples_keep_their_side_and_the_run_its_classes(tmp_path, seed):
     board = Board(tmp_path, rng := random.Random(seed))

@@ -20,6 +20,7 @@ import torch
 from flwr.app import Context, RecordDict
 from flwr.proto.node_pb2 import NodeInfo
 from support.backbones import write_tiny_resnet
+from support.esrgan_source import write_tiny_esrgan
 from support.folders import (
     WRITERS,
     write_equal_pair,
@@ -29,6 +30,7 @@ from support.folders import (
     write_parts,
     write_video,
 )
+from support.imdn_source import write_tiny_imdn
 from support.pairs import (
     BACKBONE_FILE,
     CLIP,
@@ -49,11 +51,9 @@ from support.pairs import (
     list_video_backbone_rows,
     to_run,
 )
+from support.tiny_clip import write_tiny_clip
+from support.tiny_resnet18 import write_tiny_resnet18
 
-from benchmarks.pictures.esrgan_source import write_tiny_esrgan
-from benchmarks.pictures.imdn_source import write_tiny_imdn
-from benchmarks.support.tiny_clip import write_tiny_clip
-from benchmarks.support.tiny_resnet18 import write_tiny_resnet18
 from neuro_engine.core_group import CoreGroup
 from neurofed import flower, metrics
 from neurofed.api import trained_model
@@ -91,7 +91,7 @@ from workloads.training.balancing import BalancedLoss
 from workloads.training.late_layers import find_frozen_names
 from workloads.training.parameters import load_state, state_arrays
 
-ROW_GROUPS, VIDEO_GROUPS, NEW_CLASS_GROUPS = 20, 4, 4
+ROW_GROUPS, VIDEO_GROUPS, NEW_CLASS_GROUPS = 10, 2, 2
 REFUSED_ROUND = 2
 """With --max-drop, this round's model counts as worse whatever its scores are."""
 _BY_EXAMPLES = (*MEAN_RULES, "scaffold", "tree")
@@ -550,7 +550,6 @@ def check_noted_row(row, index, tmp_path, spy, sources):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("group", range(ROW_GROUPS))
-@pytest.mark.long
 def test_each_option_meets_each_other(group, tmp_path, spy, sources):
     for index, row in list(enumerate(covering_array().rows))[group::ROW_GROUPS]:
         check_noted_row(row, index, tmp_path, spy, sources)
@@ -559,49 +558,42 @@ def test_each_option_meets_each_other(group, tmp_path, spy, sources):
 @pytest.mark.slow
 @pytest.mark.parametrize("group", range(VIDEO_GROUPS))
 @pytest.mark.parametrize("workload", ["tclsta", "video-captioning"])
-@pytest.mark.long
 def test_the_video_backbone_meets_each_option(workload, group, tmp_path, spy, sources):
     for index, row in list(enumerate(list_video_backbone_rows(workload)))[group::VIDEO_GROUPS]:
         check_noted_row(row, index, tmp_path, spy, sources)
 
 
 @pytest.mark.slow
-@pytest.mark.long
 def test_clip_for_images_meets_each_option(tmp_path, spy, sources):
     for index, row in enumerate(list_clip_rows()):
         check_noted_row(row, index, tmp_path, spy, sources)
 
 
 @pytest.mark.slow
-@pytest.mark.long
 def test_the_binary_resnet_meets_each_option(tmp_path, spy, sources):
     for index, row in enumerate(list_resnet18_rows()):
         check_noted_row(row, index, tmp_path, spy, sources)
 
 
 @pytest.mark.slow
-@pytest.mark.long
 def test_clip_for_captions_meets_each_option(tmp_path, spy, sources):
     for index, row in enumerate(list_clip_caption_rows()):
         check_noted_row(row, index, tmp_path, spy, sources)
 
 
 @pytest.mark.slow
-@pytest.mark.long
 def test_the_motion_stream_meets_each_option(tmp_path, spy, sources):
     for index, row in enumerate(list_motion_rows()):
         check_noted_row(row, index, tmp_path, spy, sources)
 
 
 @pytest.mark.slow
-@pytest.mark.long
 def test_the_preset_events_meets_each_option(tmp_path, spy, sources):
     for index, row in enumerate(list_event_rows()):
         check_noted_row(row, index, tmp_path, spy, sources)
 
 
 @pytest.mark.slow
-@pytest.mark.long
 def test_upscalers_with_integer_spikes_meet_each_option(tmp_path, spy, sources):
     for index, row in enumerate(list_upscaler_rows()):
         check_noted_row(row, index, tmp_path, spy, sources)
@@ -625,7 +617,6 @@ def test_privacy_for_examples_meets_each_option_or_refuses_it(tmp_path, spy):
 
 
 @pytest.mark.slow
-@pytest.mark.long
 def test_the_sums_of_a_burst_meet_each_option(tmp_path, spy):
     """A worker gets new examples before the last burst, which the aggregator then loses and repeats."""
     for index, row in enumerate(list_renewal_rows()):
@@ -697,7 +688,6 @@ def test_a_pretrained_head_with_replay_takes_a_new_class(network, tmp_path, spy,
 
 @pytest.mark.slow
 @pytest.mark.parametrize("group", range(NEW_CLASS_GROUPS))
-@pytest.mark.long
 def test_a_new_class_meets_each_option(group, tmp_path, spy, sources):
     for index, row in list(enumerate(list_new_class_rows()))[1 + group :: NEW_CLASS_GROUPS]:
         try:

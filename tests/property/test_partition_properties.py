@@ -26,6 +26,7 @@ def assert_partition(parts, labels, count):
     assert all(np.all(np.diff(part) > 0) for part in parts)
 
 
+@pytest.mark.slow
 @given(problems())
 def test_iid_uses_each_example_once_in_equal_parts(problem):
     labels, count, seed = problem
@@ -35,18 +36,21 @@ def test_iid_uses_each_example_once_in_equal_parts(problem):
     assert max(sizes) - min(sizes) <= 1
 
 
+@pytest.mark.slow
 @given(problems(), alphas)
 def test_dirichlet_uses_each_example_once_and_leaves_no_part_empty(problem, alpha):
     labels, count, seed = problem
     assert_partition(dirichlet(labels, count, alpha, rng(seed)), labels, count)
 
 
+@pytest.mark.slow
 @given(problems(), st.integers(1, 4))
 def test_by_class_uses_each_example_once_and_leaves_no_part_empty(problem, classes):
     labels, count, seed = problem
     assert_partition(by_class(labels, count, classes, rng(seed)), labels, count)
 
 
+@pytest.mark.slow
 @given(st.integers(0, 2**32))
 def test_by_class_gives_two_classes_to_each(seed):
     labels = np.arange(1200) % 12
@@ -56,6 +60,7 @@ def test_by_class_gives_two_classes_to_each(seed):
     assert max(len(np.unique(labels[part])) for part in by_class(labels, 5, 2, rng(seed))) <= 4
 
 
+@pytest.mark.slow
 @given(problems(), alphas)
 def test_equal_generators_give_equal_parts(problem, alpha):
     labels, count, seed = problem
@@ -67,6 +72,7 @@ def test_equal_generators_give_equal_parts(problem, alpha):
         assert all(np.array_equal(a, b) for a, b in zip(first, second, strict=True))
 
 
+@pytest.mark.slow
 @given(problems(), alphas)
 def test_labels_are_not_touched(problem, alpha):
     labels, count, seed = problem
@@ -75,6 +81,7 @@ def test_labels_are_not_touched(problem, alpha):
     np.testing.assert_array_equal(labels, before)
 
 
+@pytest.mark.slow
 @given(st.integers(0, 2**32))
 def test_a_small_alpha_skews_and_a_large_one_does_not(seed):
     labels = np.arange(1200) % 12

@@ -37,6 +37,7 @@ def rounds(draw):
     return given_models, {n: draw(st.sampled_from(STEPS)) for n in gone}
 
 
+@pytest.mark.slow
 @untimed
 @given(rounds())
 def test_the_masked_sum_is_the_exact_sum_of_those_who_sent(case):
@@ -86,6 +87,7 @@ def test_the_order_of_arrival_is_without_effect_on_a_private_rule(name, given_up
     assert results[0] == results[1]
 
 
+@pytest.mark.slow
 @untimed
 @given(updates, models, st.floats(1e-3, 8.0))
 def test_one_worker_moves_the_sum_by_no_more_than_the_bound(given_updates, other, clip):
@@ -100,6 +102,7 @@ def test_one_worker_moves_the_sum_by_no_more_than_the_bound(given_updates, other
     assert squares <= (clip * 2**40) ** 2
 
 
+@pytest.mark.slow
 @untimed
 @given(st.lists(updates, min_size=2, max_size=3), st.sampled_from(MEAN_RULES))
 def test_a_resumed_run_has_the_same_bits(history, name):

@@ -1,3 +1,4 @@
+import pytest
 import xxhash
 from hypothesis import given
 from hypothesis import strategies as st
@@ -7,6 +8,7 @@ from neurofed.transport.buffers import CHECKSUM_BYTES, Rope, as_rope
 pieces = st.lists(st.binary(max_size=20), max_size=8)
 
 
+@pytest.mark.slow
 @given(pieces, st.integers(0, 200), st.integers(0, 200))
 def test_a_rope_is_the_concatenation_of_its_pieces(parts, start, stop):
     whole, made = b"".join(parts), Rope(parts)
@@ -14,11 +16,13 @@ def test_a_rope_is_the_concatenation_of_its_pieces(parts, start, stop):
     assert b"".join(made.views(start, stop)) == whole[start:stop]
 
 
+@pytest.mark.slow
 @given(pieces, pieces)
 def test_ropes_are_joined_in_order(one, other):
     assert bytes(Rope.concatenate([Rope(one), Rope(other)])) == b"".join(one + other)
 
 
+@pytest.mark.slow
 @given(pieces)
 def test_the_checksum_does_not_tell_where_the_pieces_end(parts):
     checksum = Rope(parts).checksum()

@@ -6,6 +6,7 @@ import tempfile
 from pathlib import Path
 from unittest.mock import patch
 
+import pytest
 from google.protobuf import json_format
 from hypothesis import given, settings
 from hypothesis import strategies as st
@@ -55,6 +56,7 @@ histories = st.lists(payloads, max_size=30).map(
 )
 
 
+@pytest.mark.slow
 @given(histories, st.integers(0, 30))
 def test_folding_in_pieces_equals_folding_at_once(events: list[m.Event], cut: int) -> None:
     snapshot = m.Snapshot.FromString(fold_all(events[:cut]).SerializeToString())
@@ -63,6 +65,7 @@ def test_folding_in_pieces_equals_folding_at_once(events: list[m.Event], cut: in
     assert snapshot == fold_all(events)
 
 
+@pytest.mark.slow
 @given(histories, st.integers(1, 2), st.integers(1, 5))
 def test_packed_rounds_are_as_they_were(events: list[m.Event], live: int, compact: int) -> None:
     with patch.object(history, "_LIVE_ROUNDS", live), patch.object(history, "_COMPACT_EVENTS", compact):
@@ -73,12 +76,14 @@ def test_packed_rounds_are_as_they_were(events: list[m.Event], live: int, compac
             assert len(packing.newest.rounds) <= 2 * live
 
 
+@pytest.mark.slow
 @given(histories)
 def test_json_changes_nothing(events: list[m.Event]) -> None:
     again = [json_format.Parse(to_json_line(event), m.Event()) for event in events]
     assert fold_all(again) == fold_all(events)
 
 
+@pytest.mark.slow
 @given(histories, st.data())
 def test_duplicates_change_nothing(events: list[m.Event], data: st.DataObject) -> None:
     repeated = [e for event in events for e in [event] * data.draw(st.integers(1, 3))]
@@ -86,6 +91,7 @@ def test_duplicates_change_nothing(events: list[m.Event], data: st.DataObject) -
     assert fold_all([*repeated, *events[:early]]) == fold_all(events)
 
 
+@pytest.mark.slow
 @given(histories)
 def test_rounds_and_workers_stay_in_order_without_doubles(events: list[m.Event]) -> None:
     snapshot = fold_all(events)
@@ -95,6 +101,7 @@ def test_rounds_and_workers_stay_in_order_without_doubles(events: list[m.Event])
     assert workers == sorted(set(workers))
 
 
+@pytest.mark.slow
 @given(histories)
 def test_folding_leaves_the_events_alone(events: list[m.Event]) -> None:
     before = [event.SerializeToString(deterministic=True) for event in events]
@@ -102,6 +109,7 @@ def test_folding_leaves_the_events_alone(events: list[m.Event]) -> None:
     assert [event.SerializeToString(deterministic=True) for event in events] == before
 
 
+@pytest.mark.slow
 @settings(max_examples=50, deadline=None)
 @given(histories.filter(bool), st.data())
 def test_a_torn_tail_never_loses_complete_events(events: list[m.Event], data: st.DataObject) -> None:
@@ -120,6 +128,7 @@ def test_a_torn_tail_never_loses_complete_events(events: list[m.Event], data: st
         assert list(read_events(path)) == [*events[:complete], added]
 
 
+@pytest.mark.slow
 @settings(max_examples=50)
 @given(histories)
 def test_any_history_has_a_report(events: list[m.Event]) -> None:

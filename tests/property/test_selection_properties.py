@@ -52,6 +52,7 @@ def test_a_choice_is_of_those_that_are_there_and_depends_on_nothing_but_the_stat
     assert selector.choose(number, parts) == asked, "asking changes nothing"
 
 
+@pytest.mark.slow
 @given(CHOSEN, HISTORY, st.randoms(use_true_random=False))
 def test_the_order_in_which_a_rounds_updates_arrive_is_without_effect(chosen, history, shuffler):
     unique = {(number, worker): (number, worker, numbers) for number, worker, numbers in history}

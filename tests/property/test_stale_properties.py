@@ -48,6 +48,7 @@ def test_the_result_is_the_model_and_the_weighted_mean_of_the_discounted_steps(m
     np.testing.assert_allclose(_buffer(models, updates), models[0] + mean, rtol=1e-5, atol=1e-5)
 
 
+@pytest.mark.slow
 @untimed
 @given(tensors, tensors, tensors)
 def test_what_is_not_late_is_what_it_was(array, base, model):

@@ -1,6 +1,7 @@
 """What must hold of any tensors on the wire."""
 
 import numpy as np
+import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 from hypothesis.extra import numpy as arrays
@@ -25,6 +26,7 @@ specs = st.builds(
 manifests = st.builds(pb.Manifest, tensors=st.lists(specs, max_size=4))
 
 
+@pytest.mark.slow
 @untimed
 @given(models)
 def test_any_model_comes_back_bit_by_bit(model):
@@ -39,6 +41,7 @@ def test_any_model_comes_back_bit_by_bit(model):
     assert tensors.model_digest(got) == tensors.model_digest(model)
 
 
+@pytest.mark.slow
 @untimed
 @given(manifests, st.binary(max_size=64))
 def test_any_manifest_fits_or_is_refused(manifest, data):

@@ -104,6 +104,7 @@ def list_shown(times_s, start_s, end_s):
     return [set(range(first, end)), set(range(max(0, first - 1), end))]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
 @pytest.mark.parametrize("kind", [*IN_SECONDS, *IN_FRAMES])
 def test_a_range_has_the_frames_that_are_shown(tmp_path, kind, seed):

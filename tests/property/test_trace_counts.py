@@ -61,6 +61,7 @@ def _by_hand(synapse, x, grad, weight):
     )
 
 
+@pytest.mark.slow
 @settings(max_examples=80, deadline=None)
 @given(
     layers(),
@@ -107,6 +108,7 @@ def test_synaptic_operations(layer, density, grad_density, graded, precision, se
         )
 
 
+@pytest.mark.slow
 @settings(max_examples=60, deadline=None)
 @given(layers(), st.sampled_from([0.0, 0.1, 0.5, 1.0]), st.sampled_from([FP16, FP32]), st.integers(0, 2**31 - 1))
 @pytest.mark.parametrize("crossover", ["0", "1.1"], ids=["dense", "events"])

@@ -3,6 +3,7 @@
 import asyncio
 import random
 
+import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 from support.fleet import build_chunk
@@ -79,6 +80,7 @@ async def _transfer(blob, cuts, order):
     return receiver.finish()
 
 
+@pytest.mark.slow
 @untimed
 @given(st.binary(max_size=600), st.lists(st.integers(0, 40), max_size=6), st.integers(0, 2**32))
 def test_over_any_cuts_every_byte_arrives_once_and_the_window_holds(blob, cuts, seed):

@@ -76,6 +76,7 @@ def test_whole_and_parts_agree(layer, steps, precision, crossover, density, grad
     assert counted == expected
 
 
+@pytest.mark.slow
 @settings(max_examples=60, deadline=None)
 @given(
     st.integers(1, 4), st.sampled_from([1, 16, 33, 65]), st.integers(1, 4), st.integers(1, 3), st.integers(0, 2),
@@ -99,6 +100,7 @@ def test_a_narrow_input_gives_the_same_bits_however_dense_it_is_taken_to_be(
     assert torch.equal(membrane, expected_membrane)
 
 
+@pytest.mark.slow
 @settings(max_examples=100, deadline=None)
 @given(
     layers(), st.integers(1, 4), st.sampled_from([FP16, FP32, BF16]), st.sampled_from(["0", "2"]),
@@ -148,6 +150,7 @@ def test_residual_layer_and_parts_agree(layer, steps, precision, crossover, skip
     assert counted == expected
 
 
+@pytest.mark.slow
 @settings(max_examples=60, deadline=None)
 @given(layers(), st.sampled_from([FP16, FP32]), st.booleans(), st.booleans(), st.integers(0, 2**31 - 1))
 def test_the_kernels_compute_and_count_what_torch_does(layer, precision, graded, constant, seed):
@@ -174,6 +177,7 @@ def test_the_kernels_compute_and_count_what_torch_does(layer, precision, graded,
     assert counted == expected
 
 
+@pytest.mark.slow
 @settings(max_examples=60, deadline=None)
 @given(
     st.sampled_from([1, 3, 7, 70]), channels, st.sampled_from([3, 5]), st.integers(1, 2), st.integers(0, 3),

@@ -1,9 +1,8 @@
 """Tests that simulate need Icarus Verilog."""
 
 import pytest
+from support.chip_rtl import SIMULATOR
 from support.common import need_program
-
-from benchmarks.chip_model.rtl import SIMULATOR
 
 
 @pytest.fixture(autouse=True)

@@ -1,8 +1,7 @@
 """The rows in Verilog and in Python: values, operations and cycles of random cases are the same."""
 
 import pytest
-
-from benchmarks.chip_model.rtl import ROWS, count_mismatches, run_bp_cases, run_fp_cases, run_wg_cases
+from support.chip_rtl import ROWS, count_mismatches, run_bp_cases, run_fp_cases, run_wg_cases
 
 CASES = 3000
 
@@ -27,7 +26,7 @@ def test_row(row, empty):
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("queue", "empty"), [(0, 1), (1, 2), (3, 1)])
-@pytest.mark.long
+@pytest.mark.drill
 def test_rows_that_share_weights(queue, empty):
     rtl, model = run_fp_cases(1000, rows=4, queue=queue, empty=empty)
     assert rtl == model

@@ -21,6 +21,7 @@ from typing import Any
 import pytest
 
 from neurofed.cluster.containers import connect
+from neurofed.cluster.federation import ContainerFederation
 from neurofed.errors import EngineError
 from neurofed.events.log import read_events
 from neurofed.v1.monitor_pb2 import Event
@@ -209,3 +210,38 @@ class Compose:
     def digests(self, run_id: str) -> list[str]:
         """Each round's global model."""
         return [view["model_sha256"] for view in self.report(run_id)["rounds"]]
+
+    def finish(self, run_id: str) -> None:
+        """Wait until the run has ended, and check that it went well."""
+        end = self.wait_for(run_id, "run_finished").run_finished
+        assert (end.exit_code, end.reason) == (0, ""), end
+
+    def count_updates(self, run_id: str) -> list[int]:
+        """The number of updates in each round."""
+        return [event.round_aggregated.updates for event in self.events(run_id, "round_aggregated")]
+
+    def wait_for_workers(self, count: int) -> ContainerFederation:
+        """The project's containers, once so many workers have joined."""
+        federation = ContainerFederation(self.engine, self.project)
+        wait_until(lambda: len(list_joined(federation)) == count, f"{count} joined workers")
+        return federation
+
+
+def list_joined(federation: ContainerFederation) -> list[str]:
+    """The names of the workers that the aggregator sees."""
+    return [row.worker for row in federation.status() if row.worker and row.seen not in ("", "lost")]
+
+
+@contextlib.contextmanager
+def start_project(engine: Any, project: str, folder: Path, workers: int) -> Iterator[Compose]:
+    """A project that is up and healthy. Its volumes are removed before and after."""
+    compose = Compose(engine, project, folder)
+    compose("down", "--volumes", "--remove-orphans")
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv("NEUROFED_WORKERS", str(workers))
+        try:
+            up = compose("up", "--detach", "--no-build", "--wait", timeout=600)
+            assert up.returncode == 0, up.stderr + compose("logs", "--tail", "5").stdout
+            yield compose
+        finally:
+            Compose(engine, project, folder, "compose.yaml")("down", "--volumes", "--remove-orphans")

@@ -5,16 +5,16 @@ from typing import NamedTuple
 
 import numpy as np
 
-from benchmarks.pictures.esrgan_source import write_tiny_esrgan
-from benchmarks.pictures.imdn_source import write_tiny_imdn
-from benchmarks.support.tiny_clip import write_tiny_clip
-from benchmarks.support.tiny_resnet18 import WIDTH, write_tiny_resnet18
 from neurofed.options import spec
 from neurofed.v1.control_pb2 import RunSpec
 from server.sums.steps import apply_steps
 from support.backbones import write_tiny_resnet
+from support.esrgan_source import write_tiny_esrgan
 from support.folders import write_folder, write_image, write_image_pair, write_recording, write_video
-from worker.trainer import Trainer
+from support.imdn_source import write_tiny_imdn
+from support.tiny_clip import write_tiny_clip
+from support.tiny_resnet18 import WIDTH, write_tiny_resnet18
+from worker.trainer import LocalOptions, Trainer
 from workloads.own_data import OwnData, list_examples
 from workloads.training.parameters import load_state, state_arrays
 
@@ -92,3 +92,10 @@ def digest_weights(network):
     for name, array in sorted(state_arrays(network).items()):
         digest.update(name.encode() + np.ascontiguousarray(array).tobytes())
     return digest.hexdigest()
+
+
+def train_first_round(trainer, *, describes_step=True):
+    network = trainer.task.build_model()
+    trainer.task.calibrate(network)
+    options = LocalOptions(describes_step=describes_step)
+    return trainer.train(state_arrays(network), 0, 1, 1, lambda *_: None, options=options)

@@ -5,8 +5,8 @@ import shutil
 import socket
 import subprocess
 
-from benchmarks.support.fleet.processes import free_port
 from support.common import need_program
+from support.testbed.processes import free_port
 
 HOST = "agg.example"
 

@@ -32,9 +32,18 @@ BACKBONE_FILE = "tiny-resnet.safetensors"
 _BACKBONE = {"backbone": BACKBONE_FILE, "augment": "false", "channels": "32", "fit": "stretch", "size": "16"}
 _VIDEO_BACKBONE = {"backbone": BACKBONE_FILE, "size": "32", "rounds": str(ROUNDS), "channels": "4", "hidden": "8"}
 _FINE_TUNING = {"fine_tune": "true", "recipe": "gradual", "augment": "true"}
+RULE_KINDS = {
+    "fedavg": ("fedavg",),
+    "fedprox": ("fedprox",),
+    "fedadam": ("fedadam", "fedavgm", "fedyogi", "fedadagrad"),
+    "scaffold": ("scaffold",),
+    "median": spec._ROBUST_STRATEGIES,
+    "tree": ("tree",),
+}
+"""Rules of one kind run the same code outside `server/aggregation`. So only the kinds meet every other option."""
 FACTORS = {
     "workload": {name: {"workload": name} for name in WORKLOADS},
-    "strategy": {name: {"strategy": name} for name in spec.STRATEGIES},
+    "strategy": {name: {"strategy": name} for name in RULE_KINDS},
     "codec": {
         **{name: {"codec": name} for name in spec.CODECS},
         "top-k both ways": {"codec": "top-k", "codec_settings": {"turns": "false", "down": "top-k"}},
@@ -74,6 +83,7 @@ FACTORS = {
 """For each option, its values and what they add to a run. The first value is the default."""
 _LEVELS = FACTORS | {"image network": FACTORS["image network"] | {"clip": {"preset": "clip", "settings": _BACKBONE}}}
 """The preset `clip` differs from `backbone` only in its features. So it has `list_clip_rows`, and not all pairs."""
+_LEVELS["strategy"] = {name: {"strategy": name} for name in spec.STRATEGIES}
 _LEVELS["image network"]["fused"] = {"settings": {"backbone": BACKBONE_FILE, "frozen_backbone": "hog", "size": "16"}}
 _LEVELS["image network"]["resnet18"] = {"preset": "resnet18", "settings": {"weights": BACKBONE_FILE, "width": "0.0625"}}
 _LEVELS["image network"]["perceptual"] = {"settings": {"backbone": BACKBONE_FILE}}
@@ -201,7 +211,19 @@ def covering_array(seed=0):
         rows.append(row)
         uncovered -= pairs_of(row)
     _drop_spare_baselines(rows)
+    _deal_rules(rows)
     return SimpleNamespace(rows=rows, allowed=allowed, refused=[pair for pair in pairs if not _complete(pair)])
+
+
+def _deal_rules(rows):
+    """The rules of a kind take turns in its rows. A rule that gets none has a plain row of its own."""
+    turns = {kind: itertools.cycle(rules) for kind, rules in RULE_KINDS.items()}
+    for row in rows:
+        rule = next(turns[row["strategy"]])
+        if is_valid({**row, "strategy": rule}):
+            row["strategy"] = rule
+    dealt = {row["strategy"] for row in rows}
+    rows += [{**_DEFAULTS, "strategy": rule} for rule in spec.STRATEGIES if rule not in dealt]
 
 
 def _drop_spare_baselines(rows):
@@ -316,5 +338,5 @@ def list_example_privacy_rows():
 if __name__ == "__main__":
     array = covering_array()
     for (one, first), (other, second) in array.refused:
-        print(f"refused: {one} {first}, {other} {second}")  # noqa: T201
-    print(f"{len(array.rows)} runs cover {len(array.allowed)} pairs; {len(array.refused)} are refused")  # noqa: T201
+        print(f"refused: {one} {first}, {other} {second}")
+    print(f"{len(array.rows)} runs cover {len(array.allowed)} pairs; {len(array.refused)} are refused")

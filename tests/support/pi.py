@@ -4,8 +4,8 @@ import shlex
 import subprocess
 from pathlib import Path
 
-from benchmarks.support.fleet.processes import free_port
 from support.docker import wait_until
+from support.testbed.processes import free_port
 
 SCRIPTS = Path(__file__).resolve().parents[2] / "deploy/ci/pi"
 AGGREGATOR = "10.0.2.100"

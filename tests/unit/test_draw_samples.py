@@ -1,5 +1,6 @@
 import ast
 
+import pytest
 from draw_samples import draw_samples, list_messages, list_names
 
 SOURCE = """
@@ -17,6 +18,7 @@ def test_names_and_messages_are_found():
     assert list(list_messages(tree)) == [(5, "the box is empty"), (6, "no box of size {size!r}")]
 
 
+@pytest.mark.slow
 def test_the_seed_decides_the_sample():
     first, again, other = (draw_samples(["neurofed/security"], seed) for seed in (0, 0, 1))
     assert len(first) == 2 + 30 + 10

@@ -41,6 +41,7 @@ def _circle(root, packages):
     return []
 
 
+@pytest.mark.slow
 def test_no_files_import_each_other_in_a_circle():
     circle = _circle(ROOT, PROJECT["tool"]["importlinter"]["root_packages"])
     assert not circle, " -> ".join(circle)

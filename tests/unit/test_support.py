@@ -83,18 +83,3 @@ def test_a_second_session_runs_only_what_has_not_passed(tmp_path, options):
     assert run_tests("-k", "not slow") == {"plain", "wrong"}
     (tmp_path / "extra.py").touch()
     assert run_tests() == {"plain_slow", "extra", "whole", "wrong"}
-
-
-@pytest.mark.slow
-def test_the_turns_run_each_long_test_once_and_every_other_test_always(tmp_path):
-    shutil.copy(Path(__file__).parents[1] / "conftest.py", tmp_path)
-    (tmp_path / "test_file.py").write_text(
-        "import pytest\npytestmark = pytest.mark.long\ndef test_first(): pass\ndef test_second(): pass"
-    )
-    (tmp_path / "test_single.py").write_text(
-        "import pytest\ndef test_plain(): pass\n"
-        "@pytest.mark.long\n@pytest.mark.parametrize('n', range(4))\ndef test_long(n): pass"
-    )
-    turns = [run_pytest(tmp_path, f"--turn={turn}") for turn in range(4)]
-    assert turns == [{"plain", "first", "second", "long[3]"}, *({"plain", f"long[{n}]"} for n in range(3))]
-    assert run_pytest(tmp_path) == set().union(*turns)

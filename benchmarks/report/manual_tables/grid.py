@@ -11,10 +11,11 @@ from neurofed import units
 
 
 class ResultCell(NamedTuple):
-    """One figure, and the number of seeds behind it. That number is 0 if the results name no seed."""
+    """One figure, the number of seeds behind it (0 if the results name none), and the versions that measured it."""
 
     text: str
     seeds: int = 0
+    versions: frozenset[str] = frozenset()
 
 
 NOT_MEASURED: Final = ResultCell("not measured")
@@ -46,7 +47,8 @@ class ResultRows:
             raise ValueError(f"{len(found)} rows of {len(seeds)} seeds have {figure!r}; select one experiment")
         mean = statistics.mean(row[figure] if index is None else row[figure][index] for row in found)
         summarised_seeds = found[0].get("seeds") or len(found[0].get(f"{figure}_by_seed", ()))
-        return ResultCell(show(mean), len(seeds) or summarised_seeds)
+        versions = frozenset(version for row in found for version in row.get("versions", ()))
+        return ResultCell(show(mean), len(seeds) or summarised_seeds, versions)
 
 
 Benchmarks = Mapping[str, ResultRows]
@@ -60,18 +62,23 @@ class ResultTable(NamedTuple):
     lines: Mapping[str, Sequence[ResultCell]]
 
     def render(self) -> str:
-        """The table as Markdown. A last column has the number of seeds, if any figure has one."""
-        table = [[*self.head, "seeds"], ["---"] * (len(self.head) + 1)]
-        for label, cells in self.lines.items():
-            table.append([label, *(cell.text for cell in cells), _describe_seeds(cells)])
-        if not any(line[-1] for line in table[2:]):
-            table = [line[:-1] for line in table]
+        """The table as Markdown. The last columns have the numbers of seeds and the versions, if these are known."""
+        table = [list(self.head), ["---"] * len(self.head)]
+        table += [[label, *(cell.text for cell in cells)] for label, cells in self.lines.items()]
+        for title, describe in (("seeds", _describe_seeds), ("version", _describe_versions)):
+            column = list(map(describe, self.lines.values()))
+            if any(column):
+                table = [[*line, text] for line, text in zip(table, [title, "---", *column], strict=True)]
         return "\n".join(f"| {' | '.join(line)} |" for line in table)
 
 
 def _describe_seeds(cells: Sequence[ResultCell]) -> str:
     counts = sorted({cell.seeds for cell in cells if cell.seeds})
     return " or ".join(map(str, counts))
+
+
+def _describe_versions(cells: Sequence[ResultCell]) -> str:
+    return ", ".join(sorted({version for cell in cells for version in cell.versions}))
 
 
 def format_whole(value: float) -> str:

@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Final
 
 from benchmarks.report import writer
+from benchmarks.report.current_rows import merge_results
 from benchmarks.report.manual_tables import images, super_resolution, videos
 from benchmarks.report.manual_tables.grid import Benchmarks, ResultRows, ResultTable
 
@@ -33,7 +34,7 @@ _MARKED_TABLE: Final = re.compile(r"^<!-- table: (?P<name>\S+) -->\n(?:\|.*\n|\n
 
 def load_benchmarks() -> Benchmarks:
     """The rows of all saved results."""
-    return {result["name"]: ResultRows(result["rows"]) for result in writer.load_results()}
+    return {name: ResultRows(result["rows"]) for name, result in merge_results(writer.load_results()).items()}
 
 
 def fill_tables(text: str, benchmarks: Benchmarks) -> str:

@@ -34,7 +34,7 @@ def tabulate_networks(benchmarks: Benchmarks) -> ResultTable:
             integer.select(variant=energy_name).average("core20_28nm_mj", format_whole),
             integer.select(variant=energy_name).average("core32_28nm_mj", format_whole),
         ]
-        lines[label] = [ResultCell(cell.text) for cell in cells]
+        lines[label] = [cell._replace(seeds=0) for cell in cells]
     head = [
         "network at x4",
         "Y-PSNR on Set5, dB (measured)",

@@ -1,11 +1,13 @@
 """What benchmarks.aggregation compares does the same work."""
 
 import numpy as np
+import pytest
 
 from benchmarks import aggregation
 from server.aggregation import rule
 
 
+@pytest.mark.slow
 def test_all_contestants_compute_the_same_mean():
     model = aggregation.random_model(np.random.default_rng(0), 4)
     updates = aggregation.random_updates(model, 5)

@@ -26,7 +26,7 @@ def test_the_peer_has_our_logits_and_gradients():
 
 
 @pytest.mark.slow
-@pytest.mark.long
+@pytest.mark.drill
 def test_a_quick_run_measures_the_targets_of_the_federations(tmp_path):
     keep = tmp_path / "rows.json"
     run_variants(Experiment(PhotoSet.unpack("digits", tmp_path), tmp_path, quick=True), [PRESET, DEFAULT, LONG], keep)

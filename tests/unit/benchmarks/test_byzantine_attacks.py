@@ -48,6 +48,7 @@ def test_every_rule_of_the_table_is_defined_for_its_federations():
     assert set(byzantine.RULES) <= set(BUILT_IN)
 
 
+@pytest.mark.slow
 def test_training_learns_is_repeatable_and_large_lies_ruin_the_plain_mean():
     federation = Federation(10, 2, 0)
     honest = federation.run(rule("fedavg"), "none", 2)

@@ -7,6 +7,7 @@ from benchmarks.chip_model.figures import AXES, SCALED_NETWORKS, dram_rows, scal
 from neuro_engine.chip import Chip
 
 
+@pytest.mark.slow
 def test_the_chip_changes_no_weight():
     assert [Chip.load(name).cores.count for name in TRAINED_ON] == [1, 20]
     one, twenty = (weights_sha256(name, steps=2) for name in TRAINED_ON)
@@ -32,6 +33,7 @@ def test_without_waiting_for_dram_twenty_cores_reach_the_aim_and_beat_greedy():
     assert found["speedup"] > greedy["speedup"]
 
 
+@pytest.mark.slow
 def test_a_row_of_traffic_is_for_one_baseline():
     rows = dram_rows(("vgg11",))
     assert [(row["norm"], row["gpu_kernels"]) for row in rows] == [

@@ -32,6 +32,7 @@ def test_without_a_gpu_it_says_what_is_missing(tmp_path):
     assert not result.exists()
 
 
+@pytest.mark.slow
 def test_a_second_call_measures_only_what_is_missing(monkeypatch, tmp_path):
     origin = {"commit": commit(), "gpu": "H200", "quick": True}
     asked = []
@@ -75,6 +76,7 @@ def test_a_resumed_training_has_the_weights_of_one_without_a_break(monkeypatch, 
     assert checks._train(CPU, tmp_path / "state", resume=True) == whole
 
 
+@pytest.mark.slow
 def test_the_bandwidth_of_the_kernels_is_measured(monkeypatch):
     pytest.importorskip("triton", reason="triton is not installed: it comes with the extra dev")
     monkeypatch.setattr(choice, "_uses_interpreter", lambda: True)

@@ -63,6 +63,7 @@ def _outputs(net, x):
     return seen
 
 
+@pytest.mark.slow
 def test_a_measured_network_has_the_shapes_of_its_model():
     shape = network("resnet18")
     seen = _outputs(ShapeNet(shape, plain_neurons), torch.rand(4, 1, 3, 32, 32))

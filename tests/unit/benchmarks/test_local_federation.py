@@ -1,9 +1,12 @@
+import pytest
+
 from benchmarks.support.rounds import LocalFederation
 from neurofed.v1.control_pb2 import RunSpec
 from workloads.tclsta import WORKLOAD
 from workloads.tclsta.two_streams.task import Tclsta
 
 
+@pytest.mark.slow
 def test_a_round_in_this_process_averages_what_workers_return():
     settings = {"train_clips": "24"}
     run = RunSpec(workload="tclsta", preset="tiny", settings=settings)

@@ -15,7 +15,7 @@ from benchmarks.report.manual_tables.pages import DOCS, TABLES, fill_tables, ren
 
 
 def test_the_committed_tables_are_those_of_the_committed_results() -> None:
-    assert not list(render_stale_pages()), "run `make bench`"
+    assert not list(render_stale_pages()), "run `make report`"
 
 
 def test_every_table_is_on_one_page() -> None:
@@ -65,6 +65,7 @@ def test_a_line_names_each_of_its_numbers_of_seeds() -> None:
     assert grid.render().endswith("| ours | 5 | 6 | not measured | 1 or 3 |")
 
 
+@pytest.mark.slow
 def test_the_command_does_not_import_torch() -> None:
     code = "import sys, benchmarks.report.manual_tables.__main__; sys.exit('torch' in sys.modules)"
     subprocess.run([sys.executable, "-c", code], cwd=DOCS.parent, check=True)

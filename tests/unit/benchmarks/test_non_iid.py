@@ -1,5 +1,8 @@
 """benchmarks.non_iid trains for real: its bounds and rules differ where they should, and agree where they must."""
 
+import json
+from pathlib import Path
+
 import numpy as np
 import pytest
 
@@ -16,6 +19,7 @@ from benchmarks.non_iid import (
 )
 from neurofed.options.spec import STRATEGIES
 from server.aggregation import rule
+from server.own_data import NON_IID_ADVICE
 
 TINY = BenchmarkSize(
     "tiny", 2, 1, ("two-classes",), (0,), {"train_clips": "24", "test_clips": "24", "local_epochs": "1"}
@@ -46,12 +50,14 @@ def test_every_partition_is_one_of_the_workload(partition):
     Federation(TINY, partition, 0)
 
 
+@pytest.mark.slow
 def test_a_proximal_term_holds_workers_back_and_none_does_not(federation, monkeypatch):
     plain = _model(federation, rule("fedavg"), monkeypatch)
     np.testing.assert_array_equal(_model(federation, rule("fedprox", {"mu": 0.0}), monkeypatch), plain)
     assert not np.array_equal(_model(federation, rule("fedprox", {"mu": 1.0}), monkeypatch), plain)
 
 
+@pytest.mark.slow
 def test_scaffolds_first_round_is_that_of_fedavg_and_its_second_is_not(federation, monkeypatch):
     plain, scaffold = (_model(federation, rule(name), monkeypatch) for name in ("fedavg", "scaffold"))
     np.testing.assert_array_equal(plain, scaffold)
@@ -72,3 +78,13 @@ def test_there_is_a_row_for_each_variant():
         0.75,
     )
     assert LOCAL in {name for _, name in wanted}
+
+
+def test_the_advice_wins_in_every_measured_non_iid_setting():
+    results = json.loads((Path(__file__).parents[3] / "benchmarks/records/non_iid.json").read_text())
+    accuracy = {(row["data"], row["partition"], row["variant"]): row["accuracy_measured"] for row in results["rows"]}
+    advised = {key[:2]: value for key, value in accuracy.items() if key[2] == "fedavg, sgd" and key[1] != "iid"}
+    assert len(advised) == 6
+    assert all(value > accuracy[*setting, "fedavg"] for setting, value in advised.items())
+    measured = non_iid.RULES["fedavg, sgd"].workload
+    assert " ".join(f"--set workload.{key}={value}" for key, value in measured.items()) == NON_IID_ADVICE

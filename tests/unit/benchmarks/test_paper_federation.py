@@ -7,7 +7,7 @@ import pytest
 
 
 @pytest.mark.slow
-@pytest.mark.long
+@pytest.mark.drill
 def test_a_quick_run_measures_each_target(tmp_path):
     command = [sys.executable, "-m", "benchmarks.paper_federation", "--quick", "--json", tmp_path / "result.json"]
     subprocess.run([*command, "--figure", tmp_path / "curves.svg"], check=True, capture_output=True)

@@ -11,7 +11,7 @@ from benchmarks.pretrained.figure import draw
 
 
 @pytest.mark.slow
-@pytest.mark.long
+@pytest.mark.drill
 def test_a_quick_run_measures_each_target(tmp_path):
     command = [sys.executable, "-m", "benchmarks.pretrained", "--quick", "--json", tmp_path / "result.json"]
     subprocess.run(command, check=True, capture_output=True)

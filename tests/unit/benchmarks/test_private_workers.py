@@ -25,6 +25,7 @@ def test_a_row_names_noise_epsilon_and_the_spread_of_seeds() -> None:
     assert (noisy["accuracy_measured"], noisy["least"], noisy["most"]) == (0.5, 0.25, 0.75)
 
 
+@pytest.mark.slow
 def test_noise_is_added_and_updates_are_shortened(monkeypatch: pytest.MonkeyPatch) -> None:
     models = []
     monkeypatch.setattr(non_iid.Federation, "accuracy", lambda self, model: models.append(model) or 0.0)

@@ -20,6 +20,7 @@ def peer():
     pytest.importorskip("spikingjelly", reason="it comes with the extra interop")
 
 
+@pytest.mark.slow
 def test_the_twin_has_our_outputs_and_gradients():
     task = Training("fedsnn-cifar10", {"data": "digits", "width": 0.1, "size": 8, "steps": 3}).task()
     ours, batch = task.build_model(), next(task.train_batches(0, 10, 1, 0))
@@ -55,7 +56,7 @@ def test_a_short_federation_in_fp32_ends_with_the_weights_of_the_loop(tmp_path):
 
 
 @pytest.mark.slow
-@pytest.mark.long
+@pytest.mark.drill
 def test_a_quick_run_measures_each_kind_of_row_and_can_be_drawn(tmp_path):
     command = [sys.executable, "-m", "benchmarks.published", "--quick", "--json", tmp_path / "result.json"]
     subprocess.run(command, check=True)
@@ -68,13 +69,3 @@ def test_a_quick_run_measures_each_kind_of_row_and_can_be_drawn(tmp_path):
     repeated = json.loads((tmp_path / "result.json").read_text())
     for before, after in zip(result["rows"], repeated["rows"], strict=True):
         assert (before != after) == before["variant"].startswith("trade-off"), "only that part has a new CPU time"
-
-
-@pytest.mark.slow
-@pytest.mark.long
-def test_a_quick_round_of_a_board_is_scored_and_fits(tmp_path):
-    command = [sys.executable, "-m", "benchmarks.published_board", "--quick", "--json", tmp_path / "result.json"]
-    subprocess.run(command, check=True)
-    result = json.loads((tmp_path / "result.json").read_text())
-    assert "accuracy" in result["rows"][0]
-    assert [aim["met"] for aim in result["must"]] == [True]

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import argparse
+import importlib.util
 import json
 import re
 import subprocess
@@ -12,14 +13,15 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 from support.golden_lists import check_json_keys
+from support.results import finish, get_processor, list_commits, must, name_processor
 
 from benchmarks.report import writer
-from benchmarks.report.derived_rows import average, count, keep, list_figures
+from benchmarks.report.derived_rows import average, count, keep
 from benchmarks.report.origins import find_origin
 from benchmarks.report.result_table import Table
 from benchmarks.report.tables import TABLES
 from benchmarks.report.tuning import TUNING
-from benchmarks.support.common import finish, get_processor, list_commits, must, name_processor
+from benchmarks.suite import PRESETS, SUITE
 from neurofed.cli import bench, cli
 from neurofed.errors import MachineError, UnknownNameError
 
@@ -32,22 +34,30 @@ ROWS = [
 TIMES = Table("Time", "measured", ("who",), {"cpu_ms": ""}, "size", spread=("low", "high"), drawn=True)
 
 
+def render_both(found):
+    return writer.render_records(found) + writer.render_markdown(found)
+
+
+@pytest.mark.slow
 def test_the_committed_report_is_that_of_the_committed_results() -> None:
     found = writer.load_results()
-    assert writer.render_markdown(found) == (writer.HERE / "report.md").read_text(), "run `make bench`"
+    assert writer.render_markdown(found) == (writer.HERE / "report.md").read_text(), "run `make report`"
+    assert writer.render_records(found) == (writer.HERE / "records.md").read_text(), "run `make report`"
     assert f"<!-- measured -->\n{writer.render_highlights(found)}\n<!-- end -->" in writer.README.read_text(), (
-        "run `make bench`"
+        "run `make report`"
     )
 
 
+@pytest.mark.slow
 def test_every_missed_aim_is_in_the_report_and_on_the_page() -> None:
     found = writer.load_results()
     missed = sum(not entry["met"] and entry["value"] is not None for result in found for entry in result["must"])
     assert missed > 0
-    assert len(re.findall(r"\| MISSED \|$", writer.render_markdown(found), re.MULTILINE)) == missed
+    assert len(re.findall(r"\| MISSED \|$", render_both(found), re.MULTILINE)) == missed
     assert writer.render_html(found).count(">MISSED</span>") == missed
 
 
+@pytest.mark.slow
 def test_met_aims_are_left_out_and_missed_ones_differ_from_unmeasured_ones() -> None:
     found = writer.load_results()
     for result in found:
@@ -55,7 +65,7 @@ def test_met_aims_are_left_out_and_missed_ones_differ_from_unmeasured_ones() -> 
     found[0]["must"].extend(
         [must("a met aim", 5, ">=", 5), must("boards", 4, ">=", 5), must("rounds", None, "==", 400)]
     )
-    text, page = writer.render_markdown(found), writer.render_html(found)
+    text, page = render_both(found), writer.render_html(found)
     assert "| boards | >= 5 | 4 | MISSED |\n| rounds | == 400 |  | not measured |\n" in text
     assert page.count(">MISSED</span>") == page.count(">not measured</span>") == 1
     for report in (text, page):
@@ -63,10 +73,11 @@ def test_met_aims_are_left_out_and_missed_ones_differ_from_unmeasured_ones() -> 
         assert "have 3 aims. This report lists the 1 that were missed, and the 1 that were not measured." in report
 
 
+@pytest.mark.slow
 def test_each_benchmark_says_which_data_chose_its_settings() -> None:
     found = writer.load_results()
-    assert set(TUNING) == {result["name"] for result in found}
-    text = writer.render_markdown(found)
+    assert set(TUNING) == {result["name"] for result in found} - set(PRESETS)
+    text = render_both(found)
     assert "| benchmark | subject | settings chosen on |" in text
     for name, (data, reason) in TUNING.items():
         assert re.search(rf"^\| \[{name}\]\S+ \| [^|]+ \| {data} \|", text, re.MULTILINE), name
@@ -74,27 +85,29 @@ def test_each_benchmark_says_which_data_chose_its_settings() -> None:
         assert reason in text.partition(f"### {name}\n")[2].partition("\n#")[0], name
 
 
+@pytest.mark.slow
 def test_the_report_lists_the_data_that_benchmarks_read() -> None:
-    listed = writer.render_markdown(writer.load_results()).partition("\n## Data sets\n")[2]
+    listed = render_both(writer.load_results()).partition("\n## Data sets\n")[2]
     code = "".join(file.read_text() for file in writer.HERE.rglob("*.py")).replace('" / "', "/")
     paths = set(re.findall(r'data_folder\(\) / "([^"]+)"', code))
     assert paths
     assert not {path for path in paths if f"| `{path}" not in listed}
 
 
+@pytest.mark.slow
 def test_the_report_and_the_page_have_no_empty_table() -> None:
     found = writer.load_results()
-    assert not re.search(r"--- \|\n(?!\|)", writer.render_markdown(found))
+    assert not re.search(r"--- \|\n(?!\|)", render_both(found))
     assert "<tbody></tbody>" not in writer.render_html(found)
 
 
 def test_every_results_file_has_a_table_and_every_table_has_rows() -> None:
     by_name = {result["name"]: result["rows"] for result in writer.load_results()}
-    assert set(TABLES) == set(by_name)
-    for name, tables in TABLES.items():
-        assert tables, name
-        for table in tables:
-            assert table.cells(by_name[name]), (name, table.title)
+    assert set(TABLES) == {*by_name, *PRESETS}
+    for name, rows in by_name.items():
+        assert TABLES[name], name
+        for table in TABLES[name]:
+            assert table.cells(rows), (name, table.title)
 
 
 def test_a_commit_that_a_rebase_replaced_gives_way_to_the_one_that_recorded_the_result(tmp_path: Path) -> None:
@@ -118,16 +131,18 @@ def test_a_commit_that_a_rebase_replaced_gives_way_to_the_one_that_recorded_the_
     assert find_origin(file, first) == {"date": "2026-01-04"}
 
 
+@pytest.mark.slow
 def test_a_resumed_benchmark_shows_the_commits_and_dates_of_its_older_rows() -> None:
     rows = [{"commit": "bbb"}, {"commits": ["aaa", "bbb"]}, {"commits": []}, {"mean": 1.0}]
     assert list_commits({"commit": "ccc", "rows": rows}) == ["bbb", "aaa", "ccc"]
     origins = {"bbb": {"date": "2026-01-03"}, "aaa": {"date": "2026-01-02", "recorded_in": "ddd"}}
     first, *others = writer.load_results()
-    text = writer.render_markdown([{**first, "origins": origins}, *others])
+    text = render_both([{**first, "origins": origins}, *others])
     assert "| 2026-01-02 to 2026-01-03 |" in text
     assert "Commits: before ddd (2026-01-02), bbb (2026-01-03); seeds " in text
 
 
+@pytest.mark.slow
 def test_rows_that_are_kept_from_another_machine_keep_its_processor(tmp_path: Path) -> None:
     options = argparse.Namespace(json=tmp_path / "result.json", quick=False)
     rows = [{"commit": "aaa"}, {"commit": "bbb"}]
@@ -139,7 +154,7 @@ def test_rows_that_are_kept_from_another_machine_keep_its_processor(tmp_path: Pa
         assert get_processor(result, result["commit"]) == name_processor()
     first, *others = writer.load_results()
     mixed = {**first, "other_processors": {"aaa": "Z80"}, "origins": {"aaa": {"date": "2026-01-02"}}}
-    assert "Commit: aaa (2026-01-02, on Z80); seeds " in writer.render_markdown([mixed, *others])
+    assert "Commit: aaa (2026-01-02, on Z80); seeds " in render_both([mixed, *others])
 
 
 def test_contestants_stand_side_by_side_with_their_spread() -> None:
@@ -167,10 +182,8 @@ def test_a_count_includes_rows_whose_figure_is_none() -> None:
     ]
 
 
-def test_a_table_can_show_some_rows_or_the_figures_of_one() -> None:
+def test_a_table_can_show_some_rows() -> None:
     assert keep("size", 2)(ROWS) == [ROWS[2]]
-    assert list_figures({"low": "least"})(ROWS[:1]) == [{"figure": "least", "value": 1.0}]
-    assert list_figures()([{"boards": 5}]) == [{"figure": "boards", "value": 5}]
 
 
 def test_a_figure_that_would_hide_another_is_refused() -> None:
@@ -180,12 +193,12 @@ def test_a_figure_that_would_hide_another_is_refused() -> None:
 
 @pytest.mark.slow
 def test_bench_runs_a_benchmark_and_tells_what_is_met() -> None:
-    command = [sys.executable, "-m", "neurofed", "bench", "--quick", "--json", "byzantine"]
+    command = [sys.executable, "-m", "neurofed", "bench", "--quick", "--json", "decoder_fuzz"]
     done = subprocess.run(command, capture_output=True, text=True, check=True)
     (result,) = json.loads(done.stdout)
-    assert (result["name"], result["quick"]) == ("byzantine", True)
+    assert (result["name"], result["quick"]) == ("decoder_fuzz", True)
     assert result["must"]
-    check_json_keys("bench", json.dumps({**result, "rows": []}))  # each benchmark has its own rows
+    check_json_keys("bench", json.dumps({**result, "rows": [], "versions": {}}))  # each benchmark has its own rows
 
 
 def test_bench_suggests_the_nearest_name() -> None:
@@ -215,8 +228,8 @@ def test_bench_knows_every_benchmark_with_results_and_no_shared_part(monkeypatch
         (["start"], "main_job"),
         (["predict"], "inference"),
         (["idle"], "monitor"),
-        (["transformer"], "attention"),
-        (["super_resolution"], "pictures.federation"),
+        (["transformer"], "train_step"),
+        (["super_resolution"], "pictures.pretrained"),
         (["video_classification", "video_captioning"], "real_video"),
     ],
 )
@@ -224,7 +237,6 @@ def test_bench_runs_the_successor_of_retired_benchmarks_once(
     retired: list[str], successor: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(bench, "_run_benchmark", lambda name, *_, **__: {"name": name})
-    assert (writer.HERE / "results" / f"{successor}.json").is_file()
     notes = [f"The benchmark {name} is retired. Running its successor, {successor}." for name in retired]
     for names in (retired, [*retired, successor]):
         result = CliRunner().invoke(cli, ["bench", "--json", *names])
@@ -232,12 +244,20 @@ def test_bench_runs_the_successor_of_retired_benchmarks_once(
         assert result.stderr.splitlines() == notes
 
 
-def test_bench_without_names_says_which_benchmarks_need_options(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(bench, "_run_benchmark", lambda name, *_, **__: {"name": name})
-    result = CliRunner().invoke(cli, ["bench", "--json"])
-    ran = {one["name"] for one in json.loads(result.stdout)}
-    with_options = {
-        path.parent.name for path in writer.HERE.glob("*/__main__.py") if "required=True" in path.read_text()
-    }
-    assert {path.stem for path in writer.HERE.glob("results/*.json")} - ran == with_options
-    assert all(f"Skipping {name}," in result.stderr for name in with_options)
+RELEASED_NAMES = """
+adaptation aggregation attention backbone_conversion backbone_speed binary_resnet board board.alerts board.camera
+board.certificates board.port byzantine chaos chip_model clip codecs continual crossovers decoder_fuzz deploy
+evaluation fine_tuning fine_tuning.ablation first_runs from_ann gpu gpu_traffic inference interoperability
+interpolation kernels main_job maintenance monitor non_iid own_data paper_chip paper_densities paper_federation
+pictures pictures.camera_noise pictures.federation pictures.integer pictures.outliers pictures.perceptual
+pictures.pretrained pictures.shipped preset_step pretrained privacy private_accuracy private_workers published
+published_board real_video round_overhead simulate snn_libraries soak tad_sr train_step tree upgrade
+"""
+
+
+def test_each_released_name_runs_a_program_and_the_default_is_the_suite(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(bench, "_run_benchmark", lambda name, *_, **__: name)
+    assert json.loads(CliRunner().invoke(cli, ["bench", "--json"]).stdout) == list(SUITE)
+    names = [*RELEASED_NAMES.split(), *bench._SUCCESSORS, *SUITE]
+    for name in json.loads(CliRunner().invoke(cli, ["bench", "--json", *names]).stdout):
+        assert importlib.util.find_spec(bench._find_module(name)), name

@@ -28,6 +28,7 @@ def test_constant_inputs_are_expanded_and_others_are_events(net):
     assert 0 <= targets.min() <= targets.max() < net.classes
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("net", SMALL, ids=IDS)
 def test_our_nets_have_the_weights_of_the_others(net):
     twin = peers.build(net, peers.LibraryAdapter(torch.nn, torch.nn.ReLU, lambda model, x: x))
@@ -35,6 +36,7 @@ def test_our_nets_have_the_weights_of_the_others(net):
     assert [layer.weight.shape for _, layer in ours.build(net, "batch").engine_layers()] == synapses
 
 
+@pytest.mark.slow
 @pytest.mark.filterwarnings("ignore::DeprecationWarning")
 @pytest.mark.parametrize("library", [*LIBRARIES, ANN])
 @pytest.mark.parametrize("net", SMALL, ids=IDS)
@@ -52,6 +54,7 @@ def test_each_library_trains_each_net(net, library):
     assert next(iter(activity.rates.values())) > 0
 
 
+@pytest.mark.slow
 def test_neurons_of_a_library_start_afresh_in_each_pass():
     for library in installed_libraries():
         trainer = PeerTrainer(library, SMALL[0])

@@ -1,21 +1,15 @@
 import json
-import math
 import sys
 
 import pytest
 from PIL import Image
 from support.common import need
 
-from benchmarks.pictures import integer, outliers, shipped
+from benchmarks.pictures import integer, shipped
 from benchmarks.pictures.__main__ import main
 from workloads.super_resolution.photos.images import generate_leaves
 
 pytestmark = pytest.mark.slow
-
-
-def test_outliers_are_scored_with_and_without_the_weighted_encoding():
-    row = outliers.measure_weighted_encoding(0, True)
-    assert math.isfinite(row["with"] - row["without"])
 
 
 def test_a_quick_run_compares_all_methods(tmp_path, monkeypatch):

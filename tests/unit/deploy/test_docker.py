@@ -38,6 +38,7 @@ def _hadolint() -> str:
     return str(found)
 
 
+@pytest.mark.slow
 def test_the_recipe_is_clean() -> None:
     done = subprocess.run(
         [_hadolint(), "--no-color", DOCKER / "Dockerfile"], capture_output=True, text=True, check=False
@@ -248,6 +249,7 @@ def test_each_documented_setting_is_tested() -> None:
     assert listed | named - {"NEUROFED_ARM64"} == SETTINGS.keys()
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("compose_version")
 @pytest.mark.parametrize("first", ["compose.yaml", "deploy/compose.yaml"])
 @pytest.mark.parametrize("more", [(), ("publish",), ("gpu",), ("camera",), ("publish", "gpu", "camera")], ids="+".join)
@@ -432,6 +434,7 @@ def test_hosts_that_are_set_later_are_added_to_the_aggregators_certificate(tmp_p
     assert {"aggregator", "localhost", "old.example", "agg.example", "10.0.0.5"} <= set(hosts)
 
 
+@pytest.mark.slow
 def test_the_bill_of_materials_names_what_is_in_the_image(tmp_path: Path) -> None:
     need_engine().close()
     file = tmp_path / "worker.cdx.json"

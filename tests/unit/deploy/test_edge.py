@@ -58,6 +58,7 @@ def test_a_board_that_torch_does_not_know_is_refused(tmp_path: Path, answers: di
     assert hint in done.stderr
 
 
+@pytest.mark.slow
 def test_a_64_bit_board_is_fit(tmp_path: Path) -> None:
     done = _install(tmp_path, "--check", uname="aarch64", getconf="64")
     assert done.returncode == 0, done.stderr
@@ -74,6 +75,7 @@ def test_a_python_that_makes_no_environments_is_none(tmp_path: Path) -> None:
     assert "apt-get install python3 python3-venv" in done.stderr
 
 
+@pytest.mark.slow
 def test_wheels_need_their_version_of_python(tmp_path: Path) -> None:
     (tmp_path / "torch-2.9.1-cp399-cp399-manylinux_2_28_aarch64.whl").touch()
     done = _install(tmp_path, "--check", "--wheels", str(tmp_path))
@@ -81,6 +83,7 @@ def test_wheels_need_their_version_of_python(tmp_path: Path) -> None:
     assert f"expected python3.99, as the wheels in {tmp_path}, with venv, got none" in done.stderr
 
 
+@pytest.mark.slow
 def test_another_version_is_installed_beside_the_one_in_use(
     tmp_path: Path, board: Callable[..., subprocess.CompletedProcess[str]]
 ) -> None:
@@ -123,6 +126,7 @@ def test_a_version_that_does_not_start_leaves_the_one_before(
     assert "expected a version before this one" in board("--back").stderr
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("state", "hint"),
     [
@@ -137,6 +141,7 @@ def test_a_first_installation_fails_if_its_worker_does_not_run(tmp_path, board, 
     assert "shows what it does" not in done.stdout
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("machine", "has_pinned_torch"), [("x86_64", True), ("aarch64", False)])
 def test_a_board_gets_the_pinned_dependencies_and_on_arm_a_torch_without_cuda(
     tmp_path, board, machine, has_pinned_torch
@@ -151,6 +156,7 @@ def test_a_board_gets_the_pinned_dependencies_and_on_arm_a_torch_without_cuda(
     assert ("--torch-backend cpu" in (tmp_path / "calls").read_text()) == has_pinned_torch
 
 
+@pytest.mark.slow
 def test_a_version_that_is_not_fit_is_never_started(
     tmp_path: Path, board: Callable[..., subprocess.CompletedProcess[str]]
 ) -> None:
@@ -162,6 +168,7 @@ def test_a_version_that_is_not_fit_is_never_started(
     assert "1G" in (tmp_path / SYSTEM / "neurofed-worker.service.d/memory.conf").read_text()
 
 
+@pytest.mark.slow
 def test_a_half_made_environment_is_not_copied(
     tmp_path: Path, board: Callable[..., subprocess.CompletedProcess[str]]
 ) -> None:
@@ -333,6 +340,7 @@ def test_a_release_refuses_wrong_options_at_once(arguments: tuple[str, ...], hin
     assert hint in done.stderr
 
 
+@pytest.mark.slow
 def test_without_data_the_unit_is_as_it_was(
     tmp_path: Path, board: Callable[..., subprocess.CompletedProcess[str]]
 ) -> None:
@@ -366,6 +374,7 @@ def test_a_worker_on_a_gpu_sees_its_devices(
     assert "NEUROFED_WORKER_JOIN_DEVICE=cpu\n" in settings.read_text()
 
 
+@pytest.mark.slow
 def test_the_drop_in_for_a_gpu_is_what_systemd_understands(
     tmp_path: Path, board: Callable[..., subprocess.CompletedProcess[str]]
 ) -> None:
@@ -456,6 +465,7 @@ def test_compiled_kernels_can_be_loaded_from_the_cache() -> None:
     assert _value("ExecPaths") == f"-/var/cache/{_value('CacheDirectory')}"
 
 
+@pytest.mark.slow
 def test_the_unit_is_what_systemd_understands() -> None:
     need_program("systemd-analyze")
     command = ["systemd-analyze", "verify", "--man=no", str(EDGE / "neurofed-worker.service")]

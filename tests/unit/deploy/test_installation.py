@@ -110,6 +110,7 @@ def test_calls_that_macos_lacks(tmp_path, monkeypatch) -> None:
         set_limit(1000, tmp_path / "status")
 
 
+@pytest.mark.slow
 def test_without_forks_a_command_is_a_new_process_with_its_log(tmp_path, monkeypatch) -> None:
     monkeypatch.setattr(forks, "_CAN_FORK", False)
     pid = forks._fork_command((str(tmp_path / "log"), ["server", "--help"]), set())

@@ -35,6 +35,7 @@ def _of_kind(kind: str) -> dict[str, dict[str, Any]]:
     return {m["metadata"]["name"]: m for m in _manifests() if m["kind"] == kind}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("version", VERSIONS)
 def test_each_manifest_fits_its_schema(version: str) -> None:
     validator = need("kubernetes_validate", "dev")
@@ -98,6 +99,7 @@ def _service_monitor_schema() -> dict[str, Any]:
     return schema
 
 
+@pytest.mark.slow
 def test_with_monitoring_each_manifest_fits_its_schema_too(monitored: list[dict[str, Any]]) -> None:
     validator = need("kubernetes_validate", "dev")
     for manifest in monitored:
@@ -105,6 +107,7 @@ def test_with_monitoring_each_manifest_fits_its_schema_too(monitored: list[dict[
             validator.validate(manifest, VERSIONS[-1], strict=True)
 
 
+@pytest.mark.slow
 def test_the_service_monitor_fits_its_schema_and_a_misspelt_one_does_not() -> None:
     schema = _service_monitor_schema()
     monitor = yaml.safe_load((FOLDER / "monitoring" / "service-monitor.yaml").read_text())
@@ -129,6 +132,7 @@ def test_the_service_monitor_finds_the_port_that_prometheus_may_reach(monitored:
     assert found["NetworkPolicy", "worker"]["spec"].get("ingress", []) == []
 
 
+@pytest.mark.slow
 def test_the_secrets_of_monitoring_are_those_it_asks_for(tmp_path: Path, monitored: list[dict[str, Any]]) -> None:
     Pki.create(tmp_path / "pki", ["aggregator"], ["worker-0"])
     (tmp_path / "pki" / "http").mkdir()
@@ -143,6 +147,7 @@ def test_the_secrets_of_monitoring_are_those_it_asks_for(tmp_path: Path, monitor
         assert asked["key"] in secrets[asked["name"]]
 
 
+@pytest.mark.slow
 def test_each_worker_is_given_its_own_data_read_only(tmp_path: Path) -> None:
     base = os.path.relpath(FOLDER, tmp_path.resolve())
     (tmp_path / "kustomization.yaml").write_text(f"resources: [{base}]\ncomponents: [{base}/own-data]\n")
@@ -165,6 +170,7 @@ def test_every_file_is_part_of_the_base() -> None:
     assert {path.name for path in FOLDER.glob("*.yaml")} == {"kustomization.yaml", *_kustomization()["resources"]}
 
 
+@pytest.mark.slow
 def test_what_is_mounted_is_there_and_used() -> None:
     for name, manifest in _of_kind("StatefulSet").items():
         spec = manifest["spec"]
@@ -201,6 +207,7 @@ def test_all_pods_fit_on_a_node_with_two_cpus():
     assert requested_millicpus <= node_millicpus - system_pods_millicpus
 
 
+@pytest.mark.slow
 def test_policies_let_workers_reach_the_aggregator_and_nothing_reach_workers() -> None:
     policies = _of_kind("NetworkPolicy")
     labels = {name: m["spec"]["template"]["metadata"]["labels"] for name, m in _of_kind("StatefulSet").items()}
@@ -280,6 +287,7 @@ def test_a_key_that_a_group_can_read_is_closed_again(cluster: Cluster, tmp_path:
     assert key.stat().st_mode & 0o777 == 0o600
 
 
+@pytest.mark.slow
 def test_the_secrets_are_those_that_pods_mount(tmp_path: Path) -> None:
     pki = Pki.create(tmp_path / "pki", ["aggregator"], ["worker-0", "worker-1"])
     pki.token("worker-9", timedelta(hours=1), tmp_path / "pki" / "worker-9.token")

@@ -30,6 +30,7 @@ def without_huge_pages(monkeypatch):
         block.madvise(mmap.MADV_HUGEPAGE)
 
 
+@pytest.mark.slow
 def test_the_doctors_step_has_large_tensors_and_needs_no_huge_pages(without_huge_pages, monkeypatch):
     pool = buffers._BlockPool()
     monkeypatch.setattr(buffers, "_blocks", pool)

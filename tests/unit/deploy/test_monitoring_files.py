@@ -50,6 +50,7 @@ def test_every_alert_says_what_to_do() -> None:
         assert alert["labels"]["severity"] in ("warning", "critical")
 
 
+@pytest.mark.slow
 def test_every_alert_is_tested() -> None:
     alerts = {rule["alert"] for rule in yaml.safe_load((FOLDER / "alerts.yml").read_text())["groups"][0]["rules"]}
     tests = yaml.safe_load((FOLDER / "tests.yml").read_text())["tests"]

@@ -40,6 +40,7 @@ def _read(line: str) -> None:
         _understand(cli, cli.make_context("neurofed", shlex.split(line)))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("line", sorted(set(_commands())))
 def test_every_command_in_the_docs_is_understood(line: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)

@@ -74,6 +74,7 @@ def test_links_lead_to_files_and_every_page_is_linked() -> None:
     assert set(PAGES[1:]) <= linked
 
 
+@pytest.mark.slow
 def test_links_lead_to_headings() -> None:
     for page in PAGES:
         for target, anchor in re.findall(r"\]\(((?:[\w./-]+\.md)?)#([\w-]+)\)", page.read_text()):
@@ -82,6 +83,7 @@ def test_links_lead_to_headings() -> None:
             assert anchor in anchors, f"{page.name} links to {target}#{anchor}"
 
 
+@pytest.mark.slow
 def test_each_page_that_the_source_names_exists() -> None:
     for folder in ("neurofed", "neuro_engine", "server", "worker", "workloads", "deploy", "proto"):
         for path in (path for path in (ROOT / folder).rglob("*") if path.is_file() and path.suffix != ".pyc"):
@@ -89,6 +91,7 @@ def test_each_page_that_the_source_names_exists() -> None:
                 assert (ROOT / name.decode()).exists(), path
 
 
+@pytest.mark.slow
 def test_the_page_of_variables_has_all_that_the_packages_name() -> None:
     page = runpy.run_path(str(ROOT / "docs/site/pages.py"))["environment"]()
     for package in ("neurofed", "neuro_engine", "server", "worker", "workloads"):

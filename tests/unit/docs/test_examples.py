@@ -8,9 +8,8 @@ from pathlib import Path
 
 import pytest
 from support.common import need
+from support.offline_ray import prepare_offline_ray
 from support.processes import run
-
-from benchmarks.support.offline_ray import prepare_offline_ray
 
 EXAMPLES = Path(__file__).parents[3] / "examples"
 
@@ -67,6 +66,7 @@ def test_from_snntorch_says_what_it_needs(tmp_path: Path) -> None:
         printed("from_snntorch.py", packages=tmp_path)
 
 
+@pytest.mark.slow
 def test_the_notebook_runs_in_a_kernel_and_shows_table_and_curves(tmp_path: Path) -> None:
     nbclient, nbformat = need("nbclient", "ci-tools"), need("nbformat", "ci-tools")
     need("ipykernel", "ci-tools")
@@ -84,7 +84,7 @@ def test_the_notebook_runs_in_a_kernel_and_shows_table_and_curves(tmp_path: Path
 
 
 @pytest.mark.slow
-@pytest.mark.long
+@pytest.mark.drill
 def test_a_stock_flower_app_trains_on_core_groups_in_flowers_simulation(tmp_path: Path) -> None:
     need("ray", "simulation")
     command = [sys.executable, str(EXAMPLES / "flower_app.py")]

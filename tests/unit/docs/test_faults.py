@@ -23,6 +23,7 @@ SOURCES = "\n".join(
 )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("row", ROWS)
 def test_events_and_messages_are_those_of_the_code(row: str) -> None:
     assert set(re.findall(r"`([a-z]+_[a-z]+)`", row)) <= EVENTS

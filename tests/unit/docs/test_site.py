@@ -30,6 +30,7 @@ def _words(page: Path) -> str:
     return re.sub(r"<[^>]+>", "", page.read_text())
 
 
+@pytest.mark.slow
 def test_every_command_is_in_the_reference(site: Path) -> None:
     words = _words(site / "reference" / "cli.html")
     listed = subprocess.run([sys.executable, "-m", "neurofed", "--help"], capture_output=True, text=True, check=True)

@@ -60,6 +60,7 @@ def test_calibration_wakes_a_silent_network(target):
     assert all(torch.equal(dict(network.named_parameters())[n], w) for n, w in weights.items())
 
 
+@pytest.mark.slow
 def test_calibration_is_the_bisection_layer_by_layer():
     network, batch = _deep(), _batch()
     calibrate(network, batch)
@@ -78,6 +79,7 @@ def test_calibration_is_the_bisection_layer_by_layer():
             x = layer(x)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("norm", ["none", "batch", "threshold"])
 def test_other_norms_are_calibrated_too(norm):
     network, batch = _deep(norm), _batch(3.0)
@@ -116,6 +118,7 @@ def _blocks():
     }
 
 
+@pytest.mark.slow
 def test_nested_and_recurrent_layers_are_calibrated_in_the_order_in_which_they_run():
     network, batch = SpikingNetwork(_blocks()), _batch()
     reached = calibrate(network, batch, 0.15)
@@ -125,6 +128,7 @@ def test_nested_and_recurrent_layers_are_calibrated_in_the_order_in_which_they_r
         assert rate == reached[layer.name]
 
 
+@pytest.mark.slow
 def test_any_module_can_be_calibrated():
     model = nn.Sequential(*_blocks().values())
     network = SpikingNetwork(_blocks())

@@ -19,6 +19,7 @@ def _unit(seed, shape=(3, 2, 4), dtype=torch.float32):
     return ((x - 0.1) * 1.25).clamp_(0, 1).to(dtype)
 
 
+@pytest.mark.slow
 @SETTINGS
 @given(seeds, steps, dtypes)
 def test_direct_is_the_value_at_each_step_and_takes_no_memory(seed, steps, dtype):
@@ -29,6 +30,7 @@ def test_direct_is_the_value_at_each_step_and_takes_no_memory(seed, steps, dtype
     assert y[0].data_ptr() == y[-1].data_ptr() == x.data_ptr()
 
 
+@pytest.mark.slow
 @SETTINGS
 @given(seeds, steps, dtypes)
 def test_rate_is_a_function_of_its_generator_and_certain_at_both_ends(seed, steps, dtype):
@@ -50,6 +52,7 @@ def test_rate_fires_with_the_value_as_probability_at_each_step_anew():
     assert abs((y[0] * y[1]).mean().item() - 0.09) < 4 * math.sqrt(0.09 * 0.91 / n)
 
 
+@pytest.mark.slow
 @SETTINGS
 @given(seeds, steps, dtypes, taus, st.sampled_from([0.01, 0.25, 0.6]))
 def test_latency_is_at_most_one_spike_and_never_later_for_a_larger_value(seed, steps, dtype, tau, threshold):
@@ -68,6 +71,7 @@ def test_latency_is_at_most_one_spike_and_never_later_for_a_larger_value(seed, s
     assert (times.diff() <= 0).all()
 
 
+@pytest.mark.slow
 @SETTINGS
 @given(seeds, steps)
 def test_linear_latency_is_the_formula(seed, steps):
@@ -96,6 +100,7 @@ def test_rc_latency_is_when_a_charging_membrane_reaches_the_threshold():
         assert before <= threshold <= after
 
 
+@pytest.mark.slow
 @SETTINGS
 @given(seeds, st.integers(1, 6), dtypes, st.sampled_from([0.1, 0.5, 1.0]))
 def test_delta_is_one_event_for_each_change_and_swaps_its_channels_with_the_sign(seed, steps, dtype, threshold):

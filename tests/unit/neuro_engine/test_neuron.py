@@ -90,6 +90,7 @@ def test_a_neuron_fires_at_the_threshold():
     assert _run(LIF(threshold=0.5), [0.5, 0.0])[0] == [1, 0]
 
 
+@pytest.mark.slow
 @SETTINGS
 @given(neurons, st.integers(0, 10**6), st.floats(0.1, 0.9))
 def test_a_given_leak_takes_the_place_of_the_neurons_own(neuron, seed, leak):
@@ -109,6 +110,7 @@ def test_decaying_input_follows_the_learned_leak(leak):
     torch.testing.assert_close(integrate(current, learned, given_leak), integrate(current, fixed), rtol=1e-12, atol=0)
 
 
+@pytest.mark.slow
 @SETTINGS
 @given(neurons, st.integers(0, 10**6))
 def test_a_neuron_that_never_fires_integrates(neuron, seed):
@@ -117,6 +119,7 @@ def test_a_neuron_that_never_fires_integrates(neuron, seed):
     torch.testing.assert_close(fire(current, silent)[1], integrate(current, neuron), rtol=1e-12, atol=1e-12)
 
 
+@pytest.mark.slow
 @SETTINGS
 @given(neurons, st.integers(0, 10**6), st.booleans())
 def test_integrating_has_the_gradient_of_autograd(neuron, seed, learned):
@@ -139,6 +142,7 @@ def test_integrating_has_the_gradient_of_autograd(neuron, seed, learned):
         torch.testing.assert_close(grad, want, rtol=1e-10, atol=1e-10)
 
 
+@pytest.mark.slow
 @SETTINGS
 @given(neurons, st.integers(0, 10**6), st.booleans())
 def test_bp_knows_which_neurons_fired_from_what_is_stored_in_16_bits(neuron, seed, by_storage):
@@ -157,6 +161,7 @@ def test_bp_knows_which_neurons_fired_from_what_is_stored_in_16_bits(neuron, see
         assert torch.equal(grad_current[t] != 0, passed != 0)
 
 
+@pytest.mark.slow
 @SETTINGS
 @given(neurons, st.integers(0, 10**6))
 def test_16_bits_are_computed_in_32_and_rounded_as_they_are_stored(neuron, seed):
@@ -187,6 +192,7 @@ def _stepwise(current, neuron):
     return torch.stack(rows)
 
 
+@pytest.mark.slow
 @SETTINGS
 @given(neurons, st.integers(0, 10**6))
 def test_neither_current_nor_gradient_nor_membrane_is_written_to(neuron, seed):

@@ -26,6 +26,7 @@ def test_only_layers_above_the_target_pay_and_only_they_get_a_gradient():
     assert not lazy.grad.any()
 
 
+@pytest.mark.slow
 @settings(max_examples=60, deadline=None)
 @given(
     st.lists(st.integers(0, 40), min_size=1, max_size=4),
@@ -102,6 +103,7 @@ def test_hooks_go_even_where_the_block_fails():
     assert not any(m._forward_hooks for m in network.modules())
 
 
+@pytest.mark.slow
 def test_training_on_the_penalty_alone_brings_the_rate_down_to_the_target():
     network, x = _network(), torch.rand(3, 8, 1, 8, 8, generator=torch.Generator().manual_seed(1)) * 3
     with torch.no_grad():

@@ -70,6 +70,7 @@ def _loops(synapse, x, grad, weight_shape):
     return dense, counts
 
 
+@pytest.mark.slow
 @SETTINGS
 @given(cases())
 def test_convolution_operations_are_those_of_a_loop(case):
@@ -82,6 +83,7 @@ def test_convolution_operations_are_those_of_a_loop(case):
     assert torch.equal(synapse.weight_ops(grad_counts, x_counts, weight_shape), weights)
 
 
+@pytest.mark.slow
 @SETTINGS
 @given(cases())
 def test_the_maps_are_those_of_torch(case):
@@ -108,6 +110,7 @@ def test_a_transposed_convolution_has_the_defaults_of_torch():
     assert torch.equal(ConvTransposeSynapse().current(x, weight, None), F.conv_transpose2d(x, weight))
 
 
+@pytest.mark.slow
 @SETTINGS
 @given(cases())
 def test_rows_of_weights_are_the_fan_in_of_an_output(case):
@@ -125,6 +128,7 @@ def test_rows_of_weights_are_the_fan_in_of_an_output(case):
         assert torch.allclose(current, wanted)
 
 
+@pytest.mark.slow
 @SETTINGS
 @given(st.integers(1, 4), st.integers(1, 6), st.integers(1, 6), st.integers(0, 999))
 def test_linear_operations_are_those_of_a_loop(n, inputs, outputs, seed):

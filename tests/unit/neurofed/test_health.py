@@ -31,6 +31,7 @@ def _probe(*arguments: str) -> tuple[int, str]:
     return done.returncode, done.stderr
 
 
+@pytest.mark.slow
 def test_who_serves_is_well(servicer: tuple[str, health.HealthServicer]) -> None:
     address, service = servicer
     service.set("", health_pb2.HealthCheckResponse.SERVING)
@@ -39,6 +40,7 @@ def test_who_serves_is_well(servicer: tuple[str, health.HealthServicer]) -> None
     assert _probe(address, "--service", "neurofed.v1.FleetService") == (0, "")
 
 
+@pytest.mark.slow
 def test_who_is_going_down_is_not(servicer: tuple[str, health.HealthServicer]) -> None:
     address, service = servicer
     service.enter_graceful_shutdown()
@@ -47,6 +49,7 @@ def test_who_is_going_down_is_not(servicer: tuple[str, health.HealthServicer]) -
     assert line == f"neurofed: the aggregator at {address} is not ready: its health status is NOT_SERVING\n"
 
 
+@pytest.mark.slow
 def test_nobody_there_is_one_line() -> None:
     code, line = _probe("127.0.0.1:1", "--timeout-s", "3")
     assert code == 1
@@ -63,6 +66,7 @@ def test_plain_text_off_this_machine_is_refused(monkeypatch: pytest.MonkeyPatch,
     assert "192.0.2.1 needs TLS" in line
 
 
+@pytest.mark.slow
 def test_it_loads_neither_torch_nor_flwr() -> None:
     source = "import sys, runpy; sys.argv = ['health', '127.0.0.1:1', '--timeout-s', '1']\ntry:\n"
     source += "    runpy.run_module('neurofed.health', run_name='__main__')\n"

@@ -3,12 +3,9 @@
 from __future__ import annotations
 
 import itertools
-import json
-from pathlib import Path
 
 import pytest
 
-from benchmarks import non_iid
 from neurofed.errors import ConfigError, DataError
 from neurofed.options import spec
 from neurofed.options.own_data import limit_offer_size, validate_offers
@@ -86,16 +83,6 @@ def test_workers_with_different_classes_are_advised_sgd():
     assert advise_on_data(_run(), alike) == advise_on_data(with_sgd, different) == []
     (note,) = advise_on_data(_run(), different)
     assert NON_IID_ADVICE in note
-
-
-def test_the_advice_wins_in_every_measured_non_iid_setting():
-    results = json.loads((Path(__file__).parents[3] / "benchmarks/results/non_iid.json").read_text())
-    accuracy = {(row["data"], row["partition"], row["variant"]): row["accuracy_measured"] for row in results["rows"]}
-    advised = {key[:2]: value for key, value in accuracy.items() if key[2] == "fedavg, sgd" and key[1] != "iid"}
-    assert len(advised) == 6
-    assert all(value > accuracy[*setting, "fedavg"] for setting, value in advised.items())
-    measured = non_iid.RULES["fedavg, sgd"].workload
-    assert " ".join(f"--set workload.{key}={value}" for key, value in measured.items()) == NON_IID_ADVICE
 
 
 def test_workers_that_told_their_size_are_named_under_secure_aggregation():

@@ -117,6 +117,7 @@ def test_personal_parts_of_a_lost_update_are_taken_back_and_untrained_ones_never
     assert heads[0] == heads[1] != heads[2]
 
 
+@pytest.mark.slow
 def test_a_run_continues_from_an_older_model(tmp_path):
     _trained(tmp_path, 4, stop_after=3, strategy="fedavgm")
     store = CheckpointStore(tmp_path / "checkpoints")

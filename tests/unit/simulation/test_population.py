@@ -52,6 +52,7 @@ def test_the_next_arrival_is_in_this_period_or_the_next():
     assert _of(1, clients=[{"online": [[30, 40]]}]).find_next_arrival_s(30) == math.inf
 
 
+@pytest.mark.slow
 @given(st.floats(0, 1e5), st.floats(0, 1e4))
 def test_a_shifted_window_is_as_long_as_it_was(now_s, shift_s):
     population = _of(1, period_s=1000.0, clients=[{"online": [[0, 300]], "shift_s": shift_s}])
@@ -60,6 +61,7 @@ def test_a_shifted_window_is_as_long_as_it_was(now_s, shift_s):
     assert 0 <= population.compute_stay_s(client, now_s) <= 300 + 1e-6
 
 
+@pytest.mark.slow
 def test_dropouts_depend_on_the_seed_the_round_and_the_client_and_come_as_often_as_said():
     population, other = _of(1000, 1, clients=[{"dropout": 0.1}]), _of(1000, 2, clients=[{"dropout": 0.1}])
     dropped = [population.drops_out(client, 3) for client in population.clients]

@@ -4,8 +4,8 @@ import json
 from importlib.metadata import EntryPoint
 
 import pytest
+from support.testbed.stub import StubTask, StubWorkload
 
-from benchmarks.support.fleet.stub import StubTask, StubWorkload
 from neurofed import plugins
 from neurofed.errors import ConfigError, RunNotFoundError
 from neurofed.options import spec
@@ -69,6 +69,7 @@ def test_a_run_that_was_stopped_goes_on_with_the_same_bits_and_the_same_clock(tm
     assert told[0] == told[1]
 
 
+@pytest.mark.slow
 def test_the_report_says_who_did_what(tmp_path):
     run = _trained(tmp_path / "r", selection="uniform")
     report = report_data(run.snapshot)
@@ -79,6 +80,7 @@ def test_the_report_says_who_did_what(tmp_path):
     assert {worker["chip"] for worker in report["fleet"]} == {CHIP}
 
 
+@pytest.mark.slow
 def test_clients_have_the_chips_of_their_groups(tmp_path):
     chips = {"clients": [{"chip": "core20_28nm"}, {"chip": "edge_tiny"}]}
     from neuro_engine.chip import available
@@ -143,6 +145,7 @@ def _uneven(folder, seed):
     return run.snapshot
 
 
+@pytest.mark.slow
 def test_a_part_without_examples_is_told_and_the_others_train(tmp_path, uneven):
     snapshot = _uneven(tmp_path / "r", seed=1)
     assert snapshot.state == RunState.RUN_STATE_COMPLETED, snapshot.reason

@@ -62,6 +62,7 @@ def first_round(train, monkeypatch):
     return plain, train(1)
 
 
+@pytest.mark.slow
 def test_the_first_round_pays_one_pass_for_each_training_example(first_round):
     plain, paid = first_round
     examples, once = plain["own/examples"], prediction_cost(count_four_passes(), CHIP)
@@ -75,6 +76,7 @@ def test_the_first_round_pays_one_pass_for_each_training_example(first_round):
         assert sum(metrics.parts(paid, total).values()) == pytest.approx(paid[total])
 
 
+@pytest.mark.slow
 def test_a_repeated_round_pays_again_and_later_rounds_pay_only_for_new_examples(first_round, train, tmp_path):
     assert train(1)[metrics.ENERGY_J] == first_round[1][metrics.ENERGY_J]
     assert metrics.BACKBONE_J not in train(2)
@@ -84,6 +86,7 @@ def test_a_repeated_round_pays_again_and_later_rounds_pay_only_for_new_examples(
     assert 0 < third[metrics.BACKBONE_EXAMPLES] < third["own/examples"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("scaler", [StepTimeScaler, EpochTimeScaler])
 def test_the_backbone_does_not_make_a_worker_look_slow(first_round, scaler):
     times = scaler()
@@ -92,6 +95,7 @@ def test_the_backbone_does_not_make_a_worker_look_slow(first_round, scaler):
     assert times.step_s["b"] == pytest.approx(times.step_s["a"])
 
 
+@pytest.mark.slow
 def test_under_secure_aggregation_the_backbone_does_not_show_the_number_of_examples(first_round):
     plain, paid = first_round
     run = run_spec("image-classification", data="own", privacy="secure-aggregation", settings=SETTINGS)
@@ -102,6 +106,7 @@ def test_under_secure_aggregation_the_backbone_does_not_show_the_number_of_examp
     assert sent[metrics.CHIP_S] == pytest.approx(plain[metrics.CHIP_S])
 
 
+@pytest.mark.slow
 def test_the_report_shows_the_share_and_names_the_work_of_the_host(first_round):
     plain, paid = (
         report_data(Snapshot(rounds=[RoundView(round=1, workers=[WorkerRound(bytes_up=9, metrics=reported)])]))

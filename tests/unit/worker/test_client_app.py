@@ -34,6 +34,7 @@ def train():
     return act
 
 
+@pytest.mark.slow
 def test_a_message_without_a_word_asks_for_all_the_work_and_one_with_a_fraction_for_less(train):
     everything = train()
     assert (everything[metrics.STEPS], everything[metrics.NUM_EXAMPLES]) == (6, 24), "two passes in batches of 8"
@@ -85,6 +86,7 @@ def _bits(arrays):
     return {name: array.tobytes() for name, array in arrays.items()}
 
 
+@pytest.mark.slow
 def test_a_proximal_term_is_taken_from_the_tasks_configuration(shared_model):
     client = _client(shared_model)
     plain, none, some = (client(1, **entries)["arrays"] for entries in ({}, {"proximal-mu": 0.0}, {"proximal-mu": 5.0}))
@@ -102,6 +104,7 @@ def test_no_control_comes_back_where_none_went(shared_model, tmp_path):
     assert not list(tmp_path.iterdir())
 
 
+@pytest.mark.slow
 def test_a_user_without_a_home_folder_trains(shared_model, tmp_path, monkeypatch):
     be_unknown(monkeypatch)
     assert list(_client(shared_model)(1)) == ["arrays"], "nothing is kept"
@@ -109,6 +112,7 @@ def test_a_user_without_a_home_folder_trains(shared_model, tmp_path, monkeypatch
     assert list(tmp_path.iterdir())
 
 
+@pytest.mark.slow
 def test_a_control_is_kept_across_a_restart_and_a_task_done_again(shared_model, tmp_path):
     client = _client(shared_model, tmp_path)
     first, second = client(1, 0.0), client(2, 0.01)
@@ -125,6 +129,7 @@ def test_a_control_is_kept_across_a_restart_and_a_task_done_again(shared_model, 
     assert _bits(forgetful["arrays"]) != _bits(second["arrays"]), "a run of its own begins anew"
 
 
+@pytest.mark.slow
 def test_a_control_belongs_to_a_part_of_the_data(shared_model, tmp_path):
     client = _client(shared_model, tmp_path)
     client(1, 0.0, part=0)

@@ -85,6 +85,7 @@ def running():
     return RunningTask(fleet_pb2.Task(task_id="t", round=1, kind="train", content=content), bytes(blob), 7)
 
 
+@pytest.mark.slow
 def test_training_may_rest_after_each_step_as_long_as_the_task_is_wanted(tmp_path, running):
     asked = []
     create_executor("core20_28nm", tmp_path, lambda wanted: asked.append(wanted()))(running)

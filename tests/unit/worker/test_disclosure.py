@@ -29,6 +29,7 @@ def report(folder, examples, **options):
     return found, disclose_training(run, found)
 
 
+@pytest.mark.slow
 def test_with_local_steps_only_rounded_means_differ_between_workers(tmp_path):
     (exact, small), (_, large) = (report(tmp_path / str(n), n, local_steps=4) for n in (23, 51))
     means = {name for name in small if name.startswith((metrics.LOSS, metrics.SPIKE_RATE, metrics.GRADIENT_DENSITY))}
@@ -41,6 +42,7 @@ def test_with_local_steps_only_rounded_means_differ_between_workers(tmp_path):
     )
 
 
+@pytest.mark.slow
 def test_without_local_steps_the_cost_has_one_digit(tmp_path):
     exact, sent = report(tmp_path, 23)
     assert sent[metrics.ENERGY_J] == float(f"{exact[metrics.ENERGY_J]:.1g}")

@@ -18,6 +18,7 @@ def run(**fields: object) -> RunSpec:
     return made
 
 
+@pytest.mark.slow
 def test_an_estimate_is_near_what_the_workers_report() -> None:
     found = estimate(run())
     trainer = Trainer(spec.to_run_config(run()), "core20_28nm")
@@ -31,6 +32,7 @@ def test_an_estimate_is_near_what_the_workers_report() -> None:
     assert found.emulated_s == pytest.approx(chip_s + link_s, rel=0.3)
 
 
+@pytest.mark.slow
 def test_a_codec_saves_bytes() -> None:
     assert estimate(run(codec="int8")).traffic_bytes < 0.8 * estimate(run()).traffic_bytes
 

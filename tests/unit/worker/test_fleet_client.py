@@ -6,8 +6,8 @@ import threading
 import numpy as np
 import pytest
 from support.fleet import PATIENCE_S, Aggregator, content_of, model_of
+from support.testbed.link import Link
 
-from benchmarks.support.fleet.link import Link
 from neurofed.errors import UpdateError
 from neurofed.transport import tensors
 from neurofed.transport.transfer import CHUNK_BYTES, WINDOW_BYTES
@@ -96,6 +96,7 @@ def _expected(model=MODEL):
     return tensors.pack({"w": model["w"] + np.float32(1)})
 
 
+@pytest.mark.slow
 def test_a_task_is_done_and_its_answer_is_whole(aggregator, worker):
     aggregator.assign("w", MODEL)
     assert bytes(aggregator.outcome().blob) == _expected()
@@ -127,6 +128,7 @@ def test_a_cut_anywhere_costs_no_more_than_what_was_under_way(aggregator, link, 
     assert aggregator.of(monitor_pb2.WorkerQuarantined) == []
 
 
+@pytest.mark.slow
 def test_a_result_that_comes_about_while_the_link_is_down_is_kept_until_it_is_asked_for(aggregator, link, worker):
     worker.hold.clear()
     aggregator.assign("w", MODEL)
@@ -141,6 +143,7 @@ def test_a_result_that_comes_about_while_the_link_is_down_is_kept_until_it_is_as
     assert len(worker.done) == 1
 
 
+@pytest.mark.slow
 def test_another_aggregator_at_the_address_gets_the_result_of_the_same_task(link, worker, aggregator):
     worker.hold.clear()
     task = aggregator.assign("w", MODEL)
@@ -160,6 +163,7 @@ def test_another_aggregator_at_the_address_gets_the_result_of_the_same_task(link
         link.set_open(False)
 
 
+@pytest.mark.slow
 def test_a_withdrawn_task_is_left_and_the_next_one_done(aggregator, worker):
     worker.hold.clear()
     first = aggregator.assign("w", MODEL)
@@ -172,6 +176,7 @@ def test_a_withdrawn_task_is_left_and_the_next_one_done(aggregator, worker):
     assert aggregator.outcomes.empty()
 
 
+@pytest.mark.slow
 def test_a_task_that_fails_is_told_in_one_line(aggregator, worker):
     def fail(_):
         raise RuntimeError("no spikes today")
@@ -185,6 +190,7 @@ def test_a_task_that_fails_is_told_in_one_line(aggregator, worker):
     assert aggregator.outcome().content is not None
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("kind", "has_traceback"), [(UpdateError, False), (RuntimeError, True)])
 def test_only_an_unexpected_error_is_logged_with_a_traceback(aggregator, worker, caplog, kind, has_traceback):
     def fail(_):
@@ -206,6 +212,7 @@ def test_a_task_that_ends_as_withdrawn_and_is_not_is_answered(aggregator, worker
     assert "TaskCancelled" in aggregator.outcome().error
 
 
+@pytest.mark.slow
 def test_a_model_that_is_not_what_was_announced_is_a_failed_task(aggregator, worker):
     aggregator.assign("w", MODEL, parcel=SharedBlob(_expected()))
     assert "checksum" in aggregator.outcome().error
@@ -213,6 +220,7 @@ def test_a_model_that_is_not_what_was_announced_is_a_failed_task(aggregator, wor
     assert bytes(aggregator.outcome().blob) == _expected()
 
 
+@pytest.mark.slow
 def test_a_damaged_chunk_costs_a_reconnect_and_not_the_transfer(aggregator, worker):
     class Damaged(SharedBlob):
         """One frame is damaged the first time it is sent."""
@@ -233,6 +241,7 @@ def test_a_damaged_chunk_costs_a_reconnect_and_not_the_transfer(aggregator, work
     assert sent.bytes_down < len(_expected()) + WINDOW_BYTES + 2 * CHUNK_BYTES
 
 
+@pytest.mark.slow
 def test_a_worker_leaves_at_once_where_nobody_waits_for_what_it_has(aggregator, link, worker):
     worker.hold.clear()
     aggregator.assign("w", MODEL)
@@ -252,6 +261,7 @@ def test_a_worker_leaves_at_once_where_nobody_waits_for_what_it_has(aggregator, 
         link.set_open(False)
 
 
+@pytest.mark.slow
 def test_a_worker_that_is_asked_to_leave_finishes_its_task(aggregator, worker):
     worker.hold.clear()
     aggregator.assign("w", MODEL)

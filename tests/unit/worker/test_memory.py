@@ -80,6 +80,7 @@ def test_other_errors_stay_what_they_are(error):
     assert caught.value is error
 
 
+@pytest.mark.slow
 def test_gaps_in_the_heap_are_given_back():
     program = """
 import numpy as np

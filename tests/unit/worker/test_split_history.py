@@ -8,9 +8,9 @@ from collections import Counter
 from pathlib import Path
 
 import pytest
+from support.archives import extract_archive
 from support.folders import write_folder, write_image
 
-from benchmarks.support.archives import extract_archive
 from neurofed.errors import ConfigError
 from neurofed.options import spec
 from neurofed.options.earlier_presets import add_earlier_values
@@ -70,6 +70,7 @@ def test_a_new_run_keeps_most_of_each_class_and_holds_out_some_of_each(folder, t
     assert not caplog.text
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
 def test_nothing_that_a_model_was_trained_on_is_held_out_while_the_folder_changes(folder, tmp_path, seed):
     rng, trained, run, initial, number = random.Random(seed), set(), "run", "", 0
@@ -92,6 +93,7 @@ def test_a_class_that_was_all_trained_on_holds_out_a_new_session(folder, tmp_pat
     assert KEPT[14] in _held(_load(folder, tmp_path / "state", "run", 2))
 
 
+@pytest.mark.slow
 def test_a_run_of_a_released_worker_keeps_its_split_and_warns(folder, tmp_path, caplog):
     stored = State(1, {"list": _pack_paths(list_examples(folder, IMAGES))})
     StateStore(tmp_path / "state").save("old", "data-camera", stored)
@@ -102,6 +104,7 @@ def test_a_run_of_a_released_worker_keeps_its_split_and_warns(folder, tmp_path, 
     assert _held(_load(again, tmp_path / "state", "next", 1, initial="old")) == {HELD[1]}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("earlier", [True, False])
 def test_other_groups_hold_out_nothing_that_was_trained_on_and_an_earlier_run_keeps_its_own(folder, tmp_path, earlier):
     before = _load(folder, tmp_path / "state", "old", 1)

@@ -19,6 +19,7 @@ def digests(contents):
     return frozenset(ExampleDigest(int(content), 0) for content in contents)
 
 
+@pytest.mark.slow
 def test_any_two_sums_are_equal_or_differ_by_the_least_number_of_examples():
     rng = np.random.default_rng(0)
     present = digests(range(100))

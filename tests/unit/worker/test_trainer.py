@@ -46,6 +46,7 @@ def _repeatable(numbers):
     return {name: value for name, value in numbers.items() if name != metrics.TRAIN_S}
 
 
+@pytest.mark.slow
 def test_the_same_task_gives_the_same_bits(arrays):
     before, trainer = _bits(arrays), Trainer(_config(), "core20_28nm")
     first = trainer.train(arrays, 1, PARTS, 1, _quiet)
@@ -68,6 +69,7 @@ def test_a_task_is_made_for_the_rounds_of_its_run():
         Trainer(spec.to_run_config(run), "core20_28nm")
 
 
+@pytest.mark.slow
 def test_tracing_changes_no_bit(arrays):
     traced = Trainer(_config(), "core20_28nm").train(arrays, 0, PARTS, 1, _quiet)
     plain = Trainer(_config(trace=False), "core20_28nm").train(arrays, 0, PARTS, 1, _quiet)
@@ -76,6 +78,7 @@ def test_tracing_changes_no_bit(arrays):
     assert plain.metrics[metrics.LOSS] == traced.metrics[metrics.LOSS]
 
 
+@pytest.mark.slow
 def test_part_and_round_matter(arrays):
     trainer = Trainer(_config(), "core20_28nm")
     results = [trainer.train(arrays, part, PARTS, n, _quiet) for part, n in ((0, 1), (1, 1), (0, 2))]
@@ -128,6 +131,7 @@ def test_every_step_is_reported(arrays):
     assert told[-1][2][metrics.SPIKE_RATE] == result.metrics[metrics.SPIKE_RATE]
 
 
+@pytest.mark.slow
 def test_a_report_may_abandon_the_task_and_the_next_is_as_ever(arrays):
     trainer = Trainer(_config(), "core20_28nm")
     expected = trainer.train(arrays, 0, PARTS, 1, _quiet)
@@ -168,6 +172,7 @@ def test_the_key_of_a_run_is_that_of_its_configuration_alone():
     assert run_key(config) != run_key(_config(seed=4))
 
 
+@pytest.mark.slow
 def test_a_fraction_of_the_work_is_the_first_steps_and_weighs_what_was_used(arrays):
     """What is begun of a step is done as a whole."""
     trainer = Trainer(_config(), "core20_28nm")
@@ -184,6 +189,7 @@ def test_a_fraction_of_the_work_is_the_first_steps_and_weighs_what_was_used(arra
     assert _bits(trainer.train(arrays, 0, PARTS, 1, _quiet, options=LocalOptions(1.0)).arrays) == _bits(whole.arrays)
 
 
+@pytest.mark.slow
 def test_examples_seen_twice_weigh_once(arrays):
     settings = json.dumps({**SETTINGS, "local_epochs": "2"})
     twice = Trainer({**_config(), "settings": settings}, "core20_28nm")

@@ -180,6 +180,7 @@ def test_the_users_size_wins_over_the_backbones(site):
     assert [prepare("tclsta", **size).settings.size for size in ({}, {"size": "28"})] == [20, 28]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("workload", "overrides", "message"),
     [
@@ -202,6 +203,7 @@ def test_a_network_that_does_not_fit_is_refused(site, workload, overrides, messa
         initialize()
 
 
+@pytest.mark.slow
 def test_local_contrast_is_refused_for_a_network_that_scales_its_input_itself(monkeypatch):
     monkeypatch.setitem(registry._specs, "scaled", BackboneSpec("scaled", InputSpec(3, 16), (Conv(4), Pool())))
     images = workloads.load("image-classification")

@@ -136,6 +136,7 @@ def test_a_run_notes_the_settings_that_its_model_does_not_read(workload, preset,
     assert [note for note in found if note.startswith("workload.")] == notes
 
 
+@pytest.mark.slow
 def test_the_catalogue_lists_the_settings_that_the_model_of_a_preset_reads():
     arguments = ["workloads", "videos", "--preset", "fused"]
     listed = json.loads(CliRunner().invoke(cli, [*arguments, "--json"]).stdout)["videos"]["settings"]

@@ -48,6 +48,7 @@ def test_something_else_than_a_workload_is_a_config_error(monkeypatch):
         registry.load("text")
 
 
+@pytest.mark.slow
 def test_reading_settings_imports_nothing_heavy():
     script = (
         "import sys; from workloads.registry import load;"

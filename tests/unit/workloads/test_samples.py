@@ -20,6 +20,7 @@ shapes = st.one_of(
 )
 
 
+@pytest.mark.slow
 @given(hnp.arrays(np.uint8, shapes))
 def test_a_picture_survives(picture: np.ndarray) -> None:
     with Image.open(io.BytesIO(png(picture))) as image:
@@ -48,6 +49,7 @@ def test_what_is_no_picture(shape: tuple[int, ...]) -> None:
         png(np.zeros((2, 2), np.float32))  # type: ignore[arg-type]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("clips", ["1", "5", "480"])
 def test_video_classification_shows_what_it_was_given_and_what_it_said(clips: str) -> None:
     workload = registry.load("video-classification")
@@ -69,6 +71,7 @@ def test_video_classification_shows_what_it_was_given_and_what_it_said(clips: st
     assert all(torch.equal(before[name], value) for name, value in model.state_dict().items())
 
 
+@pytest.mark.slow
 def test_the_first_frame_is_top_left() -> None:
     workload = registry.load("video-classification")
     task = workload.prepare(workload.settings("tiny", {}), 0)

@@ -126,6 +126,7 @@ def test_a_batch_has_at_most_the_examples_of_a_worker(tmp_path):
         check(run, folder=tmp_path)
 
 
+@pytest.mark.slow
 def test_a_worker_checks_its_own_memory(monkeypatch):
     trainer = Trainer(spec.to_run_config(make_run(batch_size=200, steps=100)), spec.DEFAULT_CHIP)
     monkeypatch.setattr(footprint, "available_bytes", lambda: 10**8)

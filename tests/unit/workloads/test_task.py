@@ -114,6 +114,7 @@ def test_the_heads_of_tclsta_are_the_tensors_that_depend_on_the_classes(collabor
     assert {len(other[name]) for name in differing} == {len(many.classes)}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("name", "settings"),
     [
@@ -138,6 +139,7 @@ def test_a_round_of_one_model_does_not_change_another():
     assert optimizer.param_groups[0]["lr"] == task.settings.lr
 
 
+@pytest.mark.slow
 def test_models_and_optimizers_of_a_manual_loop_follow_train_batches():
     task = prepare("tclsta", joint_lr_factor=0.5)
     model = task.build_model()
@@ -165,6 +167,7 @@ def _sources():
         yield from (ROOT / package).rglob("*.py")
 
 
+@pytest.mark.slow
 def test_only_the_adapter_probes_a_task():
     protocols = "CountsBatches|TakesOwnData|ShowsSamples|HasPersonalParts|ClassifiesFiles|AnswersFiles"
     probe = re.compile(rf"(getattr|hasattr)\((self\.)?_?task\b|type\(task\) is|isinstance\(.*({protocols})")

@@ -294,6 +294,7 @@ def test_every_value_of_a_shipped_chip_has_a_source_and_survives_an_override(nam
     assert chip.override(dict(chip.values)) == chip
 
 
+@pytest.mark.slow
 def test_chip_and_cost_do_not_import_torch():
     code = "import sys, neuro_engine.chip, neuro_engine.cost; sys.exit('torch' in sys.modules)"
     root = Path(neuro_engine.chip.__file__).parents[1]

@@ -23,6 +23,7 @@ def test_voltage_scales_too():
     assert scale(1, 45, 28, 0.9, 1.0) == pytest.approx(0.51501 / 0.84433, rel=1e-4)
 
 
+@pytest.mark.slow
 @given(nodes, nodes, volts, volts)
 def test_there_and_back_changes_nothing(a, b, from_v, to_v):
     assert scale(scale(1, a, b, from_v, to_v), b, a, to_v, from_v) == pytest.approx(1)

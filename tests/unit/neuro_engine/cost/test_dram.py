@@ -212,6 +212,7 @@ densities = st.floats(0, 1)
 untimed = settings(deadline=None)
 
 
+@pytest.mark.slow
 @untimed
 @given(chips, densities)
 def test_what_is_read_first_was_written(chip, density):
@@ -226,6 +227,7 @@ def test_what_is_read_first_was_written(chip, density):
     assert every["first", Engine.FP].writes[TensorClass.SPIKES] >= every["second", Engine.WG].reads[TensorClass.SPIKES]
 
 
+@pytest.mark.slow
 @untimed
 @given(chips, densities, densities)
 def test_bytes_of_summed_batches_add_up(chip, a, b):
@@ -239,6 +241,7 @@ def test_bytes_of_summed_batches_add_up(chip, a, b):
             assert together[side] == {t: sum(size.get(t, 0) for size in sizes) for t in together[side]}
 
 
+@pytest.mark.slow
 @untimed
 @given(chips, densities)
 def test_room_and_shorter_bursts_never_cost(chip, density):

@@ -43,6 +43,7 @@ def test_sram_grows_with_the_root_of_its_size(kilobytes, picojoules):
     assert sram_pj_per_bit(CHIP.energy, kilobytes * KB) == pytest.approx(picojoules)
 
 
+@pytest.mark.slow
 @given(st.floats(1, 1e8), st.floats(1, 1e8))
 def test_a_larger_sram_is_never_cheaper(a, b):
     small, large = (sram_pj_per_bit(CORE20.energy, size) for size in sorted((a, b)))

@@ -31,6 +31,7 @@ def test_step_by_step_moves_no_less(variant):
     assert gpu_cost(shape, 128, variant, folded=False).bytes >= gpu_cost(shape, 128, variant, folded=True).bytes
 
 
+@pytest.mark.slow
 @given(st.integers(1, 64), st.sampled_from(list(Variant)))
 def test_parts_add_up_and_a_larger_batch_moves_more(batch, variant):
     shape = network("nmnist")

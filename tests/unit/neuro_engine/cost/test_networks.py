@@ -101,6 +101,7 @@ def _pairs_one_by_one(inputs, outputs, kernel, stride, padding):
     return sum(0 <= position < inputs for position in met)
 
 
+@pytest.mark.slow
 @given(
     st.integers(1, 9), st.integers(1, 9), st.integers(1, 3), st.integers(1, 4), st.integers(0, 2), st.integers(1, 2)
 )  # fmt: skip
@@ -122,6 +123,7 @@ def test_operations_inside_the_map(rows, columns, stride, kernel, padding, group
     assert tuple(fits) == g.out_size
 
 
+@pytest.mark.slow
 @given(st.integers(1, 6), st.integers(1, 3), st.integers(1, 4), st.integers(0, 1), st.integers(0, 2))
 def test_operations_inside_the_map_of_a_transposed_convolution(side, stride, kernel, padding, more):
     synapse = ConvTransposeSynapse(stride, padding, min(more, stride - 1))

@@ -24,6 +24,7 @@ def test_routes_go_along_the_row_first():
     assert route(5, 5, 4) == ()
 
 
+@pytest.mark.slow
 @given(nodes, nodes)
 def test_routes_are_shortest_and_over_links_of_the_mesh(a, b):
     links = route(a, b, 4)
@@ -55,6 +56,7 @@ def test_routers_that_cannot_copy_send_to_each():
     assert reduction(plain, [0, 1], 10, 8) == NocTraffic({(0, 1): 1, (1, 2): 2, (2, 6): 2, (6, 10): 2}, 56, 4)
 
 
+@pytest.mark.slow
 @given(nodes, st.sets(nodes, min_size=1), st.floats(1, 1000))
 def test_multicast_is_a_tree_no_longer_than_the_routes(source, destinations, size):
     traffic = multicast(MESH, source, destinations, size)
@@ -65,6 +67,7 @@ def test_multicast_is_a_tree_no_longer_than_the_routes(source, destinations, siz
     assert traffic.byte_hops <= apart * (1 + 1e-9)
 
 
+@pytest.mark.slow
 @given(nodes, st.sets(nodes, min_size=1), st.floats(1, 1000))
 def test_a_reduction_leaves_each_node_once(destination, sources, size):
     leaves = Counter(of for of, _ in reduction(MESH, sources, destination, size).flits)

@@ -3,8 +3,8 @@
 import numpy as np
 import pytest
 from numpy.typing import NDArray
+from support.chip_rows import PIPELINE_CYCLES, bp_row, fp_group, wg_row
 
-from benchmarks.chip_model.rows import PIPELINE_CYCLES, bp_row, fp_group, wg_row
 from neuro_engine.cost.rows import expected_lockstep_cycles, lockstep_cycles, word_counts, word_cycles
 
 

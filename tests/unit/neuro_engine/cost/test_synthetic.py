@@ -101,6 +101,7 @@ def _within_the_least_and_the_most_met(layer, real, made, shape):
         assert least * fan_out * nonzeros <= trace.count(layer, Engine.FP).executed_ops <= most * fan_out * nonzeros
 
 
+@pytest.mark.slow
 @settings(max_examples=40, deadline=None)
 @given(
     st.tuples(st.integers(3, 9), st.integers(3, 9)), st.integers(1, 2), st.integers(0, 1), st.integers(1, 2),
@@ -203,6 +204,7 @@ def test_assumptions_are_labelled():
     assert Sparsity.measured(Trace()).origin.startswith("measured")
 
 
+@pytest.mark.slow
 @given(st.floats(0, 1), st.floats(0, 1), st.integers(1, 4))
 def test_operations_grow_with_density_and_never_exceed_the_map(rho, delta, batch):
     shape = network("nmnist")

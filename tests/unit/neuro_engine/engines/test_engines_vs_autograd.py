@@ -131,6 +131,7 @@ def _compare(layers, tensors, neuron, kinds, leak=None):
     return max(((a - b).abs().max() / b.abs().max()).item() for a, b in zip(*gradients, strict=True))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("dynamics", DYNAMICS, ids=str)
 @pytest.mark.parametrize("kind", SCALES)
 @pytest.mark.parametrize("detach", [True, False], ids=["detached", "attached"])
@@ -143,6 +144,7 @@ def test_linear_gradients_are_those_of_autograd(reset, detach, kind, dynamics):
     assert worst <= LIMIT, f"worst relative error {worst:.3g}"
 
 
+@pytest.mark.slow
 def test_all_cases_are_covered_and_the_worst_error_is_small():
     worst, cases = 0.0, 0
     for reset, detach, kind, (leak, gain) in product(RESETS, [True, False], SCALES, DYNAMICS):
@@ -162,6 +164,7 @@ def _leak(neuron, *shape):
     return torch.full(shape, neuron.leak, dtype=torch.float64).requires_grad_()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", NEURONS)
 def test_gradients_of_every_kind_of_neuron_are_those_of_autograd(name):
     worst, cases = 0.0, 0
@@ -206,6 +209,7 @@ def test_a_neuron_alone_is_the_neuron_of_a_layer(name):
         assert (a - b).abs().max() / b.abs().max() <= LIMIT
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("stride", "padding"), [(1, 0), (1, 1), (2, 0), (2, 1)])
 @pytest.mark.parametrize("detach", [True, False], ids=["detached", "attached"])
 @pytest.mark.parametrize("reset", RESETS)

@@ -123,6 +123,7 @@ def test_every_neuron_fires_on_another_device(monkeypatch, name, neuron):
     _check(LAYERS[name](neuron=NEURONS[neuron]), monkeypatch)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("precision", PRECISIONS)
 def test_every_precision_works_on_another_device(monkeypatch, precision):
     torch.manual_seed(0)
@@ -245,6 +246,7 @@ def test_a_gpu_trains_with_one_warning_if_triton_cannot_start(gpu, monkeypatch, 
     assert caplog.text.count("triton cannot start a kernel on meta: ImportError: cuda_utils.so") == 1
 
 
+@pytest.mark.slow
 def test_a_later_error_of_triton_names_the_way_out(gpu, monkeypatch):
     layer, x = SpikingLinear(8, 8).to(gpu), torch.ones(2, 3, 8).to(gpu)
     layer(x)
@@ -253,6 +255,7 @@ def test_a_later_error_of_triton_names_the_way_out(gpu, monkeypatch):
         layer(x)
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(not INTERPRETED, reason="without Triton's interpreter, its kernels need a real GPU")
 def test_the_kernels_for_gpus_run_in_inference_mode(monkeypatch):
     monkeypatch.setattr(choice, "_uses_interpreter", lambda: True)
@@ -265,6 +268,7 @@ def test_the_kernels_for_gpus_run_in_inference_mode(monkeypatch):
     assert expected.any()
 
 
+@pytest.mark.slow
 def test_a_gpu_rounds_the_weight_gradients_of_convolutions_to_binary16(gpu):
     layers = {"conv": SpikingConv2d(2, 4, 1, analog_input=True, norm="none"), "flatten": Flatten()}
     network = SpikingNetwork({**layers, "readout": Readout(64, 3)})

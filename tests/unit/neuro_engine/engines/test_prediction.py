@@ -129,6 +129,7 @@ def test_weights_are_arranged_once_and_freed_by_training():
     assert rows() is None
 
 
+@pytest.mark.slow
 def test_prepared_weights_do_not_keep_their_layer():
     network, x = build()
     predict(network, x)

@@ -84,6 +84,7 @@ def run_passes(network, x, trace):
         return output, [*torch.autograd.grad(output, list(network.parameters()), 64 * weights), *network.buffers()]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(60))
 def test_results_and_counts_are_those_of_the_layers(seed, monkeypatch):
     monkeypatch.setenv("NEUROFED_CROSSOVER", ("2", "0", "0.3")[seed % 3])
@@ -121,6 +122,7 @@ def make_small_network():
     return SpikingNetwork({"hidden": hidden, "readout": layers.Readout(20, 3)}), (torch.rand(3, 6, 9) < 0.5).float()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("micro_batch", [0, 3])
 def test_the_sum_of_unread_traces_is_that_of_their_counts(micro_batch):
     (network, x), sums = make_small_network(), []

@@ -66,12 +66,13 @@ def assert_weights_go_back(module, examples, **options):
 
 def list_kinds():
     try:
-        from benchmarks.interoperability import snntorch_networks, spikingjelly_networks
+        from support.interoperability import snntorch_networks, spikingjelly_networks
     except ImportError:
         return []
     return [*snntorch_networks.KINDS, *spikingjelly_networks.KINDS]
 
 
+@pytest.mark.slow
 @pytest.mark.filterwarnings("ignore:this snnTorch clears")
 @pytest.mark.parametrize("kind", list_kinds(), ids=lambda kind: kind.name)
 def test_converted_networks_give_their_weights_back(kind) -> None:
@@ -100,6 +101,7 @@ def test_a_network_stays_converted_if_it_trains_as_its_module(kind) -> None:
     assert "differently" in note if kind.name in differs[kind.library] else not note
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("all_steps", [False, True])
 @pytest.mark.parametrize(("axis", "layout"), [(0, "time-first"), (1, "batch-first")])
 def test_hand_written_neurons_train_with_counted_synapses(axis, layout, all_steps) -> None:
@@ -138,6 +140,7 @@ def test_counted_synapses_have_the_gradients_of_torch(layer, shape) -> None:
     assert network.uncounted_layers()[:1] == ["0"] * on_host
 
 
+@pytest.mark.slow
 def test_only_what_the_module_trains_is_trained() -> None:
     snn = need("snntorch", "interop")
     torch.manual_seed(0)
@@ -152,6 +155,7 @@ def test_only_what_the_module_trains_is_trained() -> None:
     assert torch.equal(neurons.beta, beta)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("case", ["inhibition", "tied", "beta"])
 @pytest.mark.filterwarnings("ignore:Inhibition")
 def test_a_module_that_cannot_be_converted_keeps_its_forward_method(case) -> None:

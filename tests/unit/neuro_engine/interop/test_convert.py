@@ -334,6 +334,7 @@ def test_spikingjelly_spikes_are_the_same(sj, node, mode: str) -> None:
     agree(from_spikingjelly(module), module, x, module(x) if mode == "m" else by_step(module, x))
 
 
+@pytest.mark.slow
 def test_spikingjelly_training_is_the_same(sj) -> None:
     """Batch statistics over time and batch, gradients of weights, norms and leaks, and the running statistics."""
     module = jelly(sj, NODES["PLIF"], "m").double()

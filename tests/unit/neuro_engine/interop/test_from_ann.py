@@ -32,6 +32,7 @@ def chain() -> nn.Sequential:
     return nn.Sequential(*maps, nn.Flatten(), nn.Linear(54, 12), nn.ReLU(), nn.Linear(12, 4))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("make", [chain, Shortcut, lambda: chain()[:-1]])
 def test_outputs_approach_those_of_the_network(make) -> None:
     torch.manual_seed(0)
@@ -96,11 +97,13 @@ def test_the_bias_corrects_the_mean_output_of_each_channel() -> None:
     torch.testing.assert_close(got.mean((0, 2, 3)), module(X).mean((0, 2, 3)), rtol=0.02, atol=0)
 
 
+@pytest.mark.slow
 def test_thresholds_by_channel_need_no_more_layers_in_a_chain() -> None:
     by_layer, by_channel = (from_ann(chain(), X, steps=steps) for steps in (None, 4))
     assert list(map(type, by_channel.layers.values())) == list(map(type, by_layer.layers.values()))
 
 
+@pytest.mark.slow
 def test_hidden_layers_take_spikes_and_go_on_learning() -> None:
     torch.manual_seed(0)
     network = from_ann(chain().append(nn.LogSoftmax(1)), X).train()

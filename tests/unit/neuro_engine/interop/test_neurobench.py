@@ -5,9 +5,9 @@ import sys
 import pytest
 import torch
 from support.common import need
+from support.places import PEERS
 from torch import nn
 
-from benchmarks.support.common import PEERS
 from neuro_engine.convert import from_snntorch
 from neuro_engine.trace import Engine, Trace
 
@@ -45,6 +45,7 @@ def make_network(padding: int) -> tuple[nn.Sequential, torch.Tensor]:
     return network, torch.randn(STEPS, SAMPLES, 2, 12, 12).relu()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("padding", [0, 1])
 def test_the_counts_of_an_unpruned_network_are_equal(count_both, padding: int) -> None:
     ours, theirs = count_both(*make_network(padding))

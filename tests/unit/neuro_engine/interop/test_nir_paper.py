@@ -6,18 +6,19 @@ import numpy as np
 import pytest
 import torch
 from support.common import need
+from support.places import data_folder
 from torch import nn
 
-from benchmarks.support.common import data_folder
 from neuro_engine import layers
 from neuro_engine.network import SpikingNetwork
 from neuro_engine.neuron import LIF
 from neuro_engine.nir_io import from_nir, to_nir
 
 nir = need("nir", "interop")
-graphs = importlib.import_module("benchmarks.interoperability.nir_graphs")
+graphs = importlib.import_module("support.interoperability.nir_graphs")
 
 
+@pytest.mark.slow
 def test_the_papers_networks_have_the_spikes_of_the_equations() -> None:
     assert [(row["difference"], row["nonzero_outputs"] > 0) for row in graphs.paper_rows()] == [(0.0, True)] * 3
 
@@ -106,7 +107,7 @@ def test_the_papers_files_give_their_recorded_spikes_by_default() -> None:
     folder = data_folder() / "nir_paper"
     if not folder.is_dir():
         pytest.skip("needs nir_paper in NEUROFED_DATA")
-    rows = list(importlib.import_module("benchmarks.interoperability.nir_files").compare_recordings(folder))
+    rows = list(importlib.import_module("support.interoperability.nir_files").compare_recordings(folder))
     assert [(row["different_spikes"], row["spikes"] > 0) for row in rows] == [(0, True)] * 3
     spikes = torch.rand(30, 1, 2, 34, 34, generator=torch.Generator().manual_seed(0)) < 0.1
     assert from_nir(nir.read(folder / "cnn_sinabs.nir"))(spikes.float()).any()

@@ -64,12 +64,14 @@ def test_the_graph_has_the_answers_of_the_layers(case: str, precision: str) -> N
     torch.testing.assert_close(torch.tensor(session.run(None, {"x": x.numpy()})[0]), expected, atol=1e-5, rtol=0)
 
 
+@pytest.mark.slow
 def test_the_graph_refuses_another_number_of_steps() -> None:
     session = export(SpikingNetwork({"a": linear()}), torch.randn(4, 2, 6))
     with pytest.raises(Exception, match="invalid dimensions"):
         session.run(None, {"x": torch.randn(5, 2, 6).numpy()})
 
 
+@pytest.mark.slow
 def test_a_network_that_torch_has_traced_learns_as_before() -> None:
     torch.manual_seed(0)
     network, x = SpikingNetwork({"a": linear(), "out": layers.Readout(6, 3)}), torch.randn(4, 3, 6)

@@ -19,14 +19,14 @@ with warnings.catch_warnings():
     warnings.simplefilter("ignore")
     snn = need("snntorch", "interop")
     need("spikingjelly.activation_based", "interop")
-    cases = importlib.import_module("benchmarks.interoperability.kind")
+    cases = importlib.import_module("support.interoperability.kind")
     KINDS = [
         kind
         for library in ("snntorch", "spikingjelly")
-        for kind in importlib.import_module(f"benchmarks.interoperability.{library}_networks").KINDS
+        for kind in importlib.import_module(f"support.interoperability.{library}_networks").KINDS
     ]
-    KINDS += importlib.import_module("benchmarks.interoperability.snntorch_tutorials").TUTORIALS
-    examples = importlib.import_module("benchmarks.interoperability.spikingjelly_examples")
+    KINDS += importlib.import_module("support.interoperability.snntorch_tutorials").TUTORIALS
+    examples = importlib.import_module("support.interoperability.spikingjelly_examples")
 
 REFUSED = {
     "noisy_san/noisy_san.NoisyPopSpikeActor": "^snn_hidden_layers_sn0: cannot convert NoisyCUBALIFNode",
@@ -47,17 +47,20 @@ def label(kind) -> str:
     return f"{kind.library} {kind.name}"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", KINDS, ids=label)
 def test_outputs_are_those_of_the_library(kind) -> None:
     assert cases.compare_outputs(kind)["difference"] <= 1e-6
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", CONVERTS, ids=label)
 def test_gradients_are_those_of_the_library(kind) -> None:
     dtype = torch.float32 if kind.library == "snnTorch" else torch.float64  # snnTorch's spikes are always float32
     assert max(cases.compare_outputs(kind, dtype).values()) < (1e-5 if dtype == torch.float32 else 1e-12)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", KINDS, ids=label)
 def test_each_kind_trains_on_a_chip_and_has_a_cost(kind) -> None:
     module, example, frames = cases.build_case(kind)
@@ -90,6 +93,7 @@ def kind_of(name: str):
     return next(kind for kind in KINDS if kind.name == name)
 
 
+@pytest.mark.slow
 def test_the_network_does_not_change() -> None:
     for name in ("loop over a picture", "autoencoder", "SEW ResNet, ADD", "PLIF, dropout, voting"):
         module, example, _ = cases.build_case(kind_of(name))
@@ -111,6 +115,7 @@ def test_layers_are_fused_and_keep_their_names() -> None:
     assert not layers["fc"].analog_input
 
 
+@pytest.mark.slow
 def test_a_residual_network_trains_and_is_costed() -> None:
     """Each kind of block: sums of spikes, sums of currents, and currents that pass the neurons."""
     for name in ("SEW ResNet, ADD", "spiking ResNet", "membrane-shortcut ResNet"):

@@ -44,7 +44,7 @@ def compute_digests(sources, library):
 @pytest.mark.slow
 @pytest.mark.timeout(900)
 @pytest.mark.skipif(build.level() not in build.LEVELS, reason="needs a processor with AVX2")
-@pytest.mark.long
+@pytest.mark.drill
 def test_sixteen_lanes_give_the_bits_of_eight(tmp_path):
     need_program("gcc")
     wide = shutil.copytree(build.SOURCES, tmp_path / "wide")

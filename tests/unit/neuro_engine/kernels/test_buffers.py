@@ -72,6 +72,7 @@ def test_maps_have_their_channels_next_to_each_other():
     assert buffers.empty((300, 4000), torch.float32).dtype == torch.float32
 
 
+@pytest.mark.slow
 def test_blocks_that_are_not_wanted_any_more_are_given_back():
     for size in range(1, 9):
         buffers.empty((size * 2 * COUNT,), torch.float16)
@@ -79,6 +80,7 @@ def test_blocks_that_are_not_wanted_any_more_are_given_back():
     assert [len(block) for block in buffers._blocks._blocks] == [2 * 8 * 2 * COUNT]
 
 
+@pytest.mark.slow
 def test_the_memory_of_a_training_step_is_that_of_the_one_before():
     torch.manual_seed(0)
     layer = SpikingConv2d(2, 64, 3, padding=1, analog_input=True)

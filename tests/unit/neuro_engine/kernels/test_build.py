@@ -87,6 +87,7 @@ def test_without_kernels_torch_computes_the_same(tmp_path, monkeypatch, ask_agai
             assert plain == pytest.approx(ours, rel=0.05)
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(build.level() is None, reason="no kernels for this processor")
 def test_callers_that_start_together_compile_once(tmp_path, monkeypatch):
     compiler = tmp_path / "cc"
@@ -104,6 +105,7 @@ def test_callers_that_start_together_compile_once(tmp_path, monkeypatch):
     assert (tmp_path / "calls").read_text() == "\n"
 
 
+@pytest.mark.slow
 def test_a_slow_compiler_is_awaited_and_not_in_silence(tmp_path, monkeypatch, caplog):
     monkeypatch.setattr(build, "_SLOW_COMPILE_S", 0.01)
     compiler = tmp_path / "cc"

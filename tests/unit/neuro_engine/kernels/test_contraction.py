@@ -38,7 +38,7 @@ def list_fused_lines(compiler, level):
 
 
 @pytest.mark.parametrize(("compiler", "level"), [("gcc", "x86-64-v4"), ("aarch64-linux-gnu-gcc", build.ARM)])
-@pytest.mark.long
+@pytest.mark.drill
 def test_the_same_lines_are_fused_as_for_avx2(compiler, level):
     fused = list_fused_lines(compiler, level)
     assert fused

@@ -22,10 +22,11 @@ from neuro_engine.trace import Engine, TensorClass, Trace
 CHIP = Chip.load("core20_28nm")
 
 
+@pytest.mark.slow
 def test_the_block_has_the_spikes_and_gradients_of_spikingjellys() -> None:
     need("spikingjelly.activation_based", "interop")
     torch.manual_seed(0)
-    theirs, ours = (part.double() for part in importlib.import_module("benchmarks.attention").equal_blocks(32, 2))
+    theirs, ours = (part.double() for part in importlib.import_module("support.spikformer").equal_blocks(32, 2))
     x = (torch.rand(4, 3, 32, 5, 6) < 0.2).double().requires_grad_()
     expected, got, grad = theirs(x), ours(x), torch.randn_like(x)
     assert torch.equal(got, expected)

@@ -4,8 +4,8 @@ import pytest
 import torch
 import torch.nn.functional as F
 from support.device import pretend
+from support.interoperability.gradients import BATCH, BLOCKS, CASES, LIMITS, build_network, measure_errors
 
-from benchmarks.interoperability.gradients import BATCH, BLOCKS, CASES, LIMITS, build_network, measure_errors
 from neuro_engine import layers
 from neuro_engine.chip import Chip
 from neuro_engine.core_group import CoreGroup
@@ -43,6 +43,7 @@ def test_each_layer_has_a_cost(name: str) -> None:
     assert updated == sum(p.numel() for p in network.parameters())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["SpikingSelfAttention", "SpikingGRU", "ParallelNeurons, sliding", "Loop"])
 def test_another_device_counts_the_same(name: str) -> None:
     expected = traced(*build_network(name, batch=2))[1]

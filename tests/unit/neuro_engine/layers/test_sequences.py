@@ -4,8 +4,8 @@ import copy
 
 import pytest
 import torch
+from support.interoperability.gradients import CASES, build_network
 
-from benchmarks.interoperability.gradients import CASES, build_network
 from neuro_engine import layers
 from neuro_engine.layers import Masked, keep_state, pad_sequences, record_membranes
 from neuro_engine.network import SpikingNetwork
@@ -39,6 +39,7 @@ def test_one_step_at_a_time_gives_the_spikes_of_all_at_once(name: str, precision
     assert torch.equal(torch.cat(steps), network(x))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("size", [1, 3])
 def test_pieces_have_the_outputs_gradients_and_operations_of_the_whole(size: int) -> None:
     network = SpikingNetwork(mixed())

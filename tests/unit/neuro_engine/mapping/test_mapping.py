@@ -139,6 +139,7 @@ def test_shares_are_whole_channels_and_rows():
     assert core_shares(shape, Split(2, 1), grain=4) == pytest.approx((2 / 3, 1 / 3))
 
 
+@pytest.mark.slow
 @given(st.integers(1, 40), st.integers(1, 20), st.integers(1, 12), st.integers(1, 12), st.integers(1, 8))
 def test_shares_add_up_and_the_first_is_the_largest(channels, rows, a, b, grain):
     shape = Geometry(1, channels, (rows, 1), (rows, 1))

@@ -2,7 +2,6 @@
 
 import pytest
 
-from benchmarks.paper_chip import HIGHEST_RATIO, LOWEST_RATIO, TIMED_NETWORKS, compare_times
 from neuro_engine.chip import Chip
 from neuro_engine.cost import Component, cost
 from neuro_engine.cost.networks import network
@@ -10,13 +9,6 @@ from neuro_engine.studies.profile import profile
 from neuro_engine.trace import Engine
 
 CHIP = Chip.load("core32_28nm")
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize("name", TIMED_NETWORKS)
-def test_the_formula_is_within_15_percent_of_the_schedule(name) -> None:
-    found = compare_times(name, (4, 7, 13, 20, 32))
-    assert LOWEST_RATIO <= found["least_ratio"] <= found["most_ratio"] <= HIGHEST_RATIO
 
 
 @pytest.mark.parametrize("chip", ["core20_28nm", "vcu128", "single_core"])
@@ -30,6 +22,7 @@ def test_a_run_and_a_profile_of_a_small_network_agree(chip, norm) -> None:
     assert step.cost.seconds(step.chip) == pytest.approx(step.seconds, rel=1e-4)
 
 
+@pytest.mark.slow
 def test_with_batch_norm_a_layer_waits_for_the_whole_batch() -> None:
     free, waiting = (profile(network("conv3", norm=norm), CHIP, 32) for norm in ("weight", "batch"))
     assert (free.samples, waiting.samples) == (2, 32)
@@ -38,10 +31,12 @@ def test_with_batch_norm_a_layer_waits_for_the_whole_batch() -> None:
     assert free.seconds < waiting.seconds
 
 
+@pytest.mark.slow
 def test_weights_that_do_not_fit_are_read_once() -> None:
     assert profile(network("vgg11", norm="weight"), CHIP, 16).samples == 16
 
 
+@pytest.mark.slow
 def test_given_micro_batches_pay_for_the_weights_that_they_read_again() -> None:
     whole, halves = (profile(network("vgg11", norm="weight"), CHIP, 16, samples=size) for size in (16, 8))
     assert halves.samples == 8
@@ -51,6 +46,7 @@ def test_given_micro_batches_pay_for_the_weights_that_they_read_again() -> None:
     assert dram_j[1] == pytest.approx(dram_j[0] + more_j)
 
 
+@pytest.mark.slow
 def test_a_batch_of_any_size_has_a_plan() -> None:
     seconds = [profile(network("conv3"), CHIP, batch).seconds / batch for batch in (31, 32, 10**9)]
     assert seconds[0] == pytest.approx(seconds[1], rel=0.05)

@@ -111,6 +111,7 @@ def test_pixels_get_the_channels_and_scaling_of_a_fixed_input():
     assert prepare_input(grey, find_backbone("vgg9").input) is grey
 
 
+@pytest.mark.slow
 def test_the_list_and_the_shapes_need_no_torch():
     code = "import sys; from neuro_engine.cost.networks import network; network('vgg9'); print('torch' in sys.modules)"
     assert subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True).stdout == "False\n"

@@ -65,6 +65,7 @@ def run_textbook_resnet(weights, x):
     return F.linear(x.mean((0, 3, 4)), weights["layers.readout.weight"], weights["layers.readout.bias"])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("dtype", "size", "width", "tolerance"),
     [(torch.float64, 32, 0.125, 1e-9), (torch.float64, 44, 0.0625, 1e-9), (torch.float32, 32, 0.125, 1e-4)],
@@ -98,6 +99,7 @@ def test_in_fp16_a_block_has_the_gradients_of_fp32():
         assert (rounded - exact).norm() < 0.05 * exact.norm()
 
 
+@pytest.mark.slow
 def test_each_convolution_but_the_first_gets_binary_spikes(monkeypatch):
     model, inputs, compute_current = build_resnet(), [], dispatch.current
 
@@ -116,6 +118,7 @@ def test_each_convolution_but_the_first_gets_binary_spikes(monkeypatch):
     assert len(step.trace.layers) == 21
 
 
+@pytest.mark.slow
 def test_with_the_weight_norm_calibration_makes_all_layers_fire():
     model, trace = build_resnet(norm="weight"), Trace()
     calibrate(model, draw_images())

@@ -7,8 +7,8 @@ import safetensors.torch
 import torch
 import torch.nn.functional as F
 from support.backbones import tiny_backbone, write_tiny_resnet
+from support.tiny_clip import write_tiny_clip
 
-from benchmarks.support.tiny_clip import write_tiny_clip
 from neuro_engine.kernels import native
 from neuro_engine.layers import SpikingConv2d
 from neuro_engine.models import prepare_input, pretrained
@@ -36,6 +36,7 @@ def _record(network, images):
         return {stage: maps.tolist() for stage, maps in network.maps(images[None]).items()}, list(trace)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("max_spikes", "most_error"), [(31, 0.2), (255, 0.04)], ids=["summed", "averaged"])
 @torch.no_grad()
 def test_the_kernel_and_the_layers_give_the_same_spikes_near_the_relu_network(
@@ -70,6 +71,7 @@ def test_the_pool_is_the_attention_of_torch(source, monkeypatch):
     torch.testing.assert_close(pool(maps), F.normalize(wanted[0]))
 
 
+@pytest.mark.slow
 def test_only_clip_has_the_new_format_and_an_embedding(source):
     plain, clip = (
         json.loads(read_header(content).metadata[METADATA_KEY])

@@ -22,6 +22,7 @@ def weights(model):
     return [layer.weight.numel() for _, layer in model.engine_layers() if hasattr(layer, "weight")]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", backbone_names())
 def test_the_page_has_the_counted_layers_and_parameters(name):
     model = build(name, classes=10)
@@ -56,6 +57,7 @@ def test_a_short_name_keeps_both_meanings(short, trained, profiled):
     assert f"({profiled}; workload.model={short} is {trained})" in network(short).description
 
 
+@pytest.mark.slow
 def test_vgg11_has_the_weights_that_the_cost_model_knows():
     assert weights(build("vgg11", classes=10)) == [layer.weights for layer in network("vgg11").layers.values()]
 
@@ -84,11 +86,13 @@ def test_an_input_that_is_too_small_is_refused():
         build("vgg11", classes=10, side=16)
 
 
+@pytest.mark.slow
 def test_half_the_width_has_a_quarter_of_the_hidden_weights():
     whole, half = (weights(build("sew_resnet18", classes=10, width=width)) for width in (1.0, 0.5))
     assert [a / b for a, b in zip(whole, half, strict=True)] == [2, *[4] * 19, 2]
 
 
+@pytest.mark.slow
 def test_a_batch_in_parts_has_the_update_and_the_operations_of_the_whole():
     found = []
     for micro_batch in (0, 2):

@@ -52,6 +52,7 @@ def test_more_spikes_come_closer_to_the_relu_network(bottleneck, images, tmp_pat
     assert fine < min(0.03, coarse / 5)
 
 
+@pytest.mark.slow
 def test_the_file_is_always_the_same_and_names_its_source(tmp_path):
     path, state = write_tiny_resnet(tmp_path / "tiny.safetensors"), torch.get_rng_state()
     content = pretrained.convert_backbone(str(path))
@@ -73,6 +74,7 @@ def test_a_converted_file_is_taken_as_it_is(tmp_path):
         pretrained.convert_backbone(str(path), max_spikes=7)
 
 
+@pytest.mark.slow
 def test_an_image_has_the_same_spikes_in_any_batch_with_any_kernel(backbone, images, monkeypatch):
     monkeypatch.setenv("NEUROFED_CROSSOVER", "0")
     stem = backbone.network().layers["stage1"]["stem"]
@@ -94,6 +96,7 @@ def _record(network, x, precision="fp16"):
     return [[(t.dtype, t.tolist()) for t in output] for output in outputs], list(trace), dict(trace.geometry)
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(native.library() is None, reason="needs the compiled kernels")
 @pytest.mark.parametrize(("first", "precision"), [(1, "fp16"), (1, "fp32"), (3, "fp16")])
 def test_frozen_stages_are_one_call_with_the_spikes_and_counts_of_the_layers(
@@ -108,6 +111,7 @@ def test_frozen_stages_are_one_call_with_the_spikes_and_counts_of_the_layers(
     assert all(parameter.dim() == 1 for parameter in frozen.parameters()), "no weights are held as floats"
 
 
+@pytest.mark.slow
 @torch.no_grad()
 def test_what_the_integer_kernel_cannot_do_runs_layer_by_layer(backbone, images):
     damaged, maps = images.clone(), backbone.network(last=2)(images)
@@ -133,12 +137,14 @@ def test_frozen_weights_can_be_read_replaced_and_cast(backbone, images):
     assert dict(network.double().named_parameters())[key].dtype == torch.float64
 
 
+@pytest.mark.slow
 def test_weights_that_float16_rounds_keep_their_spikes(images):
     scale = safetensors.torch.load(tiny_backbone())["conv1.scale"]
     rounded = pretrained.load_backbone(_change_backbone({"conv1.scale": scale * 1.001}))
     assert _record(rounded.network(), images) == _record(rounded.network(trainable=True), images)
 
 
+@pytest.mark.slow
 def test_later_stages_train_on_the_maps_of_frozen_ones(backbone, images):
     whole, frozen, late = backbone.network(), backbone.network(last=2), backbone.network(3, trainable=True)
     wanted, maps = whole.maps(images), frozen(images)

@@ -25,6 +25,7 @@ def run_passes(function, network, x):
         return output, torch.autograd.grad(output, [p for p in network.parameters() if p.requires_grad], weights), trace
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("frozen", [0, 1, 4])
 @pytest.mark.parametrize("seed", range(6))
 def test_results_and_counts_are_those_of_the_layers(seed, frozen, monkeypatch):

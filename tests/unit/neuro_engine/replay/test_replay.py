@@ -160,6 +160,7 @@ def test_graphs_can_be_switched_off(device, monkeypatch):
     assert replays(small(), device) == 0
 
 
+@pytest.mark.slow
 def test_a_replay_finds_weights_that_are_not_finite(device):
     network = small().to(device)
     group, optimizer = CoreGroup(network, Chip.load("core20_28nm")), torch.optim.SGD(network.parameters(), 0.1)
@@ -179,6 +180,7 @@ class Reading(nn.Module):
         return x / float(x.max())
 
 
+@pytest.mark.slow
 def test_training_continues_after_a_capture_that_failed(device, caplog):
     assert replays(small(first=Reading()), device) == 0
     assert caplog.text.count("without CUDA graphs") == 1

@@ -58,6 +58,7 @@ def together(work):
     return CoreMapping((Stage(tuple(of.name for of in work), 1, 0, 1, (Split(1, 1),) * len(work)),))
 
 
+@pytest.mark.slow
 @given(st.integers(1, 5), st.integers(1, 8))
 def test_a_balanced_pipeline_takes_micro_batches_plus_stages_minus_one(stages, batch):
     run = schedule(work := chain(*[(3, 0, 0)] * stages), pipeline(work), MappingSetup(stages, batch))
@@ -67,6 +68,7 @@ def test_a_balanced_pipeline_takes_micro_batches_plus_stages_minus_one(stages, b
     assert run.in_flight == tuple(min(batch, stages - stage) for stage in range(stages))  # 1F1B
 
 
+@pytest.mark.slow
 @given(st.integers(1, 5), st.integers(1, 8))
 def test_forwards_and_backwards_it_is_twice_as_deep(stages, batch):
     # FP and BP are pipelines of their own engines; one WG follows the last BP.
@@ -74,6 +76,7 @@ def test_forwards_and_backwards_it_is_twice_as_deep(stages, batch):
     assert run.cycles == (batch + 2 * stages) * 3
 
 
+@pytest.mark.slow
 @given(st.integers(1, 5), st.integers(1, 8))
 def test_engines_that_share_an_array_are_a_pipeline_of_fp_and_bp_together(stages, batch):
     # 1F1B: (M + S - 1) (f + b); stage s holds S - s micro-batches, and one more for transfers.
@@ -83,6 +86,7 @@ def test_engines_that_share_an_array_are_a_pipeline_of_fp_and_bp_together(stages
     assert all(held <= min(batch, stages - stage + 1) for stage, held in enumerate(run.in_flight))
 
 
+@pytest.mark.slow
 @given(st.integers(1, 4), st.integers(1, 6), st.integers(1, 5))
 def test_tiles_fill_the_pipeline_sooner(stages, batch, tiles):
     run = schedule(work := chain(*[(60, 0, 0)] * stages), pipeline(work), MappingSetup(stages, batch, tiles))
@@ -353,6 +357,7 @@ def test_byte_hops_are_those_of_the_flows(case):
     assert schedule(work, mapping, wide, noc, room).byte_hops == pytest.approx(run.byte_hops)
 
 
+@pytest.mark.slow
 @untimed
 @given(st.lists(st.tuples(numbers, numbers), min_size=1, max_size=5), numbers, st.integers(1, 6))
 def test_the_estimate_of_a_chain_is_exact(cycles, last, batch):
@@ -449,6 +454,7 @@ def test_a_gantt_chart_is_self_contained_and_escapes_names():
     assert "script" not in text
 
 
+@pytest.mark.slow
 def test_a_gantt_chart_does_not_grow_with_the_batch():
     work = chain((10, 20, 5))
     small, large = (len(gantt_svg(schedule(work, pipeline(work), MappingSetup(1, batch)))) for batch in (1000, 3000))

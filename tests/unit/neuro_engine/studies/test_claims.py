@@ -105,6 +105,7 @@ def test_sparsity_that_was_measured_is_not_taken_for_another_norm():
     assert {p.sparsity for p in dram_points(CHIP, own)} == {"measured: a test"}
 
 
+@pytest.mark.slow
 def test_norms_by_the_batch_cost_the_chip_dram():
     batch, weight = (dram_points(CHIP, case)[0].comparison.chip_bytes for case in NetworkCase.of("vgg11").with_norms())
     assert weight < batch

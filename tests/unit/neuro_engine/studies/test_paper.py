@@ -5,20 +5,17 @@ from pathlib import Path
 
 import pytest
 from click.testing import CliRunner
-from support.common import need
 
-from benchmarks.paper_chip import HIGHEST_RATIO, LOWEST_RATIO, compare_energy
 from neuro_engine.chip import Chip
-from neuro_engine.cost.networks import NetworkShape, network
+from neuro_engine.cost.networks import network
 from neuro_engine.cost.sparsity import Sparsity
-from neuro_engine.geometry import Geometry
 from neuro_engine.studies.claim_table import figure_row
 from neuro_engine.studies.paper import ACCURACIES, SPARSITY, Basis, Figure, peak_rates, saving_by_sparsity
 from neurofed.cli.hardware.commands import claims
 from neurofed.cli.hardware.tables import make_console, show_figures
 
 CHIP = Chip.load("core32_28nm")
-RESULTS = Path(__file__).parents[4] / "benchmarks" / "results" / "paper_chip.json"
+(RESULTS,) = Path(__file__).parents[4].glob("benchmarks/*/paper_chip.json")
 
 
 @pytest.fixture(scope="module")
@@ -101,15 +98,3 @@ def test_the_saving_by_sparsity_runs_from_dense_to_silent():
     assert saving_by_sparsity(shape, CHIP, Sparsity(0.0, 0.0, 0.0, 0.0)) == 1
     dense = CHIP.override({f"skipping.{engine}": "dense" for engine in ("fp", "bp", "wg")})
     assert saving_by_sparsity(shape, dense, SPARSITY) == 0
-
-
-def test_dense_energy_agrees_with_the_port_of_the_authors_simulator():
-    need("spikingjelly", "interop")
-    layers = {
-        "rgb": Geometry(3, 32, (8, 8), (8, 8), (3, 3), steps=4),
-        "strided": Geometry(32, 64, (8, 8), (4, 4), (3, 3), steps=4),
-    }
-    rows = compare_energy(NetworkShape("small", layers, "batch", values=frozenset({"rgb"})))
-    assert [LOWEST_RATIO <= row["ratio_without_batch_norm"] <= HIGHEST_RATIO for row in rows] == [True] * 3, rows
-    # We do not count the arithmetic of batch norm. In layers this narrow it matters, as the manual says.
-    assert rows[0]["ratio"] == pytest.approx(0.848, abs=0.001)

@@ -73,6 +73,7 @@ def test_the_scores_are_scikit_learns_of_the_predictions(workload, write, own, m
     assert Path("page.html").read_text().count("<img") == len(wrong) > 0
 
 
+@pytest.mark.slow
 def test_sessions_are_groups_here_and_in_training_also_if_a_file_is_unreadable():
     store()
     rng = np.random.default_rng(0)
@@ -91,6 +92,7 @@ def test_sessions_are_groups_here_and_in_training_also_if_a_file_is_unreadable()
     assert "over 3 groups" in run("data", "--run", "r").stdout
 
 
+@pytest.mark.slow
 def test_each_file_is_scored_or_named_and_names_stay_text():
     store(settings={"classes": "<b>[red]left,right"})
     write_folder(Path("data"), write_image, 0, 8)
@@ -111,6 +113,7 @@ def test_each_file_is_scored_or_named_and_names_stay_text():
         assert text in done.stdout
 
 
+@pytest.mark.slow
 def test_progress_counts_each_file():
     store()
     write_folder(Path("data"), write_image, 2, 3)
@@ -122,6 +125,7 @@ def test_progress_counts_each_file():
     assert steps == [3, 3, 3]
 
 
+@pytest.mark.slow
 def test_a_folder_that_cannot_be_scored_is_refused_with_the_reason():
     store()
     write_folder(Path("data"), write_image, 2, 2)
@@ -141,6 +145,7 @@ def test_a_folder_that_cannot_be_scored_is_refused_with_the_reason():
     assert "ends with .html" in str(run("data", "--run", "r", "--html", "--json").exception)
 
 
+@pytest.mark.slow
 def test_captions_get_cider_beside_a_constant_caption():
     store("video-captioning", {})
     write_folder(Path("data"), write_video, 2, 5)

@@ -100,6 +100,7 @@ def test_a_module_changes_only_with_load_into_and_then_has_the_runs_accuracy(cap
     assert score(run.load_into(net, "best")) == max(row["accuracy"] for row in run.rounds)
 
 
+@pytest.mark.slow
 def test_snntorch_trains_with_its_own_loss_and_an_optimizer_of_the_user() -> None:
     snn, functional = need("snntorch", "interop"), need("snntorch.functional", "interop")
     net = nn.Sequential(
@@ -127,6 +128,7 @@ def test_our_layers_are_calibrated_and_compared_with_baselines() -> None:
     assert "Federated, alone and pooled" in run._repr_html_()
 
 
+@pytest.mark.slow
 def test_each_of_many_clients_trains_on_its_dataset() -> None:
     run = neurofed.federate(make_ours, [make_data(2 + n, n) for n in range(12)], TEST, rounds=1, progress=False)
     assert {w["name"]: w["examples"] for w in run.rounds[0]["workers"]} == {f"worker-{n}": 2 + n for n in range(12)}
@@ -155,6 +157,7 @@ def test_a_stopped_run_resumes_to_the_same_weights(how) -> None:
     assert resumed.rounds[-1]["model_sha256"] == whole.rounds[-1]["model_sha256"]
 
 
+@pytest.mark.slow
 def test_a_workload_object_has_the_settings_of_its_function_and_divides_one_dataset() -> None:
     def create_model(classes, hidden=16):
         return SpikingNetwork({"hidden": SpikingLinear(FEATURES, hidden), "out": Readout(hidden, classes)})
@@ -189,6 +192,7 @@ def test_a_module_with_its_own_forward_method_takes_the_options_of_run(options) 
     assert torch.equal(net.norm.weight, torch.ones(16))
 
 
+@pytest.mark.slow
 def test_a_workload_object_trains_on_folders_and_classifies_files(tmp_path) -> None:
     for worker in range(2):
         for name, grey in (("dark", 20), ("light", 200)):
@@ -232,6 +236,7 @@ def test_other_targets_than_classes_are_scored_by_their_loss() -> None:
     assert "<svg" in run._repr_html_()
 
 
+@pytest.mark.slow
 def test_noise_of_differential_privacy_reaches_only_what_the_module_trains() -> None:
     need("dp_accounting", "privacy")
     snn = need("snntorch", "interop")
@@ -295,6 +300,7 @@ def test_examples_in_the_forms_of_tonic_and_flwr_datasets() -> None:
         TorchDataset({"test": [(np.zeros(3, [("t", int), ("x", int)]), 0)]}).read([0])
 
 
+@pytest.mark.slow
 def test_profile_takes_a_batch_as_the_module_or_as_a_data_loader_has_it() -> None:
     net, (inputs, labels) = make_ours(), TEST[:12]
     before = {name: x.clone() for name, x in net.state_dict().items()}

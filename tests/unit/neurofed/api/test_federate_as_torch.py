@@ -11,12 +11,12 @@ import pytest
 import torch
 import torch.nn.functional as F
 from support.common import need
+from support.places import PEERS
 from torch import nn
 from torch.nn.utils import prune
 from torch.utils.data import TensorDataset
 
 import neurofed
-from benchmarks.support.common import PEERS
 from neuro_engine.interop.adapted_module import OwnForwardNetwork
 from neuro_engine.layers import Readout, SpikingLinear
 from neuro_engine.network import SpikingNetwork
@@ -425,6 +425,7 @@ def fixed_batch_size():
     return Case(Fixed(), note=f"only batches of {EXAMPLES}")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", CASES)
 def test_the_weights_are_those_of_a_plain_loop(name) -> None:
     chosen = CASES[name]()
@@ -453,6 +454,7 @@ def list_notes(net, **options):
     return " ".join(workload.create_task(workload.presets["small"], 0).list_notes())
 
 
+@pytest.mark.slow
 def test_a_note_says_what_differs_from_the_loop() -> None:
     class Cell(nn.Linear):
         def forward(self, x, extra=None):
@@ -481,11 +483,13 @@ def test_a_note_says_what_differs_from_the_loop() -> None:
     assert scale == 1
 
 
+@pytest.mark.slow
 def test_dropout_is_converted_only_if_its_mask_lasts_for_all_time_steps() -> None:
     assert "each dropout mask for all time steps" in list_notes(Loop(leaky(), after=nn.Dropout(0.2)))
     assert not list_notes(build_spikingjelly(need("spikingjelly.activation_based.layer", "interop").Dropout(0.2))[0])
 
 
+@pytest.mark.slow
 def test_what_cannot_train_as_in_the_loop_is_refused(tmp_path) -> None:
     class Stateful(Loop):
         total = 0
@@ -509,6 +513,7 @@ def test_what_cannot_train_as_in_the_loop_is_refused(tmp_path) -> None:
     assert not list(tmp_path.iterdir())
 
 
+@pytest.mark.slow
 @pytest.mark.filterwarnings("ignore::DeprecationWarning")
 def test_lazy_layers_and_observers_start_from_test_inputs() -> None:
     net = Loop(before=torch.ao.quantization.FakeQuantize(), after=nn.LazyLinear(HIDDEN))
@@ -517,6 +522,7 @@ def test_lazy_layers_and_observers_start_from_test_inputs() -> None:
     assert run.load_into(net).after.weight.shape == (HIDDEN, HIDDEN)
 
 
+@pytest.mark.slow
 def test_messages_name_a_tensor_as_the_module_does() -> None:
     net = Loop()
     net.fc.bias.data[0] = 1e30
@@ -524,6 +530,7 @@ def test_messages_name_a_tensor_as_the_module_does() -> None:
         neurofed.federate(net, [DATA], DATA, **ONE_CLIENT)
 
 
+@pytest.mark.slow
 def test_a_constant_that_changes_later_fails_the_run() -> None:
     net = Loop()
     net.register_buffer("mask", torch.ones(1))
@@ -537,6 +544,7 @@ def test_a_constant_that_changes_later_fails_the_run() -> None:
         neurofed.federate(net, [DATA], DATA, step=step, **ONE_CLIENT)
 
 
+@pytest.mark.slow
 def test_constants_do_not_travel_and_get_no_noise() -> None:
     need("dp_accounting", "privacy")
     net = Loop()
@@ -548,6 +556,7 @@ def test_constants_do_not_travel_and_get_no_noise() -> None:
     assert started.parameters == sum(x.numel() for x in net.parameters())
 
 
+@pytest.mark.slow
 def test_a_run_of_the_last_version_resumes_with_its_converted_network() -> None:
     net = Loop(leaky(learn_beta=True))
     workload = neurofed.define_workload(net, [DATA], DATA, rounds=2)
@@ -562,6 +571,7 @@ def test_a_run_of_the_last_version_resumes_with_its_converted_network() -> None:
     assert resumed.rounds[-1]["model_sha256"] == whole.rounds[-1]["model_sha256"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("loss", [None, F.cross_entropy])
 @pytest.mark.parametrize("arrange", [lambda f, s: (f, f, s), lambda f, s: [f, s], lambda f, s: {"z": f, "logits": s}])
 def test_features_are_not_taken_for_scores(arrange, loss):
@@ -569,6 +579,7 @@ def test_features_are_not_taken_for_scores(arrange, loss):
         neurofed.federate(TwoHeads(arrange), [DATA], DATA, loss=loss, **ONE_CLIENT)
 
 
+@pytest.mark.slow
 def test_an_own_step_is_told_which_output_is_scored():
     def step(model, inputs, targets, optimizer):
         return F.cross_entropy(model(inputs)[1], targets)

@@ -90,6 +90,7 @@ def test_targets_that_agree_stay_as_they_are():
     assert not task.list_notes()
 
 
+@pytest.mark.slow
 def test_a_conflict_that_may_be_none_is_only_named():
     translated = Folder(NAMES)
     translated.classes = ["Vogel", "Katze", "Hund", "Fuchs"]
@@ -99,6 +100,7 @@ def test_a_conflict_that_may_be_none_is_only_named():
         assert "in clients[1]. The targets train as they are" in str(task.list_notes())
 
 
+@pytest.mark.slow
 def test_outputs_and_setting_must_fit_the_matched_classes():
     data = [Folder(NAMES[:3]), Folder(NAMES[1:])], Folder(NAMES[:3])
     assert prepare(*data, lambda classes: nn.Linear(4, classes)).classes == NAMES
@@ -112,6 +114,7 @@ def build_convolution(channels):
     return nn.Sequential(nn.Conv2d(channels, 2, (4, 5)), nn.Flatten())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("channels", [1, 3])
 @pytest.mark.parametrize(
     ("dtype", "white"),

@@ -115,6 +115,7 @@ FORMS = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("form", FORMS)
 def test_a_step_and_the_scores_are_those_of_torch(form) -> None:
     build, data, arguments, options = FORMS[form]
@@ -127,6 +128,7 @@ def test_a_step_and_the_scores_are_those_of_torch(form) -> None:
     assert run.metrics["loss"] == pytest.approx(F.cross_entropy(net(*arguments), LABELS).item(), rel=1e-4)
 
 
+@pytest.mark.slow
 def test_an_own_step_gets_what_collate_returns() -> None:
     def step(model, inputs, targets, optimizer):
         shapes.append([tuple(x.shape) for x in inputs])
@@ -137,6 +139,7 @@ def test_an_own_step_gets_what_collate_returns() -> None:
     assert shapes[-1] == [(5, COUNT, 8), (COUNT, 6)]
 
 
+@pytest.mark.slow
 def test_each_client_may_have_a_test_set() -> None:
     clients = [(FEATURES[:7], LABELS[:7]), (FEATURES[7:], LABELS[7:])]
     tests, net = [(FEATURES[:3], LABELS[:3]), (FEATURES[3:], LABELS[3:])], nn.Linear(6, 3)
@@ -150,6 +153,7 @@ def test_each_client_may_have_a_test_set() -> None:
     assert [run.metrics[name] for name in ("clients/0/size", "clients/1/size", "size")] == [3, 9, 7.5]
 
 
+@pytest.mark.slow
 def test_a_list_of_sequences_with_a_target_for_each_step_is_one_dataset() -> None:
     examples = rows(PADDED, PADDED[..., 0])
     loss = lambda y, t: F.mse_loss(y[..., 0], t)  # noqa: E731
@@ -159,6 +163,7 @@ def test_a_list_of_sequences_with_a_target_for_each_step_is_one_dataset() -> Non
     assert [worker["examples"] for worker in run.rounds[0]["workers"]] == [6, 6]
 
 
+@pytest.mark.slow
 def test_no_example_is_lost_to_a_fixed_batch_size_or_to_a_batch_norm() -> None:
     class Fixed(nn.Linear):
         def forward(self, x):

@@ -6,11 +6,11 @@ import pytest
 import torch
 from flwr.serverapp import strategy as strategies
 from support.common import need
+from support.interoperability import flower_strategies as by_hand
+from support.places import PEERS
 from torch import nn
 
 import neurofed
-from benchmarks.interoperability import flower_strategies as by_hand
-from benchmarks.support.common import PEERS
 from neurofed.errors import ConfigError
 from workloads.torch_module.random_state import seed_secretly
 

@@ -50,6 +50,7 @@ def plain_step(model, inputs, targets, optimizer):
     return loss
 
 
+@pytest.mark.slow
 def test_sam_descends_with_the_gradient_of_the_worst_weights_and_pays_for_two_passes() -> None:
     def find_gradients(net, x, y):
         F.cross_entropy(net(x.transpose(0, 1)), y).backward()
@@ -67,6 +68,7 @@ def test_sam_descends_with_the_gradient_of_the_worst_weights_and_pays_for_two_pa
     assert 1.3 * once_j < twice_j < 2 * once_j  # the update is done once
 
 
+@pytest.mark.slow
 def test_a_penalty_and_a_metric_get_all_outputs() -> None:
     def find_gradients(net, x, y):
         spikes = net[0](x.transpose(0, 1))
@@ -95,6 +97,7 @@ def test_the_examples_learn_the_digits(name) -> None:
     assert neurofed.open_run(folder).accuracy > 0.85
 
 
+@pytest.mark.slow
 def test_a_step_knows_its_client_and_may_use_a_closure() -> None:
     def step(model, inputs, targets, optimizer, context):
         def closure():
@@ -129,6 +132,7 @@ def test_an_own_step_takes_the_options_of_run(options) -> None:
     assert own.rounds[-1]["model_sha256"] == usual.rounds[-1]["model_sha256"]
 
 
+@pytest.mark.slow
 def test_a_population_code_has_no_accuracy_unless_the_metrics_give_one() -> None:
     snn, functional = need("snntorch", "interop"), need("snntorch.functional", "interop")
 
@@ -164,6 +168,7 @@ def test_only_a_loss_that_takes_outputs_for_classes_has_an_accuracy(outputs, los
     assert ("accuracy" in task.evaluate(task.build_model())) == has_accuracy
 
 
+@pytest.mark.slow
 def test_step_and_metrics_need_no_loss() -> None:
     def step(model, inputs, targets, optimizer):
         optimizer.zero_grad()
@@ -197,6 +202,7 @@ def test_mistakes_are_refused_before_the_run(tmp_path, options, text) -> None:
     assert not list(tmp_path.iterdir())
 
 
+@pytest.mark.slow
 def test_metrics_that_are_no_numbers_fail_the_run() -> None:
     with pytest.raises(
         (ConfigError, RunError), match="metrics: expected its function to return single numbers by name"

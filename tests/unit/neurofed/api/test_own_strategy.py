@@ -11,13 +11,13 @@ from flwr.app import ArrayRecord, ConfigRecord, Context, Message, MetricRecord, 
 from flwr.serverapp import strategy as flower_strategies
 from flwr.serverapp.strategy import FedAdam, FedAvg
 from support.common import need
+from support.interoperability import flower_strategies as by_hand
+from support.interoperability.flower_strategies import LIMIT, SIZES, federate, measure_error
 from support.processes import run as run_process
 from torch import nn
 from torch.utils.data import TensorDataset
 
 import neurofed
-from benchmarks.interoperability import flower_strategies as by_hand
-from benchmarks.interoperability.flower_strategies import LIMIT, SIZES, federate, measure_error
 from neurofed import flower
 from neurofed.errors import ConfigError, RunFailedError
 from neurofed.options import spec

@@ -44,6 +44,7 @@ def run(*arguments: str) -> Result:
     return CliRunner().invoke(cli, ["predict", *arguments])
 
 
+@pytest.mark.slow
 def test_each_file_has_a_line_with_its_class(caplog: pytest.LogCaptureFixture) -> None:
     Path("new/red/0-001.png").rename("new/Bild 1 é.PNG")
     Path("new/notes.txt").write_text("no picture")
@@ -58,6 +59,7 @@ def test_each_file_has_a_line_with_its_class(caplog: pytest.LogCaptureFixture) -
     assert done.stderr.endswith(" on the chip core20_28nm (modelled)\n")
 
 
+@pytest.mark.slow
 def test_scripts_get_a_line_of_json_for_each_file() -> None:
     done = run(
         "new/red/0-000.png", "absent.png", "--run", "runs/birds", "--json", "--top", "5", "--chip", "single_core"
@@ -73,6 +75,7 @@ def test_scripts_get_a_line_of_json_for_each_file() -> None:
     assert [prediction.label, prediction.confidence] == list(one["classes"][0].values())
 
 
+@pytest.mark.slow
 def test_files_that_cannot_be_read_are_named_and_the_others_done() -> None:
     Path("new/broken.png").write_text("no picture")
     done = run("new", "--run", "birds")
@@ -81,6 +84,7 @@ def test_files_that_cannot_be_read_are_named_and_the_others_done() -> None:
     assert str(done.exception) == "1 of 4 files could not be read"
 
 
+@pytest.mark.slow
 def test_files_that_arrive_later_get_the_newest_model() -> None:
     folder, file = Path("runs/birds"), Path("new/red/0-000.png")
     predictor = open_predictor("birds", "", Path("runs"))
@@ -95,6 +99,7 @@ def test_files_that_arrive_later_get_the_newest_model() -> None:
     assert predictor.predict(next(files)) == second
 
 
+@pytest.mark.slow
 def test_files_that_arrive_later_get_the_classes_that_the_run_has_taken_up() -> None:
     growing, grown = RunSpec(new_classes=True, every_s=60), RunSpec()
     growing.MergeFrom(PICTURES)
@@ -114,6 +119,7 @@ def test_files_that_arrive_later_get_the_classes_that_the_run_has_taken_up() -> 
     assert opened.task().classes == ("blue", "red", "green")
 
 
+@pytest.mark.slow
 def test_a_run_is_loaded_without_flower() -> None:
     code = "import sys, server.stored_run; assert 'flwr' not in sys.modules"
     subprocess.run([sys.executable, "-c", code], check=True)
@@ -190,6 +196,7 @@ def test_a_mistake_is_explained(options: dict[str, str], error: type[NeuroFedErr
         neurofed.predict("new", **options)
 
 
+@pytest.mark.slow
 def test_a_model_file_captions_without_the_file_of_its_vocabulary() -> None:
     need("av", "video")
     Vocabulary(tuple(f"word{n}" for n in range(50))).save(Path("words.json"))
@@ -221,6 +228,7 @@ def test_pictures_are_enlarged_and_nothing_is_overwritten(workload: str, command
     assert Path("enlarged/0-000.png").read_bytes() == Path("same.png").read_bytes()
 
 
+@pytest.mark.slow
 def test_a_clip_gets_five_classes_and_a_picture_of_the_attention() -> None:
     need("av", "video")
     stored_run(Path("runs"), "actions", RunSpec(workload="tclsta", preset="tiny"))
@@ -236,6 +244,7 @@ def test_a_clip_gets_five_classes_and_a_picture_of_the_attention() -> None:
     assert "this model has no attention" in str(run("new", "--run", "birds", "--attention", "seen").exception)
 
 
+@pytest.mark.slow
 def test_a_foreign_clip_gets_a_warning_with_its_caption() -> None:
     need("av", "video")
     stored_run(Path("runs"), "digits", RunSpec(workload="video-captioning", preset="tiny"))

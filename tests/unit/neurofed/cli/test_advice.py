@@ -93,6 +93,7 @@ def test_the_preset_of_another_workload():
         assert started(f"run --preset pretrained --workload {name}").spec.workload == name
 
 
+@pytest.mark.slow
 def test_each_workload_that_is_offered_for_private_data_takes_them():
     offered = refusal("run --workload changing-world --data camera=parts").partition("one of: ")[2].split(", ")
     assert "video-classification --preset full" in offered
@@ -102,6 +103,7 @@ def test_each_workload_that_is_offered_for_private_data_takes_them():
         assert registry.resolve_settings(neurofed.run_spec(name, preset=preset or "small", data="camera"))
 
 
+@pytest.mark.slow
 def test_too_few_folders_and_a_folder_that_is_not_split():
     write_files("my parts", range(3))
     advice = re.search(r"use (--workers \d+)", refusal(f"run {IMAGES} --data 'a=my parts' --workers 5"))[1]
@@ -158,6 +160,7 @@ def test_the_folder_decides_only_what_is_open(line, expected):
     assert f"{run.workload} {run.preset} {run.workers}" == expected
 
 
+@pytest.mark.slow
 def test_no_workload_is_guessed_without_examples_or_classes():
     write_files("notes", range(2), "txt")
     write_files("clips", range(2), "mp4", ("",))

@@ -39,6 +39,7 @@ def test_a_workload_is_explained_with_the_values_of_a_preset():
     assert entry["presets"]["small"].keys() < entry["settings"].keys()
 
 
+@pytest.mark.slow
 def test_the_list_has_purposes_and_its_json_all_values():
     assert _print().startswith("For real data")
     assert "changing-world" not in _print().partition("Demos")[0]

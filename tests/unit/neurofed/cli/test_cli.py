@@ -39,11 +39,13 @@ def _run(*each: tuple[str, ...]) -> subprocess.CompletedProcess[str]:
     return subprocess.run(command, capture_output=True, text=True, check=True, timeout=60)
 
 
+@pytest.mark.slow
 def test_starting_imports_nothing_heavy() -> None:
     lines = _run(("--help",), ("--version",), ()).stdout.splitlines()
     assert [line.split()[1:] for line in lines if line.startswith("HEAVY:")] == [[], [], []]
 
 
+@pytest.mark.slow
 def test_every_command_explains_itself_without_torch_flwr_or_cryptography() -> None:
     told = _run(*((command, "--help") for command in _COMMANDS)).stdout
     calls = re.findall(r"^Usage: neurofed (\w+) .*?^HEAVY:(.*?)$", told, re.MULTILINE | re.DOTALL)
@@ -51,6 +53,7 @@ def test_every_command_explains_itself_without_torch_flwr_or_cryptography() -> N
     assert {command: heavy for command, heavy in calls if {"torch", "flwr", "cryptography"} & {*heavy.split()}} == {}
 
 
+@pytest.mark.slow
 def test_an_unknown_command_suggests_the_nearest() -> None:
     assert "did you mean 'monitor'?" in _run(("moniter",)).stderr
 

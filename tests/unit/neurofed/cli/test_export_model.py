@@ -13,13 +13,13 @@ from click.testing import CliRunner
 from PIL import Image
 from support.backbones import write_tiny_resnet
 from support.common import need
+from support.interoperability import exports
+from support.places import PEERS
 from support.predict import stored_run
+from support.tiny_clip import write_tiny_clip
 from torch.utils.data import TensorDataset
 
 import neurofed
-from benchmarks.interoperability import exports
-from benchmarks.support.common import PEERS
-from benchmarks.support.tiny_clip import write_tiny_clip
 from neuro_engine.layers import Readout, SpikingLinear
 from neuro_engine.network import SpikingNetwork
 from neuro_engine.nir_io import from_nir
@@ -152,11 +152,13 @@ def test_nir_has_the_default_network_and_its_classes(caplog) -> None:
     assert CliRunner().invoke(cli, ["profile", "m.nir"]).exit_code == 0
 
 
+@pytest.mark.slow
 def test_nir_of_the_motion_stream_takes_only_the_events() -> None:
     export("m.nir", "tclsta", **MOTION)
     assert nir.read("m.nir").nodes["input"].input_type["input"].tolist() == [2, 16, 16]
 
 
+@pytest.mark.slow
 def test_snntorch_and_spikingjelly_have_the_probabilities_of_a_nir_file() -> None:
     need("spikingjelly", "interop")
     if not PEERS.is_dir():

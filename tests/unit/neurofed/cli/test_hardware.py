@@ -23,6 +23,7 @@ def report(*arguments, command=profile):
     return json.loads(result.output)
 
 
+@pytest.mark.slow
 def test_the_parts_of_a_profile_add_up():
     result = invoke("vgg11", "--batch", "4", "--json")
     assert result.exit_code == 0, result.output
@@ -38,12 +39,14 @@ def test_the_parts_of_a_profile_add_up():
     assert data["provenance"] == "modelled"
 
 
+@pytest.mark.slow
 def test_the_last_line_names_the_costliest_layer():
     rows = json.loads(invoke("vgg11", "--json").output)["layers"]
     costliest = max(rows, key=lambda own: sum(row["energy_j"] for row in rows if row["layer"] == own["layer"]))
     assert invoke("vgg11").output.splitlines()[-1].startswith(f"costliest layer: {costliest['layer']}, with ")
 
 
+@pytest.mark.slow
 def test_a_profile_writes_its_charts(tmp_path):
     result = invoke("nmnist", "--batch", "2", "--out", str(tmp_path))
     assert result.exit_code == 0, result.output
@@ -62,6 +65,7 @@ def test_every_named_network_has_a_profile(network):
     assert data["cycles"] > 0
 
 
+@pytest.mark.slow
 def test_batch_normalisation_costs_more_memory_traffic():
     weight, batch = (
         json.loads(invoke("vgg11", "--norm", norm, "--json").output)["dram_bytes"] for norm in ("weight", "batch")
@@ -111,12 +115,14 @@ def test_sparsity_outside_its_bounds_is_refused(tmp_path):
     assert "a fraction from 0 to 1" in str(result.exception)
 
 
+@pytest.mark.slow
 def test_several_chips_give_several_profiles(tmp_path):
     found = report("nmnist", "--chip", "core20_28nm,single_core", "--out", str(tmp_path))
     assert [data["chip"] for data in found] == ["core20_28nm", "single_core"]
     assert (tmp_path / "single_core" / "profile.json").exists()
 
 
+@pytest.mark.slow
 def test_more_steps_are_more_work():
     few, many = (report("vgg11", "--batch", "1", "--steps", steps) for steps in ("2", "4"))
     assert sum(row["dense_ops"] for row in few["layers"]) < sum(row["dense_ops"] for row in many["layers"])
@@ -127,6 +133,7 @@ def test_a_fitted_constant_and_a_given_one_are_named():
     assert set(data["chip_fitted_or_given"]) == {"overhead.control_fraction", "lanes.bp_rows"}
 
 
+@pytest.mark.slow
 def test_a_given_rate_replaces_what_a_file_says_of_each_layer(tmp_path):
     file = tmp_path / "sparsity.json"
     file.write_text(json.dumps({"spike_rate": 0.5, "layers": {"fc1": {"spike_rate": 0.9}}}))
@@ -161,6 +168,7 @@ def test_a_report_that_does_not_fit_is_one_line(tmp_path, final, text):
     assert "\n" not in str(error)
 
 
+@pytest.mark.slow
 def test_a_workloads_sparsity_is_measured_on_its_own_network():
     data = report("workload:video-classification", "--preset", "tiny")
     assert data["sparsity"]["origin"].startswith("measured")

@@ -41,6 +41,7 @@ def run(*arguments: str) -> Result:
     return CliRunner().invoke(cli, ["models", *arguments])
 
 
+@pytest.mark.slow
 def test_models_have_their_scores(folder: Path) -> None:
     assert run("birds").stdout.splitlines() == [
         "round 2      in use  accuracy 60.0 %  loss 0.900",
@@ -55,6 +56,7 @@ def test_models_have_their_scores(folder: Path) -> None:
     }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("choice", ["1", "best"])
 def test_one_command_goes_back(folder: Path, choice: str) -> None:
     done = run("birds", "--use", choice, "--json")
@@ -64,6 +66,7 @@ def test_one_command_goes_back(folder: Path, choice: str) -> None:
     assert fold_log(folder / "events.jsonl").notes[-1].endswith("the run goes back to the model of round 1")
 
 
+@pytest.mark.slow
 def test_what_cannot_be_used(folder: Path) -> None:
     assert isinstance(run("birds", "--use", "7").exception, CheckpointError)
     assert "expected 'best' or the number of a round" in run("birds", "--use", "worst").stderr
@@ -75,6 +78,7 @@ def test_what_cannot_be_used(folder: Path) -> None:
     assert "--address" in str(refused.exception)
 
 
+@pytest.mark.slow
 def test_a_run_without_models() -> None:
     stored_run(Path("runs"), "new", PICTURES, rounds=0)
     done = run("new")

@@ -86,6 +86,7 @@ def told(monkeypatch: pytest.MonkeyPatch) -> list[m.Event]:
     return events
 
 
+@pytest.mark.slow
 def test_scripts_get_every_event_once_over_a_restart(stage: Stage, told: list[m.Event]) -> None:
     stage.submit("r", a_spec())
     stage.play("r", STARTED, *a_round(1, WORKERS))
@@ -116,6 +117,7 @@ def test_who_stays_away_for_too_long_is_given_up(stage: Stage, told: list[m.Even
     assert type(results[0].exception).__name__ in ("UnreachableError", "LinkError")
 
 
+@pytest.mark.slow
 def test_a_reader_that_has_had_enough_is_no_error(stage: Stage) -> None:
     finished(stage, "r")
     command = [sys.executable, "-m", "neurofed", "monitor", stage.address, "r", "--json"]
@@ -150,6 +152,7 @@ def test_without_textual_a_note_says_how_to_get_it(
     assert capsys.readouterr().err == ""
 
 
+@pytest.mark.slow
 def test_the_command_line_starts_without_the_full_screens_library() -> None:
     code = (
         "import sys, neurofed.cli.aggregator, neurofed.cli.reports, neurofed.cli.live.reconnect\n"

@@ -63,6 +63,7 @@ def test_the_last_line_names_the_command_of_the_workload(workload, command):
     assert last == f"or, {use}"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("workload", ["super-resolution", "interpolation", "image-classification"])
 def test_the_command_works_as_it_is_printed(workload):
     spec = neurofed.run_spec(workload, preset="tiny")
@@ -73,6 +74,7 @@ def test_the_command_works_as_it_is_printed(workload):
     assert done.exit_code == 0, done.output
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("read", [None, np.load])
 def test_a_plugin_gets_a_command_only_if_its_model_reads_files(read):
     module = SpikingNetwork({"hidden": SpikingLinear(6, 8), "out": Readout(8, 3)})

@@ -207,6 +207,7 @@ def test_a_round_done_again_is_told_again() -> None:
     assert [line.split(":")[0] for line in lines] == ["round 1/0", "round 2/0", "resumed at round 2", "round 2/0"]
 
 
+@pytest.mark.slow
 def test_notes_are_told_once_even_when_old_ones_are_dropped() -> None:
     run = events(*(m.WorkerLost(name=f"w{i}") for i in range(450)))
     assert watch(run, Console(file=io.StringIO())).splitlines() == [f"w{i} lost" for i in range(450)]
@@ -247,6 +248,7 @@ def test_a_round_line_of_another_metric() -> None:
     assert format_round(snapshot, snapshot.rounds[0]).startswith("round 1/20: psnr 31.26, loss –")
 
 
+@pytest.mark.slow
 def test_only_the_view_needs_rich() -> None:
     code = "import sys, neurofed.report, neurofed.events.log; sys.exit('rich' in sys.modules or 'torch' in sys.modules)"
     assert subprocess.run([sys.executable, "-c", code], check=False).returncode == 0

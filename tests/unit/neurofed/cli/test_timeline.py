@@ -67,6 +67,7 @@ def window(start_s: float, end_s: float, walk: float, **fields: object) -> Predi
     return Prediction(Path("a.mp4"), tuple(scores), start_s=start_s, end_s=end_s, video_s=4000.0, **fields)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "spec",
     [OWN, RunSpec(workload="tclsta", preset="tiny"), RunSpec(workload="video-classification", preset="tiny"), CAPTIONS],
@@ -80,6 +81,7 @@ def test_the_windows_of_joined_clips_have_the_answers_of_the_clips(spec: RunSpec
     assert read_lines("predict", "long.avi") == expected
 
 
+@pytest.mark.slow
 def test_the_option_sets_the_window_and_python_has_the_same_timeline() -> None:
     store(OWN, rounds=2)  # the newest round is not scored yet
     lines = read_lines("predict", "long.avi", "0.avi", "--window", "1.7")
@@ -97,6 +99,7 @@ def test_the_option_sets_the_window_and_python_has_the_same_timeline() -> None:
         neurofed.predict_timeline("long.avi", model="file", window_s=0)
 
 
+@pytest.mark.slow
 def test_a_model_that_does_not_know_its_clips_says_what_it_assumes(caplog: pytest.LogCaptureFixture) -> None:
     store(OWN, None)
     film(Path("still.avi"), np.zeros((320, 16, 16), np.uint8))
@@ -106,6 +109,7 @@ def test_a_model_that_does_not_know_its_clips_says_what_it_assumes(caplog: pytes
     assert "so windows last 10 s" in caplog.text
 
 
+@pytest.mark.slow
 def test_each_window_has_an_image_and_other_files_are_explained() -> None:
     store(OWN)
     lines = read_lines("predict", "long.avi", "--window", "2", "--attention", "seen")
@@ -127,6 +131,7 @@ def test_each_window_has_an_image_and_other_files_are_explained() -> None:
     assert str(run("predict", "broken.avi", "long.avi").exception) == "1 of 2 files could not be read"
 
 
+@pytest.mark.slow
 def test_a_cut_off_video_has_the_timeline_of_its_start(caplog: pytest.LogCaptureFixture) -> None:
     store(OWN)
     path = film(Path("cut.avi"), np.random.default_rng(0).integers(256, size=(80, 32, 32), dtype=np.uint8))
@@ -137,6 +142,7 @@ def test_a_cut_off_video_has_the_timeline_of_its_start(caplog: pytest.LogCapture
     assert "the video is cut off" in caplog.text
 
 
+@pytest.mark.slow
 def test_a_timeline_ends_where_the_frames_turn_out_to_be_lost(caplog: pytest.LogCaptureFixture) -> None:
     store(OWN)
     with av.open("lost.mp4", "w") as container:
@@ -154,6 +160,7 @@ def test_a_timeline_ends_where_the_frames_turn_out_to_be_lost(caplog: pytest.Log
     assert "damaged frames are left out" in caplog.text
 
 
+@pytest.mark.slow
 def test_windows_are_refused_where_there_are_none() -> None:
     store(RunSpec(workload="image-classification", preset="tiny", data="c", settings={"classes": "a,b"}))
     assert "this model does not read windows" in str(run("predict", "long.avi", "--window", "1").exception)
@@ -161,6 +168,7 @@ def test_windows_are_refused_where_there_are_none() -> None:
     assert "--window cannot be used with --worker" in done.stderr + str(done.exception)
 
 
+@pytest.mark.slow
 def test_caption_has_a_timeline_with_boxes_and_images() -> None:
     store(CAPTIONS)
     Path("all.txt").write_text("".join(f"{n},-1,{2 * (n % 10)},4,8,12,0.9\n" for n in range(11, 21)))
@@ -183,6 +191,7 @@ def test_caption_has_a_timeline_with_boxes_and_images() -> None:
     assert "--window needs a video file" in str(run("caption", "test:0", "--window", "1").exception)
 
 
+@pytest.mark.slow
 def test_the_scores_have_the_median_length_of_the_held_out_videos() -> None:
     task = as_task(registry.load("tclsta").prepare(registry.resolve_settings(OWN), 0))
     Path("broken.avi").write_text("no video")

@@ -6,6 +6,7 @@ from pathlib import Path
 from unittest.mock import MagicMock
 
 import click
+import pytest
 from support.common import need
 
 from neurofed.cli import cli
@@ -13,6 +14,7 @@ from neurofed.cluster.federation import ContainerFederation
 from neurofed.cluster.layout import AGGREGATOR_COMMANDS, NUMBER_LABEL, ClusterLayout
 
 
+@pytest.mark.slow
 def test_a_command_is_heard_while_it_runs() -> None:
     need("docker", "docker")
     heard: list[bytes] = []

@@ -44,6 +44,7 @@ def test_fp16_rounds_to_nearest_and_keeps_to_its_range():
     assert got.tolist() == [1.0, 65504.0, -65504.0, 0.0]
 
 
+@pytest.mark.slow
 def test_int8_has_a_scale_for_each_row_and_rounds_up_as_often_as_it_should():
     rows = np.array([[127, 10.25, 0, -127], [1.27, 0.1025, 0, 0]], np.float32)
     change = {"w": rows, "z": np.zeros(2, np.float32)}

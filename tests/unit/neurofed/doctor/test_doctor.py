@@ -66,6 +66,7 @@ def test_torch_is_tried_in_a_process_of_its_own() -> None:
     assert "signal 4" in killed.text
 
 
+@pytest.mark.slow
 def test_gpus_are_named_if_torch_can_use_them(tmp_path: Path) -> None:
     def told(program: str, driver: Path = tmp_path) -> str:
         finding = machine.check_gpu([tmp_path / "absent", driver], ["-c", program])
@@ -312,6 +313,7 @@ def serving(folder: Path) -> Iterator[str]:
     server.stop(None).wait()
 
 
+@pytest.mark.slow
 def test_a_wrong_authority_is_found(tmp_path: Path, folder: Path, serving: str) -> None:
     theirs = Pki.create(tmp_path / "others", [], ["board"]).folder_of(Role.WORKER, "board")
     trusted = link.check_trust(serving, Security(folder))

@@ -6,6 +6,7 @@ import zlib
 from collections.abc import Iterable
 from unittest.mock import patch
 
+import pytest
 from google.protobuf.message import Message
 
 from neurofed.events.fold import _REDUCERS, fold_all
@@ -52,6 +53,7 @@ def test_an_event_of_an_old_round_finds_it() -> None:
     assert snapshot.rounds[2].workers[1].reason == "late"
 
 
+@pytest.mark.slow
 def test_late_updates_leave_the_rounds_before_theirs_packed() -> None:
     payloads = rounds(1, 250)
     for number in range(20, 250):  # each is twenty rounds behind

@@ -21,6 +21,7 @@ def seeded_source(monkeypatch):
     monkeypatch.setattr(discrete_gaussian.os, "urandom", np.random.default_rng(0).bytes)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("sigma", [1, 3])
 def test_each_integer_has_its_probability(sigma, seeded_source):
     end, noise = 3 * sigma, sample_discrete_gaussian(sigma, 60_000)

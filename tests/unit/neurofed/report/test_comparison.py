@@ -264,6 +264,7 @@ def test_the_specification_in_the_report_is_all_that_was_asked_for() -> None:
     }
 
 
+@pytest.mark.slow
 def test_a_report_is_the_same_where_the_locale_is_no_utf_8(tmp_path: Path) -> None:
     written(tmp_path, a_run("one", [0.5], worker="Zoë"))
     locale = {"LC_ALL": "C", "PYTHONUTF8": "0", "PYTHONCOERCECLOCALE": "0"}

@@ -104,6 +104,7 @@ def test_a_foreign_logs_name_does_not_choose_the_folder(log: Path, tmp_path: Pat
     assert not (tmp_path / "up").exists()
 
 
+@pytest.mark.slow
 def test_tensorboard_is_written_without_torch(log: Path, tmp_path: Path) -> None:
     need("tensorboard", "tensorboard")
     code = (

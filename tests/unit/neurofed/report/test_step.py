@@ -34,6 +34,7 @@ def count_cores(svg):
     return sum(node.get("class") == "core" for node in ElementTree.fromstring(svg).iter())
 
 
+@pytest.mark.slow
 def test_a_report_draws_its_step_from_its_json(tmp_path):
     report = read_report(write_run_with_step(tmp_path, "one", METRICS))
     about, (mesh, energy, timeline) = draw_step(report["step"])
@@ -77,6 +78,7 @@ def test_used_and_saved_energy_are_that_of_a_step_without_zeros():
     assert whole == pytest.approx(dense.cost.energy_j, rel=0.01)  # the transfers differ
 
 
+@pytest.mark.slow
 def test_profile_takes_a_run_with_its_chip_and_densities(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     metrics = {**METRICS, "step/conv1/surrogate_density": 0.25}

@@ -75,6 +75,7 @@ def test_workers_add_up_to_the_scores_of_all_their_examples():
     assert combine([]) is None
 
 
+@pytest.mark.slow
 def test_a_message_about_1000_classes_is_small_and_gives_the_same_scores():
     classes = [f"c{index}" for index in range(1000)]
     whole = score(*np.random.default_rng(0).integers(1000, size=(2, 20_000)).tolist(), classes=classes)

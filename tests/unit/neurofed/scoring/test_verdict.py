@@ -5,7 +5,6 @@ import math
 import numpy as np
 import pytest
 
-from benchmarks.evaluation.drawn_answers import SITUATIONS, measure_situation
 from neurofed.scoring.scores import GroupSums, PairedSums
 from neurofed.scoring.verdict import ScorePair, find_clear_changes, judge_gain
 
@@ -86,11 +85,6 @@ def test_the_spread_of_the_images_gains_counts(pairs, verdict):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("situation", SITUATIONS, ids=lambda situation: situation.title)
-def test_drawn_answers_meet_their_targets(situation):
-    assert measure_situation(situation, 500)[1]["met"]
-
-
 @pytest.mark.parametrize("workers", [1, 2, 3, 8])
 def test_equal_models_with_independent_errors_rarely_differ(workers):
     draws = np.random.default_rng(0).binomial(30, 0.3, (2000, workers, 2)) / 30

@@ -85,6 +85,7 @@ def test_a_server_that_cannot_be_trusted(tmp_path: Path, server: tuple[bytes, by
     assert address in str(error)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "own",
     [

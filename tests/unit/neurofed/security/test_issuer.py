@@ -135,6 +135,7 @@ def test_provision_renews_no_revoked_certificate(root: Path, pki: Pki) -> None:
         pki.issue(Role.WORKER, "board-1", renew=True)
 
 
+@pytest.mark.slow
 def test_open_ports_take_a_replaced_certificate(root: Path, pki: Pki) -> None:
     pki.issue(Role.SERVER, "server", renew=True, days=-0.001)
     server, client = _load(root / "server"), _load(root / "operator")

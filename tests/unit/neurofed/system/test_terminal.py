@@ -86,6 +86,7 @@ def test_one_line_keeps_the_spaces_and_joiners_of_other_scripts():
     assert one_line(" 柴\u3000犬 \n می\u200cرود\x1b") == "柴\u3000犬 می\u200cرود\ufffd"
 
 
+@pytest.mark.slow
 def test_a_command_names_an_odd_file_in_one_line(tmp_path):
     command = [sys.executable, "-m", "neurofed", "--config", os.fsencode(tmp_path / NAME), "chips"]
     done = subprocess.run(command, check=False, capture_output=True, env={**os.environ, "PYTHONIOENCODING": "latin-1"})
@@ -93,6 +94,7 @@ def test_a_command_names_an_odd_file_in_one_line(tmp_path):
     assert "\\u732b é \\x1b[2J\\x9b\\r\\u202e caf\\xe9: cannot read" in done.stderr.decode("latin-1")
 
 
+@pytest.mark.slow
 def test_a_setting_that_is_not_text_is_refused_in_one_line(tmp_path):
     command = [sys.executable, "-m", "neurofed", "run", "--set", b"workload.folder=caf\xe9"]
     done = subprocess.run(

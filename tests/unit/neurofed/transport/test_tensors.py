@@ -104,6 +104,7 @@ def test_an_empty_tensor_with_huge_extents_is_refused_or_empty(shape):
     assert array.size == 0
 
 
+@pytest.mark.slow
 def test_what_just_fits_the_limits_is_accepted():
     wide = [0, tensors.MAX_EXTENT]
     widest = _manifest(("w" * tensors.MAX_NAME_LENGTH, F32, wide), ("v", F32, [1] * tensors.MAX_RANK))
@@ -112,6 +113,7 @@ def test_what_just_fits_the_limits_is_accepted():
     assert tensors.size_bytes(most, 0) == 0
 
 
+@pytest.mark.slow
 def test_too_many_tensors_are_refused():
     manifest = _manifest(*((str(n), F32, [0]) for n in range(tensors.MAX_TENSORS + 1)))
     with pytest.raises(ManifestError, match="at most"):

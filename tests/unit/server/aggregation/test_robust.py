@@ -233,6 +233,7 @@ def test_the_layout_of_the_model_in_memory_does_not_show(name):
     assert results[0] == results[1]
 
 
+@pytest.mark.slow
 def test_a_model_larger_than_a_block_is_read_in_pieces(monkeypatch):
     from server.aggregation import update_file
 

@@ -171,6 +171,7 @@ def test_the_ports_are_open_only_while_a_line_is_valid(pki):
     serve(pki, check, port)
 
 
+@pytest.mark.slow
 def test_a_taken_port_is_named(pki):
     async def act(inviter, port):
         with socket.create_server(("127.0.0.1", port + 2)):

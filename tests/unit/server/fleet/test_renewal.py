@@ -17,9 +17,9 @@ from typing import Any
 import grpc
 import pytest
 from cryptography import x509
+from support.testbed.crowd import echo
+from support.testbed.processes import free_port
 
-from benchmarks.support.fleet.crowd import echo
-from benchmarks.support.fleet.processes import free_port
 from neurofed.doctor import link as doctor
 from neurofed.errors import AccessError, ConfigError, CredentialsError, StorageError, UntrustedError
 from neurofed.health import require_serving
@@ -223,6 +223,7 @@ def test_a_worker_stores_no_certificate_that_would_lock_it_out(root: Path, tmp_p
         asyncio.run(renew(root, "other"))
 
 
+@pytest.mark.slow
 def test_every_certificate_raises_an_alert_that_clears(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     root, create = tmp_path / "pki", ca.CertificateAuthority.create
     with monkeypatch.context() as patch:
@@ -248,6 +249,7 @@ def test_every_certificate_raises_an_alert_that_clears(tmp_path: Path, monkeypat
     _run(root, act)
 
 
+@pytest.mark.slow
 def test_a_fresh_token_brings_a_new_key_and_readmits_a_serving_worker(
     root: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -281,6 +283,7 @@ def test_an_old_token_beside_a_valid_certificate_calls_nobody(root: Path, caplog
     assert {path.name for path in folder.iterdir()} == {"ca.crt", "tls.crt", "tls.key"}
 
 
+@pytest.mark.slow
 def test_a_cloned_card_joins_by_the_advice_that_it_gets(root: Path, caplog: pytest.LogCaptureFixture) -> None:
     async def act(federation: _Federation) -> None:
         federation.start(federation.copy_to_board())
@@ -323,6 +326,7 @@ async def _run_proxy(ports: set[str], login: bytes) -> AsyncIterator[str]:
         server.close()
 
 
+@pytest.mark.slow
 def test_a_board_behind_a_proxy_enrols_joins_and_learns_of_faults(root: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     async def act(federation: _Federation) -> None:
         main, enrol = (one.replace("127.0.0.1", HOST) for one in (federation.address, federation.enrol_address))
@@ -356,6 +360,7 @@ def test_a_malformed_proxy_is_refused_without_its_password(text: str, monkeypatc
     assert text not in str(refused.value)
 
 
+@pytest.mark.slow
 def test_only_the_aggregator_judges_when_a_certificate_starts(root: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(ca, "_CLOCK_SKEW_MARGIN", -timedelta(days=1))
     folder = Pki(root).issue(Role.WORKER, "tomorrow")
@@ -368,6 +373,7 @@ def test_only_the_aggregator_judges_when_a_certificate_starts(root: Path, monkey
     _run(root, act)
 
 
+@pytest.mark.slow
 def test_a_board_gets_certificates_for_a_slow_clock_from_an_earlier_federation(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

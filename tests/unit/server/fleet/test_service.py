@@ -155,6 +155,7 @@ def test_what_a_board_says_of_itself_is_shown(aggregator, join):
 # -- transfers
 
 
+@pytest.mark.slow
 def test_a_task_and_its_answer_arrive_whole_and_are_counted(aggregator, join):
     worker = join()
     aggregator.assign("w", BIG)
@@ -183,6 +184,7 @@ def test_no_more_than_the_window_is_sent_to_a_worker_that_does_not_acknowledge(a
     assert kinds == ["cancel"], "small frames overtake chunks, and a withdrawn blob is not sent"
 
 
+@pytest.mark.slow
 def test_a_download_goes_on_where_it_was(aggregator, join):
     worker = join()
     task = aggregator.assign("w", BIG)
@@ -197,6 +199,7 @@ def test_a_download_goes_on_where_it_was(aggregator, join):
     assert sent.bytes_down < len(whole) + under_way + 2000, "what had been acknowledged was not sent again"
 
 
+@pytest.mark.slow
 def test_a_worker_that_has_the_blob_is_sent_none_of_it(aggregator, join):
     worker = join()
     task = aggregator.assign("w", BIG)
@@ -209,6 +212,7 @@ def test_a_worker_that_has_the_blob_is_sent_none_of_it(aggregator, join):
     assert aggregator.of(monitor_pb2.TaskSent)[-1].bytes_down < 1000
 
 
+@pytest.mark.slow
 def test_an_upload_goes_on_where_it_was_and_every_byte_counts_once(aggregator, join):
     worker = join()
     aggregator.assign("w", model_of(8 * CHUNK_BYTES))
@@ -228,6 +232,7 @@ def test_an_upload_goes_on_where_it_was_and_every_byte_counts_once(aggregator, j
     assert outcome.bytes_up < len(blob) + 2000
 
 
+@pytest.mark.slow
 def test_a_restarted_worker_goes_on_with_the_upload_of_the_same_bits(aggregator, join):
     worker = join()
     aggregator.assign("w", model_of(4 * CHUNK_BYTES))
@@ -616,6 +621,7 @@ def test_a_stream_ends_with_its_error_while_its_first_frame_is_being_written(agg
     assert join().failure().details() == "a broken rule"
 
 
+@pytest.mark.slow
 def test_an_acknowledgement_that_crossed_with_the_same_task_once_more_costs_a_reconnect(aggregator, join):
     """As when a run is stopped and resumed within a round."""
     worker, model = join(), model_of(4 * CHUNK_BYTES)
@@ -678,6 +684,7 @@ def test_chunks_without_end_that_nobody_asked_for_cost_the_trust(aggregator, joi
     assert "were not requested" in aggregator.wait_for(monitor_pb2.WorkerQuarantined).reason
 
 
+@pytest.mark.slow
 def test_a_worker_that_does_not_read_is_not_written_to_for_ever(aggregator, join):
     worker = join()
     (known,) = aggregator.wait_until(aggregator.fleet.workers)

@@ -75,6 +75,7 @@ def plain(start, numbers, name="fedavg", rounds=1):
     return model
 
 
+@pytest.mark.slow
 def test_rounds_are_those_of_the_open_rule_to_the_bit():
     run = Run(workers(), rounds=3)
     assert run.models[-1]["w"].tobytes() == plain(run.start, STEP, rounds=3)["w"].tobytes()
@@ -100,6 +101,7 @@ def test_a_round_with_an_older_worker_has_the_vectors_that_it_knows():
     assert run.strategy._large == []
 
 
+@pytest.mark.slow
 def test_optimizers_go_on_from_the_mean():
     run = Run(workers(), "fedadam", rounds=3)
     np.testing.assert_allclose(run.models[-1]["w"], plain(run.start, STEP, "fedadam", 3)["w"], atol=1e-6)
@@ -200,6 +202,7 @@ def test_no_update_and_no_number_of_examples_is_seen():
         assert metrics.NUM_EXAMPLES not in records["metrics"]
 
 
+@pytest.mark.slow
 def test_sessions_differ_so_that_a_round_done_again_has_other_masks():
     one, two = workers(), workers()
     Run(one)

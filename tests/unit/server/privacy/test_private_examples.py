@@ -166,6 +166,7 @@ def test_too_few_workers_reveal_nothing_and_the_resumed_run_keeps_its_epsilon(tm
     assert "would exceed the run's epsilon of 3" in Boards(tmp_path).resume().reason
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("entry", "value", "says"),
     [
@@ -218,6 +219,7 @@ def test_a_damaged_record_refuses_and_stays(tmp_path, damage):
     assert budget.record.path.read_bytes() == damaged
 
 
+@pytest.mark.slow
 def test_nothing_is_sent_if_the_spending_cannot_be_written(tmp_path):
     boards = Boards(tmp_path)
     for node in NODES:

@@ -44,6 +44,7 @@ def assert_is_the_plain_mean(total, numbers):
 # -- the sum
 
 
+@pytest.mark.slow
 def test_all_take_part():
     assert_is_the_plain_mean(Round(MODELS, THRESHOLD).run(), list(MODELS))
 

@@ -214,6 +214,7 @@ def test_the_model_of_a_board_needs_only_its_state_folder(tmp_path, source, new_
         model_file.read((tmp_path / "state" / "model").rename(tmp_path / "model"))
 
 
+@pytest.mark.slow
 def test_a_worker_can_read_only_the_files_of_its_task_and_not_without_end(tmp_path):
     content = os.urandom(1 << 20)
     digest, other = FrozenStore(tmp_path).add(content), FrozenStore(tmp_path).add(CONTENT)

@@ -64,6 +64,7 @@ def test_nobody_is_asked_where_nobody_is():
     assert _selector("uniform").choose(1, {}) == frozenset()
 
 
+@pytest.mark.slow
 def test_uniform_asks_everybody_alike():
     selector = _selector("uniform", fraction=0.3)
     counts = dict.fromkeys(NAMES, 0)
@@ -73,6 +74,7 @@ def test_uniform_asks_everybody_alike():
     assert all(abs(count - 600) < 100 for count in counts.values()), counts  # 5 standard deviations
 
 
+@pytest.mark.slow
 def test_more_data_is_asked_more_often_and_no_data_not_never():
     selector = _selector("data-size", sizes=[0, 1, 3] + [0] * 7, fraction=0.1)
     counts = dict.fromkeys(NAMES, 0)

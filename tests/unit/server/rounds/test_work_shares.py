@@ -1,5 +1,6 @@
 """Which worker trains on which part."""
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -40,6 +41,7 @@ def test_one_that_returns_later_stands_by_until_a_part_is_left():
 names = st.sampled_from("abcdefgh")
 
 
+@pytest.mark.slow
 @given(st.integers(1, 5), st.lists(st.sets(names), max_size=8))
 def test_no_part_is_given_twice_and_none_lies_idle_while_a_worker_does(count, history):
     parts, before = FixedPartitions(count), {}
@@ -52,6 +54,7 @@ def test_no_part_is_given_twice_and_none_lies_idle_while_a_worker_does(count, hi
         before = given_now
 
 
+@pytest.mark.slow
 @given(st.integers(1, 4), st.lists(st.lists(names, unique=True), max_size=6), st.randoms(use_true_random=False))
 def test_it_is_a_function_of_who_is_there(count, history, shuffler):
     one, other = FixedPartitions(count), FixedPartitions(count)

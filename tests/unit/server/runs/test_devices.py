@@ -2,6 +2,8 @@
 
 import asyncio
 
+import pytest
+
 from neurofed.options import spec
 from neurofed.v1 import monitor_pb2 as m
 from server.fleet.service import FleetService
@@ -48,6 +50,7 @@ def _continued_on(device, folder, monkeypatch):
     return [note for note in run.snapshot.notes if "device" in note]
 
 
+@pytest.mark.slow
 def test_a_run_notes_once_that_it_continues_on_a_gpu(tmp_path, monkeypatch):
     assert len(_continued_on(GPU, tmp_path / "gpu", monkeypatch)) == 1
     assert _continued_on("cpu", tmp_path / "cpu", monkeypatch) == []

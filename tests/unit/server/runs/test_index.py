@@ -57,6 +57,7 @@ def test_a_line_says_where_a_run_stands(tmp_path: Path) -> None:
         assert not entry.HasField("energy_j")
 
 
+@pytest.mark.slow
 def test_a_line_tells_score_energy_and_beginning(tmp_path: Path) -> None:
     rounds: list[Message] = []
     for number in range(1, 31):
@@ -97,6 +98,7 @@ def test_an_index_of_another_version_is_made_again(tmp_path: Path) -> None:
     assert _rows(tmp_path) == [(1, "r", 1)]
 
 
+@pytest.mark.slow
 def test_a_flipped_byte_anywhere_never_hides_a_run(tmp_path: Path) -> None:
     for number in range(3):
         _log(tmp_path, f"r{number}", _DONE, at=float(number))

@@ -121,6 +121,7 @@ def test_refused_and_untrained_models_are_never_used(runs):
         runs.in_use.follow(runs.read("queued"))
 
 
+@pytest.mark.slow
 def test_a_standing_run_yields_only_to_a_later_one_until_it_ends(runs):
     runs.submit("old", 2, **STANDING)
     runs.submit("experiment", 2)

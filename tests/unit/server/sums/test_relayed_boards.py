@@ -111,6 +111,7 @@ def create_top(relay, depth=1):
     return Level({9: relay if depth == 1 else create_top(relay, depth - 1)})
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("depth", [1, 2])
 def test_a_board_that_leaves_is_waited_for_once_and_counts_again_when_it_returns(depth):
     relay = create_relay(4)
@@ -126,6 +127,7 @@ def test_a_board_that_leaves_is_waited_for_once_and_counts_again_when_it_returns
     assert (run.burst(), run.outcome.absent) == (1111, [])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("depth", [1, 2])
 @pytest.mark.parametrize(("trusting", "total"), [([2, 3], 111), ([2, 3, 4], 11)])
 def test_a_total_of_two_boards_needs_the_trust_of_the_one_that_has_left(depth, trusting, total):
@@ -137,6 +139,7 @@ def test_a_total_of_two_boards_needs_the_trust_of_the_one_that_has_left(depth, t
     assert ("at least 3 workers" in run.outcome.obstacle) == (total == 111)
 
 
+@pytest.mark.slow
 def test_a_board_stays_protected_after_totals_without_its_relay():
     relay = create_relay(3, [2, 3])
     run = StandingRun(top := Level({9: relay, 5: BOARD, 6: BOARD, 7: BOARD}))
@@ -145,6 +148,7 @@ def test_a_board_stays_protected_after_totals_without_its_relay():
     assert [run.burst(), run.burst()] == [1111000, 1111000]
 
 
+@pytest.mark.slow
 def test_a_released_relay_names_no_boards_until_it_is_updated():
     top = create_top(relay := create_relay(3))
     top.changes[SUMS_QUERY, 9] = lambda records: RecordDict({SUMS: records[SUMS]})

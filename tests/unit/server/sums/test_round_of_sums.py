@@ -86,6 +86,7 @@ def count_examples(checkpoint):
     return checkpoint.model["counts"].sum()
 
 
+@pytest.mark.slow
 def test_the_aggregator_gets_only_masked_sums_and_constants_travel_in_no_round(start, trained_with):
     run = start()
     grid = create_grid(run)
@@ -113,6 +114,7 @@ def test_the_aggregator_gets_only_masked_sums_and_constants_travel_in_no_round(s
     }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("largest", "knows_short", "bytes_per_sum"),
     [(((1 << 47) - 1) // 3, True, [6] * 3), (1 << 47, True, [6, 6, 8, 8, 8]), (5, False, [8] * 3)],
@@ -179,6 +181,7 @@ def test_the_totals_lack_a_worker_that_drops_out(start, kind):
     assert "lacks board-3" in dict(find_warnings(run.snapshot))["partial-sums"]
 
 
+@pytest.mark.slow
 def test_nothing_is_unmasked_below_the_threshold(start):
     run = start()
     grid = create_grid(run, fails=[(SUMS_QUERY, 3), (SUMS_QUERY, 4)])
@@ -187,6 +190,7 @@ def test_nothing_is_unmasked_below_the_threshold(start):
     assert any("at least 4 workers, but only 3" in note for note in run.snapshot.notes)
 
 
+@pytest.mark.slow
 def test_a_worker_that_restarts_gets_a_second_attempt(start):
     run = start(workers=3)
     grid = create_grid(run)
@@ -207,6 +211,7 @@ def test_many_workers_form_groups_and_a_group_may_fail(start, monkeypatch):
     assert count_examples(train(run, create_grid(run, fails=[(SUMS_QUERY, 4)]))[0]) == EXAMPLES - 431
 
 
+@pytest.mark.slow
 def test_a_worker_sends_no_sums_for_a_total_of_two(start, monkeypatch):
     monkeypatch.setattr(sums, "MIN_WORKERS", 2)
     monkeypatch.setattr(sums, "compute_threshold", lambda _workers: 2)

@@ -80,6 +80,7 @@ def test_a_viewer_that_reads_nothing_is_left_behind_and_catches_up_when_it_comes
     within_a_minute(scenario())
 
 
+@pytest.mark.slow
 def test_what_is_kept_does_not_grow_with_the_events(run: Run) -> None:
     async def scenario() -> None:
         feed = Feed(run, list)

@@ -144,6 +144,7 @@ def test_the_model_in_use_of_a_standing_run(tmp_path: Path) -> None:
     assert found["worker_score_drift", (("metric", "accuracy"), ("worker", "b"))] == -0.25
 
 
+@pytest.mark.slow
 def test_counters_never_fall_when_rounds_are_done_again(tmp_path: Path) -> None:
     """A counter that falls has begun anew, Prometheus takes it, and `rate` shows all it counts as new."""
     run = new_run(tmp_path)
@@ -227,6 +228,7 @@ def test_promtool_finds_nothing_to_complain_of(text: str) -> None:
     assert (checked.returncode, checked.stdout, checked.stderr) == (0, "", "")
 
 
+@pytest.mark.slow
 def test_the_reference_lists_what_is_served(text: str) -> None:
     reference = runpy.run_path(str(Path(__file__).resolve().parents[4] / "docs/site/pages.py"))["metrics"]()
     served = {family.name for family in text_string_to_metric_families(text) if family.name.startswith("neurofed")}

@@ -60,6 +60,7 @@ def numbered(start, count=10, width=1):
     return Batch(numbers.float()[:, None].expand(3, count, width), numbers)
 
 
+@pytest.mark.slow
 def test_the_memory_is_a_fair_sample_of_all_earlier_rounds():
     stored = {}
     for number in range(100):
@@ -75,6 +76,7 @@ def test_the_memory_is_a_fair_sample_of_all_earlier_rounds():
     assert all(35 < count < 65 for count in np.bincount(stored["targets"] // 250))
 
 
+@pytest.mark.slow
 def test_the_memory_samples_examples_and_not_visits():
     stored = {}
     for number in range(1, 61):
@@ -85,6 +87,7 @@ def test_the_memory_samples_examples_and_not_visits():
     assert 35 < (stored["targets"] < 100).sum() < 65
 
 
+@pytest.mark.slow
 def test_an_example_is_remembered_once_however_it_is_augmented():
     trainer, first = trainer_of("video-classification", {"workload.train_clips": 12, "workload.local_epochs": 3})
     trainer.train(first, 0, 1, 1, lambda *_: None, options=LocalOptions(replay=(memory := ReplayMemory(50, {}, FIRST))))

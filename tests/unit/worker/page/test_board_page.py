@@ -14,11 +14,11 @@ import httpx
 import numpy as np
 import pytest
 from PIL import Image
+from support.cameras import iter_attempts
 from support.common import need
 from support.http_camera import HttpCamera
 from support.predict import film, stored_run
 
-from benchmarks.support.cameras import iter_attempts
 from neurofed.api import trained_model
 from neurofed.v1.control_pb2 import RunSpec
 from worker.camera import BoardCamera
@@ -159,6 +159,7 @@ def test_other_machines_get_https_with_a_certificate_that_stays(tmp_path: Path, 
     assert {path.stat().st_mode & 0o777 for path in tmp_path.iterdir()} == {0o600}
 
 
+@pytest.mark.slow
 def test_a_clip_has_a_moving_preview(tmp_path: Path) -> None:
     need("av", "video")
     frames = np.arange(0, 240, 10, dtype=np.uint8)[:, None, None] * np.ones((32, 32), np.uint8)

@@ -200,6 +200,7 @@ class Disk:
         return {path.name for folder in self._synced[self._root] for path in self._synced.get(folder, ())}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("has_two_disks", [False, True])
 def test_a_power_cut_at_any_moment_loses_no_frame(tmp_path: Path, has_two_disks: bool) -> None:
     for calls in itertools.count():

@@ -100,6 +100,7 @@ def board(tmp_path_factory):
     server.stop(None)
 
 
+@pytest.mark.slow
 def test_before_there_is_a_trained_model_the_worker_says_so(board):
     assert [status for status, _ in board.early] == [503] * 3
     assert all("no trained model yet" in answer["error"] for _, answer in board.early)
@@ -126,6 +127,7 @@ def test_answers_count_in_the_activity_and_guesses_do_not(board):
     assert (after.answers - before.answers, after.failed - before.failed, after.last_class) == (2, 1, label)
 
 
+@pytest.mark.slow
 def test_a_video_that_is_much_longer_than_the_workers_clips_gets_a_warning(tmp_path):
     need("av", "video")
     need("cv2", "video")
@@ -158,6 +160,7 @@ def test_a_hand_out_brings_the_length_of_the_clips():
     assert model.find("camera").predictor.clip_s == 2.5
 
 
+@pytest.mark.slow
 def test_training_has_the_same_bits_without_predictions(board):
     app = build_app()
     assert [train(app, board.run, number, board.node) for number in (1, 2)] == board.bits
@@ -271,6 +274,7 @@ def test_a_wrong_request_is_refused_before_its_content_is_sent(board):
         assert connection.recv(100).startswith(b"HTTP/1.1 413")
 
 
+@pytest.mark.slow
 def test_parallel_callers_of_both_ports_are_answered_beside_slow_uploads(board):
     slow = [begin_upload(board.url, serving.MAX_BYTES) for _ in range(4)]
     with ThreadPoolExecutor(8) as callers:
@@ -283,6 +287,7 @@ def test_parallel_callers_of_both_ports_are_answered_beside_slow_uploads(board):
         connection.close()
 
 
+@pytest.mark.slow
 def test_more_files_at_once_than_allowed_are_refused(board):
     slow = [begin_upload(board.url) for _ in range(serving.MAX_REQUESTS)]
     assert ask(board.url, body=b"x") == (503, {"error": "busy with 32 files: try again soon"})
@@ -365,6 +370,7 @@ def test_a_model_that_reads_no_files_is_trained_all_the_same(tmp_path, monkeypat
     assert "a model of 'image-classification' cannot read files" in model.missing_reason
 
 
+@pytest.mark.slow
 def test_grpc_has_the_same_answer_and_reasons(board, tmp_path):
     expected, used = board.model.predict(board.picture)
     prediction, chip = remote.request_prediction(board.address, Security(), board.picture, 2, "camera")
@@ -400,6 +406,7 @@ def test_a_restarted_worker_answers_without_the_aggregator(board, tmp_path):
         ServedModel(tmp_path).find()
 
 
+@pytest.mark.slow
 def test_the_stored_default_stays_it_until_its_data_are_gone(board, tmp_path):
     stored = model_file.read(board.folder / "model.safetensors")
     model_file.write(replace(stored, data=None), tmp_path / "model.safetensors")  # as 0.2.0 wrote it
@@ -449,6 +456,7 @@ def test_a_board_takes_no_model_that_its_camera_cannot_use(tmp_path, has_camera,
     assert ("enlarges images" in restarted.describe_problem()) == (kept == "large")
 
 
+@pytest.mark.slow
 def test_a_round_that_keeps_the_weights_does_not_end_the_alert_for_unknown_answers(tmp_path):
     config = spec.to_run_config(run_of(settings={}))
     trainer = Trainer(config, spec.DEFAULT_CHIP)

@@ -29,6 +29,7 @@ def find(frames, rate=RATE, clip_s=1.0):
     return found + finder.finish()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", DISTURBANCES)
 def test_each_action_is_found_once_and_nothing_else(name):
     frames, ranges = draw_scene(["up", "up"], pause_frames=8)  # the hand jumps back between them
@@ -36,6 +37,7 @@ def test_each_action_is_found_once_and_nothing_else(name):
     np.testing.assert_allclose(find([DISTURBANCES[name](frame, rng) for frame in frames]), ranges, atol=0.15)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("rate", [5, 7.5, 25, 60])
 def test_actions_are_found_at_any_frame_rate(rate):
     frames, ranges = draw_scene(["up", "down"])
@@ -43,6 +45,7 @@ def test_actions_are_found_at_any_frame_rate(rate):
     np.testing.assert_allclose(find(frames[shown], rate), ranges, atol=0.25)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("action_s", "contrast"), [(0.5, 1), (6, 1), (30, 1), (1, 0.06), (12, 0.25)])
 def test_actions_are_found_at_the_pace_of_the_clips_and_at_low_contrast(action_s, contrast):
     frames, ranges = draw_scene(["up", "down"])
@@ -74,6 +77,7 @@ def shake(frames):
     return np.stack([DISTURBANCES["shake"](frame, rng) for frame in frames])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "record",
     [
@@ -106,6 +110,7 @@ def find_in_file(path, frames, numbers):
         return list(find_actions(video, 1.0))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("pause_frames", [8, 10 * RATE])
 def test_a_pause_without_stored_frames_separates_actions(tmp_path, pause_frames):
     frames, ranges = draw_scene(["up", "down"], pause_frames)
@@ -113,6 +118,7 @@ def test_a_pause_without_stored_frames_separates_actions(tmp_path, pause_frames)
     np.testing.assert_allclose(find_in_file(tmp_path / "a.mkv", frames[numbers], numbers), ranges, atol=0.15)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("repeats", [3, 4])
 def test_actions_are_found_in_a_file_that_repeats_each_frame(tmp_path, repeats):
     frames, ranges = draw_scene(["up", "down"])
@@ -120,12 +126,14 @@ def test_actions_are_found_in_a_file_that_repeats_each_frame(tmp_path, repeats):
     np.testing.assert_allclose(find_in_file(tmp_path / "a.mkv", frames, range(len(frames))), ranges, atol=0.35)
 
 
+@pytest.mark.slow
 def test_movement_without_a_pause_gets_adjacent_windows():
     windows = find(np.concatenate([draw_gesture("up"), draw_gesture("down")] * 2))
     np.testing.assert_allclose(np.diff(windows), np.ones((4, 1)))
     assert [window.start_s for window in windows[1:]] == [window.end_s for window in windows[:-1]]
 
 
+@pytest.mark.slow
 def test_a_short_hold_does_not_divide_a_gesture():
     up = draw_gesture("up")
     assert len(find([*up, *[up[-1]] * 8, *up[::-1]], clip_s=3.0)) == 1
@@ -148,6 +156,7 @@ def test_narrow_frames_are_compared(shape):
         assert meter.measure(frame).shape == shape
 
 
+@pytest.mark.slow
 def test_a_camera_gives_one_clip_for_each_action_also_if_it_breaks_off():
     av = need("av", "video")
     frames, _ = draw_scene(["up", "down"])

@@ -235,6 +235,7 @@ def make_visit(grey: int, place: int, time_s: float = 0.0) -> CameraFile:
     return make_image(pixels.repeat(8, 0).repeat(8, 1))._replace(arrived_s=time_s)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("grey", "is_unknown", "day", "expected"),
     [(20, False, 2, 3), (150, True, 2, 3), (150, False, 3, 3), (150, False, 2, 0)],
@@ -261,6 +262,7 @@ def test_frames_of_version_0_4_may_be_kept_by_hand_so_none_is_replaced_or_delete
     assert all(path.exists() for path in earlier)
 
 
+@pytest.mark.slow
 def test_an_occasion_is_one_group_in_all_classes_and_each_tenth_is_held_out(tmp_path: Path) -> None:
     folder = UnlabelledFolder(tmp_path / "unlabelled", 99)
     shots = [(150, 0)] * 12 + [(20, 1)] * 3 + [(20, 60 * minute) for minute in range(1, 10)]
@@ -275,6 +277,7 @@ def test_an_occasion_is_one_group_in_all_classes_and_each_tenth_is_held_out(tmp_
     assert [example for example in examples if example.held_out] == [examples[16]]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("noise", [0, 3, 8])
 @pytest.mark.parametrize(
     ("place", "levels"), [(np.s_[50:56, 50:56], 60), (np.s_[:80, :100], 4), (np.s_[:], -3), (np.s_[:20, :20, 2], 40)]
@@ -292,6 +295,7 @@ def test_noise_leaves_a_scene_still_but_a_small_or_faint_change_does_not(noise, 
     assert not still.is_shown_by(film())
 
 
+@pytest.mark.slow
 def test_a_clip_is_still_only_if_each_frame_is() -> None:
     def film(flash: int) -> CameraFile:
         buffer = ClipBuffer(1.0)

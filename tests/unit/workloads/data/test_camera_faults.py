@@ -10,10 +10,10 @@ from contextlib import closing
 import numpy as np
 import pytest
 from PIL import Image
+from support.cameras import iter_attempts
 from support.common import need
 from support.http_camera import HttpCamera
 
-from benchmarks.support.cameras import iter_attempts
 from neurofed.errors import AccessError, LinkError
 from workloads.data.camera import connection, freeze
 from workloads.data.camera.address import parse_address

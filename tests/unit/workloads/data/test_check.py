@@ -50,6 +50,7 @@ def items(folder, layout=IMAGES):
     return {name: list(finding.items) for name, finding in checked(folder, layout).findings.items()}
 
 
+@pytest.mark.slow
 def test_of_a_good_folder_there_are_only_counts(folder):
     found = checked(folder)
     assert (found.total, found.obstacle, found.findings) == (SplitSizes(58, 2), "", {})
@@ -57,6 +58,7 @@ def test_of_a_good_folder_there_are_only_counts(folder):
     assert checked(folder, ANY_FOLDERS).classes == {}
 
 
+@pytest.mark.slow
 def test_files_that_cannot_be_read_are_named_with_the_reason_and_not_counted(folder):
     whole = (folder / "cat" / "0.png").read_bytes()
     (folder / "cat" / "0.png").write_bytes(whole[:-30])
@@ -87,6 +89,7 @@ def test_broken_files_are_no_doubles(folder):
     assert items(folder).keys() == {"unreadable"}
 
 
+@pytest.mark.slow
 def test_files_that_are_not_used_are_named(folder):
     image(folder / "beside.png", 100)
     for name in ("cat/1.CR3", "cat/2.cr3", "README", "cat/._1.png", "cat/3.png.part"):
@@ -136,6 +139,7 @@ def test_more_classes_than_a_run_can_have_are_an_obstacle(tmp_path):
     assert "at most 1000 classes, got 1001" in checked(tmp_path).obstacle
 
 
+@pytest.mark.slow
 def test_classes_that_workers_do_not_offer_are_named(folder):
     (folder / "dog").rename(folder / "d\tog")
     assert items(folder) == {"unusable names": [("d\tog",)], "only one class": [("cat",)]}
@@ -193,6 +197,7 @@ def test_clips_are_opened_too(tmp_path):
     assert (path, reason.startswith("cannot be read as a video: ")) == ("run/broken.mp4", True)
 
 
+@pytest.mark.slow
 def test_the_check_says_what_the_crop_cuts_off(folder, monkeypatch):
     for name, size in {"wide": (160, 90), "tall": (30, 40), "almost square": (20, 21)}.items():
         Image.new("RGB", size).save(folder / "cat" / f"{name}.png")
@@ -203,6 +208,7 @@ def test_the_check_says_what_the_crop_cuts_off(folder, monkeypatch):
     assert "cropped" not in checked(folder, read=SquareReader(8, "pad")).findings
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("label", ["cat.", "\uff43\uff41\uff54"])
 def test_another_spelling_of_a_class_is_reported(folder, label):
     assert "similar classes" not in checked(folder).findings

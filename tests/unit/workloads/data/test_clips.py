@@ -34,6 +34,7 @@ def select(path, fragment):
     return path.with_name(f"{path.name}#{fragment}")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("name", "codec", "options"),
     [
@@ -60,6 +61,7 @@ def test_a_range_has_exactly_its_frames_of_the_whole_video(tmp_path, name, codec
         assert np.array_equal(read_frames(part, 2, 32), whole[[start, end - 1]]), (start, end)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["a.mp4", "a.mkv", "a.ts", "a.avi"])
 def test_a_range_is_reached_by_seeking(tmp_path, monkeypatch, name):
     with Video(select(write_recording(tmp_path / name), "t=17,18"), 32) as video:

@@ -71,6 +71,7 @@ def test_a_second_run_decodes_nothing(tmp_path, monkeypatch):
     assert not (tmp_path / "decoded-examples").stat().st_mode & 0o077
 
 
+@pytest.mark.slow
 def test_another_key_file_or_version_is_computed_again(tmp_path, files, monkeypatch):
     assert [count_computed(tmp_path, files, key) for key in "abab"] == [20, 20, 0, 0]
     before = files[0].stat()
@@ -166,6 +167,7 @@ for step in itertools.count():
 """
 
 
+@pytest.mark.slow
 def test_processes_share_the_cache_and_may_be_killed(tmp_path, files):
     writers = [subprocess.Popen([sys.executable, "-c", WRITER, tmp_path], stdout=subprocess.PIPE) for _ in range(2)]
     try:

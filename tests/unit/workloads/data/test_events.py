@@ -171,6 +171,7 @@ def test_aedat3_files(tmp_path):
         read(tmp_path / "one.aedat", write.aedat3(events, form="SerializedTS"))
 
 
+@pytest.mark.slow
 def test_aedat4_files(tmp_path):
     need("aedat", "events")
     events = made(columns=346, rows=260)
@@ -365,6 +366,7 @@ FILES = {
 }
 
 
+@pytest.mark.slow
 @settings(max_examples=150, deadline=None)
 @given(st.sampled_from(sorted(FILES)), st.integers(0, 1000), st.binary(max_size=6), st.integers(0, 6))
 def test_whatever_is_damaged_gives_events_on_the_sensor_or_a_data_error(tmp_path_factory, name, at, put, lost):

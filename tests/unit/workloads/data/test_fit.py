@@ -59,6 +59,7 @@ def test_a_stored_model_reads_files_as_its_training_did(tmp_path, name, ending, 
     assert predictor.predict(path).label in ("a", "b")
 
 
+@pytest.mark.slow
 def test_a_captioning_model_sees_colour_and_the_whole_frame(tmp_path):
     path, workload = write_scene(tmp_path / "a.mp4"), registry.load("video-captioning")
     settings = workload.settings("tiny", {"fit": "pad", "colour": "true"})

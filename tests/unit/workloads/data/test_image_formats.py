@@ -84,6 +84,7 @@ def test_metadata_of_a_png_may_be_large_or_damaged(tmp_path):
         assert np.array_equal(read_image(path), pixels)
 
 
+@pytest.mark.slow
 def test_pillow_prints_no_warning(tmp_path):
     Image.new("L", (12000, 9000)).save(tmp_path / "large.jpg")
     (tmp_path / "exif.jpg").write_bytes(jpeg(exif=b"Exif\0\0II*\0\x08\0\0\0\x09\0damaged"))

@@ -247,6 +247,7 @@ def test_clips_of_kinetics_are_not_cut_again(tmp_path):
     assert read_labels(tmp_path, CLIPS) == {"-3B32lodo2M_000059_000069.mp4": "sit", "abcdefghijk.mp4#t=3,13": "run"}
 
 
+@pytest.mark.slow
 def test_a_table_of_folders_labels_clips_or_their_images(tmp_path):
     frames = [f"{clip}/{frame:05}.jpg" for clip in range(8) for frame in range(12)]
     write(tmp_path, frames, {"v1-train.csv": format_pets("", "{n};{pet}"), "v1-labels.csv": "cat\ndog"})

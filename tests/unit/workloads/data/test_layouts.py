@@ -267,6 +267,7 @@ def test_the_test_images_alone_fit_the_classes_of_the_workers(tmp_path):
     assert [one.label for one in own.test] == ["00007", "00000"]
 
 
+@pytest.mark.slow
 def test_a_split_keeps_tracks_whole_on_workers_and_in_their_held_out_sets(tmp_path):
     division = partition_folder(write_gtsrb(tmp_path / "all", "."), ("a", "b"), "iid", 0, alpha=1, classes=1)
     write_partition(division, tmp_path / "parts", lambda: None)

@@ -100,6 +100,7 @@ def test_seed_split_number_and_take_all_matter():
     assert len({digest(*v) for v in variants}) == len(variants)
 
 
+@pytest.mark.slow
 def test_another_process_makes_the_same_clips():
     script = (
         "import hashlib; from workloads.data.synthetic.moving_actions import MovingActions;"
@@ -127,6 +128,7 @@ def test_a_clip_played_backwards_is_the_opposite_motion(motion, opposite):
     assert np.abs(forth - back).max() > 0.1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("motion", "opposite"), [("left", "right"), ("up", "down")])
 def test_opposite_motions_visit_the_same_places(motion, opposite):
     """The mean over the frames, all that a model without memory can average, must not tell order pairs apart."""
@@ -154,6 +156,7 @@ def test_a_digit_drawn_pixel_for_pixel_is_the_scan():
     assert drawn[0, 0].sum() == pytest.approx(digit().sum(), rel=1e-5)
 
 
+@pytest.mark.slow
 def test_the_background_stays_while_sensor_noise_changes():
     data = MovingActions(seed=1)
     corner = data.clips("train", range(600))[:, :, :3, :3]

@@ -134,11 +134,13 @@ def test_a_class_may_be_called_train(tmp_path, others):
     assert names == {"train", *(other.split("/")[0] for other in others)}
 
 
+@pytest.mark.slow
 def test_a_tenth_of_many_names_is_held_out():
     held = [is_held_out(f"image-{number:05}") for number in range(20_000)]
     assert sum(held) / len(held) == pytest.approx(0.1, abs=0.01)
 
 
+@pytest.mark.slow
 def test_examples_stay_on_their_side_while_others_come_and_go(tmp_path):
     before = sides(folder_of(tmp_path, *(f"cat/{number}.png" for number in range(100))))
     assert {True, False} == set(before.values())
@@ -248,6 +250,7 @@ def test_examples_of_classes_that_the_run_does_not_have_are_counted(tmp_path):
 NAMES = st.lists(st.text(st.sampled_from(' ,[]"\\aé猫\n'), max_size=5), max_size=4)
 
 
+@pytest.mark.slow
 @settings(derandomize=True)
 @given(NAMES)
 @example(["[a", "b"])

@@ -16,6 +16,7 @@ def waves(height, width):
     return grey.astype(np.uint8)[..., None].repeat(3, axis=2)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("ending", ["jpg", "bmp"])
 def test_a_cameras_photo_is_halved_and_a_smaller_one_kept(tmp_path, ending):
     large = waves(2 * REDUCED_SIDE + 7, 3 * REDUCED_SIDE)

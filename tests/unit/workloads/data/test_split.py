@@ -54,6 +54,7 @@ def test_each_example_goes_to_one_worker_and_the_source_stays(photos, tmp_path, 
     assert counted == [Counter(path.split("/")[0] for path in part) for part in parts]
 
 
+@pytest.mark.slow
 def test_equal_seeds_divide_alike(photos, tmp_path):
     for name, seed in (("a", 1), ("b", 1), ("c", 2)):
         split(photos, tmp_path / name, "dirichlet", seed)
@@ -177,6 +178,7 @@ def test_a_target_with_something_in_it_or_in_the_folder_itself_is_refused(photos
     assert files(tmp_path) == before
 
 
+@pytest.mark.slow
 def test_what_was_written_before_an_error_is_removed(photos, tmp_path):
     division = partition_folder(photos, WORKERS, "iid", 0, alpha=1, classes=1)
     (tmp_path / "parts").mkdir()

@@ -200,6 +200,7 @@ def test_a_table_past_the_limit_is_refused_by_name(tmp_path, monkeypatch, name, 
         read(write(tmp_path, {name: '"a.mp4",\n' * 9}))
 
 
+@pytest.mark.slow
 def test_only_a_run_of_version_0_5_counts_from_the_first_frame(tmp_path):
     table = "file,start_ms,duration,label\na,4000,2,fall\na,4000,2000,sit"
     data = write(tmp_path / "data", {"labels.csv": table}, ticks=range(25, 100), has_sound=True)

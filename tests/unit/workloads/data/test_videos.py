@@ -177,6 +177,7 @@ FORMATS = [
 ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("ending", "codec", "options", "seeks"), FORMATS)
 def test_seeking_gives_the_frames_that_decoding_everything_gives(
     tmp_path, decoded, caplog, ending, codec, options, seeks
@@ -199,6 +200,7 @@ def test_real_clips_give_the_frames_of_the_released_versions(name):
     assert_released_frames(clips[0])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("ending", ["mp4", "h264"])
 def test_a_long_video_is_read_window_by_window(tmp_path, decoded, monkeypatch, ending):
     monkeypatch.setattr(videos, "_KEPT_BYTES", 1000)
@@ -215,6 +217,7 @@ def test_a_long_video_is_read_window_by_window(tmp_path, decoded, monkeypatch, e
         assert np.array_equal(video.sample_frames(2, start_s=60), everything[[199, 199]])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("ending", ["mp4", "mkv", "h264"])
 def test_windows_cover_a_video_and_are_read_like_clips_of_their_own(tmp_path, decoded, monkeypatch, ending):
     monkeypatch.setattr(videos, "_KEPT_BYTES", 1000)

@@ -4,8 +4,8 @@ import numpy as np
 import pytest
 import torch
 from PIL import Image
+from support.tiny_clip import write_tiny_clip
 
-from benchmarks.support.tiny_clip import write_tiny_clip
 from neurofed.errors import ConfigError
 from neurofed.report.cost_remark import describe_cost
 from neurofed.storage import frozen_store
@@ -58,6 +58,7 @@ def test_a_preset_on_clip_passes_on_the_advice_of_its_authors(workload):
         assert ("clip" in settings.backbone) == (CLIP_WARNING in plugin.descriptions[name])
 
 
+@pytest.mark.slow
 def test_the_head_reads_the_embedding_and_the_model_file_alone_predicts(values, photos, tmp_path, monkeypatch):
     task, model = _start("clip", values, photos)
     ((features, _),) = task.data.train.read([0])

@@ -114,6 +114,7 @@ def compute_with_autograd(model, images, dtype):
     return functional.linear(model.statistics(torch.cat(means, 1)[None])[0], readout.weight, readout.bias)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("precision", "dtype", "tolerance"), [("fp32", torch.float32, 1e-5), ("fp16", torch.float16, 1e-2)]
 )
@@ -157,6 +158,7 @@ def test_a_model_file_predicts_in_the_integer_kernel_as_the_run_scores(trained, 
     assert np.mean(correct) == pytest.approx(task.evaluate(last)["accuracy"])
 
 
+@pytest.mark.slow
 def test_new_weights_replace_the_rounded_copy(values, textures):
     trainer, model = open_trainer(values, textures)
     inputs = trainer.task.collate(trainer.task.data.train.read([0])).inputs
@@ -165,6 +167,7 @@ def test_new_weights_replace_the_rounded_copy(values, textures):
     assert not torch.equal(model.compute_features(inputs), before)
 
 
+@pytest.mark.slow
 def test_a_bias_of_a_thousand_spikes_is_within_the_limit_for_updates(values, textures):
     for conv in list_trainable_convs(open_trainer(values, textures)[1]):
         assert conv.bias_unit * MAX_ABS > 1000
@@ -196,6 +199,7 @@ def test_a_setting_without_effect_is_refused_by_name(name, value):
         WORKLOAD.settings("fine-tuned", {name: value})
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("version", "number", "rates"), [("0.4.0", 1, [1e-3, 7e-3]), ("0.5.0", 1, [2e-4, 4e-4]), ("0.5.0", 2, [1e-3, 2e-3])]
 )
@@ -241,6 +245,7 @@ def test_half_of_the_varied_images_stay_sharp():
     assert (varied == images).flatten(1).all(1).sum() < 10
 
 
+@pytest.mark.slow
 def test_the_scores_have_the_hosts_work_for_the_optimizer(values, textures):
     trainer, model = open_trainer(values, textures)
     macs = sum(2 * conv.weight.numel() * (1 + conv.weight.shape[1]) for conv in list_trainable_convs(model))

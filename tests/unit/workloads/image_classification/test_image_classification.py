@@ -68,6 +68,7 @@ def train_round(task, model, partition=0, partitions=2, round_number=1):
             optimizer.step()
 
 
+@pytest.mark.slow
 def test_the_task_has_what_the_worker_asks_for():
     task = prepare()
     assert isinstance(task, TakesOwnData)
@@ -75,6 +76,7 @@ def test_the_task_has_what_the_worker_asks_for():
     assert isinstance(task, ShowsSamples)
 
 
+@pytest.mark.slow
 def test_digits_are_dealt_out_and_the_last_writers_held_out():
     task = prepare()
     sizes = task.partition_sizes(5)
@@ -88,6 +90,7 @@ def test_digits_are_dealt_out_and_the_last_writers_held_out():
         task.partition_sizes(1438)
 
 
+@pytest.mark.slow
 def test_a_digit_keeps_its_shape_when_it_is_enlarged():
     train = load_digits(32).train
     small = load_digits(8).train
@@ -110,6 +113,7 @@ def test_a_worker_trains_on_all_of_its_own_images(tmp_path):
     assert sum(b.size for b in task.test_batches()) == len(mine.test)
 
 
+@pytest.mark.slow
 def test_later_data_take_the_place_of_earlier(tmp_path):
     task = of(paint(tmp_path / "first"))
     before = task.partition_sizes(1)
@@ -157,6 +161,7 @@ def test_a_folder_with_nothing_to_read_gives_no_batches_and_no_scores(tmp_path):
     assert task.evaluate(task.build_model()) == {}
 
 
+@pytest.mark.slow
 def test_without_data_there_is_a_model_but_nothing_to_learn():
     task = prepare(data="own", classes="cat,dog,owl")
     model = task.build_model()
@@ -182,6 +187,7 @@ def test_every_named_model_can_be_chosen():
         prepare(model="vgg")
 
 
+@pytest.mark.slow
 def test_the_model_depends_on_settings_and_seed_alone(tmp_path):
     models = [
         prepare(data="own", classes="red,green,blue"),
@@ -199,6 +205,7 @@ def test_the_model_depends_on_settings_and_seed_alone(tmp_path):
     assert not [k for k in first if "running" in k]
 
 
+@pytest.mark.slow
 def test_a_common_folder_is_divided_like_digits(tmp_path):
     folder = paint(tmp_path)
     task = prepare(data="folder", folder=folder)
@@ -226,6 +233,7 @@ def test_settings_that_do_not_go_together_are_refused(overrides, message):
         prepare(**overrides)
 
 
+@pytest.mark.slow
 def test_equal_arguments_give_equal_bits(tmp_path):
     folder = paint(tmp_path)
     assert equal_batches(of(folder).train_batches(1, 3, 2, 0), of(folder).train_batches(1, 3, 2, 0))
@@ -239,6 +247,7 @@ def test_equal_arguments_give_equal_bits(tmp_path):
     assert all(torch.equal(results[0][k], results[1][k]) for k in results[0])
 
 
+@pytest.mark.slow
 def test_the_order_depends_on_seed_part_round_and_epoch():
     def targets(task, *where):
         return torch.cat([b.targets for b in task.train_batches(*where)]).tolist()
@@ -248,6 +257,7 @@ def test_the_order_depends_on_seed_part_round_and_epoch():
     assert all(a != b for a, b in pairwise([*orders, targets(prepare(1), *wheres[0])]))
 
 
+@pytest.mark.slow
 def test_layers_fire_on_photos_as_calibrated():
     task = prepare(size=32, channels=16)
     model = task.build_model()
@@ -307,6 +317,7 @@ def test_images_are_standardised_and_take_the_memory_of_one_step():
     assert torch.equal(encode(np.full((1, 8, 8, 3), 77, np.uint8), 2), torch.zeros(2, 1, 3, 8, 8))
 
 
+@pytest.mark.slow
 def test_the_learning_rate_drops_after_the_given_rounds():
     task = prepare(lr=0.5, lr_drops="2,4", optimizer="sgd", momentum=0.0)
     model = torch.nn.Linear(1, 1, bias=False)
@@ -349,6 +360,7 @@ def test_the_published_protocol_divides_cifar10_and_reads_only_what_a_batch_need
     assert len(read) == 32
 
 
+@pytest.mark.slow
 def test_samples_name_the_classes(tmp_path):
     task = of(paint(tmp_path, count=40))
     model = task.build_model()
@@ -359,6 +371,7 @@ def test_samples_name_the_classes(tmp_path):
     assert all(encoded_picture(sample.picture)[0] == "png" for sample in samples)
 
 
+@pytest.mark.slow
 def test_training_on_folders_learns(tmp_path):
     task = of(paint(tmp_path, count=40), local_epochs=4, channels=8)
     model = task.build_model()
@@ -367,6 +380,7 @@ def test_training_on_folders_learns(tmp_path):
     assert task.evaluate(model)[metrics.ACCURACY] > 0.9
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("fit", ["crop", "pad", "stretch"])
 def test_the_settings_of_the_input_work_together_and_each_has_an_effect(tmp_path, fit):
     paint(tmp_path, count=6)

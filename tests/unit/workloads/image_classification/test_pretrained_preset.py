@@ -131,6 +131,7 @@ def test_a_setting_without_effect_is_refused_by_name(preset, name, value):
         WORKLOAD.settings(preset, {name: value})
 
 
+@pytest.mark.slow
 def test_stages_and_spikes_must_fit_the_backbone(values, photos):
     with pytest.raises(ConfigError, match=r"'train_stages': expected at most workload\.stages=2"):
         prepare(values, photos, stages="2", train_stages="3")
@@ -138,6 +139,7 @@ def test_stages_and_spikes_must_fit_the_backbone(values, photos):
         prepare(values, photos, spikes="7").build_model()
 
 
+@pytest.mark.slow
 def test_features_are_computed_once_for_each_file_size_and_fit(values, tmp_path, batches):
     folder = write_photos(tmp_path, 8)
     first = read_all(prepare(values, folder))
@@ -152,6 +154,7 @@ def test_features_are_computed_once_for_each_file_size_and_fit(values, tmp_path,
         assert sum(batches) == 24
 
 
+@pytest.mark.slow
 def test_features_stay_in_memory_without_a_disk_and_do_not_depend_on_their_batch(values, photos, batches, monkeypatch):
     monkeypatch.setenv("NEUROFED_EXAMPLE_CACHE_MIB", "0")
     cache = DecodeCache()
@@ -165,6 +168,7 @@ def test_features_stay_in_memory_without_a_disk_and_do_not_depend_on_their_batch
     assert set(batches) == {1}
 
 
+@pytest.mark.slow
 def test_an_unreadable_file_is_left_out_and_the_first_pass_shows_progress(values, tmp_path, caplog, monkeypatch):
     monkeypatch.setattr(progress, "_LOG_INTERVAL_S", 0.0)
     folder = write_photos(tmp_path, 2)
@@ -178,6 +182,7 @@ def test_an_unreadable_file_is_left_out_and_the_first_pass_shows_progress(values
     assert len(task.samples(task.build_model())) in (7, 8)
 
 
+@pytest.mark.slow
 def test_digits_need_no_files(values, batches):
     task = WORKLOAD.prepare(WORKLOAD.settings("pretrained", {"backbone": values["backbone"], "size": "8"}), 0)
     examples = task.data.train.read([3, 1]) + task.data.train.read([1, 2])
@@ -225,6 +230,7 @@ def test_it_learns_and_predicts_as_it_was_trained(values, photos, stripes, chang
     assert (task.trace_backbone(0, 1) is None) == ("stages" in changes)
 
 
+@pytest.mark.slow
 def test_a_class_that_initial_adds_is_learnt_and_never_called_unknown(values, photos):
     two = prepare(values, photos, classes="blue,green")
     trainer, _, trained = train(
@@ -235,6 +241,7 @@ def test_a_class_that_initial_adds_is_learnt_and_never_called_unknown(values, ph
     assert predictor.predict(photos / "test" / "red" / "0.png").unknown is None
 
 
+@pytest.mark.slow
 def test_other_presets_point_to_it_for_large_photos(photos, tmp_path, caplog):
     def check(folder, preset):
         arguments = ["data", "check", str(folder), "--workload", WORKLOAD.name, "--preset", preset, "--json"]
@@ -249,6 +256,7 @@ def test_other_presets_point_to_it_for_large_photos(photos, tmp_path, caplog):
     assert "at 32x32 pixels, and starts from random weights: --preset pretrained" in caplog.text
 
 
+@pytest.mark.slow
 def test_profile_has_the_head_and_names_the_backbone(values, monkeypatch):
     tiny = replace(PRESETS["pretrained"], backbone=values["backbone"], size=8)
     monkeypatch.setitem(vars(WORKLOAD), "presets", {"pretrained": tiny})
@@ -257,6 +265,7 @@ def test_profile_has_the_head_and_names_the_backbone(values, monkeypatch):
     assert "without the frozen backbone, whose one pass of each example takes" in shape.description
 
 
+@pytest.mark.slow
 def test_the_model_has_no_frozen_weights_but_a_prediction_pays_for_them(values, photos, stripes):
     task, chip = prepare(values, photos), Chip.load("core20_28nm")
     weights, reading = state_arrays(task.build_model()), task.file_input()
@@ -267,6 +276,7 @@ def test_the_model_has_no_frozen_weights_but_a_prediction_pays_for_them(values, 
     assert whole_j > 2 * head_j > 0
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("start", ["ridge", "random"])
 def test_commands_and_a_worker_mark_what_is_unknown(values, photos, stripes, tmp_path, start):
     model = write_model(prepare(values, photos, start=start), tmp_path / MODEL_FILE)

@@ -4,8 +4,8 @@ import pytest
 import torch
 from support.backbones import write_tiny_resnet
 from support.common import need
+from support.tiny_resnet18 import WIDTH, write_tiny_resnet18
 
-from benchmarks.support.tiny_resnet18 import WIDTH, write_tiny_resnet18
 from neuro_engine.layers import BatchNorm
 from neuro_engine.models.pretrained.relu_resnet import load_relu_network
 from neuro_engine.trace import Trace
@@ -33,6 +33,7 @@ def test_the_preset_has_twenty_cores_and_needs_new_workers():
     assert [(need.capability, need.refused) for need in needs] == [(BINARY_BLOCKS, True)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_pretrained", [True, False])
 def test_all_layers_of_the_first_model_fire(is_pretrained, tmp_path):
     task, model = prepare(weights=write_tiny_resnet18(tmp_path) if is_pretrained else "random")
@@ -46,6 +47,7 @@ def test_all_layers_of_the_first_model_fire(is_pretrained, tmp_path):
     assert bool(frozen.list_files(task.settings)) == is_pretrained
 
 
+@pytest.mark.slow
 def test_pretrained_filters_keep_their_direction_and_predictions_need_no_file(tmp_path):
     file = write_tiny_resnet18(tmp_path)
     (task, model), source = prepare(weights=file), load_relu_network(str(file))
@@ -61,6 +63,7 @@ def test_pretrained_filters_keep_their_direction_and_predictions_need_no_file(tm
     assert not frozen.list_files(task.settings)["weights"].predicts
 
 
+@pytest.mark.slow
 def test_weights_that_do_not_fit_are_refused(tmp_path):
     with pytest.raises(ConfigError, match=r"'weights': the pretrained conv1 has 4 channels, but the network has 8; ch"):
         prepare(weights=write_tiny_resnet18(tmp_path), width=2 * WIDTH)
@@ -85,7 +88,7 @@ def test_wrong_settings_are_refused(preset, settings, message):
 @pytest.mark.slow
 def test_its_onnx_export_gives_the_same_answers():
     need("onnxruntime", "onnx")
-    from benchmarks.interoperability import exports
+    from support.interoperability import exports
 
     case = exports.Case(WORKLOAD.name, "resnet18", {"weights": "random", "width": str(WIDTH), "size": "16"})
     row = exports.compare_onnx(*exports.train_briefly(case, 2, 8))

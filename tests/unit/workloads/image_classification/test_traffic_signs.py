@@ -69,6 +69,7 @@ def test_the_input_of_an_image_does_not_depend_on_its_batch():
     torch.testing.assert_close(normalize_contrast(images)[:1], normalize_contrast(images[:1]))
 
 
+@pytest.mark.slow
 def test_the_preset_trains_all_layers_of_a_network_with_binary_spikes_in_fp16():
     task = WORKLOAD.prepare(WORKLOAD.settings("traffic-signs", {"data": "digits", "partition": "iid"}), 0)
     model = task.build_model()
@@ -84,6 +85,7 @@ def test_the_preset_trains_all_layers_of_a_network_with_binary_spikes_in_fp16():
     assert all(parameter.grad.abs().max() > 0 for parameter in model.parameters())
 
 
+@pytest.mark.slow
 def test_labels_are_smoothed_only_in_training_and_not_with_balanced_classes():
     task = WORKLOAD.prepare(WORKLOAD.settings("tiny", {"label_smoothing": "0.2"}), 0)
     logits, targets = torch.tensor([[0.75, 0.25]]).log(), torch.tensor([0])

@@ -75,18 +75,21 @@ def test_it_is_deterministic_and_does_not_depend_on_threads_or_bands():
     assert np.abs(result.astype(int) - banded).max() <= 1
 
 
+@pytest.mark.slow
 def test_a_transposed_image_gives_the_transposed_result():
     image = picture(dtype=np.float64)
     difference = interpolate(image.T.copy(), 2).T - interpolate(image, 2)
     assert np.abs(difference).max() * 255 < 0.5
 
 
+@pytest.mark.slow
 def test_a_negative_gives_the_negative_result():
     image = picture(dtype=np.float64)
     difference = (1 - interpolate(1 - image, 2)) - interpolate(image, 2)
     assert np.abs(difference).max() * 255 < 0.5
 
 
+@pytest.mark.slow
 def test_permuted_channels_give_permuted_results_and_grey_stays_grey():
     image = np.stack([picture(seed=s) for s in range(3)], axis=2)
     result = interpolate(image, 2, Options(passes=1))
@@ -97,6 +100,7 @@ def test_permuted_channels_give_permuted_results_and_grey_stays_grey():
     assert np.array_equal(interpolate(grey, 2, Options(passes=1)), np.repeat(expected[..., None], 3, axis=2))
 
 
+@pytest.mark.slow
 def test_sixteen_bits_agree_with_eight():
     eight, sixteen = interpolate(picture(), 2), interpolate(picture(dtype=np.uint16), 2)
     assert np.abs(sixteen / 257 - eight).max() <= 0.51
@@ -108,12 +112,14 @@ def test_no_pass_and_no_term_leave_the_bicubic_image():
         assert np.abs(interpolate(image, 2, options) - interpolate_with_kernel(image, 2)).max() < 1e-6
 
 
+@pytest.mark.slow
 def test_progress_counts_the_passes():
     told = []
     interpolate(picture(12), 2, progress=lambda done, total: told.append((done, total)))
     assert told == [(1, 3), (2, 3), (3, 3)]
 
 
+@pytest.mark.slow
 def test_edges_that_repeat_are_restored_better_than_by_bicubic():
     at = np.arange(64)
     stripes = 127.5 + 100 * np.tanh(2 * np.sin((at[:, None] + 0.4 * at) * 2 * np.pi / 9.0))
@@ -175,6 +181,7 @@ def test_house_reaches_what_is_promised_of_it():
     assert psnr(interpolate(known, 2), original, 5) > 32.9
 
 
+@pytest.mark.slow
 def test_every_second_patch_is_nearly_as_good_as_every_patch():
     original = picture(64)
     known = np.ascontiguousarray(original[::2, ::2])

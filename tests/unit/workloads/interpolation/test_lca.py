@@ -36,6 +36,7 @@ def energy(rows, patches, limits, codes):
     return float((0.5 * (patches - codes @ rows).square().sum(1) + (codes.abs() * limits).sum(1)).mean())
 
 
+@pytest.mark.slow
 def test_the_closed_form_is_the_minimum(orthonormal):
     rows, patches, limits, deviations = orthonormal
     assert torch.allclose(

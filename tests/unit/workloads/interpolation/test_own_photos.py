@@ -92,6 +92,7 @@ def test_the_mean_over_workers_is_that_over_all_photos(folder):
     assert sum(weights * weight for weights, weight in parts) / patches == pytest.approx(whole, rel=1e-4, abs=1e-6)
 
 
+@pytest.mark.slow
 def test_noise_is_added_once_for_all_photos(folder):
     settings = {"dp_noise": 2.0, "private_scores": "false"}
     noisy, weight = gathered(own(folder), **settings)

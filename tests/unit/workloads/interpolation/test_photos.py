@@ -2,8 +2,8 @@ import numpy as np
 import pytest
 import torch
 from skimage import data
+from support.nedi import nedi
 
-from benchmarks.pictures.nedi import nedi
 from workloads.data.image_metrics import psnr
 from workloads.interpolation.api import interpolate, interpolate_with_kernel
 from workloads.interpolation.options import Options
@@ -22,6 +22,7 @@ def test_a_soft_photo_loses_nothing_although_the_model_does():
     assert gain(lambda known: interpolate(known, 2), soft) >= -0.05
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("threads", [1, 3])
 def test_tiles_fit_together_and_leave_the_threads_as_they_were(threads):
     image, told, before = data.chelsea()[:65, :90], [], torch.get_num_threads()
@@ -52,6 +53,7 @@ def test_the_edge_directed_peer_follows_a_slanted_edge():
     assert gain(nedi, np.rint(128 + 80 * np.tanh(1.5 * (rows - 0.8 * columns - 5))).astype(np.uint8)) > 2
 
 
+@pytest.mark.slow
 def test_stripes_that_are_too_fine_for_the_grid_lose_nothing():
     rows, columns = np.indices((96, 96))
     cloth = np.rint(128 + 40 * np.sin(1.8 * columns + 0.7 * rows + 2 * np.sin(rows / 11))).astype(np.uint8)

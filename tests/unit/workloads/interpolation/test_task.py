@@ -3,8 +3,8 @@ from dataclasses import fields
 import numpy as np
 import pytest
 import torch
+from support.patch_moments import sum_moments
 
-from benchmarks.interpolation import sum_moments
 from neuro_engine.chip import Chip
 from neuro_engine.core_group import CoreGroup
 from neurofed.errors import ConfigError
@@ -56,6 +56,7 @@ def test_presets_keep_to_their_own_rules(preset):
     assert override(chosen, {f.name: getattr(chosen, f.name) for f in fields(chosen)}) == chosen
 
 
+@pytest.mark.slow
 def test_a_worker_sends_the_mean_outer_products_of_its_patches():
     task = prepare()
     batch = next(task.train_batches(1, 5, 1, 0))

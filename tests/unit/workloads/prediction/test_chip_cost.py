@@ -62,6 +62,7 @@ def test_in_training_relus_write_their_maps_and_bp_reads_them():
     assert cost(trace, CHIP).layers["conv2", Engine.BP].dram_reads[TensorClass.INPUT] == map_bytes
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("neuron", ["lif", "relu"])
 @pytest.mark.parametrize("name", ["core20_28nm", "core32_28nm"])
 def test_the_table_agrees_with_the_model_whatever_came_before(name, neuron):

@@ -117,6 +117,7 @@ def test_a_film_of_a_generated_clip_is_nearly_that_clip(tmp_path, workload):
     assert task.file_input().classes == CLASSES
 
 
+@pytest.mark.slow
 def test_predictions_are_those_of_the_evaluation(tmp_path):
     task = prepare(image_classification, data="own", classes="blue,green,red")
     own = brought(task, pictures(tmp_path, "blue green red", 30), image_classification)
@@ -131,6 +132,7 @@ def test_predictions_are_those_of_the_evaluation(tmp_path):
     assert all(p.chip_s > 0 and p.energy_j > 0 for p in predictions)
 
 
+@pytest.mark.slow
 def test_weights_of_another_network_are_refused():
     one, other = prepare(image_classification), prepare(image_classification, channels="3")
     with pytest.raises(CheckpointError, match="the weights do not fit"):
@@ -142,6 +144,7 @@ def test_workloads_that_classify_say_so(workload):
     assert isinstance(prepare(workload), ClassifiesFiles)
 
 
+@pytest.mark.slow
 def test_a_prediction_stores_no_membranes_and_runs_once():
     task = prepare(image_classification)
     model, trace = task.build_model(), Trace()
@@ -156,6 +159,7 @@ def test_a_prediction_stores_no_membranes_and_runs_once():
     assert trace.count("conv1", next(iter(trace))[1]).writes[TensorClass.MEMBRANE].elements  # the trace is unchanged
 
 
+@pytest.mark.slow
 def test_files_that_cannot_be_read_have_a_reason(tmp_path):
     task = prepare(image_classification)
     predictor = Predictor(task, task.file_input(), state_arrays(task.build_model()), CHIP)
@@ -173,6 +177,7 @@ def test_files_that_cannot_be_read_have_a_reason(tmp_path):
         assert (prediction.label, prediction.confidence) == ("", 0.0)
 
 
+@pytest.mark.slow
 def test_an_unknown_ending_is_no_reason_to_refuse_a_picture(tmp_path: Path) -> None:
     task = prepare(image_classification)
     predictor = Predictor(task, task.file_input(), state_arrays(task.build_model()), CHIP)
@@ -180,6 +185,7 @@ def test_an_unknown_ending_is_no_reason_to_refuse_a_picture(tmp_path: Path) -> N
     assert predictor.predict(tmp_path / "IMG 0001").label
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(native.library() is None, reason="no kernels for this machine and no compiler")
 def test_a_predictor_counts_in_one_call_and_takes_new_weights(tmp_path, monkeypatch):
     task = prepare(image_classification)

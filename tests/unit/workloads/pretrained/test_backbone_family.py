@@ -65,6 +65,7 @@ def test_each_workload_computes_its_features_with_another_family(workload, tmp_p
     np.testing.assert_array_equal(first.weight.detach(), weights)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("workload", ["image-classification", "tclsta"])
 def test_training_and_predictions_share_a_backbone_while_one_of_them_lives(workload, tmp_path, monkeypatch):
     monkeypatch.setattr(resnet, "load", load := Mock(wraps=resnet.load))

@@ -28,6 +28,7 @@ def make_query(step, scale=1.0, weight=1.0):
     return Query(step, np.full(FEATURES, 3.0), np.full(FEATURES, scale), axes, weights)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("step", Step)
 def test_the_largest_change_by_one_unit_is_the_sensitivity(step):
     examples, changes = make_examples([1] * 70 + [2, 2, 7, 32, 100]), []
@@ -58,6 +59,7 @@ def test_the_engines_compute_and_count_the_clipped_gradients():
     assert [trace.count("head", one).dense_ops for one in (Engine.FP, Engine.WG)] == [25 * CLASSES * FEATURES] * 2
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("noise", "axes"), [(3.0, 0), (0.1, 8)])
 def test_the_head_learns_and_marks_few_of_its_examples_as_unknown(noise, axes):
     examples, rng = make_examples([1] * 200), np.random.default_rng(2)

@@ -32,6 +32,7 @@ def fit(x, y, parts=None, classes=CLASSES, **options):
     return statistics, head
 
 
+@pytest.mark.slow
 def test_the_head_is_central_ridge_regression_with_the_term_of_least_cross_validation_error():
     x, y = draw(320, 1)
     x = (x * 1024).round() / 1024  # the sums round them like this
@@ -50,6 +51,7 @@ def test_the_head_is_central_ridge_regression_with_the_term_of_least_cross_valid
     assert error < min(solve(head.ridge * factor)[1] for factor in (2**-0.5, 2**0.5, 8))
 
 
+@pytest.mark.slow
 def test_the_model_has_the_same_bits_whoever_has_which_class():
     x, y = draw(600, 1)
     one, one_head = fit(x, y)
@@ -58,6 +60,7 @@ def test_the_model_has_the_same_bits_whoever_has_which_class():
     assert all(torch.equal(tensor, many.state_dict()[name]) for name, tensor in one.state_dict().items())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("examples", [100, FEATURES, 1200])
 def test_the_threshold_holds_on_new_examples_however_many_features_there_are(examples):
     statistics, _ = fit(*draw(examples, 1))
@@ -79,6 +82,7 @@ def test_values_beyond_the_limit_are_clipped_and_those_that_are_not_finite_refus
         statistics.compute_sums(0, [(torch.tensor([[0, torch.nan]]), labels)])
 
 
+@pytest.mark.slow
 def test_a_balanced_head_finds_a_rare_class_and_never_an_absent_one():
     x, y = draw(400, 1)
     keep = (y > 0) | (torch.arange(len(y)) < 24)
@@ -106,6 +110,7 @@ def test_impossible_totals_are_refused(step):
             statistics.apply_totals(step, np.random.default_rng(0).integers(low, 2**63, statistics.sum_sizes[step]))
 
 
+@pytest.mark.slow
 def test_the_threshold_holds_if_examples_come_in_groups_of_near_copies():
     scenes, labels = draw(150, 1)
     x = scenes.repeat(4, 1) + 0.05 * torch.randn(600, FEATURES, generator=torch.Generator().manual_seed(0))
@@ -124,6 +129,7 @@ def stack_features(examples):
     return torch.tensor(np.stack([features for features, _ in examples]))
 
 
+@pytest.mark.slow
 def test_balancing_does_not_let_the_noise_of_a_rare_class_win():
     x, y = draw(400, 1)
     keep, (new, labels), found = (y > 0) | (torch.arange(len(y)) < 20), draw(800, 2), []

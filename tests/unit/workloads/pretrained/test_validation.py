@@ -50,6 +50,7 @@ def validate(size, groups, *, grouped=True):
     return statistics(features).double(), labels, path, sums, scores
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("size", [1, 4])
 def test_a_group_gets_the_scores_of_a_regression_without_it(size):
     features, labels, _, _, scores = validate(size, 24)
@@ -63,6 +64,7 @@ def test_a_group_gets_the_scores_of_a_regression_without_it(size):
         torch.testing.assert_close(found[:size], expected, atol=0.02, rtol=0)
 
 
+@pytest.mark.slow
 def test_near_copies_get_a_larger_ridge_term_if_they_are_left_out_together():
     together, alone = (choose_ridge_and_factor(*validate(5, 60, grouped=one)[2:4])[0] for one in (True, False))
     assert alone == RIDGES[0]

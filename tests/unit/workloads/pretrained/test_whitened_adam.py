@@ -33,6 +33,7 @@ def train(network, optimizer, steps=5):
     return [p.detach() - old for p, old in zip(network.parameters(), before, strict=True)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("rank", [0, 7])
 def test_the_kernel_makes_the_steps_of_torch_on_any_threads(rank, monkeypatch):
     use_threads(3)

@@ -137,6 +137,7 @@ def test_the_students_own_upsampler_changes_nothing_for_the_teacher(teacher: UNe
     assert 0 < (interpolated - y).square().mean() < (examples.truth - y).square().mean()
 
 
+@pytest.mark.slow
 def test_more_workers_than_images_are_refused() -> None:
     with pytest.raises(ConfigError, match="expected from 1 to 4 workers, because each needs an image, got 5"):
         SharedPatches(TINY, 0).partition_sizes(5)
@@ -187,6 +188,7 @@ def test_a_folder_may_be_at_home(tmp_path: Path, monkeypatch: pytest.MonkeyPatch
     assert SharedPatches(override(TINY, {"data": "folder", "folder": "~/photos"}), 0).partition_sizes(1) == [8]
 
 
+@pytest.mark.slow
 def test_test_images_belong_to_nobody() -> None:
     source = SharedPatches(TINY, 0)
     for tested in source.test:
@@ -194,6 +196,7 @@ def test_test_images_belong_to_nobody() -> None:
         assert tested.low.shape == (12, 12, 3)
 
 
+@pytest.mark.slow
 def test_a_second_process_reads_the_teachers_targets_from_the_disk(teacher, tmp_path, monkeypatch):
     monkeypatch.setenv("NEUROFED_EXAMPLE_CACHE", str(tmp_path))
     calls = []

@@ -42,6 +42,7 @@ def test_without_its_parts_the_pipeline_is_bicubic_and_jpeg() -> None:
     assert np.abs(difference).mean() < 2
 
 
+@pytest.mark.slow
 @settings(deadline=None, max_examples=30)
 @given(st.integers(3, 10), st.floats(0.3, 3), st.floats(0.3, 3), st.floats(-3, 3), st.floats(0.5, 4), st.booleans())
 def test_kernels_sum_to_one_and_are_symmetric(

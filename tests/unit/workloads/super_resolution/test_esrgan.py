@@ -10,9 +10,9 @@ import torch
 from PIL import Image
 from safetensors.torch import load, load_file, save, save_file
 from support.common import need
+from support.esrgan_source import SourceEsrgan, write_tiny_esrgan
 
 import neurofed
-from benchmarks.pictures.esrgan_source import SourceEsrgan, write_tiny_esrgan
 from neuro_engine.chip import Chip
 from neuro_engine.core_group import CoreGroup
 from neuro_engine.kernels.integer_check import choose_instructions
@@ -55,6 +55,7 @@ def kernel():
         pytest.skip("needs the integer kernel")
 
 
+@pytest.mark.slow
 def test_the_conversion_is_close_to_its_source(network, weights):
     expected = 255 * SourceEsrgan(weights)(torch.tensor(LOW).movedim(2, 0)[None] / 255)[0].movedim(0, 2).numpy()
     added = expected - LOW.repeat(4, 0).repeat(4, 1)
@@ -128,6 +129,7 @@ def test_the_loss_prefers_grain_to_dots_whose_sides_of_an_edge_cancel():
     assert errors[0] > 1.5 * errors[1]
 
 
+@pytest.mark.slow
 def test_all_layers_train_in_fp16_and_the_exported_model_enlarges(weights, tmp_path):
     changed = {"backbone": str(weights), "data": "leaves", "images": "2", "size": "32", "test_size": "32", "lr": "0.01"}
     settings = WORKLOAD.settings("perceptual", changed)
@@ -152,6 +154,7 @@ def test_all_layers_train_in_fp16_and_the_exported_model_enlarges(weights, tmp_p
         np.testing.assert_array_equal(image, to_bytes(model.build_enlarger()(LOW)))
 
 
+@pytest.mark.slow
 def test_a_name_and_a_folder_give_the_mean_of_both_published_files(tmp_path, monkeypatch):
     mirror, sources = tmp_path / "mirror", []
     mirror.mkdir()

@@ -40,6 +40,7 @@ def prepare(folder, **settings):
     return task
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("settings", "runs"), [({}, False), ({"regression": "1"}, True), ({"distillation": "1"}, True)], ids=str
 )
@@ -65,6 +66,7 @@ def test_patches_are_upright_and_a_small_image_is_mirrored(tmp_path):
         assert np.array_equal(patch[64:, :64], page[:31:-1])
 
 
+@pytest.mark.slow
 def test_without_the_teacher_each_round_cuts_other_patches_of_shared_images():
     task = SuperResolution(WORKLOAD.settings("photos", {"data": "leaves", "images": "1", "patches": "1"}), 0)
     first, again, second = (next(task.train_batches(0, 1, number, 0)).targets[:, 1] for number in (1, 1, 2))
@@ -72,6 +74,7 @@ def test_without_the_teacher_each_round_cuts_other_patches_of_shared_images():
     assert not torch.equal(first, second)
 
 
+@pytest.mark.slow
 def test_some_training_patches_are_noisy_jpegs_and_no_test_image_is(tmp_path):
     for split in ("train", "test"):
         page = write_page(tmp_path / split / "page.png")

@@ -130,6 +130,7 @@ def test_a_stated_layout_makes_pairs_of_one_size_and_stays_in_parts(tmp_path):
         read_folder(tmp_path / "all", Layout(("images",)))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("low_shape", [(41, 33), (40, 32), (41, 32), (163, 130)])
 def test_rounded_and_equal_sizes_give_aligned_pairs(tmp_path, low_shape):
     large = generate_leaves(0, 0, 163)[:, :130]
@@ -142,6 +143,7 @@ def test_rounded_and_equal_sizes_give_aligned_pairs(tmp_path, low_shape):
     assert np.corrcoef(low.ravel(), shrink(original, 4).ravel())[0, 1] > 0.9
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("shift", [0, 1])
 def test_pairs_of_different_scenes_are_found_despite_noise_and_other_light(tmp_path, shift, caplog):
     rng = np.random.default_rng(0)
@@ -173,6 +175,7 @@ def test_both_images_are_cut_at_the_same_place(tmp_path, changed):
         torch.testing.assert_close(batch.targets, -batch.inputs[0].repeat_interleave(16, 1))
 
 
+@pytest.mark.slow
 def test_scores_use_the_small_image_and_name_a_damaged_one(tmp_path):
     write_pairs(tmp_path)
     (tmp_path / "LR/02.png").write_bytes((tmp_path / "LR/02.png").read_bytes()[:100])

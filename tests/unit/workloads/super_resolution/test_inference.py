@@ -28,6 +28,7 @@ def test_a_network_that_adds_nothing_is_bicubic(shape: tuple[int, int]) -> None:
     assert result[inner] == pytest.approx(enlarge(low, 4)[inner], abs=1e-3)
 
 
+@pytest.mark.slow
 def test_tiles_leave_no_seam(student: Student) -> None:
     low = np.random.default_rng(1).integers(0, 256, (70, 40, 3), dtype=np.uint8)
 

@@ -12,9 +12,9 @@ import torch
 from PIL import Image
 from safetensors.torch import load, load_file, save, save_file
 from support.common import need
+from support.imdn_source import SourceImdn, write_tiny_imdn
 
 import neurofed
-from benchmarks.pictures.imdn_source import SourceImdn, write_tiny_imdn
 from neuro_engine.chip import Chip
 from neuro_engine.core_group import CoreGroup
 from neuro_engine.kernels.integer_check import choose_instructions
@@ -59,6 +59,7 @@ def kernel():
         pytest.skip("needs the integer kernel")
 
 
+@pytest.mark.slow
 def test_the_kernel_computes_and_counts_what_the_engines_do(network, kernel):
     results, traces = [], [Trace(), Trace()]
     for in_engines, trace in zip((True, False), traces, strict=True):
@@ -78,6 +79,7 @@ def test_a_prediction_follows_new_weights(network):
     assert (network.build_enlarger()(LOW) - before).mean() > 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("halve", [False, True])
 def test_tiles_have_no_seams(network, halve):
     whole = replace(network.build_enlarger(), halve=halve)
@@ -122,6 +124,7 @@ def test_the_conversion_is_close_to_its_source(weights):
     assert (load_network(str(weights)).run_graph(levels) - expected).std() < 0.05 * added.std()
 
 
+@pytest.mark.slow
 def test_all_layers_train_in_fp16_and_the_start_is_shown(weights):
     changed = {"backbone": str(weights), "data": "leaves", "images": "2", "size": "32", "test_size": "32", "lr": "0.01"}
     task = WORKLOAD.prepare(WORKLOAD.settings("pretrained", changed), 0)
@@ -163,18 +166,21 @@ def mirror(weights, monkeypatch, tmp_path):
         server.shutdown()
 
 
+@pytest.mark.slow
 def test_the_weights_are_downloaded_once(mirror, weights):
     results = [load_network(name).build_enlarger()(LOW) for name in ("imdn", "imdn", str(weights))]
     assert mirror.requests == 1
     np.testing.assert_array_equal(results[1], results[2])
 
 
+@pytest.mark.slow
 def test_a_folder_stands_for_the_checkpoint_in_it(mirror, weights, tmp_path):
     (tmp_path / "imdn_baseline.pth").write_bytes(mirror.content)
     results = [load_network(str(path)).build_enlarger()(LOW) for path in (tmp_path, weights)]
     np.testing.assert_array_equal(*results)
 
 
+@pytest.mark.slow
 def test_after_its_file_the_name_needs_no_download(mirror, tmp_path):
     (tmp_path / "copy.pth").write_bytes(mirror.content)
     load_network(str(tmp_path / "copy.pth"))

@@ -118,6 +118,7 @@ def test_sinsrs_terms(teacher: UNet) -> None:
     assert teacher.exit.weight.grad is not None
 
 
+@pytest.mark.slow
 def test_terms_are_switched_and_weighted_one_by_one(teacher: UNet) -> None:
     torch.manual_seed(0)
     discriminator = Discriminator(teacher.feature_channels)

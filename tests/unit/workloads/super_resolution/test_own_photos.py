@@ -49,6 +49,7 @@ def make(checkpoint: Path, **settings: str) -> SuperResolution:
     return SuperResolution(WORKLOAD.settings("tiny", {"teacher": str(checkpoint), **SETTINGS, **settings}), 0)
 
 
+@pytest.mark.slow
 def test_without_photos_a_model_can_be_built_and_calibrated_and_scores_nothing(checkpoint: Path) -> None:
     task = make(checkpoint)
     model = task.build_model()
@@ -60,6 +61,7 @@ def test_without_photos_a_model_can_be_built_and_calibrated_and_scores_nothing(c
         make(checkpoint, folder="/photos")
 
 
+@pytest.mark.slow
 def test_a_pass_cuts_patches_of_every_photo_that_can_be_read(checkpoint: Path, folder: Path) -> None:
     task, photos = make(checkpoint), own(folder)
     assert isinstance(task, TakesOwnData)
@@ -76,6 +78,7 @@ def test_a_pass_cuts_patches_of_every_photo_that_can_be_read(checkpoint: Path, f
     assert torch.equal(inputs[0, :, 48:], targets[:, 2])
 
 
+@pytest.mark.slow
 def test_a_patch_is_a_detail_of_its_photo(checkpoint: Path, tmp_path: Path) -> None:
     from PIL import Image
 
@@ -92,6 +95,7 @@ def test_a_patch_is_a_detail_of_its_photo(checkpoint: Path, tmp_path: Path) -> N
     assert min(steps) < 1.2 < 1.8 < max(steps) <= 2.1, "from the photo's size to half of it"
 
 
+@pytest.mark.slow
 def test_a_round_done_again_has_the_same_bits_and_another_one_other_patches(checkpoint: Path, folder: Path) -> None:
     run = spec.default_spec()
     settings = {"teacher": str(checkpoint), "own_patches": "1"}
@@ -127,12 +131,14 @@ def test_held_out_photos_are_scored_and_those_of_an_earlier_task_are_not(checkpo
     assert fresh.evaluate(model) == fewer
 
 
+@pytest.mark.slow
 def test_as_many_photos_are_scored_as_the_settings_say(checkpoint: Path, folder: Path) -> None:
     task = make(checkpoint, test_images="2")
     task.use_own_data(own(folder))
     assert len(task.samples(task.build_model())) == 2
 
 
+@pytest.mark.slow
 def test_a_photo_of_one_colour_spoils_no_score(checkpoint: Path, folder: Path) -> None:
     from PIL import Image
 

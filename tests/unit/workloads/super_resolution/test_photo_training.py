@@ -75,6 +75,7 @@ def test_fine_tuning_teaches_a_student_another_factor(tmp_path, capsys):
     assert "would be replaced" in capsys.readouterr().err
 
 
+@pytest.mark.slow
 def test_a_stopped_training_gives_the_same_weights(tmp_path, monkeypatch):
     def stop(_done, _loss):
         raise InterruptedError
@@ -86,6 +87,7 @@ def test_a_stopped_training_gives_the_same_weights(tmp_path, monkeypatch):
     torch.testing.assert_close(train(tmp_path / "stopped"), train(tmp_path / "whole"), rtol=0, atol=0)
 
 
+@pytest.mark.slow
 def test_a_training_continues_only_as_it_began(tmp_path):
     train(tmp_path)
     with pytest.raises(ConfigError, match="began with steps=4, got 5"):

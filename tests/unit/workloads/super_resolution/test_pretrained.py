@@ -75,6 +75,7 @@ def test_a_sky_gets_no_grain(student):
         assert np.std(enlarge_image(network, sky) - upsample_bicubic(sky)) < 0.25
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("scale", "halve"), [(4, False), (4, True), (2, False)])
 def test_tiles_have_no_seams(scale, halve):
     low = images.generate_leaves(0, 0, 256 // scale)[:-3, :31]
@@ -84,6 +85,7 @@ def test_tiles_have_no_seams(scale, halve):
     assert np.abs(replace(enlarger, tile=32)(low) - whole).mean() < 0.02
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("option", "name"),
     [
@@ -106,6 +108,7 @@ def test_onnx_computes_the_same_picture(option, name):
     assert difference.mean() < 0.2
 
 
+@pytest.mark.slow
 def test_a_run_starts_from_the_shipped_student(student):
     task = WORKLOAD.prepare(WORKLOAD.settings("photos", {}), 0)
     task.calibrate(model := task.build_model())
@@ -153,6 +156,7 @@ def test_a_run_of_version_0_2_keeps_the_weights_that_it_began_with():
     torch.testing.assert_close(model.state_dict(), load_student(resolve_path(PHOTOS, "student")).state_dict())
 
 
+@pytest.mark.slow
 def test_a_run_can_start_from_a_student_without_bands():
     earlier = load_student(resolve_path(PHOTOS, "student"))
     task = WORKLOAD.prepare(WORKLOAD.settings("photos", {"student": PHOTOS}), 0)
@@ -162,6 +166,7 @@ def test_a_run_can_start_from_a_student_without_bands():
         assert np.median(np.abs(task.enlarger(model)(LOW) - earlier.build_enlarger()(LOW))) < 1e-3
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("preset", ["photos", "fast"])
 def test_the_model_of_such_a_run_leaves_as_a_file(preset):
     stored_run(Path("runs"), "mine", RunSpec(workload="super-resolution", preset=preset))
@@ -170,6 +175,7 @@ def test_the_model_of_such_a_run_leaves_as_a_file(preset):
     assert neurofed.predict("photo.jpg", model="model")[0].png == Path("photo-x4.png").read_bytes()
 
 
+@pytest.mark.slow
 def test_a_prediction_has_the_bits_of_a_training_step():
     student = load_student(resolve_path(STUDENTS[4], "student"))
     y = to_latent(enlarge(LOW, 4))

@@ -47,6 +47,7 @@ def test_what_bicubic_loses() -> None:
     assert found["ssim"] < 1
 
 
+@pytest.mark.slow
 def test_means_are_of_what_all_images_have() -> None:
     small, large = generate_leaves(0, 1, 32), generate_leaves(0, 0, 192)
     rows = [score_image(image, image) for image in (small, large)]

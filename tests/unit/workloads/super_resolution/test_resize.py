@@ -34,6 +34,7 @@ def test_shrinking_by_hand() -> None:
     assert shrunk[1] > shrunk[0] > 0
 
 
+@pytest.mark.slow
 @settings(deadline=None)
 @given(st.integers(1, 20), st.integers(1, 20), st.integers(1, 40))
 def test_a_constant_stays_itself(rows: int, columns: int, wanted: int) -> None:

@@ -8,9 +8,9 @@ import numpy as np
 import pytest
 import torch
 from safetensors import safe_open
+from support.distillation import DistillationSettings, distil
+from support.places import data_folder
 
-from benchmarks.support.common import data_folder
-from benchmarks.support.distillation import DistillationSettings, distil
 from neurofed.errors import ConfigError
 from workloads.super_resolution.__main__ import main, score_method
 from workloads.super_resolution.distilled.diffusion import sample_one_step
@@ -37,6 +37,7 @@ def silent(_done: int, _loss: float, _teacher: UNet) -> None:
     """Nobody watches."""
 
 
+@pytest.mark.slow
 def test_a_stopped_training_ends_with_the_same_teacher(tmp_path: Path) -> None:
     truth, y = make_patch_pool(SHORT, sources())
     assert truth.shape == y.shape == (16, 48, 4, 4)
@@ -102,6 +103,7 @@ def test_the_shipped_small_teacher_beats_bicubic_on_crops_of_set5() -> None:
     assert teacher["psnr-db"] >= bicubic["psnr-db"] + 0.5
 
 
+@pytest.mark.slow
 def test_every_term_can_be_distilled_with(teacher: UNet) -> None:
     truth, y = make_patch_pool(SHORT, sources())
     learned_from = make_targets(teacher, truth, y, 0)
@@ -111,6 +113,7 @@ def test_every_term_can_be_distilled_with(teacher: UNet) -> None:
     assert not torch.equal(weights(student), weights(teacher))
 
 
+@pytest.mark.slow
 def test_the_command_trains_and_measures(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     pillow = pytest.importorskip("PIL.Image")
     folder = tmp_path / "images"

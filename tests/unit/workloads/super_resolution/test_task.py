@@ -43,6 +43,7 @@ def test_it_is_installed_and_its_default_is_small() -> None:
     assert {"small", "tiny"} <= workload.presets.keys()
 
 
+@pytest.mark.slow
 def test_the_model_is_equal_at_every_call_and_holds_no_teacher(checkpoint: Path) -> None:
     task = make(checkpoint, adversarial=0.1)
     one, other = (state_arrays(task.build_model()) for _ in range(2))
@@ -70,6 +71,7 @@ def test_batches_depend_on_their_arguments_alone(checkpoint: Path) -> None:
     assert inputs[:, :, :48].std() == pytest.approx(1.0, abs=0.1)
 
 
+@pytest.mark.slow
 def test_a_teacher_without_noise_teaches_too(teacher: UNet, tmp_path: Path) -> None:
     teacher.process = replace(teacher.process, temperature=0.0)
     save_teacher(tmp_path / "calm.safetensors", teacher, {})
@@ -99,6 +101,7 @@ def test_all_terms_train_the_student_and_the_discriminator(checkpoint: Path, ref
     assert {"discriminator.heads.0.conv.weight", "hints.0.weight", "layers.unet.exit.weight"} <= moved
 
 
+@pytest.mark.slow
 def test_hints_end_and_the_rate_falls_with_the_rounds(checkpoint: Path) -> None:
     task = make(checkpoint, rounds=4)
     model = task.build_model()
@@ -118,6 +121,7 @@ def test_hints_end_and_the_rate_falls_with_the_rounds(checkpoint: Path) -> None:
     assert rates[-1] == pytest.approx(rates[0] / 10)
 
 
+@pytest.mark.slow
 def test_the_shared_optimizer_settings_apply(checkpoint: Path) -> None:
     settings = {"optimizer": "sgd", "momentum": 0.5, "weight_decay": 0.01, "lr": 0.1, "lr_drops": 1}
     task = make(checkpoint, adversarial=0.1, lr_schedule="constant", **settings)
@@ -126,6 +130,7 @@ def test_the_shared_optimizer_settings_apply(checkpoint: Path) -> None:
     assert [(g["lr"], g["momentum"], g["weight_decay"]) for g in optimizer.param_groups] == [(0.02, 0.5, 0.01)] * 2
 
 
+@pytest.mark.slow
 def test_a_round_is_not_changed_by_another_that_starts_later(checkpoint: Path) -> None:
     def first_gradient(task: SuperResolution, *other_rounds: int) -> torch.Tensor:
         model = task.build_model()
@@ -140,6 +145,7 @@ def test_a_round_is_not_changed_by_another_that_starts_later(checkpoint: Path) -
     assert torch.equal(first_gradient(task), first_gradient(task, 2))
 
 
+@pytest.mark.slow
 def test_a_round_reports_the_squared_error_of_the_pixels(checkpoint: Path) -> None:
     task = make(checkpoint, hints=0.0, rate_weight=0.0)
     training = task.start_round(task.build_model(), 0, 1, 1)
@@ -160,6 +166,7 @@ def test_firing_more_than_wanted_costs(checkpoint: Path) -> None:
     assert values[0] > values[1]
 
 
+@pytest.mark.slow
 def test_scores_are_of_the_student_beside_bicubic_and_the_teacher(checkpoint: Path) -> None:
     task = make(checkpoint)
     model = task.build_model()
@@ -173,6 +180,7 @@ def test_scores_are_of_the_student_beside_bicubic_and_the_teacher(checkpoint: Pa
     assert sorted(name for name in scores if "/" not in name) == ["loss", PSNR]
 
 
+@pytest.mark.slow
 def test_samples_fit_and_leave_the_model_as_it_was(checkpoint: Path) -> None:
     task = make(checkpoint)
     assert isinstance(task, ShowsSamples)
@@ -186,6 +194,7 @@ def test_samples_fit_and_leave_the_model_as_it_was(checkpoint: Path) -> None:
         assert np.array_equal(sample.picture, again.picture)
 
 
+@pytest.mark.slow
 def test_a_file_is_enlarged_by_a_model_of_the_run_and_by_no_other(checkpoint: Path, tmp_path: Path) -> None:
     pillow = pytest.importorskip("PIL.Image")
     pillow.new("L", (9, 7), 90).save(tmp_path / "in.png")
@@ -198,6 +207,7 @@ def test_a_file_is_enlarged_by_a_model_of_the_run_and_by_no_other(checkpoint: Pa
     assert not (tmp_path / "other.png").exists()
 
 
+@pytest.mark.slow
 def test_the_bill_counts_the_first_layer_as_values_and_all_others_as_spikes(checkpoint: Path) -> None:
     task = make(checkpoint)
     model = task.build_model()
@@ -220,6 +230,7 @@ def test_a_subclass_upscales_with_its_own_method(tmp_path):
     assert (loaded.enlarge(tmp_path / "in.png", tmp_path / "out.png", print), loaded.student) == ((4, 8), None)
 
 
+@pytest.mark.slow
 def test_a_program_can_train_two_models_of_one_task_in_turn(checkpoint: Path) -> None:
     task = make(checkpoint)
     models = [task.build_model() for _ in range(2)]

@@ -8,6 +8,7 @@ from workloads.super_resolution.photos.latent import to_image
 from workloads.super_resolution.photos.upsampling import UPSAMPLERS, UpsamplerName, upsample_to_latent
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("method", UPSAMPLERS)
 def test_every_method_keeps_to_the_grid_of_resized_images(method: UpsamplerName) -> None:
     columns = np.arange(12.0)  # a slope of 8 grey levels a pixel, and of 2 in an image of four times the sides

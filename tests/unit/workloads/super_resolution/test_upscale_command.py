@@ -58,6 +58,7 @@ def test_a_folder_is_enlarged_in_spite_of_a_broken_file():
     assert str(done.exception) == "1 of 3 images could not be enlarged"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("first", "second", "given"),
     [
@@ -92,6 +93,7 @@ def test_scale_and_format_are_chosen(name, ending):
         assert image.format == name.upper()
 
 
+@pytest.mark.slow
 def test_the_model_of_a_run_is_halved_for_a_scale_of_2():
     stored_run(Path("runs"), "mine", RunSpec(workload="super-resolution", preset="photos"))
     save("dim.png", LOW // 2 + 64)

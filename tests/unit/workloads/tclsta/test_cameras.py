@@ -61,6 +61,7 @@ def test_distractors_only_add_light_and_do_not_know_the_class():
     np.testing.assert_array_equal(film(np.zeros_like(CLIP), distractors=2), film(np.zeros_like(CLIP), distractors=2))
 
 
+@pytest.mark.slow
 def test_each_worker_has_one_camera_and_all_classes():
     task = WORKLOAD.prepare(settings(cameras=3, partition="group"), 0)
     assert task.partition_sizes(3) == [84, 84, 72]  # 240 clips in turns of 12

@@ -84,6 +84,7 @@ def test_a_recording_without_events_is_dark():
     assert events_to_input(empty, 3, 4, 2).sum() == 0
 
 
+@pytest.mark.slow
 @given(
     st.lists(
         st.tuples(st.integers(0, 33), st.integers(0, 33), st.integers(0, 1), st.integers(0, (1 << 23) - 1)), min_size=1
@@ -156,6 +157,7 @@ def test_a_damaged_aedat_file_is_named(tmp_path, content, says):
     assert str(path) in str(caught.value)
 
 
+@pytest.mark.slow
 @given(st.binary(max_size=200))
 def test_no_bytes_make_the_aedat_reader_fail_otherwise(tmp_path_factory, tail):
     path = write(tmp_path_factory.getbasetemp() / "fuzz.aedat", HEADER + tail)

@@ -30,7 +30,7 @@ from workloads.tclsta.fused.stream_weights import fit_stream_weights, sum_losses
 
 def write(path, frames):
     need("av", "video")
-    from benchmarks.real_video.disturbances import write_grey
+    from support.grey_videos import write_grey
 
     write_grey(path, frames)
     return path
@@ -94,6 +94,7 @@ def test_a_setting_that_cannot_work_is_refused(preset, name, value):
         WORKLOAD.settings(preset, {name: value})
 
 
+@pytest.mark.slow
 def test_a_passer_by_and_a_bystander_are_left_out_of_a_view():
     gesture = draw_gesture("up")
     alone = measure(gesture)

@@ -29,6 +29,7 @@ def run_sums(*workers):
     return heads, products
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["global", "per-class"])
 def test_a_head_that_only_recognises_sessions_gets_no_weight(kind):
     sessions = make_sessions(18, 5)
@@ -61,6 +62,7 @@ def test_a_session_that_is_left_out_gets_the_scores_of_a_regression_without_it()
     torch.testing.assert_close(distances[:4].float(), 36 * (left_out @ inverse * left_out).sum(1), rtol=0.02, atol=0)
 
 
+@pytest.mark.slow
 def test_classes_of_one_session_each_still_get_weights():
     assert fit_fusion(run_sums(make_sessions(3, 12))[1], "per-class").sum(1).min() > 0.8
 

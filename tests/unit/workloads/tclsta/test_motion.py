@@ -87,6 +87,7 @@ def test_a_mirrored_clip_has_the_mirrored_maps_the_same_summaries_and_the_opposi
     torch.testing.assert_close(*map(descriptors.summarise_moments, (maps, mirrored)), rtol=0, atol=1e-3)
 
 
+@pytest.mark.slow
 def test_the_same_movement_has_the_same_flow_at_any_frame_rate(scene, tmp_path):
     av, speeds = need("av", "video"), []
     for rate in (12, 24, 48):

@@ -60,6 +60,7 @@ def drawn(batches):
     return [int(label) for batch in batches for label in batch.targets]
 
 
+@pytest.mark.slow
 def test_a_worker_trains_on_all_that_it_has_and_can_be_read(tmp_path, caplog):
     task, brought = prepare(), own(recordings(tmp_path))
     assert isinstance(task, TakesOwnData)
@@ -77,6 +78,7 @@ def test_a_worker_trains_on_all_that_it_has_and_can_be_read(tmp_path, caplog):
     assert len(drawn(task.train_batches(0, 1, 1, 0))) + len(drawn(task.test_batches())) == 20
 
 
+@pytest.mark.slow
 def test_orders_differ_by_part_and_round_and_are_the_same_again(tmp_path):
     task = prepare()
     task.use_own_data(own(recordings(tmp_path)))
@@ -89,6 +91,7 @@ def test_orders_differ_by_part_and_round_and_are_the_same_again(tmp_path):
     assert not torch.equal(order(0, 2, 1, 0), order(0, 2, 2, 0))
 
 
+@pytest.mark.slow
 def test_models_are_equal_with_and_without_data(tmp_path):
     """The aggregator has none."""
     there, here = prepare(), prepare()
@@ -121,6 +124,7 @@ def test_held_out_examples_are_scored(tmp_path):
     assert len(task.samples(model)) == 4, "a recording of each class, the confusion matrix, the weights of fusion"
 
 
+@pytest.mark.slow
 def test_other_classes_are_left_out_and_decoded_files_are_kept(tmp_path):
     recordings(tmp_path)
     decoded, inputs = DecodeCache(), []

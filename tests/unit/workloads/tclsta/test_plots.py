@@ -1,4 +1,5 @@
 import numpy as np
+import pytest
 import torch
 
 from workloads.samples import MAX_PICTURE_BYTES, MAX_SAMPLES, ShowsSamples, encoded
@@ -8,6 +9,7 @@ from workloads.tclsta.two_streams.plots import plot_confusion, plot_fusion
 CLASSES = ("yes", "no")
 
 
+@pytest.mark.slow
 def test_samples_are_films_of_classes_then_confusion_and_fusion():
     task = WORKLOAD.prepare(WORKLOAD.settings("tiny", {}), 0)
     assert isinstance(task, ShowsSamples)
@@ -27,6 +29,7 @@ def test_samples_are_films_of_classes_then_confusion_and_fusion():
     assert "48 test clips" in samples[-2].caption
 
 
+@pytest.mark.slow
 def test_a_film_shows_frame_and_events_and_which_frames_a_stream_attends_to():
     task = WORKLOAD.prepare(WORKLOAD.settings("tiny", {}), 0)
     model = task.build_model()

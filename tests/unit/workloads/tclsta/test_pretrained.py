@@ -8,9 +8,9 @@ import pytest
 from PIL import Image
 from support.backbones import write_tiny_resnet
 from support.folders import write_folder, write_video
+from support.tiny_clip import write_tiny_clip
 
 import neurofed
-from benchmarks.support.tiny_clip import write_tiny_clip
 from neuro_engine.chip import Chip
 from neurofed.errors import ConfigError, DataError
 from neurofed.options import spec
@@ -81,6 +81,7 @@ def test_a_setting_that_does_not_fit_is_refused_by_name(preset, name, value):
         WORKLOAD.settings(preset, {name: value})
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "changes",
     [
@@ -112,6 +113,7 @@ def test_it_learns_and_predicts_as_it_was_trained(values, clips, changes):
     assert (task.trace_backbone(0, 1) is None) == ("backbone" in changes)
 
 
+@pytest.mark.slow
 def test_the_cost_has_the_backbone_and_names_the_hosts_share(values, clips):
     trainer, arrays = start(values, clips)
     assert {name.split(".")[0] for name in trainer.task.trace_backbone(0, 1).layers} == {"backbone"}
@@ -122,6 +124,7 @@ def test_the_cost_has_the_backbone_and_names_the_hosts_share(values, clips):
     assert "optical flow of 55.3 k pixels" in remark
 
 
+@pytest.mark.slow
 def test_samples_fit_their_limit(values, clips):
     trainer, arrays = start(values, clips)
     load_state(model := trainer.task.build_model(), arrays)
@@ -132,6 +135,7 @@ def test_samples_fit_their_limit(values, clips):
     assert left.picture.nbytes < samples.MAX_PICTURE_BYTES
 
 
+@pytest.mark.slow
 def test_a_class_that_initial_adds_is_learnt(values, clips, tmp_path):
     for split in ("train", "test"):
         for name in ("left", "other"):
@@ -145,6 +149,7 @@ def test_a_class_that_initial_adds_is_learnt(values, clips, tmp_path):
     assert trainer.evaluate(train(trainer, first, 3))["accuracy"] == 1
 
 
+@pytest.mark.slow
 def test_a_model_file_of_clip_predicts_without_data_and_source_and_onnx_is_refused(values, clips, tmp_path):
     source = write_tiny_clip(tmp_path)
     pinned = frozen.pin(WORKLOAD.settings("clip", {"backbone": str(source)}), "backbone")
@@ -192,6 +197,7 @@ def test_a_recording_is_left_out_with_a_reason(values, tmp_path):
         registry.create_file_reader("tclsta", WORKLOAD.settings("pretrained", values))(file)
 
 
+@pytest.mark.slow
 def test_a_published_set_is_divided_by_its_groups(values, clips, tmp_path):
     names = {}
     for number, file in enumerate(sorted(clips.glob("*/*/*.avi"))):

@@ -131,6 +131,7 @@ def test_the_joint_stage_has_its_own_learning_rate():
     assert [optimizer.param_groups[0]["lr"] for optimizer in optimizers] == [1.0, 1.0, 0.25, 1.0]
 
 
+@pytest.mark.slow
 def test_the_twin_has_the_same_parameters_and_rectifies_the_same_current():
     spiking, twin = (calibrated(prepare(neuron=neuron)) for neuron in ("lif", "relu"))
     assert {n: p.shape for n, p in spiking.named_parameters()} == {n: p.shape for n, p in twin.named_parameters()}
@@ -143,6 +144,7 @@ def test_the_twin_has_the_same_parameters_and_rectifies_the_same_current():
     torch.testing.assert_close(layer(frames.flip(0)).flip(0), layer(frames))
 
 
+@pytest.mark.slow
 def test_all_of_the_twins_operations_multiply():
     trace = Trace()
     model = calibrated(prepare(neuron="relu"))
@@ -153,6 +155,7 @@ def test_all_of_the_twins_operations_multiply():
     assert {name for name, count in counts.items() if not count.multiplies} == {"backbones.motion.conv1"}
 
 
+@pytest.mark.slow
 def test_the_bill_has_the_backbones_and_none_of_the_heads():
     worker = trainer()
     group, task = worker._group, prepare(3)
@@ -168,6 +171,7 @@ def test_the_bill_has_the_backbones_and_none_of_the_heads():
     assert multiplies == {name: name == "backbones.static.conv1" for name in names}
 
 
+@pytest.mark.slow
 def test_the_hosts_work_by_hand():
     """Small enough that all products can be counted."""
     task = prepare(channels=1, hidden=2, temporal="attention", collaboration="per-class")
@@ -213,6 +217,7 @@ def test_ablations_share_all_parameters_but_their_own():
     assert len(models["co-attention"] - streams) > 10
 
 
+@pytest.mark.slow
 def test_streams_do_not_learn_from_each_other_before_they_collaborate():
     """What the motion stream sees leaves no trace in the static stream's gradients."""
 
@@ -274,6 +279,7 @@ def test_batches_are_counted(parts):
     ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("partition", ["iid", "dirichlet"])
 def test_partitions_share_out_the_training_clips(partition):
     task = prepare(partition=partition)
@@ -294,6 +300,7 @@ def test_initial_models_are_equal_everywhere_and_leave_torchs_generator_alone():
     assert not all(torch.equal(first[k], other[k]) for k in first)
 
 
+@pytest.mark.slow
 def test_state_is_carried_or_not():
     def change_by_reversal(**overrides):
         task = prepare(temporal="attention", collaboration="fixed", **overrides)
@@ -307,6 +314,7 @@ def test_state_is_carried_or_not():
     assert change_by_reversal() > 1e-3
 
 
+@pytest.mark.slow
 def test_evaluation_scores_every_part():
     task = prepare()
     model = calibrated(task).train()

@@ -140,6 +140,7 @@ def test_groups_are_scenes_of_a_class():
         parse_ucf_group("clip")
 
 
+@pytest.mark.slow
 @given(st.lists(st.sampled_from("abcdefgh"), min_size=8, max_size=60), st.integers(1, 3), st.integers(0, 9))
 def test_no_group_is_in_two_parts_and_no_clip_is_lost(groups, parts, seed):
     groups = [*groups, *"abc"]
@@ -152,6 +153,7 @@ def test_no_group_is_in_two_parts_and_no_clip_is_lost(groups, parts, seed):
         by_group(groups, len(set(groups)) + 1, np.random.default_rng(seed))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("method", ["dis", "farneback", "tvl1"])
 def test_flow_of_a_moved_picture_is_its_movement(method):
     need("cv2", "video")

@@ -93,6 +93,7 @@ def test_rare_classes_are_learnt_also_from_the_replay_memory(monkeypatch):
     assert balanced[2] > plain[2] + 0.1
 
 
+@pytest.mark.slow
 def test_a_task_with_a_loss_of_its_own_is_refused():
     class Squared(ImageClassification):
         def loss(self, outputs, targets):

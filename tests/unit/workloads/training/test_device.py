@@ -82,6 +82,7 @@ def test_the_host_waits_for_the_device_at_most_three_times_in_a_step(monkeypatch
     assert second - first == 3, host_reads[first:second]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("fused", [False, True])
 def test_an_overflow_on_the_device_is_seen_without_a_copy_that_may_be_late(monkeypatch, fused):
     run_operation = support.device._run
@@ -106,6 +107,7 @@ def test_an_overflow_on_the_device_is_seen_without_a_copy_that_may_be_late(monke
         assert network.on_cpu.item() == pytest.approx(1 - 1e-3)  # one step of Adam
 
 
+@pytest.mark.slow
 def test_the_aggregator_evaluates_on_another_device(monkeypatch):
     run = _run("video-classification")
     task = registry.load(run.workload).prepare(registry.resolve_settings(run), run.seed)

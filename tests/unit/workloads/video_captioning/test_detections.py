@@ -84,6 +84,7 @@ def test_boxes_in_fractions_of_the_frame_are_refused(video):
         read_detections(table(video, "1,1,0.1,0.1,0.5,0.5"), video, SETTINGS)
 
 
+@pytest.mark.slow
 def test_a_caption_uses_the_boxes_also_after_training_without_any(video):
     task, boxes = WORKLOAD.prepare(SETTINGS, 0), table(video, "1,1,100,50,60,40")
     arrays = state_arrays(task.build_model())

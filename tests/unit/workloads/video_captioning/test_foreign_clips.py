@@ -22,6 +22,7 @@ def test_a_photo_is_unlike_moving_digits_and_other_digits_are_not():
     assert out_of_distribution.describe_outlier(photo, {}) == ""
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("beam", [1, 3])
 def test_a_decoder_that_stutters_repeats_nothing(beam):
     task = VideoCaptioning(PRESETS["tiny"], 0)

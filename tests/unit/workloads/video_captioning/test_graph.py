@@ -8,8 +8,8 @@ import numpy as np
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from support.places import data_folder
 
-from benchmarks.support.common import data_folder
 from workloads.video_captioning.graph import (
     CHAIN_BOX_SCALE,
     SimilarityWeights,
@@ -100,6 +100,7 @@ def moving(frames=6, objects=3, seed=0):
     return np.take_along_axis(boxes, order[..., None], 1), np.eye(objects, dtype=np.float32)[order], order
 
 
+@pytest.mark.slow
 @given(st.integers(0, 10_000), st.sampled_from(["anchor", "chain"]), st.booleans())
 def test_columns_are_permutations_and_the_graph_begins_with_the_identity(seed, link, seen):
     boxes, features, _ = moving(seed=seed)
@@ -122,6 +123,7 @@ def test_orientation_links_of_frame_t_are_in_column_t():
     assert not (forward[:, 0] == backward[:, 0]).all(), "the backward graph's first column is no identity"
 
 
+@pytest.mark.slow
 @given(st.integers(0, 10_000))
 def test_backward_is_forward_on_the_reversed_clip_read_from_its_end(seed):
     boxes, features, _ = moving(seed=seed)

@@ -163,6 +163,7 @@ def test_a_video_comes_in_even_steps_and_grey(tmp_path):
         read_clip(tmp_path / "c.mp4", 4, 16)
 
 
+@pytest.mark.slow
 def test_a_video_file_is_told_with_the_trajectories_of_its_blobs(tmp_path):
     need("av", "video")
     clip = np.zeros((8, 64, 64), np.uint8)

@@ -25,6 +25,7 @@ CLIPS = MovingCaptions(seed=0)
 SPLITS = ("train", "validation", "test", "compositional")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("split", SPLITS)
 def test_every_caption_says_what_is_true(split):
     words = set(list_words())
@@ -52,6 +53,7 @@ def test_reading_back(caption, action, relation):
     assert (said.actor, said.action, said.relation) == ("seven", action, relation)
 
 
+@pytest.mark.slow
 def test_a_fifth_of_the_pairs_is_held_out_and_every_digit_and_action_is_still_seen():
     held = {(d, a) for d in range(10) for a in ACTIONS if is_compositional(d, a)}
     assert len(held) == 12
@@ -75,6 +77,7 @@ def by_object(recording):
     return (ordered[..., :2] + ordered[..., 2:]) / 2
 
 
+@pytest.mark.slow
 def test_actors_go_where_the_captions_say_and_others_rest():
     way = {"left": (-1, 0), "right": (1, 0), "up": (0, -1), "down": (0, 1)}
     for index in range(60):
@@ -86,6 +89,7 @@ def test_actors_go_where_the_captions_say_and_others_rest():
         assert (np.abs(travelled[0]).max() < 4) == (scene.action == "still") or scene.action == "circle"
 
 
+@pytest.mark.slow
 def test_relations_are_where_the_captions_say():
     axis = {"left": (0, -1), "right": (0, 1), "above": (1, -1), "below": (1, 1)}
     for index in range(60):
@@ -104,6 +108,7 @@ def test_a_clip_is_a_pure_function_and_another_take_differs():
     assert not (a.frames == MovingCaptions(4).record("test", 5, 1).frames).all()
 
 
+@pytest.mark.slow
 def test_detections_have_no_order_and_the_graph_finds_it():
     right, unordered = [], []
     for index in range(2, 92, 3):

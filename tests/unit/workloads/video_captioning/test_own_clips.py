@@ -74,6 +74,7 @@ def vocabulary(clips):
     return words
 
 
+@pytest.mark.slow
 def test_without_clips_a_model_can_be_built_and_calibrated_and_scores_nothing():
     task = prepare()
     assert task.vocabulary == prepare(data="moving").vocabulary
@@ -159,6 +160,7 @@ def test_the_titles_say_which_column_is_the_caption(tmp_path, text):
     assert read_own_captions(own(tmp_path)) == {"a.mp4": [("a", "man", "is", "walking")]}
 
 
+@pytest.mark.slow
 def test_a_worker_trains_on_its_clips_and_a_round_done_again_has_the_same_bits(clips, vocabulary):
     run = spec.default_spec()
     settings = {"vocabulary": str(vocabulary)}
@@ -176,6 +178,7 @@ def test_a_worker_trains_on_its_clips_and_a_round_done_again_has_the_same_bits(c
     assert any(not np.array_equal(first[name], before[name]) for name in first)
 
 
+@pytest.mark.slow
 def test_held_out_clips_are_scored_and_words_outside_the_vocabulary_are_counted(clips, vocabulary, caplog):
     task = prepare(vocabulary=str(vocabulary))
     model = task.build_model()
@@ -194,6 +197,7 @@ def test_held_out_clips_are_scored_and_words_outside_the_vocabulary_are_counted(
     assert foreign.evaluate(foreign.build_model())[UNKNOWN_WORDS] > scores[UNKNOWN_WORDS]
 
 
+@pytest.mark.slow
 def test_earlier_clips_leave_nothing_behind(clips, vocabulary, tmp_path):
     film(tmp_path / "test" / "up.mp4", (0, 3))
     film(tmp_path / "train" / "a.mp4", (0, 3))

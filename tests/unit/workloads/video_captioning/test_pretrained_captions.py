@@ -13,9 +13,9 @@ from click.testing import CliRunner
 from sklearn.linear_model import Ridge
 from support.backbones import write_tiny_resnet
 from support.common import need
+from support.tiny_clip import write_tiny_clip
 
 import neurofed
-from benchmarks.support.tiny_clip import write_tiny_clip
 from neurofed import metrics
 from neurofed.cli import cli
 from neurofed.errors import ConfigError, UpdateError
@@ -111,6 +111,7 @@ def sum_up(task, workers):
     return model
 
 
+@pytest.mark.slow
 def test_workers_learn_each_others_words_and_rounds_show_it(runs):
     run = neurofed.open_run(runs / "walls")
     scores = run.report["final"]["metrics"]
@@ -123,6 +124,7 @@ def test_workers_learn_each_others_words_and_rounds_show_it(runs):
     assert "3 different captions" in format_round(snapshot, snapshot.rounds[-1])
 
 
+@pytest.mark.slow
 def test_a_model_file_has_its_words_and_its_backbone(runs, parts, tmp_path):
     file, clips = tmp_path / "model.safetensors", sorted((parts / "test/test").iterdir())
     assert CliRunner().invoke(cli, ["export", "walls", "--out", str(runs), "--model", str(file)]).exit_code == 0
@@ -135,6 +137,7 @@ def test_a_model_file_has_its_words_and_its_backbone(runs, parts, tmp_path):
     assert f"{scores['cider']:.3f}" in evaluated.output
 
 
+@pytest.mark.slow
 def test_caption_takes_boxes_and_windows(runs, parts, tmp_path):
     clip, boxes = parts / "test/test/red96.avi", tmp_path / "boxes.txt"
     boxes.write_text("1,-1,2,2,12,12,0.9\n2,-1,4,2,12,12,0.9\n")
@@ -152,6 +155,7 @@ def test_caption_takes_boxes_and_windows(runs, parts, tmp_path):
     assert "has no box" in windows[1]["warning"]
 
 
+@pytest.mark.slow
 def test_a_prediction_costs_the_backbone_too(values, parts):
     task = prepare(values, parts / "worker-0")
     reading, trace = task.file_answer({}), task.trace_backbone(0, 1)
@@ -161,6 +165,7 @@ def test_a_prediction_costs_the_backbone_too(values, parts):
     assert set(whole.layers) == {*trace.layers, "descriptors"}
 
 
+@pytest.mark.slow
 def test_the_sums_give_the_words_and_the_ridge_regression_of_all_clips(values, parts):
     workers = [prepare(values, parts / f"worker-{n}") for n in range(3)]
     model = sum_up(workers[0], workers)
@@ -173,6 +178,7 @@ def test_the_sums_give_the_words_and_the_ridge_regression_of_all_clips(values, p
     torch.testing.assert_close(model.lexicon.prior[4 + words.index("red")].float(), expected, atol=1e-3, rtol=0)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "changes",
     [
@@ -196,6 +202,7 @@ def test_a_round_trains_all_but_the_constants_and_can_be_repeated(values, parts,
     assert {name for name in unchanged if ".over_objects." not in name} == set(trainer.task.constant_names(model))
 
 
+@pytest.mark.slow
 def test_a_published_data_set_has_its_own_words_and_says_what_it_leaves_out(values, parts, tmp_path, caplog):
     (tmp_path / "YouTubeClips").symlink_to(parts / "test/train")
     for split in ("train", "val", "test"):
@@ -215,6 +222,7 @@ def test_a_changed_table_of_captions_is_read_again(tmp_path):
         assert read_captions(tmp_path, [Example("a.avi", "", unit="a")]) == {"a.avi": [("the", "wall", "is", colour)]}
 
 
+@pytest.mark.slow
 def test_without_sums_a_run_needs_a_file_of_words(values, parts, tmp_path):
     refused = simulate(parts, values, tmp_path / "robust", "--clients", "3", "--rounds", "1", "--strategy", "median")
     assert refused.exit_code != 0
@@ -300,6 +308,7 @@ def test_a_model_file_of_clip_captions_offline_without_the_text_tower(clip_value
     assert [json.loads(line)["caption"] for line in answers] == [f"the wall is {colour}" for colour in sorted(COLOURS)]
 
 
+@pytest.mark.slow
 def test_the_sums_give_the_means_of_the_embeddings_and_a_prior_from_their_mixes(clip_values, parts):
     workers = [prepare(clip_values, parts / f"worker-{n}", "clip") for n in range(3)]
     model, tower = sum_up(workers[0], workers), open_text_tower(workers[0].settings)
@@ -318,6 +327,7 @@ def test_the_sums_give_the_means_of_the_embeddings_and_a_prior_from_their_mixes(
         model.clip_mean.apply_totals(np.append(np.full(x.shape[1], 1 << 15), 1))
 
 
+@pytest.mark.slow
 def test_each_caption_trains_with_its_own_embedding_which_is_computed_once(clip_values, tmp_path, monkeypatch):
     write_clips(tmp_path, ["red"], 0)
     first = prepare(clip_values, tmp_path, "clip")

@@ -51,6 +51,7 @@ def test_equal_arguments_give_equal_models_and_batches():
         assert a.targets.equal(b.targets)
 
 
+@pytest.mark.slow
 def test_building_and_calibrating_leave_the_global_generator_alone():
     torch.manual_seed(5)
     expected = torch.rand(1)
@@ -59,6 +60,7 @@ def test_building_and_calibrating_leave_the_global_generator_alone():
     assert torch.rand(1) == expected
 
 
+@pytest.mark.slow
 def test_a_pass_shows_each_clip_of_the_part_once_with_captions_that_are_its_own():
     task = prepare(augment=False)
     sizes = task.partition_sizes(4)
@@ -84,6 +86,7 @@ def test_loss_is_the_mean_over_words_without_blanks():
     assert task.loss(outputs, targets).item() == pytest.approx(2 * np.log(4))
 
 
+@pytest.mark.slow
 def test_blanks_after_the_longest_caption_are_not_computed_and_cost_nothing():
     task = prepare()
     model = calibrated(task)
@@ -127,6 +130,7 @@ def test_a_round_done_twice_gives_the_same_bits():
     assert all((one[name] == two[name]).all() for name in one)
 
 
+@pytest.mark.slow
 def test_the_core_group_runs_the_backbone_and_nothing_else():
     run = spec.default_spec()
     run.MergeFrom(RunSpec(workload="video-captioning", preset="tiny", seed=1))
@@ -189,6 +193,7 @@ def test_samples_show_trajectories_and_what_is_said():
     assert all((a.picture == b.picture).all() for a, b in zip(samples, task.samples(model), strict=True))
 
 
+@pytest.mark.slow
 def test_telling_a_test_clip_and_what_is_no_clip(tmp_path):
     task = prepare()
     arrays = state_arrays(calibrated(task))
@@ -201,6 +206,7 @@ def test_telling_a_test_clip_and_what_is_no_clip(tmp_path):
             task.caption(arrays, {"detail/fusion-weight": 0.5}, wrong)
 
 
+@pytest.mark.slow
 def test_a_clip_without_objects_and_boxes_outside_are_told_all_the_same():
     task = prepare(regions="motion")
     model = calibrated(task)
@@ -227,6 +233,7 @@ def test_a_worker_with_a_folder_of_its_own_trains_on_all_of_it():
     assert prepare(partition="own").partition_sizes(3) == [48, 48, 48]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("partition", ["iid", "dirichlet"])
 @given(parts=st.integers(1, 12))
 def test_partitions_are_whole(partition, parts):

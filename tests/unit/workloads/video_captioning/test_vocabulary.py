@@ -30,6 +30,7 @@ def test_counts_of_all_workers_decide_which_words_are_kept():
     assert Vocabulary.from_counts([first, second]).words == ("a", "cat", "dog", "ox")
 
 
+@pytest.mark.slow
 @given(st.lists(st.dictionaries(WORDS, st.integers(1, 9), max_size=6), min_size=1, max_size=5), st.integers(1, 5))
 def test_the_order_of_the_workers_does_not_matter(counts, least):
     assert Vocabulary.from_counts(counts, least) == Vocabulary.from_counts(counts[::-1], least)
@@ -44,6 +45,7 @@ def test_encoding_by_hand():
     assert vocabulary.decode([BEGIN, 4, UNKNOWN, 5, END, 4]) == ("a", "cat")
 
 
+@pytest.mark.slow
 @given(st.lists(WORDS, min_size=1, max_size=8))
 def test_known_words_come_back(words):
     vocabulary = Vocabulary.from_counts([count_words([words])])

@@ -24,6 +24,7 @@ def test_the_totals_spell_the_frequent_words_and_no_rare_one():
     assert sums.read_table(add_up(sums, workers, 3)) == {"a": 11, "dog": 3, "猫": 3, "कुत्ता": 3, "y" * 48: 3}
 
 
+@pytest.mark.slow
 def test_a_large_corpus_gives_its_most_frequent_words_with_exact_counts():
     total, sums = Counter({f"w{rank}": 1 + 30_000 // rank for rank in range(1, 20_001)}), WordSums(300)
     workers = [Counter({word: (count + n) // 3 for word, count in total.items()}) for n in range(3)]

@@ -83,6 +83,7 @@ def test_the_initial_model_is_equal_everywhere_and_leaves_torchs_generator_alone
     assert not all(torch.equal(first[k], other[k]) for k in first)
 
 
+@pytest.mark.slow
 def test_calibration_is_equal_everywhere_and_wakes_every_layer(task):
     models = [task.build_model(), prepare().build_model()]
     for model in models:
@@ -122,6 +123,7 @@ def test_batches_are_time_major_float32(task):
     assert batch.size == 8
 
 
+@pytest.mark.slow
 def test_the_order_is_a_function_of_seed_partition_round_and_epoch(task):
     def targets(task, *where):
         return torch.cat([b.targets for b in task.train_batches(*where)]).tolist()
@@ -132,6 +134,7 @@ def test_the_order_is_a_function_of_seed_partition_round_and_epoch(task):
     assert all(a != b for a, b in pairwise([*orders, targets(prepare(1), *wheres[0])]))
 
 
+@pytest.mark.slow
 def test_augmentation_makes_new_takes_of_the_same_clips():
     def brightest_first(task, round_number):
         batches = task.train_batches(0, 1, round_number, 0)
@@ -147,6 +150,7 @@ def test_the_test_set_is_the_same_at_every_call(task):
     assert sum(b.size for b in task.test_batches()) == 48
 
 
+@pytest.mark.slow
 def test_without_carried_state_the_order_of_frames_does_not_matter():
     def change_by_reversal(carry_state):
         task = prepare(carry_state=carry_state)
@@ -166,6 +170,7 @@ def test_no_layer_keeps_state_when_none_is_carried():
     assert leaks == [0.0] * 4
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("name", "kind"), [("adam", torch.optim.Adam), ("sgd", torch.optim.SGD)])
 def test_the_optimizer_is_fresh_at_every_call(name, kind):
     task = prepare(optimizer=name)
@@ -188,6 +193,7 @@ def test_the_learning_rate_may_be_half_after_some_rounds():
     assert found == pytest.approx([0.008, 0.004, 0.002, 0.008])
 
 
+@pytest.mark.slow
 def test_a_round_is_a_pure_function_of_the_global_model(task):
     results = []
     for fresh in (task, prepare()):

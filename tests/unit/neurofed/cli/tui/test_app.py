@@ -132,6 +132,7 @@ def test_warnings_come_and_go_and_a_key_shows_the_classes(stage: Stage) -> None:
     session.drive(script)
 
 
+@pytest.mark.slow
 def test_the_table_has_the_scores_of_workers_with_data_of_their_own(stage: Stage) -> None:
     session = Session(stage)
 
@@ -143,6 +144,7 @@ def test_the_table_has_the_scores_of_workers_with_data_of_their_own(stage: Stage
     session.drive(script)
 
 
+@pytest.mark.slow
 def test_a_tick_after_the_screen_has_closed_draws_nothing(stage: Stage) -> None:
     session = Session(stage)
     session.drive(lambda _: session.shows("1/4"))
@@ -152,6 +154,7 @@ def test_a_tick_after_the_screen_has_closed_draws_nothing(stage: Stage) -> None:
     assert session.app._drawn == drawn
 
 
+@pytest.mark.slow
 def test_a_screen_of_80_by_24_holds_all_that_matters(stage: Stage) -> None:
     session = Session(stage)
 
@@ -171,6 +174,7 @@ def test_a_screen_of_80_by_24_holds_all_that_matters(stage: Stage) -> None:
     session.drive(lambda _: session.passes(check))
 
 
+@pytest.mark.slow
 def test_the_gain_of_training_is_shown_whole_below_the_scores(stage: Stage) -> None:
     started = m.RunStarted(first_round=2, classes=ANIMALS)
     kept = m.ModelChosen(automatic=True, trained_round=2, before={"accuracy": 0.9}, after={"accuracy": 0.8})
@@ -212,6 +216,7 @@ def test_keys_pause_resume_and_stop_the_run(stage: Stage) -> None:
     session.drive(script)
 
 
+@pytest.mark.slow
 def test_a_run_resumed_after_its_end_is_watched_on(stage: Stage) -> None:
     stage.play("the-run", m.RunFinished(state=c.RUN_STATE_FAILED, reason="no workers", exit_code=31))
     session = Session(stage)
@@ -226,6 +231,7 @@ def test_a_run_resumed_after_its_end_is_watched_on(stage: Stage) -> None:
     session.drive(script)
 
 
+@pytest.mark.slow
 def test_an_aggregator_that_goes_and_comes_back_is_followed_without_a_gap(stage: Stage) -> None:
     session = Session(stage)
 
@@ -241,6 +247,7 @@ def test_an_aggregator_that_goes_and_comes_back_is_followed_without_a_gap(stage:
     session.drive(script)
 
 
+@pytest.mark.slow
 def test_what_ends_the_watching_ends_the_program(stage: Stage) -> None:
     session = Session(stage, give_up_after_s=0.1)
 
@@ -254,6 +261,7 @@ def test_what_ends_the_watching_ends_the_program(stage: Stage) -> None:
     assert isinstance(session.watched.error, LinkError)
 
 
+@pytest.mark.slow
 def test_what_may_not_be_done_is_said_and_nothing_ends(stage: Stage) -> None:
     class Viewer:
         def pause(self, run_id: str) -> None:
@@ -301,6 +309,7 @@ def test_the_selected_worker_is_drained_after_a_question(stage: Stage) -> None:
     assert drained == ["[bold]"]
 
 
+@pytest.mark.slow
 def test_help_names_the_keys_and_the_origin_of_figures(stage: Stage) -> None:
     session = Session(stage)
 
@@ -316,6 +325,7 @@ def test_help_names_the_keys_and_the_origin_of_figures(stage: Stage) -> None:
     assert not session.app.is_running
 
 
+@pytest.mark.slow
 def test_a_new_worker_takes_its_place_and_the_selection_stays(stage: Stage) -> None:
     session = Session(stage)
 

@@ -83,6 +83,7 @@ def test_no_bill_is_no_bill_of_zero() -> None:
     assert "energy –" in panels.render_cost(run, 0.0).plain
 
 
+@pytest.mark.slow
 def test_what_is_kept_does_not_grow_with_events() -> None:
     run = watched(*opened(["a"]), m.RoundStarted(round=1, workers=["a"]))
     size = run.snapshot.ByteSize()

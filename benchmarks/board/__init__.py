@@ -1,6 +1,0 @@
-"""A board that runs unattended: certificates, the prediction port, cameras and alerts.
-
-Each part is a module with its own `main`. The committed results are theirs:
-
-python -m benchmarks.board.PART --json benchmarks/results/board.PART.json
-"""

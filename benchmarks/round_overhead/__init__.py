@@ -1,1 +1,0 @@
-"""The benchmark `round_overhead` and its parts."""

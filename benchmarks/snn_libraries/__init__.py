@@ -1,1 +1,0 @@
-"""The benchmark `snn_libraries` and its parts."""

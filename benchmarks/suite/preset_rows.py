@@ -1,0 +1,31 @@
+"""What the suite's benchmarks of presets share. Each of their rows names the `record` whose row it repeats."""
+
+from __future__ import annotations
+
+import tempfile
+from collections.abc import Callable, Sequence
+from pathlib import Path
+
+import torch
+from support.results import finish
+
+from benchmarks.pretrained.federation import share_caches
+from benchmarks.support.ledger import Ledger, Row, make_parser
+from worker.memory import reuse_heap
+
+Measure = Callable[[Ledger, Path, Sequence[int], bool], tuple[list[Row], list[Row]]]
+"""From the ledger, a folder, the seeds and --quick, to the rows and the targets."""
+
+
+def repeat_rows(name: str, doc: str | None, record: str, measure: Measure, seeds: Sequence[int] = (0, 1, 2)) -> None:
+    """Run one of these benchmarks, with the options of the command line."""
+    options = make_parser(doc).parse_args()
+    seeds = seeds[:1] if options.quick else seeds
+    torch.set_num_threads(1)
+    reuse_heap()  # as in a worker
+    with tempfile.TemporaryDirectory() as temporary:
+        work = options.keep.absolute().with_suffix(".work") if options.keep else Path(temporary)
+        (work / "cache").mkdir(0o700, parents=True, exist_ok=True)
+        share_caches(work / "cache")
+        rows, targets = measure(Ledger.open(options.keep), work, seeds, options.quick)
+    finish(f"suite.{name}", options, seeds, [{"record": record, **row} for row in rows], targets)

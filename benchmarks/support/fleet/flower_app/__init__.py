@@ -1,1 +1,0 @@
-"""A Flower app that only sends a model back and forth: the baseline of the round overhead, on Flower's own runtime."""

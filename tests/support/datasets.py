@@ -1,0 +1,155 @@
+"""Real data for benchmarks: CIFAR-10 (JPEG) and N-MNIST from `NEUROFED_DATA`, and scikit-learn's digits."""
+
+from __future__ import annotations
+
+import shutil
+import subprocess
+import sys
+import tarfile
+import tempfile
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import NamedTuple
+
+import numpy as np
+import torch
+from PIL import Image
+from sklearn.datasets import load_digits
+from torch import Tensor
+
+from support.archives import extract_archive
+from support.places import data_folder
+
+
+def cifar10_archive() -> Path:
+    """Where CIFAR-10 is expected. The file may be missing."""
+    return data_folder() / "cifar10/cifar10.tar.gz"
+
+
+class LabelledImages(NamedTuple):
+    """Pictures (N, 3, 32, 32) uint8 and their classes, in a fixed random order."""
+
+    pixels: Tensor
+    labels: Tensor
+
+    def batch(self, chosen: Tensor) -> tuple[Tensor, Tensor]:
+        """Some pictures, with a mean near 0 and a deviation near 1, and their classes."""
+        return (self.pixels[chosen] - 120.0) / 64.0, self.labels[chosen]
+
+
+def load_cifar10(quick: bool) -> tuple[str, LabelledImages, LabelledImages]:
+    """The data's name, the training images and the test images. With `quick`, enlarged digits stand in."""
+    if quick:
+        digits = load_digits()
+        pixels = torch.tensor(np.kron(digits.images[:, None] * 15, np.ones((1, 3, 4, 4)))).byte()
+        labels = torch.tensor(digits.target)
+        return "digits", LabelledImages(pixels[:640], labels[:640]), LabelledImages(pixels[-100:], labels[-100:])
+    archive = cifar10_archive()
+    if not archive.is_file():
+        raise SystemExit(f"there is no {archive}: set NEUROFED_DATA, or use --quick")
+    found = {}
+    with tarfile.open(archive) as tar:
+        for member in tar:
+            if member.name.endswith(".jpg") and (file := tar.extractfile(member)):
+                found[Path(member.name).parts[-3:]] = np.asarray(Image.open(file).convert("RGB"))
+    classes = sorted({name for _, name, _ in found})
+
+    def part(split: str) -> LabelledImages:
+        keys = sorted(key for key in found if key[0] == split)
+        keys = [keys[n] for n in np.random.default_rng(0).permutation(len(keys))]
+        pixels = torch.from_numpy(np.stack([found[key] for key in keys])).permute(0, 3, 1, 2)
+        return LabelledImages(pixels, torch.tensor([classes.index(name) for _, name, _ in keys]))
+
+    return "CIFAR-10 (JPEG)", part("train"), part("test")
+
+
+FOLDS = 5
+
+
+@contextmanager
+def nmnist_folds() -> Iterator[list[Path]]:
+    """Folders of the folds. Each has another fifth in `Test`. Empty if NEUROFED_DATA does not have the recordings."""
+    archive = data_folder() / "video/nmnist_small/train.tar.gz"
+    if not archive.is_file():
+        print(f"there are no recordings in {archive}: set NEUROFED_DATA")
+        yield []
+        return
+    with tempfile.TemporaryDirectory() as folder:
+        base = Path(folder)
+        extract_archive(archive, base / "all")
+        lines = (base / "all" / "train1K.txt").read_text().splitlines()
+        listed = [tuple(map(int, line.split())) for line in lines if not line.startswith("#")]
+        roots = [base / f"fold{fold}" for fold in range(FOLDS)]
+        for fold, root in enumerate(roots):
+            for n, (index, digit) in enumerate(listed):
+                place = root / ("Test" if n % FOLDS == fold else "Train") / str(digit) / f"{index:05}.bs2"
+                place.parent.mkdir(parents=True, exist_ok=True)
+                place.hardlink_to(base / "all" / f"{index}.bs2")
+        yield roots
+
+
+def write_digits(folder: Path, classes: int = 10) -> Path:
+    """Write scikit-learn's scans of digits as files. The last fifth goes to `test`. Returns the folder."""
+    images, labels = load_digits(return_X_y=True)
+    for index, (pixels, label) in enumerate(zip(images, labels, strict=True)):
+        if label < classes:
+            path = folder / ("train" if index < len(labels) * 4 // 5 else "test") / str(label) / f"{index:04}.png"
+            path.parent.mkdir(parents=True, exist_ok=True)
+            Image.fromarray((pixels.reshape(8, 8) * 15.9375).astype(np.uint8)).save(path)
+    return folder
+
+
+def write_cifar10(archive: Path, folder: Path, each: int, tests: int = 100) -> Path:
+    """Write the first images of each class of CIFAR-10: `each` for training, `tests` for test. Returns the folder."""
+    limits = {"train": each, "test": tests}
+    taken: dict[Path, int] = {}
+    with tarfile.open(archive) as tar:
+        for member in tar:
+            path = Path(member.name)
+            split = path.parent.parent.name
+            if member.isfile() and taken.get(path.parent, 0) < limits.get(split, 0):
+                taken[path.parent] = taken.get(path.parent, 0) + 1
+                target = folder / split / path.parent.name / path.name
+                target.parent.mkdir(parents=True, exist_ok=True)
+                content = tar.extractfile(member)
+                assert content is not None
+                target.write_bytes(content.read())
+    return folder
+
+
+def split_folder(folder: Path, target: Path, *options: str) -> Path:
+    """Run `neurofed data split`. Returns the target."""
+    command = [sys.executable, "-m", "neurofed", "data", "split", str(folder), str(target), *options]
+    subprocess.run(command, check=True, stdout=subprocess.DEVNULL)
+    return target
+
+
+def split_with_links(folder: Path, target: Path, *options: str) -> Path:
+    """`split_folder`, unless it is done. Symbolic links let splits share the caches."""
+    if not target.exists():
+        partial = target.with_name("partial")
+        shutil.rmtree(partial, ignore_errors=True)
+        originals = {path.stat().st_ino: path for path in folder.rglob("*") if path.is_file()}
+        for file in list(split_folder(folder, partial, *options).rglob("*")):
+            if original := originals.get(file.stat().st_ino):  # the parts have hard links
+                file.unlink()
+                file.symlink_to(original)
+        partial.rename(target)
+    return target
+
+
+def unpack_photos(name: str, work: Path) -> Path:
+    """Unpack a set into `work`, unless it is there. The set `digits` needs no archive."""
+    folder, partial = work / name, work / "partial"
+    if not folder.exists():
+        shutil.rmtree(partial, ignore_errors=True)
+        if name == "digits":
+            for file in write_digits(partial, classes=4).glob("*/*/*[1-68-9].png"):
+                file.unlink()
+        elif (archive := data_folder() / f"images/{name}.tar.gz").is_file():
+            extract_archive(archive, partial)
+        else:
+            raise SystemExit(f"there is no {archive}: set NEUROFED_DATA, or use --quick")
+        (partial / name if (partial / name).is_dir() else partial).rename(folder)  # some archives have a top folder
+    return folder
