@@ -283,7 +283,8 @@ def read_for_run(folder: Path, layout: Layout, version: str) -> Listing:
 
 
 def _select_earlier_rules(options: ReadingOptions) -> ReadingOptions:
-    return replace(options, sessions="", tracks=None, earlier_rules=True, earlier_times=True)
+    layout = "" if options.layout == PAIRS else options.layout  # those versions knew no pairs
+    return replace(options, layout=layout, sessions="", tracks=None, earlier_rules=True, earlier_times=True)
 
 
 def list_examples(folder: Path, layout: Layout) -> list[Example]:
