@@ -42,7 +42,8 @@ def test_the_workers_part_of_a_rule_changes_the_weights(federation: Any, monkeyp
     reports = {run_id: federation.report(run_id) for run_id in rules}
     assert reports["prox"]["settings"] == {"strategy.mu": 0.5}
     sent = {run_id: report["rounds"][0]["bytes_down"] for run_id, report in reports.items()}
-    assert 1.9 < sent["scaffold"] / sent["plain"] < 2.1, "a control is as large as the model"
+    models_bytes = reports["plain"]["workers"] * reports["plain"]["model_bytes"]
+    assert 0.9 < (sent["scaffold"] - sent["plain"]) / models_bytes < 1.1, "a control is as large as the model"
 
 
 @pytest.mark.slow
