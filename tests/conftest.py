@@ -57,8 +57,14 @@ def pytest_xdist_make_scheduler(config, log):
     return FileScheduler(config, log) if config.getoption("dist") == "loadfile" else None
 
 
-def pytest_collection_finish():
-    gc.freeze()  # else each full garbage collection visits all modules and tests
+@pytest.hookimpl(wrapper=True)
+def pytest_collection():
+    gc.disable()  # imports make millions of objects, and hardly any garbage
+    try:
+        return (yield)
+    finally:
+        gc.freeze()  # else each full garbage collection visits all modules and tests
+        gc.enable()
 
 
 def pytest_unconfigure():

@@ -61,12 +61,12 @@ def data(tmp_path_factory):
         yield folder
 
 
-def start_board(federation, data, source):
+def start_board(federation, data, source, address=""):
     """Returns the process, and the address at which it predicts."""
     port = free_port()
     options = ("--name", "board", "--threads", "1", "--state-dir", "state", "--data", f"own={data}/board")
     serving = ("--trust-aggregator", "--serve", f"127.0.0.1:{port}")
-    board = federation.start("worker", "join", federation.address, *options, *serving, source=source)
+    board = federation.start("worker", "join", address or federation.address, *options, *serving, source=source)
     federation.wait_for_join(board)
     return board, f"127.0.0.1:{port + 1}"
 
@@ -143,3 +143,19 @@ def test_a_board_that_is_too_old_keeps_its_model_and_is_named(federation, source
     assert "board cannot use the model of run plain" in warning
     assert "neurofed 0.5.0, which does not know workload.recipe=plain" in warning
     assert predict(federation, data, address, "gradual") == answers
+
+
+@pytest.mark.drill
+def test_a_relay_states_an_old_aggregators_values_for_a_worker_that_would_misread_them(federation, sources, data):
+    federation.start_server("--out", "runs", source=sources["0.5.0"])
+    digests = []
+    for relay, worker in (("0.5.0", "0.5.0"), ("today", "0.6.0")):
+        below = f"127.0.0.1:{free_port()}"
+        options = ("--name", "site", "--workers", "1", "--listen", below)
+        site = federation.start("relay", federation.address, *options, source=sources[relay])
+        board, _ = start_board(federation, data, sources[worker], below)
+        digests.append(train(federation, data, relay, "--strategy", "tree"))
+        for process in (site, board):
+            process.terminate()
+            process.wait()
+    assert digests[0] == digests[1]

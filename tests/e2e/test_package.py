@@ -105,6 +105,7 @@ def place(wheel: Path, tmp_path_factory: pytest.TempPathFactory) -> Path:
     return place
 
 
+@pytest.mark.drill
 def test_mypy_resolves_each_old_import_path(place: Path, tmp_path: Path) -> None:
     lines = [f"import {old}" for old in (*neuro_engine.moved.MOVED, *neurofed.moved.MOVED)]
     lines += ["from neurofed.eventlog import EventLog", "reveal_type(EventLog)"]

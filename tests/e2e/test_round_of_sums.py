@@ -81,6 +81,7 @@ def test_a_relay_and_workers_beside_it_give_the_totals_of_a_flat_federation(fede
     assert _read_model(federation, "r", 0) == _read_model(federation, "simulated", 0)
 
 
+@pytest.mark.drill
 @pytest.mark.slow
 def test_boards_that_need_longer_for_features_than_the_default_limit_reach_the_bits_of_fast_ones(federation):
     chosen, file, slow = _prepare(federation, [10] * 6), federation.folder / "relay", federation.folder / "slow"

@@ -555,6 +555,7 @@ def test_each_option_meets_each_other(group, tmp_path, spy, sources):
         check_noted_row(row, index, tmp_path, spy, sources)
 
 
+@pytest.mark.drill
 @pytest.mark.slow
 @pytest.mark.parametrize("group", range(VIDEO_GROUPS))
 @pytest.mark.parametrize("workload", ["tclsta", "video-captioning"])
@@ -563,24 +564,28 @@ def test_the_video_backbone_meets_each_option(workload, group, tmp_path, spy, so
         check_noted_row(row, index, tmp_path, spy, sources)
 
 
+@pytest.mark.drill
 @pytest.mark.slow
 def test_clip_for_images_meets_each_option(tmp_path, spy, sources):
     for index, row in enumerate(list_clip_rows()):
         check_noted_row(row, index, tmp_path, spy, sources)
 
 
+@pytest.mark.drill
 @pytest.mark.slow
 def test_the_binary_resnet_meets_each_option(tmp_path, spy, sources):
     for index, row in enumerate(list_resnet18_rows()):
         check_noted_row(row, index, tmp_path, spy, sources)
 
 
+@pytest.mark.drill
 @pytest.mark.slow
 def test_clip_for_captions_meets_each_option(tmp_path, spy, sources):
     for index, row in enumerate(list_clip_caption_rows()):
         check_noted_row(row, index, tmp_path, spy, sources)
 
 
+@pytest.mark.drill
 @pytest.mark.slow
 def test_the_motion_stream_meets_each_option(tmp_path, spy, sources):
     for index, row in enumerate(list_motion_rows()):

@@ -126,6 +126,7 @@ def test_a_stated_layout_makes_pairs_of_one_size_and_stays_in_parts(tmp_path):
     (tmp_path / "all/neurofed-data.toml").write_text('layout = "PAIRS"')
     write_partition(partition_folder(tmp_path / "all", ["w"], "iid", 0, alpha=1, classes=1), tmp_path / "parts", int)
     assert scan_folder(tmp_path / "parts/w")[0] == ("images", 3, ())
+    assert len(read_folder(tmp_path / "all", Settings.takes).apply_earlier_rules().examples) == 6, "--initial needs it"
     with pytest.raises(ConfigError, match="needs super-resolution"):
         read_folder(tmp_path / "all", Layout(("images",)))
 
