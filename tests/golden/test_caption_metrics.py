@@ -24,18 +24,22 @@ def released():
     return CaptionCorpus([entry["caption"].split() for entry in output], [references[e["image_id"]] for e in output])
 
 
+@pytest.mark.slow
 def test_bleu_of_the_released_captions(released):
     assert round(100 * bleu(released)[3], 2) == 56.86
 
 
+@pytest.mark.slow
 def test_cider_of_the_released_captions(released):
     assert round(100 * cider(released), 2) == 90.24
 
 
+@pytest.mark.slow
 def test_rouge_of_the_released_captions(released):
     assert round(100 * rouge_l(released), 2) == 72.66
 
 
+@pytest.mark.slow
 def test_meteor_without_tables_stays_below_the_java_program(released):
     # 36.35 with synonyms, paraphrases and function words; see the module for what is left out.
     assert round(100 * meteor(released), 2) == 35.57

@@ -4,6 +4,7 @@ import re
 from pathlib import Path
 
 import click
+import pytest
 from support.golden_lists import check_names, read_list
 
 from neurofed.cli import cli
@@ -31,6 +32,7 @@ def test_each_option_keeps_its_flags_and_variables():
     check_names("variables.txt", found, "neurofed ")
 
 
+@pytest.mark.slow
 def test_the_source_and_compose_still_name_their_variables():
     files = [*find_project_files(ROOT).values(), *ROOT.glob("deploy/compose*.yaml"), *ROOT.glob("deploy/docker/*.sh")]
     text = "".join(path.read_text() for path in files if path.suffix in (".py", ".sh", ".yaml"))

@@ -15,6 +15,7 @@ RELEASED = Path(__file__).with_name("released_modules.txt").read_text().splitlin
 pytestmark = pytest.mark.filterwarnings("ignore:.* has moved:DeprecationWarning")
 
 
+@pytest.mark.slow
 def test_every_released_module_can_be_imported():
     for module in RELEASED:
         if module == "neurofed.__main__":  # its import runs the command

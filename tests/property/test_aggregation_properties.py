@@ -77,6 +77,7 @@ def test_what_all_agree_on_is_the_direction(name, pair, count):
             np.testing.assert_allclose(result[key], wanted, rtol=1e-5, atol=1e-5)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("codec_name", spec.CODECS)
 @pytest.mark.parametrize("name", BUILT_IN)
 def test_each_rule_follows_the_updates_of_each_codec(name, codec_name):

@@ -98,6 +98,7 @@ def test_a_damaged_encoding_is_a_change_or_refused(model, choice, seed, flips, l
     assert all(np.isfinite(a).all() and a.shape == model[name].shape for name, a in got.items())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", codecs.NAMES)
 @pytest.mark.parametrize("seed", range(8))
 def test_nothing_takes_more_memory_than_a_few_models(name, seed):

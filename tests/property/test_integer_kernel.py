@@ -70,6 +70,7 @@ def test_neurons_round_as_the_engines_do():
         assert found.maps[1].flatten().tolist() == spikes
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("field", [field for field in Step._fields if field != "parts"])  # it has its own test
 def test_any_step_is_computed_or_refused(field):
     network, x, operands = draw_example(0, (1, 3, 19, 19), 2, 31)

@@ -686,7 +686,8 @@ def check_new_class(row, folder, spy, sources):
     np.testing.assert_equal((dict(repeated.model), dict(repeated.memory)), (dict(last.model), dict(last.memory)))
 
 
-@pytest.mark.parametrize("network", ["backbone", pytest.param("clip", marks=pytest.mark.slow)])
+@pytest.mark.slow
+@pytest.mark.parametrize("network", ["backbone", "clip"])
 def test_a_pretrained_head_with_replay_takes_a_new_class(network, tmp_path, spy, sources):
     check_new_class({**list_new_class_rows()[0], "image network": network}, tmp_path, spy, sources)
 

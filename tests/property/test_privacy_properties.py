@@ -57,6 +57,7 @@ def test_the_masked_sum_is_the_exact_sum_of_those_who_sent(case):
     assert {n: a.tobytes() for n, a in mean.items()} == {n: a.tobytes() for n, a in sums.settle().items()}
 
 
+@pytest.mark.slow
 @untimed
 @given(st.binary(min_size=32, max_size=32), st.data())
 def test_any_shares_as_many_as_the_threshold_give_the_secret(secret, data):

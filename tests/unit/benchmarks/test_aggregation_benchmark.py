@@ -20,6 +20,7 @@ def test_all_contestants_compute_the_same_mean():
         np.testing.assert_allclose(limit[name].numpy(), array, atol=1e-6)
 
 
+@pytest.mark.slow
 def test_the_peak_is_counted_in_bytes():
     assert 8000 <= aggregation.peak_bytes(lambda _: np.zeros(1000), []) < 20_000
 

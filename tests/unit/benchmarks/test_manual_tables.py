@@ -14,6 +14,7 @@ from benchmarks.report.manual_tables.grid import NOT_MEASURED, ResultCell, Resul
 from benchmarks.report.manual_tables.pages import DOCS, TABLES, fill_tables, render_stale_pages
 
 
+@pytest.mark.slow
 def test_the_committed_tables_are_those_of_the_committed_results() -> None:
     assert not list(render_stale_pages()), "run `make report`"
 
@@ -23,6 +24,7 @@ def test_every_table_is_on_one_page() -> None:
     assert sorted(re.findall(r"^<!-- table: (\S+) -->$", manual, re.MULTILINE)) == sorted(TABLES)
 
 
+@pytest.mark.slow
 def test_a_stale_table_is_replaced_and_the_prose_stays(tmp_path: Path) -> None:
     page = tmp_path / "page.md"
     page.write_text("Before.\n<!-- table: gestures -->\n| stale |\n<!-- end -->\nAfter.\n")

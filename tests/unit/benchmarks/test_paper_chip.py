@@ -15,6 +15,7 @@ def test_the_formula_is_within_15_percent_of_the_schedule(name) -> None:
     assert LOWEST_RATIO <= found["least_ratio"] <= found["most_ratio"] <= HIGHEST_RATIO
 
 
+@pytest.mark.slow
 def test_dense_energy_agrees_with_the_port_of_the_authors_simulator():
     need("spikingjelly", "interop")
     layers = {

@@ -110,6 +110,7 @@ def test_every_results_file_has_a_table_and_every_table_has_rows() -> None:
             assert table.cells(rows), (name, table.title)
 
 
+@pytest.mark.slow
 def test_a_commit_that_a_rebase_replaced_gives_way_to_the_one_that_recorded_the_result(tmp_path: Path) -> None:
     def git(*arguments: str) -> str:
         author = ("-c", "user.name=A", "-c", "user.email=a@example.org")

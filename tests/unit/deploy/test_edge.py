@@ -432,6 +432,7 @@ def test_the_privacy_budget_stays_until_it_is_switched_off(tmp_path, board):
     assert "cannot cover" in board("--privacy-budget", "3").stderr
 
 
+@pytest.mark.slow
 def test_scripts_are_clean() -> None:
     need_program("shellcheck")
     scripts = sorted(EDGE.parent.rglob("*.sh"))
@@ -475,6 +476,7 @@ def test_the_unit_is_what_systemd_understands() -> None:
     assert (_value("Type"), _value("DynamicUser")) == ("notify", "yes")
 
 
+@pytest.mark.slow
 def test_secrets_are_handed_over_readable_for_their_owner_alone(tmp_path: Path) -> None:
     given, kept = tmp_path / "given", tmp_path / "kept"
     given.mkdir()

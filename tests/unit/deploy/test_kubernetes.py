@@ -43,6 +43,7 @@ def test_each_manifest_fits_its_schema(version: str) -> None:
         validator.validate(manifest, version, strict=True)
 
 
+@pytest.mark.slow
 def test_a_misspelt_field_would_be_found() -> None:
     validator = need("kubernetes_validate", "dev")
     manifest = _of_kind("StatefulSet")["worker"]
@@ -118,6 +119,7 @@ def test_the_service_monitor_fits_its_schema_and_a_misspelt_one_does_not() -> No
         jsonschema.validate(monitor, schema)
 
 
+@pytest.mark.slow
 def test_the_service_monitor_finds_the_port_that_prometheus_may_reach(monitored: list[dict[str, Any]]) -> None:
     found = {(manifest["kind"], manifest["metadata"]["name"]): manifest for manifest in monitored}
     monitor = found["ServiceMonitor", "aggregator"]["spec"]

@@ -40,6 +40,7 @@ def test_every_command_is_in_the_reference(site: Path) -> None:
         assert f"neurofed {command}" in words
 
 
+@pytest.mark.slow
 def test_settings_have_their_words_and_defaults(site: Path) -> None:
     words = _words(site / "reference" / "settings.html")
     assert "carry_state" in words
@@ -49,12 +50,14 @@ def test_settings_have_their_words_and_defaults(site: Path) -> None:
     assert "the norm to which changes of the model are clipped" in words
 
 
+@pytest.mark.slow
 def test_protocol_chips_and_python_are_described(site: Path) -> None:
     assert "rpc Work(stream WorkRequest)" in _words(site / "reference" / "protocol.html")
     assert "core20_28nm" in _words(site / "reference" / "chips.html")
     assert "train_step(inputs, targets, loss, optimizer)" in _words(site / "reference" / "python.html")
 
 
+@pytest.mark.slow
 def test_results_come_along(site: Path) -> None:
     assert (site / "results" / "main_job.json").is_file()
     assert "results/main_job.json" in (site / "benchmarks.html").read_text()

@@ -47,6 +47,7 @@ def _rates(model, x):
     return rates
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("target", [0.1, 0.2])
 def test_calibration_wakes_a_silent_network(target):
     network, batch = _deep(), _batch()

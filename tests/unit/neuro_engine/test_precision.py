@@ -84,6 +84,7 @@ def test_a_network_trains_in_every_format(name):
     assert losses[-1] < 0.3 * losses[0]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("dtype", [torch.float16, torch.bfloat16])
 @pytest.mark.parametrize("norm", ["batch", "threshold", "weight", "affine", "none"])
 def test_weights_in_half_precision_compute_as_the_same_numbers_in_float32(norm, dtype):
@@ -216,6 +217,7 @@ def _step_with_statistics_and_noise(loss, scale=None, micro_batch=0):
     return group, step, before, torch.rand(())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("micro_batch", [0, 3])
 def test_a_repeated_step_equals_one_that_had_the_smaller_scale_at_once_and_costs_more(micro_batch):
     def loss(outputs, _):
@@ -233,6 +235,7 @@ def test_a_repeated_step_equals_one_that_had_the_smaller_scale_at_once_and_costs
         assert step.trace.count("a", engine).dense_ops == times * once.trace.count("a", engine).dense_ops
 
 
+@pytest.mark.slow
 def test_a_step_that_no_scale_makes_finite_changes_no_statistic_and_keeps_the_scale():
     group, step, before, _ = _step_with_statistics_and_noise(lambda outputs, _: (outputs.float() * 0).sqrt().sum())
     assert (step.applied, step.loss, group.scaler.get_scale()) == (False, 0, LossScaler(FP16).get_scale())

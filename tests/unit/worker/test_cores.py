@@ -12,6 +12,7 @@ from worker.cores import core_busy
 CHIP = Chip.load("core20_28nm")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["conv3", "vgg11"])
 def test_each_core_works_as_long_as_in_the_schedule(name) -> None:
     step = profile(network(name), CHIP, 32)

@@ -85,6 +85,7 @@ def test_part_and_round_matter(arrays):
     assert len({str(_bits(r.arrays)) for r in results}) == 3
 
 
+@pytest.mark.slow
 def test_the_parts_of_the_bill_sum_to_their_totals(arrays):
     trainer = Trainer(_config(), "core20_28nm")
     numbers = trainer.train(arrays, 0, PARTS, 1, _quiet).metrics

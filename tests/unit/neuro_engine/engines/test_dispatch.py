@@ -71,6 +71,7 @@ def test_neurons_run_on_the_kernels_but_for_double_precision_and_stochastic_roun
     assert not can_run(x, weight, replace(spec, precision=FP16_STOCHASTIC))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kernel", [(5, 5), (4, 8), (1, 11)])
 @pytest.mark.parametrize(("stride", "padding", "columns"), [(2, 2, 32), (1, 0, 13), (3, 7, 20), (1, "same", 600)])
 def test_a_large_kernel_finds_the_spikes_of_two_channels(kernel, stride, padding, columns):

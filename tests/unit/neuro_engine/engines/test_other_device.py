@@ -234,6 +234,7 @@ def _convolutions(norm="weight"):
     return torch.nn.Sequential(first, MaxPool2d(2), SpikingConv2d(8, 4, 1, norm=norm, neuron=LIF(threshold=0.1)))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("norm", ["weight", "batch"])
 def test_a_gpu_trains_with_one_warning_if_triton_cannot_start(gpu, monkeypatch, caplog, norm):
     _break_triton(monkeypatch)

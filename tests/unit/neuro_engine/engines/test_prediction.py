@@ -81,6 +81,7 @@ def test_a_change_is_noticed(change, name, batch):
     assert torch.equal(after, network(x))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("norm", ["weight", "none", "affine"])
 @pytest.mark.parametrize("precision", ["fp16", "fp32"])
 @pytest.mark.parametrize("constant", [False, True])
@@ -93,6 +94,7 @@ def test_one_call_has_the_bits_of_training(norm, precision, constant):
     assert found.std(1).min() > 0 or norm == "affine"  # nothing scales its neurons
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("crossover", ["0", "0.2", "0.4", "0.6", "0.9"])
 @pytest.mark.parametrize("constant", [False, True])
 def test_no_crossover_changes_a_prediction(crossover, constant, monkeypatch):
@@ -103,6 +105,7 @@ def test_no_crossover_changes_a_prediction(crossover, constant, monkeypatch):
     assert torch.equal(predict(network, x), expected)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("steps", [1, 2, 3])
 @pytest.mark.parametrize(
     "convert",
@@ -139,6 +142,7 @@ def test_prepared_weights_do_not_keep_their_layer():
     assert layer() is None
 
 
+@pytest.mark.slow
 def test_a_frozen_layer_passes_a_gradient_on():
     network, x = build()
     network.layers["conv2"].requires_grad_(False)
@@ -147,6 +151,7 @@ def test_a_frozen_layer_passes_a_gradient_on():
     assert network.layers["conv1"].weight.grad.any()
 
 
+@pytest.mark.slow
 def test_hooks_traces_and_state_see_each_layer():
     network, x = build()
     plain, seen, trace = predict(network, x), [], Trace()
@@ -239,6 +244,7 @@ def test_fixed_weights_are_hashed_once(batch, monkeypatch):
     assert torch.equal(prepared.FixedWeights().run(predict, network, x), network(x))
 
 
+@pytest.mark.slow
 def test_hooks_and_state_work_with_fixed_weights():
     (network, x), fixed = build(), prepared.FixedWeights()
     plain = fixed.run(predict, network, x)

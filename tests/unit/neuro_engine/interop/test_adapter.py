@@ -180,6 +180,7 @@ def test_our_layers_keep_their_names_and_are_calibrated_only_when_new() -> None:
     assert not needs_calibration(module)
 
 
+@pytest.mark.slow
 def test_our_layers_mix_with_those_of_torch() -> None:
     torch.manual_seed(0)
     module = SpikingNetwork({"hidden": SpikingLinear(8, 16), "norm": nn.LayerNorm(16), "out": nn.Linear(16, 4)})

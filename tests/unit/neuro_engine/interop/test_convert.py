@@ -326,6 +326,7 @@ def jelly(sj: ModuleType, node, mode: str) -> nn.Sequential:
     return module
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("mode", ["s", "m"])
 @pytest.mark.parametrize("node", NODES.values(), ids=NODES.keys())
 def test_spikingjelly_spikes_are_the_same(sj, node, mode: str) -> None:

@@ -53,6 +53,7 @@ def trace_calls(layer, shape, precision):
     return trace
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("precision", "kept"), [("fp16", 1 << 18), ("fp32", 400)])
 @pytest.mark.parametrize("name", LAYERS)
 def test_the_counts_are_those_of_the_engines(name, precision, kept, monkeypatch) -> None:

@@ -170,6 +170,7 @@ GRAPHS: dict[str, Callable[[], object]] = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("reset", ["soft", "hard"])
 @pytest.mark.parametrize("name", GRAPHS)
 def test_outputs_are_those_of_the_equations(name: str, reset: str) -> None:

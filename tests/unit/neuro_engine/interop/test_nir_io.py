@@ -75,6 +75,7 @@ NEURONS = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("dtype", [torch.float32, torch.float64])
 @pytest.mark.parametrize("neuron", NEURONS.values(), ids=NEURONS.keys())
 def test_round_trip_is_exact(neuron: LIF, dtype: torch.dtype) -> None:
@@ -141,6 +142,7 @@ def test_a_learned_leak_with_a_late_reset() -> None:
         to_nir(convolutional("none", replace(neuron, leak_by_channel=True)), (2, 8, 8))
 
 
+@pytest.mark.slow
 def test_round_trip_through_a_file(tmp_path) -> None:
     torch.manual_seed(0)
     network, x = convolutional(neuron=NEURONS["current-based"], groups=1), frames()

@@ -23,6 +23,7 @@ def test_the_papers_networks_have_the_spikes_of_the_equations() -> None:
     assert [(row["difference"], row["nonzero_outputs"] > 0) for row in graphs.paper_rows()] == [(0.0, True)] * 3
 
 
+@pytest.mark.slow
 @torch.no_grad()
 def test_the_recurrent_network_has_the_spikes_of_snntorch() -> None:
     snn, graph = need("snntorch", "interop"), graphs.nir_paper.recurrent()
@@ -103,6 +104,7 @@ def test_uneven_padding_is_not_written() -> None:
         to_nir(SpikingNetwork({"a": layers.SpikingConv1d(2, 2, 4, padding="same")}), (2, 9))
 
 
+@pytest.mark.slow
 def test_the_papers_files_give_their_recorded_spikes_by_default() -> None:
     folder = data_folder() / "nir_paper"
     if not folder.is_dir():

@@ -32,6 +32,7 @@ def test_memory_is_used_again_once_nothing_refers_to_it():
     assert _address(buffers.empty((COUNT,), torch.float16)) == address
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("keep", ["tensor", "view", "numpy", "autograd"])
 def test_memory_in_use_is_left_alone(keep):
     leaf = torch.ones((), dtype=torch.float16, requires_grad=True)

@@ -30,6 +30,7 @@ def mixed(norm: str = "weight", *, mean: bool = False) -> dict[str, torch.nn.Mod
     }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("precision", ["fp32", "fp16"])
 @pytest.mark.parametrize("name", [name for name in CASES if name != "ParallelNeurons"])
 def test_one_step_at_a_time_gives_the_spikes_of_all_at_once(name: str, precision: str) -> None:
@@ -76,6 +77,7 @@ def test_neurons_that_see_later_steps_keep_no_state() -> None:
         network(x)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("how", ["", "mean", "sum", "max", "last"])
 def test_a_masked_batch_equals_its_sequences_alone(how: str) -> None:
     parts = mixed(mean=not how) | ({"time": layers.OverTime(how)} if how else {})

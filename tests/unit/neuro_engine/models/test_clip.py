@@ -118,6 +118,7 @@ def test_texts_with_equal_beginnings_get_what_the_transformer_of_torch_gives_eac
     assert tower.count_macs(texts[:1] * 2) == tower.count_macs(texts[:1]) < tower.count_macs(texts[:2])
 
 
+@pytest.mark.slow
 def test_a_text_tower_without_its_parts_is_refused(source, tmp_path):
     with pytest.raises(ValueError, match="text tower of a CLIP"):
         convert_text_tower(pretrained.find_source(str(write_tiny_resnet(tmp_path / "plain.safetensors"))))

@@ -67,6 +67,7 @@ def test_the_file_is_always_the_same_and_names_its_source(tmp_path):
     assert [(info.channels(n), info.stride(n)) for n in (1, 2, 3, 4)] == [(8, 4), (8, 8), (16, 16), (16, 32)]
 
 
+@pytest.mark.slow
 def test_a_converted_file_is_taken_as_it_is(tmp_path):
     (path := tmp_path / "converted.safetensors").write_bytes(tiny_backbone())
     assert pretrained.convert_backbone(str(path)) == tiny_backbone()
@@ -126,6 +127,7 @@ def test_what_the_integer_kernel_cannot_do_runs_layer_by_layer(backbone, images)
         backbone.network(3)(maps[:, :, :5])
 
 
+@pytest.mark.slow
 def test_frozen_weights_can_be_read_replaced_and_cast(backbone, images):
     network, key = backbone.network(), "layers.stage4.block2.output.weight"
     wanted, state, changed = network(images), network.state_dict(), copy.deepcopy(network)
@@ -182,6 +184,7 @@ def test_every_convolution_and_shortcut_is_counted(backbone, images):
     assert (stem, after_stem, set(others)) == (1, 255, {backbone.info.max_spikes})
 
 
+@pytest.mark.slow
 def test_a_registered_backbone_keeps_its_weights_in_a_classifier(backbone, images, monkeypatch):
     monkeypatch.setattr(registry, "_specs", dict(registry._specs))
     models.register_backbone(backbone.spec)
@@ -223,6 +226,7 @@ def test_a_bad_converted_file_is_refused(make, message):
         pretrained.load_backbone(make())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("tensors", "message"),
     [

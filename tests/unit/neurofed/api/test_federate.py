@@ -248,6 +248,7 @@ def test_noise_of_differential_privacy_reaches_only_what_the_module_trains() -> 
     assert score(lambda x: sum(net(frame) for frame in x.unbind(1))) == run.accuracy
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("options", "text"),
     [

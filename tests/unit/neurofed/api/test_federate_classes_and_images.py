@@ -65,6 +65,7 @@ def assert_true_classes(task):
     assert [task.classes[n] for n in targets] == [NAMES[n] for n in inputs.argmax(1)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("collate", [None, default_collate])
 @pytest.mark.parametrize(
     ("clients", "test"),
@@ -130,6 +131,7 @@ def test_images_of_any_depth_have_one_scale(dtype, white, channels):
     assert (f"divided by {white:g}" in str(task.list_notes())) == (white > 1 and dtype != "u1")
 
 
+@pytest.mark.slow
 def test_grey_images_among_colour_ones_get_three_channels():
     client = [(Image.new("L", (5, 4), 51), 0), (Image.new("I;16", (5, 4), 13107), 1)]
     task = prepare([client], [(Image.new("RGB", (5, 4), (51, 51, 51)), 0)], build_convolution(3))

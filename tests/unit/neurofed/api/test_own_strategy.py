@@ -204,6 +204,7 @@ def test_what_no_client_gets_from_a_flower_strategy_is_named(tmp_path):
     assert "strategy/loss" not in run.metrics
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("strategy", "options", "says"),
     [

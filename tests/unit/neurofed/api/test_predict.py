@@ -156,6 +156,7 @@ def test_a_model_file_has_the_settings_of_every_preset(workload: str, preset: st
     assert trained_model.read(Path("model")).settings == neurofed.open_run("clips").settings()
 
 
+@pytest.mark.slow
 def test_a_model_file_of_a_later_version_is_refused() -> None:
     export("birds", "model")
     weights, facts = state_file.read(Path("model"))
@@ -164,6 +165,7 @@ def test_a_model_file_of_a_later_version_is_refused() -> None:
         neurofed.predict("new", model="model")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("damage", [{"settings": "none"}, {"seed": None}, {"endings": 3}])
 def test_a_model_file_with_wrong_facts_is_refused(damage: dict[str, object]) -> None:
     export("birds", "model")
@@ -173,6 +175,7 @@ def test_a_model_file_with_wrong_facts_is_refused(damage: dict[str, object]) -> 
         neurofed.predict("new", model="model")
 
 
+@pytest.mark.slow
 def test_another_file_is_no_model_file() -> None:
     (checkpoint,) = Path("runs/birds/checkpoints").iterdir()
     with pytest.raises(DataError, match="is not a model file; make one with `neurofed export RUN --model`"):
@@ -181,6 +184,7 @@ def test_another_file_is_no_model_file() -> None:
         neurofed.predict("new", model="new/red/0-000.png")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("options", "error", "text"),
     [

@@ -25,6 +25,7 @@ def test_each_setting_has_a_meaning_and_each_preset_a_purpose(name):
         assert [key for key, meaning in read_meanings(kind).items() if not meaning] == []
 
 
+@pytest.mark.slow
 def test_a_workload_is_explained_with_the_values_of_a_preset():
     text = _print("video-classification", "--preset", "tiny")
     assert max(map(len, text.splitlines())) <= 120
@@ -33,7 +34,8 @@ def test_a_workload_is_explained_with_the_values_of_a_preset():
     assert "Choices: constant, cosine." in words
     assert f"rounds={registry.load('video-classification').presets['tiny'].rounds} Number of" in words
     entry = json.loads(_print("video-classification", "--preset", "full", "--json"))["video-classification"]
-    assert entry["presets"]["full"].keys() - entry["settings"].keys() == {
+    assert entry["presets"]["full"].keys() == entry["settings"].keys()
+    assert entry["settings"].keys() - entry["read_settings"] == {
         *("backbone", "spikes", "start", "features", "fine_tune", "frozen_backbone")
     }
     assert entry["presets"]["small"].keys() < entry["settings"].keys()

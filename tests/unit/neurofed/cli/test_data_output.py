@@ -42,6 +42,7 @@ def test_check_of_a_workers_folder_suggests_a_run():
     assert invoke(f"data check parts/worker-0 {options}").endswith(f"neurofed run --data parts {options}\n")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("write", "arguments", "chosen"),
     [

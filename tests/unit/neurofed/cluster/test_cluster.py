@@ -27,6 +27,7 @@ def test_a_command_is_heard_while_it_runs() -> None:
     container.remove.assert_called_once()
 
 
+@pytest.mark.slow
 def test_a_new_worker_is_given_private_data_like_the_others() -> None:
     need("docker", "docker")
     engine = MagicMock()

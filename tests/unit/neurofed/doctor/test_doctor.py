@@ -56,6 +56,7 @@ def test_only_64_bit_processors_that_torch_knows(kind: str, pointer_bytes: int, 
     assert hint in finding.text
 
 
+@pytest.mark.slow
 def test_torch_is_tried_in_a_process_of_its_own() -> None:
     assert _told(machine.check_torch("print('9.9')")) == ("torch", "ok")
     broken = machine.check_torch("import torch_that_is_absent")

@@ -81,6 +81,7 @@ def test_nothing_asked_for_is_a_mistake(log: Path) -> None:
     assert CliRunner().invoke(export, ["r", "--out", str(log.parents[1])]).exit_code == 2
 
 
+@pytest.mark.slow
 def test_tensorboard_reads_the_same_numbers(log: Path, tmp_path: Path) -> None:
     need("tensorboard", "tensorboard")
     from tensorboard.backend.event_processing.event_accumulator import EventAccumulator

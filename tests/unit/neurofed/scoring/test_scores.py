@@ -52,6 +52,7 @@ def test_copies_of_a_frame_do_not_narrow_the_interval():
     assert GroupSums.from_groups([(30, 20)]).effective_examples == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("groups", "concentration"), [(5, 2), (20, 1), (20, 50), (100, 2)])
 def test_the_interval_over_groups_holds_the_true_accuracy_95_times_in_100(groups, concentration):
     rng, held = np.random.default_rng(groups), 0

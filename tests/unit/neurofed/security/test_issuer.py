@@ -107,6 +107,7 @@ def test_what_cannot_renew_itself_lasts_as_long_as_the_authority(root: Path, pki
     assert pki.renew() == [], "nothing is due"
 
 
+@pytest.mark.slow
 def test_an_authority_near_its_end_is_extended_and_old_copies_still_fit(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

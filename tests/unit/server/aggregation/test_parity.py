@@ -93,6 +93,7 @@ def test_parity_over_some_rounds(name):
         model = new
 
 
+@pytest.mark.slow
 def test_bulyan_differs_from_flowers_in_the_choice_alone():
     """Flower takes the best all at once; the paper, and we, one after the other, each judged by those still left."""
     set_identity(1, SERVER_NODE_ID)

@@ -310,6 +310,7 @@ def test_damage_without_end_is_no_accident(aggregator, join):
     assert "CRC-32C" in aggregator.wait_for(monitor_pb2.WorkerQuarantined).reason
 
 
+@pytest.mark.slow
 def test_a_withdrawn_task_frees_what_was_uploaded_and_its_last_chunks_do_no_harm(aggregator, join):
     worker = join()
     task = aggregator.assign("w", model_of(4 * CHUNK_BYTES))

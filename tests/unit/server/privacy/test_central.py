@@ -163,6 +163,7 @@ def test_the_bound_moves_towards_the_quantile(lengths, share):
     assert float(dp.memory(state)[CLIP_KEY]) == pytest.approx(math.exp(-0.2 * (share - 0.5)), rel=1e-6)
 
 
+@pytest.mark.slow
 def test_the_bound_finds_the_median_length_and_is_used():
     settings = AdaptiveDPSettings(clip=32.0, noise=NOISELESS, rate=0.5, count_noise=1e-8)
     dp = add_privacy(rule("fedavg"), settings, KEY)

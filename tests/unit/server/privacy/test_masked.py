@@ -85,6 +85,7 @@ def test_rounds_are_those_of_the_open_rule_to_the_bit():
     assert first.train_metrics[metrics.LOSS] == 3.0, "every worker counts the same: its examples are not known"
 
 
+@pytest.mark.slow
 def test_large_values_have_the_same_bits_as_without_masks():
     run = Run(workers(), rounds=2, w=1e6)
     assert run.models[-1]["w"].tobytes() == plain(run.start, STEP, rounds=2)["w"].tobytes()

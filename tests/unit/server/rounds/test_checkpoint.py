@@ -114,6 +114,7 @@ def _length_of_header(whole):
     return 8 + int.from_bytes(whole[:8], "little")
 
 
+@pytest.mark.slow
 def test_any_flipped_byte_of_the_tensors_falls_back(store):
     store.save(_checkpoint(1))
     path = store.save(_checkpoint(2))

@@ -75,6 +75,7 @@ def test_under_masks_the_best_round_replaces_only_a_last_one_that_lost(last, kep
     assert (compared.round, compared.keeps_trained) == (kept, True)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("masked", [False, True])
 def test_no_sentence_contradicts_its_figures(masked):
     rng = np.random.default_rng(0)

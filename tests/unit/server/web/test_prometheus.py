@@ -196,6 +196,7 @@ def test_the_checkpoint_alert_ends_when_a_repeated_round_is_saved(tmp_path: Path
     run.log.close()
 
 
+@pytest.mark.slow
 def test_what_workers_say_makes_no_more_series_than_allowed(text: str) -> None:
     energy = [labels for name, labels in parsed(text) if name == "energy_joules_total"]
     assert len(energy) == MAX_LABELS
@@ -222,6 +223,7 @@ def test_the_newest_run_is_shown_where_none_is_trained(tmp_path: Path) -> None:
     assert [found["run_id"] for found in labels] == ["s"]
 
 
+@pytest.mark.slow
 def test_promtool_finds_nothing_to_complain_of(text: str) -> None:
     need_program("promtool")
     checked = subprocess.run(["promtool", "check", "metrics"], input=text, capture_output=True, text=True, check=False)

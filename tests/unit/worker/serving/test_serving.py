@@ -106,6 +106,7 @@ def test_before_there_is_a_trained_model_the_worker_says_so(board):
     assert all("no trained model yet" in answer["error"] for _, answer in board.early)
 
 
+@pytest.mark.slow
 def test_the_answer_is_that_of_neurofed_predict_with_the_run_and_the_round(board):
     status, answer = ask(board.url, path="/predict?top=2", body=board.picture.read_bytes())
     task = registry.load(board.run.workload).prepare(registry.resolve_settings(board.run), 0)
@@ -230,6 +231,7 @@ def make_form(*fields, end=b"--b--\r\n"):
     return {"body": body, "Content_Type": "multipart/form-data; boundary=b"}
 
 
+@pytest.mark.slow
 def test_forms_and_chunks_get_the_same_answer(board):
     content = board.picture.read_bytes()
     expected = ask(board.url, body=content)
@@ -384,6 +386,7 @@ def test_grpc_has_the_same_answer_and_reasons(board, tmp_path):
         assert reason in remote.request_prediction(board.address, Security(), tmp_path / name, 1)[0].error
 
 
+@pytest.mark.slow
 def test_grpc_with_a_server_certificate_answers_only_its_authority(board, tmp_path, monkeypatch):
     for name in ("ours", "other"):
         Pki.create(tmp_path / name, ["127.0.0.1"], [])

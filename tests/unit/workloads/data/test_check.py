@@ -72,6 +72,7 @@ def test_files_that_cannot_be_read_are_named_with_the_reason_and_not_counted(fol
     assert checked(folder).classes["cat"] == SplitSizes(26, 1)
 
 
+@pytest.mark.slow
 def test_equal_files_on_both_sides_come_first_then_those_with_two_labels(folder):
     image(folder / "cat" / "3.png", 0)
     image(folder / "dog" / "4.png", 1)
@@ -83,6 +84,7 @@ def test_equal_files_on_both_sides_come_first_then_those_with_two_labels(folder)
     ]
 
 
+@pytest.mark.slow
 def test_broken_files_are_no_doubles(folder):
     for name in ("0.png", "1.png"):
         (folder / "cat" / name).write_text("broken")
@@ -108,6 +110,7 @@ def test_with_the_owners_division_what_is_in_neither_part_is_named(tmp_path):
     assert items(tmp_path) == {"beside the classes": [("train/6.png",)], "unused folders": [("eval", "files: 1")]}
 
 
+@pytest.mark.slow
 def test_classes_with_little_to_hold_out_are_named(folder):
     for number in range(9):
         image(folder / "fox" / f"{number}.png", 100 + number)
@@ -118,12 +121,14 @@ def test_classes_with_little_to_hold_out_are_named(folder):
     assert items(folder / "fox", ANY_FOLDERS) == {"few held out": [("all", "sessions and single files: 9")]}
 
 
+@pytest.mark.slow
 def test_a_folder_of_one_class_may_be_the_one_above(folder):
     (folder.parent / "above").mkdir()
     folder.rename(folder.parent / "above" / "photos")
     assert items(folder.parent / "above")["only one class"] == [("photos",)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["Cat", "cat ", "c at"])
 def test_classes_that_differ_only_in_case_or_spaces_are_an_obstacle(folder, name):
     (folder / "dog").rename(folder / name)

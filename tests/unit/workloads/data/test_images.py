@@ -150,6 +150,7 @@ def test_a_large_jpeg_is_decoded_no_smaller_than_asked(tmp_path):
     assert read_image(saved(tmp_path, "a.png", ramp), at_least=10).shape == (300, 400, 3)
 
 
+@pytest.mark.slow
 @pytest.mark.filterwarnings("ignore::UserWarning")  # Pillow's, of damaged TIFFs
 def test_what_cannot_be_read_is_a_data_error_with_the_name(tmp_path):
     noise = np.random.default_rng(0).integers(0, 256, (64, 64, 3), dtype=np.uint8)

@@ -233,6 +233,7 @@ def test_windows_cover_a_video_and_are_read_like_clips_of_their_own(tmp_path, de
         assert [window[1:] for window in video.iter_windows(np.inf)] == [pytest.approx((0, 4))]
 
 
+@pytest.mark.slow
 def test_the_time_goes_on_in_recordings_that_were_joined(tmp_path):
     path = encode(tmp_path / "a.ts", "libx264", 50)
     path.write_bytes(2 * path.read_bytes())
@@ -249,6 +250,7 @@ def test_windows_of_one_frame_decode_no_frame_twice(tmp_path, decoded):
         assert len(decoded) <= 51
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("window_s", [0.04, 0.12, 0.2, 1.0])
 def test_pairs_are_the_ends_of_following_frames_and_each_is_decoded_once(tmp_path, decoded, window_s):
     path = encode(tmp_path / "a.mp4", "libx264", 50)

@@ -346,6 +346,7 @@ def cifar10(tmp_path_factory):
     shutil.rmtree(folder)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("scheme", ["iid", "dirichlet"])
 def test_the_published_protocol_divides_cifar10_and_reads_only_what_a_batch_needs(cifar10, scheme, monkeypatch):
     read = []

@@ -190,6 +190,7 @@ def test_digits_need_no_files(values, batches):
     assert batches == [2, 1]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("classes", "steps"), [(2, 4), (6, 4), (43, 4), (6, 1)])
 def test_the_spiking_head_counts_the_scores_of_ridge_regression(values, tmp_path, classes, steps):
     model = prepare(values, tmp_path, classes=",".join(map(str, range(classes))), steps=str(steps)).build_model()

@@ -172,6 +172,7 @@ def test_options_are_read_from_text_and_have_ranges():
         override(Options(), {"trust": "1.5"})
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(not FOLDER.is_dir(), reason="needs the classic images in NEUROFED_DATA")
 def test_house_reaches_what_is_promised_of_it():
     pillow = pytest.importorskip("PIL.Image")

@@ -101,6 +101,7 @@ def test_a_picture_has_five_panels_and_says_what_was_gained():
     assert "measured" in shown.caption
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(not FOLDER.is_dir(), reason="needs the classic images in NEUROFED_DATA")
 def test_where_the_model_loses_bicubic_is_not_undercut():
     pillow = pytest.importorskip("PIL.Image")

@@ -151,6 +151,7 @@ def test_equal_patches_have_no_axes():
     assert rows.abs().max() == deviations.abs().max() == 0.0
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("size", [8, 12, 24])
 @pytest.mark.parametrize("distinct", [1, 2, 3])
 def test_the_axes_of_repeated_patches_restore_them(size, distinct):

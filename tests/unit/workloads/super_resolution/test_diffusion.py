@@ -97,6 +97,7 @@ def test_sampling_starts_with_as_much_noise_as_the_temperature_says() -> None:
     assert cold.deterministic(3) == hot.deterministic(3)
 
 
+@pytest.mark.slow
 def test_stochastic_samples_of_a_known_gaussian_have_its_spread() -> None:
     """x0 is normal of variance 0.04 about y: the best predictor is linear, and so are the samples."""
     variance, process = 0.04, DiffusionProcess(steps=60, kappa=1.0)

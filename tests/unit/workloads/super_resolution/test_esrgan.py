@@ -62,6 +62,7 @@ def test_the_conversion_is_close_to_its_source(network, weights):
     assert (network.build_enlarger()(LOW) - expected).std() < 0.02 * added.std()
 
 
+@pytest.mark.slow
 def test_the_kernel_computes_and_counts_what_the_engines_do(network, kernel):
     results, traces = [], [Trace(), Trace()]
     for in_engines, trace in zip((True, False), traces, strict=True):
@@ -103,6 +104,7 @@ def test_tiles_have_no_seams(network):
     np.testing.assert_allclose(replace(whole, tile=16)(LOW), whole(LOW), atol=1e-3)
 
 
+@pytest.mark.slow
 def test_onnx_agrees(network, kernel, tmp_path):
     runtime = need("onnxruntime", "onnx")
     write_onnx(tmp_path / "model.onnx", network)

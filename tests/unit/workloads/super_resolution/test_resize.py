@@ -58,6 +58,7 @@ def test_shrinking_rounds_to_bytes() -> None:
     assert small.shape == (4, 6, 3)
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(not SET5.is_dir(), reason="needs the images of Set5 in NEUROFED_DATA")
 def test_bicubic_has_the_literatures_figure_on_set5() -> None:
     scores = score_method(None, [image for _, image in images.iter_folder(SET5)])

@@ -95,6 +95,7 @@ def test_distillation_makes_one_call_of_many(teacher: UNet) -> None:
     assert len(calls) == teacher.process.steps
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(not SET5.is_dir(), reason="needs the images of Set5 in NEUROFED_DATA")
 def test_the_shipped_small_teacher_beats_bicubic_on_crops_of_set5() -> None:
     crops = [image[96:160, 96:160] for _, image in iter_folder(SET5)]

@@ -76,6 +76,7 @@ def test_an_image_is_not_skipped_for_the_result_of_another(first, second, given)
     assert not any(image.size or image.error for image in neurofed.upscale(given, output="large"))
 
 
+@pytest.mark.slow
 def test_all_that_is_left_out_is_named():
     save("in/car-x4.jpg")
     save("in/scan.tif", save_all=True, append_images=[Image.fromarray(LOW)])

@@ -191,6 +191,7 @@ def test_a_run_takes_the_earlier_network_from_its_initial_model():
     assert not find_inherited_values("tclsta", "pretrained", new, {})
 
 
+@pytest.mark.slow
 def test_a_recording_is_left_out_with_a_reason(values, tmp_path):
     (file := tmp_path / "a.aedat").touch()
     with pytest.raises(DataError, match="needs videos, but this is an event recording"):
@@ -216,6 +217,7 @@ def test_a_published_set_is_divided_by_its_groups(values, clips, tmp_path):
     assert task.score(task.build_model())["video/clip-s"] == pytest.approx(0.8)
 
 
+@pytest.mark.slow
 def test_other_presets_advise_this_one_for_videos(clips):
     examples = list_examples(clips, WORKLOAD.presets["small"].takes)
     advice = [registry.advise_on_files(WORKLOAD.presets[name], clips, examples) for name in ("small", "pretrained")]

@@ -196,6 +196,7 @@ def settings(layout, **overrides):
     return WORKLOAD.settings("ucf101", given | overrides)
 
 
+@pytest.mark.slow
 def test_real_clips_are_decoded_trained_on_and_classified(layout, tmp_path):
     cache = tmp_path / "kept"
     task = WORKLOAD.prepare(settings(layout, cache=str(cache)), 0)
@@ -218,6 +219,7 @@ def test_real_clips_are_decoded_trained_on_and_classified(layout, tmp_path):
     assert len(list(cache.glob("*.npy"))) == 6
 
 
+@pytest.mark.slow
 def test_the_cache_gives_the_same_and_a_damaged_one_is_made_anew(layout, tmp_path):
     cache = tmp_path / "kept"
     given = settings(layout, cache=str(cache), motion="events")

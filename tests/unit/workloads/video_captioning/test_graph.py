@@ -160,6 +160,7 @@ def test_shapes_that_do_not_fit_are_refused():
         link_trajectories(np.zeros((3, 2, 4), np.float32), np.ones((3, 3), np.bool_))
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(not (DATA / "ucf24_boxes").is_dir(), reason="needs the boxes of UCF101-24 in NEUROFED_DATA")
 @pytest.mark.parametrize("direction", ["forward", "backward"])
 def test_identity_on_real_tubes(direction):

@@ -119,6 +119,7 @@ def test_msrvtt(tmp_path, caplog):
             loaders.list_msrvtt(tmp_path, "train")
 
 
+@pytest.mark.slow
 def test_the_split_of_msvd():
     if not (DATA / "msvd_captions").is_dir():
         pytest.skip("needs the captions of MSVD in NEUROFED_DATA")
@@ -179,6 +180,7 @@ def test_a_video_file_is_told_with_the_trajectories_of_its_blobs(tmp_path):
         task.caption({}, {}, str(tmp_path / "b.mp4"))
 
 
+@pytest.mark.slow
 def test_real_clips_end_to_end(tmp_path):
     """Real clips with real captions through loading, regions, graph, one step of training, and a caption."""
     need("av", "video")

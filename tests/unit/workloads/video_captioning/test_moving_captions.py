@@ -130,6 +130,7 @@ def test_with_fewer_regions_than_objects_some_are_missed():
     assert len(set(made.identity[:, 0])) > 1
 
 
+@pytest.mark.slow
 def test_mnist_moves_as_well(monkeypatch, tmp_path):
     folder = os.environ.get("NEUROFED_DATA", str(Path("../shared/data").resolve()))
     monkeypatch.setenv("NEUROFED_DATA", folder)

@@ -87,6 +87,7 @@ def test_without_clips_a_model_can_be_built_and_calibrated_and_scores_nothing():
         task.caption({}, {"detail/fusion-weight": 0.5}, "test:0")
 
 
+@pytest.mark.slow
 def test_all_captioned_clips_that_can_be_read_teach(clips, vocabulary):
     task, found = prepare(vocabulary=str(vocabulary), captions="2", batch_size="2"), own(clips)
     assert isinstance(task, TakesOwnData)

@@ -346,6 +346,7 @@ def test_each_caption_trains_with_its_own_embedding_which_is_computed_once(clip_
     torch.testing.assert_close(changed, tower.embed(["a dark wall"]), atol=1e-3, rtol=0)
 
 
+@pytest.mark.slow
 def test_a_text_tower_is_refused_with_a_plain_resnet(values, clip_values):
     with pytest.raises(ConfigError, match="'text_tower' needs a backbone of CLIP"):
         WORKLOAD.prepare(WORKLOAD.settings("clip", clip_values | values), 0).build_model()

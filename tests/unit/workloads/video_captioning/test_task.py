@@ -167,6 +167,7 @@ def test_gradients_longer_than_the_limit_are_cut():
     assert max(parameter.grad.norm().item() for parameter in model.parameters()) <= 0.5 + 1e-4
 
 
+@pytest.mark.slow
 def test_the_fusion_weight_is_that_of_the_best_validation_score(monkeypatch):
     task = prepare()
     model = calibrated(task)
