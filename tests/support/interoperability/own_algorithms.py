@@ -8,7 +8,7 @@ from typing import Any
 
 from support.results import must
 
-_EXAMPLES = Path(__file__).parents[2] / "examples"
+_EXAMPLES = Path(__file__).parents[3] / "examples"
 _SCRIPTS = {"FedNova": "fednova.py", "SAM": "sam.py", "a firing-rate penalty": "rate_penalty.py"}
 _MAX_LINES = 25
 Row = dict[str, Any]

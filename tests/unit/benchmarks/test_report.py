@@ -194,10 +194,10 @@ def test_a_figure_that_would_hide_another_is_refused() -> None:
 
 @pytest.mark.slow
 def test_bench_runs_a_benchmark_and_tells_what_is_met() -> None:
-    command = [sys.executable, "-m", "neurofed", "bench", "--quick", "--json", "decoder_fuzz"]
+    command = [sys.executable, "-m", "neurofed", "bench", "--quick", "--json", "board.port"]
     done = subprocess.run(command, capture_output=True, text=True, check=True)
     (result,) = json.loads(done.stdout)
-    assert (result["name"], result["quick"]) == ("decoder_fuzz", True)
+    assert (result["name"], result["quick"]) == ("board.port", True)
     assert result["must"]
     check_json_keys("bench", json.dumps({**result, "rows": [], "versions": {}}))  # each benchmark has its own rows
 

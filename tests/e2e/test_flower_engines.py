@@ -52,6 +52,7 @@ def test_the_app_can_be_told_all_that_a_run_can() -> None:
     assert app["config"] == spec.to_run_config(spec.default_spec())
 
 
+@pytest.mark.drill
 @pytest.mark.slow
 def test_a_stock_deployment_with_tls_and_known_nodes_trains_the_same_bits_and_can_be_watched(
     tmp_path: Path, digests: list[str]
@@ -68,6 +69,7 @@ def test_a_stock_deployment_with_tls_and_known_nodes_trains_the_same_bits_and_ca
     assert seen.count("round_aggregated") == ROUNDS
 
 
+@pytest.mark.drill
 @pytest.mark.slow
 def test_a_node_brings_a_folder_of_its_own_and_one_without_ends_no_run(tmp_path: Path) -> None:
     brought = f'data-camera="{pictures(tmp_path / "my pictures", "blue green", 25)}"'
@@ -87,6 +89,7 @@ def test_a_node_brings_a_folder_of_its_own_and_one_without_ends_no_run(tmp_path:
     assert only["accuracy"] == having["scores"]["accuracy"]
 
 
+@pytest.mark.drill
 @pytest.mark.slow
 def test_a_node_gets_the_backbone_in_messages_that_belong_to_no_round(tmp_path: Path) -> None:
     brought = f'data-camera="{pictures(tmp_path / "images", "blue green", 10)}"'
@@ -114,6 +117,7 @@ def _watched(address: str) -> list[Event]:
         time.sleep(0.5)
 
 
+@pytest.mark.drill
 @pytest.mark.slow
 def test_the_simulation_engine_trains_the_same_bits(tmp_path: Path, digests: list[str]) -> None:
     need("ray", "simulation")
