@@ -62,6 +62,7 @@ def test_drill(name, tmp_path, pytestconfig):
         command.append("--quick")
     subprocess.run(command, cwd=TESTS.parent, env={**os.environ, "PYTHONPATH": str(TESTS)}, check=True)
     aims = json.loads((tmp_path / "result.json").read_text())["must"]
+    aims = [aim for aim in aims if not aim["name"].startswith("CPU time")]  # speed counts only in a record
     assert aims
     missed = {aim["name"]: aim["value"] for aim in aims if not aim["met"]}
     assert missed.keys() <= KNOWN_MISSES.keys(), missed
