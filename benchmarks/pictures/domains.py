@@ -1,4 +1,4 @@
-"""Images of special domains, divided among five workers: rendered text, steel, blood cells, and pairs of a camera.
+"""Images of special domains, divided among five workers: rendered text, blood cells, and pairs of a camera.
 
 A domain is a folder with `parts/worker-N/{train,test}`, `validation` and `test`. Settings are chosen on `validation`.
 """
@@ -71,11 +71,6 @@ def _draw_word(rng: np.random.Generator) -> str:
     word = "".join(rng.choice(_LETTERS, rng.integers(2, 9)))
     forms = word, word.capitalize(), f"{word},", f"{word}.", str(rng.integers(10_000))
     return forms[rng.choice(len(forms), p=(0.65, 0.15, 0.07, 0.07, 0.06))]
-
-
-def write_steel(folder: Path) -> None:
-    """The NEU surface defects. All parts have the six kinds of defect in equal shares."""
-    _write_classes(folder, "steel", train_images=_TRAIN_IMAGES, test_images=60)
 
 
 def write_blood(folder: Path) -> None:

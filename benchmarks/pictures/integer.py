@@ -3,7 +3,7 @@
 Quality is measured as in `pictures.shipped`. The fast networks were trained once; the seeds are those of the noise.
 Neither Set5 nor the last 50 photos of BSD200 chose anything of them.
 `--released` is a checkout of commit 11feaa6a, whose whole command is timed in turns with ours.
-IMDN's peer is its source in ONNX Runtime, quantised as in `backbone_speed`. It gets the whole image, while ours is cut
+IMDN's peer is its source in ONNX Runtime, quantised by `onnx_peers.py`. It gets the whole image, while ours is cut
 into tiles with margins if it is large. NTIRE's size is 256 x 256.
 
 python -m benchmarks.pictures.integer [--released FOLDER] [--picture FILE] [--quick] [--json FILE] [--keep FILE]

@@ -4,7 +4,7 @@
     full step    training steps of that preset as it is
     N-MNIST      `fed-nmnist` on 800 recordings, a quarter of the channels; each seed tests on 200 others
     norm         VGG-9 on one worker: 12,000 images, 2 passes
-    worker       memory and time of a worker: 5 passes, 20 time steps; `benchmarks.published_board` has the full size
+    worker       memory and time of a worker: 5 passes, 20 time steps
     trade-off    five aggregation rules, with and without compression; `benchmarks.published.figure` draws them
 
 Images are CIFAR-10 (JPEG) of NEUROFED_DATA; with --quick they are digits. SpikingJelly is in the extra `bench`.

@@ -18,10 +18,6 @@ def _hundredths(value: float) -> str:
     return f"{value:.2f}"
 
 
-def _yes_or_no(value: float) -> str:
-    return "yes" if value else "no"
-
-
 _ACCURACIES: Final = Table(
     "Test accuracy", "measured", ("variant", "set"), {"accuracy": ""}, "seed", show=units.percent
 )

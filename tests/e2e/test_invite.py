@@ -51,3 +51,19 @@ def test_an_aggregator_on_the_loopback_interface_gives_advice_and_no_line(federa
     done = federation.command("invite", "board-1", "--address", federation.address)
     assert (done.returncode, done.stdout) == (10, "")
     assert "neurofed provision init" in done.stderr
+
+
+def test_a_board_follows_a_new_authority_with_a_new_token(federation):
+    """The upgrade page asks for this after a key was exposed."""
+    port = free_ports()
+    for pki in ("exposed", "new"):
+        federation.command("provision", "init", pki).check_returncode()
+        federation.command("provision", "token", pki, "board", "--file", f"{pki}.token").check_returncode()
+        server = federation.start_server(f"--tls-dir={pki}/server", f"--enrol-dir={pki}/ca", listen=f"127.0.0.1:{port}")
+        options = (f"--token-file={pki}.token", "--tls-dir=tls", "--state-dir=state")
+        worker = federation.start("worker", "join", federation.address, *options)
+        federation.wait_for_join(worker)
+        for process in (worker, server):
+            process.terminate()
+            process.wait()
+    assert (federation.folder / "tls/ca.crt").read_text() == (federation.folder / "new/server/ca.crt").read_text()
