@@ -234,8 +234,9 @@ def environment() -> str:
 
 def _iter_options(command: click.Command) -> Iterator[tuple[str, str]]:
     for option in command.params:
-        if isinstance(option, click.Option) and isinstance(option.envvar, str):
-            yield option.envvar, f"`{option.opts[0]}`: {option.help}"
+        if isinstance(option, click.Option) and option.envvar:
+            names = [option.envvar] if isinstance(option.envvar, str) else option.envvar
+            yield "`, `".join(names), f"`{option.opts[0]}`: {option.help}"
     if isinstance(command, click.Group):
         context = click.Context(command)
         for name in command.list_commands(context):
