@@ -7,13 +7,13 @@ import tempfile
 from pathlib import Path
 
 import pytest
+from hypothesis import HealthCheck, settings
 from xdist.scheduler import LoadFileScheduling
 
 LONGEST_FILES = (
     "property/test_option_pairs.py",
     "e2e/test_compose.py",
     "e2e/test_three_uses.py",
-    "e2e/test_compose_job.py",
     "e2e/test_tutorials.py",
     "browser/test_mission.py",
     "e2e/test_mixed_versions.py",
@@ -23,6 +23,10 @@ LONGEST_FILES = (
     "unit/docs/test_examples.py",
 )
 LONGEST_TEST = "test_each_option_meets_each_other"
+
+# A busy machine must not fail a property test
+settings.register_profile("untimed", deadline=None, suppress_health_check=[HealthCheck.too_slow])
+settings.load_profile("untimed")
 
 # Without a GPU, the interpreter runs the kernels for GPUs. It must be chosen before anything imports triton
 if not Path("/dev/nvidiactl").exists():

@@ -25,7 +25,7 @@ from support.docker import (
 from support.folders import CLASSES, write_image, write_video
 from support.testbed.processes import free_port
 
-pytestmark = [pytest.mark.e2e, pytest.mark.slow, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.e2e, pytest.mark.drill, pytest.mark.timeout(900)]
 
 OWNER = os.getuid() or 1234
 REMOVE_ALL = "docker compose --profile '*' down --volumes --remove-orphans"

@@ -598,6 +598,7 @@ def test_the_preset_events_meets_each_option(tmp_path, spy, sources):
         check_noted_row(row, index, tmp_path, spy, sources)
 
 
+@pytest.mark.drill
 @pytest.mark.slow
 def test_upscalers_with_integer_spikes_meet_each_option(tmp_path, spy, sources):
     for index, row in enumerate(list_upscaler_rows()):
@@ -621,6 +622,7 @@ def test_privacy_for_examples_meets_each_option_or_refuses_it(tmp_path, spy):
         assert bool(done.snapshot.rounds[-1].metrics) == bool(tests)
 
 
+@pytest.mark.drill
 @pytest.mark.slow
 def test_the_sums_of_a_burst_meet_each_option(tmp_path, spy):
     """A worker gets new examples before the last burst, which the aggregator then loses and repeats."""

@@ -139,8 +139,8 @@ def test_a_run_notes_the_settings_that_its_model_does_not_read(workload, preset,
 @pytest.mark.slow
 def test_the_catalogue_lists_the_settings_that_the_model_of_a_preset_reads():
     arguments = ["workloads", "videos", "--preset", "fused"]
-    listed = json.loads(CliRunner().invoke(cli, [*arguments, "--json"]).stdout)["videos"]["settings"]
-    assert listed.keys() == set(FAMILIES["tclsta fused"].reads)
+    listed = json.loads(CliRunner().invoke(cli, [*arguments, "--json"]).stdout)["videos"]["read_settings"]
+    assert set(listed) == set(FAMILIES["tclsta fused"].reads)
     text = CliRunner().invoke(cli, arguments).stdout
     assert "  frozen_backbone=" in text
     assert "  temporal=" not in text
