@@ -38,7 +38,7 @@ class ScoreKind(NamedTuple):
     point: float
 
 
-class Cell(NamedTuple):
+class ErrorCell(NamedTuple):
     """A row of the table. `examples` are those of one worker."""
 
     kind: ScoreKind
@@ -55,10 +55,10 @@ _KINDS = (
     ScoreKind(metrics.CIDER, 0.8, 0.6, 0.008),
     ScoreKind(metrics.LOSS, 1.0, 0.5, -0.01),
 )
-CELLS = tuple(itertools.starmap(Cell, itertools.product(_KINDS, (False, True), (1, 2, 20, _MANY_EXAMPLES))))
+CELLS = tuple(itertools.starmap(ErrorCell, itertools.product(_KINDS, (False, True), (1, 2, 20, _MANY_EXAMPLES))))
 
 
-def measure_cell(cell: Cell, draws: int) -> Row:
+def measure_cell(cell: ErrorCell, draws: int) -> Row:
     """The shares of the draws with each error."""
     equal = _compare_draws(cell, 0, draws)
     row: Row = {"score": cell.kind.name, "spread": cell.kind.spread, "masked": cell.masked, "examples": cell.examples}
@@ -78,7 +78,7 @@ def list_targets(rows: Sequence[Row]) -> list[Row]:
     ]
 
 
-def _compare_draws(cell: Cell, points: int, draws: int) -> list[ModelsCompared]:
+def _compare_draws(cell: ErrorCell, points: int, draws: int) -> list[ModelsCompared]:
     rng = np.random.default_rng(0)
     run = RunSpec(privacy="secure-aggregation" if cell.masked else "none", max_drop_metric=cell.kind.name)
     judge = create_judge(1, run)
@@ -89,7 +89,7 @@ def _compare_draws(cell: Cell, points: int, draws: int) -> list[ModelsCompared]:
     return compared
 
 
-def _draw_reports(cell: Cell, points: int, run: RunSpec, rng: np.random.Generator) -> list[WorkerScores]:
+def _draw_reports(cell: ErrorCell, points: int, run: RunSpec, rng: np.random.Generator) -> list[WorkerScores]:
     """What the aggregator gets from one worker, for the first model and for the second."""
     kind, masked, examples = cell
     change = points * kind.point

@@ -41,7 +41,7 @@ _OBJECTION_Z: Final = 0.5
 """The loss, in standard errors, with which the others contradict one worker's gain."""
 
 
-class Decision(NamedTuple):
+class ModelChoice(NamedTuple):
     """The result of a comparison.
 
     Attributes:
@@ -101,34 +101,34 @@ class _Gain(NamedTuple):
         return _Gain(self.total * weight, self.variance * weight**2, self.useful * weight, self.examples)
 
 
-def decide_by_test(name: str, pairs: Sequence[ScorePair], candidates: int = 1) -> Decision:
+def decide_by_test(name: str, pairs: Sequence[ScorePair], candidates: int = 1) -> ModelChoice:
     """Choose between two models. The arguments are those of `judge_gain`."""
     verdict = judge_gain(name, pairs, candidates)
     better, worse = find_clear_changes(name, pairs)
     if verdict != "undecided":
-        return Decision(verdict, verdict != "not-better", better, worse)
+        return ModelChoice(verdict, verdict != "not-better", better, worse)
     gains = list(_measure_gains(name, pairs).values())
     if gains and not worse and name in DECIBEL_SCORES:
         combined = _combine(gains)
         if combined.total > combined.useful:  # a few images can hardly prove a gain, however large it is
-            return Decision(verdict, True, better)
-    return Decision(verdict, None, better, worse)
+            return ModelChoice(verdict, True, better)
+    return ModelChoice(verdict, None, better, worse)
 
 
-def decide_by_mean(name: str, pairs: Sequence[ScorePair]) -> Decision:
+def decide_by_mean(name: str, pairs: Sequence[ScorePair]) -> ModelChoice:
     """Choose without the numbers of examples, which secure aggregation hides. Nothing is then called significant."""
     known = [pair for pair in pairs if math.isfinite(pair.before)]
     if not known:
-        return Decision("undecided", None)
+        return ModelChoice("undecided", None)
     gains = [rate(name, pair.after) - rate(name, pair.before) for pair in known]
     _, useful = _find_scale(name, known)
     mean_gain = fmean(gains)
     robust_gain = estimate_gain(gains, [1] * len(gains))
     if robust_gain > useful:
-        return Decision("undecided" if mean_gain > 0 else "disputed", True)
+        return ModelChoice("undecided" if mean_gain > 0 else "disputed", True)
     if min(mean_gain, robust_gain) < -useful:
-        return Decision("not-better", False)
-    return Decision("undecided", True if mean_gain > useful else None)
+        return ModelChoice("not-better", False)
+    return ModelChoice("undecided", True if mean_gain > useful else None)
 
 
 def read_verdict(compared: ModelsCompared) -> str:

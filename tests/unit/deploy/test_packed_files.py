@@ -14,6 +14,7 @@ from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import ed25519
 from PIL import Image
 from support.common import need
+from support.docker import need_engine
 
 from neurofed.errors import CredentialsError
 from server.boards import installer
@@ -127,3 +128,19 @@ def test_an_added_workload_travels_without_its_data(clone):
     project.write_text(project.read_text().replace("\ntclsta = ", '\nmine = "workloads.mine.task:WORKLOAD"\ntclsta = '))
     added = find_project_files(clone).keys() - find_project_files(ROOT).keys()
     assert added == {"workloads/mine/__init__.py", "workloads/mine/task.py"}
+
+
+@pytest.mark.drill
+def test_a_built_image_has_only_our_files(clone):
+    need_engine().close()
+    shutil.copy(ROOT / ".dockerignore", clone)
+    tag = "neurofed-packed-files"
+    build = ["docker", "build", "--file", "deploy/docker/Dockerfile", "--target", "server", "--tag", tag, "."]
+    subprocess.run(build, cwd=clone, check=True)
+    try:
+        find = ["docker", "run", "--rm", "--network=none", "--user=0", "--entrypoint=find", tag, "/", "-xdev"]
+        names = subprocess.check_output(find, text=True).splitlines()
+    finally:
+        subprocess.run(["docker", "rmi", tag], check=True)
+    assert "/opt/package/server/boards/installer.py" in names
+    assert select_owners(names) == []
