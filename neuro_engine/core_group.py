@@ -3,23 +3,29 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping
+from contextlib import AbstractContextManager
 from dataclasses import dataclass, field
 from functools import reduce
 from operator import iadd
+from typing import cast
 
 import torch
-from torch import Tensor
+from torch import Tensor, nn
 from torch.optim import Optimizer
 
 from neuro_engine.chip import Chip
 from neuro_engine.cost import Cost, cost
+from neuro_engine.layers import engine_layers
+from neuro_engine.meter.coverage import Coverage
+from neuro_engine.meter.recorder import record_module
 from neuro_engine.network import SpikingNetwork
 from neuro_engine.precision import FP16, LossScaler
 from neuro_engine.precision import precision as precision_of
 from neuro_engine.replay import Graphs
 from neuro_engine.step_state import StepState
-from neuro_engine.trace import Engine, TensorClass, TensorCount, Trace, gradients_written, weights_updated
+from neuro_engine.trace import Trace
+from neuro_engine.updates import LayerUpdate, Update
 
 _MAX_REPEATS = 8
 """The repeats of a step divide the loss scale by 2, 4, 8 and so on: by 2^36 in all."""
@@ -54,24 +60,28 @@ class CoreGroup:
     """The emulated chip that one worker trains on.
 
     Args:
-        network: the network to train.
+        network: the network to train. Any torch module does; `neuro_engine.meter` then counts it.
         chip: the chip whose cost `compute_cost` models.
         tracing: False switches counting off. The trained weights are the same, bit for bit.
         precision: name of the number format that the engines use, see `neuro_engine.precision`.
 
     Attributes:
+        coverage: for a network with other layers than NeuroFed's, what its traces leave out; otherwise None.
         scaler: scales the loss where gradients are stored as float16.
         graphs: replay the layers on a GPU.
         micro_batch: most examples in memory at once; 0 means a whole batch. The gradients of a batch's parts are added
             up for one update. Batch norms see one part, and the trace counts each part as a batch.
     """
 
-    def __init__(
-        self, network: SpikingNetwork, chip: Chip, *, tracing: bool = True, precision: str = FP16.name
-    ) -> None:
+    def __init__(self, network: nn.Module, chip: Chip, *, tracing: bool = True, precision: str = FP16.name) -> None:
         self.network, self.chip, self.tracing = network, chip, tracing
         self.precision = precision_of(precision)
-        network.set_precision(precision)
+        self.coverage = network.coverage if isinstance(network, SpikingNetwork) else Coverage()
+        if isinstance(network, SpikingNetwork):
+            network.set_precision(precision)
+        else:
+            for _, layer in engine_layers(network):
+                layer.precision = self.precision
         self.graphs = Graphs()
         self.micro_batch = 0
         self.reset()
@@ -94,7 +104,8 @@ class CoreGroup:
         buffers and random numbers, so the result is that of a step that had the smaller scale at once.
 
         Args:
-            inputs: (T, B, ...), or without `micro_batch` anything that the network takes.
+            inputs: (T, B, ...), or (B, ...) for a module of your own, or without `micro_batch` anything that the
+                network takes.
             targets: (B, ...).
             loss: a function of outputs and targets that returns a scalar.
             optimizer: the optimizer of the network's parameters. Its hooks see gradients without the loss scale, and do
@@ -103,17 +114,23 @@ class CoreGroup:
         Returns:
             Loss, outputs and trace.
         """
-        size = inputs.shape[1] if isinstance(inputs, Tensor) else len(targets)
+        axis = self._find_batch_axis(inputs, targets)
+        size = len(targets) if axis is None else inputs.shape[axis]
         parts = math.ceil(size / self.micro_batch) if self.micro_batch else 1
 
         def compute_gradients() -> tuple[Tensor, Tensor]:
             if parts == 1:
                 return self._add_gradients(inputs, targets, loss, 1.0)
-            pairs = zip(inputs.tensor_split(parts, 1), targets.tensor_split(parts), strict=True)
+            pairs = zip(inputs.tensor_split(parts, axis or 0), targets.tensor_split(parts), strict=True)
             values, outputs = zip(*(self._add_gradients(x, y, loss, len(y) / size) for x, y in pairs), strict=True)
             return torch.stack(values).sum(), torch.cat(outputs)
 
         return self._run_step(compute_gradients, optimizer, parts, size)
+
+    def _find_batch_axis(self, inputs: object, targets: Tensor) -> int | None:
+        if not isinstance(inputs, Tensor):
+            return None
+        return 1 if self.coverage is None or inputs.shape[1:2] == targets.shape[:1] else 0
 
     def run_own_step(self, step: Callable[[], Mapping[str, float]], optimizer: Optimizer, examples: int) -> Step:
         """Count a step that does its own passes and updates. It has no loss scale, so it needs a format of 32 bits.
@@ -126,7 +143,7 @@ class CoreGroup:
         trace, updates = Trace() if self.tracing else None, list[set[Tensor]]()
         trained: set[Tensor] = {p for p in self.network.parameters() if p.requires_grad}
         hook = optimizer.register_step_post_hook(lambda *_: updates.append({p for p in trained if p.grad is not None}))
-        with hook, self.network.recording(trace):
+        with hook, self._record(trace):
             numbers = dict(step())
         if trace is not None:
             trace.steps, trace.samples = 1, examples
@@ -149,7 +166,7 @@ class CoreGroup:
         for repeats in range(_MAX_REPEATS + 1):
             trace = Trace() if self.tracing else None
             optimizer.zero_grad(set_to_none=True)
-            with self.network.recording(trace, self.graphs):
+            with self._record(trace, self.graphs):
                 value, outputs = compute_gradients()
             if trace is not None:
                 trace.steps, trace.samples = batches, examples
@@ -195,32 +212,17 @@ class CoreGroup:
         self.scaler.scale(value).backward()
         return value.detach(), outputs.detach()
 
+    def _record(self, trace: Trace | None, graphs: Graphs | None = None) -> AbstractContextManager[None]:
+        if isinstance(self.network, SpikingNetwork):
+            return self.network.recording(trace, graphs)
+        assert self.coverage is not None
+        return record_module(self.network, trace, self.coverage, self.precision)
+
     def _count_update(self, trace: Trace, optimizer: Optimizer, is_updated: Callable[[Tensor], bool]) -> None:
-        updated = []
-        for name, layer in self.network.engine_layers():
-            weights = moments = 0
-            for p in filter(is_updated, layer.parameters()):
-                shape, size = p.shape, p.numel()
-                weights += size
-                moments += size * [getattr(v, "shape", None) for v in optimizer.state.get(p, {}).values()].count(shape)
-            updated.append((name, weights, moments))
-        trace.record_later(_Update(trace.steps, tuple(updated)))
-
-
-@dataclass(frozen=True, slots=True)
-class _Update:
-    """Records an update after so many batches. Each layer has its name, and its numbers of weights and moments."""
-
-    batches: int
-    layers: tuple[tuple[str, int, int], ...]
-
-    def __call__(self, trace: Trace, _: Sequence[int]) -> None:
-        for name, weights, moments in self.layers:
-            summed = sum(
-                trace.count(synapse, Engine.WG).writes.get(TensorClass.WEIGHT_GRADIENT, TensorCount()).elements
-                for synapse in (name, f"{name}.recurrent")
-            )
-            # No array computes the gradients of gains and biases, but they are written too
-            if (others := weights * self.batches - summed) > 0:
-                trace.record(name, Engine.WG, gradients_written(others))
-            trace.record(name, Engine.UPDATE, weights_updated(weights, moments))
+        layers: Mapping[str, Iterable[Tensor]]
+        if self.coverage is None:
+            layers = {name: layer.parameters() for name, layer in cast("SpikingNetwork", self.network).engine_layers()}
+        else:
+            layers = self.coverage.group_parameters(self.network)
+        updates = [LayerUpdate.of(name, filter(is_updated, own), optimizer) for name, own in layers.items()]
+        trace.record_later(Update(trace.steps, tuple(updates)))

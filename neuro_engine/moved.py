@@ -26,6 +26,8 @@ MOVED: Mapping[str, str] = MappingProxyType(
         "neuro_engine.sweep": "neuro_engine.studies.sweep",
         "neuro_engine.technology": "neuro_engine.chip.technology",
         "neuro_engine.engines.untraced": "neuro_engine.engines.no_compile",
+        "neuro_engine.interop.call_counter": "neuro_engine.meter.counters",
+        "neuro_engine.interop.counted_synapse": "neuro_engine.interop.rounding",
         "neuro_engine.interop.nir_differing": "neuro_engine.interop.nir_heterogeneous",
         "neuro_engine.interop.values": "neuro_engine.interop.recorded_graph",
         "neuro_engine.named": "neuro_engine.layer_names",

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
-from functools import partial
+from functools import cached_property, partial
 
 import torch
 from torch import Tensor, nn
@@ -13,12 +13,13 @@ from neuro_engine.engines.deferred import DeferredReads
 from neuro_engine.layers import Chain, EngineLayer, engine_layers
 from neuro_engine.layers.base import counting_into
 from neuro_engine.layers.spike_counts import follow_spike_counts
+from neuro_engine.meter.coverage import Coverage
 from neuro_engine.plain_chain import predict_at_once
-from neuro_engine.precision import precision
+from neuro_engine.precision import FP32, Precision, precision
 from neuro_engine.replay import Graphs
 from neuro_engine.trace import Trace
 from neuro_engine.trained_chain import train_at_once
-from neuro_engine.uncounted import find_uncounted_layers
+from neuro_engine.uncounted import find_uncounted_layers, has_foreign_layers
 
 
 class SpikingNetwork(nn.Module):
@@ -28,6 +29,8 @@ class SpikingNetwork(nn.Module):
         layers: the layers by name, in order. The names appear in traces and reports. Names of nested layers have dots
             ("block1.body.conv1").
     """
+
+    _precision: Precision = FP32
 
     def __init__(self, layers: Mapping[str, nn.Module]) -> None:
         super().__init__()
@@ -41,8 +44,15 @@ class SpikingNetwork(nn.Module):
         """The layers that run on the engines, also nested ones, with their names."""
         return engine_layers(self.layers)
 
+    @cached_property
+    def coverage(self) -> Coverage | None:
+        """What the meter has seen of the network. None if the engines count it alone, because all layers are ours."""
+        return Coverage() if has_foreign_layers(self) else None
+
     def uncounted_layers(self) -> list[str]:
         """The names of the layers whose work is missing from a trace, see `neuro_engine.uncounted`."""
+        if self.coverage is not None and self.coverage.counted_share is not None:
+            return self.coverage.list_missing()
         return [name.removeprefix("layers.") for name in find_uncounted_layers(self)]
 
     def set_precision(self, name: str) -> None:
@@ -51,9 +61,9 @@ class SpikingNetwork(nn.Module):
         Raises:
             ValueError: if there is no format of that name.
         """
-        chosen = precision(name)
+        self._precision = precision(name)
         for _, layer in self.engine_layers():
-            layer.precision = chosen
+            layer.precision = self._precision
 
     def forward(self, x: Tensor) -> Tensor:
         """Run the network on the input (T, B, ...) and return the output of the last layer."""
@@ -68,11 +78,18 @@ class SpikingNetwork(nn.Module):
         """Context manager: count what the engines do into `trace`. With None nothing is counted.
 
         On a GPU, the numbers are in the trace at the end of the context. With `graphs`, the layers are replayed there,
-        and the context must be one training step that begins without gradients.
+        and the context must be one training step that begins without gradients. Layers of other authors are counted
+        by `neuro_engine.meter`.
 
         Raises:
             ValueError: at the end of the context, if weights on a GPU were not finite.
         """
+        if self.coverage is not None:
+            from neuro_engine.meter.recorder import record_module  # few networks need it
+
+            with record_module(self, trace, self.coverage, self._precision):
+                yield
+            return
         deferred = DeferredReads()
         with counting_into(self.engine_layers(), trace, deferred):
             if graphs:

@@ -263,6 +263,12 @@ class Trace:
         spikes = self.count(layer, Engine.FP).writes.get(TensorClass.SPIKES, TensorCount())
         return spikes.nonzeros / spikes.elements if spikes.elements else 0.0
 
+    def mean_spike_rate(self) -> float | None:
+        """The same over all layers; None if no layer has spikes."""
+        written = [self.count(layer, Engine.FP).writes.get(TensorClass.SPIKES, TensorCount()) for layer in self.layers]
+        spikes = sum(written, TensorCount())
+        return spikes.nonzeros / spikes.elements if spikes.elements else None
+
     def gradient_density(self, layer: str) -> float:
         """Fraction of the gradients of the layer's synaptic current that are not zero."""
         gradient = self.count(layer, Engine.BP).writes.get(TensorClass.GRADIENT, TensorCount())

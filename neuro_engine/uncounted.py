@@ -16,8 +16,20 @@ def find_uncounted_layers(module: nn.Module) -> list[str]:
 
     Pools, activations and other layers of torch and NeuroFed without parameters are never counted, and not listed.
     """
+    return [name or type(module).__name__ for name in _list_uncounted(module)]
+
+
+def has_foreign_layers(module: nn.Module) -> bool:
+    """Whether a user has put layers into a network that the engines do not count. Our workloads name their own."""
+    if any(type(part).__module__.startswith("workloads.") for part in module.modules()):
+        return False
+    uncounted = [module.get_submodule(name) for name in _list_uncounted(module)]
+    return any(not type(layer).__module__.startswith("neuro_engine.") for layer in uncounted)
+
+
+def _list_uncounted(module: nn.Module) -> list[str]:
     counted = {id(p) for part in module.modules() if isinstance(part, EngineLayer) for p in part.parameters()}
-    return [name or type(module).__name__ for name in _find_uncounted(module, "", counted)]
+    return list(_find_uncounted(module, "", counted))
 
 
 def is_library_neuron(module: nn.Module) -> bool:

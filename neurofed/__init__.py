@@ -4,7 +4,8 @@
     model = run.model()
 
 `run` trains on this machine. `federate` trains your own torch module, `define_workload` makes a workload of it, and
-`profile` models its cost. `open_run` opens a run that is on the disk, `predict` classifies files with its model,
+`profile` models the cost of one step. `meter` counts its cost in your own loop.
+`open_run` opens a run that is on the disk, `predict` classifies files with its model,
 `predict_timeline` long videos, `evaluate` scores that model on a folder, `connect` talks to an aggregator. `upscale`
 enlarges images. Every error is one of `neurofed.errors`.
 """
@@ -18,6 +19,7 @@ import neurofed.moved as _moved  # noqa: F401 (old import paths)
 from neurofed.version import __version__
 
 __all__ = [
+    "Meter",
     "Profile",
     "Run",
     "__version__",
@@ -26,6 +28,7 @@ __all__ = [
     "errors",
     "evaluate",
     "federate",
+    "meter",
     "open_run",
     "predict",
     "predict_timeline",
@@ -36,12 +39,14 @@ __all__ = [
 ]
 
 _LAZY_NAMES = {
+    "Meter": "neurofed.api.metering",
     "Profile": "neurofed.api.profiling",
     "Run": "neurofed.api.stored",
     "connect": "neurofed.client",
     "define_workload": "neurofed.api.federating",
     "evaluate": "neurofed.api.evaluating",
     "federate": "neurofed.api.federating",
+    "meter": "neurofed.api.metering",
     "open_run": "neurofed.api.stored",
     "predict": "neurofed.api.predicting",
     "predict_timeline": "neurofed.api.predicting",
@@ -56,6 +61,7 @@ if TYPE_CHECKING:
     from neurofed import errors
     from neurofed.api.evaluating import evaluate
     from neurofed.api.federating import define_workload, federate
+    from neurofed.api.metering import Meter, meter
     from neurofed.api.options import run_spec
     from neurofed.api.predicting import predict, predict_timeline
     from neurofed.api.profiling import Profile, profile

@@ -26,7 +26,7 @@ from neurofed.options.compatibility import RunSetup, protects_examples
 from neurofed.options.own_data import MAX_CLASSES
 from neurofed.options.plan import RunPlan
 from neurofed.options.standing import ends_burst
-from neurofed.report.uncounted import MAX_UNCOUNTED_LAYERS, describe_uncounted
+from neurofed.report.uncounted import MAX_UNCOUNTED_LAYERS, describe_counted_share, describe_uncounted
 from neurofed.scoring.best import find_best_round
 from neurofed.transport.record_names import HOLD_OUT
 from neurofed.transport.tensors import require_aggregable
@@ -189,7 +189,7 @@ def _create_loop(grid: Grid, run: RunSpec, task: AnyTask, services: AppServices)
     strategy = _create_strategy(grid, run, task, policy, inputs.rounds, origin, services)
     config = _create_task_config(inputs, origin, services)
     started = _create_started_event(grid, shared, start.round_number + 1, task, data.unknown_classes)
-    started.uncounted_layers.extend(network.uncounted_layers()[:MAX_UNCOUNTED_LAYERS])
+    _add_coverage(started, network)
     services.emit(started)
     runner = None
     if inputs.sums:
@@ -282,6 +282,16 @@ def _create_hooks(
     return LoopHooks(services.emit, save, services.between_rounds, choose_final_model)
 
 
+def _add_coverage(started: monitor_pb2.RunStarted, network: SpikingNetwork) -> None:
+    started.uncounted_layers.extend(network.uncounted_layers()[:MAX_UNCOUNTED_LAYERS])
+    if (share := _find_counted_share(network)) is not None:
+        started.counted_share = share
+
+
+def _find_counted_share(network: SpikingNetwork) -> float | None:
+    return None if network.coverage is None else network.coverage.counted_share
+
+
 def _emit_notes(notes: Iterable[str], services: AppServices) -> None:
     for text in notes:
         services.emit(monitor_pb2.RunNoted(text=text))
@@ -292,6 +302,8 @@ def _create_first_checkpoint(
 ) -> Checkpoint:
     """Round 0: the calibrated network, or the weights of `--initial`. The user gets the notes about the options."""
     notes = [*registry.find_all_conflicts(run, RunSetup(), refused=False), *task.list_notes()]
+    if run.trace and (share := _find_counted_share(network)) is not None:
+        notes.append(describe_counted_share(share))
     if run.trace and (uncounted := network.uncounted_layers()):
         notes.append(describe_uncounted(uncounted, _UNCOUNTED_IN_NOTE, run.workload))
     if run.trace and (adders := describe_adders(run.chip)):

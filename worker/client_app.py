@@ -66,6 +66,7 @@ from worker.frozen_files_app import open_store, receive_piece
 from worker.gradient_correction import ScaffoldCorrection, add_proximal_term
 from worker.jobs import RunningTask
 from worker.measured_step import is_described
+from worker.module_names import ModuleState
 from worker.own_data import FOLDER_PREFIX, OwnFolder, compute_data_metrics, hide_private_errors
 from worker.privacy.app import PrivateTasks
 from worker.privacy.budget import BUDGET, allow_plain_task
@@ -252,7 +253,8 @@ def _train(
     trainer = trainers.get(config, context)
     run = trainer.run
     state = RoundState(context, message, task)
-    received = _fit_to_network(received, trainer) if _is_plain_flower(message, config) else received
+    sent = received
+    received = _fit_to_network(sent, trainer) if _is_plain_flower(message, config) else sent
     scaffold = None if control is None else ScaffoldCorrection(control, state.load(CONTROL))
     personal = state.load(_PERSONAL) if trainer.initial_personal else {}
     exchange = _ModelExchange(state, task)
@@ -291,8 +293,7 @@ def _train(
         weight = 1 if run.equal_weights else int(result.metrics[metrics.NUM_EXAMPLES])
         records = mask_update(context, config, result.arrays, weight, disclose_training(run, result.metrics))
     elif _is_plain_flower(message, config):
-        table = MetricRecord(metrics.complete_for_flower(result.metrics))
-        records = {ARRAYS: flower.copy_to_record(result.arrays), METRICS: table}
+        records = _reply_to_flower(result, sent, trainer)
     else:
         records = exchange.encode_update(result, arrays)
     if scaffold:
@@ -302,6 +303,15 @@ def _train(
     if result.personal:
         state.save(_PERSONAL, result.personal)
     return Message(RecordDict(records), reply_to=message)
+
+
+def _reply_to_flower(
+    result: LocalResult, sent: Arrays, trainer: Trainer
+) -> dict[str, ArrayRecord | MetricRecord | ConfigRecord]:
+    """The records for Flower's own ServerApp. The trained model has the names that it has sent."""
+    module_state = ModuleState.find(sent, trainer.task)
+    trained = module_state.to_module(result.arrays) if module_state else result.arrays
+    return {ARRAYS: flower.copy_to_record(trained), METRICS: MetricRecord(metrics.complete_for_flower(result.metrics))}
 
 
 def _set_learning_rate(optimizer: Optimizer, lr: float) -> None:
@@ -463,17 +473,19 @@ def _read_inputs(message: Message) -> tuple[dict[str, Any], dict[str, Any] | Non
 
 
 def _fit_to_network(received: Arrays, trainer: Trainer) -> Arrays:
-    """A model in the network's types. Flower's strategies turn whole numbers and float32 into float64.
+    """A model in the network's names and types. Flower's strategies turn whole numbers and float32 into float64.
 
     Raises:
         ConfigError: if it is a model of another network.
     """
+    if module_state := ModuleState.find(received, trainer.task):
+        received = module_state.to_network()
     initial = trainer.build_initial_shared()
     run = trainer.run
     if differing := sorted((initial.keys() ^ received.keys()) - trainer.initial_personal.keys()):
         raise ConfigError(
             f"the model is not that of the workload {run.workload!r}, preset {run.preset!r}: only one has the tensor "
-            f"{differing[0]!r}; name both in train_config and in evaluate_config"
+            f"{differing[0]!r}; name both in train_config and in evaluate_config, and send that model"
         )
     return {name: received[name].astype(like.dtype, copy=False) for name, like in initial.items()}
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from torch import Tensor
 
 from neuro_engine.core_group import CoreGroup
+from neuro_engine.network import SpikingNetwork
 from neuro_engine.studies.measured_step import MeasuredStep
 from neuro_engine.surrogate_density import measure_surrogate_densities
 from neuro_engine.trace import Trace
@@ -27,7 +28,7 @@ def compute_step_metrics(trace: Trace, group: CoreGroup, inputs: object) -> dict
     if not trace.geometry:
         return {}
     densities = {}
-    if isinstance(inputs, Tensor):
+    if isinstance(inputs, Tensor) and isinstance(group.network, SpikingNetwork):
         part = inputs[:, : group.micro_batch] if group.micro_batch else inputs
         densities = measure_surrogate_densities(group.network, part)
     return {f"{metrics.STEP}/{name}": value for name, value in MeasuredStep.of_trace(trace, densities).table().items()}

@@ -135,6 +135,7 @@ class Trainer:
             self.initial_personal = {name: array for name, array in state_arrays(network).items() if name in names}
         device.place(network)
         self.chip = load_chip(run.chip or chip_name)
+        self._network = network
         self._group = CoreGroup(network, self.chip, tracing=run.trace, precision=self.task.precision)
         self._group.micro_batch = self.task.micro_batch
 
@@ -155,7 +156,7 @@ class Trainer:
     @borrow_torch_threads()
     def evaluate(self, arrays: Arrays, personal: Mapping[str, npt.NDArray[Any]] = MappingProxyType({})) -> Evaluation:
         """The scores of the global model on the task's test data."""
-        network = self._group.network
+        network = self._network
         load_state(network, {**self.initial_personal, **personal, **arrays})
         return self.task.score(network)
 
@@ -242,7 +243,7 @@ class Trainer:
             ConfigError: if the partition has no examples.
         """
         began_s = time.perf_counter()
-        network = self._group.network
+        network = self._network
         task = self.task
         load_state(network, {**self.initial_personal, **options.personal, **arrays})
         network.train()
@@ -315,7 +316,7 @@ class _TrainingStats:
         self._loss = 0.0
         self._own_metrics: dict[str, list[tuple[float, int]]] = {}
         self.trace: Trace | None = None
-        self._spike_rate = 0.0
+        self._spike_rate: float | None = None
         self._rate_read_s = -math.inf
 
     def add(self, step: Step, examples: int) -> None:
@@ -338,9 +339,10 @@ class _TrainingStats:
         task_metrics = {metrics.LOSS: self._loss / self._examples_with_loss if self._examples_with_loss else math.nan}
         if self.trace is not None:
             if exact or time.monotonic() - self._rate_read_s >= _RATE_INTERVAL_S:
-                self._spike_rate = mean_spike_rate(self.trace)
+                self._spike_rate = self.trace.mean_spike_rate()
                 self._rate_read_s = time.monotonic()
-            task_metrics[metrics.SPIKE_RATE] = self._spike_rate
+            if self._spike_rate is not None:
+                task_metrics[metrics.SPIKE_RATE] = self._spike_rate
         return task_metrics
 
     def compute_metrics(self, group: CoreGroup, partition_size: int, frozen: frozenset[str]) -> dict[str, float | int]:
@@ -354,13 +356,6 @@ class _TrainingStats:
             costed_trace = drop_membrane_writes(self.trace, frozen) if frozen else self.trace
             task_metrics.update(compute_cost_metrics(group.compute_cost(costed_trace), group.chip))
         return task_metrics
-
-
-def mean_spike_rate(trace: Trace) -> float:
-    """The firing rate over all layers."""
-    spikes = [trace.count(layer, Engine.FP).writes.get(TensorClass.SPIKES) for layer in trace.layers]
-    elements = sum(s.elements for s in spikes if s)
-    return sum(s.nonzeros for s in spikes if s) / elements if elements else 0.0
 
 
 def compute_trace_metrics(trace: Trace) -> dict[str, float]:

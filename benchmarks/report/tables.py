@@ -672,6 +672,22 @@ TABLES: Final[Mapping[str, Sequence[Table]]] = {
     "pictures.pretrained": (
         Table("PSNR at x4, dB", "measured", ("variant",), {"domain_db": "domain", "set5_db": "Set5", "seeds": "seeds"}),
     ),
+    "meter": (
+        Table(
+            "The share of a network that the meter counts",
+            "counted",
+            ("network",),
+            {"operations": "of the operations of torch's FLOP counter", "neurons": "of the neurons"},
+            show=units.percent,
+        ),
+        Table(
+            "Energy of a step by the meter, over that of the converted network",
+            "modelled",
+            ("converted",),
+            {"core20_28nm": "core20_28nm", "core32_28nm": "core32_28nm"},
+        ),
+        Table("CPU time of a metered step over the plain one, median", "measured", ("timed",), {"ratio": "ratio"}),
+    ),
     "evaluation": (
         Table(
             "The presets `pretrained` on test files, seeds 0, 1 and 2",

@@ -57,7 +57,7 @@ SUBJECTS: Final[Mapping[str, str]] = {
     "Privacy and attacks": "private_accuracy private_workers byzantine",
     "The chip": "paper_chip chip_model",
     "Speed": "train_step preset_step first_runs inference",
-    "Other libraries": "interoperability from_ann",
+    "Other libraries": "meter interoperability from_ann",
 }
 """The benchmarks of each chapter, in order. A part, such as `pictures.integer`, follows its benchmark."""
 

@@ -29,7 +29,7 @@ from neuro_engine.kernels.native import Steps
 from neuro_engine.trace import Engine, EngineCount, TensorClass, TensorCount
 
 
-class _NonzeroCounts(NamedTuple):
+class NonzeroCounts(NamedTuple):
     """How many values of matrices (T, B, ..., M, N) are not zero, in each row and in each column."""
 
     rows: Tensor
@@ -38,11 +38,13 @@ class _NonzeroCounts(NamedTuple):
     values: bool
 
     @classmethod
-    def of(cls, x: Tensor, values: bool) -> _NonzeroCounts:
+    def of(cls, x: Tensor, values: bool) -> NonzeroCounts:
+        """The counts of matrices that have analog values, or else spikes."""
         ones = torch.ne(x, 0, out=torch.empty_like(x))  # sums of floats are much faster than those of truth values
         return cls(ones.sum(-1).long(), ones.sum(-2).long(), x.numel(), values)
 
     def read(self, events: Steps) -> EngineCount:
+        """What an engine does to read the matrices."""
         if self.values:
             return EngineCount(reads={TensorClass.INPUT: TensorCount.values(self.elements, sum(events))})
         return EngineCount(reads={TensorClass.SPIKES: TensorCount.bitmap(self.elements, sum(events))})
@@ -71,9 +73,9 @@ class _ProductFunction(torch.autograd.Function):
         ctx.save_for_backward(a, b)
         ctx.spec, a, b = spec, _widen_matrices(a), _widen_matrices(b)
         if spec.trace is not None:
-            ctx.counts = _NonzeroCounts.of(a, values[0]), _NonzeroCounts.of(b, values[1])
-            _count_forward(ctx.counts[0], ctx.counts[1], spec)
-            spec.trace.describe(spec.name, _geometry(a.shape, b.shape[-1]))
+            ctx.counts = NonzeroCounts.of(a, values[0]), NonzeroCounts.of(b, values[1])
+            count_forward(ctx.counts[0], ctx.counts[1], spec)
+            spec.trace.describe(spec.name, describe_product(a.shape, b.shape[-1]))
         return a @ b
 
     @staticmethod
@@ -83,23 +85,25 @@ class _ProductFunction(torch.autograd.Function):
         (a, b), spec, wanted = ctx.saved_tensors, ctx.spec, ctx.needs_input_grad
         grad = _widen_matrices(to_storage(grad, spec.precision))
         if spec.trace is not None:
-            _count_backward(_NonzeroCounts.of(grad, True), ctx.counts[0], ctx.counts[1], spec, wanted)
+            count_backward(NonzeroCounts.of(grad, True), ctx.counts[0], ctx.counts[1], spec, wanted)
         grad_a = to_storage(_product_like(a, grad, _widen_matrices(b).mT), spec.precision) if wanted[0] else None
         grad_b = to_storage(_product_like(b, _widen_matrices(a).mT, grad), spec.precision) if wanted[1] else None
         return grad_a, grad_b, None, None
 
 
-def _geometry(shape: torch.Size, columns: int) -> Geometry:
+def describe_product(shape: torch.Size, columns: int) -> Geometry:
     """The rows of `a` are the pixels of a 1x1 convolution, which has a group of channels for each head."""
     heads, size = shape[2:-2].numel(), (shape[-2], 1)
     return Geometry(heads * shape[-1], heads * columns, size, size, groups=heads, steps=shape[0], per_sample=True)
 
 
-def _operation_count(a: _NonzeroCounts, b: _NonzeroCounts, ops: Steps, *, multiplies: bool) -> EngineCount:
+def _operation_count(a: NonzeroCounts, b: NonzeroCounts, ops: Steps, *, multiplies: bool) -> EngineCount:
     return EngineCount(a.elements * b.columns.shape[-1], sum(ops), multiplies, step_ops=ops)
 
 
-def _count_forward(a: _NonzeroCounts, b: _NonzeroCounts, spec: LayerSpec) -> None:
+def count_forward(a: NonzeroCounts, b: NonzeroCounts, spec: LayerSpec) -> None:
+    """Record FP in the trace."""
+
     def record(step_counts: Sequence[Steps]) -> None:
         assert spec.trace is not None
         count = _operation_count(a, b, step_counts[0], multiplies=a.values and b.values)
@@ -108,9 +112,11 @@ def _count_forward(a: _NonzeroCounts, b: _NonzeroCounts, spec: LayerSpec) -> Non
     spec.record_when_known(Engine.FP, _sum_by_step(a.columns * b.rows, a.rows, b.rows), record)
 
 
-def _count_backward(
-    grad: _NonzeroCounts, a: _NonzeroCounts, b: _NonzeroCounts, spec: LayerSpec, wanted: Sequence[bool]
+def count_backward(
+    grad: NonzeroCounts, a: NonzeroCounts, b: NonzeroCounts, spec: LayerSpec, wanted: Sequence[bool]
 ) -> None:
+    """Record BP and WG in the trace. `wanted` says whether `a` and `b` need their gradients."""
+
     def record(step_counts: Sequence[Steps]) -> None:
         assert spec.trace is not None
         ops_a, ops_b, events, events_a, events_b = step_counts

@@ -2,20 +2,20 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Any, cast
+from typing import Any, NamedTuple, cast
 
-from torch import Tensor, nn
+from torch import Tensor
 
 from neuro_engine.interop.arguments import Inputs
-from neuro_engine.interop.counted_synapse import CHILD_NAME
 from neuro_engine.interop.module_call import InputLayout, ModuleCall, arrange_batch, restore_batch
 from neuro_engine.interop.module_copy import copy_module
 from neuro_engine.layer_names import OWN_PREFIX
 from neuro_engine.layers import EngineLayer, engine_layers
+from neuro_engine.meter.coverage import Coverage
+from neuro_engine.meter.module_calls import shorten_name
 from neuro_engine.network import SpikingNetwork
-from neuro_engine.uncounted import find_uncounted_layers
 
 State = Mapping[str, Tensor]
 
@@ -51,6 +51,7 @@ class OwnForwardNetwork(ScoreNetwork):
 
     def __init__(self, call: ModuleCall, local_names: Collection[str] = ()) -> None:
         super().__init__({"call": call})
+        self.coverage = Coverage()
         self._local_keys = [f"{OWN_PREFIX}{name}" for name in local_names]
 
     @property
@@ -80,17 +81,21 @@ class OwnForwardNetwork(ScoreNetwork):
     def engine_layers(self) -> Iterator[tuple[str, EngineLayer]]:
         """The layers that run on the engines, under the module's names."""
         for name, layer in engine_layers(self.call.module):
-            yield self._shorten(name.removesuffix(CHILD_NAME).removesuffix(".")), layer
+            yield shorten_name(self.call.module, name) or "layer", layer
 
-    def uncounted_layers(self) -> list[str]:
-        """The layers that the host computes. The forward method itself may compute more, such as neurons."""
-        module = self.call.module
-        names = [self._shorten(name) for name in find_uncounted_layers(module)]
-        has_own_forward = type(module).forward not in (nn.Sequential.forward, SpikingNetwork.forward)
-        return [*names, f"{type(module).__name__}.forward"] if has_own_forward else names
 
-    def _shorten(self, name: str) -> str:
-        return (name.removeprefix("layers.") if isinstance(self.call.module, SpikingNetwork) else name) or "layer"
+class FirstCall(NamedTuple):
+    """A call in which a module gives shapes to its tensors, as SLAYER's delays get theirs.
+
+    Attributes:
+        shapes: of these tensors before the call, by name.
+        layout: what the forward method takes.
+        input_shape: of a batch (B, ...) for it; empty unless it takes one tensor of floating-point numbers.
+    """
+
+    shapes: Mapping[str, Sequence[int]]
+    layout: InputLayout
+    input_shape: Sequence[int]
 
 
 @dataclass(frozen=True, slots=True)
@@ -105,6 +110,10 @@ class AdaptedModule:
         repeats: number of time steps for which the network takes an example without time; 0 means as it is.
         note: why the module was not converted, if it has neurons of a library.
         outputs: number of outputs for an example; 0 unless they are a vector.
+        output_shape: of the module's output for a batch of the trial.
+        has_clear_time: False if the output's time steps and classes could be either way round.
+        first_call: what gives the module's tensors their shapes, if they get these in its first call.
+        import_state: undoes `restore_state`, for any `state_dict` of the module.
     """
 
     network: SpikingNetwork
@@ -114,6 +123,10 @@ class AdaptedModule:
     repeats: int = 0
     note: str = ""
     outputs: int = 0
+    output_shape: tuple[int, ...] = ()
+    has_clear_time: bool = True
+    first_call: FirstCall | None = None
+    import_state: Callable[[State], dict[str, Tensor]] = dict
 
     @property
     def layout(self) -> InputLayout:

@@ -1,12 +1,13 @@
 """Makes a network for the chip of any torch module, and turns its trained weights back into those of the module.
 
 A module of snnTorch or SpikingJelly is converted, if the result gives the same outputs and trains in the same way. Any
-other module keeps its own forward method, and the engines count its synapses.
+other module keeps its own forward method, and `neuro_engine.meter` counts it.
 """
 
 from __future__ import annotations
 
 from collections.abc import Sequence
+from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 from typing import Any
@@ -15,16 +16,18 @@ import torch
 from torch import Tensor, nn
 from torch.nn.parameter import is_lazy
 
-from neuro_engine.interop.adapted_module import AdaptedModule, OwnForwardNetwork, ScoreNetwork, State
+from neuro_engine.interop.adapted_module import AdaptedModule, FirstCall, OwnForwardNetwork, ScoreNetwork, State
 from neuro_engine.interop.arguments import Inputs, to_arguments
-from neuro_engine.interop.counted_synapse import count_synapses, is_binary
-from neuro_engine.interop.module_call import InputLayout, ModuleCall, OutputSelector, arrange_batch, find_batch_axis
+from neuro_engine.interop.module_call import InputLayout, ModuleCall, OutputSelector, arrange_batch
 from neuro_engine.interop.module_conversion import convert_module
 from neuro_engine.interop.module_copy import OriginalModule, copy_module, find_hooked, find_reached_parameters
 from neuro_engine.interop.module_layout import AmbiguousLayoutError, DrawBatch, choose_probe_size, find_layout
+from neuro_engine.interop.output_axes import find_output_axes
 from neuro_engine.layer_names import OWN_PREFIX
 from neuro_engine.layers import EngineLayer, SpikingLayer
+from neuro_engine.meter.nonzeros import is_binary
 from neuro_engine.network import SpikingNetwork
+from neuro_engine.trace import Trace
 from neuro_engine.uncounted import is_library_neuron
 
 _AVERAGED_TYPES = (torch.float32, torch.int64)
@@ -72,7 +75,8 @@ def adapt_module(
         call, states = _run_first_batch(call, probe)
         if call.last_outputs is not None:
             keep_forward = "output= chooses several tensors"
-        return _inspect(_choose_network(call, probe, states, keep_forward, check_training=check_training), probe)
+        adapted = _choose_network(call, probe, states, keep_forward, check_training=check_training)
+        return _inspect(replace(adapted, first_call=_describe_first_call(module, call, probe, states)), probe)
 
 
 def needs_calibration(network: SpikingNetwork) -> bool:
@@ -139,6 +143,15 @@ def _describe_tensors(module: nn.Module, left_out: Sequence[str]) -> dict[str, t
     return {name: None if is_lazy(x) else (x.shape, bool(x.isfinite().all())) for name, x in tensors.items()}
 
 
+def _describe_first_call(module: nn.Module, call: ModuleCall, probe: Inputs, states: Sequence[str]) -> FirstCall | None:
+    """None unless the first call has changed a shape. Torch's lazy layers take any shape when they are loaded."""
+    before, after = module.state_dict(keep_vars=True), call.module.state_dict()
+    shapes = {name: list(x.shape) for name, x in before.items() if not is_lazy(x) and name not in states}
+    changed = {name: shape for name, shape in shapes.items() if name in after and list(after[name].shape) != shape}
+    is_plain = isinstance(probe, Tensor) and probe.is_floating_point()
+    return FirstCall(changed, call.layout, list(probe.shape) if is_plain else []) if changed else None
+
+
 def _choose_network(
     call: ModuleCall, probe: Inputs, states: Sequence[str], keep_forward: str, *, check_training: bool
 ) -> AdaptedModule:
@@ -162,12 +175,12 @@ def _choose_network(
     for part in parts:
         if isinstance(part, EngineLayer):
             part.register_forward_hook(_widen_output)
-    count_synapses(module)
     stored = module.state_dict()
     local = {name: stored[name] for name in _list_local_buffers(module) if name in stored}
     local |= {name: torch.zeros(0) for name in states if name in stored}
     network = OwnForwardNetwork(call, [*local, *states])
-    return AdaptedModule(network, call, partial(_restore_own_state, local), call.layout, note=note)
+    restore, adopt = partial(_restore_own_state, local), partial(_import_own_state, local)
+    return AdaptedModule(network, call, restore, call.layout, note=note, import_state=adopt)
 
 
 def _list_local_buffers(module: nn.Module) -> list[str]:
@@ -193,6 +206,10 @@ def _restore_own_state(local: State, state: State) -> dict[str, Tensor]:
     return {**local, **{name.removeprefix(OWN_PREFIX): values for name, values in state.items()}}
 
 
+def _import_own_state(local: State, state: State) -> dict[str, Tensor]:
+    return {f"{OWN_PREFIX}{name}": values for name, values in state.items() if name not in local}
+
+
 @torch.no_grad()
 def _inspect(adapted: AdaptedModule, probe: Inputs) -> AdaptedModule:
     """Set what only a run shows: which layers get values instead of spikes, and where the output has its time."""
@@ -203,10 +220,26 @@ def _inspect(adapted: AdaptedModule, probe: Inputs) -> AdaptedModule:
     for (_, layer), (_, copied) in zip(network.engine_layers(), scratch.engine_layers(), strict=True):
         copied.register_forward_pre_hook(partial(_mark_values, layer))
     output = scratch.layers(adapted.arrange(probe))
-    batch_axis = find_batch_axis(output, batch.examples)
-    if isinstance(network, ScoreNetwork) and (batch_axis or output.dim() == 3):
-        network.time_axis, network.counts_spikes = 1 - batch_axis, is_binary(output)
-    return replace(adapted, outputs=output.shape[-1] if output.dim() in (2, 3) else 0)
+    _try_meter(adapted, probe)
+    axes = find_output_axes(adapted.call, probe) if isinstance(network, ScoreNetwork) and output.dim() > 2 else None
+    outputs = output.shape[-1] if output.dim() in (2, 3) else 0
+    if isinstance(network, ScoreNetwork) and axes is not None:
+        network.time_axis, network.counts_spikes = axes.time_axis, axes.is_spikes
+        outputs = output.shape[1] if axes.time_axis == 2 else outputs
+    has_clear_time = axes is None or axes.is_certain
+    return replace(adapted, outputs=outputs, output_shape=tuple(output.shape), has_clear_time=has_clear_time)
+
+
+def _try_meter(adapted: AdaptedModule, probe: Inputs) -> None:
+    """Find out what the meter misses, so that a run can say it before its first round."""
+    if adapted.network.coverage is None:
+        return
+    scratch = adapted.build_network()
+    with scratch.eval().recording(Trace()):
+        scratch(adapted.arrange(probe))
+    with suppress(Exception), scratch.train().recording(Trace()):  # a trial step reports the module's error
+        scratch(adapted.arrange(probe))
+    adapted.network.coverage = scratch.coverage
 
 
 def _mark_values(layer: EngineLayer, _copied: nn.Module, inputs: tuple[Any, ...]) -> None:

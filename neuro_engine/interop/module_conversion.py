@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from functools import cache, partial
 
 import torch
@@ -15,6 +16,7 @@ from neuro_engine.interop.convert_neurons import (
     convert_spikingjelly_neurons,
 )
 from neuro_engine.interop.module_call import ModuleCall
+from neuro_engine.interop.module_copy import copy_module
 from neuro_engine.interop.traced import build_network, record_forward
 from neuro_engine.interop.weight_links import WeightLinks, record_links
 from neuro_engine.network import SpikingNetwork
@@ -26,24 +28,41 @@ def convert_module(call: ModuleCall, probe: Tensor, *, check_training: bool) -> 
     Raises:
         ValueError: unless it gives the module's outputs, and with `check_training` trains as the module does.
     """
-    module, neurons_of = call.module.train(), cache(_convert_neurons)
-    inputs = (probe[None] if call.layout == "batch-first" else probe.transpose(0, 1)).contiguous()
-    call.reset()
-    with record_links() as links, call.original.redirect(module):
-        example = inputs if call.layout == "time-first" else inputs[0]
-        nodes, last, steps = record_forward(module, neurons_of, example, call.select)
-        network = ScoreNetwork(dict(build_network(nodes, neurons_of, last, steps).layers))
+    module = call.module.train()
+    with record_links() as links:
+        network, steps = _build_network(call, probe)
     _match_parameters(network, module, links)
     restore = partial(_restore_state, network, module, links)
-    choices = [AdaptedModule(network, call, restore, "time-first")]
+    converted = AdaptedModule(network, call, restore, "time-first", import_state=partial(_import_state, call, probe))
+    choices = [converted]
     if call.layout == "batch-first":  # a sequence, or one input for all steps
-        choices = [*choices * (probe.shape[1] == steps), AdaptedModule(network, call, restore, "batch-first", steps)]
+        choices = [*choices * (probe.shape[1] == steps), replace(converted, input_layout="batch-first", repeats=steps)]
     for adapted in choices:
         if (check := ConversionCheck(adapted, probe)).has_same_outputs():
             if check_training:
                 check.require_same_step()
             return adapted
     raise ValueError("the converted network gives other outputs")
+
+
+def _build_network(call: ModuleCall, probe: Tensor) -> tuple[ScoreNetwork, int]:
+    """The network with the module's weights, and the time steps of its forward method."""
+    neurons_of = cache(_convert_neurons)
+    inputs = (probe[None] if call.layout == "batch-first" else probe.transpose(0, 1)).contiguous()
+    call.reset()
+    with call.original.redirect(call.module):
+        example = inputs if call.layout == "time-first" else inputs[0]
+        nodes, last, steps = record_forward(call.module, neurons_of, example, call.select)
+        return ScoreNetwork(dict(build_network(nodes, neurons_of, last, steps).layers)), steps
+
+
+def _import_state(call: ModuleCall, probe: Tensor, state: State) -> dict[str, Tensor]:
+    """The converted network's tensors for a `state_dict` of the module, and those that it has only as constants."""
+    scratch = copy_module(call).train()
+    scratch.module.load_state_dict(state)
+    with torch.random.fork_rng(devices=[]):
+        network, _ = _build_network(scratch, probe)
+    return dict(network.state_dict())
 
 
 def _convert_neurons(module: nn.Module) -> ConvertedNeurons | None:

@@ -15,6 +15,7 @@ from neuro_engine.interop.module_call import InputLayout, ModuleCall, arrange_ba
 from neuro_engine.interop.module_copy import copy_module, find_tensors
 from neuro_engine.interop.recorder import takes_all_steps
 from neuro_engine.layers import EngineLayer
+from neuro_engine.meter.neurons import is_time_first
 from neuro_engine.uncounted import is_library_neuron
 
 DrawBatch: TypeAlias = Callable[[Sequence[int]], Inputs]
@@ -24,6 +25,7 @@ _PROBE_SIZES = (7, 11, 13, 17, 19)
 """Sizes of a batch that can be told from the other axes."""
 _PROBE_GAINS = (1.0, 10.0, 100.0)
 """Factors on the input. An untrained network may fire only with the larger ones."""
+_LAYOUT_ADVICE = " If you know what its forward method takes, pass layout='time-first', 'batch-first' or 'step'."
 
 
 def choose_probe_size(draw: DrawBatch) -> int:
@@ -61,6 +63,8 @@ def find_layout(call: ModuleCall, draw: DrawBatch, size: int, given: InputLayout
     fitting, failures = [], []
     if given:
         layouts = (given,)
+    elif shape[:1] == (1,) and any(map(_takes_all_steps, call.modules())):  # one step, as integer neurons often have
+        layouts = ("batch-first", "time-first")
     elif not has_time:
         layouts = ("batch-first",)
     for layout in layouts:
@@ -72,11 +76,13 @@ def find_layout(call: ModuleCall, draw: DrawBatch, size: int, given: InputLayout
             failures.append(f"\n  {layout}: {error if isinstance(error, ValueError) else repr(error)}")
         else:
             fitting.append(scratch)
+            if not has_time:
+                break
     if not fitting:
         raise ValueError(
             f"{name} does not run on examples of the shape {shape} in a batch of {size}. Axis 0 of an example is its "
             "time; to repeat examples without time, pass steps=N. If the module has a fixed batch size, pass it as "
-            "batch_size=." + "".join(failures)
+            f"batch_size=.{'' if given else _LAYOUT_ADVICE}" + "".join(failures)
         )
     backwards = torch.arange(size).flip(0)
     for order in (backwards, backwards // 2):  # the second also changes which examples are together
@@ -92,12 +98,16 @@ class AmbiguousLayoutError(ValueError):
     """A module runs in several layouts."""
 
 
+def _takes_all_steps(module: nn.Module) -> bool:
+    return isinstance(module, EngineLayer) or takes_all_steps(module) or is_time_first(module)
+
+
 def _run_checked(call: ModuleCall, probe: Inputs, size: int, *, check_neurons: bool) -> Tensor:
     """The output for examples. Raises a ValueError if known neurons take time steps for examples, or the reverse."""
     calls: Counter[nn.Module] = Counter()
 
     def check(neurons: nn.Module, inputs: tuple[Any, ...]) -> None:
-        all_steps = isinstance(neurons, EngineLayer) or takes_all_steps(neurons)
+        all_steps = _takes_all_steps(neurons)
         calls[neurons] += 2 if all_steps else 1
         if inputs and isinstance(x := inputs[0], Tensor) and (x.dim() < 2 + all_steps or x.shape[all_steps] % size):
             expected = "(T, B, ...)" if all_steps else "(B, ...)"

@@ -28,17 +28,21 @@ from neuro_engine.interop.recorded_graph import Node, TensorOrigin, TimeLayout, 
 from neuro_engine.interop.recorder import Recorder
 from neuro_engine.layer_names import prefix_errors
 from neuro_engine.layers import (
+    BatchNorm,
     Chain,
     Complement,
     Concatenate,
     Current,
     Graph,
+    Loop,
     MatMul,
     Multiply,
+    Neurons,
     Operation,
     OverTime,
     Readout,
     Unflatten,
+    engine_layers,
 )
 from neuro_engine.network import SpikingNetwork
 
@@ -88,10 +92,30 @@ def build_network(nodes: dict[str, Node], neurons_of: NeuronsOf, output: TensorO
     builder = _NetworkBuilder(nodes, neurons_of, output.node)
     builder.finish(output, steps)
     layers, sources = builder.layers, builder.sources
+    _keep_currents_in_cores(layers, sources)
     before = ["", *layers]
     if all(inputs == [source] for inputs, source in zip(sources.values(), before, strict=False)):
         return SpikingNetwork(layers)
     return SpikingNetwork({"graph": Graph(layers, sources)})
+
+
+def _keep_currents_in_cores(layers: dict[str, nn.Module], sources: dict[str, list[str]]) -> None:
+    """Neurons and their only synapse cost as one layer, as in the meter, also where the engines need two."""
+    takers = Counter(source for inputs in sources.values() for source in inputs)
+    for name, layer in layers.items():
+        inner = list(layer.modules()) if isinstance(layer, Loop) else [layer]
+        neurons = next((part for part in inner if isinstance(part, Neurons)), None)
+        if neurons is None:
+            continue
+        for feedback in (part for part in inner if isinstance(part, Current)):
+            feedback.stays_in_core = True
+        while len(sources[name]) == 1 and takers[name := sources[name][0]] == 1 and name:
+            before = layer
+            neurons.follows_batch_norm |= isinstance(before, BatchNorm)
+            if isinstance(before, Current):
+                before.stays_in_core = neurons.stays_in_core = True
+            if any(engine_layers(before)):
+                break
 
 
 def _select_output(recorder: Recorder, result: Any) -> TensorOrigin:

@@ -19,7 +19,7 @@ from neuro_engine.layers.stepping import fire_once, lif_step, run_lif, run_steps
 from neuro_engine.neuron import LIF
 from neuro_engine.surrogate import Surrogate, triangle
 from neuro_engine.synapse import LinearSynapse
-from neuro_engine.trace import Engine, EngineCount, TensorClass, TensorCount, Trace
+from neuro_engine.trace import Engine, EngineCount, TensorClass, TensorCount, Trace, batch_norm_passes
 
 
 class Current(nn.Module):
@@ -29,7 +29,12 @@ class Current(nn.Module):
 
     Args:
         layer: the spiking layer. Its neurons are not used, and their learned leak and threshold are removed.
+
+    Attributes:
+        stays_in_core: True if only one layer of neurons takes the current, so that a chip would not store it.
     """
+
+    stays_in_core = False
 
     def __init__(self, layer: SpikingLayer) -> None:
         super().__init__()
@@ -39,7 +44,7 @@ class Current(nn.Module):
     def forward(self, x: Tensor) -> Tensor:
         """Compute the current."""
         current = self.layer.current(x)
-        if self.layer.trace is not None:
+        if self.layer.trace is not None and not self.stays_in_core:
             count_current(self.layer.trace, self.layer.name, current, read=False)
         return current
 
@@ -59,10 +64,15 @@ class Neurons(EngineLayer):
         surrogate: the surrogate gradient of the spike; None for a triangle.
         fires: False for neurons that never fire. Their output is the membrane.
 
+    Attributes:
+        stays_in_core: as for the `Current` that they get.
+        follows_batch_norm: True if a batch norm of its own comes before them. They count its passes over the current.
+
     Raises:
         ValueError: if the neuron has `leak_by_channel`: without a synapse the number of channels is not known.
     """
 
+    stays_in_core = follows_batch_norm = False
     leak_logit: nn.Parameter | None
     threshold: nn.Parameter | None
 
@@ -90,8 +100,11 @@ class Neurons(EngineLayer):
             ValueError: if the input has no axes for time and batch.
         """
         check_sequence(self.name, current)
-        if self.trace is not None:
+        if self.trace is not None and not self.stays_in_core:
             count_current(self.trace, self.name, current, read=True)
+        if self.trace is not None and self.follows_batch_norm and self.training:
+            for engine, count in batch_norm_passes(current.numel()).items():
+                self.trace.record(self.name, engine, count)
         return self._fire(widen(current))
 
     def _fire(self, current: Tensor) -> Tensor:

@@ -4,34 +4,22 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sized
 from dataclasses import dataclass
-from html import escape
 from typing import TYPE_CHECKING, Any
 
 from neurofed import units
 from neurofed.api.options import StrPath
 from neurofed.errors import ConfigError
 from neurofed.options import spec
+from neurofed.report.layer_costs import format_layer_costs, list_layer_costs, render_layer_costs
 from neurofed.report.notebook import render_in_notebook
-from neurofed.report.tables import render_table
-from neurofed.report.uncounted import describe_uncounted
+from neurofed.report.uncounted import describe_counted_share, describe_uncounted
 from neurofed.system.siblings import SIBLING_PACKAGES, import_siblings
 
 if TYPE_CHECKING:
     from torch import Tensor, nn
 
-    from neuro_engine.cost import Cost
     from neuro_engine.interop.adapted_module import AdaptedModule
     from neuro_engine.interop.module_call import InputLayout
-    from neuro_engine.trace import Trace
-
-_COLUMNS: Mapping[str, tuple[str, str, Callable[[Any], str]]] = {
-    "layer": ("layer", "", str),
-    "spike_rate": ("firing rate", "counted", units.percent),
-    "dense_ops": ("dense operations", "counted", units.count),
-    "executed_ops": ("executed operations", "counted", units.count),
-    "energy_j": ("energy", "modelled", units.energy),
-    "dram_bytes": ("DRAM", "modelled", units.data),
-}
 
 
 @dataclass(frozen=True, repr=False)
@@ -49,6 +37,7 @@ class Profile:
             `executed_ops`, `energy_j` and `dram_bytes`.
         uncounted_layers: the layers that the host computes, which are missing from the cost.
         notes: what to know about these numbers.
+        counted_share: fraction of the synaptic operations that the cost includes.
     """
 
     chip: str
@@ -60,26 +49,19 @@ class Profile:
     layers: list[dict[str, Any]]
     uncounted_layers: list[str]
     notes: list[str]
+    counted_share: float = 1.0
 
     def __repr__(self) -> str:
-        rows = [[title for title, _, _ in _COLUMNS.values()], *self._format_rows()]
-        first, *widths = (max(map(len, column)) for column in zip(*rows, strict=True))
-        lines = ["  ".join([name.ljust(first), *map(str.rjust, cells, widths)]) for name, *cells in rows]
-        return "\n".join([self._summarize(), *lines, *self.notes])
+        return "\n".join([self._summarize(), *format_layer_costs(self.layers), *self.notes])
 
     def _repr_html_(self) -> str:
-        head = [(title, provenance) for title, provenance, _ in _COLUMNS.values()]
-        table = render_table(head, [list(map(escape, row)) for row in self._format_rows()], compact=True)
-        return render_in_notebook(self._summarize(), [table], self.notes)
+        return render_in_notebook(self._summarize(), [render_layer_costs(self.layers)], self.notes)
 
     def _summarize(self) -> str:
         return (
             f"A training step of {self.examples} examples on {self.chip}: {units.energy(self.energy_j)}, "
             f"{units.duration(self.seconds)}, {units.data(self.dram_bytes)} of DRAM traffic (modelled)"
         )
-
-    def _format_rows(self) -> list[list[str]]:
-        return [[show(layer[key]) for key, (_, _, show) in _COLUMNS.items()] for layer in self.layers]
 
 
 def profile(
@@ -139,9 +121,12 @@ def profile(
     assert step.last_trace is not None
     cost, uncounted = group.compute_cost(step.last_trace), network.uncounted_layers()
     totals = cost.energy_j, cost.seconds(emulated), cost.cycles, cost.dram_total_bytes
-    notes = [*task.list_notes(), *([describe_uncounted(uncounted)] if uncounted else [])]
+    share = network.coverage.counted_share if network.coverage else 1.0
+    assert share is not None
+    notes = [*task.list_notes(), describe_counted_share(share), *([describe_uncounted(uncounted)] if uncounted else [])]
     notes += filter(None, [*describe_slow_layers(network), describe_adders(emulated)])
-    return Profile(emulated.name, len(examples), *totals, _list_layers(step.last_trace, cost), uncounted, notes)
+    layers = list_layer_costs(step.last_trace, cost)
+    return Profile(emulated.name, len(examples), *totals, layers, uncounted, notes, share)
 
 
 def _read_examples(
@@ -197,24 +182,3 @@ def _adapt_either(
         if time_first == (adapted.layout != "batch-first"):
             return adapted, examples
     raise ConfigError(f"batch: {reason}")
-
-
-def _list_layers(trace: Trace, cost: Cost) -> list[dict[str, Any]]:
-    from neuro_engine.trace import Engine, TensorClass
-
-    rows = []
-    for name in trace.layers:
-        parts = {engine: part for (layer, engine), part in cost.layers.items() if layer == name}
-        synaptic = [part for engine, part in parts.items() if engine is not Engine.UPDATE]
-        fires = TensorClass.SPIKES in trace.count(name, Engine.FP).writes
-        rows.append(
-            {
-                "layer": name,
-                "spike_rate": trace.spike_rate(name) if fires else None,
-                "dense_ops": sum(part.dense_ops for part in synaptic),
-                "executed_ops": sum(part.executed_ops for part in synaptic),
-                "energy_j": sum(part.energy_j for part in parts.values()),
-                "dram_bytes": sum(part.dram_bytes for part in parts.values()),
-            }
-        )
-    return rows

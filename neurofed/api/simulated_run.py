@@ -129,4 +129,4 @@ def _store_module_state(folder: Path) -> None:
     if isinstance(workload := registry.load(run.report["workload"]), ModuleWorkload):
         with contextlib.suppress(CheckpointError):  # no round has finished
             task = workload.create_task(run.settings(), run.report["seed"])
-            write_module_state(folder, task.restore_state(run.model()))
+            write_module_state(folder, task.restore_state(run.model()), task.adapted.first_call)

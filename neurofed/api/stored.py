@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Literal, TypeVar
 
 from neurofed.api import trained_model
-from neurofed.api.module_state import load_module_state, read_module_state
+from neurofed.api.module_state import load_module_state, read_first_call, read_module_state
 from neurofed.api.options import StrPath
 from neurofed.api.run_folder import find_event_log, open_stored_run
 from neurofed.errors import CheckpointError, ConfigError
@@ -180,7 +180,7 @@ class Run:
             from workloads.task import as_task
 
             state = as_task(task).restore_state(model)
-        load_module_state(module, state)
+        load_module_state(module, state, read_first_call(self.folder))
         return module
 
     def export(self, file: StrPath, version: int | Literal["best"] | None = None) -> Path:

@@ -68,7 +68,8 @@ def run(
         preset: named settings of the workload.
         workers: how many workers to start. None is 5, or one for each Dataset of a workload object.
         rounds: federated rounds; 0 means as many as the preset says.
-        seed: decides data, partition and initial model.
+        seed: decides the partition, the order of the examples, generated data and the initial weights. A module that
+            you pass keeps its weights; pass a function that makes it, to let the seed draw them.
         chip: whose cost is written: a shipped chip or a file; a list gives the workers different ones, in turn.
             None is the preset's chip.
         codec: how updates are encoded. None is the preset's codec.

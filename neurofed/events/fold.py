@@ -122,6 +122,8 @@ def _on_run_started(snapshot: Snapshot, event: monitor_pb2.RunStarted) -> None:
     snapshot.parameters = event.parameters
     snapshot.classes[:] = event.classes
     snapshot.uncounted_layers[:] = event.uncounted_layers
+    if event.HasField("counted_share"):
+        snapshot.counted_share = event.counted_share
     _set_metrics(snapshot.unknown_test_classes, event.unknown_test_classes)
     for name in event.workers:
         _get_or_add_worker(snapshot, name).present = True

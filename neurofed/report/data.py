@@ -150,6 +150,7 @@ def report_data(snapshot: Snapshot) -> JsonObject:
         "frozen_bytes_down": snapshot.frozen_bytes_down,
         "samples": [{"file": sample.file, "caption": sample.caption} for sample in snapshot.samples.samples],
         "uncounted_layers": list(snapshot.uncounted_layers),
+        "counted_share": snapshot.counted_share if snapshot.HasField("counted_share") else None,
         "notes": list(snapshot.notes),
         "events": snapshot.seq,
         "provenance": dict(PROVENANCE),

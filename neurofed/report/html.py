@@ -32,7 +32,7 @@ from neurofed.report.page import (
 )
 from neurofed.report.step import draw_step
 from neurofed.report.tables import render_tag
-from neurofed.report.uncounted import describe_uncounted
+from neurofed.report.uncounted import describe_counted_share, describe_uncounted
 from neurofed.scoring.best import DECIBEL_SCORES, get_score_title
 from neurofed.scoring.scores import Scores, format_interval
 
@@ -88,8 +88,11 @@ def _render_gain(report: JsonObject) -> str:
 
 
 def _render_uncounted(report: JsonObject) -> str:
-    layers, workload = report.get("uncounted_layers"), report["workload"]
-    return f'<p class="key">Layers {escape(describe_uncounted(layers, workload=workload))}.</p>' if layers else ""
+    layers, share = report.get("uncounted_layers"), report.get("counted_share")
+    sentences = [] if share is None else [describe_counted_share(share).capitalize()]
+    if layers:
+        sentences.append(f"Layers {describe_uncounted(layers, workload=report['workload'])}")
+    return "".join(f'<p class="key">{escape(sentence)}.</p>' for sentence in sentences)
 
 
 def _list_run_facts(report: JsonObject) -> list[tuple[str, str]]:

@@ -14,7 +14,7 @@ from neurofed.report.data import JsonObject
 from neurofed.report.gain import list_gain_lines
 from neurofed.report.html import render_curves
 from neurofed.report.page import read_style, render_section
-from neurofed.report.uncounted import describe_uncounted
+from neurofed.report.uncounted import describe_counted_share, describe_uncounted
 from neurofed.scoring.best import get_score_title
 
 _CELL_STYLE = (
@@ -45,6 +45,8 @@ def render_run(title: str, report: JsonObject) -> str:
     """The curves of a run, its baselines, and a table of its rounds."""
     notes = [report["reason"]] if report["reason"] else []
     notes += [*list_gain_lines(report["gain"]), *(burst["text"] for burst in report["bursts"][-1:])]
+    if (share := report["counted_share"]) is not None:
+        notes.append(describe_counted_share(share))
     if layers := report["uncounted_layers"]:
         notes.append(describe_uncounted(layers, workload=report["workload"]))
     parts = [

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Sequence
 
 from neurofed.plugins import find_workload
@@ -15,3 +16,9 @@ def describe_uncounted(layers: Sequence[str], most: int = MAX_UNCOUNTED_LAYERS, 
     more = f" and {len(layers) - most} more" if len(layers) > most else ""
     parts = getattr(find_workload(workload), "host_parts", "") or ", ".join(layers[:most]) + more
     return f"not counted in the modelled cost, because the host computes them: {parts}"
+
+
+def describe_counted_share(share: float) -> str:
+    """A sentence with the fraction of a module's synaptic operations that a cost includes."""
+    percent = 100 if share == 1 else math.floor(1000 * share) / 10  # never rounded up to all
+    return f"the cost includes {percent:g} % of the module's synaptic operations (counted)"

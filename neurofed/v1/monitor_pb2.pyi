@@ -691,12 +691,17 @@ class RunStarted(_message.Message):
     CLASSES_FIELD_NUMBER: _builtins.int
     UNKNOWN_TEST_CLASSES_FIELD_NUMBER: _builtins.int
     UNCOUNTED_LAYERS_FIELD_NUMBER: _builtins.int
+    COUNTED_SHARE_FIELD_NUMBER: _builtins.int
     first_round: _builtins.int
     """first_round is the next round: 1, or the round after the checkpoint from which the run continues."""
     model_bytes: _builtins.int
     """model_bytes is the size of the global model on the wire."""
     parameters: _builtins.int
     """parameters is the number of values in the global model."""
+    counted_share: _builtins.float
+    """counted_share is the fraction of the synaptic operations that the modelled cost includes. Only a network that the
+    meter counts has it.
+    """
     @_builtins.property
     def workers(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """workers lists the names of the workers."""
@@ -725,12 +730,15 @@ class RunStarted(_message.Message):
         classes: _abc.Iterable[_builtins.str] | None = ...,
         unknown_test_classes: _abc.Mapping[_builtins.str, _builtins.int] | None = ...,
         uncounted_layers: _abc.Iterable[_builtins.str] | None = ...,
+        counted_share: _builtins.float | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_counted_share", b"_counted_share", "counted_share", b"counted_share"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["classes", b"classes", "first_round", b"first_round", "model_bytes", b"model_bytes", "parameters", b"parameters", "uncounted_layers", b"uncounted_layers", "unknown_test_classes", b"unknown_test_classes", "workers", b"workers"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_counted_share", b"_counted_share", "classes", b"classes", "counted_share", b"counted_share", "first_round", b"first_round", "model_bytes", b"model_bytes", "parameters", b"parameters", "uncounted_layers", b"uncounted_layers", "unknown_test_classes", b"unknown_test_classes", "workers", b"workers"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    def WhichOneof(self, oneof_group: _Never) -> None: ...
+    _WhichOneofReturnType__counted_share: _TypeAlias = _typing.Literal["counted_share"]  # noqa: Y015
+    _WhichOneofArgType__counted_share: _TypeAlias = _typing.Literal["_counted_share", b"_counted_share"]  # noqa: Y015
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__counted_share) -> _WhichOneofReturnType__counted_share | None: ...
 
 Global___RunStarted: _TypeAlias = RunStarted  # noqa: Y015
 
@@ -2473,6 +2481,7 @@ class Snapshot(_message.Message):
     CONFUSION_ROUND_FIELD_NUMBER: _builtins.int
     UNKNOWN_TEST_CLASSES_FIELD_NUMBER: _builtins.int
     UNCOUNTED_LAYERS_FIELD_NUMBER: _builtins.int
+    COUNTED_SHARE_FIELD_NUMBER: _builtins.int
     BASELINES_FIELD_NUMBER: _builtins.int
     BASELINE_SCORES_FIELD_NUMBER: _builtins.int
     FROZEN_FILES_FIELD_NUMBER: _builtins.int
@@ -2531,6 +2540,8 @@ class Snapshot(_message.Message):
     """scored_round is the round of the newest evaluated model that was not refused, or of the one that a user has chosen."""
     confusion_round: _builtins.int
     """confusion_round is the round of its model."""
+    counted_share: _builtins.float
+    """counted_share is as in RunStarted."""
     frozen_bytes_down: _builtins.int
     """frozen_bytes_down is the size of all messages with frozen files, measured. No round includes it."""
     sums_note: _builtins.str
@@ -2691,6 +2702,7 @@ class Snapshot(_message.Message):
         confusion_round: _builtins.int = ...,
         unknown_test_classes: _abc.Mapping[_builtins.str, _builtins.int] | None = ...,
         uncounted_layers: _abc.Iterable[_builtins.str] | None = ...,
+        counted_share: _builtins.float | None = ...,
         baselines: Global___BaselinesPlanned | None = ...,
         baseline_scores: _abc.Iterable[Global___BaselineEvaluated] | None = ...,
         frozen_files: _abc.Iterable[Global___FrozenFilePinned] | None = ...,
@@ -2712,11 +2724,13 @@ class Snapshot(_message.Message):
         comparison: Global___ModelsCompared | None = ...,
         renewal: Global___SumsFinished | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["baseline", b"baseline", "baselines", b"baselines", "burst", b"burst", "comparison", b"comparison", "data", b"data", "hand_over", b"hand_over", "hand_over_plan", b"hand_over_plan", "plan", b"plan", "renewal", b"renewal", "samples", b"samples", "spec", b"spec", "sums", b"sums", "sums_round", b"sums_round"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_counted_share", b"_counted_share", "baseline", b"baseline", "baselines", b"baselines", "burst", b"burst", "comparison", b"comparison", "counted_share", b"counted_share", "data", b"data", "hand_over", b"hand_over", "hand_over_plan", b"hand_over_plan", "plan", b"plan", "renewal", b"renewal", "samples", b"samples", "spec", b"spec", "sums", b"sums", "sums_round", b"sums_round"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["baseline", b"baseline", "baseline_scores", b"baseline_scores", "baselines", b"baselines", "best_rounds", b"best_rounds", "burst", b"burst", "bursts", b"bursts", "classes", b"classes", "commit", b"commit", "comparison", b"comparison", "confusion", b"confusion", "confusion_round", b"confusion_round", "data", b"data", "default_rounds", b"default_rounds", "examples_differ", b"examples_differ", "exit_code", b"exit_code", "failed_attempts", b"failed_attempts", "fault", b"fault", "frozen_bytes_down", b"frozen_bytes_down", "frozen_files", b"frozen_files", "hand_over", b"hand_over", "hand_over_plan", b"hand_over_plan", "initial_metrics", b"initial_metrics", "initial_sums", b"initial_sums", "model_bytes", b"model_bytes", "model_round", b"model_round", "model_since_unix_s", b"model_since_unix_s", "models_refused", b"models_refused", "notes", b"notes", "parameters", b"parameters", "plan", b"plan", "preparing_file", b"preparing_file", "reason", b"reason", "renewal", b"renewal", "rounds", b"rounds", "run_id", b"run_id", "samples", b"samples", "scored_round", b"scored_round", "seq", b"seq", "spec", b"spec", "started_unix_s", b"started_unix_s", "state", b"state", "sums", b"sums", "sums_note", b"sums_note", "sums_round", b"sums_round", "uncounted_layers", b"uncounted_layers", "undone", b"undone", "unknown_test_classes", b"unknown_test_classes", "until_examples", b"until_examples", "until_unix_s", b"until_unix_s", "until_workers", b"until_workers", "updated_unix_s", b"updated_unix_s", "version", b"version", "workers", b"workers"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_counted_share", b"_counted_share", "baseline", b"baseline", "baseline_scores", b"baseline_scores", "baselines", b"baselines", "best_rounds", b"best_rounds", "burst", b"burst", "bursts", b"bursts", "classes", b"classes", "commit", b"commit", "comparison", b"comparison", "confusion", b"confusion", "confusion_round", b"confusion_round", "counted_share", b"counted_share", "data", b"data", "default_rounds", b"default_rounds", "examples_differ", b"examples_differ", "exit_code", b"exit_code", "failed_attempts", b"failed_attempts", "fault", b"fault", "frozen_bytes_down", b"frozen_bytes_down", "frozen_files", b"frozen_files", "hand_over", b"hand_over", "hand_over_plan", b"hand_over_plan", "initial_metrics", b"initial_metrics", "initial_sums", b"initial_sums", "model_bytes", b"model_bytes", "model_round", b"model_round", "model_since_unix_s", b"model_since_unix_s", "models_refused", b"models_refused", "notes", b"notes", "parameters", b"parameters", "plan", b"plan", "preparing_file", b"preparing_file", "reason", b"reason", "renewal", b"renewal", "rounds", b"rounds", "run_id", b"run_id", "samples", b"samples", "scored_round", b"scored_round", "seq", b"seq", "spec", b"spec", "started_unix_s", b"started_unix_s", "state", b"state", "sums", b"sums", "sums_note", b"sums_note", "sums_round", b"sums_round", "uncounted_layers", b"uncounted_layers", "undone", b"undone", "unknown_test_classes", b"unknown_test_classes", "until_examples", b"until_examples", "until_unix_s", b"until_unix_s", "until_workers", b"until_workers", "updated_unix_s", b"updated_unix_s", "version", b"version", "workers", b"workers"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    def WhichOneof(self, oneof_group: _Never) -> None: ...
+    _WhichOneofReturnType__counted_share: _TypeAlias = _typing.Literal["counted_share"]  # noqa: Y015
+    _WhichOneofArgType__counted_share: _TypeAlias = _typing.Literal["_counted_share", b"_counted_share"]  # noqa: Y015
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__counted_share) -> _WhichOneofReturnType__counted_share | None: ...
 
 Global___Snapshot: _TypeAlias = Snapshot  # noqa: Y015
 

@@ -26,6 +26,9 @@ class CountedNetwork:
         """The result of `apply(network, *arguments)`, and this example's counts. Call it without gradients."""
         trace = Trace()
         trace.steps = trace.samples = 1
+        if self._network.coverage is not None:
+            with self._network.recording(trace):
+                return apply(self._network, *arguments), trace
         deferred = DeferredReads()
         with counting_into(self._layers, trace, deferred):
             result = self._fixed.run(apply, self._network, *arguments)

@@ -70,7 +70,7 @@ def _find_layers(network: SpikingNetwork) -> SpikingNetwork:
     own_forward = type(module).forward not in (nn.Sequential.forward, SpikingNetwork.forward)
     if own_forward or call.layout != "time-first" or call.output:
         foreign = [name for name, layer in module.named_children() if not isinstance(layer, EngineLayer)]
-        names = network.uncounted_layers() or foreign or [type(module).__name__]
+        names = [f"{type(module).__name__}.forward"] if own_forward else foreign or [type(module).__name__]
         raise ValueError(
             f"NIR has no nodes for {', '.join(names)}: it takes a Sequential of NeuroFed's layers, or a module of "
             "snnTorch or SpikingJelly that was converted"

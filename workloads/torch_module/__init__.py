@@ -95,7 +95,7 @@ def define_workload(
         name: the name in reports. In a package, it is the name of the entry point.
         summary: one line for the list of workloads.
         loss: the mean loss of a batch, from the module's output and the targets. By default it is the cross-entropy of
-            the spike counts, or of the mean over time of other outputs.
+            the spike counts if neurons make the output, and otherwise of its mean over time. A note says which.
         optimizer: `adam`, `sgd`, or a function that makes an optimizer from a list of parameters.
         layout: what the forward method takes: `time-first` (T, B, ...), `batch-first` (B, ...), or one `step` in each
             call. By default it is found by trial.

@@ -35,10 +35,11 @@ def loss_ranks_classes(prepared: PreparedModule, size: int) -> bool | None:
         like = network(batch.inputs)
     like = network.last_output if isinstance(network, ScoreNetwork) else like
     low, high = (0.0, 1.0) if getattr(network, "counts_spikes", False) else (0.1, 0.9)
+    class_axis = 1 if isinstance(network, ScoreNetwork) and network.time_axis == 2 else -1
 
     def try_output(target: int, output: int) -> float:
         try:
-            outputs = torch.full_like(like, low).index_fill_(-1, torch.tensor(output), high)
+            outputs = torch.full_like(like, low).index_fill_(class_axis, torch.tensor(output), high)
             return float(prepared.call_loss(network, outputs, torch.full_like(batch.targets, target)))
         except Exception:  # the loss may need several outputs, or what a forward pass has left
             return math.nan

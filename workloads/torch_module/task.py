@@ -16,7 +16,7 @@ import torch
 from torch import Tensor, nn
 
 from neuro_engine.calibration import calibrate
-from neuro_engine.interop.adapted_module import AdaptedModule
+from neuro_engine.interop.adapted_module import AdaptedModule, ScoreNetwork
 from neuro_engine.interop.adapter import needs_calibration
 from neuro_engine.interop.module_copy import preserve_hook_lists
 from neuro_engine.layer_names import format_tensor_name
@@ -46,6 +46,7 @@ from workloads.training.balancing import BalancedLoss
 T = TypeVar("T")
 _SAMPLE_EXAMPLES = 32
 _GLOBAL_STREAM = 103
+_LAYOUT_WORDS = {"time-first": "(T, B, ...)", "batch-first": "(B, ...)", "step": "one time step in each call"}
 
 
 class ModuleTask(DatasetTask[ModuleSettings, SpikingNetwork, Pair]):
@@ -220,7 +221,12 @@ class ModuleTask(DatasetTask[ModuleSettings, SpikingNetwork, Pair]):
         require(
             outputs > 1 or workload.loss is not None or bool(workload.step and workload.metrics),
             "model: expected an output (B, classes) or (T, B, classes) with at least two classes; for other outputs, "
-            "pass loss=",
+            "choose the scores with output=, or pass loss=",
+        )
+        require(
+            prepared.adapted.has_clear_time or workload.loss is not None or workload.step is not None,
+            f"model: cannot tell which axis of the output {prepared.adapted.output_shape} has the time steps: reduce "
+            "them yourself, as with output=lambda x: x.sum(1)",
         )
         require(
             len(self.data.classes) in (0, outputs),
@@ -289,6 +295,7 @@ class ModuleTask(DatasetTask[ModuleSettings, SpikingNetwork, Pair]):
         notes, name = [*self.prepared.notes, *self._trial.notes], self.prepared.name
         notes += self.workload.data.list_notes()
         notes += self._describe_unused_outputs()
+        notes += self._describe_scores()
         if needs_calibration(self.adapted.network):
             notes.append("the gains of the new spiking layers are calibrated first")
         if size := self.adapted.call.fixed_batch:
@@ -298,6 +305,17 @@ class ModuleTask(DatasetTask[ModuleSettings, SpikingNetwork, Pair]):
         if self._has_class_targets and self.workload.metrics is None:
             notes += self._describe_accuracy()
         return notes
+
+    def _describe_scores(self) -> Iterator[str]:
+        """Where the time steps are, and how they become scores."""
+        network, name = self.adapted.network, self.prepared.name
+        if not (isinstance(network, ScoreNetwork) and network.time_axis is not None and self._classifies):
+            return
+        takes = _LAYOUT_WORDS[self.adapted.layout]
+        where = "" if self.adapted.layout == "step" else f", and returns its time steps on axis {network.time_axis}"
+        scores = "the spike counts" if network.counts_spikes else "the mean over time, because the output is no spikes"
+        use = "the accuracy takes" if self.workload.loss or self.workload.step else "the loss is the cross-entropy of"
+        yield f"{name} takes {takes}{where}; {use} {scores}"
 
     def _describe_unused_outputs(self) -> Iterator[str]:
         names = list(dict.fromkeys(name for unused in self._unused_outputs for name in unused.parameters))

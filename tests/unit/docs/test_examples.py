@@ -70,12 +70,15 @@ def test_from_snntorch_says_what_it_needs(tmp_path: Path) -> None:
 def test_the_notebook_runs_in_a_kernel_and_shows_table_and_curves(tmp_path: Path) -> None:
     nbclient, nbformat = need("nbclient", "ci-tools"), need("nbformat", "ci-tools")
     need("ipykernel", "ci-tools")
+    need("snntorch", "interop")
     notebook = nbformat.reads((EXAMPLES / "alone_or_federated.ipynb").read_text().replace("rounds=15", "rounds=5"), 4)
     nbclient.NotebookClient(notebook, timeout=500).execute(cwd=str(tmp_path))
     outputs = [output for cell in notebook.cells for output in cell.get("outputs", ())]
     assert [output.text for output in outputs if output.get("name") == "stderr"] == []
-    run, profile = (output.data["text/html"] for output in outputs if "data" in output)
-    assert (run.count("<svg"), run.count("<table>"), profile.count("<table>")) == (3, 2, 1)
+    meter, cores, run = (output.data for output in outputs if "data" in output)
+    assert "100 % of the module" in meter["text/html"]
+    assert cores["image/svg+xml"].count("<rect") >= 32
+    assert (run["text/html"].count("<svg"), run["text/html"].count("<table>")) == (3, 2)
     printed = "".join(output.text for output in outputs if "text" in output)
     assert re.findall(r"^round (\d)/5: accuracy", printed, re.M) == list("12345")
     assert re.search(r"the run: (\S+), the module: \1\n", printed)

@@ -109,12 +109,13 @@ def test_hand_written_neurons_train_with_counted_synapses(axis, layout, all_step
     examples = torch.randn(5, STEPS, 8)
     adapted, trace = assert_weights_go_back(HandWritten(axis, all_steps), examples)
     assert adapted.layout == layout
-    assert adapted.network.uncounted_layers() == ["norm", "HandWritten.forward"]
+    assert adapted.network.uncounted_layers() == ["norm"]
     assert adapted.network(adapted.arrange(examples)).shape == (5, 4)
     analog, spiking = (trace.count(name, Engine.FP) for name in ("fc", "out"))
     assert (analog.dense_ops, analog.multiplies) == (5 * STEPS * 8 * 16, True)
     assert (spiking.dense_ops, spiking.multiplies) == (5 * STEPS * 16 * 4, False)
-    assert trace.count("fc", Engine.UPDATE).dense_ops == 8 * 16 + 16
+    assert trace.count("fc", Engine.UPDATE).dense_ops == 8 * 16 + 16 + 2 * 16  # with the norm's
+    assert 0 < trace.spike_rate("fc") < 1
 
 
 @pytest.mark.parametrize(
@@ -136,8 +137,7 @@ def test_counted_synapses_have_the_gradients_of_torch(layer, shape) -> None:
     module(examples).square().sum().backward()
     for ours, theirs in zip(network.parameters(), module.parameters(), strict=True):
         torch.testing.assert_close(ours.grad, theirs.grad, atol=1e-4, rtol=1e-4)
-    on_host = hasattr(module[0], "parametrizations") or module[0].padding_mode == "reflect"
-    assert network.uncounted_layers()[:1] == ["0"] * on_host
+    assert network.uncounted_layers() == []
 
 
 @pytest.mark.slow
@@ -167,7 +167,7 @@ def test_a_module_that_cannot_be_converted_keeps_its_forward_method(case) -> Non
         module[2].weight = module[0].weight
     adapted, trace = assert_weights_go_back(module, 3 * torch.rand(5, STEPS, 8))
     assert {"inhibition": "inhibition=True", "tied": "shared with another", "beta": "infinite"}[case] in adapted.note
-    assert (adapted.layout, adapted.network.uncounted_layers(), trace.layers) == ("step", ["1"], ("0", "2"))
+    assert (adapted.layout, adapted.network.uncounted_layers(), trace.layers) == ("step", [], ("0", "2"))
 
 
 def test_our_layers_keep_their_names_and_are_calibrated_only_when_new() -> None:

@@ -84,7 +84,7 @@ def test_a_module_changes_only_with_load_into_and_then_has_the_runs_accuracy(cap
     assert [worker["examples"] for worker in run.rounds[0]["workers"]] == [48, 32]
     assert run.report["settings"] == {"lr": 0.02, "batch_size": 16}
     assert run.report["final"]["energy_j"] > 0
-    assert run.report["uncounted_layers"] == ["Net", "norm", "Net.forward"]
+    assert run.report["uncounted_layers"] == []
     for text in (capsys.readouterr().out, (run.folder / "report.html").read_text(), run._repr_html_()):
         assert "ot counted in the modelled cost, because the host computes them: Net, norm, Net.forward" in text
 
@@ -113,7 +113,8 @@ def test_snntorch_trains_with_its_own_loss_and_an_optimizer_of_the_user() -> Non
     run = neurofed.federate(net, CLIENTS, TEST, rounds=3, batch_size=8, micro_batch=3, progress=False, **options)
     run.load_into(net)
     assert score(lambda x: sum(net(frame)[0] for frame in x.unbind(1))) == run.accuracy > 0.4
-    assert run.report["uncounted_layers"] == run.report["notes"] == []
+    assert run.report["uncounted_layers"] == []
+    assert run.report["notes"] == ["Sequential takes one time step in each call; the accuracy takes the spike counts"]
     assert run.report["final"]["spike_rate"] > 0
 
 
@@ -311,7 +312,10 @@ def test_profile_takes_a_batch_as_the_module_or_as_a_data_loader_has_it() -> Non
     assert profile == neurofed.profile(net, Subset(TEST, range(12)))
     assert are_equal(net.state_dict(), before)
     assert (profile.examples, [row["layer"] for row in profile.layers]) == (12, ["hidden", "out"])
-    assert profile.notes == ["the gains of the new spiking layers are calibrated first"]
+    assert profile.notes == [
+        "the gains of the new spiking layers are calibrated first",
+        "the cost includes 100 % of the module's synaptic operations (counted)",
+    ]
     assert profile.layers[0]["dense_ops"] == 2 * 12 * STEPS * FEATURES * 16  # FP and WG
     assert sum(row["energy_j"] for row in profile.layers) == pytest.approx(profile.energy_j)
     assert profile.energy_j > neurofed.profile(net, inputs[:, 0], steps=2).energy_j > 0

@@ -1,6 +1,7 @@
 """With one client and fp32, `federate` changes a module as a plain torch loop does, or says what differs."""
 
 import contextlib
+import re
 import sys
 import threading
 import warnings
@@ -434,7 +435,7 @@ def test_the_weights_are_those_of_a_plain_loop(name) -> None:
     run = neurofed.federate(chosen.net, [DATA], DATA, loss=chosen.loss, **ONE_CLIENT, **options, **chosen.options)
     assert all(torch.equal(x, before[key]) and x.grad is None for key, x in chosen.net.named_parameters())
     assert isinstance(run.model(), OwnForwardNetwork) != chosen.converted
-    notes = [note for note in run.report["notes"] if "modelled cost" not in note]
+    notes = select_differences(run.report["notes"])
     assert chosen.note in " ".join(notes) if chosen.note else not notes
     assert run.report["final"]["energy_j"] > 0
 
@@ -449,9 +450,16 @@ def test_the_weights_are_those_of_a_plain_loop(name) -> None:
     torch.testing.assert_close({key: trained[key] for key in expected}, expected, atol=2e-5, rtol=1e-4)
 
 
+def select_differences(notes):
+    """Without the notes that each run has, on its cost and its scores."""
+    return [
+        note for note in notes if not re.search("modelled cost|the cost includes|; the (loss is|accuracy takes)", note)
+    ]
+
+
 def list_notes(net, **options):
     workload = neurofed.define_workload(net, [DATA], DATA, **options)
-    return " ".join(workload.create_task(workload.presets["small"], 0).list_notes())
+    return " ".join(select_differences(workload.create_task(workload.presets["small"], 0).list_notes()))
 
 
 @pytest.mark.slow

@@ -87,7 +87,7 @@ def test_an_own_forward_method_exports_to_onnx_and_commands_say_what_to_type(tmp
     need("nir", "interop")
     run = train(HandWritten(nn.LayerNorm(16)))
     assert_onnx_has_the_scores(run)
-    with pytest.raises(ConfigError, match=r"NIR has no nodes for body\.between, HandWritten\.forward"):
+    with pytest.raises(ConfigError, match=r"NIR has no nodes for HandWritten\.forward"):
         run.export("own.nir")
     with pytest.raises(ConfigError, match="needs an installed workload"):
         run.export("own.safetensors")

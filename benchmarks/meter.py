@@ -1,0 +1,144 @@
+"""`neurofed.meter` on other people's networks: what it counts, how it agrees with others, and the time it adds.
+
+It needs `make .venv/interop`. The networks of the libraries' zoos are narrowed, and all inputs are random.
+"""
+
+from __future__ import annotations
+
+import statistics
+import sys
+import time
+import warnings
+from collections.abc import Callable
+from typing import Any
+
+import torch
+from support import own_networks
+from support.places import PEERS
+from support.results import finish, must, parse_arguments
+from torch import nn
+
+import neurofed
+
+Row = dict[str, Any]
+_CHIPS = ("core20_28nm", "core32_28nm")
+
+
+def _measure_completeness(kind: own_networks.Kind) -> Row:
+    operations, neurons, meter = kind.measure_completeness()
+    return {"network": kind.name, "operations": operations, "neurons": neurons, "missing": meter.uncounted_layers}
+
+
+def _compare_with_converted(*, quick: bool) -> list[Row]:
+    from support.interoperability import snntorch_networks, spikingjelly_networks
+
+    kinds = [*snntorch_networks.KINDS, *spikingjelly_networks.KINDS]
+    return [
+        {
+            "converted": f"{kind.library}: {kind.name}",
+            **{chip: own_networks.compare_with_converted(kind, chip) for chip in _CHIPS},
+        }
+        for kind in kinds[: 2 if quick else None]
+    ]
+
+
+@torch.no_grad()
+def _compare_with_neurobench() -> Row:
+    """A network with learned leaks, which is not converted."""
+    import snntorch as snn
+    from neurobench.metrics.workload import ActivationSparsity, SynapticOperations
+    from neurobench.models import SNNTorchModel
+
+    torch.manual_seed(0)
+    first, second, last = (snn.Leaky(0.9, 0.2, init_hidden=True, learn_beta=True, output=n == 2) for n in range(3))
+    network = nn.Sequential(
+        *(nn.Conv2d(2, 8, 3, padding=1), first, nn.MaxPool2d(2), nn.Conv2d(8, 8, 3, 2), second),
+        *(nn.Flatten(), nn.Linear(72, 10), last),
+    )
+    model, inputs = SNNTorchModel(network), torch.randn(16, 10, 2, 16, 16).relu()
+    with neurofed.meter(network) as meter:
+        model(inputs)
+    model.register_hooks()
+    outputs = model(inputs)
+    rate = 1 - ActivationSparsity()(model, outputs, (inputs, None))
+    theirs = SynapticOperations()(model, outputs, (inputs, None))
+    assert meter.spike_rate is not None
+    return {
+        "peer": "NeuroBench",
+        "additions": meter.additions / (theirs["Effective_ACs"] * len(inputs)),
+        "multiplications": meter.multiplications / (theirs["Effective_MACs"] * len(inputs)),
+        "firing_rate": meter.spike_rate / rate,
+    }
+
+
+def _time(function: Callable[[], object]) -> float:
+    start = time.process_time()
+    function()
+    return time.process_time() - start
+
+
+def _time_step(name: str, layers: list[nn.Module], shape: tuple[int, ...], batch: int, pairs: int) -> Row:
+    """Each metered step opens a meter of its own, which is the slowest way to use one. The optimizer is SGD."""
+    torch.manual_seed(0)
+    network = nn.Sequential(*layers)
+    kind = own_networks.Kind(name, lambda: network, shape, "step", None)
+    run, (inputs, targets) = kind.prepare_loop(network), kind.draw(batch)
+    optimizer = torch.optim.SGD(network.parameters(), 1e-3)
+
+    def train() -> None:
+        own_networks.train_step(run, inputs, targets, optimizer)
+
+    def train_metered() -> None:
+        with neurofed.meter(network):
+            train()
+
+    train_metered()
+    ratios = [_time(train_metered) / _time(train) for _ in range(pairs)]
+    return {"timed": name, "ratio": statistics.median(ratios)}
+
+
+def _time_steps(pairs: int) -> list[Row]:
+    import snntorch as snn
+
+    rows = []
+    neurons: dict[str, Callable[[], nn.Module]] = {
+        "hand-written": own_networks.Cell,
+        "snnTorch": lambda: snn.Leaky(0.9, init_hidden=True),
+    }
+    for author, fire in neurons.items():
+        maps = [nn.Conv2d(3, 32, 3, padding=1), fire(), nn.MaxPool2d(2), nn.Conv2d(32, 64, 3, padding=1), fire()]
+        maps += [nn.Flatten(), nn.Linear(64 * 256, 10)]
+        rows.append(_time_step(f"convolutional, {author}", maps, (4, 3, 32, 32), 16, pairs))
+        vectors = [nn.Linear(700, 128), fire(), nn.Linear(128, 128), fire(), nn.Linear(128, 20)]
+        rows.append(_time_step(f"tiny with 50 time steps, {author}", vectors, (50, 700), 32, pairs))
+    return rows
+
+
+def main() -> None:
+    """Run the benchmark."""
+    options = parse_arguments(__doc__)
+    sys.path.append(str(PEERS))
+    warnings.simplefilter("ignore")  # of the libraries
+    torch.set_num_threads(1)
+    kinds = own_networks.HAND_WRITTEN + ([] if options.quick else own_networks.OF_LIBRARIES + own_networks.ZOO)
+    counted = [_measure_completeness(kind) for kind in kinds]
+    converted = _compare_with_converted(quick=options.quick)
+    peer = _compare_with_neurobench()
+    timed = _time_steps(1 if options.quick else 21)
+    complete = [abs(row["operations"] - 1) <= 0.01 and row["neurons"] == 1 for row in counted]
+    ratios = [row[chip] for row in converted for chip in _CHIPS]
+    errors = [abs(peer[key] - 1) for key in ("additions", "multiplications", "firing_rate")]
+    targets = [
+        must("share of the networks with a complete cost", statistics.fmean(complete), ">=", 1.0),
+        must("energy over that of the converted network, lowest", min(ratios), ">=", 0.95),
+        must("energy over that of the converted network, highest", max(ratios), "<=", 1.05),
+        must("largest difference from NeuroBench", max(errors), "<=", 0.01),
+    ]
+    for row in timed:
+        limit = 2.2 if row["timed"].startswith("tiny") else 1.5
+        targets.append(must(f"time of a metered step, {row['timed']}", row["ratio"], "<=", limit))
+    finish("meter", options, [0], [*counted, *converted, peer, *timed], targets)
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,6 @@
+"""Counts any torch module as the engines would count its converted network, without changing what it computes.
+
+`recorder` wraps the module's forward methods, and sees each torch function that they call. `origins` follows where each
+tensor comes from. `products`, `composites` and `neurons` recognise the functions and layers that cost something. A
+`forward_pass` collects them with the `counters`, and writes a trace. `coverage` says what is missing from it.
+"""

@@ -1,0 +1,269 @@
+"""One forward pass of a module with all its time steps, and how its synapses and neurons become layers of a trace.
+
+The layers are those of a converted network. Neurons that get one synapse's current, which nothing else takes, form a
+layer with it. Any other current goes through memory. A synapse that only makes the output is a readout.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Container, Iterator
+from dataclasses import dataclass, field, replace
+
+from neuro_engine.geometry import Geometry
+from neuro_engine.meter.counters import ProductCounter, SynapseCounter
+from neuro_engine.meter.coverage import Coverage
+from neuro_engine.meter.neurons import Population
+from neuro_engine.meter.origins import NeuronsId, Origin
+from neuro_engine.trace import Engine, EngineCount, TensorClass, TensorCount, Trace, batch_norm_passes
+
+
+@dataclass(slots=True)
+class _Layer:
+    """A layer of the trace.
+
+    Attributes:
+        place: when it first ran.
+        synapse: its products, if it has any.
+        neurons: its neurons, if it has any.
+        sources: the layers whose gradients show that BP has passed its neurons.
+        is_recurrent: whether its synapse returns spikes to their own neurons.
+    """
+
+    place: int
+    synapse: SynapseCounter | ProductCounter | None = None
+    neurons: Population | None = None
+    sources: frozenset[str] = frozenset()
+    is_recurrent: bool = False
+
+
+@dataclass(eq=False)
+class ForwardPass:
+    """Collects what a pass does. It ends with `close`, but backward passes can follow at any time.
+
+    Attributes:
+        trace: gets the counts.
+        coverage: gets what is missing from them.
+        examples: size of the batch; 0 while it is not known.
+        is_repeat: whether a backward pass computes this part of an earlier pass again.
+        synapses: the products, by layer.
+        populations: the neurons, and the thresholds that may be neurons.
+        normalised: number of the values that a batch norm takes in training, by layer.
+        outputs: the origins of what the module has returned.
+        input_shape: of the first tensor that it got.
+        output_shape: of the first tensor that it returned.
+        is_closed: whether the forward pass has ended.
+    """
+
+    trace: Trace
+    coverage: Coverage
+    examples: int = 0
+    is_repeat: bool = False
+    synapses: dict[str, SynapseCounter | ProductCounter] = field(default_factory=dict)
+    populations: dict[NeuronsId, Population] = field(default_factory=dict)
+    normalised: Counter[str] = field(default_factory=Counter)
+    outputs: set[Origin] = field(default_factory=set)
+    input_shape: tuple[int, ...] = ()
+    output_shape: tuple[int, ...] = ()
+    is_closed: bool = False
+    _places: dict[object, int] = field(default_factory=dict)
+    _layers: dict[str, _Layer] = field(default_factory=dict)
+
+    def note_start(self, part: str | NeuronsId) -> None:
+        """Keep the order in which synapses, norms and neurons first run."""
+        self._places.setdefault(part, len(self._places))
+
+    def add_neurons(self, name: NeuronsId, counts: Population) -> None:
+        """Add time steps of neurons."""
+        if name in self.populations:
+            self.populations[name].add(counts)
+        else:
+            self.populations[name] = counts
+            self.note_start(name)
+
+    def note_quantisers(self, earlier: frozenset[NeuronsId], name: NeuronsId) -> None:
+        """A threshold has got a current that another module has rounded. That module has no neurons."""
+        for other in earlier:
+            if (
+                other.site
+                and other.module != name.module
+                and other.sources == name.sources
+                and other in self.populations
+            ):
+                self.populations[other].rejected_steps += 1
+
+    def close(self) -> None:
+        """End the forward pass, and record it."""
+        if self.is_closed:
+            return
+        self.is_closed = True
+        self._find_layers()
+        populations = [layer.neurons for layer in self._layers.values() if layer.neurons]
+        self.examples = self.examples or self._find_examples(populations)
+        steps = max((neurons.steps for neurons in populations), default=1)
+        self.coverage.time_steps = max(self.coverage.time_steps, steps)
+        for synapse in self.synapses.values():
+            synapse.finish_forward(steps, self.examples)
+        self._add_readouts()
+        for name, layer in self._layers.items():
+            if layer.synapse is not None:
+                self.trace.describe(name, self._describe(layer, layer.synapse, steps))
+            for count in self._count_forward(name, layer):
+                self.trace.record(name, Engine.FP, count)
+        if not self.is_repeat:
+            self.trace.steps += 1
+            self.trace.samples += self.examples
+            self._name_unknown_neurons()
+
+    def record_backward(self) -> None:
+        """Record the backward passes since the last call."""
+        passes = {}
+        for name, synapse in self.synapses.items():
+            passes[name], counts = synapse.take_backward(shares_gradient=self._layers[name].is_recurrent)
+            for engine, count in counts.items():
+                self.trace.record(name, engine, count)
+        for name, layer in self._layers.items():
+            times = max((passes.get(source, 0) for source in (name, *layer.sources)), default=0)
+            if not times and layer.neurons and layer.neurons.learns:  # such as a learned leak behind frozen weights
+                times = min(1, max(passes.values(), default=0))
+            for count in list(self._count_backward(name, layer)) * times:
+                self.trace.record(name, Engine.BP, count)
+
+    # The layers
+
+    def _find_layers(self) -> None:
+        recurrent = {name for name, synapse in self.synapses.items() if _returns_to_itself(name, synapse.inputs)}
+        layers = {name: _Layer(self._places[name]) for name in self.normalised}
+        for name, synapse in self.synapses.items():
+            layers[name] = _Layer(self._places[name], synapse, is_recurrent=name in recurrent)
+        populations = self._choose_populations(recurrent)
+        takers = Counter(source for neurons in populations for source in neurons.sources)
+        takers.update(self._find_currents_of_products(recurrent))
+        for neurons, (place, population) in populations.items():
+            source = min(neurons.sources, default="")
+            is_alone = len(neurons.sources) == 1 and takers[source] == 1
+            if is_alone and isinstance(self.synapses.get(source), SynapseCounter):
+                name = source
+                layers[name] = replace(layers[name], neurons=population, is_recurrent=False)
+            else:
+                name = choose_free_name(neurons.module or "neurons", layers)
+                layers[name] = _Layer(place, None, population, neurons.sources)
+            self.coverage.owners.setdefault(neurons.module, name)
+        self._layers = dict(sorted(layers.items(), key=lambda item: item[1].place))
+
+    def _choose_populations(self, recurrent: set[str]) -> dict[NeuronsId, tuple[int, Population]]:
+        """The neurons with their places. Of a module's thresholds on the same current, the last makes the spikes."""
+        origins = self.outputs.union(*(synapse.inputs for synapse in self.synapses.values()))
+        used = {neurons for origin in origins for neurons in origin.spikes}
+        by_site: dict[NeuronsId, tuple[int, Population]] = {}
+        for neurons, population in self.populations.items():
+            if neurons.site and not any(other[:2] == neurons[:2] for other in used):
+                continue
+            # The first step may have no recurrent current. One synapse may also take both input and feedback
+            key = neurons._replace(sources=neurons.sources - recurrent or neurons.sources)
+            if key in by_site:
+                by_site[key][1].add(population)
+            else:
+                by_site[key] = self._places[neurons], population
+        accepted = {key: found for key, found in by_site.items() if found[1].rejected_steps < found[1].steps}
+        by_steps = sorted(accepted.items(), key=lambda item: item[1][1].updates)  # a reset may skip the first step
+        return {key._replace(site=()): found for key, found in by_steps}
+
+    def _find_currents_of_products(self, recurrent: set[str]) -> set[str]:
+        """The layers whose current a product takes without neurons between them."""
+        origins = {x for name, synapse in self.synapses.items() if name not in recurrent for x in synapse.inputs}
+        return {name for origin in origins for name in origin.find_unfired_currents()}
+
+    def _add_readouts(self) -> None:
+        taken = self._find_currents_of_products(set()).union(*(layer.sources for layer in self._layers.values()))
+        for name in {name for origin in self.outputs for name in origin.currents} - taken:
+            layer = self._layers.get(name)
+            if layer and isinstance(layer.synapse, SynapseCounter) and not (layer.neurons or layer.is_recurrent):
+                layer.neurons = Population((), fires=False, updates=layer.synapse.count_outputs())
+
+    def _find_examples(self, populations: list[Population]) -> int:
+        """The size of the batch. An input's first two axes are time and batch, in an unknown order."""
+        if stated := [neurons.examples for neurons in populations if neurons.examples]:
+            return stated[0]
+        if len(self.output_shape) == 2:
+            return max(1, self.output_shape[0])
+        stepped = [neurons.shape[0] for neurons in populations if neurons.steps > 1]
+        repeated = [x for x in self.synapses.values() if isinstance(x, SynapseCounter) and x.calls > 1]
+        stepped += [synapse.rows // synapse.calls for synapse in repeated]
+        sizes = [size for size in (*stepped, *self.input_shape[:1]) if size in self.input_shape[:2]]
+        return max(1, sizes[0]) if sizes else 1
+
+    def _describe(self, layer: _Layer, synapse: SynapseCounter | ProductCounter, steps: int) -> Geometry:
+        shape = synapse.describe(steps, self.examples)
+        if isinstance(synapse, ProductCounter):
+            return shape
+        if synapse.is_analog and synapse.is_whole:
+            senders = [self.populations.get(neurons) for origin in synapse.inputs for neurons in origin.spikes]
+            shape = replace(shape, input_spikes=max((x.max_spikes for x in senders if x), default=1))
+        if layer.neurons is None:
+            return shape
+        if shape.steps == 1 < layer.neurons.steps and layer.neurons.updates > synapse.count_outputs():
+            shape = replace(shape, steps=layer.neurons.steps, static=True)  # the module computes the current once
+        return replace(shape, output_spikes=layer.neurons.max_spikes)
+
+    def _name_unknown_neurons(self) -> None:
+        for name, synapse in self.synapses.items():
+            has_spikes = isinstance(synapse, SynapseCounter) and synapse.nonzeros and not synapse.is_analog
+            is_explained = any(x.spikes or (x.is_input and not x.currents) for x in synapse.inputs)
+            is_within_neurons = any(name in neurons.sources and not neurons.site for neurons in self.populations)
+            if has_spikes and not is_explained and not (self._layers[name].is_recurrent and is_within_neurons):
+                self.coverage.gaps[f"the neurons before {name}"] = None
+
+    # Their counts, apart from the products
+
+    def _count_forward(self, name: str, layer: _Layer) -> Iterator[EngineCount]:
+        if layer.synapse is not None:
+            yield layer.synapse.count_forward()
+        if elements := self._count_normalised(name, layer):
+            yield batch_norm_passes(elements)[Engine.FP]
+        current = _move_current(layer)
+        yield EngineCount(writes=current) if layer.synapse else EngineCount(reads=current)
+        if (neurons := layer.neurons) is not None:
+            writes = {TensorClass.MEMBRANE: TensorCount.values(neurons.updates, neurons.updates)}
+            if neurons.fires:
+                store = TensorCount.values if neurons.max_spikes > 1 else TensorCount.bitmap
+                writes[TensorClass.SPIKES] = store(neurons.updates, neurons.fired)
+            yield EngineCount(neuron_updates=neurons.updates, writes=writes)
+
+    def _count_backward(self, name: str, layer: _Layer) -> Iterator[EngineCount]:
+        if elements := self._count_normalised(name, layer):
+            yield batch_norm_passes(elements)[Engine.BP]
+        current = _move_current(layer)
+        yield EngineCount(reads=current) if layer.synapse else EngineCount(writes=current)
+        if (neurons := layer.neurons) is not None:
+            reads = {TensorClass.MEMBRANE: TensorCount.values(neurons.updates, neurons.updates)}
+            yield EngineCount(multiplies=True, neuron_updates=neurons.updates, reads=reads)
+
+    def _count_normalised(self, name: str, layer: _Layer) -> int:
+        if isinstance(layer.synapse, SynapseCounter):
+            return self.normalised[name] // layer.synapse.repeats
+        return self.normalised[name]
+
+
+def _move_current(layer: _Layer) -> dict[TensorClass, TensorCount]:
+    """The current that goes through memory: from a synapse without neurons, or to neurons without a synapse."""
+    if isinstance(layer.synapse, SynapseCounter) and not (layer.neurons or layer.is_recurrent):
+        elements = layer.synapse.count_outputs()
+    elif layer.neurons and not layer.synapse:
+        elements = layer.neurons.updates
+    else:
+        return {}
+    return {TensorClass.CURRENT: TensorCount.values(elements, elements)}
+
+
+def _returns_to_itself(name: str, inputs: set[Origin]) -> bool:
+    return any(name in x.currents or any(name in neurons.sources for neurons in x.spikes) for x in inputs)
+
+
+def choose_free_name(name: str, taken: Container[str]) -> str:
+    """The name, with a number if it is taken."""
+    chosen, number = name, 1
+    while chosen in taken:
+        number += 1
+        chosen = f"{name}#{number}"
+    return chosen

@@ -1,0 +1,377 @@
+"""Sees each torch function that a module calls, and adds its products, thresholds and batch norms to a forward pass."""
+
+from __future__ import annotations
+
+import re
+import sys
+import weakref
+from collections.abc import Callable, Hashable, Mapping
+from contextlib import AbstractContextManager, nullcontext
+from functools import partial
+from types import FrameType
+from typing import Any, TypeAlias
+
+import torch
+from torch import Tensor
+from torch.overrides import TorchFunctionMode
+from torch.utils._python_dispatch import _disable_current_modes
+from torch.utils._pytree import tree_map_only
+
+from neuro_engine.interop.module_copy import find_tensors
+from neuro_engine.meter import neurons
+from neuro_engine.meter.composites import REWRITTEN
+from neuro_engine.meter.counters import ProductCounter, SynapseCounter, Zeros
+from neuro_engine.meter.forward_pass import ForwardPass, choose_free_name
+from neuro_engine.meter.functions import Function, bind_arguments, list_functions
+from neuro_engine.meter.module_calls import Part, Role
+from neuro_engine.meter.neurons import Population
+from neuro_engine.meter.nonzeros import hide_operations
+from neuro_engine.meter.origins import UNKNOWN, NeuronsId, Origin, OriginTable, join_origins, make_origin
+from neuro_engine.meter.products import READERS, Contraction, SynapseCall, is_plain_einsum
+from neuro_engine.trace import Engine, EngineCount
+
+_Arguments: TypeAlias = tuple[Any, ...]
+_Keywords: TypeAlias = Mapping[str, Any]
+_Handler: TypeAlias = Callable[["Watcher", Function, _Arguments, _Keywords], Any]
+GradientHandler: TypeAlias = Callable[[ForwardPass, SynapseCounter | ProductCounter, int, Tensor], None]
+"""Gets the gradient of a call's output: the pass, the counter, the number of the call, and the gradient."""
+
+_WEIGHT_SUFFIX = re.compile(r"(^|\.)(parametrizations\.)?weight(_orig|_v|\.original\d*)?$")
+
+
+class Watcher(TorchFunctionMode):
+    """Context manager: counts into `forward`. It calls each function with the module's own arguments.
+
+    Args:
+        forward: the first pass.
+        origins: has those of the parameters and the inputs, and gets all others.
+        zeros: what counts as zero.
+        on_gradient: called in backward passes.
+
+    Attributes:
+        running: the parts whose forward methods run, the innermost last.
+        recent_layers: the layers that have run since the list was emptied.
+        recent_gates: the thresholds within a library's gated cell since it was replaced.
+        has_gradients: whether the user's loop has called the module with gradients.
+        is_audited: whether an `Audit` is active, which must not see what is counted here.
+        keeps_order: whether other layers count into the same trace, so that each layer must take its place at once.
+    """
+
+    def __init__(self, forward: ForwardPass, origins: OriginTable, zeros: Zeros, on_gradient: GradientHandler) -> None:
+        super().__init__()
+        self.forward, self._origins, self._zeros, self._on_gradient = forward, origins, zeros, on_gradient
+        self.running: list[Part] = []
+        self.recent_layers: list[str] = []
+        self.recent_gates = Population(())
+        self.has_gradients = self.is_audited = self.keeps_order = False
+        self._layer_names: dict[Hashable, str] = {}
+        self._without_node: list[tuple[Tensor, Callable[[Tensor], None]]] = []
+        self._compared: tuple[weakref.ref[Tensor], NeuronsId] | None = None
+
+    def __torch_function__(self, func: Function, types: Any, args: _Arguments = (), kwargs: Any = None) -> Any:
+        if (handle := _HANDLERS.get(func)) is not None:
+            return handle(self, func, args, kwargs or {})
+        output = func(*args, **kwargs) if kwargs else func(*args)
+        if isinstance(output, Tensor | tuple | list):
+            origin = self._origins.join((*args, *kwargs.values()) if kwargs else args)
+            if origin is not UNKNOWN:
+                self._origins.set(output, origin)
+        return output
+
+    def finish_call(self) -> None:
+        """A product within an `autograd.Function` gets its node only when that function returns."""
+        for output, handle in self._without_node:
+            if output.grad_fn is not None:
+                _hook_gradient(output, handle)
+        self._without_node.clear()
+
+    # Functions that cost nothing
+
+    def _run_plainly(self, func: Function, args: _Arguments, kwargs: _Keywords) -> Any:
+        output = func(*args, **kwargs)
+        self._origins.set(output, self._origins.join((*args, *kwargs.values())))
+        return output
+
+    def _create(self, func: Function, args: _Arguments, kwargs: _Keywords) -> Any:
+        """The result has only the shape or the type of an argument."""
+        return func(*args, **kwargs)
+
+    def _convert(self, func: Function, args: _Arguments, kwargs: _Keywords) -> Any:
+        """The result has the values of the first argument."""
+        output = func(*args, **kwargs)
+        self._origins.set(output, self._origins.get(args[0]))
+        return output
+
+    def _assign(self, func: Function, args: _Arguments, kwargs: _Keywords) -> Any:
+        output, origin = func(*args, **kwargs), self._origins.join(args)
+        self._origins.set(args[0], origin)
+        if (base := args[0]._base) is not None:
+            self._origins.set(base, join_origins(self._origins.get(base), origin))
+        return output
+
+    # Products
+
+    def _multiply(self, func: Function, args: _Arguments, kwargs: _Keywords) -> Any:
+        if func is torch.einsum and not is_plain_einsum(args):
+            return self._run_composite(func, args, kwargs)
+        with self._pause_audit():
+            output = func(*args, **kwargs)
+            if self.running[-1].role is Role.OURS or not (isinstance(output, Tensor) and output.numel()):
+                return output
+            origin = self._count_product(READERS[func](args, kwargs, output), output)
+        given = self._origins.join((*args, *kwargs.values()))
+        if origin is None:
+            origin = given
+        elif func in _ADDING:
+            origin = join_origins(origin, self._origins.get(args[0]))
+        self._origins.set(output, origin)
+        return output
+
+    def _count_product(self, call: SynapseCall | Contraction | None, output: Tensor) -> Origin | None:
+        """Returns the origin of the output, or None if there is nothing to count."""
+        if call is None or not call[0].numel() or call[0].is_sparse or call[1].is_sparse:
+            return self._name_sparse_product(call)
+        if isinstance(call, Contraction):
+            left, right = self._origins.get(call.left), self._origins.get(call.right)
+            if left.is_signal and right.is_signal:
+                return self._count_pair(call, (left, right), output)
+            is_left_weight = right.is_signal or (left.weight is not None and right.weight is None)
+            call = (call.swap() if is_left_weight else call).to_synapse()
+        source, weight = self._origins.get(call.input), self._origins.get(call.weight).weight
+        if weight is not None:
+            title = self._title_weights(weight.name, call.weight) + (".weights" if source.weight else "")
+            name = self._name_layer(title, (title, call.wiring, call.weight.storage_offset()))
+            self.forward.coverage.owners.setdefault(weight.name, name)
+        elif (site := _find_site()) is not None:
+            name = self._name_layer(self._title_product(), (self.running[-1], site, call.wiring))
+        else:
+            return None
+        counter = self.forward.synapses.get(name) or self._add_counter(name, SynapseCounter(call.wiring, self._zeros))
+        assert isinstance(counter, SynapseCounter)
+        self._watch_output(name, counter, counter.add(call, source), output)
+        if self.is_audited:
+            self.forward.coverage.counted_ops += call.input.numel() // counter.shape.inputs * counter.shape.synapses
+        if source.weight and weight:  # such as the two factors of a low-rank matrix
+            return make_origin(weight=max(source.weight, weight))
+        return make_origin(frozenset([name]))
+
+    def _name_sparse_product(self, call: SynapseCall | Contraction | None) -> None:
+        if call is not None and call[0].numel():
+            self.forward.coverage.gaps[f"a sparse product in {self.running[-1].title}"] = None
+
+    def _count_pair(self, call: Contraction, origins: tuple[Origin, Origin], output: Tensor) -> Origin | None:
+        if (site := _find_site()) is None:
+            return None
+        name = self._name_layer(self._title_product(), (self.running[-1], site))
+        counter = self.forward.synapses.get(name) or self._add_counter(name, ProductCounter())
+        assert isinstance(counter, ProductCounter)
+        self._watch_output(name, counter, counter.add(call, origins), output)
+        if self.is_audited:
+            self.forward.coverage.counted_ops += output.numel() * call.plan().inner
+        return make_origin(frozenset([name]))
+
+    def _title_weights(self, parameter: str, weight: Tensor) -> str:
+        part = self.running[-1]
+        is_own = "weight" in part.module._parameters and part.module._parameters["weight"] is weight
+        return (part.name if is_own else _WEIGHT_SUFFIX.sub("", parameter)) or "layer"  # layers may share a parameter
+
+    def _title_product(self) -> str:
+        return f"{self.running[-1].name}.product".removeprefix(".")
+
+    def _name_layer(self, title: str, key: Hashable) -> str:
+        if key not in self._layer_names:
+            self._layer_names[key] = choose_free_name(title, set(self._layer_names.values()))
+        return self._layer_names[key]
+
+    def _add_counter(self, name: str, counter: SynapseCounter | ProductCounter) -> SynapseCounter | ProductCounter:
+        self.forward.synapses[name] = counter
+        self.forward.note_start(name)
+        self._credit_running(name)
+        self.forward.coverage.owners.setdefault(name, name)
+        if self.keeps_order:
+            self.forward.trace.record(name, Engine.FP, EngineCount())
+        return counter
+
+    def _credit_running(self, layer: str = "") -> None:
+        """Something of the running module is counted. A layer, if it is given, updates its parameters."""
+        part, coverage = self.running[-1], self.forward.coverage
+        coverage.idle_modules[part.title] = False
+        if layer and part.role is not Role.NEURONS:
+            coverage.owners.setdefault(part.name, layer)
+
+    def _watch_output(self, name: str, counter: SynapseCounter | ProductCounter, call: int, output: Tensor) -> None:
+        if self.running[-1].role is Role.NEURONS:
+            self.recent_layers.append(name)
+        handle = partial(self._on_gradient, self.forward, counter, call)
+        if output.grad_fn is not None:
+            _hook_gradient(output, handle)
+        elif self.has_gradients and not torch.is_grad_enabled():
+            self._without_node.append((output, handle))
+
+    def _run_composite(self, func: Function, args: _Arguments, kwargs: _Keywords) -> Any:
+        """Count the products of a copy of the function's work. It gets the gradients of the real outputs."""
+        with self._pause_audit():
+            output = func(*args, **kwargs)
+            if self.running[-1].role is Role.OURS:
+                return output
+            args, kwargs = tree_map_only(Tensor, self._detach, (args, kwargs))
+            with torch.random.fork_rng(devices=[]), torch.autograd.graph.saved_tensors_hooks(_keep, _keep), self:
+                copies = REWRITTEN[func](*args, **kwargs)
+        pairs = list(zip(find_tensors(output), copies, strict=False))
+        for real, copied in pairs:
+            self._origins.set(real, self._origins.get(copied))
+        if pairs := [(real, copied) for real, copied in pairs if real.requires_grad and copied.requires_grad]:
+            reals, copies = zip(*pairs, strict=True)
+            torch.autograd.graph.register_multi_grad_hook(reals, partial(_pass_on_gradients, copies))
+        return output
+
+    def _detach(self, x: Tensor) -> Tensor:
+        detached = x.detach().requires_grad_(x.requires_grad)
+        self._origins.set(detached, self._origins.get(x))
+        return detached
+
+    def _pause_audit(self) -> AbstractContextManager[object]:
+        return _disable_current_modes() if self.is_audited else nullcontext()
+
+    # Batch norms
+
+    def _normalise(self, func: Function, args: _Arguments, kwargs: _Keywords) -> Any:
+        given = bind_arguments("input running_mean running_var weight bias training", args, kwargs)
+        self._count_norm(given["input"], is_training=given.get("training", False))
+        return self._run_plainly(func, args, kwargs)
+
+    def _take_variance(self, func: Function, args: _Arguments, kwargs: _Keywords) -> Any:
+        """A variance over the first axis is that of a hand-written batch norm."""
+        given = bind_arguments("input dim", args, kwargs)
+        axes = given.get("dim", given.get("axis"))
+        if 0 in (axes if isinstance(axes, tuple | list) else [axes]) and not isinstance(axes, bool):
+            self._count_norm(given["input"], is_training=True)
+        return self._run_plainly(func, args, kwargs)
+
+    def _count_norm(self, x: Tensor, *, is_training: bool) -> None:
+        """In evaluation a norm costs nothing, because the weights before it take its factor."""
+        origin, part = self._origins.get(x), self.running[-1]
+        if part.role is Role.OURS or not origin.is_signal:
+            return
+        sources = origin.find_unfired_currents()
+        name = min(sources) if len(sources) == 1 else part.name or "norm"
+        self._credit_running(name)
+        if is_training:
+            self.forward.normalised[name] += x.numel()
+            self.forward.note_start(name)
+
+    # Thresholds
+
+    def _compare(self, func: Function, args: _Arguments, kwargs: _Keywords) -> Any:
+        operands = [*args, *kwargs.values()]
+        membrane, threshold = operands[:2] if func in neurons.ABOVE else operands[1::-1]
+        origin = self._origins.get(membrane)
+        output = self._run_plainly(func, args, kwargs)
+        name = self._count_spikes(origin, output, output)
+        if name and isinstance(threshold, int | float) and threshold == 0 and not origin.spikes:
+            self._compared = weakref.ref(membrane), name
+        return output
+
+    def _step(self, func: Function, args: _Arguments, kwargs: _Keywords) -> Any:
+        origin = self._origins.get(args[0] if args else kwargs.get("input"))
+        output = self._run_plainly(func, args, kwargs)
+        if origin.is_signal:
+            self._count_spikes(origin, output, output > 0)
+        return output
+
+    def _round(self, func: Function, args: _Arguments, kwargs: _Keywords) -> Any:
+        """The result stays a current too, because a threshold may follow a quantised membrane."""
+        origin = self._origins.get(args[0] if args else kwargs.get("input"))
+        output = self._run_plainly(func, args, kwargs)
+        if origin.is_signal and isinstance(output, Tensor) and output.numel():
+            most = float(output.detach().amax())
+            if most <= neurons.MAX_SPIKES and self._count_spikes(origin, output, output > 0, int(most)):
+                self._origins.set(output, join_origins(self._origins.get(output), origin))
+        return output
+
+    def _gate(self, func: Function, args: _Arguments, kwargs: _Keywords) -> Any:
+        """`x * (x > 0)` is a ReLU."""
+        if self._compared is not None:
+            membrane, name = self._compared[0](), self._compared[1]
+            if any(x is membrane for x in args) and name in self._origins.join(args).spikes:
+                self._compared = None
+                self.forward.add_neurons(name, Population((), rejected_steps=1))
+                output = func(*args, **kwargs)
+                self._origins.set(output, self._origins.get(membrane))
+                return output
+        return self._run_plainly(func, args, kwargs)
+
+    def _count_spikes(self, origin: Origin, output: Any, fired: Tensor, max_spikes: int = 1) -> NeuronsId | None:
+        """Add a time step, if a threshold can be that of neurons. Returns these, and marks the output as theirs."""
+        part = self.running[-1]
+        if part.neurons is not None and part.neurons.has_gates:
+            self.recent_gates.add(Population((), updates=fired.numel(), fired=int(torch.count_nonzero(fired))))
+        if part.role is not Role.WATCHED or not isinstance(output, Tensor) or output.dim() < 2:
+            return None
+        if not (origin.currents or (origin.is_signal and neurons.is_named_like_neurons(part.module))):
+            return None
+        if (site := _find_site()) is None:
+            return None
+        name = NeuronsId(part.name, site, origin.currents)
+        with hide_operations():
+            count = int(torch.count_nonzero(fired))
+        counts = Population(output.shape, True, 0, 1, output.numel(), count, max(1, max_spikes))
+        self.forward.add_neurons(name, counts)
+        self.forward.note_quantisers(origin.spikes, name)
+        self._credit_running()
+        self._origins.set(output, make_origin(spikes=frozenset([name])))
+        return name
+
+
+def _find_site() -> tuple[int, ...] | None:
+    """The place of the running call within the innermost module. None if NeuroFed's layers have made the call."""
+    frame: FrameType | None = sys._getframe(2)
+    site: list[int] = []
+    while frame is not None and (source := frame.f_globals.get("__name__", "")) != "neuro_engine.meter.recorder":
+        if source.startswith("neuro_engine.engines."):
+            return None
+        site += id(frame.f_code), frame.f_lasti
+        frame = frame.f_back
+    return tuple(site)
+
+
+def _hook_gradient(output: Tensor, handle: Callable[[Tensor], None]) -> None:
+    """A change in place takes the node of a view out of the graph, but not that of its base."""
+    base = output._base
+    is_view = base is not None and base.grad_fn is not None and base.is_contiguous() and base.numel() == output.numel()
+    owner = base if base is not None and is_view else output
+    number, layout = owner.output_nr, (output.shape, output.stride())
+
+    def hook(gradients: tuple[Tensor | None, ...]) -> None:
+        if (gradient := gradients[number]) is not None:
+            handle(gradient.contiguous().as_strided(*layout) if is_view else gradient)
+
+    assert owner.grad_fn is not None
+    owner.grad_fn.register_prehook(hook)
+
+
+def _keep(x: Tensor) -> Tensor:
+    return x.detach()
+
+
+def _pass_on_gradients(outputs: tuple[Tensor, ...], gradients: Any) -> None:
+    pairs = [(x, gradient) for x, gradient in zip(outputs, gradients, strict=True) if gradient is not None]
+    torch.autograd.backward([x for x, _ in pairs], [gradient for _, gradient in pairs], retain_graph=True)
+
+
+_ADDING = list_functions("addmm baddbmm addmv")
+_CREATING = "zeros_like ones_like empty_like full_like rand_like randn_like new_zeros new_ones new_empty new_full"
+_HANDLERS: Mapping[Function, _Handler] = {
+    **dict.fromkeys(list_functions(f"{_CREATING} size dim numel"), Watcher._create),
+    Tensor.shape.__get__: Watcher._create,
+    **dict.fromkeys(list_functions("to type_as view_as reshape_as expand_as"), Watcher._convert),
+    **dict.fromkeys(list_functions("setitem copy"), Watcher._assign),
+    **dict.fromkeys(REWRITTEN, Watcher._run_composite),
+    **dict.fromkeys(READERS, Watcher._multiply),
+    torch.nn.functional.batch_norm: Watcher._normalise,
+    **dict.fromkeys(list_functions("var std var_mean std_mean"), Watcher._take_variance),
+    **dict.fromkeys(neurons.ABOVE | neurons.BELOW, Watcher._compare),
+    **dict.fromkeys(neurons.STEPS, Watcher._step),
+    **dict.fromkeys(neurons.ROUNDINGS, Watcher._round),
+    **dict.fromkeys(list_functions("mul where"), Watcher._gate),
+}

@@ -1,0 +1,62 @@
+"""The cost of a network's layers as a table, for a terminal and for a notebook."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from html import escape
+from typing import TYPE_CHECKING, Any
+
+from neurofed import units
+from neurofed.report.tables import render_table
+
+if TYPE_CHECKING:
+    from neuro_engine.cost import Cost
+    from neuro_engine.trace import Trace
+
+_COLUMNS: Mapping[str, tuple[str, str, Callable[[Any], str]]] = {
+    "layer": ("layer", "", str),
+    "spike_rate": ("firing rate", "counted", units.percent),
+    "dense_ops": ("dense operations", "counted", units.count),
+    "executed_ops": ("executed operations", "counted", units.count),
+    "energy_j": ("energy", "modelled", units.energy),
+    "dram_bytes": ("DRAM", "modelled", units.data),
+}
+
+
+def list_layer_costs(trace: Trace, cost: Cost) -> list[dict[str, Any]]:
+    """A row for each layer of a trace. A layer that does not fire has the `spike_rate` None."""
+    from neuro_engine.trace import Engine, TensorClass
+
+    rows = []
+    for name in trace.layers:
+        parts = {engine: part for (layer, engine), part in cost.layers.items() if layer == name}
+        synaptic = [part for engine, part in parts.items() if engine is not Engine.UPDATE]
+        fires = TensorClass.SPIKES in trace.count(name, Engine.FP).writes
+        rows.append(
+            {
+                "layer": name,
+                "spike_rate": trace.spike_rate(name) if fires else None,
+                "dense_ops": sum(part.dense_ops for part in synaptic),
+                "executed_ops": sum(part.executed_ops for part in synaptic),
+                "energy_j": sum(part.energy_j for part in parts.values()),
+                "dram_bytes": sum(part.dram_bytes for part in parts.values()),
+            }
+        )
+    return rows
+
+
+def format_layer_costs(layers: Sequence[Mapping[str, Any]]) -> list[str]:
+    """The lines of the table."""
+    rows = [[title for title, _, _ in _COLUMNS.values()], *_format_cells(layers)]
+    first, *widths = (max(map(len, column)) for column in zip(*rows, strict=True))
+    return ["  ".join([name.ljust(first), *map(str.rjust, cells, widths)]) for name, *cells in rows]
+
+
+def render_layer_costs(layers: Sequence[Mapping[str, Any]]) -> str:
+    """The table as HTML."""
+    head = [(title, provenance) for title, provenance, _ in _COLUMNS.values()]
+    return render_table(head, [list(map(escape, row)) for row in _format_cells(layers)], compact=True)
+
+
+def _format_cells(layers: Sequence[Mapping[str, Any]]) -> list[list[str]]:
+    return [[show(layer[key]) for key, (_, _, show) in _COLUMNS.items()] for layer in layers]

@@ -1,0 +1,287 @@
+"""`neurofed.meter` gives any module its whole cost, in the user's own loop."""
+
+import copy
+import pickle
+import sys
+import warnings
+from xml.etree import ElementTree
+
+import pytest
+import torch
+import torch.nn.functional as F
+from support import own_networks
+from support.common import need
+from support.own_networks import CLASSES, STEPS, Cell, Sequence, Spike, fire, train_step
+from support.places import PEERS
+from torch import nn
+
+import neurofed
+from neuro_engine.chip import Chip
+from neuro_engine.core_group import CoreGroup
+from neuro_engine.layers import Readout, SpikingLinear
+from neuro_engine.network import SpikingNetwork
+from neurofed.errors import ConfigError
+
+INPUTS = 3 * torch.rand(STEPS, 4, 12, generator=torch.Generator().manual_seed(0))
+TARGETS = torch.arange(4)
+
+
+def build_network(neurons=Sequence):
+    torch.manual_seed(0)
+    return nn.Sequential(nn.Linear(12, 16), neurons(), nn.Linear(16, CLASSES))
+
+
+def train(network, optimizer=None):
+    train_step(lambda x: network(x).sum(0), INPUTS, TARGETS, optimizer or torch.optim.Adam(network.parameters()))
+
+
+@pytest.fixture
+def kind(request, monkeypatch):
+    monkeypatch.setattr(sys, "path", [*sys.path, str(PEERS)])
+    with warnings.catch_warnings():
+        warnings.simplefilter("ignore", DeprecationWarning)  # of the libraries
+        need(request.param.library, "interop")
+        yield request.param
+
+
+def mark_slow(kinds):
+    return [pytest.param(kind, marks=pytest.mark.slow) for kind in kinds]
+
+
+KINDS = [*own_networks.HAND_WRITTEN, *mark_slow(own_networks.OF_LIBRARIES)]
+
+
+@pytest.mark.parametrize("kind", [*KINDS, *mark_slow(own_networks.ZOO[3::3])], ids=lambda x: x.name, indirect=True)
+def test_all_operations_and_all_neurons_are_counted(kind) -> None:
+    operations, neurons, meter = kind.measure_completeness()
+    assert (operations, neurons, meter.counted_share, meter.uncounted_layers) == (1, 1, 1, [])
+    assert (meter.examples, meter.trace.steps) == (4, 1)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("kind", KINDS, ids=lambda x: x.name, indirect=True)
+def test_training_keeps_its_bits_and_predictions_are_told_apart(kind) -> None:
+    metered, run, inputs, meter = kind.meter_steps(2)
+    torch.manual_seed(0)
+    plain = kind.build()
+    run_plain, batch, optimizer = kind.prepare_loop(plain), kind.draw(), torch.optim.Adam(plain.parameters())
+    for _ in range(2):
+        train_step(run_plain, *batch, optimizer)
+    assert all(map(torch.equal, plain.parameters(), metered.parameters()))
+    assert [list(vars(part)) for part in plain.modules()] == [list(vars(part)) for part in metered.modules()]
+    with meter, torch.no_grad():
+        for _ in range(3):
+            run(inputs)
+    assert (meter.training.trace.steps, meter.prediction.trace.steps, meter.examples) == (2, 3, 20)
+    assert meter.energy_j == pytest.approx(meter.training.energy_j + meter.prediction.energy_j)
+
+
+def list_convertible():
+    try:
+        from support.interoperability import snntorch_networks, spikingjelly_networks
+    except ImportError:
+        return []
+    return [*snntorch_networks.KINDS, *spikingjelly_networks.KINDS]
+
+
+@pytest.mark.slow
+@pytest.mark.filterwarnings("ignore:this snnTorch clears")
+@pytest.mark.parametrize("convertible", list_convertible(), ids=lambda kind: kind.name)
+def test_a_conversion_does_not_change_the_cost(convertible) -> None:
+    # The engines split these tiny layers in two, which rounds DRAM bursts otherwise or writes a gradient twice
+    split = (
+        "regression by membranes",
+        "alpha neurons",
+        "feedback to itself",
+        "convolutional feedback",
+        "spiking attention",
+    )
+    tolerance = 0.12 if convertible.name in split else 0.05
+    assert own_networks.compare_with_converted(convertible) == pytest.approx(1, abs=tolerance)
+
+
+@pytest.mark.slow
+def test_the_loop_and_profile_agree_for_a_repeated_image() -> None:
+    snn = need("snntorch", "interop")
+    torch.manual_seed(0)
+    network = nn.Sequential(nn.Linear(12, 64), snn.Leaky(0.9, 0.5, init_hidden=True), nn.Linear(64, CLASSES))
+    converted = neurofed.profile(network, (INPUTS[0], TARGETS), steps=STEPS)
+    with neurofed.meter(network) as meter:
+        run = lambda x: sum(network(x) for _ in range(STEPS)) / STEPS  # noqa: E731
+        train_step(run, INPUTS[0], TARGETS, torch.optim.Adam(network.parameters()))
+    assert meter.energy_j == pytest.approx(converted.energy_j, rel=0.01)
+    assert "the chip computes 0 once" in str(meter)
+
+
+class Function(nn.Module):
+    def __init__(self, function):
+        super().__init__()
+        self.function = function
+
+    def forward(self, x):
+        return self.function(x)
+
+
+@pytest.mark.parametrize(
+    "function",
+    [
+        torch.relu,
+        lambda x: x * (x > 0),
+        lambda x: torch.where(x > 0, x, 0.0),
+        lambda x: x * (torch.rand_like(x) > 0.5),
+        lambda x: (127 * x).round() / 127,
+        lambda x: x + 0 * float((x > 1).sum()),
+        lambda x: (x - 100).relu(),
+    ],
+    ids=["ReLU", "own ReLU", "where", "own dropout", "quantiser", "statistics", "silent"],
+)
+def test_other_functions_are_no_neurons(function) -> None:
+    network = build_network(lambda: Function(function))
+    with neurofed.meter(network) as meter:
+        train(network)
+    assert (meter.spike_rate, meter.spike_rates, meter.uncounted_layers) == (None, {}, [])
+    assert "no spiking neurons" in str(meter)
+
+
+@pytest.mark.parametrize(
+    "function",
+    [
+        lambda x: fire(x - 0.5),
+        lambda x: Spike.apply(x - 0.5),
+        lambda x: F.max_pool1d(torch.lt(torch.tensor(0.5), x).to(x), 1),
+        lambda x: torch.heaviside(x.detach() - 0.5, torch.zeros(())),
+        lambda x: (x - 0.5).sign().relu(),
+        lambda x: (fire(x - 0.5) > 0).float(),
+        lambda x: F.dropout(fire(x - 0.5)),
+    ],
+    ids=["straight through", "function", "pool", "heaviside", "sign", "mask of spikes", "dropout"],
+)
+def test_a_threshold_has_its_true_firing_rate(function) -> None:
+    network = build_network(lambda: Function(function))
+    with neurofed.meter(network) as meter, torch.no_grad():
+        network(INPUTS)
+    fired = network[0](INPUTS) > 0.5
+    assert meter.spike_rates == {"0": pytest.approx(float(fired.float().mean()))}
+    assert meter.multiplications == INPUTS.numel() * 16
+    assert 0 < meter.additions <= int(fired.sum()) * CLASSES
+
+
+def test_a_silent_layer_has_a_rate_of_zero() -> None:
+    network = build_network(lambda: Function(lambda x: fire(x - 100)))
+    with neurofed.meter(network) as meter:
+        train(network)
+    assert meter.spike_rates == {"0": 0}
+
+
+@pytest.mark.parametrize(("returns_spikes", "missing"), [(True, []), (False, ["the neurons before 2"])])
+def test_a_threshold_outside_of_torch_is_found_or_named(returns_spikes, missing) -> None:
+    def fire_in_numpy(x):
+        spikes = torch.from_numpy(x.numpy() > 0.5).float()
+        return spikes if returns_spikes else spikes + 0 * x
+
+    network = build_network(lambda: Function(fire_in_numpy))
+    with neurofed.meter(network) as meter, torch.inference_mode():
+        network(INPUTS)
+    assert (meter.uncounted_layers, bool(meter.spike_rates)) == (missing, returns_spikes)
+
+
+class Stateless(nn.Module):
+    def __init__(self):
+        super().__init__()
+        self.hidden = nn.Linear(12, 16)
+
+    def forward(self, x, membrane=None):
+        membrane = self.hidden(x) + (0 if membrane is None else membrane)
+        spikes = fire(membrane - 1)
+        return spikes, membrane - spikes
+
+
+@pytest.mark.parametrize("has_gradients", [False, True])
+@pytest.mark.parametrize("style", ["state in a layer", "forward", "state as argument"])
+def test_the_calls_between_two_resets_are_one_batch(style, has_gradients) -> None:
+    network = Stateless() if style == "state as argument" else build_network(Cell)
+    with neurofed.meter(network) as meter, torch.set_grad_enabled(has_gradients):
+        for _ in range(3):
+            state = ()
+            if style != "state as argument":
+                network[1].reset()
+            for frame in INPUTS:
+                output = network.forward(frame) if style == "forward" else network(frame, *state)
+                state = output[1:] if style == "state as argument" else ()
+    assert (meter.trace.steps, meter.examples) == (3, 12)
+    assert f"time steps: {STEPS}" in str(meter)
+
+
+def test_nothing_that_is_missing_looks_like_zero() -> None:
+    network = build_network()
+    with neurofed.meter(network) as meter:
+        train(copy.deepcopy(network))
+        train(pickle.loads(pickle.dumps(network)))
+    assert (meter.energy_j, meter.seconds, meter.dram_bytes, meter.spike_rate, meter.counted_share) == (None,) * 5
+    assert "not a copy" in str(meter)
+    with pytest.raises(ConfigError, match="has counted none"):
+        meter.draw_mesh()
+    with meter:
+        network(INPUTS).sum().backward()
+    assert "no optimizer" in meter.uncounted_layers[0]
+    with meter:
+        train(network)
+        network[0](INPUTS)
+    assert meter.uncounted_layers == ["the code between the calls of the layers"]
+
+
+def test_an_error_in_the_loop_leaves_the_module_as_it_was() -> None:
+    network = build_network()
+    with pytest.raises(RuntimeError, match="shapes cannot be multiplied"), neurofed.meter(network):
+        network(torch.ones(2, 3))
+    assert not any("forward" in vars(part) for part in network.modules())
+    assert not torch.overrides.has_torch_function((INPUTS,))
+
+
+@pytest.mark.parametrize("container", [SpikingNetwork, lambda layers: nn.Sequential(*layers.values())])
+def test_our_own_layers_cost_what_a_core_group_counts(container) -> None:
+    torch.manual_seed(0)
+    network = container({"0": SpikingLinear(12, 16), "1": Readout(16, CLASSES)})
+    twin = SpikingNetwork({"0": SpikingLinear(12, 16, analog_input=True), "1": Readout(16, CLASSES)})
+    twin.load_state_dict(dict(zip(twin.state_dict(), network.state_dict().values(), strict=True)))
+    group = CoreGroup(twin, Chip.load("core20_28nm"), precision="fp32")
+    step = group.train_step(INPUTS, TARGETS, F.cross_entropy, torch.optim.Adam(twin.parameters()))
+    with neurofed.meter(network) as meter:
+        train_step(network, INPUTS, TARGETS, torch.optim.Adam(network.parameters()))
+    assert meter.energy_j == pytest.approx(group.compute_cost(step.trace).energy_j)
+    assert (meter.trace.layers, meter.uncounted_layers) == (("0", "1"), [])
+
+
+@pytest.mark.parametrize("wrap", [lambda network: network, lambda network: SpikingNetwork({"net": network})])
+def test_a_core_group_counts_a_torch_module_as_the_meter_does(wrap) -> None:
+    network, other = wrap(build_network()), build_network()
+    group = CoreGroup(network, Chip.load("core20_28nm"))
+    loss = lambda scores, targets: F.cross_entropy(scores.sum(0), targets)  # noqa: E731
+    step = group.train_step(INPUTS, TARGETS, loss, torch.optim.Adam(network.parameters()))
+    with neurofed.meter(other) as meter:
+        train(other)
+    assert group.compute_cost(step.trace).energy_j == pytest.approx(meter.energy_j)
+    assert (group.coverage.counted_share, group.coverage.list_missing()) == (1, [])
+
+
+@pytest.mark.slow
+def test_a_notebook_gets_the_table_and_the_pictures() -> None:
+    network = build_network()
+    with neurofed.meter(network, chip="core32_28nm") as meter:
+        train(network)
+    assert "100 % of the module&#x27;s synaptic operations" in meter._repr_html_()
+    for picture in (meter.draw_mesh(), meter.draw_timeline()):
+        assert ElementTree.fromstring(picture._repr_svg_()).tag.endswith("svg")
+
+
+@pytest.mark.parametrize(
+    ("arguments", "message"),
+    [
+        ({"module": len}, "expected a torch module"),
+        ({"chip": "core2"}, "no chip named"),
+        ({"batch_size": -1}, "got -1"),
+    ],
+)
+def test_wrong_arguments_are_refused(arguments, message) -> None:
+    with pytest.raises(ConfigError, match=message):
+        neurofed.meter(**{"module": build_network(), **arguments})
