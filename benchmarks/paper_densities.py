@@ -9,12 +9,12 @@ from __future__ import annotations
 
 import argparse
 import json
-import re
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
 from neuro_engine.cost.networks import network
+from neuro_engine.cost.networks.catalogue import match_trained_names
 from neuro_engine.cost.sparsity import LayerSparsity
 from neuro_engine.studies import paper
 from neuro_engine.studies.measured_step import MeasuredStep
@@ -63,8 +63,8 @@ def rename_layers(step: MeasuredStep) -> dict[str, LayerSparsity]:
 
     The catalogue's network has batch norms, so its gradients stay dense whatever the trained one had.
     """
-    measured, shape = step.sparsity.layers, network(NETWORK)
-    names = {_name_as_published(layer): layer for layer in measured}
+    measured, shape, published = step.sparsity.layers, network(NETWORK), match_trained_names(NETWORK)
+    names = {published.get(layer, layer): layer for layer in measured}
     if set(names) != set(shape.layers):
         raise ValueError(f"expected the layers of {NETWORK}, got {', '.join(measured)}")
     layers = {}
@@ -72,13 +72,6 @@ def rename_layers(step: MeasuredStep) -> dict[str, LayerSparsity]:
         neurons = measured[names[name.replace(".shortcut", ".conv2")]]
         layers[name] = replace(neurons, input_density=measured[names[name]].input_density, gradient_density=None)
     return layers
-
-
-def _name_as_published(layer: str) -> str:
-    if block := re.fullmatch(r"block(\d+)\.(\w+)", layer):
-        stage, place = divmod(int(block[1]) - 1, 2)
-        return f"stage{stage + 1}.block{place + 1}.{block[2]}"
-    return {"conv1": "stem", "readout": "fc"}.get(layer, layer)
 
 
 if __name__ == "__main__":

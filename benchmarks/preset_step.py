@@ -64,6 +64,7 @@ TARGETS = {
     "gestures": 1.1,
     "traffic-signs": 1.3,
     "depthwise": 1.2,
+    "resnet18-counts": 1.4,
 }
 """`events` and `resnet18` have none: they compute several time steps, and their peers one."""
 TWO_THREADS_TARGET = 0.8
@@ -164,10 +165,10 @@ def prepare_gestures(work: Path) -> Contestants:
     return {OURS: step, RIVAL: make_torch_step(peer, [(batch.inputs[..., :size], batch.targets) for batch in batches])}
 
 
-def prepare_deep(work: Path) -> Contestants:
-    """The preset `resnet18`, on blood cells. It has four time steps; `benchmarks.binary_resnet` has a spiking peer."""
+def prepare_deep(work: Path, preset: str) -> Contestants:
+    """A preset of the deep ResNet, on blood cells. `benchmarks.binary_resnet` has a spiking peer for `resnet18`."""
     workload = registry.load("image-classification")
-    settings = workload.settings("resnet18", {"data": "folder", "folder": str(PhotoSet.unpack("blood", work).folder)})
+    settings = workload.settings(preset, {"data": "folder", "folder": str(PhotoSet.unpack("blood", work).folder)})
     task = as_task(workload.prepare(settings, 0))
     step, batches = _prepare_worker_step(task, _PARTITIONS)
     peer = ReluClassifier(workload.settings("fine-tuned", {"stages": "4"}), len(task.classes))
@@ -280,7 +281,8 @@ def main() -> None:
         rows += measure("events", prepare_events(), rounds)
         if not options.quick:
             rows += measure("gestures", prepare_gestures(work), rounds)
-            rows += measure("resnet18", prepare_deep(work), rounds)
+            for preset in ("resnet18", "resnet18-counts"):
+                rows += measure(preset, prepare_deep(work, preset), rounds)
             rows += measure("depthwise", prepare_depthwise(), rounds // 2)
     rows = [{"processor": name_processor(), **row, "commit": commit()} for row in rows]
     rows = [*read_other_processors(options.json), *rows]

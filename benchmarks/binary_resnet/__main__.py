@@ -1,22 +1,24 @@
-"""Five workers of twenty cores train the binary ResNet-18 on CIFAR-10 (JPEG), beside the same network with ReLUs.
+"""Five workers of twenty cores train a ResNet-18 on CIFAR-10 (JPEG): with binary spikes, integer spikes and ReLUs.
 
-    step      the time of a training step, beside SpikingJelly's; one CPU minute
-    preset    the preset as it is; about 25 CPU minutes
-    default   the preset from random weights, and the ReLU network for as many epochs; 40 CPU minutes
-    long      both networks for 23 rounds, with momentum on the aggregator; 3.5 CPU hours
+    step      the time of a binary training step, beside SpikingJelly's; one CPU minute
+    preset    the preset `resnet18` as it is; about 25 CPU minutes
+    counts    the preset `resnet18-counts` as it is, and its ReLU twin, with three seeds; about one CPU hour
+    default   `resnet18` from random weights; 25 CPU minutes
+    long      `resnet18` and the ReLU twin for 23 rounds, with momentum on the aggregator; 3.5 CPU hours
 
-Each worker holds out a tenth of its images. They choose the round, and only that model is scored on
-the test images. All rows have one seed. The ReLU network has a lower learning rate. The runs use all cores, each on
-one. With `--keep FILE`, the data and the runs stay beside that file, and the same command continues after the last
-round. With --quick, the images are digits and the network is narrow.
+Each worker holds out a tenth of its images. They choose the round, and only that model is scored on the test images.
+The runs use all cores, each on one. With `--keep FILE`, the data and the runs stay beside that file, and the same
+command continues after the last round. With --quick, the images are digits and the network is narrow.
 """
 
 from __future__ import annotations
 
+import itertools
 import os
+import statistics
 import tempfile
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from importlib.util import find_spec
 from pathlib import Path
@@ -25,20 +27,19 @@ import torch
 from support import tiny_resnet18
 from support.results import finish, must
 
-from benchmarks.binary_resnet.runs import BINARY, RELU, SEED, Federation, deal_images, unpack_cifar10
+from benchmarks.binary_resnet.runs import BINARY, COUNTS, RELU, SEED, Federation, deal_images, unpack_cifar10
 from benchmarks.binary_resnet.step import measure_step
 from benchmarks.pretrained.federation import share_caches
 from benchmarks.pretrained.photos import PhotoSet
 from benchmarks.support.ledger import Ledger, Row, in_parallel, make_parser
 from worker.memory import reuse_heap
 
-STEP, PRESET, DEFAULT, LONG = VARIANTS = ("step", "preset", "default", "long")
+STEP, PRESET, WITH_COUNTS, DEFAULT, LONG = VARIANTS = ("step", "preset", "counts", "default", "long")
+SEEDS = (0, 1, 2)
 RANDOM_START = "binary, from random weights"
 _LONG_ROUNDS = 23
 _LONG_MOMENTUM = 0.6
 """The mean of five updates has less noise than one, so the aggregator can take longer steps."""
-_RELU_SETTINGS = {"lr": "0.001"}
-"""Half and twice this rate were worse on validation images, after 200 central steps."""
 _DEFAULT_CPU_S, _LONG_CPU_S = 30 * 60, 4 * 3600
 Job = tuple[Row, Callable[[], Row]]
 
@@ -55,12 +56,13 @@ class Experiment:
         """The longest come first."""
         long = {"rounds": str(2 if self.quick else _LONG_ROUNDS)}
         federations = {
-            (LONG, BINARY): self._describe(BINARY, long, _LONG_MOMENTUM),
-            (LONG, RELU): self._describe(RELU, {**long, **_RELU_SETTINGS}, _LONG_MOMENTUM),
-            (PRESET, BINARY): self._describe(BINARY, {}),
-            (DEFAULT, RANDOM_START): self._describe(BINARY, {"weights": "random"}),
-            (DEFAULT, RELU): self._describe(RELU, _RELU_SETTINGS),
+            (LONG, BINARY, SEED): self._describe(BINARY, long, _LONG_MOMENTUM),
+            (LONG, RELU, SEED): self._describe(RELU, long, _LONG_MOMENTUM),
+            (PRESET, BINARY, SEED): self._describe(BINARY, {}),
+            (DEFAULT, RANDOM_START, SEED): self._describe(BINARY, {"weights": "random"}),
         }
+        for seed, network in itertools.product(SEEDS[:1] if self.quick else SEEDS, (COUNTS, RELU)):
+            federations[WITH_COUNTS, network, seed] = replace(self._describe(network, {}), seed=seed)
         return [(_make_key(*key), partial(one.test, self.photos)) for key, one in federations.items()]
 
     def _describe(self, network: str, settings: Mapping[str, str], momentum: float = 0.0) -> Federation:
@@ -70,8 +72,8 @@ class Experiment:
         return Federation(network, settings, deal_images(self.photos), self.work, momentum)
 
 
-def _make_key(variant: str, network: str) -> Row:
-    return {"variant": variant, "network": network, "seed": SEED}
+def _make_key(variant: str, network: str, seed: int = SEED) -> Row:
+    return {"variant": variant, "network": network, "seed": seed}
 
 
 def run_variants(experiment: Experiment, variants: Sequence[str], keep: Path, network: str | None = None) -> None:
@@ -91,8 +93,23 @@ def list_targets(ledger: Ledger) -> list[Row]:
     return [
         must("speed of a training step over SpikingJelly's", step.get("speed_over_spikingjelly"), ">=", 1.3),
         *list_preset_targets(default),
+        *_list_counts_targets(ledger),
         must("the long run, test accuracy", long.get("accuracy"), ">=", 0.8),
         must("the long run, CPU s", long.get("run_cpu_s"), "<=", _LONG_CPU_S),
+    ]
+
+
+def _list_counts_targets(ledger: Ledger) -> list[Row]:
+    def average(network: str, key: str) -> float | None:
+        rows = [row for row in ledger.rows if (row["variant"], row["network"]) == (WITH_COUNTS, network)]
+        return statistics.fmean(row[key] for row in rows) if rows else None
+
+    ours, twin = average(COUNTS, "accuracy"), average(RELU, "accuracy")
+    gap = None if ours is None or twin is None else 100 * (twin - ours)
+    return [
+        must("resnet18-counts, test accuracy", ours, ">=", 0.78),
+        must("resnet18-counts, points behind its ReLU twin", gap, "<=", 1.5),
+        must("resnet18-counts, modelled energy of the run, J", average(COUNTS, "training_j_modelled"), "<=", 650),
     ]
 
 
@@ -108,7 +125,7 @@ def main() -> None:
     """Run the benchmark."""
     parser = make_parser(__doc__)
     parser.add_argument("--only", nargs="*", choices=VARIANTS, help="measure only these, and report all kept rows")
-    parser.add_argument("--network", choices=(BINARY, RELU, RANDOM_START), help="train only this one")
+    parser.add_argument("--network", choices=(BINARY, COUNTS, RELU, RANDOM_START), help="train only this one")
     options = parser.parse_args()
     variants = VARIANTS if options.only is None else options.only
     os.environ["OMP_NUM_THREADS"] = "1"  # for the processes of the runs
@@ -128,7 +145,7 @@ def main() -> None:
             print("the step is not measured, because SpikingJelly is not installed: install the extra interop")
         run_variants(Experiment(photos, work, options.quick), variants, keep, options.network)
         rows = ledger.everything()
-    finish("binary_resnet", options, (SEED,), rows, list_targets(ledger), ["spikingjelly"] if has_peer else [])
+    finish("binary_resnet", options, SEEDS, rows, list_targets(ledger), ["spikingjelly"] if has_peer else [])
 
 
 if __name__ == "__main__":

@@ -1,34 +1,34 @@
-"""A workload for the network of the preset `resnet18` with ReLUs. The same emulated chip trains it."""
+"""A workload for the network of the presets `resnet18` and `resnet18-counts` with ReLUs, on the same emulated chip.
+
+It has all that helps the spiking networks: raised biases, measured statistics, the batch and the learning rates.
+It is also granted multipliers in FP and WG, which the published chip lacks.
+"""
 
 from __future__ import annotations
 
-from dataclasses import replace
-
-from neuro_engine.models import BuildOptions, Classifier
-from workloads.image_classification.binary_resnet.model import copy_weights
-from workloads.image_classification.binary_resnet.task import BinaryResNetClassification
-from workloads.image_classification.binary_resnet.weights import open_weights
+from neuro_engine.models import BuildOptions
+from workloads.image_classification.binary_resnet.counts_task import CountsResNetClassification
 from workloads.image_classification.settings import PRESETS
 from workloads.plugin import Plugin
 
 
-class ReluClassification(BinaryResNetClassification):
-    """Has the same data, augmentation and optimizer."""
+class ReluClassification(CountsResNetClassification):
+    """Has the same data, augmentation, first weights and optimizer."""
 
     @property
     def build_options(self) -> BuildOptions:
-        return replace(super().build_options, neuron="relu")
+        return BuildOptions(width=self.settings.width, norm="batch", neuron="relu")
 
-    def calibrate(self, model: Classifier) -> None:
-        """The pretrained weights as they are."""
-        copy_weights(model, open_weights(self.settings))
+    @property
+    def full_scale(self) -> int:
+        return 1
 
 
 RELU_TWIN = Plugin(
     "relu-resnet18",
     "the network of resnet18 with ReLUs, for a comparison",
-    dict.fromkeys(("small", "resnet18"), replace(PRESETS["resnet18"], steps=1)),
+    dict.fromkeys(("small", "resnet18-counts"), PRESETS["resnet18-counts"]),
     f"{__name__}:ReluClassification",
     file_reader="workloads.data.transforms:SquareReader.from_settings",
-    chips={"resnet18": "vcu128_x5"},
+    chips={"resnet18-counts": "vcu128_x5"},
 )

@@ -11,6 +11,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
+import torch
 from support.archives import extract_archive
 from support.datasets import cifar10_archive
 
@@ -18,16 +19,20 @@ import neurofed
 from benchmarks.binary_resnet.relu_twin import RELU_TWIN
 from benchmarks.fine_tuning.runs import model_prediction_j, score_model
 from benchmarks.pretrained.federation import WORKLOAD, describe_run
-from benchmarks.pretrained.photos import WORKERS, PhotoSet
+from benchmarks.pretrained.photos import WORKERS, Photos, PhotoSet
 from benchmarks.support.ledger import Row
+from neuro_engine.chip import Chip
+from neuro_engine.core_group import CoreGroup
 from neurofed.local_fleet import LocalData
 from neurofed.simulation import run as simulation
 from neurofed.storage.files import write_atomically
 from neurofed.storage.run_folder import REPORT_FILE
 from workloads import registry
+from workloads.data.transforms import SquareReader
 
 SEED = 0
-BINARY, RELU = "binary", "ReLU"
+BINARY, COUNTS, RELU = "binary", "counts", "ReLU"
+_OTHER_CHIP = "core32_28nm"
 _CLOCK_PERIOD_S = 5.0
 
 
@@ -61,11 +66,12 @@ class Federation:
     """A simulated run of the preset, whose weights equal those of `neurofed run`.
 
     Attributes:
-        network: `BINARY` or `RELU`.
+        network: `BINARY`, `COUNTS` or `RELU`.
         settings: what differs from the preset.
         parts: the workers' folders.
         work: the folder for all runs. Equal federations share their run.
         momentum: that of the rule `fedavgm`; 0 for `fedavg`.
+        seed: of the run.
     """
 
     network: str
@@ -73,11 +79,12 @@ class Federation:
     parts: Path
     work: Path
     momentum: float = 0.0
+    seed: int = SEED
 
     @property
     def _folder(self) -> Path:
         changes = sorted(f"{name}-{Path(value).name[:8]}" for name, value in self.settings.items())
-        changes.append(f"m{self.momentum:g}")
+        changes.append(f"m{self.momentum:g}-s{self.seed}")
         return self.work / "runs" / "-".join([self.network, self.parts.name, *changes]).lower().replace(".", "_")
 
     def validate(self) -> Row:
@@ -107,12 +114,14 @@ class Federation:
             row["chosen_round"] = run.report["best"]["round"]
             row["accuracy"] = score_model(run.task(), run.model("best"), test)
             row["prediction_j_modelled"] = model_prediction_j(run, test)
+            row |= _model_other_chip(run, test)
         return row
 
     def _train(self) -> tuple[neurofed.Run, float]:
         """The completed run, and the CPU seconds of all its attempts."""
         folder, workload = self._folder, RELU_TWIN.name if self.network == RELU else WORKLOAD
-        spec, clock = describe_run("resnet18", SEED, self.settings, workload), folder.with_suffix(".cpu_s")
+        preset = "resnet18" if self.network == BINARY else "resnet18-counts"
+        spec, clock = describe_run(preset, self.seed, self.settings, workload), folder.with_suffix(".cpu_s")
         if self.momentum:
             spec.strategy = "fedavgm"
             spec.strategy_settings["momentum"] = str(self.momentum)
@@ -131,6 +140,25 @@ class Federation:
         if run.state != "completed":
             raise RuntimeError(f"the run in {folder} has not completed: {run.report['reason']}")
         return run, float(clock.read_text())
+
+
+def _model_other_chip(run: neurofed.Run, test: Photos) -> Row:
+    """The trained network's energies for one image: in a training step of the run's batch, and predicted alone."""
+    task, model = run.task(), run.model("best")
+    read, size = SquareReader.from_settings(task.settings), task.settings.batch_size
+    files = test.files[:: max(1, len(test.files) // size)][:size]
+    batch = task.collate([(read(file), task.classes.index(file.parent.name)) for file in files])
+    with neurofed.meter(model, chip=_OTHER_CHIP) as predictions, torch.no_grad():
+        for image in batch.inputs.split(1, dim=1):
+            model(image)
+    group = CoreGroup(model.train(), Chip.load(_OTHER_CHIP))
+    step = group.train_step(batch.inputs, batch.targets, task.loss, task.optimizer(model))
+    assert step.last_trace is not None
+    assert predictions.energy_j is not None
+    return {
+        f"{_OTHER_CHIP}_training_j_per_image_modelled": group.compute_cost(step.last_trace).energy_j / batch.size,
+        f"{_OTHER_CHIP}_prediction_j_modelled": predictions.energy_j / batch.size,
+    }
 
 
 @contextmanager

@@ -5,6 +5,7 @@ from __future__ import annotations
 from torch import nn
 
 from neuro_engine.layers.base import EngineLayer, engine_layers, follow
+from neuro_engine.layers.binary_residual import BinaryResidual
 from neuro_engine.layers.blocks import Chain, Residual
 from neuro_engine.layers.current import Current
 from neuro_engine.layers.graph import Graph
@@ -28,6 +29,10 @@ def follow_spike_counts(module: nn.Module, most: int) -> int:
             first, *others = module.sources[name]
             outputs[name] = most = follow_spike_counts(layer, 1 if others else outputs.get(first, 1))
         return most
+    if isinstance(module, BinaryResidual):
+        if module.shortcut is not None:
+            follow_spike_counts(module.shortcut, most)
+        return follow_spike_counts(nn.Sequential(*module.body.values()), most)
     if isinstance(module, Current | Residual):
         for branch in module.children():
             follow_spike_counts(branch, most)

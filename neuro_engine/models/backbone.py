@@ -121,12 +121,12 @@ def build_classifier(
 ) -> Classifier:
     """Build a whole network with random weights. Arguments and errors are those of `build_backbone`.
 
-    The transformer refuses a change of the options `neuron`, `reset` and `detach_reset`.
+    The transformer refuses a change of the options `neuron`, `reset`, `detach_reset` and `max_spikes`.
     """
     spec = find_backbone(name)
     if spec.name != "transformer":
         return Classifier(*_build_parts(spec, (*spec.head, topology.Readout(classes)), in_channels, size, options))
-    for option in ("neuron", "reset", "detach_reset"):
+    for option in ("neuron", "reset", "detach_reset", "max_spikes"):
         if (value := getattr(options, option)) != getattr(_DEFAULTS, option):
             raise ValueError(f"the transformer does not take {option}={value!r}; remove it, or choose another network")
     transformer = spiking_transformer(

@@ -23,6 +23,7 @@ from neuro_engine.models import topology
 from neuro_engine.models.topology import BuildOptions, Norm
 from neuro_engine.network import SpikingNetwork
 from neuro_engine.neuron import LIF
+from neuro_engine.spike_units import rounding_neuron
 from neuro_engine.surrogate import Surrogate
 from neuro_engine.trace import Engine, EngineCount, values_written
 
@@ -92,6 +93,8 @@ def build_modules(
 ) -> dict[str, nn.Module]:
     """Build the modules of `assemble`, by name. The layers already have their width."""
     neuron = LIF(leak=options.leak, reset=options.reset, detach_reset=options.detach_reset)
+    if options.max_spikes != 1:
+        neuron = rounding_neuron(options.max_spikes)
     neurons: dict[str, Any] = {"neuron": neuron, "surrogate": options.surrogate}
     convolution = SpikingConv2d if options.neuron == "lif" else RectifiedConv2d
     modules: dict[str, nn.Module] = {}

@@ -28,6 +28,8 @@ class BuildOptions:
         neuron: "relu" replaces the neurons of the convolutions, for a comparison with the same network without spikes.
         reset: a neuron that fires goes back to 0 ("hard"), or loses the threshold ("soft").
         detach_reset: True if no gradient flows through the reset.
+        max_spikes: most spikes of a neuron in a time step. With more than 1, each neuron rounds its current, and
+            `leak`, `reset` and `detach_reset` must keep their defaults.
     """
 
     width: float = 1.0
@@ -38,6 +40,19 @@ class BuildOptions:
     neuron: Literal["lif", "relu"] = "lif"
     reset: Literal["hard", "soft"] = "hard"
     detach_reset: bool = True
+    max_spikes: int = 1
+
+    def __post_init__(self) -> None:
+        if self.max_spikes > 1 and (self.leak, self.reset, self.detach_reset, self.neuron) != (
+            0.5,
+            "hard",
+            True,
+            "lif",
+        ):
+            raise ValueError(
+                f"neurons with max_spikes={self.max_spikes} round their current: "
+                "remove leak, reset, detach_reset and neuron"
+            )
 
 
 @dataclass(frozen=True, slots=True)

@@ -32,6 +32,7 @@ WARNING_TITLES: Final[Mapping[str, str]] = {
     "missing-workers": "A worker's updates are missing",
     "unreadable-data": "A worker cannot read many of its examples",
     "skipped-steps": "Training steps were skipped",
+    "silent-layers": "Layers never fire",
     "worse-than-start": "Training has lowered a score",
     "majority-class": "No better than the majority class",
     "baseline": "No better than a method without a model",
@@ -138,6 +139,9 @@ def find_warnings(snapshot: Snapshot) -> list[ScoreWarning]:
             quality.accuracy, quality.balanced_accuracy, len(snapshot.classes), balances=balances
         )
         texts = dict(means) | texts
+    texts["silent-layers"] = _describe_silent_layers(snapshot)
+    if texts["silent-layers"]:  # they explain the missing classes, and more examples would not help
+        texts["never-predicted"] = texts["rare-classes"] = ""
     texts |= find_sums_warnings(snapshot)
     texts["worse-than-start"] = describe_worse_result(snapshot)
     texts["baseline"] = _describe_baseline(snapshot)
@@ -145,6 +149,22 @@ def find_warnings(snapshot: Snapshot) -> list[ScoreWarning]:
     texts["still-rising"] = _describe_rise(snapshot, scores.examples if scores else 0)
     texts |= find_lost_work(snapshot)
     return [ScoreWarning(kind, one_line(texts[kind], 1000)) for kind in WARNING_TITLES if texts.get(kind)]
+
+
+def _describe_silent_layers(snapshot: Snapshot) -> str:
+    """The layers without a spike on any worker, in the newest round that has firing rates."""
+    by_round = (metrics.parts(view.train_metrics, metrics.SPIKE_RATE) for view in reversed(snapshot.rounds))
+    rates = next(filter(None, by_round), {})
+    silent = sorted(name for name, rate in rates.items() if rate == 0)
+    if not silent:
+        return ""
+    more = f" and {len(silent) - _NAMES_SHOWN} more" if len(silent) > _NAMES_SHOWN else ""
+    subject = "The layer {} has" if len(silent) == 1 else "The layers {} have"
+    return (
+        f"{subject.format(', '.join(silent[:_NAMES_SHOWN]) + more)} not fired once in the last round, so what follows "
+        "gets no input. Lower the neurons' threshold, scale up the weights or the inputs, add a batch norm, or use "
+        "more time steps."
+    )
 
 
 def compute_interval(view: RoundView) -> list[float] | None:

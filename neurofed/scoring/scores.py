@@ -22,6 +22,8 @@ MAX_INTERVAL_WIDTH: Final = 0.15
 """A wider interval of the accuracy means too few held-out examples."""
 MAX_BALANCED_GAP: Final = 0.15
 """If the balanced accuracy is further below the accuracy, the rare classes are not learnt."""
+_RARE_SHARE = 0.8
+"""A class is not rare if it has this share of the examples of the largest one."""
 MAX_MISTAKES: Final = 500
 """Most cells outside the diagonal that a message has. Besides them, it has at most three counts for each class."""
 _Z = 1.959963984540054
@@ -461,7 +463,11 @@ def _describe_never_predicted(confusion: Confusion | None, balances: bool) -> st
         return ""
     subject = f"The class {_list_classes(missed)} is" if len(missed) == 1 else f"{len(missed)} classes are"
     names = "" if len(missed) == 1 else f": {_list_classes(missed)}"
-    return f"{subject} never predicted{names}. {_advise(balances)}"
+    assert confusion is not None
+    sizes = [row.examples for row in confusion.by_class if row.examples]
+    is_rare = any(row.examples < _RARE_SHARE * max(sizes) for row in missed)
+    advice = _advise(balances) if is_rare else "Train for more --rounds, or with another workload.lr."
+    return f"{subject} never predicted{names}. {advice}"
 
 
 def _advise(balances: bool) -> str:

@@ -349,7 +349,7 @@ def assert_valid(row, models):
         assert all(np.isfinite(array).all() for array in model.values())
         variances = [array for name, array in model.items() if name.endswith("running_var")]
         assert all((variance >= 0).all() for variance in variances)
-        assert bool(variances) == (row["norm"] == "batch" or row["image network"] == "resnet18")
+        assert bool(variances) == (row["norm"] == "batch" or row["image network"].startswith("resnet18"))
 
 
 def assert_options_took_effect(row, run, done, models, task, network):
@@ -573,8 +573,9 @@ def test_clip_for_images_meets_each_option(tmp_path, spy, sources):
 
 @pytest.mark.drill
 @pytest.mark.slow
-def test_the_binary_resnet_meets_each_option(tmp_path, spy, sources):
-    for index, row in enumerate(list_resnet18_rows()):
+@pytest.mark.parametrize("preset", ["resnet18", "resnet18-counts"])
+def test_the_deep_resnet_meets_each_option(tmp_path, spy, sources, preset):
+    for index, row in enumerate(list_resnet18_rows(preset)):
         check_noted_row(row, index, tmp_path, spy, sources)
 
 

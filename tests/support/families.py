@@ -40,6 +40,9 @@ TINY_RUNS = {
     "image-classification pretrained": TinyRun("pretrained", write_image, f"{CLASSES} backbone=RESNET size=32"),
     "image-classification fine-tuned": TinyRun("fine-tuned", write_image, f"{CLASSES} backbone=RESNET size=32"),
     "image-classification resnet18": TinyRun("resnet18", write_image, f"{CLASSES} weights=RESNET18 width={WIDTH}"),
+    "image-classification resnet18-counts": TinyRun(
+        "resnet18-counts", write_image, f"{CLASSES} weights=RESNET18 width={WIDTH}"
+    ),
     "super-resolution unet": TinyRun("tiny", write_image, "own_patches=1"),
     "super-resolution photos": TinyRun("photos", write_image, "size=32"),
     "super-resolution perceptual": TinyRun("perceptual", write_image, "backbone=ESRGAN size=32"),

@@ -86,6 +86,7 @@ _LEVELS = FACTORS | {"image network": FACTORS["image network"] | {"clip": {"pres
 _LEVELS["strategy"] = {name: {"strategy": name} for name in spec.STRATEGIES}
 _LEVELS["image network"]["fused"] = {"settings": {"backbone": BACKBONE_FILE, "frozen_backbone": "hog", "size": "16"}}
 _LEVELS["image network"]["resnet18"] = {"preset": "resnet18", "settings": {"weights": BACKBONE_FILE, "width": "0.0625"}}
+_LEVELS["image network"]["resnet18-counts"] = {**_LEVELS["image network"]["resnet18"], "preset": "resnet18-counts"}
 _LEVELS["image network"]["perceptual"] = {"settings": {"backbone": BACKBONE_FILE}}
 _LEVELS["image network"]["equal pairs"] = _LEVELS["image network"]["perceptual"]
 _DEFAULTS = {factor: next(iter(levels)) for factor, levels in FACTORS.items()}
@@ -300,9 +301,9 @@ def list_motion_rows():
     return [*_list_rows_with(fixed, lambda row: row["strategy"] in rules and _is_accepted(row)), fused]
 
 
-def list_resnet18_rows():
-    """Rows in which the preset `resnet18` meets each option. Of those with many values, it meets three."""
-    fixed = {"workload": "image-classification", "private data": "yes", "image network": "resnet18"}
+def list_resnet18_rows(preset):
+    """Rows in which a preset of the deep ResNet meets each option. Of those with many values, it meets three."""
+    fixed = {"workload": "image-classification", "private data": "yes", "image network": preset}
     chosen = {
         "strategy": ("fedavg", "scaffold", "median"),
         "codec": ("dense", "int8", "low-rank"),

@@ -15,7 +15,7 @@ WORKLOAD: Workload[Settings] = BackbonePlugin(
     PRESETS,
     TASK_OF_FAMILY,
     file_reader=READER_OF_FAMILY,
-    chips={"traffic-signs": "vcu128", "resnet18": "vcu128_x5"},
+    chips={"traffic-signs": "vcu128", "resnet18": "vcu128_x5", "resnet18-counts": "vcu128_x5"},
     codecs={"fine-tuned": "int8"},
     descriptions={
         "small": "A small spiking network, trained from random weights. For digits and other small, simple images.",
@@ -28,6 +28,8 @@ WORKLOAD: Workload[Settings] = BackbonePlugin(
         "the chip trains all layers of a cut ResNet-18. It takes minutes, and its predictions need less energy.",
         "resnet18": "A deep ResNet-18 with binary spikes, for tens of thousands of small images. Twenty cores train "
         "all its layers, from ImageNet's weights, which are downloaded once.",
+        "resnet18-counts": "The same ResNet-18 with integer spikes in one time step: more accurate, for half the "
+        "energy. Its neurons have no leak and no memory.",
         "fedsnn-cifar10": "Repeats the FedSNN experiment with a spiking VGG9. It needs CIFAR-10, and a long time.",
         "traffic-signs": "A small network for cropped traffic signs, trained from random weights on the chip vcu128.",
     },

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Final
 
 from neuro_engine.models import find_backbone
 from neurofed.options.earlier_presets import EarlierPreset
-from neurofed.transport.protocol import BINARY_BLOCKS, MODEL_BASES, PLAIN_RECIPE
+from neurofed.transport.protocol import BINARY_BLOCKS, COUNTS_RESNET, MODEL_BASES, PLAIN_RECIPE
 from workloads.backbone_constants import BINARY_RESNET, PHOTO_SIDE
 from workloads.backbones import choose_width
 from workloads.family import ModelFamily, collect_conflicts, collect_worker_needs, list_settings
@@ -97,6 +97,30 @@ RESNET18: ModelFamily[Settings] = ModelFamily(
 )
 
 
+def _check_counts_resnet(settings: Settings) -> None:
+    _check_binary_resnet(settings)
+    require(
+        settings.steps == 1,
+        f"setting 'steps': integer spikes have one time step, got {settings.steps}; set workload.steps=1, as --preset "
+        "resnet18-counts does",
+    )
+
+
+RESNET18_COUNTS: ModelFamily[Settings] = ModelFamily(
+    name="resnet18-counts",
+    model="the ResNet-18 with integer spikes",
+    preset="resnet18-counts",
+    applies=lambda settings: settings.model == BINARY_RESNET and settings.max_spikes > 1,
+    task="workloads.image_classification.binary_resnet.counts_task:CountsResNetClassification",
+    reader=_READER,
+    reads=(*_IMAGES, "model", "weights", "width", "steps", "max_spikes", "mirror", "distort", "label_smoothing"),
+    estimate_footprint=_estimate_from_scratch,
+    check=_check_counts_resnet,
+    find_privacy_obstacle=lambda _settings: _TOO_MANY_LAYERS_FOR_PRIVACY,
+    worker_needs=(WorkerNeed(COUNTS_RESNET, lambda _run, _: True, "does not know workload.max_spikes", refused=True),),
+)
+
+
 def _estimate_on_backbone(settings: Settings) -> Footprint:
     """The backbone's layers are not known before its file is read."""
     return estimate_feature_classifier(settings.size, settings.steps, digits=settings.data == "digits")
@@ -170,7 +194,7 @@ FINE_TUNED: ModelFamily[Settings] = ModelFamily(
     worker_needs=_RECIPE_NEEDS,
 )
 
-FAMILIES: Final = (FINE_TUNED, PRETRAINED, RESNET18, FROM_SCRATCH)
+FAMILIES: Final = (FINE_TUNED, PRETRAINED, RESNET18_COUNTS, RESNET18, FROM_SCRATCH)
 """The first one that applies counts."""
 CONFLICTS: Final = collect_conflicts(FAMILIES)
 WORKER_NEEDS: Final = collect_worker_needs(FAMILIES)

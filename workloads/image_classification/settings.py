@@ -53,6 +53,9 @@ class Settings(FamilySettings, ClassificationSettings):
     weights: str = RANDOM_WEIGHTS
     """For the model `spiking_resnet18`: `random`, or the ReLU ResNet-18 from which it starts. That is a name on the
     Hugging Face hub, or a safetensors file on the aggregator."""
+    max_spikes: Annotated[int, Range(1, MAX_SPIKES)] = 1
+    """For the model `spiking_resnet18`: most spikes of a neuron. With more than 1, it trains in one time step on
+    integer spikes. A chip that only adds needs a pass for each bit of this number."""
     channels: Count = 32
     """For the model `conv3`: channels of the first convolution. The second has twice as many, the third three times."""
     width: Annotated[float, Range(0.01)] = 1.0
@@ -135,6 +138,16 @@ PRESETS: Mapping[str, Settings] = MappingProxyType(
             lr=2e-3,
             lr_schedule="cosine",
         ),
+        "resnet18-counts": Settings(
+            rounds=4,
+            model=BINARY_RESNET,
+            weights=BINARY_RESNET_WEIGHTS,
+            max_spikes=15,
+            steps=1,
+            batch_size=192,
+            lr=3e-3,
+            lr_schedule="cosine",
+        ),
         "fedsnn-cifar10": Settings(
             rounds=100,
             data="folder",
@@ -172,4 +185,5 @@ PRESETS: Mapping[str, Settings] = MappingProxyType(
 )
 """`small` is the default. `tiny` is for tests: it takes seconds and learns little. `pretrained` and `clip` are for
 photos, `fine-tuned` for images unlike them. `fedsnn-cifar10` is the protocol of Venkatesha et al. (2021).
-`traffic-signs` is the task of the federation in arXiv:2412.05302, for GTSRB. `resnet18` is its deep network."""
+`traffic-signs` is the task of the federation in arXiv:2412.05302, for GTSRB. `resnet18` is its deep network, and
+`resnet18-counts` the same with integer spikes."""

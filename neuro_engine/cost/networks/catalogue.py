@@ -142,6 +142,15 @@ def network(name: str, *, norm: str | None = None) -> NetworkShape:
     return shape if norm is None else replace(shape, norm=norm)
 
 
+def match_trained_names(name: str) -> dict[str, str]:
+    """For a case of the catalogue, its layers' names by those that they have in a run. Empty for other networks."""
+    if (case := _CASES.get(_FULL_NAMES.get(name, name))) is None:
+        return {}
+    layers = (*case.spec.layers, *case.spec.head, *([Readout(case.classes)] if case.classes else []))
+    trained = _derive_shape(name, case.spec.input, layers, _name_as_trained(layers))
+    return dict(zip(trained.layers, network(name).layers, strict=True))
+
+
 def describe_shape(shape: NetworkShape, spec: BackboneSpec) -> NetworkShape:
     """Give the shape of a trainable network its description and source."""
     size, steps = spec.input.size, next(iter(shape.layers.values())).steps

@@ -313,6 +313,7 @@ def _load_nir(path: Path, steps: int) -> NetworkShape:
 
 def _read_sparsity(path: Path, shape: NetworkShape) -> Sparsity:
     """Read a file of `Sparsity.load`, or a run's report with measured values for each layer."""
+    from neuro_engine.cost.networks.catalogue import match_trained_names
     from neuro_engine.cost.sparsity import LayerSparsity, Sparsity
 
     final = _read_final_round(path)
@@ -320,10 +321,12 @@ def _read_sparsity(path: Path, shape: NetworkShape) -> Sparsity:
         with translate_errors("--sparsity"):
             return Sparsity.load(path)
     rates, densities = (_get_layer_values(path, final, name) for name in ("spike_rates", "gradient_densities"))
-    layers = {}
+    layers, published = {}, match_trained_names(shape.name)
     for name in {**rates, **densities}:
         with translate_errors(f"--sparsity: {path}: layer {name!r}"):
-            layers[name] = LayerSparsity(spike_rate=rates.get(name), gradient_density=densities.get(name))
+            layers[published.get(name, name)] = LayerSparsity(
+                spike_rate=rates.get(name), gradient_density=densities.get(name)
+            )
     return replace(Sparsity.assumed(shape), layers=layers, origin="measured: the last round of a run")
 
 

@@ -33,6 +33,7 @@ NOT_IN_TINY_RUN = {
     "image-classification pretrained": {"tables"},
     "image-classification fine-tuned": {"tables"},
     "image-classification resnet18": {"tables"},
+    "image-classification resnet18-counts": {"tables"},
     "super-resolution unet": {"images", "patches"},
     "super-resolution photos": {"images", "patches", "rate_target"},
     "super-resolution perceptual": {"images", "patches"},

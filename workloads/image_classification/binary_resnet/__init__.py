@@ -1,1 +1,1 @@
-"""The model family of the preset `resnet18`: a ResNet-18 with binary spikes, all of whose layers train."""
+"""The presets `resnet18` and `resnet18-counts`: a ResNet-18 with binary or integer spikes, whose layers all train."""

@@ -27,11 +27,11 @@ _FULL_RATE = 1.5
 @torch.no_grad()
 def scale_random_weights(model: Classifier) -> None:
     """Give new weights the length and the gains with which all layers fire."""
-    residual_layers = [block.body["conv2"] for block in _list_blocks(model)]
+    residual_layers = [block.body["conv2"] for block in list_blocks(model)]
     for layer in model.modules():
         if isinstance(layer, SpikingLayer):
             layer.weight.mul_(_RANDOM_LENGTH / _measure_length(layer.weight))
-            _get_norm(layer).weight.fill_(_RESIDUAL_GAIN if layer in residual_layers else _GAIN)
+            get_norm(layer).weight.fill_(_RESIDUAL_GAIN if layer in residual_layers else _GAIN)
 
 
 @torch.no_grad()
@@ -51,8 +51,16 @@ def copy_weights(model: Classifier, source: ReluResNet) -> None:
         first = 0 if kernel == conv.kernel else conv.kernel // 2  # on one pixel, the taps from the middle on are left
         taps = filters[:, :, first : first + kernel, first : first + kernel]
         layer.weight.copy_(taps * (_PRETRAINED_LENGTH / _measure_length(filters)))
-        _get_norm(layer).weight.copy_(source.get_parameter(f"{conv.norm_name}.weight"))
-        _get_norm(layer).bias.copy_(source.get_parameter(f"{conv.norm_name}.bias"))
+        get_norm(layer).weight.copy_(source.get_parameter(f"{conv.norm_name}.weight"))
+        get_norm(layer).bias.copy_(source.get_parameter(f"{conv.norm_name}.bias"))
+
+
+@torch.no_grad()
+def raise_biases(source: ReluResNet) -> None:
+    """Raise the lowest biases of the batch norms, so that all layers are active on small images."""
+    for conv in source.layout.convs():
+        gain, bias = (source.get_parameter(f"{conv.norm_name}.{key}") for key in ("weight", "bias"))
+        bias.clamp_(min=_LOWEST_BIAS * gain.abs())
 
 
 @torch.no_grad()
@@ -61,14 +69,12 @@ def convert_weights(model: Classifier, source: ReluResNet, images: Tensor, steps
 
     It changes the biases and statistics of `source`.
     """
-    for conv in source.layout.convs():
-        gain, bias = (source.get_parameter(f"{conv.norm_name}.{key}") for key in ("weight", "bias"))
-        bias.clamp_(min=_LOWEST_BIAS * gain.abs())
+    raise_biases(source)
     copy_weights(model, source)
     units = _measure_units(source, images)
     projections = [block.projection for block in _list_source_blocks(source)]
     for layer, conv in _pair_layers(model, source):
-        norm = _get_norm(layer)
+        norm = get_norm(layer)
         norm.weight.div_(units[conv])
         norm.bias.div_(units[conv])
         if conv not in projections:  # once for each neuron: it then rounds its rate to the nearest, not down
@@ -123,13 +129,14 @@ def _measure_length(filters: Tensor) -> Tensor:
 
 def _pair_layers(model: Classifier, source: ReluResNet) -> Iterator[tuple[SpikingLayer, ConvLayout]]:
     yield cast(SpikingLayer, model.layers["conv1"]), source.layout.stem
-    for ours, theirs in zip(_list_blocks(model), _list_source_blocks(source), strict=True):
+    for ours, theirs in zip(list_blocks(model), _list_source_blocks(source), strict=True):
         yield from zip(ours.body.values(), theirs.body, strict=True)
         if ours.shortcut is not None and theirs.projection:
             yield ours.shortcut, theirs.projection
 
 
-def _list_blocks(model: Classifier) -> list[BinaryResidual]:
+def list_blocks(model: Classifier) -> list[BinaryResidual]:
+    """The residual blocks, in order."""
     return [layer for layer in model.layers.values() if isinstance(layer, BinaryResidual)]
 
 
@@ -137,5 +144,6 @@ def _list_source_blocks(source: ReluResNet) -> list[BlockLayout]:
     return [block for stage in source.layout.stages for block in source.layout.blocks(stage)]
 
 
-def _get_norm(layer: SpikingLayer) -> BatchNorm:
+def get_norm(layer: SpikingLayer) -> BatchNorm:
+    """The batch norm of a convolution."""
     return cast(BatchNorm, layer.norm)

@@ -17,7 +17,7 @@ from workloads.task import RoundContext
 from workloads.training.optimizers import create_optimizer
 
 _IMAGENET_INPUT = InputSpec(3, 224, (0.485, 0.456, 0.406), (0.229, 0.224, 0.225))
-_READOUT_LR_FACTOR = 5.0
+READOUT_LR_FACTOR = 5.0
 """The readout begins with random weights, and its inputs are rates below 1."""
 
 
@@ -55,6 +55,6 @@ class BinaryResNetClassification(ImageClassification):
         lr = self.settings.lr_in_round(context.round_number)
         groups: list[dict[str, Any]] = [
             {"params": model.backbone.parameters()},
-            {"params": model.layers["readout"].parameters(), "lr": lr * _READOUT_LR_FACTOR},
+            {"params": model.layers["readout"].parameters(), "lr": lr * READOUT_LR_FACTOR},
         ]
         return create_optimizer(groups, self.settings, lr)

@@ -1,25 +1,33 @@
-"""The preset `resnet18`: its first weights, its settings and its export."""
+"""The presets `resnet18` and `resnet18-counts`: their first weights, gradients, settings and export."""
 
 import pytest
 import torch
+import torch.nn.functional as F
 from support.backbones import write_tiny_resnet
 from support.common import need
 from support.tiny_resnet18 import WIDTH, write_tiny_resnet18
 
+from neuro_engine.chip import Chip
+from neuro_engine.cost import cost
 from neuro_engine.layers import BatchNorm
 from neuro_engine.models.pretrained.relu_resnet import load_relu_network
-from neuro_engine.trace import Trace
+from neuro_engine.trace import Engine, Trace
 from neurofed.errors import ConfigError
 from neurofed.transport.protocol import BINARY_BLOCKS
 from neurofed.v1.control_pb2 import RunSpec
 from workloads import registry
 from workloads.image_classification import WORKLOAD
+from workloads.image_classification.binary_resnet.model import list_blocks
 from workloads.pretrained import frozen
 
 
-def prepare(**settings):
+def draw_images():
+    return torch.randint(256, (8, 32, 32, 3), generator=torch.Generator().manual_seed(0)).byte()
+
+
+def prepare(preset="resnet18", **settings):
     changes = {"width": str(WIDTH), "data": "own", "classes": "a,b"} | {k: str(v) for k, v in settings.items()}
-    task = WORKLOAD.prepare(WORKLOAD.settings("resnet18", changes), 0)
+    task = WORKLOAD.prepare(WORKLOAD.settings(preset, changes), 0)
     model = task.build_model()
     task.calibrate(model)
     return task, model
@@ -37,7 +45,7 @@ def test_the_preset_has_twenty_cores_and_needs_new_workers():
 @pytest.mark.parametrize("is_pretrained", [True, False])
 def test_all_layers_of_the_first_model_fire(is_pretrained, tmp_path):
     task, model = prepare(weights=write_tiny_resnet18(tmp_path) if is_pretrained else "random")
-    images, trace = torch.randint(256, (8, 32, 32, 3), generator=torch.Generator().manual_seed(0)).byte(), Trace()
+    images, trace = draw_images(), Trace()
     with torch.no_grad(), model.recording(trace):
         model.train()(task.encode(images))
     rates = [trace.spike_rate(name) for name in trace.layers if "conv" in name]
@@ -77,6 +85,9 @@ def test_weights_that_do_not_fit_are_refused(tmp_path):
         ("resnet18", {"weights": ""}, "'weights': expected random or a pretrained ResNet-18"),
         ("resnet18", {"weights": "imagenet"}, "'weights': expected a name such as timm/"),
         ("resnet18", {"model": "vgg9"}, "'weights' has no effect on a network without a backbone; remove it, or use"),
+        ("resnet18", {"max_spikes": "7", "leak": "0.5"}, "integer spikes have one time step, got 4"),
+        ("resnet18-counts", {"leak": "0.9"}, "'leak' has no effect on the ResNet-18 with integer spikes"),
+        ("small", {"max_spikes": "7"}, "or use --preset resnet18-counts"),
         ("small", {"weights": "timm/resnet18.a1_in1k"}, "or use --preset resnet18"),
     ],
 )
@@ -86,10 +97,64 @@ def test_wrong_settings_are_refused(preset, settings, message):
 
 
 @pytest.mark.slow
-def test_its_onnx_export_gives_the_same_answers():
+@pytest.mark.parametrize("preset", ["resnet18", "resnet18-counts"])
+def test_its_onnx_export_gives_the_same_answers(preset):
     need("onnxruntime", "onnx")
     from support.interoperability import exports
 
-    case = exports.Case(WORKLOAD.name, "resnet18", {"weights": "random", "width": str(WIDTH), "size": "16"})
+    case = exports.Case(WORKLOAD.name, preset, {"weights": "random", "width": str(WIDTH), "size": "16"})
     row = exports.compare_onnx(*exports.train_briefly(case, 2, 8))
     assert row["largest_probability_difference"] < 1e-5
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("is_pretrained", [True, False])
+def test_counts_use_their_range_and_cost_a_pass_for_each_bit(is_pretrained, tmp_path):
+    task, model = prepare("resnet18-counts", weights=write_tiny_resnet18(tmp_path) if is_pretrained else "random")
+    images, trace, outputs = draw_images(), Trace(), []
+    model.layers["block4"].register_forward_hook(lambda _layer, _inputs, spikes: outputs.append(spikes))
+    with torch.no_grad(), model.recording(trace):
+        model.train()(task.encode(images))
+    assert all(0.05 < trace.spike_rate(name) < 0.95 for name in trace.layers if "conv" in name)
+    assert set(range(8)) <= set(outputs[0].unique().tolist()) <= set(range(16))
+    trace.steps, trace.samples = 1, len(images)
+    costs = cost(trace, Chip.load("core32_28nm")).layers
+    assert [name for name in trace.layers if costs[name, Engine.FP].multiplies] == ["conv1", "readout"]
+    assert {shape.input_spikes for name, shape in trace.geometry.items() if "block" in name} == {15}
+
+
+def run_counts_in_torch(model, images):
+    """The network in plain torch. The gradient passes the rounding wherever half a spike more or less would count."""
+
+    def compute_current(layer, x):
+        current = F.conv2d(x, layer.weight, None, layer.synapse.stride, layer.synapse.padding)
+        return F.batch_norm(current, None, None, layer.norm.weight, layer.norm.bias, training=True)
+
+    def fire(current):
+        clipped = current.clamp(0, 15)
+        return clipped + ((clipped + 0.5).floor() - clipped).detach()
+
+    x = F.max_pool2d(fire(compute_current(model.layers["conv1"], images)), 2)
+    for block in list_blocks(model):
+        skip = x if block.shortcut is None else compute_current(block.shortcut, x)
+        x = fire(compute_current(block.conv2, fire(compute_current(block.conv1, x))) + skip)
+    return F.linear(x.mean((2, 3)), model.layers["readout"].weight, model.layers["readout"].bias)
+
+
+@pytest.mark.slow
+def test_the_gradients_of_counts_are_those_of_autograd():
+    task, model = prepare("resnet18-counts", weights="random")
+    model.double().train()
+    inputs, targets = task.encode(draw_images()).double(), torch.arange(8) % 2
+    ours = torch.autograd.grad(F.cross_entropy(model(inputs), targets), model.parameters())
+    theirs = torch.autograd.grad(F.cross_entropy(run_counts_in_torch(model, inputs[0]), targets), model.parameters())
+    torch.testing.assert_close(ours, theirs)
+    assert all(gradient.any() for gradient in ours)
+
+
+@pytest.mark.parametrize(("examples", "sizes"), [(9000, {191, 192}), (2400, {100}), (180, {30}), (33, {16, 17})])
+def test_a_small_worker_takes_smaller_batches_of_equal_size(examples, sizes):
+    settings = WORKLOAD.settings("resnet18-counts", {"weights": "random", "data": "own", "classes": "a,b"})
+    batches = list(WORKLOAD.prepare(settings, 0)._divide_epoch(list(range(examples))))
+    assert set(map(len, batches)) == sizes
+    assert sorted(number for batch in batches for number in batch) == list(range(examples))
