@@ -1,8 +1,9 @@
 """A thousand rounds with twenty workers: does the aggregator's memory grow, or its number of threads or open files?
 
 The workers send back what they get. Samples from the first tenth of the rounds do not count, because caches fill up.
-The history of a run grows on purpose: the views and the report need it. This drill computes the size of the history
-separately, so that it is not taken for a memory leak.
+A leak shows in the number of Python's objects, of which the run's compressed history adds one in four rounds. The
+resident memory is too coarse for that: it rises in steps of 4 MiB, when Python rebuilds its table of interned
+strings and the heap keeps the old one. So it only has a bound, which finds large leaks in C.
 """
 
 from __future__ import annotations
@@ -13,17 +14,16 @@ import statistics
 import tempfile
 import time
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import astuple, dataclass
 from pathlib import Path
 from typing import Any
 
 from support.results import finish, must, parse_arguments
-from support.testbed import crowd, probe
+from support.testbed import crowd, probe, stub
 from support.testbed.kills import train_reference
 from support.testbed.processes import Fleet, stub_run
 
-from neurofed.events.history import SnapshotHistory
-from neurofed.events.log import read_events
+from neurofed.events.log import fold_log
 from neurofed.storage.run_folder import EVENTS_FILE
 
 _T_975 = {3: 3.182, 4: 2.776, 5: 2.571, 6: 2.447, 7: 2.365, 8: 2.306, 9: 2.262, 10: 2.228}
@@ -89,19 +89,22 @@ def observe(fleet: Fleet, run_id: str) -> list[Sample]:
     return samples
 
 
-def history_kib(log: Path) -> float:
-    """Growth per round of the packed history that an aggregator keeps of a run, in KiB."""
-    history = SnapshotHistory()
-    for event in read_events(log):
-        history.fold(event)
-    return history.packed_bytes / _KIB / len(history.snapshot().rounds)
+def fit_objects(log: Path) -> Slope:
+    """Growth per round of the aggregator's objects."""
+    counts = [(view.round, view.metrics[stub.OBJECTS]) for view in fold_log(log).rounds if stub.OBJECTS in view.metrics]
+    return fit_slope(*zip(*counts[len(counts) // 10 :], strict=True))
 
 
-def check_growth(samples: list[Sample], rounds: int, workers: int, history: float) -> tuple[list[Row], list[Row]]:
-    """Rows and targets. `history` is the growth of the history per round, in KiB."""
+def _take_median(samples: list[Sample]) -> Sample:
+    return Sample(*map(statistics.median_low, zip(*map(astuple, samples), strict=True)))
+
+
+def check_growth(samples: list[Sample], rounds: int, workers: int, objects: Slope) -> tuple[list[Row], list[Row]]:
+    """Rows and targets."""
     warm = [sample for sample in samples if sample.round_number >= rounds // 10]
     rss = fit_slope([float(s.round_number) for s in warm], [s.rss_bytes / _KIB for s in warm])
-    first, last = warm[0], warm[-1]
+    # Threads and files come and go within a round, and the report at the end needs memory for a moment
+    first, last = (_take_median(part) for part in (warm[: len(warm) // 10], warm[-len(warm) // 5 : -len(warm) // 10]))
     row = {
         "rounds": rounds,
         "workers": workers,
@@ -110,15 +113,16 @@ def check_growth(samples: list[Sample], rounds: int, workers: int, history: floa
         "rss_mib_last": last.rss_bytes / _KIB**2,
         "rss_kib_per_round": rss.value,
         "rss_kib_per_round_95": [rss.low, rss.high],
-        "history_kib_per_round": history,
+        "objects_per_round": objects.value,
+        "objects_per_round_95": [objects.low, objects.high],
         "threads_first": first.threads,
         "threads_last": last.threads,
         "descriptors_first": first.descriptors,
         "descriptors_last": last.descriptors,
     }
     return [row], [
-        must("growth of RSS by round, KiB, lower end of its 95 % interval", rss.low, "<=", 0.0),
-        must("the same less what a round adds to the history, KiB", rss.low - history, "<=", 0.0),
+        must("growth of the objects by round, lower end of its 95 % interval", objects.low, "<=", 0.5),
+        must("RSS at the end less that after a tenth, MiB", (last.rss_bytes - first.rss_bytes) / _KIB**2, "<=", 8),
         must("threads at the end less those after a tenth of the rounds", last.threads - first.threads, "<=", 0),
         must("descriptors at the end less those after a tenth", last.descriptors - first.descriptors, "<=", 0),
     ]
@@ -127,17 +131,17 @@ def check_growth(samples: list[Sample], rounds: int, workers: int, history: floa
 def main() -> None:
     """Run the drill."""
     options = parse_arguments(__doc__)
-    rounds, workers = (200, 10) if options.quick else (1000, 20)
+    rounds, workers = (400, 5) if options.quick else (1000, 20)
     with (
         tempfile.TemporaryDirectory() as folder,
         Fleet(Path(folder), 0) as fleet,
         fleet.guest(crowd.__name__, fleet.address, str(workers)),
     ):
         train_reference(fleet, "warm", stub_run(workers, 5, model_bytes=_MODEL_BYTES))
-        fleet.submit("soak", stub_run(workers, rounds, model_bytes=_MODEL_BYTES))
+        fleet.submit("soak", stub_run(workers, rounds, model_bytes=_MODEL_BYTES, census_rounds=rounds // 40))
         samples = observe(fleet, "soak")
-        history = history_kib(fleet.runs / "soak" / EVENTS_FILE)
-    rows, musts = check_growth(samples, rounds, workers, history)
+        objects = fit_objects(fleet.runs / "soak" / EVENTS_FILE)
+    rows, musts = check_growth(samples, rounds, workers, objects)
     finish("soak", options, [0], rows, musts)
 
 

@@ -6,6 +6,8 @@ ends with other weights.
 
 from __future__ import annotations
 
+import gc
+import sys
 import time
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
@@ -21,7 +23,7 @@ if TYPE_CHECKING:
 
     from neuro_engine.network import SpikingNetwork
 
-NAME = "stub"
+NAME, OBJECTS = "stub", "objects"
 _FEATURES, _CLASSES, _EXAMPLES = 4, 2, 3
 
 
@@ -37,6 +39,8 @@ class Settings:
     """Number of training steps in a round."""
     step_s: Annotated[float, Range(0.0)] = 0.0
     """Duration of a step, in seconds."""
+    census_rounds: Annotated[int, Range(0)] = 0
+    """After so many evaluations, one also counts the objects of its process. 0 means never."""
 
 
 PRESETS: Mapping[str, Settings] = MappingProxyType({"small": Settings()})
@@ -49,6 +53,7 @@ class StubTask:
 
     def __init__(self, settings: Settings, seed: int) -> None:
         self._settings, self._seed = settings, seed
+        self._evaluations = 0
 
     def build_model(self) -> SpikingNetwork:
         """Build a model with ballast and a readout."""
@@ -87,7 +92,13 @@ class StubTask:
 
     def evaluate(self, model: torch.nn.Module) -> dict[str, float]:
         """One score, computed from the model."""
-        return {metrics.LOSS: float(model.state_dict()["layers.readout.bias"][0])}
+        scores = {metrics.LOSS: float(model.state_dict()["layers.readout.bias"][0])}
+        self._evaluations += 1
+        if self._settings.census_rounds and self._evaluations % self._settings.census_rounds == 0:
+            sys._clear_type_cache()  # it keeps up to 4096 names of attributes, and fills slowly
+            gc.collect()
+            scores[OBJECTS] = sys.getallocatedblocks()
+        return scores
 
     def _batch(self, *position: int) -> Batch:
         import numpy as np
