@@ -10,6 +10,7 @@ from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
+from typing import cast
 
 import torch
 from support.archives import extract_archive
@@ -29,6 +30,7 @@ from neurofed.storage.files import write_atomically
 from neurofed.storage.run_folder import REPORT_FILE
 from workloads import registry
 from workloads.data.transforms import SquareReader
+from workloads.image_classification.task import ImageClassification
 
 SEED = 0
 BINARY, COUNTS, RELU = "binary", "counts", "ReLU"
@@ -144,7 +146,7 @@ class Federation:
 
 def _model_other_chip(run: neurofed.Run, test: Photos) -> Row:
     """The trained network's energies for one image: in a training step of the run's batch, and predicted alone."""
-    task, model = run.task(), run.model("best")
+    task, model = cast(ImageClassification, run.task()), run.model("best")
     read, size = SquareReader.from_settings(task.settings), task.settings.batch_size
     files = test.files[:: max(1, len(test.files) // size)][:size]
     batch = task.collate([(read(file), task.classes.index(file.parent.name)) for file in files])

@@ -148,8 +148,8 @@ def _describe_first_call(module: nn.Module, call: ModuleCall, probe: Inputs, sta
     before, after = module.state_dict(keep_vars=True), call.module.state_dict()
     shapes = {name: list(x.shape) for name, x in before.items() if not is_lazy(x) and name not in states}
     changed = {name: shape for name, shape in shapes.items() if name in after and list(after[name].shape) != shape}
-    is_plain = isinstance(probe, Tensor) and probe.is_floating_point()
-    return FirstCall(changed, call.layout, list(probe.shape) if is_plain else []) if changed else None
+    input_shape = list(probe.shape) if isinstance(probe, Tensor) and probe.is_floating_point() else []
+    return FirstCall(changed, call.layout, input_shape) if changed else None
 
 
 def _choose_network(

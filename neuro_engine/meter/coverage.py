@@ -80,7 +80,7 @@ class Audit(TorchDispatchMode):
     """
 
     def __init__(self, coverage: Coverage, name_running: Callable[[], str]) -> None:
-        super().__init__()
+        super().__init__()  # type: ignore[no-untyped-call]
         self._coverage, self._name_running = coverage, name_running
 
     @classmethod

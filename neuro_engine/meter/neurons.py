@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import re
 from dataclasses import dataclass
-from functools import lru_cache
 
 import torch
 from torch import Tensor, nn
@@ -28,22 +27,20 @@ _LIBRARY_NEURONS = re.compile(
 )
 _WITH_OWN_READOUT = re.compile(r"snntorch\..*\.AssociativeLeaky$")
 """Their output is no spikes, so their threshold is counted."""
-_NEVER_FIRE = re.compile(r"\.(\w*NonSpiking\w*|ExpLeak|LI|LICell|LIBoxCell|LILinearCell)$")
+_NEVER_FIRE = re.compile(r".*\.(\w*NonSpiking\w*|ExpLeak|LI|LICell|LIBoxCell|LILinearCell)$")
 _ALWAYS_TIME_FIRST = re.compile(
     r"snntorch\..*\.(StateLeaky|LeakyParallel|LeakyKernel)$|norse\..*\.snn\.SNN(Recurrent)?$|spikingjelly\..*\.PSN$"
 )
 _NEURON_NAME = re.compile(r"LIF|IF(?![a-z])|[Nn]euron|[Ll]eaky(?!ReLU)|Node")
 
 
-@lru_cache(maxsize=1024)
-def _derives_from(kind: type, pattern: re.Pattern[str], *, anywhere: bool = False) -> bool:
-    find = pattern.search if anywhere else pattern.match
-    return any(find(f"{base.__module__}.{base.__name__}") for base in kind.__mro__)
+def _derives_from(module: nn.Module, pattern: re.Pattern[str]) -> bool:
+    return any(pattern.match(f"{base.__module__}.{base.__name__}") for base in type(module).__mro__)
 
 
 def is_neuron_layer(module: nn.Module) -> bool:
     """Whether a module is one layer of a library's neurons, or of a subclass, and its first output is theirs."""
-    if not _derives_from(type(module), _LIBRARY_NEURONS) or _derives_from(type(module), _WITH_OWN_READOUT):
+    if not _derives_from(module, _LIBRARY_NEURONS) or _derives_from(module, _WITH_OWN_READOUT):
         return False
     return not any(map(is_neuron_layer, list(module.modules())[1:]))
 
@@ -55,7 +52,7 @@ def is_named_like_neurons(module: nn.Module) -> bool:
 
 def is_time_first(module: nn.Module) -> bool:
     """Whether a library's neurons take all time steps in one call, as (T, B, ...)."""
-    return _derives_from(type(module), _ALWAYS_TIME_FIRST) or getattr(module, "step_mode", "s") == "m"
+    return _derives_from(module, _ALWAYS_TIME_FIRST) or getattr(module, "step_mode", "s") == "m"
 
 
 @dataclass(frozen=True, slots=True)
@@ -79,7 +76,7 @@ class NeuronLayer:
     @classmethod
     def of(cls, module: nn.Module) -> NeuronLayer:
         """Describe a module for which `is_neuron_layer` holds."""
-        fires = not _derives_from(type(module), _NEVER_FIRE, anywhere=True)
+        fires = not _derives_from(module, _NEVER_FIRE)
         packages = {base.__module__.partition(".")[0] for base in type(module).__mro__}
         if "sinabs" in packages:
             sizes = getattr(module, "batch_size", 0), getattr(module, "num_timesteps", 0)

@@ -197,7 +197,7 @@ class Recorder:
         if part.role is Role.OURS:
             with hide_operations():
                 if args and isinstance(args[0], Tensor) and not is_binary(args[0]):
-                    follow(module._modules.get("layers", module), True)  # a network asks its chain
+                    follow(dict(module.named_children()).get("layers", module), True)  # a network asks its chain
             for name in find_uncounted_layers(module):
                 path = f"{part.name}.{shorten_name(module, name)}" if module._modules else part.name
                 self._coverage.gaps[path.removeprefix(".")] = None

@@ -72,7 +72,7 @@ class Watcher(TorchFunctionMode):
         if (handle := _HANDLERS.get(func)) is not None:
             return handle(self, func, args, kwargs or {})
         output = func(*args, **kwargs) if kwargs else func(*args)
-        if isinstance(output, Tensor | tuple | list):
+        if isinstance(output, Tensor) or (isinstance(output, tuple | list) and type(output) is not torch.Size):
             origin = self._origins.join((*args, *kwargs.values()) if kwargs else args)
             if origin is not UNKNOWN:
                 self._origins.set(output, origin)
@@ -129,14 +129,20 @@ class Watcher(TorchFunctionMode):
 
     def _count_product(self, call: SynapseCall | Contraction | None, output: Tensor) -> Origin | None:
         """Returns the origin of the output, or None if there is nothing to count."""
-        if call is None or not call[0].numel() or call[0].is_sparse or call[1].is_sparse:
-            return self._name_sparse_product(call)
+        if call is None or not call[0].numel():
+            return None
+        if {call[0].layout, call[1].layout} != {torch.strided}:
+            self.forward.coverage.gaps[f"a sparse product in {self.running[-1].title}"] = None
+            return None
         if isinstance(call, Contraction):
             left, right = self._origins.get(call.left), self._origins.get(call.right)
             if left.is_signal and right.is_signal:
                 return self._count_pair(call, (left, right), output)
             is_left_weight = right.is_signal or (left.weight is not None and right.weight is None)
             call = (call.swap() if is_left_weight else call).to_synapse()
+        return self._count_synapse(call, output)
+
+    def _count_synapse(self, call: SynapseCall, output: Tensor) -> Origin | None:
         source, weight = self._origins.get(call.input), self._origins.get(call.weight).weight
         if weight is not None:
             title = self._title_weights(weight.name, call.weight) + (".weights" if source.weight else "")
@@ -154,10 +160,6 @@ class Watcher(TorchFunctionMode):
         if source.weight and weight:  # such as the two factors of a low-rank matrix
             return make_origin(weight=max(source.weight, weight))
         return make_origin(frozenset([name]))
-
-    def _name_sparse_product(self, call: SynapseCall | Contraction | None) -> None:
-        if call is not None and call[0].numel():
-            self.forward.coverage.gaps[f"a sparse product in {self.running[-1].title}"] = None
 
     def _count_pair(self, call: Contraction, origins: tuple[Origin, Origin], output: Tensor) -> Origin | None:
         if (site := _find_site()) is None:
@@ -363,7 +365,6 @@ _ADDING = list_functions("addmm baddbmm addmv")
 _CREATING = "zeros_like ones_like empty_like full_like rand_like randn_like new_zeros new_ones new_empty new_full"
 _HANDLERS: Mapping[Function, _Handler] = {
     **dict.fromkeys(list_functions(f"{_CREATING} size dim numel"), Watcher._create),
-    Tensor.shape.__get__: Watcher._create,
     **dict.fromkeys(list_functions("to type_as view_as reshape_as expand_as"), Watcher._convert),
     **dict.fromkeys(list_functions("setitem copy"), Watcher._assign),
     **dict.fromkeys(REWRITTEN, Watcher._run_composite),

@@ -143,9 +143,10 @@ class Meter(MeteredCost):
         self._recorder: Recorder | None = None
         self._stack = ExitStack()
         self._updates = 0
+        self._is_stepping = False
 
     def __enter__(self) -> Self:
-        from torch.optim.optimizer import register_optimizer_step_post_hook
+        from torch.optim.optimizer import register_optimizer_step_post_hook, register_optimizer_step_pre_hook
 
         from neuro_engine.meter.counters import Zeros
         from neuro_engine.meter.recorder import Recorder
@@ -156,6 +157,7 @@ class Meter(MeteredCost):
         zeros = Zeros.of(FP16, missing_scale=LossScaler(FP16).get_scale())
         recorder = Recorder(self._module, self._training, self._prediction, self._coverage, zeros, self._batch_size)
         self._stack.enter_context(recorder.watch())
+        self._stack.enter_context(register_optimizer_step_pre_hook(self._begin_update))
         self._stack.enter_context(register_optimizer_step_post_hook(self._count_update))
         self._recorder = recorder
         return self
@@ -165,17 +167,21 @@ class Meter(MeteredCost):
         self._stack.close()
         _COVERAGES[self._module] = self._coverage
 
+    def _begin_update(self, *_: object) -> None:
+        self._is_stepping = True
+
     def _count_update(self, optimizer: Optimizer, *_: object) -> None:
         from neuro_engine.updates import LayerUpdate, Update
 
         assert self._recorder is not None
         stepped = {x for group in optimizer.param_groups for x in group["params"] if x.grad is not None}
-        if stepped.isdisjoint(self._module.parameters()):
+        if not self._is_stepping or stepped.isdisjoint(self._module.parameters()):
             return
+        self._is_stepping = False  # an optimizer may call another one's step, which has then been counted
         self._recorder.flush()
         layers = self._coverage.group_parameters(self._module)
         updates = [LayerUpdate.of(name, stepped.intersection(own), optimizer) for name, own in layers.items()]
-        if self._training.steps and not _wraps_optimizer(optimizer):
+        if self._training.steps:
             self._updates += 1
             Update(min(self._updates, self._training.steps), tuple(x for x in updates if x.weights))(self._training)
 
@@ -279,12 +285,6 @@ class Meter(MeteredCost):
         ]
         title = f"The cost of {type(self._module).__name__}" if tables else "Nothing is counted"
         return render_in_notebook(title, tables, self.notes)
-
-
-def _wraps_optimizer(optimizer: Optimizer) -> bool:
-    """Whether its step calls that of another optimizer with the same parameters, which is counted."""
-    inner = [value for value in vars(optimizer).values() if hasattr(value, "param_groups")]
-    return any(other.param_groups is optimizer.param_groups for other in inner)
 
 
 def meter(module: nn.Module, *, chip: StrPath = spec.DEFAULT_CHIP, batch_size: int = 0) -> Meter:

@@ -84,7 +84,7 @@ def _check_binary_resnet(settings: Settings) -> None:
 
 RESNET18: ModelFamily[Settings] = ModelFamily(
     name="resnet18",
-    model="the binary ResNet-18",
+    model="the binary ResNet-18 with time steps",
     preset="resnet18",
     applies=lambda settings: settings.model == BINARY_RESNET,
     task="workloads.image_classification.binary_resnet.task:BinaryResNetClassification",
@@ -97,25 +97,16 @@ RESNET18: ModelFamily[Settings] = ModelFamily(
 )
 
 
-def _check_counts_resnet(settings: Settings) -> None:
-    _check_binary_resnet(settings)
-    require(
-        settings.steps == 1,
-        f"setting 'steps': integer spikes have one time step, got {settings.steps}; set workload.steps=1, as --preset "
-        "resnet18-counts does",
-    )
-
-
 RESNET18_COUNTS: ModelFamily[Settings] = ModelFamily(
     name="resnet18-counts",
     model="the ResNet-18 with integer spikes",
     preset="resnet18-counts",
-    applies=lambda settings: settings.model == BINARY_RESNET and settings.max_spikes > 1,
+    applies=lambda settings: settings.model == BINARY_RESNET and settings.max_spikes > 1 and settings.steps == 1,
     task="workloads.image_classification.binary_resnet.counts_task:CountsResNetClassification",
     reader=_READER,
     reads=(*_IMAGES, "model", "weights", "width", "steps", "max_spikes", "mirror", "distort", "label_smoothing"),
     estimate_footprint=_estimate_from_scratch,
-    check=_check_counts_resnet,
+    check=_check_binary_resnet,
     find_privacy_obstacle=lambda _settings: _TOO_MANY_LAYERS_FOR_PRIVACY,
     worker_needs=(WorkerNeed(COUNTS_RESNET, lambda _run, _: True, "does not know workload.max_spikes", refused=True),),
 )

@@ -54,7 +54,7 @@ class Settings(FamilySettings, ClassificationSettings):
     """For the model `spiking_resnet18`: `random`, or the ReLU ResNet-18 from which it starts. That is a name on the
     Hugging Face hub, or a safetensors file on the aggregator."""
     max_spikes: Annotated[int, Range(1, MAX_SPIKES)] = 1
-    """For the model `spiking_resnet18`: most spikes of a neuron. With more than 1, it trains in one time step on
+    """For the model `spiking_resnet18`: most spikes of a neuron. With more than 1 and `steps=1`, it trains on
     integer spikes. A chip that only adds needs a pass for each bit of this number."""
     channels: Count = 32
     """For the model `conv3`: channels of the first convolution. The second has twice as many, the third three times."""

@@ -230,6 +230,20 @@ def test_nothing_that_is_missing_looks_like_zero() -> None:
     assert meter.uncounted_layers == ["the code between the calls of the layers"]
 
 
+def test_an_optimizer_that_calls_another_updates_once() -> None:
+    class Subclass(torch.optim.Adam):
+        def step(self):
+            return super().step()
+
+    energies = []
+    for kind in (torch.optim.Adam, Subclass):
+        network = build_network()
+        with neurofed.meter(network) as meter:
+            train(network, kind(network.parameters()))
+        energies.append(meter.energy_j)
+    assert energies[0] == energies[1]
+
+
 def test_an_error_in_the_loop_leaves_the_module_as_it_was() -> None:
     network = build_network()
     with pytest.raises(RuntimeError, match="shapes cannot be multiplied"), neurofed.meter(network):

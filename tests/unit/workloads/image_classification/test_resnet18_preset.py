@@ -85,7 +85,7 @@ def test_weights_that_do_not_fit_are_refused(tmp_path):
         ("resnet18", {"weights": ""}, "'weights': expected random or a pretrained ResNet-18"),
         ("resnet18", {"weights": "imagenet"}, "'weights': expected a name such as timm/"),
         ("resnet18", {"model": "vgg9"}, "'weights' has no effect on a network without a backbone; remove it, or use"),
-        ("resnet18", {"max_spikes": "7", "leak": "0.5"}, "integer spikes have one time step, got 4"),
+        ("resnet18", {"max_spikes": "7"}, "with time steps; remove it, or use --preset resnet18-counts"),
         ("resnet18-counts", {"leak": "0.9"}, "'leak' has no effect on the ResNet-18 with integer spikes"),
         ("small", {"max_spikes": "7"}, "or use --preset resnet18-counts"),
         ("small", {"weights": "timm/resnet18.a1_in1k"}, "or use --preset resnet18"),
