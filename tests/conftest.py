@@ -14,6 +14,7 @@ LONGEST_FILES = (
     "property/test_option_pairs.py",
     "e2e/test_compose.py",
     "e2e/test_three_uses.py",
+    "e2e/test_cluster.py",
     "e2e/test_tutorials.py",
     "browser/test_mission.py",
     "e2e/test_mixed_versions.py",

@@ -17,7 +17,7 @@ from support.testbed.processes import free_port
 
 from neurofed.cluster.federation import ContainerFederation
 
-pytestmark = [pytest.mark.e2e, pytest.mark.slow, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.e2e, pytest.mark.drill, pytest.mark.timeout(900)]
 
 WORKERS = 5
 SIDE = 96

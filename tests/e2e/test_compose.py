@@ -259,6 +259,7 @@ def test_the_file_in_the_root_adds_the_page_and_keeps_the_volumes(
     assert worker.exec_run(["python", "-c", "import av"]).exit_code == 0
 
 
+@pytest.mark.drill
 @pytest.mark.slow
 def test_workers_get_a_backbone_from_the_aggregator_once_and_the_volume_keeps_its_conversion(
     compose: Compose, federation: ContainerFederation, tmp_path: Path
@@ -283,6 +284,7 @@ def test_workers_get_a_backbone_from_the_aggregator_once_and_the_volume_keeps_it
     assert pinned["sha256"] in compose("exec", "--no-TTY", "aggregator", "ls", "/cache/frozen").stdout
 
 
+@pytest.mark.drill
 def test_a_worker_outside_joins_by_the_steps_of_the_manual(
     engine: Any, compose: Compose, federation: ContainerFederation, tmp_path: Path
 ) -> None:

@@ -111,7 +111,7 @@ def test_each_changed_value_of_a_preset_is_known(sources, version):
         assert not earlier or (name, preset) in CHANGED_PRESETS
 
 
-@pytest.mark.parametrize("version", COMMITS)
+@pytest.mark.parametrize("version", [pytest.param("0.5.0", marks=pytest.mark.drill), "0.6.0"])
 def test_either_role_of_a_released_version_gives_what_it_gives_alone(federation, sources, data, version):
     results = []
     for aggregator, workers in ((version, (version, "today")), ("today", (version,))):

@@ -41,6 +41,7 @@ def wheel(dist: Path) -> Path:
     return found
 
 
+@pytest.mark.drill
 def test_the_wheel_is_small_and_has_all_that_lies_beside_the_code(wheel: Path) -> None:
     assert wheel.stat().st_size <= MOST_WHEEL_BYTES
     with zipfile.ZipFile(wheel) as opened:
@@ -56,6 +57,7 @@ def test_the_wheel_is_small_and_has_all_that_lies_beside_the_code(wheel: Path) -
     assert sorted(ours - packed) == []
 
 
+@pytest.mark.drill
 def test_the_source_archive_has_nothing_that_merely_lies_in_the_checkout(dist: Path) -> None:
     (archive,) = dist.glob("*.tar.gz")
     with tarfile.open(archive) as opened:
@@ -120,6 +122,7 @@ def test_mypy_resolves_each_old_import_path(place: Path, tmp_path: Path) -> None
     assert "-> neurofed.events.log.EventLog" in done.stdout
 
 
+@pytest.mark.drill
 def test_the_wheel_alone_does_the_main_job(wheel: Path, place: Path, tmp_path: Path) -> None:
     python = place / "bin" / "python"
     (site,) = place.glob("lib/python*/site-packages")

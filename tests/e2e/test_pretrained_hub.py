@@ -11,7 +11,7 @@ from PIL import Image
 
 from neuro_engine.models.pretrained import DEFAULT_BACKBONE, find_source
 
-pytestmark = [pytest.mark.e2e, pytest.mark.slow]
+pytestmark = [pytest.mark.e2e, pytest.mark.drill]
 
 
 def write_patterns(folder, each, rng):

@@ -21,7 +21,7 @@ from support.docker import ROOT, choose_oldest_compose, copy_compose_files, forw
 from support.folders import CLASSES, write_video
 from support.testbed.processes import free_port
 
-pytestmark = [pytest.mark.e2e, pytest.mark.slow, pytest.mark.timeout(1800)]
+pytestmark = [pytest.mark.e2e, pytest.mark.drill, pytest.mark.timeout(1800)]
 
 HOST = "172.17.0.1"
 """The engine's own address, in the network of deploy/ci/engine.sh."""

@@ -143,6 +143,7 @@ def test_first_run(reader: Reader) -> None:
     assert "first  completed" in said.rpartition("report: ")[2]
 
 
+@pytest.mark.drill
 def test_your_own_workload(reader: Reader) -> None:
     del reader.environment["NEUROFED_RUN_PRESET"]  # a new project has only its default preset
     said = reader.follow(page("python", "Your own workload", {"pip install -e .": "pip install ."}))
@@ -156,6 +157,7 @@ def test_your_own_chip(reader: Reader) -> None:
     assert "report: " in said
 
 
+@pytest.mark.drill
 def test_two_machines(reader: Reader, port: int) -> None:
     here = {
         "scp -pr": "cp -pr",

@@ -46,6 +46,7 @@ def _map(seed, images, channels, dtype):
     return x.to(dtype).contiguous(memory_format=torch.channels_last)
 
 
+@pytest.mark.drill
 @pytest.mark.slow
 @same_bits
 @pytest.mark.parametrize("surrogate", SURROGATES, ids=lambda surrogate: surrogate.name)
@@ -229,6 +230,7 @@ def _step(norm, precision):
     return spikes, [x.grad.cpu() for x in network.parameters()], list(trace)
 
 
+@pytest.mark.drill
 @pytest.mark.slow
 @pytest.mark.parametrize("precision", ["fp16", "fp32"])
 @pytest.mark.parametrize("norm", ["weight", "batch"])

@@ -695,6 +695,7 @@ def test_a_pretrained_head_with_replay_takes_a_new_class(network, tmp_path, spy,
     check_new_class({**list_new_class_rows()[0], "image network": network}, tmp_path, spy, sources)
 
 
+@pytest.mark.drill
 @pytest.mark.slow
 @pytest.mark.parametrize("group", range(NEW_CLASS_GROUPS))
 def test_a_new_class_meets_each_option(group, tmp_path, spy, sources):

@@ -204,7 +204,14 @@ def join_groups(items):
 
 
 @pytest.mark.parametrize("name", WRITERS)
-@pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(1, 6))])
+@pytest.mark.parametrize(
+    "seed",
+    [
+        0,
+        *(pytest.param(seed, marks=pytest.mark.slow) for seed in (1, 2)),
+        *(pytest.param(seed, marks=pytest.mark.drill) for seed in (3, 4, 5)),
+    ],
+)
 def test_every_layout_and_its_parts_give_the_same_set(tmp_path, name, seed):
     rng = random.Random(f"{name} {seed}")
     folder, parts, kind = tmp_path / "data", tmp_path / "parts", name.split()[0]

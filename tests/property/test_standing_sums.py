@@ -155,7 +155,11 @@ class Fleet:
 
 @pytest.mark.parametrize(
     ("seed", "trusts"),
-    [(0, lambda _: False), (1, lambda _: True), (2, lambda node: node % 2 == 0)],
+    [
+        pytest.param(0, lambda _: False, marks=pytest.mark.drill),
+        pytest.param(1, lambda _: True, marks=pytest.mark.drill),
+        (2, lambda node: node % 2 == 0),
+    ],
     ids=["none trusts", "all trust", "some trust"],
 )
 def test_the_totals_are_those_of_today_less_what_is_pending(tmp_path, monkeypatch, seed, trusts):

@@ -15,7 +15,7 @@ def _differing(rtl, model):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("empty", [1, 2])
+@pytest.mark.parametrize("empty", [1, pytest.param(2, marks=pytest.mark.drill)])
 @pytest.mark.parametrize("row", ROWS)
 def test_row(row, empty):
     rtl, model = ROWS[row](CASES, empty=empty)
@@ -32,6 +32,7 @@ def test_rows_that_share_weights(queue, empty):
     assert rtl == model
 
 
+@pytest.mark.drill
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("row", "options", "bug", "seen_in"),

@@ -13,11 +13,12 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
+from google.protobuf import json_format
+
 import support.paced
 import support.processes
 from neurofed.client import AggregatorClient
 from neurofed.events.fold import fold_all
-from neurofed.events.log import read_events
 from neurofed.events.summary import is_over
 from neurofed.report import report_data
 from neurofed.v1.monitor_pb2 import Event, Snapshot, WorkerState
@@ -38,7 +39,7 @@ class Federation:
         self.processes: list[Process] = []
         self.address = ""
         self.module = "neurofed"  # what `start` forks
-        self._read: dict[str, tuple[int, list[Event]]] = {}
+        self._parsed: dict[bytes, Event] = {}
         support.paced.install(folder)
 
     def command(
@@ -122,11 +123,11 @@ class Federation:
     def events(self, run_id: str, kind: str = "") -> list[Event]:
         """The run's events so far, all or of one kind."""
         path = self.runs / run_id / "events.jsonl"
-        size = path.stat().st_size if path.exists() else 0
-        if size != self._read.get(run_id, (0,))[0]:  # tests ask often, and reading takes a while
-            self._read[run_id] = size, list(read_events(path))
-        _, found = self._read.get(run_id, (0, []))
-        return [event for event in found if kind in ("", event.WhichOneof("payload"))]
+        lines = path.read_bytes().split(b"\n")[:-1] if path.exists() else []
+        for line in lines:
+            if line not in self._parsed:  # tests ask often, and parsing takes a while
+                self._parsed[line] = json_format.Parse(line, Event(), ignore_unknown_fields=True)
+        return [event for event in map(self._parsed.get, lines) if kind in ("", event.WhichOneof("payload"))]
 
     def wait_for(self, run_id: str, kind: str, count: int = 1) -> Event:
         """Wait for the `count`-th event of a kind."""

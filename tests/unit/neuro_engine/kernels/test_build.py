@@ -119,6 +119,7 @@ def test_a_slow_compiler_is_awaited_and_not_in_silence(tmp_path, monkeypatch, ca
     assert failed.value.stderr == "no such option\n"
 
 
+@pytest.mark.drill
 @pytest.mark.slow
 @needs_compiler
 def test_every_level_of_this_processor_gives_the_same_bits(folder, monkeypatch, ask_again):

@@ -57,6 +57,7 @@ def replays(
     return group.graphs.replays
 
 
+@pytest.mark.drill
 @pytest.mark.slow
 @pytest.mark.parametrize(("precision", "constant"), [("fp16", True), ("fp32", False)])
 def test_all_replayable_layers_train_as_without_graphs(device, precision, constant):
@@ -79,6 +80,7 @@ def test_all_replayable_layers_train_as_without_graphs(device, precision, consta
     assert replays(network, device, constant=constant, precision=precision) == 2
 
 
+@pytest.mark.drill
 @pytest.mark.slow
 def test_graphs_keep_spikes_as_bits_for_the_backward_pass(device, monkeypatch):
     from neuro_engine.kernels import fused

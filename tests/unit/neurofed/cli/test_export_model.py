@@ -80,7 +80,12 @@ def test_onnx_has_the_probabilities_of_clips(workload: str, settings) -> None:
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("preset", "changes"),
-    [("pretrained", {}), ("pretrained", {"train_stages": "1"}), ("fine-tuned", {}), ("clip", {"size": "80"})],
+    [
+        ("pretrained", {}),
+        pytest.param("pretrained", {"train_stages": "1"}, marks=pytest.mark.drill),
+        ("fine-tuned", {}),
+        pytest.param("clip", {"size": "80"}, marks=pytest.mark.drill),
+    ],
 )
 def test_a_pretrained_model_has_its_backbone_and_the_unknown_score_in_onnx_but_no_nir(preset, changes) -> None:
     source = write_tiny_clip(Path()) if preset == "clip" else write_tiny_resnet("tiny.safetensors")

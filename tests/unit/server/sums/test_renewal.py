@@ -209,7 +209,7 @@ def test_tclsta_learns_a_new_class_in_one_burst_and_keeps_the_old_ones(tmp_path)
     assert boards.run.snapshot.rounds[-1].metrics["accuracy"] == 1
 
 
-@pytest.mark.parametrize("adds_clips", [False, True])
+@pytest.mark.parametrize("adds_clips", [False, pytest.param(True, marks=pytest.mark.drill)])
 def test_the_last_sums_leave_the_frozen_streams_out_unless_there_are_new_clips(tmp_path, monkeypatch, adds_clips):
     """Either way, the model is that of whole sums."""
     settings = {"backbone": str(write_tiny_resnet(tmp_path / "tiny.safetensors")), "frozen_backbone": "hog"}

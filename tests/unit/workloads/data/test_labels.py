@@ -153,7 +153,9 @@ def test_a_cell_only_names_files_of_the_folder(tmp_path):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("first_title", ["label", "id", "7"])
+@pytest.mark.parametrize(
+    "first_title", ["label", pytest.param("id", marks=pytest.mark.drill), pytest.param("7", marks=pytest.mark.drill)]
+)
 def test_a_table_that_labels_nothing_is_not_loaded(tmp_path, first_title):
     titles = ",".join([first_title, *(f"pixel{number}" for number in range(784))])
     write(tmp_path, list_pets("{pet}/{n}.png"), {"train.csv": titles + ("\n3" + ",128" * 784) * 300})

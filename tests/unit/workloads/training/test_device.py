@@ -59,6 +59,7 @@ def _trained(run):
     return bits, result.metrics, trainer.evaluate(result.arrays)
 
 
+@pytest.mark.drill
 @pytest.mark.slow
 @pytest.mark.parametrize("workload", WORKLOADS)
 def test_a_worker_gets_the_same_result_on_another_device(monkeypatch, workload):

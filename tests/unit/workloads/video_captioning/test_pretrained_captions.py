@@ -285,6 +285,7 @@ def clip_values(tmp_path_factory):
     return SMALL | {name: frozen.pin(settings, name) for name in ("backbone", "text_tower")}
 
 
+@pytest.mark.drill
 @pytest.mark.slow
 def test_a_model_file_of_clip_captions_offline_without_the_text_tower(clip_values, parts, tmp_path):
     done = simulate(
