@@ -55,7 +55,8 @@ def _compare_with_neurobench() -> Row:
         *(nn.Conv2d(2, 8, 3, padding=1), first, nn.MaxPool2d(2), nn.Conv2d(8, 8, 3, 2), second),
         *(nn.Flatten(), nn.Linear(72, 10), last),
     )
-    model, inputs = SNNTorchModel(network), torch.randn(16, 10, 2, 16, 16).relu()
+    model = SNNTorchModel(network)
+    inputs = torch.randn(16, 10, 2, 16, 16).relu()
     with neurofed.meter(network) as meter:
         model(inputs)
     model.register_hooks()

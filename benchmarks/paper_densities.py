@@ -63,7 +63,9 @@ def rename_layers(step: MeasuredStep) -> dict[str, LayerSparsity]:
 
     The catalogue's network has batch norms, so its gradients stay dense whatever the trained one had.
     """
-    measured, shape, published = step.sparsity.layers, network(NETWORK), match_trained_names(NETWORK)
+    measured = step.sparsity.layers
+    shape = network(NETWORK)
+    published = match_trained_names(NETWORK)
     names = {published.get(layer, layer): layer for layer in measured}
     if set(names) != set(shape.layers):
         raise ValueError(f"expected the layers of {NETWORK}, got {', '.join(measured)}")

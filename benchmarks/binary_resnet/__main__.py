@@ -104,7 +104,8 @@ def _list_counts_targets(ledger: Ledger) -> list[Row]:
         rows = [row for row in ledger.rows if (row["variant"], row["network"]) == (WITH_COUNTS, network)]
         return statistics.fmean(row[key] for row in rows) if rows else None
 
-    ours, twin = average(COUNTS, "accuracy"), average(RELU, "accuracy")
+    ours = average(COUNTS, "accuracy")
+    twin = average(RELU, "accuracy")
     gap = None if ours is None or twin is None else 100 * (twin - ours)
     return [
         must("resnet18-counts, test accuracy", ours, ">=", 0.78),

@@ -123,7 +123,8 @@ class Federation:
         """The completed run, and the CPU seconds of all its attempts."""
         folder, workload = self._folder, RELU_TWIN.name if self.network == RELU else WORKLOAD
         preset = "resnet18" if self.network == BINARY else "resnet18-counts"
-        spec, clock = describe_run(preset, self.seed, self.settings, workload), folder.with_suffix(".cpu_s")
+        spec = describe_run(preset, self.seed, self.settings, workload)
+        clock = folder.with_suffix(".cpu_s")
         if self.momentum:
             spec.strategy = "fedavgm"
             spec.strategy_settings["momentum"] = str(self.momentum)

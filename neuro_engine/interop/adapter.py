@@ -145,7 +145,8 @@ def _describe_tensors(module: nn.Module, left_out: Sequence[str]) -> dict[str, t
 
 def _describe_first_call(module: nn.Module, call: ModuleCall, probe: Inputs, states: Sequence[str]) -> FirstCall | None:
     """None unless the first call has changed a shape. Torch's lazy layers take any shape when they are loaded."""
-    before, after = module.state_dict(keep_vars=True), call.module.state_dict()
+    before = module.state_dict(keep_vars=True)
+    after = call.module.state_dict()
     shapes = {name: list(x.shape) for name, x in before.items() if not is_lazy(x) and name not in states}
     changed = {name: shape for name, shape in shapes.items() if name in after and list(after[name].shape) != shape}
     input_shape = list(probe.shape) if isinstance(probe, Tensor) and probe.is_floating_point() else []
@@ -179,7 +180,8 @@ def _choose_network(
     local = {name: stored[name] for name in _list_local_buffers(module) if name in stored}
     local |= {name: torch.zeros(0) for name in states if name in stored}
     network = OwnForwardNetwork(call, [*local, *states])
-    restore, adopt = partial(_restore_own_state, local), partial(_import_own_state, local)
+    restore = partial(_restore_own_state, local)
+    adopt = partial(_import_own_state, local)
     return AdaptedModule(network, call, restore, call.layout, note=note, import_state=adopt)
 
 
