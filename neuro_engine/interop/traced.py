@@ -109,8 +109,10 @@ def _keep_currents_in_cores(layers: dict[str, nn.Module], sources: dict[str, lis
             continue
         for feedback in (part for part in inner if isinstance(part, Current)):
             feedback.stays_in_core = True
-        while len(sources[name]) == 1 and takers[name := sources[name][0]] == 1 and name:
-            before = layer
+        inputs = sources[name]
+        while len(inputs) == 1 and inputs[0] and takers[inputs[0]] == 1:
+            before = layers[inputs[0]]
+            inputs = sources[inputs[0]]
             neurons.follows_batch_norm |= isinstance(before, BatchNorm)
             if isinstance(before, Current):
                 before.stays_in_core = neurons.stays_in_core = True
