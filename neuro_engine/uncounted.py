@@ -20,11 +20,19 @@ def find_uncounted_layers(module: nn.Module) -> list[str]:
 
 
 def has_foreign_layers(module: nn.Module) -> bool:
-    """Whether a user has put layers into a network that the engines do not count. Our workloads name their own."""
+    """Whether a user has put layers into a network that the engines do not count.
+
+    Our workloads name their own. A `replayable` layer without weights is only named too, so that it keeps its graph.
+    """
     if any(type(part).__module__.startswith("workloads.") for part in module.modules()):
         return False
-    uncounted = [module.get_submodule(name) for name in _list_uncounted(module)]
-    return any(not type(layer).__module__.startswith("neuro_engine.") for layer in uncounted)
+    return any(_needs_meter(module.get_submodule(name)) for name in _list_uncounted(module))
+
+
+def _needs_meter(layer: nn.Module) -> bool:
+    if type(layer).__module__.startswith("neuro_engine."):
+        return False
+    return vars(type(layer)).get("replayable") is not True or bool(layer.state_dict())
 
 
 def _list_uncounted(module: nn.Module) -> list[str]:

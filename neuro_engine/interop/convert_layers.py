@@ -144,7 +144,7 @@ def convert_batch_norm(module: Any) -> BatchNorm:
     if module.momentum is None:
         raise ValueError("cannot convert a batch norm with momentum=None (an average over all batches); set a momentum")
     require_attribute(module, eps=1e-5, affine=True, track_running_stats=True)
-    norm = BatchNorm(module.num_features, momentum=module.momentum).to(module.weight)
+    norm = BatchNorm(module.num_features, momentum=module.momentum, precise=True).to(module.weight)
     norm.load_state_dict({key: getattr(module, key) for key in norm.state_dict()})
     for key, tensor in norm.state_dict(keep_vars=True).items():
         link_weights(tensor, getattr(module, key))

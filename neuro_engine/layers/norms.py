@@ -160,15 +160,17 @@ class BatchNorm(Norm):
         factor: factor on the normalised current, before gamma. The threshold-dependent batch norm (Zheng et al. 2021)
             uses alpha times the threshold. alpha is 1, or 1 / sqrt(n) if n branches are added.
         momentum: weight of one batch in the running statistics.
+        precise: copy a current that has its channels last, for a more accurate variance. It changes the last bits.
     """
 
     has_bias, on_current = False, True
     running_mean: Tensor
     running_var: Tensor
 
-    def __init__(self, channels: int, factor: float = 1.0, momentum: float = 0.1) -> None:
+    def __init__(self, channels: int, factor: float = 1.0, momentum: float = 0.1, *, precise: bool = False) -> None:
         super().__init__()
         self.factor, self.momentum = factor, momentum
+        self._is_precise = precise
         self.weight = nn.Parameter(torch.ones(channels))
         self.bias = nn.Parameter(torch.zeros(channels))
         self.register_buffer("running_mean", torch.zeros(channels))
@@ -184,7 +186,7 @@ class BatchNorm(Norm):
                 f"a batch norm needs more than one value per channel in training, got {tuple(current.shape)}: use a "
                 f"larger batch"
             )
-        if self.training and folded.is_cpu:  # with channels last, torch's variance is wrong by up to 0.4 %
+        if self._is_precise and self.training and folded.is_cpu:  # with channels last, torch's variance is wrong by up to 0.4 %
             folded = folded.contiguous()
         running = self.running_mean, self.running_var
         mean, variance, weight, bias = (x.to(folded.dtype) for x in (*running, self.weight, self.bias))

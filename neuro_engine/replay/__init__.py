@@ -5,7 +5,7 @@ and it is captured again when the layers change. The loss and the optimizer run 
 
 Graphs change neither the weights nor the operation counts. They do not support grouped or dilated convolutions, hooks,
 or `fp16-stochastic`. A module class of your own may set `replayable = True` if it does the same operations in each
-step, and copies nothing from or to the CPU.
+step, and copies nothing from or to the CPU. If it has weights, the meter counts it instead, without graphs.
 """
 
 from __future__ import annotations

@@ -77,7 +77,7 @@ def test_the_notebook_runs_in_a_kernel_and_shows_table_and_curves(tmp_path: Path
     assert [output.text for output in outputs if output.get("name") == "stderr"] == []
     meter, cores, run = (output.data for output in outputs if "data" in output)
     assert "100 % of the module" in meter["text/html"]
-    assert cores["image/svg+xml"].count("<rect") >= 32
+    assert cores["image/svg+xml"].count('class="core"') == 32
     assert (run["text/html"].count("<svg"), run["text/html"].count("<table>")) == (3, 2)
     printed = "".join(output.text for output in outputs if "text" in output)
     assert re.findall(r"^round (\d)/5: accuracy", printed, re.M) == list("12345")

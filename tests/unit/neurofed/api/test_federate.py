@@ -86,7 +86,8 @@ def test_a_module_changes_only_with_load_into_and_then_has_the_runs_accuracy(cap
     assert run.report["final"]["energy_j"] > 0
     assert run.report["uncounted_layers"] == []
     for text in (capsys.readouterr().out, (run.folder / "report.html").read_text(), run._repr_html_()):
-        assert "ot counted in the modelled cost, because the host computes them: Net, norm, Net.forward" in text
+        assert "he cost includes 100 % of the module" in text
+        assert "ot counted" not in text
 
     later = neurofed.open_run(run.folder)  # as after a restart of the kernel
     assert are_equal(later.load_into(Net()).state_dict(), net.state_dict())
@@ -321,5 +322,5 @@ def test_profile_takes_a_batch_as_the_module_or_as_a_data_loader_has_it() -> Non
     assert profile.energy_j > neurofed.profile(net, inputs[:, 0], steps=2).energy_j > 0
     own = neurofed.profile(Net(), inputs)
     assert own.examples == 12
-    assert "Net, norm, Net.forward" in repr(own)
+    assert (own.counted_share, [row["layer"] for row in own.layers]) == (1, ["fc", "out"])
     assert "<table>" in own._repr_html_()
