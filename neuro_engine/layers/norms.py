@@ -186,7 +186,9 @@ class BatchNorm(Norm):
                 f"a batch norm needs more than one value per channel in training, got {tuple(current.shape)}: use a "
                 f"larger batch"
             )
-        if self._is_precise and self.training and folded.is_cpu:  # with channels last, torch's variance is wrong by up to 0.4 %
+        if (
+            self._is_precise and self.training and folded.is_cpu
+        ):  # with channels last, torch's variance is wrong by up to 0.4 %
             folded = folded.contiguous()
         running = self.running_mean, self.running_var
         mean, variance, weight, bias = (x.to(folded.dtype) for x in (*running, self.weight, self.bias))
