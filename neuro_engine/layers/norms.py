@@ -186,10 +186,8 @@ class BatchNorm(Norm):
                 f"a batch norm needs more than one value per channel in training, got {tuple(current.shape)}: use a "
                 f"larger batch"
             )
-        if (
-            self._is_precise and self.training and folded.is_cpu
-        ):  # with channels last, torch's variance is wrong by up to 0.4 %
-            folded = folded.contiguous()
+        if self._is_precise and self.training and folded.is_cpu:
+            folded = folded.contiguous()  # with channels last, torch's variance is wrong by up to 0.4 %
         running = self.running_mean, self.running_var
         mean, variance, weight, bias = (x.to(folded.dtype) for x in (*running, self.weight, self.bias))
         normal = F.batch_norm(folded, mean, variance, weight * self.factor, bias, self.training, self.momentum, EPSILON)
