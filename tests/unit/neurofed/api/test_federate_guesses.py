@@ -11,7 +11,7 @@ from support.own_networks import Integer, Sequence
 from torch import nn
 
 import neurofed
-from neuro_engine.layers import BatchNorm
+from neuro_engine.interop.convert_layers import convert_batch_norm
 from neurofed import flower
 from neurofed.errors import CheckpointError, ConfigError
 from worker.client_app import app
@@ -94,9 +94,9 @@ def test_a_refused_layout_names_the_argument() -> None:
         neurofed.profile(nn.Linear(5, 3), DATA)
 
 
-def test_a_batch_norm_of_many_values_with_channels_last_is_exact() -> None:
+def test_a_converted_batch_norm_of_many_values_with_channels_last_is_exact() -> None:
     current = (0.3 * (torch.rand(32, 128, 128, 2) < 0.1) + 0.1).permute(0, 3, 1, 2)
-    norm = BatchNorm(2, momentum=1.0)
+    norm = convert_batch_norm(nn.BatchNorm2d(2, momentum=1.0))
     norm(current.unflatten(0, (4, 8)))
     torch.testing.assert_close(norm.running_var.double(), current.double().var((0, 2, 3)), rtol=1e-5, atol=0)
 
