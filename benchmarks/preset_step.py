@@ -170,7 +170,7 @@ def prepare_deep(work: Path, preset: str) -> Contestants:
     workload = registry.load("image-classification")
     settings = workload.settings(preset, {"data": "folder", "folder": str(PhotoSet.unpack("blood", work).folder)})
     task = as_task(workload.prepare(settings, 0))
-    step, batches = _prepare_worker_step(task, _PARTITIONS)
+    step, batches = _prepare_worker_step(task, 1)  # a worker with fewer images would not take the preset's batch
     peer = ReluClassifier(workload.settings("fine-tuned", {"stages": "4"}), len(task.classes))
     _trim_kernels(peer.stages.get_submodule("layer4"))
     pixels = [(batch.inputs[0] * 58 + 115, batch.targets) for batch in batches]

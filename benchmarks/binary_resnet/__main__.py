@@ -4,7 +4,9 @@
     preset    the preset `resnet18` as it is; about 25 CPU minutes
     counts    the preset `resnet18-counts` as it is, and its ReLU twin, with three seeds; about one CPU hour
     default   `resnet18` from random weights; 25 CPU minutes
-    long      `resnet18` and the ReLU twin for 23 rounds, with momentum on the aggregator; 3.5 CPU hours
+    long      `resnet18` for 23 rounds, with momentum on the aggregator; two CPU hours
+    trials    settings for `large`: two rounds on a fifth of the images, without a test; 15 CPU minutes
+    large     `resnet18-counts` and its ReLU twin on enlarged images; 2.5 CPU hours
 
 Each worker holds out a tenth of its images. They choose the round, and only that model is scored on the test images.
 The runs use all cores, each on one. With `--keep FILE`, the data and the runs stay beside that file, and the same
@@ -17,7 +19,7 @@ import itertools
 import os
 import statistics
 import tempfile
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 from importlib.util import find_spec
@@ -34,12 +36,18 @@ from benchmarks.pretrained.photos import PhotoSet
 from benchmarks.support.ledger import Ledger, Row, in_parallel, make_parser
 from worker.memory import reuse_heap
 
-STEP, PRESET, WITH_COUNTS, DEFAULT, LONG = VARIANTS = ("step", "preset", "counts", "default", "long")
+VARIANTS = ("step", "preset", "counts", "default", "long", "trials", "large")
+STEP, PRESET, WITH_COUNTS, DEFAULT, LONG, TRIALS, LARGE = VARIANTS
 SEEDS = (0, 1, 2)
 RANDOM_START = "binary, from random weights"
-_LONG_ROUNDS = 23
+_LONG = {"rounds": "23"}
 _LONG_MOMENTUM = 0.6
 """The mean of five updates has less noise than one, so the aggregator can take longer steps."""
+_TRIAL = {"size": "48", "rounds": "2"}
+_TRIAL_CHANGES = ({}, {"size": "64"}, {"lr": "0.0015"}, {"batch_size": "32"}, {"augment": "false"})
+_TRIAL_STRIDE = 5
+_LARGE = {"size": "64", "rounds": "6"}
+_PAPER_ACCURACY = 0.855
 _DEFAULT_CPU_S, _LONG_CPU_S = 30 * 60, 4 * 3600
 Job = tuple[Row, Callable[[], Row]]
 
@@ -54,21 +62,28 @@ class Experiment:
 
     def list_jobs(self) -> list[Job]:
         """The longest come first."""
-        long = {"rounds": str(2 if self.quick else _LONG_ROUNDS)}
         federations = {
-            (LONG, BINARY, SEED): self._describe(BINARY, long, _LONG_MOMENTUM),
-            (LONG, RELU, SEED): self._describe(RELU, long, _LONG_MOMENTUM),
+            (LONG, BINARY, SEED): self._describe(BINARY, _LONG, _LONG_MOMENTUM),
+            (LARGE, COUNTS, SEED): self._describe(COUNTS, _LARGE),
+            (LARGE, RELU, SEED): self._describe(RELU, _LARGE),
             (PRESET, BINARY, SEED): self._describe(BINARY, {}),
             (DEFAULT, RANDOM_START, SEED): self._describe(BINARY, {"weights": "random"}),
         }
         for seed, network in itertools.product(SEEDS[:1] if self.quick else SEEDS, (COUNTS, RELU)):
             federations[WITH_COUNTS, network, seed] = replace(self._describe(network, {}), seed=seed)
-        return [(_make_key(*key), partial(one.test, self.photos)) for key, one in federations.items()]
+        tests = [(_make_key(*key), partial(one.test, self.photos)) for key, one in federations.items()]
+        return [*tests, *self._list_trials()]
+
+    def _list_trials(self) -> Iterator[Job]:
+        parts = deal_images(self.photos, _TRIAL_STRIDE)
+        for changes in _TRIAL_CHANGES:
+            trial = replace(self._describe(COUNTS, _TRIAL | changes), parts=parts)
+            yield _make_key(TRIALS, COUNTS) | {"changes": changes}, trial.validate
 
     def _describe(self, network: str, settings: Mapping[str, str], momentum: float = 0.0) -> Federation:
         if self.quick:
             weights = str(tiny_resnet18.write_tiny_resnet18(self.work))
-            settings = {"weights": weights, "width": str(tiny_resnet18.WIDTH), "size": "8", "rounds": "1", **settings}
+            settings = {"weights": weights, **settings, "width": str(tiny_resnet18.WIDTH), "size": "8", "rounds": "1"}
         return Federation(network, settings, deal_images(self.photos), self.work, momentum)
 
 
@@ -106,11 +121,14 @@ def _list_counts_targets(ledger: Ledger) -> list[Row]:
 
     ours = average(COUNTS, "accuracy")
     twin = average(RELU, "accuracy")
+    large = ledger.find(_make_key(LARGE, COUNTS)) or {}
     gap = None if ours is None or twin is None else 100 * (twin - ours)
     return [
         must("resnet18-counts, test accuracy", ours, ">=", 0.78),
         must("resnet18-counts, points behind its ReLU twin", gap, "<=", 1.5),
         must("resnet18-counts, modelled energy of the run, J", average(COUNTS, "training_j_modelled"), "<=", 650),
+        must("resnet18-counts on enlarged images, test accuracy", large.get("accuracy"), ">=", _PAPER_ACCURACY),
+        must("resnet18-counts on enlarged images, CPU s", large.get("run_cpu_s"), "<=", _LONG_CPU_S),
     ]
 
 

@@ -50,12 +50,12 @@ def unpack_cifar10(work: Path) -> PhotoSet:
     return PhotoSet(folder)
 
 
-def deal_images(photos: PhotoSet) -> Path:
-    """The workers' folders. There is no test folder, so no run sees it."""
-    parts = photos.folder.with_name(f"{photos.name}-parts")
+def deal_images(photos: PhotoSet, stride: int = 1) -> Path:
+    """The workers' folders, with each `stride`-th image. There is no test folder, so no run sees it."""
+    parts = photos.folder.with_name(f"{photos.name}-parts" if stride == 1 else f"{photos.name}-parts-{stride}")
     if not parts.exists():
         with tempfile.TemporaryDirectory(dir=parts.parent) as temporary:
-            for number, file in enumerate(sorted(photos.folder.glob("train/*/*"))):
+            for number, file in enumerate(sorted(photos.folder.glob("train/*/*"))[::stride]):
                 link = Path(temporary, "parts", f"worker-{number % WORKERS}", file.parent.name, file.name)
                 link.parent.mkdir(parents=True, exist_ok=True)
                 link.hardlink_to(file)
