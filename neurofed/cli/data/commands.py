@@ -193,7 +193,14 @@ def split(
     disk. A group, such as a session or a recording, goes to one worker as a whole. If FOLDER has a test split, that
     becomes TARGET/test. A validation split beside it becomes TARGET/val.
     """
-    from neurofed.cli.data.tables import layout_json, print_layout, print_left_out, print_partitions, print_warnings
+    from neurofed.cli.data.tables import (
+        layout_json,
+        print_layout,
+        print_left_out,
+        print_partitions,
+        print_unused_rows,
+        print_warnings,
+    )
     from workloads.data.private import split
     from workloads.data.private.reading_options import parse_options
 
@@ -213,14 +220,14 @@ def split(
     listing = division.listing
     if as_json:
         reading = layout_json(listing.description, listing.left_out, listing.describe_groups())
-        click.echo(
-            json.dumps({"parts": division.classes(), "copied": copied, **reading, "warnings": division.warnings})
-        )
+        remarks = {"warnings": division.warnings, "unused_rows": listing.unused_rows}
+        click.echo(json.dumps({"parts": division.classes(), "copied": copied, **reading, **remarks}))
         return
     print_layout(listing.description, listing.describe_groups())
     print_partitions(division.classes())
     print_left_out(listing)
     print_warnings(division.warnings)
+    print_unused_rows(listing.unused_rows)
     if copied:
         click.echo(f"{copied} files were copied, because the target cannot hold hard links to them")
     if first <= 1:

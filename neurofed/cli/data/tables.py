@@ -21,6 +21,7 @@ if TYPE_CHECKING:
 
 _MAX_LISTED_FILES = 10
 """How many files to print for each finding."""
+_MAX_LISTED_ROWS = 100
 _MAX_HIDDEN_FILES, _MAX_LINE_CHARS = 3, 1000
 _MAX_NAMED_COLUMNS = 5
 """With more columns, their titles are only the workers' numbers, so that they fit into 80 characters."""
@@ -60,6 +61,14 @@ def print_warnings(warnings: Sequence[str]) -> None:
     for warning in warnings:
         if not warning.startswith("left out: "):
             click.echo(f"warning: {one_line(warning, _MAX_LINE_CHARS)}")
+
+
+def print_unused_rows(rows: Sequence[tuple[str, str]]) -> None:
+    """Print the place of each row of a table that gives no example, and the reason."""
+    for place, reason in rows[:_MAX_LISTED_ROWS]:
+        click.echo(f"unused row: {one_line(f'{place}: {reason}', _MAX_LINE_CHARS)}")
+    if len(rows) > _MAX_LISTED_ROWS:
+        click.echo(f"and {len(rows) - _MAX_LISTED_ROWS} more unused rows: `neurofed data check --json` lists all")
 
 
 def print_left_out(listing: Listing) -> None:

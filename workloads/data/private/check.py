@@ -23,6 +23,7 @@ from workloads.data.private.labels.table_names import LABELS
 from workloads.data.private.listing import CAPTIONS, Example, Layout, Listing
 from workloads.data.private.reading_options import advise_option
 from workloads.data.private.split_names import match_splits
+from workloads.data.private.split_names import ADVICE_WITHOUT_TRAINING
 from workloads.data.private.walk import LeftOut, Reason
 
 Items = Sequence[tuple[str, ...]]
@@ -211,7 +212,7 @@ def _find_obstacle(layout: Layout, used: Sequence[Example], left_out: Mapping[st
     if not used:
         return f"there are no readable {kinds}{_explain_no_examples(layout, left_out)}"
     if all(example.held_out for example in used):
-        return f"all {len(used)} {kinds} are held out, so none is left for training; add more"
+        return f"all {len(used)} {kinds} are held out, so none is left for training; add more, or {ADVICE_WITHOUT_TRAINING}"
     classes = {example.label for example in used}
     if len(classes) > MAX_CLASSES:
         return (

@@ -111,7 +111,7 @@ def advise_on_sessions(entries: Iterable[Entry], options: ReadingOptions) -> str
     if options.sessions or len(dict(sessions)) == len(sessions):
         return ""
     return (
-        "sessions of one name are one group in all classes: if they are unrelated, "
+        "sessions of one name are one group in all classes: only if they are not of one person or place, "
         f"{advise_option('sessions', 'per-class')}"
     )
 

@@ -223,6 +223,11 @@ def _read_matches(
             raise DataError(": ".join(fitter.unused[0]).removeprefix(f"{survey.path}, "))
         unused += fitter.unused
         report.time_doubts += fitter.list_doubts()
+    if survey.offset_ms:  # the file does not say whether the export has added it
+        report.time_doubts.append(
+            f"{survey.path} gives its video an offset of {survey.offset_ms / 1000:g} s, and its times are used as they "
+            "are: they fit only if it was exported with 'Add master media time offset to annotation times'"
+        )
     report.unused_rows += unused
     return table, matches
 

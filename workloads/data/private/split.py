@@ -19,11 +19,13 @@ from workloads.data.clip_paths import ClipPath
 from workloads.data.private.duplicates import find_equal_files, group_by
 from workloads.data.private.groups import advise_on_sessions
 from workloads.data.private.held_out import SIDES_FILE, balance_sides, format_sides, is_held_out, set_sides
-from workloads.data.private.labels.table_names import LABELS
+from workloads.data.private.labels.json_exports import NEEDED_COLUMNS
+from workloads.data.private.labels.table_names import LABELS, has_label_name
 from workloads.data.private.listing import CAPTIONS, KINDS, Example, Layout, Listing, read_content, read_folder
 from workloads.data.private.parts import Part, arrange_part
-from workloads.data.private.reading_options import RECORD_FILE, format_options
-from workloads.data.private.walk import get_ending, remove_ending
+from workloads.data.private.reading_options import RECORD_FILE, advise_option, format_options
+from workloads.data.private.split_names import ADVICE_WITHOUT_TRAINING
+from workloads.data.private.walk import Reason, get_ending, remove_ending
 from workloads.partition import Scheme, divide
 
 TEST: Final = "test"
@@ -91,6 +93,7 @@ def partition_folder(
         listing = read_folder(folder, Layout(tuple(KINDS), False, True), stated)
     else:
         listing = _read_all_kinds(folder, stated)
+        _refuse_tables_without_classes(folder, listing)
     test_examples = listing.test_examples() if listing.divided else []
     examples = [
         _name_unit(example, listing, captioned=captioned)
@@ -100,14 +103,15 @@ def partition_folder(
     examples = balance_sides(examples, listing.settled)
     groups = list(group_by(examples, lambda one: listing.entries[one.path].group or (one.label, one.unit)).values())
     if not groups:
-        raise ConfigError(f"{folder}: there are no examples to divide; see `neurofed data check`")
+        advice = ADVICE_WITHOUT_TRAINING if test_examples else "see `neurofed data check`"
+        raise ConfigError(f"{folder}: there are no examples to divide; {advice}")
     trainable = [not group[0].held_out for group in groups]
+    if listing.divided and sum(trainable) < len(workers) <= len(groups):  # such as one person for each worker
+        groups = [set_sides(group, ()) for group in groups]
+        examples = set_sides(examples, ())
+        trainable = [True] * len(groups)
     if sum(trainable) < len(workers):
-        problem = (
-            f"each of the {len(workers)} workers needs a session or single file to train on, but {folder} has only "
-            f"{sum(trainable)} to divide: add examples, or lower --workers"
-        )
-        raise ConfigError("; ".join(filter(None, (problem, _advise_on_groups(listing)))))
+        raise ConfigError(_describe_lack_of_groups(folder, listing, trainable, len(workers)))
     warnings = [*listing.list_warnings(), *_warn_of_copies(folder, examples, [*test_examples, *listing.validation])]
     rng = np.random.default_rng(seed)
     if scheme == "iid":
@@ -153,6 +157,30 @@ def _read_all_kinds(folder: Path, stated: Mapping[str, Any] | None) -> Listing:
             if set(main.examples).issubset(together.examples):
                 return together
     return main
+
+
+def _refuse_tables_without_classes(folder: Path, listing: Listing) -> None:
+    """Images without classes suit super-resolution, so beside them only a table that is named after labels counts."""
+    if listing.classes:
+        return
+    has_only_images = all(get_ending(example.path) in KINDS["images"] for example in listing.examples)
+    for path, (reason, detail) in listing.left_out.items():
+        if reason == Reason.UNUSED_TABLE and (has_label_name(path) or not has_only_images):
+            raise ConfigError(
+                f"{folder}: the table {path} gives no example a class ({detail}): give it {NEEDED_COLUMNS}, or name "
+                f"yours with --read label=TITLE. To divide the files without classes, {advise_option('tables', [])}"
+            )
+
+
+def _describe_lack_of_groups(folder: Path, listing: Listing, trainable: Sequence[bool], workers: int) -> str:
+    problem = (
+        f"each of the {workers} workers needs a session or single file to train on, but {folder} has only "
+        f"{sum(trainable)} to divide"
+    )
+    if held_out := len(trainable) - sum(trainable):
+        problem += f", because {held_out} of its {len(trainable)} {'is' if held_out == 1 else 'are'} held out"
+    problem += ": add examples, or lower --workers"
+    return "; ".join(filter(None, (problem, _advise_on_groups(listing))))
 
 
 def _advise_on_groups(listing: Listing) -> str:

@@ -10,6 +10,7 @@ TRAIN: Final = "train"
 VALIDATION_SPLITS: Final = ("val", "validation", "valid", "dev")
 TEST_SPLITS: Final = ("test", "holdout", *VALIDATION_SPLITS, "eval")
 """Splits that can be held out. The first one that has examples is used."""
+ADVICE_WITHOUT_TRAINING: Final = "if the validation split is meant for training, rename it to train"
 _SPELLINGS: Final = {
     **{split: split for split in (TRAIN, *TEST_SPLITS)},
     **{"training": TRAIN, "testing": "test", "heldout": "holdout", "evaluation": "eval"},

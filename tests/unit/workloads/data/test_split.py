@@ -201,3 +201,18 @@ def test_too_few_examples_are_told(tmp_path, names, told):
     with pytest.raises(ConfigError, match=told):
         split(filled(tmp_path / "photos", names), tmp_path / "parts")
     assert not (tmp_path / "parts").exists()
+
+
+def test_five_people_and_a_test_split_give_each_of_five_workers_a_person(tmp_path):
+    names = [
+        f"{'train' if person % 2 else 'test'}/{label}/person{person:02}/{take}.mp4"
+        for person in range(1, 11)
+        for label in ("clap", "wave")
+        for take in range(3)
+    ]
+    workers = [f"worker-{number}" for number in range(5)]
+    split(filled(tmp_path / "all", names), tmp_path / "parts", workers=workers)
+    parts = [list_examples(tmp_path / "parts" / worker, Layout(("clips",))) for worker in workers]
+    assert [sum(not example.held_out for example in part) for part in parts] == [6] * 5
+    with pytest.raises(ConfigError, match="only 4 to divide, because 1 of its 5 is held out"):
+        split(tmp_path / "all/train", tmp_path / "undivided", workers=workers)

@@ -4,9 +4,11 @@ import json
 import re
 
 import pytest
+from click.testing import CliRunner
 from PIL import Image
 from support.numbered_videos import draw_number, read_numbers, write_numbered
 
+from neurofed.cli import cli
 from neurofed.errors import ConfigError
 from worker.offers import FolderWatch
 from worker.own_data import OwnFolder, _pack_paths
@@ -244,3 +246,60 @@ def test_a_transcript_cuts_no_clip_of_a_class_folder_unless_asked(tmp_path, name
     examples, warnings = read(write(tmp_path, tables, ("fall/a.mp4", "sit/a.mp4")), **stated)
     assert examples == {f"{label}/a.mp4" + "#t=1,2" * is_cut: label for label in ("fall", "sit")}
     assert warning in " ".join(warnings)
+
+
+BOX = {"sequence": [{"frame": 12, "x": 1, "y": 1, "width": 20, "height": 30}], "timelinelabels": ["fall"]}
+
+
+@pytest.mark.parametrize("place", [0, 1, 2])
+@pytest.mark.parametrize("other", [BOX, {"choices": ["day"]}])
+def test_a_result_without_ranges_does_not_replace_the_timeline(tmp_path, place, other):
+    results = [("l", timeline(11, 25, "fall")), ("l", timeline(41, 60, "sit"))]
+    results.insert(place, ("l", other))
+    assert read(write(tmp_path, {"x.json": export(*results)}), frame_rate=10) == (TWO_RANGES, [])
+
+
+@pytest.mark.parametrize(
+    "rows", ["acts\t\t{}\tfall [a1]\nacts\t\t{}\tsit [a12]", ELAN_TITLES + "\tacts\n{}\tfall [a1]\n{}\tsit [a12]"]
+)
+@pytest.mark.parametrize("offset_ms", [0, 3000])
+def test_the_ids_of_elan_are_no_classes_and_its_offset_is_named(tmp_path, rows, offset_ms):
+    head = f'"#file:///films/a.mp4 -- offset: {offset_ms}, duration: 00:00:10.000 / 10.000 / 10000"\n\n'
+    examples, warnings = read(write(tmp_path, {"a.txt": head + rows.format(*ELAN_TIMES)}))
+    assert examples == TWO_RANGES
+    assert ["an offset of 3 s" in warning for warning in warnings] == [True] * bool(offset_ms)
+
+
+@pytest.mark.parametrize(
+    ("subsets", "training"), [(("Validation", "Test"), {"a"}), (("validation", "test", "training"), {"c"})]
+)
+def test_the_validation_videos_of_thumos_train(tmp_path, subsets, training):
+    rows = [{"label": "fall", "segment": [1, 2.5]}, {"label": "sit", "segment": [4, 6]}]
+    database = {name: {"subset": subset, "annotations": rows} for name, subset in zip("abc", subsets, strict=False)}
+    folder = write(tmp_path, {"x.json": {"database": database}}, [f"{name}.mp4" for name in database])
+    assert {one.path[0] for one in read_folder(folder, CLIPS).examples if not one.held_out} == training
+
+
+def split(folder, *options):
+    return CliRunner().invoke(cli, ["data", "split", str(folder), f"{folder}-parts", "--workers=1", *options])
+
+
+@pytest.mark.parametrize("name", ["labels.csv", "zeiten.csv"])
+def test_a_split_fails_if_its_table_gives_no_class(tmp_path, name):
+    folder = write(tmp_path / "clips", {name: "Datei;Anfang;Ende;Klasse\na.mp4;1;2,5;Sturz\na.mp4;4;6;Sitzen"})
+    assert name in str(split(folder).exception)
+    assert not (tmp_path / "clips-parts").exists()
+    assert split(folder, "--read=tables=[]").exit_code == 0
+
+
+def test_a_split_names_each_row_that_it_drops(tmp_path):
+    table = "file,start,end,label\na,1,2.5,fall\na,0,0,fall\nb,1,2,sit\na,4,6,sit\na,7,8,\na,50,60,sit"
+    result = split(write(tmp_path / "clips", {"labels.csv": table}))
+    assert re.findall(r"unused row: labels.csv, line (\d)", result.stdout) == ["3", "4", "7"]
+    assert "without a label (1): a.mp4#t=7,8" in result.stdout
+
+
+def test_a_segment_without_a_length_is_named(tmp_path):
+    rows = [{"label": label, "segment": times} for label, times in (("fall", [1, 2.5]), ("x", [0, 0]), ("sit", [4, 6]))]
+    result = split(write(tmp_path / "clips", {"x.json": {"database": {"a": {"annotations": rows}}}}))
+    assert "unused row: x.json, line 1: expected a start and a later end in the video, got 0 and 0 s" in result.stdout

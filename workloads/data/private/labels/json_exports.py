@@ -52,9 +52,24 @@ def _read_objects(path: Path, has_regions: bool) -> Iterator[_Object]:
                 yield one
     elif "files" in content:
         yield from map(_flatten_edge_impulse, content["files"])
+    elif has_regions and "database" in content:
+        yield from _flatten_by_file(_name_training_subset(content["database"]))
     else:
-        for file, value in (content.get("database", content) if has_regions else content).items():
-            yield {**value, "file": file} if isinstance(value, dict) else {"file": file, "value": value}
+        yield from _flatten_by_file(content)
+
+
+def _flatten_by_file(content: _Object) -> Iterator[_Object]:
+    for file, value in content.items():
+        yield {**value, "file": file} if isinstance(value, dict) else {"file": file, "value": value}
+
+
+def _name_training_subset(database: _Object) -> _Object:
+    """THUMOS has only the subsets `Validation` and `Test`, and the first is its training set."""
+    subsets = {file: str(one.get("subset")).lower() for file, one in database.items() if isinstance(one, dict)}
+    if set(subsets.values()) != {"validation", "test"}:
+        return database
+    training = (file for file, subset in subsets.items() if subset == "validation")
+    return database | {file: {**database[file], "subset": "train"} for file in training}
 
 
 def _read_json_lines(path: Path) -> Iterator[_Object]:
@@ -78,16 +93,23 @@ def _flatten_label_studio(task: _Object, has_regions: bool) -> Iterator[_Object]
     for annotation in task["annotations"]:
         if not annotation.get("was_cancelled"):
             answers: _Object = {}
+            regions: dict[str, list[_Object]] = {}
             for result in annotation["result"]:
-                if has_regions and result.get("type") == "relation":
+                if has_regions and (result.get("type") == "relation" or _repeats_box(result)):
                     continue
                 name = result.get("from_name", "choice")
                 value = result["value"]
                 if has_regions and value.keys() & {"start", "ranges"}:
-                    answers.setdefault(name, []).append(value)
+                    regions.setdefault(name, []).append(value)
+                    answers.setdefault(name, None)  # the columns keep their order
                 else:
                     answers[name] = value.get("choices", value)
-            yield {"annotation_id": annotation.get("id"), "annotator": None, **task["data"], **answers}
+            yield {"annotation_id": annotation.get("id"), "annotator": None, **task["data"], **answers, **regions}
+
+
+def _repeats_box(result: _Object) -> bool:
+    """Label Studio can store the label of a box as a result of the timeline, without its ranges."""
+    return "sequence" in result["value"] and "timelinelabels" in result["value"] and "ranges" not in result["value"]
 
 
 def format_cell(value: Any) -> str:

@@ -68,6 +68,7 @@ class TableSurvey:
         reads_times: whether it may describe videos, in a run that is not of version 0.5 or earlier.
         video: the video that it is named after, if it has times.
         is_elan: whether ELAN has written it, whose users choose the title of the labels.
+        offset_ms: the offset that ELAN has given its video.
     """
 
     path: str
@@ -82,6 +83,7 @@ class TableSurvey:
     reads_times: bool = False
     video: str = ""
     is_elan: bool = False
+    offset_ms: int = 0
 
     def add_cells(self, cells: Iterable[str]) -> None:
         """Note the entries that some cells name."""
@@ -160,6 +162,7 @@ def _open_table(folder: Path, survey: TableSurvey, options: ReadingOptions) -> T
     """In a list of paths, spaces and commas separate nothing."""
     if survey.reads_times and (table := open_video_table(folder, survey.path, survey.video, survey.index)):
         survey.is_elan = table.is_elan
+        survey.offset_ms = table.offset_ms
         survey.is_explicit = True
         return table.stream
     lines = stream_lines(folder / survey.path)

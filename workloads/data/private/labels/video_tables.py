@@ -27,16 +27,20 @@ _ELAN_TITLE: Final = re.compile(r"begin.time.[- _].", re.IGNORECASE)
 _ELAN_CLOCK: Final = re.compile(r"[0-9]{2}:[0-9]{2}:[0-9]{2}[.,][0-9]{3}")
 _ELAN_TITLES: Final = ("file", "start", "end", "label")
 _ELAN_PATH_TITLE: Final = "File Path"
+_ELAN_ID: Final = re.compile(r"\s*\[a[0-9]+\]$")
+"""ELAN can write the id of an annotation after its text."""
+_ELAN_OFFSET: Final = re.compile(r"#.* -- offset: (-?[0-9]+)")
 _GAP: Final = r"[,;\t| ]+"
 _TIMED_LINE: Final = re.compile(rf"({TIME}){_GAP}({TIME}){_GAP}[^\W\d].*|[^\W\d][^,;\t|]*{_GAP}({TIME}){_GAP}({TIME})")
 """A start and an end, before or after a label."""
 
 
 class VideoTable(NamedTuple):
-    """A table with a column `file`, and whether ELAN has written it."""
+    """A table with a column `file`, whether ELAN has written it, and the offset that ELAN has given the video."""
 
     stream: TableStream
     is_elan: bool
+    offset_ms: int = 0
 
 
 def find_own_video(folder: Path, path: str, index: FileIndex) -> str:
@@ -64,7 +68,7 @@ def open_video_table(folder: Path, path: str, video: str, index: FileIndex) -> V
     head = _read_head(folder / path)
     titles = next(filter(has_range_titles, map(_split_roughly, head)), [])
     if not titles and _is_plain_elan(head, is_own=bool(video)):
-        return VideoTable(_read_plain_elan(folder / path, video), True)
+        return VideoTable(_read_plain_elan(folder / path, video), True, _find_offset_ms(head))
     is_elan = any(map(_ELAN_TITLE.match, titles))
     if not is_elan and not video:
         return None
@@ -72,7 +76,22 @@ def open_video_table(folder: Path, path: str, video: str, index: FileIndex) -> V
     stream = stream_table(folder / path, columns or (FILE, LABEL))
     if not stream.titles:
         raise DataError("its columns have no known titles: give it a first row such as start,end,label")
-    return VideoTable(_add_videos(stream, path, video, index), is_elan)
+    stream = _add_videos(stream, path, video, index)
+    return VideoTable(_remove_ids(stream), True, _find_offset_ms(head)) if is_elan else VideoTable(stream, False)
+
+
+def _find_offset_ms(head: Sequence[str]) -> int:
+    """That of the first medium, on whose clock the annotations are."""
+    offsets = (int(found[1]) for found in map(_ELAN_OFFSET.search, head) if found)
+    return next(offsets, 0)
+
+
+def _remove_ids(stream: TableStream) -> TableStream:
+    def iter_records() -> Iterator[Record]:
+        for line, cells in stream.iter_records():
+            yield Record(line, [_ELAN_ID.sub("", cell) for cell in cells])
+
+    return TableStream(stream.titles, iter_records, stream.delimiter)
 
 
 def _read_head(path: Path) -> list[str]:
@@ -108,7 +127,7 @@ def _read_plain_elan(path: Path, video: str) -> TableStream:
     stream = stream_table(path, [Column(name) for name in _ELAN_TITLES])
     records = []
     tiers = []
-    for line, cells in stream.iter_records():
+    for line, cells in _remove_ids(stream).iter_records():
         clocks = [at for at, cell in enumerate(cells) if _ELAN_CLOCK.fullmatch(cell)]
         if len(clocks) > 1:
             label, *files = cells[clocks[-1] + clocks[1] - clocks[0] :] or [""]
