@@ -22,6 +22,7 @@ PARTS = (
     "recordings",
     "colour_variants",
     "fusion",
+    "loose_clips",
     "classification",
     "captioning",
     "captioning_pretrained",

@@ -172,7 +172,7 @@ OPTIONS: Mapping[str, RunOption] = {option.name: option for option in (
     RunOption("workers", DEFAULT_WORKERS, HelpSection.COMMON,
               "Number of workers.", _limit_range(1, MAX_WORKERS)),
     RunOption("rounds", 0, HelpSection.COMMON,
-              "Number of rounds. Default: the preset's.", _COUNT_LIMIT),
+              "Number of rounds. Without it, or with 0, the preset's.", _COUNT_LIMIT),
     RunOption("seed", 0, HelpSection.COMMON,
               "Random seed of the data, their partition and the initial model.", _limit_range(0, 2**31 - 1)),
     RunOption("chip", DEFAULT_CHIP, HelpSection.COMMON,

@@ -60,6 +60,8 @@ SUMS_STEP, SUMS_SIZE = "sums-step", "sums-size"
 """Entries of that task: the step, from 0, and the number of its sums."""
 SUMS_TRAINED_PART = "sums-trained-part"
 """Entry of that task if the step is one of `SumsMethod.trained_part`."""
+SUMS_REPEATED = "sums-repeated"
+"""Entry of that task if the step needs all workers of step 0, see `SumsMethod.first_repeated_step`."""
 POLL_STEP, POLL_SIZE = -1, 2
 """The step before the sums of a burst. Its sums are a mark of the last round in which enough of the worker's examples
 had changed (0 if none), and whether new sums would forget what `--replay` keeps (1 or 0)."""

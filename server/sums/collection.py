@@ -22,7 +22,7 @@ from neurofed.events.preparation import join_names
 from neurofed.events.summary import one_line
 from neurofed.secagg import messages
 from neurofed.secagg.messages import MIN_WORKERS
-from neurofed.transport.record_names import CONFIG, MODEL_BYTES, SUMS, SUMS_QUERY, SUMS_SIZE
+from neurofed.transport.record_names import CONFIG, MODEL_BYTES, SUMS, SUMS_QUERY, SUMS_REPEATED, SUMS_SIZE, SUMS_STEP
 from neurofed.transport.tensors import Array
 from neurofed.v1.control_pb2 import RunSpec
 from server.fleet.workers import WORKER_NAME
@@ -41,6 +41,7 @@ _WORKERS_RECORD: Final = "sums-workers"
 _SUMMED, _TRUSTING, _ABSENT = "summed", "trusting", "absent"
 _PROTECTED: Final = "sums-protected"
 """Entry of a relay's task: its part of `SumsCollector.protected`, separated by spaces."""
+_REPEAT_REASON: Final = "the difference from the earlier totals would reveal its sums, so start the run again"
 
 
 class _Member(NamedTuple):
@@ -91,6 +92,7 @@ class SumsCollector:
         self.required: Mapping[str, str] = {}
         self.protected: set[str] = set()
         self._relayed_states: Mapping[str, str] = {}
+        self._in_first_step: list[str] = []
 
     @property
     def contributors(self) -> list[str]:
@@ -131,7 +133,10 @@ class SumsCollector:
             UpdateError: if a worker has sent wrong shares.
         """
         relays = [node_id for node_id, member in self._members.items() if member.is_relay]
-        self._require_workers(self._members)
+        required = dict(self.required)
+        if SUMS_REPEATED in config:
+            required |= dict.fromkeys(self._in_first_step, _REPEAT_REASON)
+        self._require_workers(required, self._members)
         totals = np.zeros(config[SUMS_SIZE], np.int64)
         summed = []
         relayed_states: dict[str, str] = {}
@@ -155,7 +160,7 @@ class SumsCollector:
             except NotEnoughWorkersError:
                 if len(sessions) == 1 and not relays:
                     raise
-        self._require_workers([*summed, *itertools.chain.from_iterable(arrivals.values())])
+        self._require_workers(required, [*summed, *itertools.chain.from_iterable(arrivals.values())])
         for session, arrived in arrivals.items():
             try:
                 totals += session.unmask(arrived).view(np.int64)
@@ -163,8 +168,10 @@ class SumsCollector:
             except NotEnoughWorkersError:
                 if len(sessions) == 1 and not relays:
                     raise
-        self._require_workers(summed)
+        self._require_workers(required, summed)
         self._keep_members(summed)
+        if config.get(SUMS_STEP) == 0:
+            self._in_first_step = self.contributors
         self._relayed_states = dict(sorted(relayed_states.items()))
         return totals
 
@@ -239,9 +246,9 @@ class SumsCollector:
         """Do not ask these workers in later steps."""
         self._members = {node_id: member for node_id, member in self._members.items() if member.name not in names}
 
-    def _require_workers(self, nodes: Iterable[int]) -> None:
-        if missing := sorted(self.required.keys() - {self._members[node_id].name for node_id in nodes}):
-            raise NotEnoughWorkersError(f"they would lack {join_names(missing)}; {self.required[missing[0]]}")
+    def _require_workers(self, required: Mapping[str, str], nodes: Iterable[int]) -> None:
+        if missing := sorted(required.keys() - {self._members[node_id].name for node_id in nodes}):
+            raise NotEnoughWorkersError(f"they would lack {join_names(missing)}; {required[missing[0]]}")
 
     def _send(self, config: Mapping[str, Any], entries: Mapping[int, Mapping[str, bytes]]) -> Iterable[Message]:
         """Send the task to these nodes, by default for the files of round 1. `MODEL_BYTES` allows a large reply."""

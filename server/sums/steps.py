@@ -13,7 +13,14 @@ from neurofed.errors import ConfigError, NotEnoughWorkersError, UpdateError
 from neurofed.events.preparation import describe_sums, join_names
 from neurofed.options.compatibility import find_sums_obstacle
 from neurofed.transport.protocol import VALIDATED_SUMS
-from neurofed.transport.record_names import QUERY_PREFIX, SUMS_SIZE, SUMS_STEP, SUMS_TRAINED_PART, VALIDATION_STEP
+from neurofed.transport.record_names import (
+    QUERY_PREFIX,
+    SUMS_REPEATED,
+    SUMS_SIZE,
+    SUMS_STEP,
+    SUMS_TRAINED_PART,
+    VALIDATION_STEP,
+)
 from neurofed.transport.tensors import Array
 from neurofed.v1.control_pb2 import RunSpec
 from neurofed.v1.monitor_pb2 import RunNoted, SumsFinished
@@ -41,7 +48,7 @@ def apply_steps(
     validates: bool,
     only_trained_part: bool = False,
 ) -> str:
-    """Set a network from the totals of each step. Returns why the validation step has failed, if it has."""
+    """Set a network from the totals of each step. Returns what the model lacks, if an optional step has failed."""
     method = task.sums()
     if method and only_trained_part:
         method = method.trained_part
@@ -55,7 +62,12 @@ def apply_steps(
         return {name: model[name] for name in task.constant_names(network)} if step else {}
 
     for step, size in enumerate(method.list_sizes(network)):
-        totals = collect(step, size, select_tensors(step))
+        try:
+            totals = collect(step, size, select_tensors(step))
+        except NotEnoughWorkersError as error:
+            if not method.repeats(step):
+                raise
+            return f"the sums have ended early, so the model is less accurate, and not calibrated: {error}"
         method.apply_totals(network, step, totals)
         if not step:
             first_totals = totals
@@ -66,7 +78,7 @@ def apply_steps(
             arrays = {QUERY_PREFIX + name: array for name, array in query.arrays.items()}
             query.apply_totals(collect(VALIDATION_STEP, query.size, select_tensors(VALIDATION_STEP) | arrays))
     except (NotEnoughWorkersError, UpdateError) as error:
-        return str(error)
+        return f"the model's confidence is not calibrated: {error}"
     return ""
 
 
@@ -141,12 +153,15 @@ class SumsRunner:
             if step == VALIDATION_STEP:
                 self.require_capability(VALIDATED_SUMS)
                 asked = copy.copy(collector)  # a worker that misses this step is still in the model
+            of_step: dict[str, Any] = {SUMS_STEP: step, SUMS_SIZE: size}
+            if self.method.repeats(step):
+                of_step[SUMS_REPEATED] = True
             with self._provide(tensors, step, is_trained=round_number > 0) as entries:
-                return asked.collect({**config, **entries, SUMS_STEP: step, SUMS_SIZE: size})
+                return asked.collect({**config, **entries, **of_step})
 
         options = {"is_trained": round_number > 0, "validates": validates, "only_trained_part": only_trained_part}
         if failure := apply_steps(self.task, network, collect, **options):
-            self.pool.emit(RunNoted(text=f"round {round_number}: the model's confidence is not calibrated: {failure}"))
+            self.pool.emit(RunNoted(text=f"round {round_number}: {failure}"))
 
     @contextmanager
     def _provide(self, tensors: Mapping[str, Array], step: int, *, is_trained: bool) -> Iterator[Mapping[str, str]]:

@@ -45,8 +45,8 @@ from support.pairs import (
     list_example_privacy_rows,
     list_motion_rows,
     list_new_class_rows,
+    list_preset_rows,
     list_renewal_rows,
-    list_resnet18_rows,
     list_upscaler_rows,
     list_video_backbone_rows,
     to_run,
@@ -428,10 +428,10 @@ def assert_sums_are_exact_or_left_out(row, run, done, models, task):
     if run.workload == "super-resolution":
         assert not any(reply.kind == "query.sums" for reply in done.replies)
         return
-    wanted = row["image network"] in ("backbone", "clip", "fine-tuned", "fused")
+    wanted = row["image network"] in ("backbone", "clip", "fine-tuned", "fused", "loose")
     possible = run.strategy in _BY_EXAMPLES and not run.privacy.startswith("dp") and not run.buffer
     summed = wanted and possible and not run.initial
-    steps = 3 if run.workload == "video-captioning" else 2
+    steps = 3 if run.workload == "video-captioning" else 5 if run.preset == "loose" else 2
     renewed = row["image network"] in ("fine-tuned", "fused") and possible
     queries = sum(reply.kind == "query.sums" for reply in done.replies)
     if row["image network"] in ("fine-tuned", "fused"):
@@ -573,9 +573,12 @@ def test_clip_for_images_meets_each_option(tmp_path, spy, sources):
 
 @pytest.mark.drill
 @pytest.mark.slow
-@pytest.mark.parametrize("preset", ["resnet18", "resnet18-counts"])
-def test_the_deep_resnet_meets_each_option(tmp_path, spy, sources, preset):
-    for index, row in enumerate(list_resnet18_rows(preset)):
+@pytest.mark.parametrize(
+    ("workload", "preset"),
+    [("image-classification", "resnet18"), ("image-classification", "resnet18-counts"), ("tclsta", "loose")],
+)
+def test_a_preset_meets_each_option(tmp_path, spy, sources, workload, preset):
+    for index, row in enumerate(list_preset_rows(workload, preset)):
         check_noted_row(row, index, tmp_path, spy, sources)
 
 

@@ -54,6 +54,7 @@ TINY_RUNS = {
     "tclsta pretrained": TinyRun("pretrained", write_video, f"{CLASSES} backbone=RESNET size=32 frames=4"),
     "tclsta fine-tuned": TinyRun("fine-tuned", write_video, f"{CLASSES} backbone=RESNET size=32 frames=3"),
     "tclsta fused": TinyRun("fused", write_video, f"{CLASSES} backbone=RESNET size=32 frames=3 frozen_backbone=hog"),
+    "tclsta loose": TinyRun("loose", write_video, f"{CLASSES} backbone=RESNET size=16 frames=3"),
     "video-captioning from-scratch": TinyRun("tiny", write_video),
     "video-captioning pretrained": TinyRun("pretrained", write_video, "backbone=RESNET size=32 min_count=1"),
     "video-captioning clip": TinyRun("clip", write_video, "backbone=CLIP text_tower=CLIP size=64 min_count=1"),

@@ -85,6 +85,7 @@ _LEVELS = FACTORS | {"image network": FACTORS["image network"] | {"clip": {"pres
 """The preset `clip` differs from `backbone` only in its features. So it has `list_clip_rows`, and not all pairs."""
 _LEVELS["strategy"] = {name: {"strategy": name} for name in spec.STRATEGIES}
 _LEVELS["image network"]["fused"] = {"settings": {"backbone": BACKBONE_FILE, "frozen_backbone": "hog", "size": "16"}}
+_LEVELS["image network"]["loose"] = {"settings": {"backbone": BACKBONE_FILE, "size": "16"}}
 _LEVELS["image network"]["resnet18"] = {"preset": "resnet18", "settings": {"weights": BACKBONE_FILE, "width": "0.0625"}}
 _LEVELS["image network"]["resnet18-counts"] = {**_LEVELS["image network"]["resnet18"], "preset": "resnet18-counts"}
 _LEVELS["image network"]["perceptual"] = {"settings": {"backbone": BACKBONE_FILE}}
@@ -110,7 +111,7 @@ def to_run(row):
         for name in ("train_clips", "test_clips", "schedule", *FACTORS["image network"]["varied images"]["settings"]):
             del run.settings[name]
         run.settings.update({"size": "16", "channels": "4"})
-    elif run.workload == "tclsta" and row["image network"] in ("fine-tuned", "fused"):
+    elif run.workload == "tclsta" and row["image network"] in ("fine-tuned", "fused", "loose"):
         run.preset = row["image network"]
         for name in ("train_clips", "test_clips", "schedule", "stages", "steps", "fit", "channels", "recipe"):
             run.settings.pop(name, None)
@@ -301,9 +302,9 @@ def list_motion_rows():
     return [*_list_rows_with(fixed, lambda row: row["strategy"] in rules and _is_accepted(row)), fused]
 
 
-def list_resnet18_rows(preset):
-    """Rows in which a preset of the deep ResNet meets each option. Of those with many values, it meets three."""
-    fixed = {"workload": "image-classification", "private data": "yes", "image network": preset}
+def list_preset_rows(workload, preset):
+    """Rows in which a preset meets each option. Of those with many values, it meets three."""
+    fixed = {"workload": workload, "private data": "yes", "image network": preset}
     chosen = {
         "strategy": ("fedavg", "scaffold", "median"),
         "codec": ("dense", "int8", "low-rank"),

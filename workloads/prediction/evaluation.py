@@ -16,8 +16,11 @@ from neurofed.scoring.scores import MIN_CLASS_EXAMPLES, Scores, ScoreWarning, Ta
 from neurofed.units import format_quantity
 from workloads import registry
 from workloads.data.clip_paths import ClipPath
+from workloads.data.clip_length import measure_median_length_s
 from workloads.data.private.class_names import create_class_matcher
+from workloads.data.clip_length import measure_median_length_s
 from workloads.data.private.listing import Listing, read_folder
+from workloads.data.clip_length import measure_median_length_s
 from workloads.data.private.walk import Reason
 from workloads.own_data import KINDS, Example, Layout, describe_read_error
 from workloads.prediction import UNKNOWN_ABOVE, FileInput
@@ -88,9 +91,18 @@ def evaluate_folder(
             *(scores.find_warnings(balances=describe_settings(model.settings).balance_classes) if scores else ()),
             *(_warn_of_comparison(comparison) if comparison else ()),
             *_warn_of_unlike(len(unlike), len(unknown_scores)),
+            *_warn_of_loose_clips(predictor, folder, examples),
             *_warn_of_left_out(listing, unknown, scan.failed),
         ],
     )
+
+
+def _warn_of_loose_clips(predictor: Predictor, folder: Path, examples: Sequence[Example]) -> list[str]:
+    if not predictor.finds_actions:
+        return []
+    clip_s = measure_median_length_s(folder / example.path for example in examples)
+    advice = predictor.advise_on_length(clip_s or 0.0)
+    return [advice] if advice else []
 
 
 def _read_listing(folder: Path, layout: Layout) -> Listing:

@@ -26,10 +26,12 @@ from workloads.prediction import FileAnswer, FileInput, Prediction, WindowInput
 from workloads.prediction.cost_table import CostTable
 from workloads.prediction.counted_network import CountedNetwork
 from workloads.prediction.frame_picture import add_frame
-from workloads.prediction.timeline import ASSUMED_CLIP_S, check_window, is_long
+from workloads.prediction.timeline import ASSUMED_CLIP_S, LONG_CLIPS, check_window, is_long
 from workloads.training.parameters import load_state
 
 _Counted = tuple[Prediction, Trace]
+_LOOSE_CLIPS = 2
+"""A video that is so many times as long as the model's clips has probably more than one action."""
 
 
 class Predictor:
@@ -123,6 +125,16 @@ class Predictor:
         """See `WindowInput`."""
         return isinstance(self.input_spec.windows, WindowInput) and self.input_spec.windows.finds_actions
 
+    def advise_on_length(self, video_s: float) -> str:
+        """Why a model that `finds_actions` may fail on a whole video of this length; empty if that is not the reason."""
+        if not (self.finds_actions and self.clip_s and video_s > _LOOSE_CLIPS * self.clip_s):
+            return ""
+        return (
+            f"the model has learnt clips of about {self.clip_s:g} s, but got {video_s:.0f} s as one clip: `neurofed "
+            f"predict` searches videos of over {LONG_CLIPS * self.clip_s:.0f} s for their actions. For one answer "
+            "for each video, cut it, or train with --preset loose"
+        )
+
     def predict_actions(self, file: Path) -> Iterator[Prediction]:
         """The timeline of a model that `finds_actions`, also for a short video."""
         assert self.input_spec.windows
@@ -163,7 +175,13 @@ class Predictor:
                     window_s = self._choose_window_s()
                 if window_s is None or window_s == math.inf:
                     whole = self._add_cost(partial(self._run_on_window, file, video.as_window(), draw, boxes))
-                    yield _add_warning(whole, _describe_long_video(video.length_s)) if too_long else whole
+                    if too_long:
+                        whole = _add_warning(
+                            whole, _describe_long_video(video.length_s, finds_actions=self.finds_actions)
+                        )
+                    elif window_s is None and whole.unknown:
+                        whole = _add_warning(whole, self.advise_on_length(video.length_s))
+                    yield whole
                     return
                 yield from self._predict_windows(file, video.iter_windows(window_s), draw, boxes)
         except (ConfigError, DataError, OSError) as error:
@@ -250,8 +268,9 @@ def _add_warning(prediction: Prediction, warning: str) -> Prediction:
     return replace(prediction, warning="; ".join(filter(None, (prediction.warning, warning))))
 
 
-def _describe_long_video(video_s: float) -> str:
+def _describe_long_video(video_s: float, *, finds_actions: bool) -> str:
+    purpose = "to search it for actions" if finds_actions else "for a timeline"
     return (
-        f"this answer is from a few frames of a long video ({video_s:.0f} s): for a timeline, use `neurofed predict` "
+        f"this answer is from a few frames of a long video ({video_s:.0f} s): {purpose}, use `neurofed predict` "
         "with --run or --model, or `neurofed.predict_timeline`"
     )

@@ -18,7 +18,7 @@ from workloads.prediction import Prediction
 MIN_WINDOW_S: Final = 0.1
 ASSUMED_CLIP_S: Final = 10.0
 """The window of a model that does not know its clips. Those of the usual data sets last 3 to 15 seconds."""
-_LONG_CLIPS: Final = 3
+LONG_CLIPS: Final = 3
 """A video is long if it lasts longer than this number of clips. Clips of one data set differ about so much."""
 
 
@@ -30,7 +30,7 @@ def read_clip_s(scores: Mapping[str, float]) -> float | None:
 
 def is_long(video_s: float, clip_s: float | None) -> bool:
     """Whether a video is too long for one answer of a model whose clips last `clip_s`."""
-    return video_s > _LONG_CLIPS * (clip_s or ASSUMED_CLIP_S)
+    return video_s > LONG_CLIPS * (clip_s or ASSUMED_CLIP_S)
 
 
 def check_window(window_s: float | None) -> None:

@@ -17,6 +17,7 @@ from typing import Final, NamedTuple, TypeAlias
 import numpy as np
 import numpy.typing as npt
 import torch
+import torch.nn.functional as F
 from torch import Tensor, nn
 
 from neuro_engine.kernels.choice import is_exporting
@@ -30,6 +31,7 @@ FALSE_ALARM_RATE: Final = 0.05
 """The fraction of new examples like the training data that are marked as unknown."""
 _LEVELS: Final = 1 << 15
 """Features are rounded to this many steps. The products of 2^22 examples then add up exactly in float64."""
+_WEIGHT_LEVELS: Final = 1 << 8
 _MAX_EXAMPLES: Final = (1 << 63) // _LEVELS**2
 _CHUNK_EXAMPLES, _BLOCK_ROWS = 512, 256
 _SCALE_FLOOR: Final = 0.1
@@ -166,7 +168,7 @@ class FeatureStatistics(nn.Module):
         for features, labels in _join_batches(batches):
             if not features.isfinite().all():
                 raise DataError("the features of an example are not finite")
-            levels = (features.double() / self._unit).round().clamp(-_LEVELS, _LEVELS)
+            levels = self._round(features)
             if step:
                 sums += self.count_distances(self._leave_each_out((levels * self._unit).to(self.mean.device)))
             else:
@@ -184,6 +186,22 @@ class FeatureStatistics(nn.Module):
             products[part] += (levels[:, end - len(lower) : end].T @ levels[:, :end])[lower].long()
         class_sums.index_add_(0, labels, levels.long())
         counts += labels.bincount(minlength=self.classes)
+
+    @property
+    def weighted_size(self) -> int:
+        """The number of elements of `sum_weighted`."""
+        return self.classes * (self.features + 1)
+
+    def sum_weighted(self, parts: Iterable[tuple[Tensor, int, Tensor]]) -> Sums:
+        """The sums of each class again, from features (N, F) of step 0, their class, and weights (N,) from 0 to 1."""
+        sums = torch.zeros(self.classes, self.features + 1, dtype=torch.float64)
+        for features, label, weights in parts:
+            levels = F.pad(self._round(features.cpu()), (0, 1), value=1)
+            sums[label] += (weights.double() * _WEIGHT_LEVELS).round() @ levels
+        return sums.long().flatten().numpy()
+
+    def _round(self, features: Tensor) -> Tensor:
+        return (features.double() / self._unit).round().clamp(-_LEVELS, _LEVELS)
 
     def _leave_each_out(self, features: Tensor) -> Tensor:
         """The squared distances that the examples would have if they were not part of the totals.
@@ -272,6 +290,33 @@ class FeatureStatistics(nn.Module):
             return _fit_discriminant(covariance, targets, shares, distinct or examples, balanced=balanced)
         path = RidgePath.decompose(covariance, targets, shares, distinct or examples)
         return path.solve(path.estimate_ridge(), balanced=balanced)
+
+    @torch.no_grad()
+    def fit_weighted(self, totals: Sums) -> RidgeHead:
+        """The regression whose targets are the weights of `sum_weighted`. It has the ridge term of the detector.
+
+        Raises:
+            UpdateError: if no examples can have these totals.
+        """
+        means = torch.from_numpy(totals).double().view(self.classes, -1) / (_WEIGHT_LEVELS * float(self.examples))
+        shares = means[:, -1]
+        _require_possible(float(shares.min()) >= 0 and float(shares.sum()) <= 1.001)
+        targets = (means[:, :-1] * self._unit - shares[:, None] * self.mean.cpu()) / self.scale.cpu()
+        whitening = self._expand_whitening()
+        weight = targets @ whitening.T @ whitening
+        _require_possible(float(weight.abs().max()) <= _LEVELS)
+        return RidgeHead(weight.float(), shares.float(), self._ridge)
+
+    def measure_deviations(self, head: RidgeHead) -> Tensor:
+        """(classes,) the standard deviation of a classifier's scores over the examples of step 0."""
+        weight = head.weight.double()
+        with_ridge = torch.linalg.solve_triangular(self._expand_whitening(), weight, upper=False, left=False)
+        variances: Tensor = with_ridge.square().sum(1) - self._ridge * weight.square().sum(1)
+        return variances.clamp_min(0).sqrt().float()
+
+    def _expand_whitening(self) -> Tensor:
+        square = torch.zeros(self.features, self.features, dtype=torch.float64)
+        return square.masked_scatter_(_mask_triangle(0, self.features), self.whitening.double().cpu())
 
     @torch.no_grad()
     def compute_ridge_path(self, totals: Sums, distinct: int = 0) -> RidgePath:

@@ -63,6 +63,8 @@ class SumsMethod(Generic[M]):
         advise_after_run: says which settings are worth trying, from the scores of round 0 and of the run's model.
         validation: tunes the model afterwards, such as its confidence.
         trained_part: the steps of only those sums that training changes. They serve while the examples are the same.
+        first_repeated_step: from this step on, workers sum the examples of step 0 again with other weights. Totals with
+            and without a worker would reveal its sums, so if one is missing, the steps end and the model stays as it is.
     """
 
     list_sizes: Callable[[M], Sequence[int]]
@@ -75,3 +77,8 @@ class SumsMethod(Generic[M]):
     advise_after_run: Callable[[_Scores, _Scores], str] | None = None
     validation: SumsValidation[M] | None = None
     trained_part: SumsMethod[M] | None = None
+    first_repeated_step: int | None = None
+
+    def repeats(self, step: int) -> bool:
+        """Whether a step is `first_repeated_step` or a later one."""
+        return self.first_repeated_step is not None and step >= self.first_repeated_step

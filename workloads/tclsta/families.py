@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Final
 from neuro_engine.models.pretrained import DEFAULT_SPIKES
 from neuro_engine.models.topology import output_shape
 from neurofed.options.earlier_presets import EarlierPreset
-from neurofed.transport.protocol import LATER_SUMS, VALIDATED_SUMS
+from neurofed.transport.protocol import LATER_SUMS, LOOSE_CLIPS, VALIDATED_SUMS
 from workloads.backbone_constants import COLOURS, HOG
 from workloads.backbones import choose_width
 from workloads.data.videos import is_video
@@ -18,6 +18,7 @@ from workloads.own_data import Layout
 from workloads.pretrained.settings import check_backbone_name
 from workloads.rules import WorkerNeed, WorkloadConflict
 from workloads.settings import ClassificationSettings, require
+from workloads.tclsta.advice import advise_on_long_clips
 from workloads.training.footprint import BYTES_PER_LABEL, count_network, estimate_feature_classifier
 from workloads.traits import Footprint
 
@@ -196,6 +197,7 @@ PRETRAINED: ModelFamily[Settings] = ModelFamily(
     check=_check_pretrained,
     takes=_VIDEOS_AND_RECORDINGS,
     trusts_training=_never_trust,  # the rounds rarely improve the linear heads of the sums
+    advise_on_files=advise_on_long_clips,
     conflicts=(
         WorkloadConflict(
             lambda run, settings, _: run.new_classes and settings.start == "ridge" and (run.initial or run.replay),
@@ -206,12 +208,12 @@ PRETRAINED: ModelFamily[Settings] = ModelFamily(
 )
 
 
-def _check_fine_tuned(settings: Settings) -> None:
+def _check_motion_stream(settings: Settings) -> None:
     _check_backbone(settings)
-    require(settings.backbone != HOG, f"setting 'backbone': {HOG} has no weights to fine-tune; use --preset pretrained")
+    require(settings.backbone != HOG, f"setting 'backbone': {HOG} has no motion stream; use --preset pretrained")
     require(
         settings.frames % COLOURS == 0 and settings.frames <= _MAX_INTERVALS,
-        f"setting 'frames': fine_tune needs a multiple of {COLOURS} up to {_MAX_INTERVALS}, got {settings.frames}",
+        f"setting 'frames': expected a multiple of {COLOURS} up to {_MAX_INTERVALS}, got {settings.frames}",
     )
 
 
@@ -224,8 +226,9 @@ FINE_TUNED: ModelFamily[Settings] = ModelFamily(
     reader="workloads.tclsta.fine_tuned.clips:ChangeReader.from_settings",
     reads=(*_CLIPS, *_BACKBONE, "fine_tune"),
     estimate_footprint=_estimate_on_backbone,
-    check=_check_fine_tuned,
+    check=_check_motion_stream,
     takes=_VIDEOS_AND_RECORDINGS,
+    advise_on_files=advise_on_long_clips,
     worker_needs=(
         WorkerNeed(VALIDATED_SUMS, lambda _run, _settings: True, "cannot fine-tune on videos", refused=True),
     ),
@@ -233,7 +236,7 @@ FINE_TUNED: ModelFamily[Settings] = ModelFamily(
 
 
 def _check_fused(settings: Settings) -> None:
-    _check_fine_tuned(settings)
+    _check_motion_stream(settings)
     check_backbone_name(settings, "frozen_backbone")
     require(
         settings.start == "ridge",
@@ -252,10 +255,26 @@ FUSED: ModelFamily[Settings] = ModelFamily(
     estimate_footprint=_estimate_on_backbone,
     check=_check_fused,
     takes=_VIDEOS_AND_RECORDINGS,
+    advise_on_files=advise_on_long_clips,
     worker_needs=FINE_TUNED.worker_needs,
 )
 
-FAMILIES: Final = (FUSED, FINE_TUNED, PRETRAINED, EVENTS, MOTION_ONLY, TWO_STREAMS)
+LOOSE: ModelFamily[Settings] = ModelFamily(
+    name="loose",
+    model="attention over the windows of loosely cut clips",
+    preset="loose",
+    applies=lambda settings: settings.backbone and settings.loose,
+    task="workloads.tclsta.loose.task:LooseTask",
+    reader="workloads.tclsta.loose.clips:WindowReader.from_settings",
+    reads=(*(name for name in _CLIPS if name != "augment"), *_BACKBONE, "loose"),
+    estimate_footprint=_estimate_on_backbone,
+    check=_check_motion_stream,
+    takes=_VIDEOS_AND_RECORDINGS,
+    trusts_training=_never_trust,
+    worker_needs=(WorkerNeed(LOOSE_CLIPS, lambda _run, _: True, "does not know workload.loose", refused=True),),
+)
+
+FAMILIES: Final = (LOOSE, FUSED, FINE_TUNED, PRETRAINED, EVENTS, MOTION_ONLY, TWO_STREAMS)
 """The first one that applies counts."""
 CONFLICTS: Final = collect_conflicts(FAMILIES)
 WORKER_NEEDS: tuple[WorkerNeed[Settings], ...] = (

@@ -143,6 +143,8 @@ class Settings(FamilySettings, ClassificationSettings):
     """Whether two stages of the `backbone` train as a motion stream. It sees the changes in `frames` intervals."""
     frozen_backbone: str = ""
     """With `fine_tune`: adds the frozen streams of the preset `pretrained`, on this backbone. They see appearance."""
+    loose: bool = False
+    """Whether two frozen stages of the `backbone` see windows of each clip, between which attention chooses."""
 
     @property
     def frozen_streams(self) -> Settings:
@@ -230,6 +232,16 @@ PRESETS: Mapping[str, Settings] = MappingProxyType(
         "clip": replace(_PRETRAINED, backbone=CLIP_BACKBONE, size=224),
         "fine-tuned": _FINE_TUNED,
         "fused": replace(_FINE_TUNED, frozen_backbone=VIDEO_BACKBONE),
+        "loose": Settings(
+            rounds=8,
+            data="own",
+            backbone=DEFAULT_BACKBONE,
+            loose=True,
+            frames=12,
+            size=48,
+            lr=1e-3,
+            lr_schedule="cosine",
+        ),
         "events": Settings(
             rounds=30,
             data="own",
@@ -254,4 +266,4 @@ PRESETS: Mapping[str, Settings] = MappingProxyType(
     }
 )
 """`small` is the default. `tiny` is for tests: it takes seconds and learns little. `fine-tuned` is for
-gestures, `fused` for any real videos. The last five need `folder`."""
+gestures, `fused` for any real videos, and `loose` for clips that are longer than their action. The last five need `folder`."""

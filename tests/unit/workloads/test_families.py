@@ -44,6 +44,7 @@ NOT_IN_TINY_RUN = {
     "tclsta pretrained": {"split", "spatial_rounds", "temporal_rounds", "joint_rounds", "joint_lr_factor"},
     "tclsta fine-tuned": {"split"},
     "tclsta fused": {"split"},
+    "tclsta loose": {"split"},
     "video-captioning pretrained": {"train_clips", "validation_clips", "vocabulary_sha256"},
     "video-captioning clip": {"train_clips", "validation_clips", "vocabulary_sha256"},
 }

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Final
+from typing import Final, Self
 
 import numpy as np
 
@@ -42,7 +42,7 @@ class ChangeReader:
     side: int
 
     @classmethod
-    def from_settings(cls, settings: Settings) -> ChangeReader:
+    def from_settings(cls, settings: Settings) -> Self:
         """The reader of a task. Its maps are finer than the network's images, so that they can be warped."""
         return cls(STEPS_PER_INTERVAL * settings.frames, settings.size * 4 // 3)
 

@@ -46,6 +46,12 @@ def compose_varied_images(maps: Tensor, size: int, rng: np.random.Generator) -> 
     return vary_space(vary_time((maps.float() / 255).square(), rng), size, rng)
 
 
+def make_moving_maps(images: Tensor, steps: int) -> Tensor:
+    """Maps of change (B, steps, S, S) as if images (B, S, S, 3) moved sideways."""
+    frames = torch.stack([images[..., 0].roll(step, 2) for step in range(steps + 1)], 1)
+    return (255 * frames.float().diff(dim=1).abs()).sqrt()
+
+
 def vary_time(changes: Tensor, rng: np.random.Generator) -> Tensor:
     """The first half of `compose_varied_images`: from the changes in steps to those in intervals."""
     return _warp_time(_hide_behind_band(changes, rng), rng)

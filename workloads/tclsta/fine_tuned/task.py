@@ -29,10 +29,11 @@ from workloads.pretrained.statistics import Sums
 from workloads.progress import Progress
 from workloads.samples import MAX_SAMPLES, Sample, png
 from workloads.task import Loss, RoundContext, SumsMethod, SumsValidation, ValidationQuery, evaluation_mode
+from workloads.tclsta.advice import advise_after_poor_run
 from workloads.tclsta.data.video_files import load_video_files
 from workloads.tclsta.fine_tuned.clips import MAX_VIEWS, ChangeReader
 from workloads.tclsta.fine_tuned.feature_cache import FeatureCache
-from workloads.tclsta.fine_tuned.images import compose_images, compose_varied_images, draw_images
+from workloads.tclsta.fine_tuned.images import compose_images, compose_varied_images, draw_images, make_moving_maps
 from workloads.tclsta.fine_tuned.model import MotionClassifier
 from workloads.tclsta.settings import COLOURS, Settings
 from workloads.tuning_recipe import TuningRecipe, trace_sums
@@ -105,8 +106,7 @@ class MotionTask(ClassificationTask[Settings, MotionClassifier]):
         """Standardise the features as those of generated images that move. A round of sums replaces this."""
 
         def compute(images: Tensor) -> Tensor:
-            frames = torch.stack([images[..., 0].roll(step, 2) for step in range(self.reader.steps + 1)], 1)
-            return model.compute_features(self.encode((255 * frames.float().diff(dim=1).abs()).sqrt()))
+            return model.compute_features(self.encode(make_moving_maps(images, self.reader.steps)))
 
         with evaluation_mode(model):
             calibrate_statistics(model.statistics, self.reader.side, compute)
@@ -150,6 +150,7 @@ class MotionTask(ClassificationTask[Settings, MotionClassifier]):
             self.apply_totals,
             after_training=True,
             in_bursts=True,
+            advise_after_run=advise_after_poor_run,
             validation=SumsValidation(self.create_query, self.answer_query),
         )
 

@@ -13,9 +13,9 @@ from torch import Tensor
 from neurofed.errors import UpdateError
 from workloads.pretrained.statistics import Sums
 
-_OCTAVES: Final = torch.cartesian_prod(torch.arange(-12, 7) / 3, torch.arange(-12, 7) / 3)
+OCTAVES: Final = torch.cartesian_prod(torch.arange(-12, 7) / 3, torch.arange(-12, 7) / 3)
 """The binary logarithms of the pairs."""
-LOSS_SUMS_SIZE: Final = len(_OCTAVES)
+LOSS_SUMS_SIZE: Final = len(OCTAVES)
 _LEVELS_PER_NAT: Final = 1 << 10
 _WRONG_LABEL_SHARE: Final = 0.02
 """It bounds the loss of a clip, so that a few wrong labels do not decide."""
@@ -26,7 +26,7 @@ _PRIOR_NATS: Final = 0.5
 def sum_losses(motion: Tensor, frozen: Tensor, labels: Tensor) -> Sums:
     """The sums for both logits (N, classes), and class indices (N,)."""
     sums = []
-    for motion_weight, frozen_weight in _OCTAVES.exp2():
+    for motion_weight, frozen_weight in OCTAVES.exp2():
         right = (motion_weight * motion + frozen_weight * frozen).softmax(1).gather(1, labels[:, None])
         losses = -((1 - _WRONG_LABEL_SHARE) * right + _WRONG_LABEL_SHARE / motion.shape[1]).log()
         sums.append((losses * _LEVELS_PER_NAT).round().long().sum())
@@ -37,5 +37,5 @@ def fit_stream_weights(totals: Sums) -> Tensor:
     """The weights (2,) of motion and frozen streams. Raises `UpdateError` if no clips can have these totals."""
     if totals.min() < 0:
         raise UpdateError("no clips can have these totals, so a worker has sent wrong sums")
-    costs = torch.tensor(totals / _LEVELS_PER_NAT) + _PRIOR_NATS * _OCTAVES.abs().sum(1)
-    return _OCTAVES[costs.argmin()].exp2()
+    costs = torch.tensor(totals / _LEVELS_PER_NAT) + _PRIOR_NATS * OCTAVES.abs().sum(1)
+    return OCTAVES[costs.argmin()].exp2()

@@ -23,6 +23,7 @@ from workloads.pretrained.features import FeatureDataset
 from workloads.pretrained.statistics import Sums
 from workloads.samples import Sample, png
 from workloads.task import RoundContext, SumsMethod, SumsValidation, ValidationQuery
+from workloads.tclsta.advice import advise_after_poor_run
 from workloads.tclsta.data.video_files import load_video_files
 from workloads.tclsta.pretrained import descriptors, features
 from workloads.tclsta.pretrained.clips import LEVELS, ClipViews
@@ -128,6 +129,9 @@ class PretrainedTclsta(StreamsTask[FeatureStreams]):
     def learns_after_sums(self) -> bool:
         """On no real data set have rounds improved the linear heads."""
         return False
+
+    def advise_after_run(self, before: Mapping[str, float], after: Mapping[str, float]) -> str:
+        return advise_after_poor_run(before, after)
 
     @property
     def sums_in_bursts(self) -> bool:

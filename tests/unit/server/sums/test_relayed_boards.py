@@ -14,7 +14,7 @@ from neurofed import flower
 from neurofed.errors import NotEnoughWorkersError
 from neurofed.options import spec
 from neurofed.options.plan import RunPlan
-from neurofed.transport.record_names import CONFIG, POLL_STEP, SUMS, SUMS_QUERY, SUMS_SIZE, SUMS_STEP
+from neurofed.transport.record_names import CONFIG, POLL_STEP, SUMS, SUMS_QUERY, SUMS_REPEATED, SUMS_SIZE, SUMS_STEP
 from server import relay_app
 from server.fleet.quarantine import Quarantine
 from server.rounds.checkpoint import Checkpoint
@@ -165,3 +165,22 @@ def test_an_invalid_list_of_boards_is_refused(boards):
     top.changes[SUMS_QUERY, 9] = lambda records: RecordDict({**records, "sums-workers": ConfigRecord(boards)})
     with pytest.raises(NotEnoughWorkersError, match="invalid"):
         StandingRun(top)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("depth", [0, 1, 2])
+def test_a_repeated_step_is_opened_only_with_all_boards_of_the_first(depth):
+    boards = create_relay(4)
+    top = create_top(boards, depth) if depth else boards
+    top.relay._begin_run("run", RUN)
+    collector = collection.create_collector(RUN, top.relay._strategy.create_pool(top))
+
+    def collect(step, **entries):
+        return collector.collect(
+            {**spec.to_run_config(RUN), "server-round": 1, SUMS_STEP: step, SUMS_SIZE: 1, **entries}
+        )
+
+    assert [collect(0), collect(1, **{SUMS_REPEATED: True})] == [1111, 1111]
+    del boards.apps[5]
+    with pytest.raises(NotEnoughWorkersError):
+        collect(2, **{SUMS_REPEATED: True})

@@ -164,6 +164,14 @@ def test_evaluate_scores_the_actions_against_a_table(motion, tmp_path):
 
 
 @pytest.mark.slow
+def test_a_loose_clip_gets_advice_from_a_model_of_tight_ones(motion, tmp_path):
+    video = write(tmp_path / "up/loose.mp4", draw_scene(["up", "down"])[0])
+    write(tmp_path / "down/loose.mp4", draw_scene(["down", "up"])[0])
+    assert "to search it for actions" in neurofed.predict([video], run=motion)[0].warning
+    assert any("--preset loose" in warning for warning in neurofed.evaluate(tmp_path, run=motion).warnings)
+
+
+@pytest.mark.slow
 def test_the_model_looks_past_a_passer_by_and_does_not_know_a_still_clip(motion, tmp_path):
     clips = {label: add_walker(draw_gesture(label)) for label in CLASSES} | {"still": [draw_wall()] * 8}
     files = [write(tmp_path / f"{name}.mp4", frames) for name, frames in clips.items()]

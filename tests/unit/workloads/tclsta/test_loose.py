@@ -1,0 +1,193 @@
+"""TCLSTA's preset `loose`: its sums on made-up features, and runs with a tiny backbone on drawn gestures."""
+
+import numpy as np
+import pytest
+import torch
+from click.testing import CliRunner
+from PIL import Image
+from support.backbones import write_tiny_resnet
+from support.common import need
+from support.gestures import CLASSES, draw_gesture, draw_wall
+
+import neurofed
+from neurofed import metrics
+from neurofed.api.trained_model import load_from_run
+from neurofed.cli import cli
+from neurofed.errors import ConfigError, UpdateError
+from neurofed.local_fleet import LocalData
+from neurofed.simulation import run as simulation
+from workloads.prediction.onnx_file import write_onnx
+from workloads.tclsta import WORKLOAD
+from workloads.tclsta.advice import advise_after_poor_run
+from workloads.tclsta.loose import sums
+from workloads.tclsta.loose.clips import WindowReader
+from workloads.tclsta.loose.model import HEADS, WindowClassifier
+from workloads.tclsta.loose.windows import PARTS, PREDICTION_WINDOWS, WINDOWS, spread_over_parts
+from workloads.training.parameters import state_arrays
+
+FEATURES, NAMES = 24, "abcd"
+
+
+def make_clips(count, seed):
+    """A window has the mean of its parts. Two parts show the class, and the others the patterns of no class."""
+    patterns = torch.rand(12, FEATURES, generator=torch.Generator().manual_seed(0))
+    rng = np.random.default_rng(seed)
+    clips, places = [], rng.integers(PARTS - 1, size=count)
+    for number, place in enumerate(places):
+        parts = patterns[rng.integers(len(NAMES), len(patterns), PARTS)]
+        parts[place : place + 2] = patterns[number % len(NAMES)]
+        features = torch.stack([parts[start:end].mean(0) for start, end in WINDOWS])
+        features += torch.tensor(rng.uniform(0, 0.4, features.shape))
+        clips.append(sums.Clip(features, number % len(NAMES)))
+    return clips, places
+
+
+def fit(*workers):
+    model = WindowClassifier(FEATURES, 4, NAMES).eval()
+    for step in range(len(sums.list_sizes(model))):
+        totals = sum(sums.compute_sums(model, step, ([clip] for clip in clips)) for clips in workers)
+        sums.apply_totals(model, step, totals)
+    return model
+
+
+def to_input(clips):
+    return torch.stack([clip.features[:PREDICTION_WINDOWS].flatten() for clip in clips])[None]
+
+
+@torch.no_grad()
+def test_the_classes_of_whole_clips_teach_the_attention_where_to_look():
+    model = fit(make_clips(80, 1)[0])
+    clips, places = make_clips(80, 2)
+    labels = torch.tensor([clip.label for clip in clips])
+    assert (model(to_input(clips)).argmax(1) == labels).float().mean() > 0.85
+    attended = np.array([spread_over_parts(model.attend(to_input([clip]))).argmax() for clip in clips])
+    assert np.mean(abs(attended - places - 0.5) <= 1.5) > 0.85
+
+
+def test_the_partition_does_not_change_the_model():
+    clips, _ = make_clips(24, 1)
+    np.testing.assert_equal(state_arrays(fit(clips)), state_arrays(fit(clips[:5], clips[:4:-1])))
+
+
+def solve_ridge(model, clips, weights):
+    rows = torch.cat([model.statistics(clip.features) for clip in clips]).double()
+    rows = torch.nn.functional.pad(rows, (0, 1), value=1)
+    targets = torch.cat([own[:, None] * torch.eye(4)[clip.label] for clip, own in zip(clips, weights, strict=True)])
+    ridge = torch.diag(torch.tensor([0.3 * float(model.statistics.examples)] * FEATURES + [0.0]))
+    solution = torch.linalg.solve(rows.T @ rows + ridge, rows.T @ targets.double())
+    return solution[:-1].T.float(), solution[-1].float(), (rows @ solution).std(0, correction=0).float()
+
+
+@torch.no_grad()
+def test_weighted_sums_give_the_ridge_regression_and_clips_are_left_out_of_it():
+    clips, _ = make_clips(24, 1)
+    model = fit(clips)
+    weights = [sums.weigh_windows(model, clip, HEADS - 2) for clip in clips]
+    found = model.ridge_weights[:, -1], model.ridge_biases[:, -1], model.deviations[:, -1]
+    torch.testing.assert_close(found, solve_ridge(model, clips, weights), atol=5e-4, rtol=0.01)
+    weight, bias, _ = solve_ridge(model, clips[4:], weights[4:])
+    windows = model.statistics(to_input(clips[:4]).view(4, PREDICTION_WINDOWS, -1))
+    scores = (windows @ weight.T + bias - model.ridge_biases[:, -1]) / model.deviations[:, -1]
+    torch.testing.assert_close(sums._predict_left_out(model, clips[:4])[0], model.pool(scores), atol=0.02, rtol=0.01)
+
+
+@torch.no_grad()
+def test_left_out_clips_calibrate_the_confidence_and_the_detector():
+    clips, _ = make_clips(120, 1)
+    model = fit(clips)
+    sums.apply_validation(model, sums.compute_validation_sums(model, [clips[:40], clips[40:80], clips[80:]]))
+    new, _ = make_clips(400, 2)
+    logits, unknown_scores = model.classify(to_input(new))
+    accuracy = (logits.argmax(1) == torch.tensor([clip.label for clip in new])).float().mean()
+    assert logits.softmax(1).amax(1).mean() == pytest.approx(min(accuracy, 0.95), abs=0.05)
+    assert 0 < (unknown_scores > 1).float().mean() < 0.1
+    assert (model.classify(1.5 - to_input(new))[1] > 1).all()
+
+
+def test_impossible_weighted_sums_are_refused():
+    model = fit(make_clips(8, 1)[0])
+    for value in (-1, 1 << 40):
+        with pytest.raises(UpdateError):
+            sums.apply_totals(model, sums.FIRST_WEIGHTED_STEP, np.full(model.statistics.weighted_size, value))
+
+
+@pytest.mark.parametrize(
+    ("name", "value"), [("fine_tune", "true"), ("frozen_backbone", "hog"), ("frames", "8"), ("augment", "false")]
+)
+def test_a_setting_that_cannot_work_is_refused(name, value):
+    with pytest.raises(ConfigError, match=name):
+        WORKLOAD.settings("loose", {name: value})
+
+
+@pytest.mark.parametrize(("accuracy", "clip_s", "advises"), [(0.3, 10, True), (0.9, 10, False), (0.3, 3, False)])
+def test_a_poor_run_on_long_clips_gets_advice(accuracy, clip_s, advises):
+    advice = advise_after_poor_run({}, {metrics.ACCURACY: accuracy, metrics.CLIP_S: clip_s})
+    assert ("--preset loose" in advice and "labels.csv" in advice) == advises
+
+
+def write(path, frames, **options):
+    need("av", "video")
+    from support.grey_videos import write_grey
+
+    write_grey(path, frames, **options)
+    return path
+
+
+@pytest.mark.parametrize(
+    ("preset", "frames", "advises"), [("fine-tuned", 20, True), ("fine-tuned", 8, False), ("loose", 20, False)]
+)
+def test_the_check_advises_on_long_clips(tmp_path, preset, frames, advises):
+    for label in CLASSES:
+        write(tmp_path / label / "a.mp4", np.resize(draw_gesture(label)[:, ::4, ::4], (frames, 32, 44)), rate=2)
+    options = ["--workload=videos", f"--preset={preset}", "--set=workload.size=16", "--set=workload.frames=3"]
+    assert ("give its times" in CliRunner().invoke(cli, ["data", "check", str(tmp_path), *options]).output) == advises
+
+
+def draw_loose(label, place):
+    """The hand moves sideways in three of four pieces."""
+    sideways = np.stack([draw_wall()] * 16)
+    for step, frame in enumerate(sideways):
+        frame[50:62, 50 + 4 * step :][:, :12] = 230
+    pieces = [sideways, sideways[::-1], sideways]
+    pieces.insert(place, draw_gesture(label))
+    return np.concatenate(pieces)[:, ::2, ::2]
+
+
+@pytest.fixture(scope="module")
+def run(tmp_path_factory):
+    folder = tmp_path_factory.mktemp("loose")
+    for number, owner in enumerate(("worker-0", "worker-1", "worker-2", "test")):
+        for label in CLASSES:
+            for place in (number, (number + 2) % 4):
+                write(folder / "parts" / owner / label / f"{place}.mp4", draw_loose(label, place))
+    settings = {"backbone": str(write_tiny_resnet(folder / "tiny.safetensors")), "size": "16", "frames": "6"}
+    named = {f"workload.{name}": value for name, value in settings.items()}
+    spec = neurofed.run_spec("tclsta", preset="loose", workers=3, data="own", settings=named)
+    data, options = LocalData("own", folder / "parts"), simulation.SimulationOptions(3, (spec.chip,))
+    simulation.train(simulation.begin(folder / "run", spec, options, data), options, data=data)
+    return folder / "run"
+
+
+@pytest.mark.slow
+def test_sums_alone_give_a_model_that_predicts_and_draws_its_attention(run, tmp_path):
+    report = neurofed.open_run(run).report
+    assert (report["rounds"], report["final"]["accuracy"]) == ([], 1)
+    assert report["final"]["energy_j"] > 0
+    clip = run.with_name("parts") / "test/up/3.mp4"
+    result = CliRunner().invoke(cli, ["predict", str(clip), f"--run={run}", f"--attention={tmp_path}"])
+    assert f"{clip}: up" in result.stdout
+    with Image.open(next(tmp_path.glob("*.png"))) as picture:
+        bars = (np.asarray(picture)[-46:-14] == (255, 190, 60)).all(2).sum(0)
+    assert bars.argmax() > len(bars) / 2
+
+
+@pytest.mark.slow
+def test_onnx_has_the_answers_of_predict(run, tmp_path):
+    runtime = need("onnxruntime", "onnx")
+    write_onnx(model := load_from_run(run.name, run.parent), path := tmp_path / "model.onnx")
+    files = sorted(run.with_name("parts").glob("test/*/*.mp4"))
+    changes = np.stack([WindowReader.from_settings(model.settings)(file)[:PREDICTION_WINDOWS] for file in files])
+    confidences, unknown_scores = runtime.InferenceSession(path).run(None, {"changes": changes})
+    expected = neurofed.predict(files, run=run)
+    np.testing.assert_allclose(confidences[:, 1], [dict(one.scores)["up"] for one in expected], atol=0.02)
+    np.testing.assert_allclose(unknown_scores, [one.unknown_score for one in expected], rtol=0.1)
