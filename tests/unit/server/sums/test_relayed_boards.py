@@ -181,6 +181,6 @@ def test_a_repeated_step_is_opened_only_with_all_boards_of_the_first(depth):
         )
 
     assert [collect(0), collect(1, **{SUMS_REPEATED: True})] == [1111, 1111]
-    del boards.apps[5]
+    boards.fails.add((SUMS_QUERY, 5))
     with pytest.raises(NotEnoughWorkersError):
         collect(2, **{SUMS_REPEATED: True})
