@@ -5,8 +5,9 @@ from __future__ import annotations
 from pathlib import Path
 
 from neurofed.v1.fleet_pb2 import DataOffer, LabelKind
+from workloads.data.private.caption_table import has_caption_table
 from workloads.data.private.listing import FolderContent
-from workloads.own_data import CAPTIONS, FolderSummary
+from workloads.own_data import FolderSummary
 
 
 def create_offer_of_all_kinds(data_name: str, folder: Path, content: FolderContent) -> DataOffer:
@@ -22,7 +23,7 @@ def create_offer_of_all_kinds(data_name: str, folder: Path, content: FolderConte
 
 def create_offer(data_name: str, folder: Path, summary: FolderSummary) -> DataOffer:
     """The full offer. A worker removes what its owner does not disclose."""
-    if summary.kind == "clips" and (folder / CAPTIONS).is_file():
+    if summary.kind == "clips" and has_caption_table(folder, has_classes=len(summary.classes) > 1):
         labels = LabelKind.LABEL_KIND_CAPTIONS
     elif summary.classes:
         labels = LabelKind.LABEL_KIND_CLASSES

@@ -6,7 +6,8 @@
     default   `resnet18` from random weights; 25 CPU minutes
     long      `resnet18` for 23 rounds, with momentum on the aggregator; two CPU hours
     trials    settings for `large`: two rounds on a fifth of the images, without a test; 15 CPU minutes
-    large     `resnet18-counts` and its ReLU twin on enlarged images; 2.5 CPU hours
+    large     `resnet18-counts` and its ReLU twin on enlarged images; three CPU hours
+    boards    `resnet18-counts` on real workers: with 200 images each, and the memory of a large one; 5 CPU minutes
 
 Each worker holds out a tenth of its images. They choose the round, and only that model is scored on the test images.
 The runs use all cores, each on one. With `--keep FILE`, the data and the runs stay beside that file, and the same
@@ -29,6 +30,7 @@ import torch
 from support import tiny_resnet18
 from support.results import finish, must
 
+from benchmarks.binary_resnet.boards import try_boards
 from benchmarks.binary_resnet.runs import BINARY, COUNTS, RELU, SEED, Federation, deal_images, unpack_cifar10
 from benchmarks.binary_resnet.step import measure_step
 from benchmarks.pretrained.federation import share_caches
@@ -36,8 +38,8 @@ from benchmarks.pretrained.photos import PhotoSet
 from benchmarks.support.ledger import Ledger, Row, in_parallel, make_parser
 from worker.memory import reuse_heap
 
-VARIANTS = ("step", "preset", "counts", "default", "long", "trials", "large")
-STEP, PRESET, WITH_COUNTS, DEFAULT, LONG, TRIALS, LARGE = VARIANTS
+VARIANTS = ("step", "preset", "counts", "default", "long", "trials", "large", "boards")
+STEP, PRESET, WITH_COUNTS, DEFAULT, LONG, TRIALS, LARGE, BOARDS = VARIANTS
 SEEDS = (0, 1, 2)
 RANDOM_START = "binary, from random weights"
 _LONG = {"rounds": "23"}
@@ -48,6 +50,8 @@ _TRIAL_CHANGES = ({}, {"size": "64"}, {"lr": "0.0015"}, {"batch_size": "32"}, {"
 _TRIAL_STRIDE = 5
 _LARGE = {"size": "64", "lr": "0.0015", "rounds": "6"}
 _PAPER_ACCURACY = 0.855
+_BOARD_MIB = 800
+"""What a board with 1 GB leaves to a worker."""
 _DEFAULT_CPU_S, _LONG_CPU_S = 30 * 60, 4 * 3600
 Job = tuple[Row, Callable[[], Row]]
 
@@ -72,7 +76,8 @@ class Experiment:
         for seed, network in itertools.product(SEEDS[:1] if self.quick else SEEDS, (COUNTS, RELU)):
             federations[WITH_COUNTS, network, seed] = replace(self._describe(network, {}), seed=seed)
         tests = [(_make_key(*key), partial(one.test, self.photos)) for key, one in federations.items()]
-        return [*tests, *self._list_trials()]
+        boards = [] if self.quick else [(_make_key(BOARDS, COUNTS), partial(try_boards, self.photos))]
+        return [*tests, *self._list_trials(), *boards]
 
     def _list_trials(self) -> Iterator[Job]:
         parts = deal_images(self.photos, _TRIAL_STRIDE)
@@ -122,6 +127,7 @@ def _list_counts_targets(ledger: Ledger) -> list[Row]:
     ours = average(COUNTS, "accuracy")
     twin = average(RELU, "accuracy")
     large = ledger.find(_make_key(LARGE, COUNTS)) or {}
+    boards = ledger.find(_make_key(BOARDS, COUNTS)) or {}
     gap = None if ours is None or twin is None else 100 * (twin - ours)
     return [
         must("resnet18-counts, test accuracy", ours, ">=", 0.78),
@@ -129,6 +135,7 @@ def _list_counts_targets(ledger: Ledger) -> list[Row]:
         must("resnet18-counts, modelled energy of the run, J", average(COUNTS, "training_j_modelled"), "<=", 650),
         must("resnet18-counts on enlarged images, test accuracy", large.get("accuracy"), ">=", _PAPER_ACCURACY),
         must("resnet18-counts on enlarged images, CPU s", large.get("run_cpu_s"), "<=", _LONG_CPU_S),
+        must("resnet18-counts, a worker's peak memory, MiB", boards.get("worker_peak_mib"), "<=", _BOARD_MIB),
     ]
 
 

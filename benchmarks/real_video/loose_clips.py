@@ -1,8 +1,8 @@
 """The preset `loose` on spliced clips of 10 s, beside `fine-tuned`. It takes an hour of CPU.
 
-Each of five workers has one person's gestures, or a fifth of the exercises. The seed chooses the classes, the filler and
-the places. The baselines without attention and with true times are other heads on the same features. The best worker
-alone is chosen on the test clips, which favours that baseline.
+Each of five workers has one person's gestures, or a fifth of the exercises. The seed chooses the classes, the filler
+and the places. The baselines without attention and with true times are other heads on the same features. The best
+worker alone is chosen on the test clips, which favours that baseline.
 
 Training rounds on the chosen windows are tried on the training people: three train, and two are scored. --quick leaves
 all this out.
@@ -128,7 +128,8 @@ class _Folder:
 
     def compute_ious(self, times: dict[tuple[str, ...], tuple[float, float]]) -> Tensor:
         """(clips, windows): how well each window fits the target."""
-        targets = torch.tensor([np.divide(times[file.parts[-3:]], _read_length_s(file)) for file in self.files])
+        targets = torch.tensor([times[file.parts[-3:]] for file in self.files])
+        targets /= torch.tensor([_read_length_s(file) for file in self.files])[:, None]
         starts, ends = torch.tensor(WINDOWS).T / PARTS
         shared = (torch.minimum(ends, targets[:, 1:]) - torch.maximum(starts, targets[:, :1])).clamp_min(0)
         return (shared / (ends - starts + targets.diff() - shared)).float()

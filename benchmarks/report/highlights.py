@@ -39,7 +39,7 @@ def list_quality(results: Results) -> list[Highlight]:
 
 def list_readme_quality(results: Results) -> list[Highlight]:
     """The scores of the main tasks."""
-    rows = (_describe_exercises, _describe_real_photos, _describe_binary_resnet, _describe_gestures)
+    rows = (_describe_exercises, _describe_real_photos, _describe_deep_resnet, _describe_gestures)
     return [describe(results) for describe in rows]
 
 
@@ -92,17 +92,22 @@ def _describe_real_photos(results: Results) -> Highlight:
     )
 
 
-def _describe_binary_resnet(results: Results) -> Highlight:
-    ours = _find_row(results, "binary_resnet", "accuracy", variant="long", network="binary")
-    relu = _find_row(results, "binary_resnet", "accuracy", variant="long", network="ReLU")
+def _average_deep_runs(results: Results, figure: str) -> list[float]:
+    """With integer spikes, and with ReLUs."""
+    runs = (_find_rows(results, "binary_resnet", variant="counts", network=name) for name in ("counts", "ReLU"))
+    return [fmean(row[figure] for row in seeds) for seeds in runs]
+
+
+def _describe_deep_resnet(results: Results) -> Highlight:
+    ours, relu = map(_format_percent, _average_deep_runs(results, "accuracy"))
     return Highlight(
         "binary_resnet",
-        f"CIFAR-10, ResNet-18 on twenty cores, {ours['rounds']} epochs, one seed",
-        _format_percent(ours["accuracy"]),
+        "CIFAR-10, ResNet-18 on twenty cores, four epochs",
+        ours,
         "the same with ReLUs",
-        _format_percent(relu["accuracy"]),
-        "binary",
-        "docs/images.md#a-deep-binary-network-the-preset-resnet18",
+        relu,
+        "integer",
+        "docs/images.md#a-deep-network-the-presets-resnet18-and-resnet18-counts",
     )
 
 
@@ -189,15 +194,9 @@ def _describe_energy(results: Results) -> Highlight:
 
 
 def _describe_training_energy(results: Results) -> Highlight:
-    ours = _find_row(results, "binary_resnet", "accuracy", variant="long", network="binary")
-    relu = _find_row(results, "binary_resnet", "accuracy", variant="long", network="ReLU")
-    return Highlight(
-        "binary_resnet",
-        f"modelled energy of {ours['rounds']} epochs of that ResNet-18 (lower is better)",
-        units.energy(ours["training_j_modelled"]),
-        "the same with ReLUs",
-        units.energy(relu["training_j_modelled"]),
-    )
+    ours, relu = map(units.energy, _average_deep_runs(results, "training_j_modelled"))
+    subject = "modelled energy of training that ResNet-18 (lower is better)"
+    return Highlight("binary_resnet", subject, ours, "the same with ReLUs, on a chip with multipliers", relu)
 
 
 def _describe_tuning_step(results: Results) -> Highlight:

@@ -509,6 +509,28 @@ TABLES: Final[Mapping[str, Sequence[Table]]] = {
             derive=average("variant", "set"),
         ),
         Table(
+            "Loosely cut clips, mean of the seeds",
+            "measured",
+            ("set", "variant"),
+            {
+                "accuracy": "accuracy",
+                "sums_only": "without these rounds",
+                "confidence": "mean confidence",
+                "unknown_share": "marked unknown",
+                "right_place": "most attention on the action",
+            },
+            only={"part": "loose_clips"},
+            show=units.percent,
+        ),
+        Table(
+            "Loosely cut clips: energy of a prediction on core20_28nm",
+            "modelled",
+            ("set", "variant"),
+            {"prediction_j_modelled": "a prediction"},
+            only={"part": "loose_clips"},
+            show=units.energy,
+        ),
+        Table(
             "Gestures: energy of a prediction on core20_28nm",
             "modelled",
             ("variant",),

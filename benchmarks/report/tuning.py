@@ -29,7 +29,8 @@ TUNING: Final[Mapping[str, Tuning]] = {
     "binary_resnet": Tuning(
         "validation data",
         "Held-out images choose the round. Central trials of 200 steps, scored on other training images, chose the "
-        "first weights and both networks' learning rates. The aggregator's momentum is untuned.",
+        "first weights and the learning rate of `resnet18`. The aggregator's momentum is untuned. So are rate and batch "
+        "of `resnet18-counts`, which its ReLU twin shares. The rows `trials` chose the settings of the large run.",
     ),
     "fine_tuning.ablation": Tuning("validation data", "Its scores are on the same images. No test image is read."),
     "pictures.camera_noise": Tuning("nothing to choose", "It is one trial, and no shipped network comes from it."),
@@ -62,8 +63,9 @@ TUNING: Final[Mapping[str, Tuning]] = {
     ),
     "real_video": Tuning(
         "test data",
-        "Most settings were chosen on training clips: those of `fine-tuned` on the training people of MSR Action3D, "
-        "and those of the frozen streams by cross-validation. Test data had a part in four choices. The prior of "
+        "Most settings were chosen on training clips: those of `fine-tuned` and `loose` on the training people of "
+        "MSR Action3D, and those of the frozen streams by cross-validation. "
+        "Test data had a part in four choices. The prior of "
         "`fused` was weakened after a test on the eight topics. The epochs of `events` were raised after the test "
         "accuracy of a shorter training was known. The backbone of the captions' preset `pretrained` was chosen on the "
         "test clips. The test clips also choose the best worker alone, which favours that baseline.",

@@ -15,7 +15,7 @@ from neurofed.options.compatibility import protects_examples
 from neurofed.v1.control_pb2 import RunSpec
 from workloads import registry
 from workloads.data.private.groups import describe_groups, find_private_group
-from workloads.data.private.listing import CAPTIONS, KINDS, Layout, Listing, read_content, read_folder
+from workloads.data.private.listing import KINDS, Layout, Listing, read_content, read_folder
 from workloads.data.private.walk import Reason
 from workloads.data.videos import is_video
 
@@ -44,8 +44,8 @@ def check_examples(data: LocalData, run_spec: RunSpec) -> list[str]:
             continue
         except ConfigError as error:
             raise ConfigError(f"--data: {folder}: {error}") from None
-        if listing.examples and layout.captioned and CAPTIONS not in listing.tables:
-            raise ConfigError(f"--data: {folder} has no {CAPTIONS}: add it, with a line FILE,CAPTION for each caption")
+        if listing.examples and layout.captioned and not listing.captions.path:
+            raise ConfigError(f"--data: {listing.captions.problem}")
         if listing.examples:
             listings[folder] = listing
         else:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass
 from pathlib import Path
@@ -16,8 +16,9 @@ from neurofed.storage.folders import expand_home
 if TYPE_CHECKING:
     from neurofed.api.options import StrPath
     from neurofed.api.stored import Run
+    from workloads.data.image_origin import ImageOrigin
     from workloads.progress import Progress
-    from workloads.task import EnlargeFile, FileUpscaler
+    from workloads.task import FileUpscaler
 
 SCALES = (2, 4)
 FORMATS = {"png": ".png", "jpeg": ".jpg", "webp": ".webp", "tiff": ".tif"}
@@ -33,6 +34,7 @@ class UpscaledImage:
         target: the file for its result.
         size: width and height of the result; None if nothing was written.
         error: why the image could not be enlarged. If there is neither a size nor an error, `target` existed already.
+            It is then of this image and model, or the log says that it has no record of them.
     """
 
     source: Path
@@ -42,11 +44,21 @@ class UpscaledImage:
 
 
 class ScaledModel(NamedTuple):
-    """A model that enlarges files by `scale`. `student` is as in `FileUpscaler`."""
+    """A model that enlarges files by `scale`. `student` is as in `FileUpscaler`.
 
-    enlarge: EnlargeFile
+    `digest` identifies its weights in the record of a result. It is empty if the model writes no record.
+    """
+
+    enlarge: Callable[..., tuple[int, int]]
     scale: int
     student: Any
+    digest: str = ""
+
+
+class _LoadedModel(NamedTuple):
+    upscaler: FileUpscaler
+    weights: Mapping[str, Any]
+    scale: int = 4
 
 
 class UpscalingJob(NamedTuple):
@@ -67,13 +79,14 @@ def upscale(
     model: StrPath = "",
     student: StrPath = "",
     out: StrPath = "runs",
+    overwrite: bool = False,
 ) -> list[UpscaledImage]:
     """Enlarge image files, as `neurofed upscale` does. Grey, alpha, colour profile, EXIF data and DPI are kept.
 
     Args:
         images: a file, a folder, or several of them.
         output: the file for the result of one file, or a folder. By default each result is beside its image. A file
-            that exists is only replaced if this names it.
+            that this names is replaced.
         scale: 2 or 4. By default it is 4, or that of `model`.
         file_format: `png`, `jpeg`, `webp` or `tiff`. By default it is that of the file `output`, or `png`.
         run: use the current model of this run, in place of the shipped one. `RUN@best` and `RUN@ROUND` choose another.
@@ -82,6 +95,7 @@ def upscale(
             texture. Their files may be named too.
         student: another name for `model`.
         out: folder of the runs, for a name.
+        overwrite: replace earlier results of another image or model. Without it, such an image has an `error`.
 
     Returns:
         An entry for each image, in order. One that cannot be enlarged has an `error`.
@@ -99,24 +113,26 @@ def upscale(
         scaled = load_scaled_model(scale, str(getattr(run, "folder", run)), str(model or student), Path(out))
     given = [images] if isinstance(images, str | os.PathLike) else images
     jobs = list_jobs([*map(Path, given)], Path(output) if output else None, scaled.scale, file_format)
-    return [upscale_one(scaled, job) for job in jobs]
+    return [upscale_one(scaled, job, overwrite=overwrite) for job in jobs]
 
 
 def load_scaled_model(scale: int | None, run: str, student: str, out: Path) -> ScaledModel:
     """The model for the arguments of `upscale`. The log says if a model of the factor 4 has to serve for 2."""
+    from neurofed.transport.tensors import model_digest
     from workloads.notices import warn_once
 
     if scale not in (None, *SCALES):
         raise ConfigError(f"scale: expected 2 or 4, got {scale!r}")
     if run and student:
         raise ConfigError("give either a run or a model, not both")
-    model, own_scale = (_load_from_run(run, out), 4) if run else _load_from_file(student, scale or 4)
+    model, weights, own_scale = _load_from_run(run, out) if run else _load_from_file(student, scale or 4)
+    digest = model_digest(weights) if model.records_origin else ""
     if scale in (None, own_scale):
-        return ScaledModel(model.enlarge, own_scale, model.student)
+        return ScaledModel(model.enlarge, own_scale, model.student, digest)
     if model.enlarge_and_halve is None:
         raise ConfigError(f"scale: {run or student} enlarges only by {own_scale}, got {scale}: leave the scale out")
     warn_once(f"{run or student} enlarges by 4, so its results are halved: this takes as long as a scale of 4")
-    return ScaledModel(model.enlarge_and_halve, 2, None)
+    return ScaledModel(model.enlarge_and_halve, 2, None, digest)
 
 
 def list_jobs(images: Sequence[Path], output: Path | None, scale: int, file_format: str) -> list[UpscalingJob]:
@@ -136,33 +152,59 @@ def upscale_one(
     model: ScaledModel,
     job: UpscalingJob,
     show_progress: Callable[[Path], AbstractContextManager[Progress]] = lambda _: nullcontext(lambda *_: None),
+    *,
+    overwrite: bool = False,
 ) -> UpscaledImage:
     """Enlarge a file. Raises `StorageError` if the result cannot be written."""
-    if job.target.exists() and not job.replaces:
-        return UpscaledImage(job.source, job.target)
+    from workloads.data.image_origin import ImageOrigin
+
     try:
+        origin = ImageOrigin.of_source(job.source, f"{model.digest}-x{model.scale}")
+        if job.target.exists() and not job.replaces and _keeps_result(job, origin, overwrite=overwrite):
+            return UpscaledImage(job.source, job.target)
+        record = {"origin": origin} if model.digest else {}
         with show_progress(job.source) as progress:
-            rows, columns = model.enlarge(job.source, job.target, progress)
+            rows, columns = model.enlarge(job.source, job.target, progress, **record)
     except (ConfigError, DataError) as error:
         error.__context__ = None  # tracebacks would keep the pixels of all failed images
         return UpscaledImage(job.source, job.target, error=error.with_traceback(None))
     return UpscaledImage(job.source, job.target, (columns, rows))
 
 
-def _load_from_file(name: str, shipped_scale: int) -> tuple[FileUpscaler, int]:
+def _keeps_result(job: UpscalingJob, origin: ImageOrigin, *, overwrite: bool) -> bool:
+    """Whether an existing target stays. Raises `ConfigError` if it is the result of something else, and must stay."""
+    from workloads.notices import warn_once
+
+    recorded = type(origin).read(job.target)
+    if recorded is None:  # it may be a file of the user's own
+        warn_once(f"{job.target} does not record its image and model, so it is kept: delete it to get a new result")
+        return True
+    if recorded == origin:
+        return True
+    if overwrite:
+        return False
+    other = "model" if recorded.image == origin.image else "image"
+    raise ConfigError(
+        f"{job.source}: {job.target} is the result of another {other}: replace it with --overwrite, or choose another "
+        "place with -o"
+    )
+
+
+def _load_from_file(name: str, shipped_scale: int) -> _LoadedModel:
     from neurofed.storage import state_file
     from workloads.super_resolution.common.inference import build_file_upscaler
     from workloads.super_resolution.common.pretrained import FAST_NETWORKS
     from workloads.super_resolution.loading import load_network
 
     if state_file.is_state_file(path := expand_home(name)):
-        return _load_from_model_file(path), 4
+        return _load_from_model_file(path)
     network = load_network(name or FAST_NETWORKS[shipped_scale])
     enlarger = network.build_enlarger()
-    return build_file_upscaler(enlarger, network), enlarger.scale
+    weights = {name: tensor.numpy() for name, tensor in network.state_dict().items()}
+    return _LoadedModel(build_file_upscaler(enlarger, network), weights, enlarger.scale)
 
 
-def _load_from_model_file(path: Path) -> FileUpscaler:
+def _load_from_model_file(path: Path) -> _LoadedModel:
     from neurofed.api import trained_model
     from workloads.task import as_task
 
@@ -170,10 +212,10 @@ def _load_from_model_file(path: Path) -> FileUpscaler:
     with trained.prepare_task() as task:
         if (load := as_task(task).upscaler()) is None:
             raise ConfigError(f"{path}: a model of {trained.workload!r} does not upscale images: choose another one")
-        return load(trained.weights)
+        return _LoadedModel(load(trained.weights), trained.weights)
 
 
-def _load_from_run(run_id: str, out: Path) -> FileUpscaler:
+def _load_from_run(run_id: str, out: Path) -> _LoadedModel:
     folder, choice = find_model(out, run_id)
     stored = open_stored_run(folder)
     from workloads import registry
@@ -182,4 +224,5 @@ def _load_from_run(run_id: str, out: Path) -> FileUpscaler:
     run, settings = stored.beginning.spec, stored.resolve_settings()
     if (load := as_task(registry.load(run.workload).prepare(settings, run.seed)).upscaler()) is None:
         raise ConfigError(f"--run: the workload {run.workload!r} does not upscale images: choose another run")
-    return load(stored.load_checkpoint(choice).model)
+    weights = stored.load_checkpoint(choice).model
+    return _LoadedModel(load(weights), weights)

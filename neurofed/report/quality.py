@@ -42,6 +42,8 @@ WARNING_TITLES: Final[Mapping[str, str]] = {
     "partial-sums": "The round of sums lacks workers",
     "pending-sums": "Some changes are not in the model yet",
     "unknown-classes": "The test data have classes that no worker has",
+    "few-captions": "Too few captions",
+    "simulated-inputs": "The small test images are simulated",
     "few-examples": "Too few held-out examples",
     "still-rising": "Accuracy was still rising at the end",
 }
@@ -49,6 +51,8 @@ WARNING_TITLES: Final[Mapping[str, str]] = {
 _MIN_GAIN, _MIN_GAINED_EXAMPLES = 0.01, 3
 """A smaller gain of accuracy is no rise."""
 _NAMES_SHOWN: Final = 5
+_ENOUGH_CAPTIONED_CLIPS, _MAX_UNKNOWN_WORDS = 300, 0.2
+_UNTRAINED_REMEDIES: Final = "on more examples, or from a pretrained model"
 _BASELINES: Final = (
     (metrics.CIDER, metrics.CONSTANT_CIDER, "a constant caption"),
     (metrics.TEXTURE, f"{metrics.TEXTURE}/{metrics.BICUBIC}", "bicubic"),
@@ -145,6 +149,8 @@ def find_warnings(snapshot: Snapshot) -> list[ScoreWarning]:
     texts |= find_sums_warnings(snapshot)
     texts["worse-than-start"] = describe_worse_result(snapshot)
     texts["baseline"] = _describe_baseline(snapshot)
+    texts["few-captions"] = _describe_few_captions(snapshot)
+    texts["simulated-inputs"] = _describe_simulated_inputs(snapshot)
     texts["unknown-classes"] = _describe_unknown_classes(snapshot.unknown_test_classes)
     texts["still-rising"] = _describe_rise(snapshot, scores.examples if scores else 0)
     texts |= find_lost_work(snapshot)
@@ -209,14 +215,46 @@ def _describe_baseline(snapshot: Snapshot) -> str:
     if view is None and not read_plan(snapshot).has_trained_start:
         return ""
     scores = view.metrics if view else snapshot.initial_metrics
+    is_pretrained = read_plan(snapshot).has_trained_start
     for name, key, title in [baseline for baseline in _BASELINES if baseline[0] in scores][:1]:
         if key in scores and scores[name] <= scores[key]:
             ours, theirs = format_score(name, scores[name]), format_score(name, scores[key])
             return (
                 f"The model is no better than {title}: {get_score_title(name)} is {ours}, against {theirs}. "
-                "Train for more --rounds, on more examples, or from a pretrained model."
+                f"Train for more --rounds, {'or on more examples' if is_pretrained else _UNTRAINED_REMEDIES}."
             )
     return ""
+
+
+def _get_newest_scores(snapshot: Snapshot) -> Mapping[str, float]:
+    return next((view.metrics for view in reversed(snapshot.rounds) if view.metrics), snapshot.initial_metrics)
+
+
+def _describe_few_captions(snapshot: Snapshot) -> str:
+    scores = _get_newest_scores(snapshot)
+    sentences = []
+    if 0 < (clips := scores.get(metrics.CAPTIONED_CLIPS, 0)) < _ENOUGH_CAPTIONED_CLIPS:
+        sentences.append(
+            f"With only {clips:.0f} training clips, the model may be no better than copying the caption of the most "
+            f"similar clip. With about {_ENOUGH_CAPTIONED_CLIPS} clips, the preset pretrained equals that, and clip "
+            "beats it (measured on MSVD)."
+        )
+    unknown = scores.get(metrics.UNKNOWN_WORDS) or scores.get(f"{metrics.WORKERS}/{metrics.UNKNOWN_WORDS}", 0)
+    if unknown > _MAX_UNKNOWN_WORDS:
+        sentences.append(
+            f"The vocabulary lacks {100 * unknown:.0f} % of the words in the workers' captions: lower "
+            "workload.min_count, or give workload.vocabulary more words."
+        )
+    return " ".join(sentences)
+
+
+def _describe_simulated_inputs(snapshot: Snapshot) -> str:
+    if not _get_newest_scores(snapshot).get(metrics.SIMULATED_INPUTS):
+        return ""
+    return (
+        "The run has made small test images from your sharp ones, by a simulated degradation. So its scores do not say "
+        "what your real small images gain. Choose the workload.degradation that resembles those, or train on pairs."
+    )
 
 
 def _describe_unknown_classes(examples: Mapping[str, int]) -> str:

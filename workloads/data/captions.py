@@ -1,28 +1,25 @@
-"""Captions in any language: splits them into words, joins words to a text, and reads `captions.csv`."""
+"""Captions in any language: splits them into words, joins words to a text, and gets those of a folder."""
 
 from __future__ import annotations
 
-import contextlib
 import csv
 import functools
-import hashlib
 import io
 import re
 import unicodedata
-from collections import Counter
-from collections.abc import Collection, Iterable, Mapping, Sequence
-from pathlib import Path, PurePosixPath
+from collections.abc import Iterable, Sequence
+from pathlib import Path
 
-from neurofed.errors import DataError
-from workloads.data.private.listing import CAPTIONS, Example
-from workloads.data.tables import FILE, Column, Row, read_table
-from workloads.data.videos import ENDINGS
+from neurofed.errors import ConfigError, DataError
+from workloads.data.private.caption_table import CAPTION as CAPTION  # noqa: PLC0414 (a released path)
+from workloads.data.private.caption_table import CaptionTable
+from workloads.data.private.listing import Example, Layout, Listing, read_folder
+from workloads.data.tables import FILE
 from workloads.notices import warn_once
 
 Words = tuple[str, ...]
 MIN_WORDS = 3
 """Smallest number of words in a caption. Shorter captions are ignored."""
-CAPTION = Column("caption", "captions sentence description text annotation comment")
 _UNSPACED = (
     "\u0e00-\u0eff\u1000-\u109f\u1780-\u17ff"  # Thai and Lao, Burmese, Khmer
     "\u3005-\u3007\u3040-\u30ff\u3400-\u4dbf\u4e00-\u9fff\uf900-\ufaff\U00020000-\U0003ffff"  # Japanese, Chinese
@@ -59,65 +56,50 @@ def _compile_word_pattern() -> re.Pattern[str]:
 
 
 def read_captions(folder: Path, examples: Sequence[Example]) -> dict[str, list[Words]]:
-    """The captions of some clips of a folder, by path, from its `captions.csv`."""
-    path, digest = folder / CAPTIONS, b""
-    if path.is_file():
-        with contextlib.suppress(OSError), path.open("rb") as file:  # `read_table` has the errors
-            digest = hashlib.file_digest(file, "sha256").digest()
-    return dict(_match_captions(path, digest, tuple(examples)))
+    """The captions of some clips of a folder, by path.
+
+    Raises:
+        DataError: if the folder has no captions.
+    """
+    try:
+        listing = read_folder(folder, Layout(("clips",), by_class=False, captioned=True))
+    except (ConfigError, OSError) as error:
+        raise DataError(f"{folder}: {error}") from None
+    return split_captions(folder, listing.captions, examples)
 
 
-def divide_captions(folder: Path, examples: Sequence[Example], parts: Mapping[str, Collection[str]]) -> dict[str, str]:
-    """For each part, the text of a `captions.csv` with only the rows of its clips. `parts` has their paths."""
-    matched = _match_rows(folder / CAPTIONS, examples)
-    tables = {}
-    for name, paths in parts.items():
-        text = io.StringIO()
-        writer = csv.writer(text, quoting=csv.QUOTE_ALL, lineterminator="\n")
-        writer.writerow([FILE.name, CAPTION.name])
-        writer.writerows([row["file"], row["caption"]] for row, clips in matched if any(one in paths for one in clips))
-        tables[name] = text.getvalue()
-    return tables
-
-
-def _match_rows(path: Path, examples: Sequence[Example]) -> list[tuple[Row, set[str]]]:
-    """The rows that name some of the examples, each with the paths of these."""
-    rows = read_table(path, (FILE, CAPTION), "lines FILE,CAPTION", extra_cells="join").rows
-    paths: dict[str, set[str]] = {}
-    for example in examples:
-        for name in (example.unit, _normalize_path(example.path)):
-            paths.setdefault(name, set()).add(example.path)
-    caseless = Counter(name.casefold() for name in paths)  # on Windows and macOS, the case of a name does not matter
-    paths = {name.casefold(): clips for name, clips in paths.items() if caseless[name.casefold()] == 1} | paths
-    named = ((row, _normalize_path(row["file"])) for row in rows)
-    matched = [(row, clips) for row, name in named if (clips := paths.get(name) or paths.get(name.casefold()))]
-    if not matched:
-        got = f"line {rows[0].line} names {rows[0]['file'][:80]!r}" if rows else "the table has no rows"
-        such_as = f", such as {examples[0].path!r}" if examples else ""
-        raise DataError(f"{path}: no row names a video of this folder{such_as}: {got}; write lines FILE,CAPTION")
-    return matched
-
-
-@functools.lru_cache(maxsize=16)  # each task of each round asks again, and a large table takes seconds
-def _match_captions(path: Path, _digest: bytes, examples: tuple[Example, ...]) -> dict[str, list[Words]]:
+def split_captions(folder: Path, table: CaptionTable, examples: Sequence[Example]) -> dict[str, list[Words]]:
+    """As `read_captions`, for the table of a listing."""
+    if table.problem:
+        raise DataError(table.problem)
     captions: dict[str, list[Words]] = {}
     short = []
-    for row, clips in _match_rows(path, examples):
-        words = split_words(row["caption"])
-        if len(words) < MIN_WORDS:
-            short.append(row)
-            continue
-        for clip in clips:
-            captions.setdefault(clip, []).append(words)
+    for example in examples:
+        for caption in table.by_clip.get(example.path, ()):
+            if len(words := split_words(caption.text)) >= MIN_WORDS:
+                captions.setdefault(example.path, []).append(words)
+            else:
+                short.append(caption)
+    path = folder / table.path
     if short:
-        first = f"the first is {short[0]['caption'][:80]!r} in line {short[0].line}"
+        first = f"the first is {min(short).text[:80]!r} in line {min(short).line}"
         if not captions:
             raise DataError(f"{path}: all captions have fewer than {MIN_WORDS} words; {first}")
         warn_once(f"{path}: left out {len(short)} captions with fewer than {MIN_WORDS} words; {first}")
+    if examples and not captions:
+        raise DataError(f"{path}: no row names one of these videos, such as {examples[0].path!r}: add their captions")
     return captions
 
 
-def _normalize_path(name: str) -> str:
-    """A clip's path in one form for captions and folders: with `/`, without the file extension, Unicode NFC."""
-    path = PurePosixPath(unicodedata.normalize("NFC", name.strip().replace("\\", "/")))
-    return str(path.with_suffix("") if path.suffix.lower() in ENDINGS else path)
+def format_captions(listing: Listing, paths: Iterable[str]) -> str:
+    """The text of a `captions.csv` with only some clips of a listing. Raises `DataError` if that has no captions."""
+    if listing.captions.problem:
+        raise DataError(listing.captions.problem)
+    has_groups = any(entry.group for entry in listing.entries.values())
+    text = io.StringIO()
+    writer = csv.writer(text, quoting=csv.QUOTE_ALL, lineterminator="\n")
+    writer.writerow([FILE.name, CAPTION.name, "group"][: 2 + has_groups])
+    rows = [(path, caption) for path in paths for caption in listing.captions.by_clip.get(path, ())]
+    for path, caption in sorted(rows, key=lambda row: row[1].line):
+        writer.writerow([path, caption.text, listing.entries[path].group][: 2 + has_groups])
+    return text.getvalue()

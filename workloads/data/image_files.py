@@ -17,8 +17,17 @@ from PIL import Image as Pillow
 from neurofed.errors import ConfigError
 from neurofed.storage.files import write_atomically
 from workloads.data import images, videos
-from workloads.data.image_metadata import read_metadata
-from workloads.data.images import PILLOW_ERRORS, DecodedImage, decode_image, open_image
+from workloads.data.image_metadata import add_xmp, read_metadata
+from workloads.data.image_origin import ImageOrigin
+from workloads.data.images import (
+    PILLOW_ERRORS,
+    DecodedImage,
+    create_ink_transform,
+    decode_image,
+    open_image,
+    reduce_grey,
+)
+from workloads.data.transparency import fill_invisible
 from workloads.notices import warn_once
 
 Image = npt.NDArray[Any]
@@ -31,9 +40,9 @@ _LOSSLESS = ("PNG", "TIFF", "BMP", "PPM", "TGA")
 _OPAQUE = ("BMP", "DIB", "JPEG", "PPM")
 """Formats without transparency."""
 _MAX_SIDES = {"GIF": 65535, "JPEG": 65500, "TGA": 65535, "WEBP": 16383}
-_SAVE_OPTIONS = {"JPEG": {"quality": 95}, "WEBP": {"quality": 95}, "PNG": {"compress_type": zlib.Z_RLE}}
+_SAVE_OPTIONS = {"JPEG": {"quality": 95}, "WEBP": {"quality": 95, "exact": True}, "PNG": {"compress_type": zlib.Z_RLE}}
 """Pillow's default quality would lose the detail that enlarging has won. Its default for PNG searches for repeated
-strings, which takes several times as long and finds few in an enlarged photo."""
+strings, which takes several times as long and finds few in an enlarged photo. `exact` keeps hidden colours."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -85,7 +94,14 @@ def enlarge_file(source: Path, target: Path, factor: int, enlarge: Enlarge, enla
 
 
 def prepare_enlarging(
-    source: Path, target: Path, factor: int, max_pixels: int, *, deep: bool = False, exact: bool = False
+    source: Path,
+    target: Path,
+    factor: int,
+    max_pixels: int,
+    *,
+    deep: bool = False,
+    exact: bool = False,
+    origin: ImageOrigin | None = None,
 ) -> tuple[Image, Image | None, ImageWriter]:
     """Read an image, and check before the work that its result can be stored.
 
@@ -94,8 +110,9 @@ def prepare_enlarging(
         target: the file for the result. Its ending selects the format.
         factor: factor on height and width.
         max_pixels: most pixels of the image.
-        deep: True to accept grey of 16 bits.
+        deep: True to keep grey of 16 bits, and to refuse other deep images. Otherwise all are reduced to 8 bits.
         exact: True to accept only lossless formats.
+        origin: the result records it, if its format can.
 
     Returns:
         The upright image, grey (H, W) or colour (H, W, 3); its alpha (H, W) or None; and the writer for the result.
@@ -112,8 +129,11 @@ def prepare_enlarging(
             raise ConfigError(f"{target} is the original image, which is not overwritten: choose another name")
         _check_size(source, image, max_pixels)
         pixels = decode_image(image)
-        _check_depth(source, pixels, image.mode, deep=deep)
-        colour, alpha, _ = pixels
+        if deep:
+            _check_depth(source, pixels, image.mode)
+        colour, alpha, _ = pixels if deep else _reduce_depth(source, pixels)
+        if image.mode == "CMYK" and create_ink_transform(image) is None:
+            warn_once(f"{source} is CMYK without a usable colour profile, so its colours may change: convert it to RGB")
         if image.mode == "P" and alpha is None:  # a palette may have transparent colours, so the result needs alpha
             alpha = np.full(colour.shape[:2], 255, np.uint8)
         metadata = read_metadata(source, image)
@@ -128,19 +148,11 @@ def prepare_enlarging(
             raise ConfigError(f"{target}: {file_format} cannot store transparency: use .png")
         alpha = None
     options = metadata.build_save_options(target, file_format, size) | _SAVE_OPTIONS.get(file_format, {})
+    if origin:
+        add_xmp(options, file_format, origin.encode())
     writer, corner = ImageWriter(target, file_format, options), np.s_[:MIN_SIDE, :MIN_SIDE]
     writer.encode(Pillow.fromarray(colour[corner] if alpha is None else np.dstack([colour[corner], alpha[corner]])))
     return np.ascontiguousarray(colour), None if alpha is None else np.ascontiguousarray(alpha), writer
-
-
-def fill_invisible(colour: Image, alpha: Image) -> Image:
-    """Give invisible pixels the colour of the nearest visible one, so that they do not tint the outline."""
-    from scipy.ndimage import distance_transform_edt  # type: ignore[import-untyped]
-
-    if alpha.all() or not alpha.any():
-        return colour
-    rows, columns = distance_transform_edt(alpha == 0, return_distances=False, return_indices=True)
-    return np.ascontiguousarray(colour[rows, columns])
 
 
 def _check_size(path: Path, image: Pillow.Image, max_pixels: int) -> None:
@@ -152,13 +164,21 @@ def _check_size(path: Path, image: Pillow.Image, max_pixels: int) -> None:
         )
 
 
-def _check_depth(path: Path, pixels: DecodedImage, mode: str, *, deep: bool) -> None:
+def _reduce_depth(path: Path, pixels: DecodedImage) -> DecodedImage:
+    if pixels.colour.dtype != np.uint8:
+        pixels = DecodedImage(reduce_grey(path, pixels.colour), pixels.alpha, depth_reduced=True)
+    if pixels.depth_reduced:
+        warn_once(f"{path} has more than 8 bits a channel, but its result has 8")
+    return pixels
+
+
+def _check_depth(path: Path, pixels: DecodedImage, mode: str) -> None:
     kind = pixels.colour.dtype
-    if not pixels.depth_reduced and (kind == np.uint8 or (deep and kind == np.uint16 and pixels.alpha is None)):
+    if not pixels.depth_reduced and (kind == np.uint8 or (kind == np.uint16 and pixels.alpha is None)):
         return
-    known = f"grey of {'8 or 16' if deep else '8'} bits, colour of 8 bits or a palette, with or without alpha"
+    known = "grey of 8 or 16 bits, colour of 8 bits or a palette, with or without alpha"
     got = f"{mode} of 16 bits" if pixels.depth_reduced else mode
-    hint = " with a transparent colour" if deep and kind == np.uint16 else ""
+    hint = " with a transparent colour" if kind == np.uint16 else ""
     raise ConfigError(f"{path}: expected {known}, got mode {got}{hint}: convert the image")
 
 

@@ -92,6 +92,19 @@ class ImageMetadata:
         return exif.tobytes()
 
 
+def add_xmp(options: dict[str, Any], file_format: str, packet: bytes) -> None:
+    """Add an XMP packet to the result of `build_save_options`. Formats without metadata ignore it."""
+    if file_format == "PNG":
+        options.setdefault("pnginfo", PngInfo()).add_itxt("XML:com.adobe.xmp", packet.decode())
+    elif file_format == "TIFF":  # Pillow takes either its tags or the EXIF data
+        exif = Pillow.Exif()
+        exif.load(options.get("exif", b""))
+        exif[Base.XMLPacket] = packet
+        options["exif"] = exif
+    else:
+        options["xmp"] = packet
+
+
 def read_metadata(path: Path, image: Pillow.Image) -> ImageMetadata:
     """The metadata of an open image that is already decoded. Damaged EXIF data are left out with a warning."""
     profile = b"" if image.mode in _NON_RGB_MODES else image.info.get("icc_profile") or b""

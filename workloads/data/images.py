@@ -9,6 +9,7 @@ decoded if it would take more than four fifths of the free memory.
 
 from __future__ import annotations
 
+import io
 import logging
 import struct
 import warnings
@@ -16,7 +17,7 @@ import zlib
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager, suppress
 from pathlib import Path
-from typing import Any, BinaryIO, NamedTuple
+from typing import TYPE_CHECKING, Any, BinaryIO, NamedTuple
 
 import numpy as np
 from numpy.typing import NDArray
@@ -27,6 +28,9 @@ from neuro_engine.extras import install_command
 from neurofed.errors import DataError
 from neurofed.system.memory import reserve_memory
 from workloads.data.image_repair import complete_jpeg, strip_png_metadata
+
+if TYPE_CHECKING:
+    from PIL.ImageCms import ImageCmsTransform
 
 Bytes = NDArray[np.uint8]
 ENDINGS = (
@@ -101,8 +105,9 @@ class ImageStrips(NamedTuple):
 def read_image(path: Path, *, at_least: int = 0) -> Bytes:
     """Read an image for training: upright, RGB with 8 bits, (H, W, 3). Transparent parts become white.
 
-    Colour profiles are ignored. Grey with more than 8 bits, or floating-point, becomes as bright as an image viewer
-    shows it. If the value of white must be guessed from the pixels, the log says so.
+    Only the colour profile of CMYK is used, because inks have no colour without one. Grey with more than 8 bits,
+    or floating-point, becomes as bright as an image viewer shows it. If the value of white must be guessed from the
+    pixels, the log says so.
 
     Args:
         path: the file.
@@ -165,6 +170,23 @@ def decode_image(image: Pillow.Image) -> DecodedImage:
     return pixels.decode_rows(0, pixels.height)
 
 
+def create_ink_transform(image: Pillow.Image) -> ImageCmsTransform | None:
+    """From CMYK to sRGB, as a viewer converts. None for other modes, and if the profile is missing or damaged."""
+    if image.mode != "CMYK" or not (profile := image.info.get("icc_profile")):
+        return None
+    from PIL import ImageCms
+
+    try:
+        return ImageCms.buildTransform(io.BytesIO(profile), ImageCms.createProfile("sRGB"), "CMYK", "RGB")
+    except ImageCms.PyCMSError:
+        return None
+
+
+def reduce_grey(path: Path, grey: NDArray[Any]) -> Bytes:
+    """Grey of more than 8 bits, as bright as `read_image` makes it."""
+    return _to_bytes(grey, *_find_range(path, grey))
+
+
 def _identify(path: Path, file: BinaryIO) -> Pillow.Image:
     """Read the header of a file. Its content decides the format."""
     header = file.read(12)
@@ -210,6 +232,7 @@ class _LoadedImage:
         image.load()
         self._orientation = _read_orientation(image)
         self.width, self.height = image.size[:: -1 if self._orientation > 4 else 1]
+        self._ink_transform = create_ink_transform(image)
         self.is_deep = image.mode.startswith(("I", "F"))
 
     def decode_rows(self, start: int, stop: int) -> DecodedImage:
@@ -220,6 +243,8 @@ class _LoadedImage:
             if image.format == "PPM" and image.mode == "I":  # 16 bits, in a type of 32
                 grey = grey.astype(np.uint16)
             return DecodedImage(grey, _make_alpha(grey, image.info.get("transparency")), depth_reduced=False)
+        if self._ink_transform:
+            upright = self._ink_transform.apply(upright)
         if image.mode in ("P", "PA"):
             mode = "RGBA" if image.has_transparency_data else "RGB"
         else:

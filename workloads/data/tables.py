@@ -183,11 +183,11 @@ def read_table(
                     column.name: at for at, column in enumerate(ordered)
                 } | positions  # the last titles may be left out
         else:
-            records = _put_file_first(records) if columns[0] is FILE else records
+            records = _put_file_first(records) if columns[0].name == FILE.name else records
             first = int(extra_cells != "ignore" and _has_index(records, len(ordered)))
             positions = {column.name: at for at, column in enumerate(ordered, first)}
             width, titles = first + len(ordered), {}
-        if extra_cells == "join" and positions[columns[-1].name] == width - 1:
+        if extra_cells == "join" and positions[ordered[-1].name] == width - 1:
             records = _join_prose(records, width, delimiter, lines)
         elif extra_cells != "ignore" or (header and any(len(cells) <= width for _, cells in records)):
             _refuse_extra_cells(records, width, bool(header))

@@ -15,12 +15,10 @@ from neurofed.scoring.evaluation import Comparison, FolderEvaluation, ScoredFile
 from neurofed.scoring.scores import MIN_CLASS_EXAMPLES, Scores, ScoreWarning, Tally
 from neurofed.units import format_quantity
 from workloads import registry
+from workloads.data.clip_length import measure_median_length_s
 from workloads.data.clip_paths import ClipPath
-from workloads.data.clip_length import measure_median_length_s
 from workloads.data.private.class_names import create_class_matcher
-from workloads.data.clip_length import measure_median_length_s
 from workloads.data.private.listing import Listing, read_folder
-from workloads.data.clip_length import measure_median_length_s
 from workloads.data.private.walk import Reason
 from workloads.own_data import KINDS, Example, Layout, describe_read_error
 from workloads.prediction import UNKNOWN_ABOVE, FileInput

@@ -126,7 +126,7 @@ class Predictor:
         return isinstance(self.input_spec.windows, WindowInput) and self.input_spec.windows.finds_actions
 
     def advise_on_length(self, video_s: float) -> str:
-        """Why a model that `finds_actions` may fail on a whole video of this length; empty if that is not the reason."""
+        """Why a model that `finds_actions` may fail on a whole video of this length; else empty."""
         if not (self.finds_actions and self.clip_s and video_s > _LOOSE_CLIPS * self.clip_s):
             return ""
         return (

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Collection
+from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -10,6 +11,7 @@ from typing import TYPE_CHECKING
 from safetensors import SafetensorError, safe_open
 
 from neurofed.errors import ConfigError
+from workloads.super_resolution.common import published
 from workloads.super_resolution.common.pretrained import IMDN, IMDN_CHECKPOINT, resolve_path
 from workloads.super_resolution.common.weight_file import is_fast_network
 from workloads.super_resolution.integer.fast import load_fast_network
@@ -18,6 +20,8 @@ from workloads.super_resolution.settings import PRESETS, REAL_ESRGAN, Settings
 
 if TYPE_CHECKING:
     from workloads.super_resolution.distilled.photo_student import PhotoStudent
+
+_IMDN_BLOCK = "model.1.sub.0.conv1."
 
 
 def load_network(name: str) -> IntegerUpscaler | PhotoStudent:
@@ -51,18 +55,31 @@ def load_network(name: str) -> IntegerUpscaler | PhotoStudent:
 
 
 def _find_preset(name: str, path: Path) -> str:
-    """The preset that converts a published network; empty for any other file."""
+    """The preset that converts a published network; empty for one of our own. The tensors decide, not the name."""
     if name == IMDN:
         return "pretrained"
     if name == REAL_ESRGAN or path.is_dir():
         return "perceptual"
-    try:
-        with safe_open(path, framework="pt") as file:
-            keys = file.keys()
-    except (SafetensorError, OSError):
-        if path.suffix != ".pth":
-            return ""
-        return "perceptual" if path.name.lower().startswith("realesr") else "pretrained"
-    if "model.0.weight" in keys:
+    if not path.is_file():
+        return "pretrained" if path.suffix == ".pth" else ""  # its error says what to download
+    keys = _list_tensors(path)
+    if keys is None:
+        return ""
+    if "body.0.weight" in keys and "body.1.weight" in keys:
+        return "perceptual"
+    if any(key.startswith(_IMDN_BLOCK) for key in keys):
         return "pretrained"
-    return "perceptual" if "body.0.weight" in keys else ""
+    raise ConfigError(
+        f"model: {path} is another kind of network, with tensors such as {min(keys, default='')[:60]!r}: NeuroFed "
+        "converts only IMDN and Real-ESRGAN's compact kind (SRVGGNetCompact), for a factor of 4"
+    )
+
+
+def _list_tensors(path: Path) -> Collection[str] | None:
+    """The names in a file of weights; None for the file of one of our trainings."""
+    with suppress(SafetensorError, OSError), safe_open(path, framework="pt") as file:
+        return None if "student" in (file.metadata() or {}) else file.keys()
+    try:
+        return published.load_tensors(published.read_file(path, ""), str(path), {}).keys()
+    except ValueError as error:
+        raise ConfigError(f"model: {error}") from None

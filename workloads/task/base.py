@@ -52,6 +52,8 @@ class FileUpscaler(NamedTuple):
     """The network of `super-resolution`, if an ONNX file can hold all that `enlarge` does."""
     enlarge_and_halve: EnlargeFile | None = None
     """As `enlarge`, but a factor of 4 is reduced to 2; None if the model cannot do that."""
+    records_origin: bool = False
+    """Whether both functions take the keyword `origin`, a `workloads.data.image_origin.ImageOrigin` for the result."""
 
 
 def adapt_upscale(upscale: Callable[[Mapping[str, Any], Path, Path], tuple[int, int]]) -> Upscaler:

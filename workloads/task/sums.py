@@ -64,7 +64,7 @@ class SumsMethod(Generic[M]):
         validation: tunes the model afterwards, such as its confidence.
         trained_part: the steps of only those sums that training changes. They serve while the examples are the same.
         first_repeated_step: from this step on, workers sum the examples of step 0 again with other weights. Totals with
-            and without a worker would reveal its sums, so if one is missing, the steps end and the model stays as it is.
+            and without a worker would reveal its sums, so if one is missing, the steps end with the model so far.
     """
 
     list_sizes: Callable[[M], Sequence[int]]

@@ -266,4 +266,5 @@ PRESETS: Mapping[str, Settings] = MappingProxyType(
     }
 )
 """`small` is the default. `tiny` is for tests: it takes seconds and learns little. `fine-tuned` is for
-gestures, `fused` for any real videos, and `loose` for clips that are longer than their action. The last five need `folder`."""
+gestures, `fused` for any real videos, and `loose` for clips that are longer than their action.
+The last five need `folder`."""

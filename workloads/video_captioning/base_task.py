@@ -37,9 +37,9 @@ FUSION_WEIGHTS = (0.0, 0.25, 0.5, 0.75, 1.0)
 """Weights of the second branch that are tried on the validation clips. The first branch has the rest."""
 FUSION = f"{DETAIL}/fusion-weight"
 """The weight of the second branch that was best on the validation clips."""
-UNKNOWN_WORDS = f"{DETAIL}/unknown-words"
-"""Fraction of the words in the workers' private captions that are not in the federation's vocabulary."""
+UNKNOWN_WORDS = metrics.UNKNOWN_WORDS
 _CONSTANT_CANDIDATES = 12
+_MIN_CIDER_CLIPS, _MAX_OTHER_CLIPS = 10, 200
 
 
 class CaptioningTask(DatasetTask[Settings, N, CaptionedClip]):
@@ -143,7 +143,15 @@ class CaptioningTask(DatasetTask[Settings, N, CaptionedClip]):
             FUSION: weights[-1] if len(weights) > 1 else 0.0,
             **{f"{metrics.HOST_MACS}/{name}": float(count) for name, count in self._macs.items()},
         }
-        return Evaluation(values, by_example={metrics.CIDER: prepare_cider(test.references()).scores(written)})
+        scorer = prepare_cider(test.references(), self._list_other_captions())
+        return Evaluation(values, by_example={metrics.CIDER: scorer.scores(written)})
+
+    def _list_other_captions(self) -> list[list[Words]]:
+        """CIDEr-D weights words by their rarity among the clips. A worker's few held-out clips cannot show that."""
+        train = self.data.train
+        if self._own_data is None or len(self.data.test) >= _MIN_CIDER_CLIPS:
+            return []
+        return [train.captions(index) for index in range(min(len(train), _MAX_OTHER_CLIPS))]
 
     def write_captions(self, model: N, dataset: CaptionDataset) -> list[Words]:
         """The caption of each clip of a split."""
@@ -187,12 +195,15 @@ class CaptioningTask(DatasetTask[Settings, N, CaptionedClip]):
         return [words for batch in encoded for words in writer.write(model, batch, weights, beam)]
 
     def _score(self, dataset: CaptionDataset, written: Sequence[Words]) -> dict[str, float]:
-        scores, scenes = score_captions(CaptionCorpus(written, dataset.references())), dataset.scenes()
+        scores = score_captions(CaptionCorpus(written, dataset.references()), self._list_other_captions())
+        scenes = dataset.scenes()
         return scores | score_facts(written, scenes) if scenes else scores
 
     def _score_constant(self, references: list[list[Words]]) -> float:
         """CIDEr-D if all clips get one caption: the best of the most frequent references."""
-        if references != self._constant[0]:
-            candidates = list(chain.from_iterable(references))
-            self._constant = references, find_best_constant(candidates, references, _CONSTANT_CANDIDATES)[1]["cider"]
+        others = self._list_other_captions()
+        if [*references, *others] != self._constant[0]:
+            candidates = list(chain.from_iterable(others or references))  # one clip's own caption would be perfect
+            _, scores = find_best_constant(candidates, references, _CONSTANT_CANDIDATES, others)
+            self._constant = [*references, *others], scores["cider"]
         return self._constant[1]

@@ -33,6 +33,7 @@ from workloads.video_captioning.clips.moving import MAX_OBJECTS, MovingCaptions,
 from workloads.video_captioning.clips.regions import Regions
 from workloads.video_captioning.graph import Floats
 from workloads.video_captioning.settings import Settings
+from workloads.video_captioning.text.rare_words import USUAL_MIN_COUNT
 from workloads.video_captioning.text.rules import ACTIONS, Scene, list_words
 from workloads.video_captioning.text.vocabulary import Vocabulary, check_digest, count_words, load_vocabulary
 
@@ -297,7 +298,9 @@ def open_source(
     others = {"validation": PublishedClips(s, "validation", s.validation_clips, reader)}
     test = PublishedClips(s, "test", s.test_clips, reader)
     require(len(train) > 0, f"setting 'folder': no training clip in {folder} can be read; the log has the reasons")
-    vocabulary = Vocabulary.from_counts([count_words(chain.from_iterable(train.references()))], s.min_count)
+    vocabulary = Vocabulary.from_counts(
+        [count_words(chain.from_iterable(train.references()))], s.min_count or USUAL_MIN_COUNT
+    )
     return CaptionSplits(train=train, test=test, others=others, partitioned=partitioned, vocabulary=vocabulary)
 
 
@@ -309,7 +312,10 @@ def choose_vocabulary(settings: Settings, default: Vocabulary) -> Vocabulary:
         DataError: if its file is damaged.
     """
     vocabulary = load_vocabulary(expand_home(settings.vocabulary)) if settings.vocabulary else default
-    require(bool(vocabulary.words), f"setting 'min_count': no word occurs {settings.min_count} times; set it lower")
+    require(
+        bool(vocabulary.words),
+        f"setting 'min_count': no word occurs {settings.min_count or USUAL_MIN_COUNT} times; set it lower",
+    )
     check_digest(vocabulary, settings.vocabulary_sha256)
     return vocabulary
 

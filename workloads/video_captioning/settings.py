@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from types import MappingProxyType
 from typing import TYPE_CHECKING, Annotated, ClassVar, Literal, TypeAlias
@@ -18,6 +18,7 @@ from workloads.pretrained.settings import FROZEN_FILES, TEXT_TOWER_FILE, VIDEO_B
 from workloads.settings import Count, DatasetSettings, Epochs, NonNegative, Range, Rounds
 
 if TYPE_CHECKING:
+    from workloads.data.captions import Words
     from workloads.video_captioning.layout import Layout
 
 Order: TypeAlias = Literal["frames", "unordered", "forward", "backward", "bidirectional", "forward-twice"]
@@ -61,8 +62,9 @@ class Settings(FamilySettings, DatasetSettings):
     the training captions in `folder`. With a `backbone`, workers with private captions agree on it by secure sums."""
     vocabulary_sha256: str = ""
     """Digest of the federation's vocabulary, or its first characters. A worker with another vocabulary is refused."""
-    min_count: Count = 3
-    """How often a word must occur in the training captions. Moving digits have a fixed vocabulary."""
+    min_count: Annotated[int, Range(0)] = 3
+    """How often a word must occur in the training captions. 0 means five times, or less often if the workers have few
+    private captions. Moving digits have a fixed vocabulary."""
     train_clips: Count = 800
     """Number of training clips in the federation; for a folder, the maximum. Workers use all clips of their own."""
     validation_clips: Count = 60
@@ -160,6 +162,12 @@ class Settings(FamilySettings, DatasetSettings):
         """Whether the workers agree on their vocabulary in the round of sums."""
         return bool(self.backbone) and self.data == "own" and not self.vocabulary
 
+    def advise_on_captions(self, captions: Sequence[Sequence[Words]]) -> str:
+        """For `neurofed data check`: a warning if the words of these clips would leave many of a new clip unknown."""
+        from workloads.video_captioning.text.rare_words import advise_on_rare_words
+
+        return advise_on_rare_words(captions, self.min_count) if self.sums_words else ""
+
     @property
     def directions(self) -> tuple[Reading, ...]:
         """The reading direction of each branch."""
@@ -203,7 +211,7 @@ _PRETRAINED = Settings(
     descriptors=16,
     attention=16,
     max_words=16,
-    min_count=5,
+    min_count=0,
     beam=5,
     clip=0.0,
     lr=2e-2,

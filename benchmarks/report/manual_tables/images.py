@@ -49,12 +49,13 @@ def tabulate_fine_tuning(benchmarks: Benchmarks) -> ResultTable:
 
 
 def tabulate_binary_resnet(benchmarks: Benchmarks) -> ResultTable:
-    """The preset `resnet18` and a long run, each beside the same network with ReLUs."""
+    """Both presets of the deep ResNet and their long runs, beside the same network with ReLUs."""
     runs = {
-        "**the preset**": ("preset", "binary"),
-        "the preset with ReLUs": ("default", "ReLU"),
-        "**a long run**": ("long", "binary"),
-        "the long run with ReLUs": ("long", "ReLU"),
+        "**`resnet18`**": ("preset", "binary"),
+        "its long run": ("long", "binary"),
+        "**`resnet18-counts`**": ("counts", "counts"),
+        "the same network with ReLUs": ("counts", "ReLU"),
+        "`resnet18-counts` on enlarged images": ("large", "counts"),
     }
     lines = {}
     for label, (variant, network) in runs.items():
@@ -62,12 +63,21 @@ def tabulate_binary_resnet(benchmarks: Benchmarks) -> ResultTable:
         lines[label] = [
             rows.average("rounds", format_whole),
             rows.average(),
-            rows.average("run_cpu_s", lambda cpu_s: format_whole(cpu_s / 60)),
             rows.average("training_j_modelled", units.energy),
             rows.average("prediction_j_modelled", units.energy),
         ]
     energies = ["energy of the run (modelled)", "energy of a prediction (modelled)"]
-    return ResultTable(["CIFAR-10", "epochs", "test accuracy (measured)", "CPU minutes (measured)", *energies], lines)
+    return ResultTable(["CIFAR-10", "epochs", "test accuracy (measured)", *energies], lines)
+
+
+def tabulate_counts_energy(benchmarks: Benchmarks) -> ResultTable:
+    """The energy of an image on the published chip, with integer spikes and with ReLUs."""
+    figures = ("core32_28nm_training_j_per_image_modelled", "core32_28nm_prediction_j_modelled")
+    lines = {}
+    for label, network in (("`resnet18-counts`", "counts"), ("the same network with ReLUs", "ReLU")):
+        rows = benchmarks["binary_resnet"].select(variant="counts", network=network)
+        lines[label] = [rows.average(figure, units.energy) for figure in figures]
+    return ResultTable(["one image on `core32_28nm` (modelled)", "training", "prediction"], lines)
 
 
 def tabulate_privacy(benchmarks: Benchmarks) -> ResultTable:

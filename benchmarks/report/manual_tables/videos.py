@@ -45,6 +45,24 @@ def tabulate_exercises(benchmarks: Benchmarks) -> ResultTable:
     return ResultTable(["ten exercises", "test accuracy (measured)"], lines)
 
 
+def tabulate_loose_clips(benchmarks: Benchmarks) -> ResultTable:
+    """The preset `loose` beside its baselines."""
+    names = ("loose msr-action3d", "loose ucf-exercises")
+    sets = [benchmarks["real_video"].select(part="loose_clips", set=name) for name in names]
+    figures = {
+        "**`loose`**": ("loose", "accuracy"),
+        "the mean over its windows, without attention": ("loose", "without_attention"),
+        "the best worker alone": ("loose", "best_worker_alone"),
+        "the same heads, fitted with the true times": ("loose", "true_times"),
+        "`fine-tuned`": ("fine-tuned", "accuracy"),
+        "`loose` on the tight clips": ("loose, on the tight clips", "accuracy"),
+    }
+    lines = {}
+    for label, (variant, figure) in figures.items():
+        lines[label] = [rows.select(variant=variant).average(figure) for rows in sets]
+    return ResultTable(["test accuracy (measured)", "loose gestures", "loose exercises, from colour video"], lines)
+
+
 def tabulate_fusion(benchmarks: Benchmarks) -> ResultTable:
     """The preset `fused` on colour video, beside its parts and its baselines."""
     sets = [benchmarks["real_video"].select(part="fusion", set=name) for name in ("ucf-exercises", "jhmdb")]

@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import shlex
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -15,11 +15,13 @@ import click
 from neurofed.cli import numbers
 from neurofed.cli.completion import complete_presets, complete_workloads
 from neurofed.cli.options import json_option
-from neurofed.errors import ConfigError
+from neurofed.errors import ConfigError, DataError
 from neurofed.options import spec
 from neurofed.system.terminal import show_progress
 
 if TYPE_CHECKING:
+    from workloads.data.private.check import Finding
+    from workloads.data.private.listing import Listing
     from workloads.partition import Scheme
 
 _FOLDER_ARGUMENT = click.argument("folder", type=click.Path(path_type=Path))
@@ -74,7 +76,7 @@ def check(
     from neurofed.cli.data.tables import print_report, report_json
     from neurofed.v1.control_pb2 import RunSpec
     from workloads import registry
-    from workloads.data.private.check import Finding, FolderReport, check_folder
+    from workloads.data.private.check import FolderReport, check_folder
     from workloads.data.private.inspection import inspect_files
     from workloads.data.private.listing import Layout, read_content, read_folder
     from workloads.data.private.reading_options import parse_options
@@ -104,9 +106,7 @@ def check(
             with show_progress(len(listing.examples), "opening files") as step:
                 inspections = inspect_files(folder, listing.examples, read, step)
             report = check_folder(folder, layout, listing, inspections, classes)
-            if advice := registry.advise_on_files(settings, folder, listing.examples):
-                finding = Finding(advice, [(f"--preset {preset}",)])
-                report = replace(report, findings={**report.findings, "better preset": finding})
+            report = replace(report, findings={**report.findings, **_list_advice(settings, preset, folder, listing)})
     if as_json:
         click.echo(json.dumps(report_json(report)))
     else:
@@ -118,6 +118,23 @@ def check(
         click.echo(f"the workload {workload} can train on this folder{remark}")
         run_options = ["--workload", workload, "--preset", preset, *(f"--set={pair}" for pair in pairs)]
         click.echo(_describe_next_step(folder, run_options, read_pairs))
+
+
+def _list_advice(settings: object, preset: str, folder: Path, listing: Listing) -> dict[str, Finding]:
+    """The findings that depend on the workload's settings."""
+    from workloads import registry
+    from workloads.data.captions import split_captions
+    from workloads.data.private.check import Finding
+
+    findings = {}
+    if advice := registry.advise_on_files(settings, folder, listing.examples):
+        findings["better preset"] = Finding(advice, [(f"--preset {preset}",)])
+    if advise_on_captions := getattr(settings, "advise_on_captions", None):
+        with suppress(DataError):  # it is the report's obstacle
+            captions = split_captions(folder, listing.captions, listing.examples)
+            if advice := advise_on_captions(list(captions.values())):
+                findings["unknown words"] = Finding(advice, [(listing.captions.path,)])
+    return findings
 
 
 def _parse_classes(text: str) -> tuple[str, ...]:

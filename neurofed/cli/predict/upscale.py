@@ -64,7 +64,8 @@ _FILE_TYPE = click.Path(dir_okay=False, path_type=Path)
     metavar="NAME_OR_FILE",
     help="Use another network: an exported model, a student.safetensors, or a published one, which is slower. `imdn` "
     "is sharper on clean images. `realesrgan` is sharpest on real, noisy photos, but invents texture: do not use it "
-    "for measurements or evidence. Without internet, give the folder with their files.",
+    "for measurements or evidence. Without internet, give the folder with their files. Other networks of "
+    "Real-ESRGAN's compact kind work too, as .pth or .safetensors.",
 )
 @out_option
 @click.option(
@@ -73,6 +74,7 @@ _FILE_TYPE = click.Path(dir_okay=False, path_type=Path)
     type=click.Path(path_type=Path),
     help="File for the result, or folder for several. Default: NAME-x4.png beside each image.",
 )
+@click.option("--overwrite", is_flag=True, help="Replace earlier results of another image or model.")
 @click.option("--onnx", type=_FILE_TYPE, help="Write the model to this ONNX file (extra `onnx`).")
 def upscale(
     images: tuple[Path, ...],
@@ -82,12 +84,13 @@ def upscale(
     model_name: str,
     out: Path,
     output: Path | None,
+    overwrite: bool,
     onnx: Path | None,
 ) -> None:
     """Upscale images to 2 or 4 times their width and height.
 
     Uses a spiking network that comes with NeuroFed, unless you name another. Keeps grey, alpha, colour profile, EXIF
-    data and DPI. A file that exists is only replaced if -o names it.
+    data and DPI. A result of the same image and model is skipped. A file that -o names is replaced.
     """
     if not images and not onnx:
         raise click.UsageError("no input: give an image or a folder")
@@ -96,13 +99,13 @@ def upscale(
     if not run_id:
         warn_of_options("out", reason="without --run, because it is the folder of the runs: -o names the result")
     if not images:
-        warn_of_options("output", "file_format", reason="without an image")
+        warn_of_options("output", "file_format", "overwrite", reason="without an image")
     with pause_garbage_collection():
         model = load_scaled_model(int(scale) if scale else None, run_id, model_name, out)
     jobs = list_jobs(images, output, model.scale, file_format or "")
     if onnx:
         _export(model, onnx, run_id or model_name)
-    _print_results((upscale_one(model, job, _show_progress) for job in jobs), len(jobs))
+    _print_results((upscale_one(model, job, _show_progress, overwrite=overwrite) for job in jobs), len(jobs))
 
 
 def _export(model: ScaledModel, path: Path, name: str) -> None:
@@ -126,7 +129,10 @@ def _export(model: ScaledModel, path: Path, name: str) -> None:
 )
 @json_option
 def interpolate(image: Path, scale: str, passes: int, output: Path, as_json: bool) -> None:
-    """Upscale IMAGE to 2, 3 or 4 times its width and height. The original pixels stay unchanged; no model is needed."""
+    """Fill in a subsampled image. For photos, use `upscale`.
+
+    IMAGE must have every second, third or fourth pixel of a larger one, without blur. These pixels stay unchanged.
+    """
     from workloads.interpolation.inference import interpolate_file
     from workloads.interpolation.options import Options
 

@@ -3,7 +3,7 @@ import torch
 import torch.nn.functional as F
 from support.common import need
 
-from benchmarks.binary_resnet.__main__ import LONG, VARIANTS, Experiment, list_targets, run_variants
+from benchmarks.binary_resnet.__main__ import LARGE, TRIALS, VARIANTS, Experiment, list_targets, run_variants
 from benchmarks.binary_resnet.step import JellyResNet
 from benchmarks.pretrained.photos import PhotoSet
 from benchmarks.support.ledger import Ledger
@@ -31,8 +31,9 @@ def test_a_quick_run_measures_the_targets_of_the_federations(tmp_path):
     keep = tmp_path / "rows.json"
     run_variants(Experiment(PhotoSet.unpack("digits", tmp_path), tmp_path, quick=True), VARIANTS, keep)
     ledger = Ledger.open(keep)
-    assert [entry["value"] is None for entry in list_targets(ledger)] == [True, *[False] * 7]
-    assert ["accuracy" in row for row in ledger.rows] == [True] * 6
-    binary, relu = (row for row in ledger.rows if row["variant"] == LONG)
-    assert (binary["rounds"], binary["chips"]) == (relu["rounds"], relu["chips"]) == (2, ["vcu128_x5"])
-    assert binary["training_j_modelled"] != relu["training_j_modelled"]
+    unmeasured = [entry["name"] for entry in list_targets(ledger) if entry["value"] is None]
+    assert ["SpikingJelly" in name or "memory" in name for name in unmeasured] == [True, True]
+    assert all(("accuracy" in row) == (row["variant"] != TRIALS) for row in ledger.rows)
+    counts, relu = (row for row in ledger.rows if row["variant"] == LARGE)
+    assert counts["chips"] == relu["chips"] == ["vcu128_x5"]
+    assert counts["training_j_modelled"] != relu["training_j_modelled"]

@@ -112,7 +112,7 @@ def change(value):
 def test_each_setting_that_a_family_does_not_read_is_refused_unless_it_is_tolerated(case):
     family = FAMILIES[case]
     settings = WORKLOADS[case.split()[0]].presets[family.preset]
-    for name in settings.unread_settings.keys() - CHOOSING - {"frozen_backbone"}:
+    for name in settings.unread_settings.keys() - CHOOSING - {"frozen_backbone", "loose"}:
         changed = {name: change(getattr(settings, name))}
         if name in family.tolerates:
             assert dataclasses.replace(settings, **changed).family is family

@@ -22,8 +22,7 @@ from workloads.data.private.inspection import Inspection
 from workloads.data.private.labels.table_names import LABELS
 from workloads.data.private.listing import CAPTIONS, Example, Layout, Listing
 from workloads.data.private.reading_options import advise_option
-from workloads.data.private.split_names import match_splits
-from workloads.data.private.split_names import ADVICE_WITHOUT_TRAINING
+from workloads.data.private.split_names import ADVICE_WITHOUT_TRAINING, match_splits
 from workloads.data.private.walk import LeftOut, Reason
 
 Items = Sequence[tuple[str, ...]]
@@ -117,7 +116,7 @@ def check_folder(
     inspected = {example.path: found for example, found in zip(listing.examples, inspections, strict=True)}
     left_out = {path: LeftOut(Reason.UNREADABLE, found.error) for path, found in inspected.items() if found.error}
     readable = [example for example in listing.examples if example.path not in left_out]
-    uncaptioned, no_captions = _find_uncaptioned(folder, readable) if layout.captioned else ({}, "")
+    uncaptioned, no_captions = _find_uncaptioned(folder, listing, readable) if layout.captioned else ({}, "")
     left_out |= uncaptioned | (_find_unused_classes(readable, classes) if layout.by_class else {})
     left_out |= sorted(listing.left_out.items())
     used = [example for example in readable if example.path not in left_out]
@@ -154,7 +153,9 @@ def check_folder(
             "the network sees only the square in the middle: if the rest matters, set workload.fit=pad or stretch",
             _summarize_crops([inspected[example.path].cropped_percent for example in used]),
         ),
-        "unused rows": Finding("these rows of tables give no label: correct them, or delete them", listing.unused_rows),
+        "unused rows": Finding(
+            "these rows of tables give no label or caption: correct them, or delete them", listing.unused_rows
+        ),
         "similar classes": Finding(
             "these are trained as different classes: give them one name if they are the same",
             _find_near_spellings(by_class),
@@ -212,7 +213,8 @@ def _find_obstacle(layout: Layout, used: Sequence[Example], left_out: Mapping[st
     if not used:
         return f"there are no readable {kinds}{_explain_no_examples(layout, left_out)}"
     if all(example.held_out for example in used):
-        return f"all {len(used)} {kinds} are held out, so none is left for training; add more, or {ADVICE_WITHOUT_TRAINING}"
+        advice = f"add more, or {ADVICE_WITHOUT_TRAINING}"
+        return f"all {len(used)} {kinds} are held out, so none is left for training; {advice}"
     classes = {example.label for example in used}
     if len(classes) > MAX_CLASSES:
         return (
@@ -268,12 +270,12 @@ def _find_split_like(by_class: Mapping[str, Sequence[Example]]) -> list[str]:
     return names if len(names) > 1 or (nested == names and len(by_class) > 1) else []
 
 
-def _find_uncaptioned(folder: Path, clips: Sequence[Example]) -> tuple[dict[str, LeftOut], str]:
+def _find_uncaptioned(folder: Path, listing: Listing, clips: Sequence[Example]) -> tuple[dict[str, LeftOut], str]:
     """Clips without a caption. If there are no captions at all, the second value is the reason."""
-    from workloads.data.captions import read_captions
+    from workloads.data.captions import split_captions
 
     try:
-        captions = read_captions(folder, clips)
+        captions = split_captions(folder, listing.captions, clips)
     except DataError as error:
         return {}, str(error).removeprefix(f"{folder}/")
     return {clip.path: LeftOut(Reason.NO_CAPTION) for clip in clips if clip.path not in captions}, ""

@@ -30,6 +30,8 @@ from neurofed.errors import ConfigError
 from neurofed.options.earlier_presets import is_older
 from workloads.data import images, videos
 from workloads.data.clip_paths import ClipPath
+from workloads.data.private.caption_table import CAPTIONS as CAPTIONS  # noqa: PLC0414 (a released path)
+from workloads.data.private.caption_table import CaptionTable, apply_captions, find_caption_table
 from workloads.data.private.class_names import normalize_name
 from workloads.data.private.frame_entries import find_frames, join_into_folders, label_by_folders
 from workloads.data.private.groups import assign_groups, describe_groups, find_leaking_groups
@@ -70,8 +72,6 @@ KINDS: Final[Mapping[str, frozenset[str]]] = {
     "recordings": frozenset({".bin", ".bs2", ".aedat", ".aedat4", ".raw", ".dat", ".npy", ".npz", ".h5", ".hdf5"}),
 }
 """Endings of the files in a folder, by kind of data."""
-CAPTIONS: Final = "captions.csv"
-"""File with lines FILE,CAPTION. A clip may have several lines. FILE is the path of the clip in the folder."""
 _ARCHIVE_ENDINGS: Final = frozenset({".zip", ".tar", ".gz", ".tgz", ".bz2", ".xz", ".zst", ".7z", ".rar"})
 _MAX_NAMES: Final = 3
 """Number of names that a summary gives for each reason."""
@@ -84,7 +84,7 @@ class Layout:
     Attributes:
         kinds: some of the keys of `KINDS`.
         by_class: True if examples need classes.
-        captioned: True if the file `CAPTIONS` is needed.
+        captioned: True if a table of captions is needed.
     """
 
     kinds: tuple[str, ...]
@@ -113,6 +113,7 @@ class Listing:
         names_folders: whether tables label folders of images.
         doubts: for each unused table that may have labels, what to do.
         time_doubts: warnings of times that are not read, or that do not fit their videos.
+        captions: those of the examples, if the layout is captioned.
         read_again: reads the same files with other options.
     """
 
@@ -132,6 +133,7 @@ class Listing:
     names_folders: bool = False
     doubts: Sequence[str] = ()
     time_doubts: Sequence[str] = ()
+    captions: CaptionTable = field(default_factory=CaptionTable)
     read_again: Callable[[ReadingOptions], Listing] | None = field(default=None, compare=False, repr=False)
 
     @property
@@ -257,7 +259,8 @@ def read_folder(folder: Path, layout: Layout, stated: Mapping[str, Any] | None =
         ConfigError: if the layout is ambiguous, labels cannot be used, or a file with options or sides is damaged.
         OSError: if the folder cannot be read.
     """
-    if not layout.by_class and (unused := set(stated or ()) - {"layout", "tables"}):
+    known = {"layout", "tables", *(("file", "label", "split", "group") if layout.captioned else ())}
+    if not layout.by_class and (unused := set(stated or ()) - known):
         raise ConfigError(f"--read: {min(unused)} has no effect on data without classes: remove it")
     tree = _find_files(folder)
     return read_tree(folder, tree, layout, load_options(folder, tree, stated))
@@ -366,13 +369,15 @@ def _read_any_labels(folder: Path, tree: FolderTree, kinds: tuple[str, ...], opt
     try:
         listing = read_tree(folder, tree, Layout(kinds), options)
     except ConfigError:
-        if CAPTIONS not in tree.files:
+        if not find_caption_table(folder, tree.files, has_classes="clips" not in kinds):
             raise
         return read_tree(folder, tree, Layout(kinds, False, True), options)
     if listing.examples:
         return listing
-    unlabelled = read_tree(folder, tree, Layout(kinds, False, CAPTIONS in tree.files), options)
+    captions = find_caption_table(folder, tree.files, has_classes="clips" not in kinds)
+    unlabelled = read_tree(folder, tree, Layout(kinds, False, bool(captions)), options)
     tables = {path: why for path, why in listing.left_out.items() if why.reason == Reason.UNUSED_TABLE}
+    tables.pop(captions, None)
     return replace(unlabelled, left_out={**unlabelled.left_out, **tables}, doubts=listing.doubts)
 
 
@@ -479,6 +484,7 @@ def _read_examples(
     if layout.by_class:
         reading.entries, reading.report = apply_tables(folder, tables, reading.entries, options)
         left_out.update(reading.report.left_out)
+    captions = _read_captions(folder, tree, reading, options) if layout.captioned else CaptionTable()
     if reading.report.names_folders and not as_frames:
         reading.entries = label_by_folders(arrangement.entries, reading.entries)
     _select_splits(reading, by_class=layout.by_class)
@@ -490,11 +496,18 @@ def _read_examples(
     listing = _create_listing(reading, options, read_sides(folder / SIDES_FILE) if has_sides else {})
     if pairing:
         listing = _add_partners(listing, pairing.partners)
-    if layout.captioned and CAPTIONS in tree.files:
-        del left_out[CAPTIONS]
-        doubts = list_caption_doubts(folder / CAPTIONS)
-        listing = replace(listing, tables=[CAPTIONS, *listing.tables], time_doubts=doubts)
-    return replace(listing, read_again=partial(read_tree, folder, tree, layout))
+    return replace(listing, captions=captions, read_again=partial(read_tree, folder, tree, layout))
+
+
+def _read_captions(folder: Path, tree: FolderTree, reading: _Reading, options: ReadingOptions) -> CaptionTable:
+    path = find_caption_table(folder, tree.files)
+    if not path:
+        return CaptionTable(problem=f"{folder} has no {CAPTIONS}: add it, with a line FILE,CAPTION for each caption")
+    reading.entries, reading.report, captions = apply_captions(folder, path, reading.entries, options)
+    reading.report.time_doubts = list_caption_doubts(folder / path)
+    reading.left_out.pop(path, None)
+    reading.left_out.update(reading.report.left_out)
+    return captions
 
 
 def _add_partners(listing: Listing, partners: Mapping[str, str]) -> Listing:

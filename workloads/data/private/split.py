@@ -14,8 +14,9 @@ import numpy as np
 
 from neurofed.errors import ConfigError
 from neurofed.storage.files import convert_write_errors, write_atomically
-from workloads.data.captions import divide_captions
+from workloads.data.captions import format_captions
 from workloads.data.clip_paths import ClipPath
+from workloads.data.private.caption_table import has_caption_table
 from workloads.data.private.duplicates import find_equal_files, group_by
 from workloads.data.private.groups import advise_on_sessions
 from workloads.data.private.held_out import SIDES_FILE, balance_sides, format_sides, is_held_out, set_sides
@@ -88,12 +89,8 @@ def partition_folder(
         DataError: if the captions cannot be read.
         OSError: if the folder cannot be read.
     """
-    captioned = (folder / CAPTIONS).is_file()
-    if captioned:
-        listing = read_folder(folder, Layout(tuple(KINDS), False, True), stated)
-    else:
-        listing = _read_all_kinds(folder, stated)
-        _refuse_tables_without_classes(folder, listing)
+    listing = _read_listing(folder, stated)
+    captioned = bool(listing.captions.path)
     test_examples = listing.test_examples() if listing.divided else []
     examples = [
         _name_unit(example, listing, captioned=captioned)
@@ -137,9 +134,18 @@ def partition_folder(
     if test_examples:
         members[TEST] = test_examples
     parts = {name: arrange_part(chosen, listing, captioned=captioned) for name, chosen in members.items()}
-    paths = {name: part.files for name, part in parts.items()}
-    captions = divide_captions(folder, [*listing.examples, *listing.validation], paths) if captioned else {}
+    captions = {name: format_captions(listing, part.files) for name, part in parts.items() if captioned}
     return FolderPartition(folder, listing, parts, captions, warnings)
+
+
+def _read_listing(folder: Path, stated: Mapping[str, Any] | None) -> Listing:
+    if not (folder / CAPTIONS).is_file():
+        listing = _read_all_kinds(folder, stated)
+        has_videos = any(get_ending(example.path) in KINDS["clips"] for example in listing.examples)
+        if not (has_videos and has_caption_table(folder, has_classes=len(listing.classes) > 1)):
+            _refuse_tables_without_classes(folder, listing)
+            return listing
+    return read_folder(folder, Layout(tuple(KINDS), False, True), stated)
 
 
 def _read_all_kinds(folder: Path, stated: Mapping[str, Any] | None) -> Listing:
@@ -208,7 +214,9 @@ def _warn_of_copies(folder: Path, of_workers: Sequence[Example], tests: Sequence
 
 def _name_unit(example: Example, listing: Listing, *, captioned: bool) -> Example:
     """The example with the unit that it has in a worker's folder, where that decides whether it is held out."""
-    unit = remove_ending(example.path) if captioned and listing.splits else listing.entries[example.path].group
+    unit = listing.entries[example.path].group
+    if not unit and captioned and listing.splits:
+        unit = remove_ending(example.path)
     unit = unit or example.unit
     return example._replace(unit=unit, held_out=example.held_out if unit in listing.settled else is_held_out(unit))
 

@@ -141,6 +141,8 @@ class UpscalingTask(BaseTask[Settings, M]):
         }
         scores[GAIN] = student[PSNR] - means["/bicubic"][PSNR]
         scores[metrics.LOSS] = fmean(10.0 ** (-image["rgb-psnr-db"] / 10.0) for image in images)
+        if self.settings.data in ("own", "folder") and (simulated := sum(pair.is_simulated for pair in pairs)):
+            scores[metrics.SIMULATED_INPUTS] = simulated / len(pairs)
         return Evaluation(scores, by_example={self.main_score: [image[self.main_score] for image in images]})
 
     @torch.no_grad()

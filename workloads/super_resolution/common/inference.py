@@ -21,7 +21,8 @@ from PIL import Image as Pillow
 from torch import Tensor
 
 from neurofed.system.memory import reserve_memory
-from workloads.data import image_files
+from workloads.data import image_files, transparency
+from workloads.data.image_origin import ImageOrigin
 from workloads.progress import Progress, ignore_progress
 from workloads.super_resolution.photos.images import Image
 from workloads.super_resolution.photos.latent import BLOCK, CHANNELS, extract_detail, local_contrast, to_image
@@ -38,7 +39,7 @@ TILE, MARGIN = 128, 24
 _NOISE_PERIOD = 64
 _SMOOTH_CONTRAST = 0.03
 """Local contrast in the latent below which an area counts as smooth: four grey levels."""
-_BYTES_PER_PIXEL = 7
+_BYTES_PER_PIXEL, _BYTES_PER_TRANSPARENT_PIXEL = 7, 13
 """Memory for each pixel of a result, with its file and the original."""
 
 
@@ -160,13 +161,16 @@ def enlarge_image(network: Enlarge, low: Image, **options: Any) -> npt.NDArray[n
     return TiledEnlarger(network, **options)(low)
 
 
-def upscale_file(enlarger: Enlarger | Upsampler, source: Path, target: Path) -> tuple[int, int]:
-    """Enlarge an image file. The network computes the colours. A grey image stays grey. Alpha is enlarged bicubically.
+def upscale_file(
+    enlarger: Enlarger | Upsampler, source: Path, target: Path, origin: ImageOrigin | None = None
+) -> tuple[int, int]:
+    """Enlarge an image file. The network computes the colours, and then alpha. A grey image stays grey.
 
     Args:
-        enlarger: enlarges the colours. A plain function gets the whole image, and has a factor of 4.
+        enlarger: the network. A plain function gets the whole image, and has a factor of 4.
         source: the image file. It is not changed.
         target: the file for the result.
+        origin: the record for that file.
 
     Returns:
         Rows and columns of the result.
@@ -174,29 +178,59 @@ def upscale_file(enlarger: Enlarger | Upsampler, source: Path, target: Path) -> 
     Raises:
         NeuroFedError: as in `image_files.prepare_enlarging`, or if the result does not fit into memory.
     """
-    if isinstance(enlarger, Enlarger):
-        factor, iter_tiles = enlarger.factor, enlarger.iter_tiles
-    else:
-        factor, iter_tiles = BLOCK, lambda low: iter([(0, 0, enlarger(low))])
+    factor = enlarger.factor if isinstance(enlarger, Enlarger) else BLOCK
     max_pixels = image_files.MAX_PIXELS * BLOCK**2 // factor**2
-    colour, alpha, writer = image_files.prepare_enlarging(source, target, factor, max_pixels)
-    height, width, is_grey = factor * colour.shape[0], factor * colour.shape[1], colour.ndim == 2
-    with reserve_memory(height * width * _BYTES_PER_PIXEL, f"{source}: a result of {width}x{height} pixels"):
-        low = colour if alpha is None else image_files.fill_invisible(colour, alpha)
-        result = Pillow.new("L" if is_grey else "RGB", (width, height))
-        for top, left, pixels in iter_tiles(low[..., None].repeat(3, axis=2) if is_grey else low):
-            result.paste(Pillow.fromarray(to_bytes(pixels.mean(axis=2) if is_grey else pixels)), (left, top))
-            del pixels
-        if alpha is not None:
-            result.putalpha(Pillow.fromarray(alpha).resize(result.size, Pillow.Resampling.BICUBIC))
+    colour, alpha, writer = image_files.prepare_enlarging(source, target, factor, max_pixels, origin=origin)
+    size = width, height = factor * colour.shape[1], factor * colour.shape[0]
+    bytes_per_pixel = _BYTES_PER_PIXEL if alpha is None or alpha.all() else _BYTES_PER_TRANSPARENT_PIXEL
+    with reserve_memory(height * width * bytes_per_pixel, f"{source}: a result of {width}x{height} pixels"):
+        if alpha is None:
+            result = _enlarge_channels(enlarger, colour, size)
+        elif alpha.min() == alpha.max():
+            result = _enlarge_channels(enlarger, colour, size)
+            result.putalpha(int(alpha[0, 0]))
+        else:
+            result = _enlarge_with_alpha(enlarger, colour, alpha, size)
         writer.write(result)
     return height, width
+
+
+def _enlarge_with_alpha(
+    enlarger: Enlarger | Upsampler, colour: Image, alpha: Image, size: tuple[int, int]
+) -> Pillow.Image:
+    """The shape of a logo is all in its alpha, so that gets the network too."""
+    result = _enlarge_channels(_report_as_half(enlarger, 0), transparency.fill_outline_band(colour, alpha), size)
+    result_alpha = _enlarge_channels(_report_as_half(enlarger, 1), alpha, size)
+    transparency.restore_flat_alpha(result_alpha, alpha)
+    transparency.restore_outline_band(result, result_alpha, colour, alpha)
+    result.putalpha(result_alpha)
+    return result
+
+
+def _report_as_half(enlarger: Enlarger | Upsampler, half: int) -> Enlarger | Upsampler:
+    if not isinstance(enlarger, Enlarger):
+        return enlarger
+    return replace(enlarger, progress=lambda done, total: enlarger.progress(half * total + done, 2 * total))
+
+
+def _enlarge_channels(enlarger: Enlarger | Upsampler, low: Image, size: tuple[int, int]) -> Pillow.Image:
+    """Grey (H, W) or RGB. The network would tint a grey photo, also one that is stored as RGB."""
+    rgb = low[..., None].repeat(3, axis=2) if low.ndim == 2 else low
+    is_grey = np.array_equal(rgb[..., 0], rgb[..., 1]) and np.array_equal(rgb[..., 0], rgb[..., 2])
+    result = Pillow.new("L" if low.ndim == 2 else "RGB", size)
+    for top, left, pixels in enlarger.iter_tiles(rgb) if isinstance(enlarger, Enlarger) else [(0, 0, enlarger(rgb))]:
+        result.paste(Pillow.fromarray(to_bytes(pixels.mean(axis=2) if is_grey else pixels)), (left, top))
+        del pixels
+    return result
 
 
 def build_file_upscaler(enlarger: Enlarger, student: Any) -> FileUpscaler:
     """What `neurofed upscale` needs of a model. `student` is as in `FileUpscaler`."""
 
-    def enlarge(source: Path, target: Path, progress: Progress, halve: bool = False) -> tuple[int, int]:
-        return upscale_file(replace(enlarger, progress=progress, halve=halve), source, target)
+    def enlarge(
+        source: Path, target: Path, progress: Progress, halve: bool = False, origin: ImageOrigin | None = None
+    ) -> tuple[int, int]:
+        return upscale_file(replace(enlarger, progress=progress, halve=halve), source, target, origin)
 
-    return FileUpscaler(enlarge, student, partial(enlarge, halve=True) if enlarger.scale == BLOCK else None)
+    halving = partial(enlarge, halve=True) if enlarger.scale == BLOCK else None
+    return FileUpscaler(enlarge, student, halving, records_origin=True)

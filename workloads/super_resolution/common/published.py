@@ -17,6 +17,11 @@ from safetensors.torch import load
 from torch import Tensor
 
 _MAX_BYTES, _TIMEOUT_S = 64 << 20, 30.0
+_CHECKPOINT_STARTS = (b"PK\x03\x04", b"\x80\x02\x8a\x0a")
+"""Of a ZIP archive, and of torch's older format."""
+_WEIGHT_KEYS = ("params_ema", "params", "state_dict")
+_SAFE_TORCH = "2.10"
+"""Earlier restricted loaders have a known hole (CVE-2026-24747)."""
 _LOG = logging.getLogger(__name__)
 
 
@@ -49,18 +54,43 @@ def read_file(path: Path, advice: str) -> bytes:
 
 
 def load_tensors(content: bytes, name: str, checkpoints: Mapping[str, str]) -> dict[str, Tensor]:
-    """The tensors of a safetensors file, or of one of the published `checkpoints`, which are digests by file name."""
-    if hashlib.sha256(content).hexdigest() in checkpoints.values():  # a checkpoint is a pickle, so others stay closed
-        stored = torch.load(io.BytesIO(content), map_location="cpu", weights_only=True)
-        return dict(stored.get("params", stored))
+    """The tensors of a safetensors file or of torch's checkpoint. `checkpoints` has the digests of published ones."""
+    if is_checkpoint(content):
+        return _load_checkpoint(content, name, is_published=hashlib.sha256(content).hexdigest() in checkpoints.values())
     try:
         return {key: tensor.float() for key, tensor in load(content).items()}
     except (SafetensorError, KeyError):
-        known = " or ".join(f"{file} (SHA-256 {sha256})" for file, sha256 in checkpoints.items())
         raise ValueError(
-            f"{name} is neither the published {known} nor a safetensors file: download it again, or save your own "
-            "weights with safetensors.torch.save_file"
+            f"{name} is neither a safetensors file nor a checkpoint of torch (.pth): get the network in one of these "
+            "formats, or copy it again if it is damaged"
         ) from None
+
+
+def is_checkpoint(content: bytes) -> bool:
+    """Whether a file begins as those of `torch.save` do."""
+    return content.startswith(_CHECKPOINT_STARTS)
+
+
+def _load_checkpoint(content: bytes, name: str, *, is_published: bool) -> dict[str, Tensor]:
+    """A checkpoint is a pickle. Torch's restricted loader builds only tensors and plain containers from it."""
+    advice = "save its weights with safetensors.torch.save_file"
+    if not is_published and torch.__version__ < _SAFE_TORCH:
+        raise ValueError(f"{name}: torch before {_SAFE_TORCH} cannot open a checkpoint safely: update it, or {advice}")
+    try:
+        stored = torch.load(io.BytesIO(content), map_location="cpu", weights_only=True)
+    except Exception:
+        raise ValueError(f"{name} is damaged, or has more than tensors, and no code is run from it: {advice}") from None
+    if isinstance(stored, Mapping):
+        stored = next((stored[key] for key in _WEIGHT_KEYS if key in stored), stored)
+    if not isinstance(stored, Mapping) or not all(map(_is_plain_tensor, stored.values())):
+        raise ValueError(f"{name} is not a network's state_dict: {advice}")
+    if (values := sum(tensor.numel() for tensor in stored.values())) > _MAX_BYTES:  # a view can repeat one value
+        raise ValueError(f"{name}: expected at most {_MAX_BYTES:,} weights, got {values:,}")
+    return {str(key).removeprefix("module."): tensor.detach().float() for key, tensor in stored.items()}
+
+
+def _is_plain_tensor(value: object) -> bool:
+    return isinstance(value, Tensor) and value.layout == torch.strided and value.is_cpu and not value.is_quantized
 
 
 def check_shapes(tensors: Mapping[str, Tensor], shapes: Mapping[str, tuple[int, ...]], network: str, file: str) -> None:

@@ -53,11 +53,12 @@ _JPEG_SHARE = 0.25
 
 @dataclass(frozen=True, slots=True)
 class EvaluationPair:
-    """An original with its low-resolution version, both (H, W, 3)."""
+    """An original with its low-resolution version, both (H, W, 3). The run made that one if it `is_simulated`."""
 
     name: str
     original: Image
     low: Image
+    is_simulated: bool = False
 
 
 class PatchSource(ABC):
@@ -94,7 +95,7 @@ class PatchSource(ABC):
         left = (image.shape[1] - width) // 2
         original = np.ascontiguousarray(image[top : top + height, left : left + width])
         rng = np.random.default_rng([self._seed, _TEST_STREAM, index])
-        return EvaluationPair(name, original, self._degrade(original, rng, None))
+        return EvaluationPair(name, original, self._degrade(original, rng, None), is_simulated=True)
 
     def _degrade(self, image: Image, rng: np.random.Generator, worker: int | None) -> Image:
         """Degrade an image. Test images belong to no worker and get the milder degradation."""

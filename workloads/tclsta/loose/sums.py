@@ -80,7 +80,7 @@ def _compute_centred_scores(model: WindowClassifier, features: Tensor, head: int
 
 
 def _divide_for_validation(model: WindowClassifier, groups: Groups) -> Iterator[Sequence[Clip]]:
-    """A group that has most clips of a class is left out clip by clip, because the others could not teach that class."""
+    """A group that has most clips of a class is left out clip by clip, because the others hardly teach that class."""
     totals = (model.ridge_biases[:, 0] * model.statistics.examples / len(WINDOWS)).round().cpu()
     for group in groups:
         counts = torch.tensor([clip.label for clip in group]).bincount(minlength=len(totals))
@@ -125,7 +125,7 @@ def _predict_left_out(model: WindowClassifier, clips: Sequence[Clip]) -> tuple[T
 
 @torch.no_grad()
 def apply_validation(model: WindowClassifier, totals: Sums) -> None:
-    """The least loss chooses the ratio of the heads, and their common factor makes the confidence equal the accuracy."""
+    """The least loss chooses the ratio of the heads. Their common factor makes the confidence equal the accuracy."""
     losses, confidences = np.split(totals, [LOSS_SUMS_SIZE])
     attention_weight, mean_weight = fit_stream_weights(losses)
     nearest = int((_MEAN_FACTORS - mean_weight / attention_weight).abs().argmin())

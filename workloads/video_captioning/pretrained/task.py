@@ -25,6 +25,7 @@ from numpy.typing import NDArray
 from torch import Tensor
 
 from neuro_engine.trace import Trace
+from neurofed import metrics
 from neurofed.errors import DataError, UpdateError
 from neurofed.scoring.evaluation import Comparison
 from workloads.base import Batch
@@ -62,6 +63,7 @@ from workloads.video_captioning.pretrained.features import CELLS, ClipInputs, Fe
 from workloads.video_captioning.pretrained.inference import describe_features, describe_frames
 from workloads.video_captioning.pretrained.model import FeatureCaptioner, PretrainedCaptioner
 from workloads.video_captioning.settings import Settings
+from workloads.video_captioning.text.rare_words import USUAL_MIN_COUNT, choose_min_count
 from workloads.video_captioning.text.vocabulary import Vocabulary, count_words
 from workloads.video_captioning.text.word_sums import WORD_BYTES, WordSums, can_spell
 
@@ -129,7 +131,10 @@ class PretrainedCaptioning(CaptioningTask[FeatureCaptioner]):
 
     def evaluate(self, model: FeatureCaptioner) -> dict[str, float]:
         self.vocabulary = model.lexicon.vocabulary
-        return super().evaluate(model)
+        scores = super().evaluate(model)
+        if scores and self._word_sums:
+            scores[metrics.CAPTIONED_CLIPS] = float(model.statistics.examples)
+        return scores
 
     def write_captions(self, model: FeatureCaptioner, dataset: CaptionDataset) -> list[Words]:
         self.vocabulary = model.lexicon.vocabulary
@@ -197,12 +202,13 @@ class PretrainedCaptioning(CaptioningTask[FeatureCaptioner]):
         of_features, of_words = np.split(totals, [model.statistics.sum_sizes[step]])
         model.statistics.apply_totals(step, of_features)
         if self._word_sums and step == 0:
-            buckets = self._word_sums.choose_buckets(of_words, s.min_count)
+            buckets = self._word_sums.choose_buckets(of_words, choose_min_count(of_words, s.min_count))
             lexicon.buckets.fill_(-1)[: len(buckets)] = torch.from_numpy(buckets)
         elif self._word_sums:
             counts = self._word_sums.read_table(of_words)
-            if not (words := Vocabulary.from_counts([counts], s.min_count).words[: s.vocabulary_size]):
-                raise UpdateError(f"no word occurs {s.min_count} times in the captions; lower workload.min_count")
+            least = s.min_count or min(USUAL_MIN_COUNT, self._word_sums.find_least_uses(counts))
+            if not (words := Vocabulary.from_counts([counts], least).words[: s.vocabulary_size]):
+                raise UpdateError(f"no word occurs {least} times in the captions; lower workload.min_count")
             lexicon.set_words(words, counts)
 
     # -- captions of single clips

@@ -128,15 +128,16 @@ class Cider:
 
     Args:
         references: captions of each clip. The document frequency of an n-gram is the number of clips that have it.
+        others: captions of further clips, which count only for these frequencies. Few clips need them.
     """
 
-    def __init__(self, references: Sequence[Sequence[Words]]) -> None:
+    def __init__(self, references: Sequence[Sequence[Words]], others: Sequence[Sequence[Words]] = ()) -> None:
         self._frequency: Grams = Grams()
-        for captions in references:
+        for captions in (*references, *others):
             self._frequency.update(
                 {gram for words in captions for order in ORDERS for gram in count_ngrams(words, order)}
             )
-        self._log_clips = math.log(len(references))
+        self._log_clips = math.log(max(2, len(references) + len(others)))  # one clip would give all the weight 0
         self._references = [[self._vector(words) for words in captions] for captions in references]
 
     def scores(self, candidates: Sequence[Words]) -> list[float]:
@@ -183,15 +184,15 @@ def _similarity(candidate: _TfIdfVector, reference: _TfIdfVector) -> float:
     return total / len(ORDERS) * math.exp(-gap * gap / (2 * _CIDER_SIGMA**2))
 
 
-def cider(captions: CaptionCorpus) -> float:
+def cider(captions: CaptionCorpus, others: Sequence[Sequence[Words]] = ()) -> float:
     """CIDEr-D of a corpus, from 0 to 10: the mean over clips. Papers often multiply it by 100."""
-    scores = prepare_cider(captions.references).scores(captions.candidates)
+    scores = prepare_cider(captions.references, others).scores(captions.candidates)
     return sum(scores) / len(scores)
 
 
-def prepare_cider(references: Sequence[Sequence[Words]]) -> Cider:
+def prepare_cider(references: Sequence[Sequence[Words]], others: Sequence[Sequence[Words]] = ()) -> Cider:
     """A `Cider`. The last ones are kept, because each round scores the same clips, and references take longest."""
-    return _prepare_cider(tuple(tuple(map(tuple, captions)) for captions in references))
+    return _prepare_cider(*(tuple(tuple(map(tuple, captions)) for captions in clips) for clips in (references, others)))
 
 
 _prepare_cider = functools.lru_cache(maxsize=2)(Cider)

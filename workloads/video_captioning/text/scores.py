@@ -18,12 +18,12 @@ DETAIL = "detail"
 which the caption names the actor, its action, or its relation to another object correctly. Measured."""
 
 
-def score_captions(captions: CaptionCorpus) -> dict[str, float]:
-    """All scores of a corpus."""
+def score_captions(captions: CaptionCorpus, others: Sequence[Sequence[Words]] = ()) -> dict[str, float]:
+    """All scores of a corpus. For `others`, see `Cider`."""
     orders = bleu(captions)
     return {
         BLEU_4: orders[3],
-        CIDER: cider(captions),
+        CIDER: cider(captions, others),
         METEOR: meteor(captions),
         ROUGE_L: rouge_l(captions),
         **{f"{DETAIL}/bleu-{n}": value for n, value in enumerate(orders[:3], 1)},
@@ -48,7 +48,10 @@ def score_facts(candidates: Sequence[Words], scenes: Sequence[Scene]) -> dict[st
 
 
 def find_best_constant(
-    candidates: Sequence[Words], references: Sequence[Sequence[Words]], limit: int = 300
+    candidates: Sequence[Words],
+    references: Sequence[Sequence[Words]],
+    limit: int = 300,
+    others: Sequence[Sequence[Words]] = (),
 ) -> tuple[Words, dict[str, float]]:
     """The caption with the highest CIDEr if every clip gets the same one, and its scores.
 
@@ -56,8 +59,9 @@ def find_best_constant(
         candidates: captions to choose from.
         references: captions of each clip.
         limit: number of captions to try, the most frequent ones.
+        others: see `Cider`.
     """
     frequent = [caption for caption, _ in Counter(candidates).most_common(limit)]
-    scorer = prepare_cider(references)
+    scorer = prepare_cider(references, others)
     best = max(frequent, key=lambda caption: sum(scorer.scores([caption] * len(references))))
-    return best, score_captions(CaptionCorpus([best] * len(references), references))
+    return best, score_captions(CaptionCorpus([best] * len(references), references), others)

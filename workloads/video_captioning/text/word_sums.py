@@ -78,6 +78,11 @@ class WordSums:
         best = np.argsort(-totals, kind="stable")[: self.size]
         return best[totals[best] >= min_count]
 
+    def find_least_uses(self, counts: Mapping[str, int]) -> int:
+        """The uses of the rarest bucket of these words. A rarer word only shares a bucket with a chosen one."""
+        totals = self.count_buckets(counts)
+        return int(totals[totals > 0].min()) if totals.any() else 1
+
     def fill_table(self, counts: Mapping[str, int], buckets: Collection[int]) -> Integers:
         """A worker's second sum: its words that are in these buckets."""
         table = np.zeros((_PARTS * self._part_cells, _COLUMNS), np.int64)

@@ -246,6 +246,21 @@ def test_a_rise_is_reported_only_at_the_end(correct, rising):
     assert kinds(*run, COMPLETED) == ["still-rising"] * rising
 
 
+@pytest.mark.parametrize(
+    ("scores", "expected"),
+    [
+        ({"detail/simulated-inputs": 1}, {"simulated-inputs": "simulated degradation"}),
+        ({"detail/captioned-clips": 30}, {"few-captions": "only 30 training clips"}),
+        ({"detail/captioned-clips": 300, "workers/detail/unknown-words": 0.57}, {"few-captions": "lacks 57 %"}),
+        ({"detail/captioned-clips": 300, "detail/unknown-words": 0.05}, {}),
+    ],
+)
+def test_a_run_says_what_its_data_cannot_show(scores, expected):
+    warnings = dict(find_warnings(m.Snapshot(initial_metrics=scores)))
+    assert warnings.keys() == expected.keys()
+    assert all(text in warnings[kind] for kind, text in expected.items())
+
+
 def test_the_jump_of_the_last_sums_is_no_rise():
     snapshot = fold(*scored_run(*([[n, 100 - n], [100 - n, n]] for n in (80, 80, 90))), COMPLETED)
     snapshot.spec.rounds, snapshot.hand_over_plan.ends_with_sums = 3, True

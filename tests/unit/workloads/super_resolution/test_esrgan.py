@@ -174,11 +174,44 @@ def test_a_name_and_a_folder_give_the_mean_of_both_published_files(tmp_path, mon
         np.testing.assert_array_equal(load_network(name).build_enlarger()(LOW), expected)
 
 
+@pytest.mark.parametrize("wrap", [dict, lambda tensors: {"params": tensors}, lambda tensors: {"params_ema": tensors}])
+def test_a_checkpoint_is_recognised_by_its_tensors(weights, tmp_path, wrap):
+    torch.save(wrap(load_file(weights)), tmp_path / "4xComics.pth")
+    found = load_network(str(tmp_path / "4xComics.pth")).build_enlarger()(LOW)
+    np.testing.assert_array_equal(found, load_network(str(weights)).build_enlarger()(LOW))
+
+
+class CreatesFile:
+    def __init__(self, path):
+        self.path = path
+
+    def __reduce__(self):
+        return open, (str(self.path), "w")
+
+
+def test_a_checkpoint_runs_no_code_and_needs_a_safe_torch(weights, tmp_path, monkeypatch):
+    torch.save({"params": CreatesFile(tmp_path / "created")}, tmp_path / "a.pth")
+    with pytest.raises(ConfigError, match="no code is run"):
+        load_network(str(tmp_path / "a.pth"))
+    assert not (tmp_path / "created").exists()
+    monkeypatch.setattr(torch, "__version__", type(torch.__version__)("2.9.1"))
+    with pytest.raises(ConfigError, match="cannot open a checkpoint safely"):
+        load_network(str(tmp_path / "a.pth"))
+
+
 def test_other_sources_are_refused(weights, tmp_path):
     tensors = load_file(weights)
-    torch.save(tensors, tmp_path / "realesr-other.pth")
+    torch.save({"params_ema": {"conv_first.weight": torch.zeros(4, 3, 3, 3)}}, tmp_path / "realesr-large.pth")
+    torch.save({"body.0.weight": torch.zeros(1).expand(1 << 30)}, tmp_path / "view.pth")
+    (tmp_path / "upscayl.bin").write_bytes(bytes(64))
     save_file({**tensors, "body.4.bias": torch.zeros(12)}, tmp_path / "x2.safetensors")
-    messages = {"realesr-other.pth": "neither the published", "x2.safetensors": "body.4.bias", "": "there is no file"}
+    messages = {
+        "realesr-large.pth": "another kind of network, with tensors such as 'conv_first.weight'",
+        "view.pth": "expected at most",
+        "upscayl.bin": "neither a safetensors file nor a checkpoint",
+        "x2.safetensors": "body.4.bias",
+        "": "there is no file",
+    }
     for name, message in messages.items():
         with pytest.raises(ConfigError, match=message):
             load_network(str(tmp_path / name))

@@ -153,8 +153,6 @@ def test_bad_input_is_refused_and_nothing_is_written(tmp_path: Path, monkeypatch
     (tmp_path / "text.png").write_text("no image")
     cases = [
         (saved("one.png", Pillow.new("RGB", (1, 1))), ConfigError, "at least 4x4 pixels, got 1x1"),
-        (saved("deep.png", Pillow.new("I;16", (8, 8))), ConfigError, "grey of 8 bits.*got mode I;16"),
-        (saved("float.tif", Pillow.new("F", (8, 8))), ConfigError, "got mode F: convert the image"),
         (tmp_path / "text.png", DataError, "cannot be read as an image"),
         (tmp_path / "absent.png", DataError, "cannot be read as an image"),
     ]

@@ -5,7 +5,7 @@ from pathlib import Path
 import numpy as np
 import pytest
 from click.testing import CliRunner
-from PIL import Image
+from PIL import Image, ImageDraw, ImageFont
 from support.monitor import a_spec, numbered
 from support.predict import stored_run
 
@@ -139,3 +139,50 @@ def test_another_workload_enlarges_nothing(tmp_path: Path) -> None:
     arguments = ["upscale", str(tmp_path / "in.png"), "--run", str(tmp_path), "-o", str(tmp_path / "out.png")]
     with pytest.raises(ConfigError, match="'video-classification' does not upscale images"):
         cli(arguments, standalone_mode=False)
+
+
+@pytest.mark.parametrize("file_format", ["png", "jpeg", "webp", "tiff"])
+def test_only_a_result_of_this_image_and_model_is_skipped(file_format):
+    exif = Image.Exif()
+    exif[0x013B] = "an artist"
+    save("photo.jpg", exif=exif)
+    (first,) = neurofed.upscale("photo.jpg", file_format=file_format)
+    with Image.open(first.target) as result:
+        assert result.getexif()[0x013B] == "an artist"
+    with collect_warnings() as warnings:
+        (again,) = neurofed.upscale("photo.jpg", file_format=file_format, overwrite=True)
+    assert (again.size, again.error, warnings) == (None, None, [])
+    content = first.target.read_bytes()
+    save("photo.jpg", LOW[::-1])
+    assert "another image" in str(neurofed.upscale("photo.jpg", file_format=file_format)[0].error)
+    assert first.target.read_bytes() == content
+    assert upscale("photo.jpg", f"--format={file_format}", "--overwrite").exit_code == 0
+    assert first.target.read_bytes() != content
+
+
+def test_another_model_is_refused_and_a_file_of_the_user_is_kept():
+    upscale("photo.jpg")
+    assert "photo-x4.png is the result of another model" in str(upscale("photo.jpg", "--model=shipped:x4").exception)
+    save("photo-x4.png")
+    with collect_warnings() as warnings:
+        assert neurofed.upscale("photo.jpg", overwrite=True)[0].error is None
+    assert "does not record its image and model" in warnings[0]
+    np.testing.assert_array_equal(read("photo-x4.png"), LOW)
+
+
+def test_a_logo_is_as_sharp_on_a_transparent_ground_as_on_white():
+    def put_on_white(image):
+        return Image.alpha_composite(Image.new("RGBA", image.size, "white"), image.convert("RGBA")).convert("RGB")
+
+    large = Image.new("RGBA", (256, 256))
+    ImageDraw.Draw(large).ellipse((20, 20, 150, 150), fill=(230, 40, 30))
+    ImageDraw.Draw(large).text((20, 150), "Logo", fill="black", font=ImageFont.load_default(80))
+    small = large.resize((64, 64), Image.Resampling.BICUBIC)
+    small.save("clear.png")
+    put_on_white(small).save("white.png")
+    results = [Image.fromarray(read(one.target)) for one in neurofed.upscale(["clear.png", "white.png"])]
+    clear, white = (np.mean((np.float32(put_on_white(one)) - put_on_white(large)) ** 2) for one in results)
+    assert 10 * np.log10(255**2 / clear) >= 28
+    assert clear < 1.2 * white
+    alpha = np.asarray(results[0])[..., 3]
+    assert (alpha[:120, 190:].max(), alpha[65:105, 65:105].min()) == (0, 255)

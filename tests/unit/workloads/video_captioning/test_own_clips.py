@@ -136,7 +136,7 @@ def test_clips_without_a_caption_are_left_out_and_named(tmp_path, caplog):
 
 def test_captions_of_no_clip_and_no_captions_are_refused(tmp_path):
     (tmp_path / "a.mp4").write_bytes(b"film")
-    with pytest.raises(DataError, match=r"captions\.csv: cannot read lines FILE,CAPTION: No such file"):
+    with pytest.raises(DataError, match=r"has no captions\.csv: add it"):
         prepare().use_own_data(own(tmp_path))
     (tmp_path / "captions.csv").write_text("b.mp4,a dog that barks\n")
     with pytest.raises(DataError, match=r"such as 'a\.mp4': line 1 names 'b\.mp4'"):

@@ -217,6 +217,7 @@ def test_a_published_data_set_has_its_own_words_and_says_what_it_leaves_out(valu
 
 
 def test_a_changed_table_of_captions_is_read_again(tmp_path):
+    (tmp_path / "a.avi").write_text("a clip")
     for colour in ("red", "tan"):
         (tmp_path / "captions.csv").write_text(f"a.avi,the wall is {colour}")
         assert read_captions(tmp_path, [Example("a.avi", "", unit="a")]) == {"a.avi": [("the", "wall", "is", colour)]}

@@ -173,10 +173,26 @@ def _find_scale(stream: TableStream, positions: Mapping[str, int], options: Read
     return _Scale(titles, units, factors)
 
 
-def _convert_rows(rows: Sequence[Row], scale: _Scale) -> Iterator[LabelRow]:
-    splits = {cell: parse_split(cell)[0] for cell in {row["split"] for row in rows}}
+def convert_text_rows(rows: Sequence[Row], column: str) -> list[LabelRow]:
+    """Rows whose label is the unchanged text of a column. They may lack the columns `split` and `group`."""
+    splits = _name_splits({row.values.get("split", "") for row in rows})
+    converted = []
+    for row in rows:
+        split, group = splits[row.values.get("split", "")], normalize_name(row.values.get("group", ""))
+        converted.append(LabelRow(row.line, row["file"], row[column], split, group))
+    return converted
+
+
+def _name_splits(cells: set[str]) -> dict[str, str]:
+    """The split of each cell. If none names a split, the column has another meaning."""
+    splits = {cell: parse_split(cell)[0] for cell in cells}
     if any(splits.values()):
-        splits = {cell: split or cell or "no split" for cell, split in splits.items()}
+        return {cell: split or cell or "no split" for cell, split in splits.items()}
+    return splits
+
+
+def _convert_rows(rows: Sequence[Row], scale: _Scale) -> Iterator[LabelRow]:
+    splits = _name_splits({row["split"] for row in rows})
     for row in rows:
         time_range = _read_time_range(row, scale)
         for label in _split_labels(row):

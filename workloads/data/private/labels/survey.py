@@ -107,7 +107,7 @@ def survey_table(folder: Path, path: str, index: FileIndex, options: ReadingOpti
         if ending == ELAN_ENDING:
             raise DataError("ELAN's own files are not read: export it as tab-delimited text, under the same name")
         if ending not in BINARY_ENDINGS and not options.earlier_times:
-            _refuse_large_table(folder / path, survey)
+            refuse_large_table(folder / path, survey)
         if ending in (*JSON_ENDINGS, ".xml"):
             survey.add_cells(_iter_quoted_texts(folder / path))
         if ending in (*BINARY_ENDINGS, ".xml"):
@@ -130,8 +130,11 @@ def describe_problem(path: Path, error: DataError) -> str:
     return str(error).replace(str(path), "").lstrip(":, ")
 
 
-def _refuse_large_table(path: Path, survey: TableSurvey) -> None:
-    """Only the start of such a table is read, to see whether it is about these examples."""
+def refuse_large_table(path: Path, survey: TableSurvey) -> None:
+    """Raise `DataError` for a table beyond the limits.
+
+    Only the start of such a table is read, to see whether it is about these examples.
+    """
     is_json = get_ending(survey.path) in (*JSON_ENDINGS, ".xml")
     max_bytes = MAX_JSON_BYTES if is_json else MAX_BYTES
     size_bytes = path.stat().st_size
