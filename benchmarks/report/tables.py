@@ -859,6 +859,7 @@ TABLES: Final[Mapping[str, Sequence[Table]]] = {
             ("variant", "network"),
             {"accuracy": "test images", "held_out_accuracy": "held-out images"},
             show=units.percent,
+            derive=average("variant", "network"),
         ),
         Table(
             "Length of the run",
@@ -866,6 +867,7 @@ TABLES: Final[Mapping[str, Sequence[Table]]] = {
             ("variant", "network"),
             {"rounds": "rounds", "run_cpu_s": "CPU s"},
             show=_whole,
+            derive=average("variant", "network"),
         ),
         Table(
             "Energy",
@@ -873,6 +875,14 @@ TABLES: Final[Mapping[str, Sequence[Table]]] = {
             ("variant", "network"),
             {"training_j_modelled": "training", "prediction_j_modelled": "a prediction"},
             show=units.energy,
+            derive=average("variant", "network"),
+        ),
+        Table(
+            "Trials for the large run: 48 pixels and two rounds on a fifth of the images, with these changes",
+            "measured",
+            ("changes",),
+            {"held_out_accuracy": "held-out images"},
+            show=units.percent,
         ),
         Table(
             "CPU time of training for an image, ms",
