@@ -78,7 +78,7 @@ services:
       - cache:/cache
       - aggregator-tls:/tls:ro
 
-  # Replica N is the worker worker-N: its name, its certificate and its state are that container's for good
+  # The replicas are worker-1 to worker-N, each with its own certificate and state: see docker/entrypoint.sh
   worker:
     <<: *process
     extends:
@@ -202,6 +202,23 @@ services:
       - ./monitoring/grafana/provisioning:/etc/grafana/provisioning:ro,z
       - ./monitoring/grafana/dashboards:/etc/grafana/dashboards:ro,z
       - grafana-data:/var/lib/grafana
+
+  # Posts alerts to NEUROFED_ALERT_WEBHOOK. It shares Prometheus's network too, and publishes no port
+  alertmanager:
+    profiles: [monitoring]
+    image: ${NEUROFED_ALERTMANAGER_IMAGE:-prom/alertmanager:v0.28.1}
+    entrypoint: [sh, /etc/neurofed/alertmanager.sh]
+    command: [alertmanager, --web.listen-address=127.0.0.1:9093, --storage.path=/alertmanager]
+    depends_on: [prometheus]
+    restart: unless-stopped
+    network_mode: service:prometheus
+    mem_limit: 128m
+    cap_drop: [ALL]
+    security_opt: ["no-new-privileges:true"]
+    environment:
+      NEUROFED_ALERT_WEBHOOK: ${NEUROFED_ALERT_WEBHOOK:-}
+    volumes:
+      - ./monitoring/alertmanager.sh:/etc/neurofed/alertmanager.sh:ro,z
 
 networks:
   fleet:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import importlib.metadata
 import importlib.util
+import os
 import re
 import shlex
 import sys
@@ -16,8 +17,13 @@ _BRING_TORCHVISION = ("interop", "bench")
 def install_command(extra: str) -> str:
     """The shell command that installs an extra. It asks no index for NeuroFed itself."""
     if (board_extras := Path(sys.prefix, "extras.txt")).is_file():  # written by deploy/edge/install.sh
-        wanted = {*board_extras.read_text().replace(",", " ").split(), extra}
-        return f"sudo install.sh --extras {','.join(sorted(wanted))}"
+        return f"sudo install.sh --extras {_add_extra(board_extras.read_text(), extra)}"
+    deployment = os.environ.get("NEUROFED_DEPLOYMENT")
+    if deployment in ("compose", "kubernetes"):  # their containers are read-only
+        extras = _add_extra(os.environ.get("NEUROFED_IMAGE_EXTRAS", ""), extra)
+        if deployment == "compose":
+            return f"echo NEUROFED_EXTRAS={extras} >>deploy/.env && docker compose up --detach --build"
+        return f"docker build -f deploy/docker/Dockerfile --build-arg EXTRAS={extras} --target ROLE ."
     torch = [pin_torch()] if extra in _BRING_TORCHVISION else []
     if (_ROOT / "pyproject.toml").is_file() and (_ROOT / "hatch_build.py").is_file():
         return pip_command("-e", f"{_ROOT}[{extra}]", *torch)
@@ -34,6 +40,10 @@ def pip_command(*arguments: str) -> str:
 def pin_torch() -> str:
     """The requirement that keeps the installed torch. For the newest torchvision, pip would replace it."""
     return f"torch=={importlib.metadata.version('torch').partition('+')[0]}"
+
+
+def _add_extra(installed: str, extra: str) -> str:
+    return ",".join(sorted({*installed.replace(",", " ").split(), extra}))
 
 
 def _list_requirements(extra: str) -> list[str]:

@@ -172,12 +172,28 @@ class AggregatorClient:
 
         Args:
             name: the name of the new worker.
-            **options: `data`, `extra`, `serve`, `camera` and `page`, as text.
+            **options: `data`, `extra`, `serve`, `camera`, `page`, `uses` and `hours`, as text.
         """
         request = control_pb2.InviteBoardRequest(name=name, options=options)
         with self._require_new_aggregator("lines for boards"):
             response: control_pb2.InviteBoardResponse = self._control.InviteBoard(request, timeout=_SLOW_CALL_TIMEOUT_S)
         return response
+
+    def invitations(self) -> list[monitor_pb2.InvitationEntry]:
+        """The invitations that a board can still use, or whose board is about to join."""
+        return list(self._workers().invitations)
+
+    def withdraw(self, name: str) -> str:
+        """End an invitation. Boards that have used it stay. Returns what was done, in words."""
+        request = control_pb2.WithdrawInvitationRequest(name=name)
+        with self._require_new_aggregator("withdrawing an invitation"):
+            return str(self._control.WithdrawInvitation(request, timeout=_CALL_TIMEOUT_S).words)
+
+    def remove(self, name: str) -> str:
+        """Revoke a worker's certificates and invitations, and take it off the list. Returns what was done, in words."""
+        request = control_pb2.RemoveBoardRequest(name=name)
+        with self._require_new_aggregator("removing a board"):
+            return str(self._control.RemoveBoard(request, timeout=_CALL_TIMEOUT_S).words)
 
     def workers(self) -> list[monitor_pb2.WorkerEntry]:
         """The workers that have joined the aggregator, by name."""

@@ -11,6 +11,7 @@ import grpc
 from neurofed.link import channels
 from neurofed.link.addresses import join_address, split_address
 from neurofed.security.file_names import REVOKED_FILE
+from neurofed.security.invitations import InvitationFolder
 from neurofed.security.options import Security
 from neurofed.security.revocation import RevocationList
 from server.fleet.certificates import FleetCertificates
@@ -45,7 +46,7 @@ class AggregatorPorts:
         self.certificates: FleetCertificates | None = None
         if self._credentials and self._credentials.files:
             folder = security.folder or self._credentials.files[0].parent
-            revocations = RevocationList(revoked or folder / REVOKED_FILE)
+            revocations = RevocationList(revoked or folder / REVOKED_FILE, InvitationFolder(folder).revoked_file)
             self.certificates = FleetCertificates(self._credentials, folder, revocations)
             self.interceptors.append(self.certificates.guard)
             self._tasks.add(asyncio.get_running_loop().create_task(self.certificates.guard.watch()))

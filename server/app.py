@@ -25,7 +25,8 @@ from neurofed.transport import heap
 from server.access import AggregatorPorts
 from server.boards.invitation import BoardInviter
 from server.boards.ports import BoardPorts
-from server.enrolment import AuthorityRegistrar, IssuerRegistrar
+from server.boards.registrars import AuthorityRegistrar, IssuerRegistrar
+from server.boards.registry import BoardRegistry
 from server.fleet.certificates import FleetCertificates
 from server.fleet.roster_file import ROSTER_FILE
 from server.fleet.service import FleetService
@@ -119,7 +120,7 @@ async def serve(options: ServerOptions) -> None:
         runs.resume(options.resume)
     server = grpc.aio.server(interceptors=ports.interceptors, options=channels.OPTIONS)
     address = ports.open(server)
-    inviter = await _create_inviter(options, address, ports.certificates)
+    inviter = await _create_inviter(options, address, ports.certificates, fleet)
     fleet.add_to(server)
     health = await add_services(server, runs, fleet, inviter)
     if options.reflection:
@@ -160,7 +161,9 @@ def _create_web_server(options: ServerOptions) -> WebServer | None:
     return WebServer(options.http, options.security, options.http_token_file)
 
 
-async def _create_inviter(options: ServerOptions, address: str, certificates: FleetCertificates | None) -> BoardInviter:
+async def _create_inviter(
+    options: ServerOptions, address: str, certificates: FleetCertificates | None, fleet: FleetService
+) -> BoardInviter:
     if certificates is None:
         if options.enrol_dir:
             raise ConfigError("--enrol-dir needs TLS; add --tls-dir")
@@ -168,11 +171,14 @@ async def _create_inviter(options: ServerOptions, address: str, certificates: Fl
     host, port = split_address(address)
     listen = options.enrol_listen or join_address(host, port + 1)
     registrar = AuthorityRegistrar(options.enrol_dir) if options.enrol_dir else IssuerRegistrar(certificates)
-    ports = BoardPorts(listen, certificates.credentials, registrar, always_enrols=bool(options.enrol_dir))
+    registry = BoardRegistry(registrar, certificates, fleet)
+    ports = BoardPorts(listen, certificates.credentials, registry, always_enrols=bool(options.enrol_dir))
     await ports.start()
     # Without logins, each user of this machine is an operator of the page
-    page_makes_tokens = options.http_enrol if options.enrol_dir else bool(options.http_token_file)
-    return BoardInviter(address, options.public_address, certificates.credentials, ports, page_makes_tokens)
+    has_logins = bool(options.http_token_file)
+    makes_tokens = options.http_enrol if options.enrol_dir else has_logins
+    public, credentials = options.public_address, certificates.credentials
+    return BoardInviter(address, public, credentials, ports, makes_tokens, page_has_logins=has_logins)
 
 
 async def _await_shutdown(stopped: asyncio.Event, parent_pid: int) -> None:

@@ -4,8 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import logging
-from pathlib import Path
-from typing import Any, Protocol
+from typing import Any
 
 import grpc
 from cryptography import x509
@@ -15,14 +14,13 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import NameOID
 
 from neurofed.errors import DataError, TokenError
-from neurofed.security.ca import PublicKey, cert_pem
-from neurofed.security.identity import Role, get_serial
-from neurofed.security.invitations import InvitationFolder
-from neurofed.security.pki import CaFolder
-from neurofed.security.tokens import TokenStore
+from neurofed.link.addresses import read_peer_host
+from neurofed.security.ca import PublicKey
+from neurofed.security.identity import get_serial, identify_peer
+from neurofed.security.tokens import hash_secret
 from neurofed.v1 import enrol_pb2
 from neurofed.v1.enrol_pb2_grpc import EnrolServiceServicer
-from server.fleet.certificates import FleetCertificates
+from server.boards.registry import BoardRegistry
 
 _LOG = logging.getLogger(__name__)
 _MAX_CSR_BYTES = 8192
@@ -36,99 +34,32 @@ GRPC_OPTIONS: tuple[tuple[str, Any], ...] = (
 MAX_CALLS = 16
 
 
-class Registrar(Protocol):
-    """Keeps the join tokens, and signs the first certificates of their workers."""
-
-    tokens: TokenStore
-
-    def read_authority(self) -> bytes:
-        """PEM of the authority with which a new worker checks the aggregator."""
-
-    def read_issued(self) -> list[x509.Certificate]:
-        """The certificates that it has signed, oldest first."""
-
-    def sign(self, name: str, key: PublicKey) -> x509.Certificate:
-        """Sign a worker's certificate, and keep a copy."""
-
-    def format_chain(self, certificate: x509.Certificate) -> bytes:
-        """PEM of a certificate, with all that lies between it and the authority."""
-
-
-class AuthorityRegistrar:
-    """Signs with the authority's own key, in the folder of --enrol-dir."""
-
-    def __init__(self, folder: Path) -> None:
-        self._ca = CaFolder(folder)
-        self.tokens = self._ca.tokens
-
-    def read_authority(self) -> bytes:
-        return self._ca.pem
-
-    def read_issued(self) -> list[x509.Certificate]:
-        return self._ca.read_issued()
-
-    def sign(self, name: str, key: PublicKey) -> x509.Certificate:
-        return self._ca.issue(Role.WORKER, name, key)
-
-    def format_chain(self, certificate: x509.Certificate) -> bytes:
-        return cert_pem(certificate)
-
-
-class IssuerRegistrar:
-    """Signs with the aggregator's issuer, so the authority's key can stay on another machine.
-
-    Its methods raise `CredentialsError` if the aggregator has no issuer that can be used.
-    """
-
-    def __init__(self, certificates: FleetCertificates) -> None:
-        self._certificates = certificates
-        self._record = InvitationFolder(certificates.folder)
-        self.tokens = self._record.tokens
-
-    def read_authority(self) -> bytes:
-        _, authority = self._certificates.load_issuer()
-        return cert_pem(authority)
-
-    def read_issued(self) -> list[x509.Certificate]:
-        return self._record.read_issued()
-
-    def sign(self, name: str, key: PublicKey) -> x509.Certificate:
-        issuer, _ = self._certificates.load_issuer()
-        certificate = issuer.enrol(name, key)
-        self._record.record(certificate)
-        return certificate
-
-    def format_chain(self, certificate: x509.Certificate) -> bytes:
-        issuer, _ = self._certificates.load_issuer()
-        return cert_pem(certificate) + cert_pem(issuer.certificate)
-
-
 class EnrolService(EnrolServiceServicer):
     """Exchanges join tokens for certificates; see enrol.proto.
 
     Args:
-        registrar: signs the certificates, and has the tokens.
+        registry: decides who gets a certificate.
     """
 
-    def __init__(self, registrar: Registrar) -> None:
-        self._registrar = registrar
+    def __init__(self, registry: BoardRegistry) -> None:
+        self._registry = registry
 
     async def Enrol(  # noqa: N802 (the name is from the protocol)
         self, request: enrol_pb2.EnrolRequest, context: grpc.aio.ServicerContext[Any, Any]
     ) -> enrol_pb2.EnrolResponse:
         """Sign a worker's key. Only key and name are taken from its request."""
+        token_hash, address = hash_secret(request.token), read_peer_host(context.peer())
         try:
             name, key = _read_request(request.csr)
-            is_first_use = self._registrar.tokens.redeem(request.token, name, _key_fingerprint(key))
+            certificate = self._registry.enrol(request.token, name, key, _key_fingerprint(key))
         except (DataError, TokenError) as error:
-            _LOG.warning("enrolment from %s refused: %s", context.peer(), error)
+            _LOG.warning("enrolment from %s refused: %s", address, error)
+            self._registry.note_contact(token_hash, address, str(error))
             code = grpc.StatusCode.INVALID_ARGUMENT if isinstance(error, DataError) else grpc.StatusCode.UNAUTHENTICATED
             await context.abort(code, str(error))
-        # A used token repeats its answer. A new certificate would undo a revocation
-        earlier = [] if is_first_use else [one for one in self._registrar.read_issued() if one.public_key() == key]
-        certificate = earlier[-1] if earlier else self._registrar.sign(name, key)
-        _LOG.info("enrolled worker %s from %s, certificate %s", name, context.peer(), get_serial(certificate))
-        return enrol_pb2.EnrolResponse(certificate=self._registrar.format_chain(certificate))
+        self._registry.note_contact(token_hash, address)
+        _LOG.info("enrolled %s from %s, certificate %s", identify_peer(certificate), address, get_serial(certificate))
+        return enrol_pb2.EnrolResponse(certificate=self._registry.registrar.format_chain(certificate))
 
 
 def _read_request(csr: bytes) -> tuple[str, PublicKey]:

@@ -46,7 +46,13 @@ _LONG = {"rounds": "23"}
 _LONG_MOMENTUM = 0.6
 """The mean of five updates has less noise than one, so the aggregator can take longer steps."""
 _TRIAL = {"size": "48", "rounds": "2"}
-_TRIAL_CHANGES = ({}, {"size": "64"}, {"lr": "0.0015"}, {"batch_size": "32"}, {"augment": "false"})
+_TRIAL_CHANGES: tuple[dict[str, str], ...] = (
+    {},
+    {"size": "64"},
+    {"lr": "0.0015"},
+    {"batch_size": "32"},
+    {"augment": "false"},
+)
 _TRIAL_STRIDE = 5
 _LARGE = {"size": "64", "lr": "0.0015", "rounds": "6"}
 _PAPER_ACCURACY = 0.855

@@ -73,7 +73,8 @@ def measure(ledger: Ledger, work: Path, seeds: Sequence[int], quick: bool) -> tu
 def _list_jobs(work: Path, seeds: Sequence[int]) -> Iterator[tuple[Row, Callable[[], Row]]]:
     for name in (GESTURES, EXERCISES):
         for seed in seeds:
-            jobs = {OURS: _compare_heads, BASELINE: partial(_train, BASELINE, LOOSE)}
+            jobs: dict[str, Callable[[str, Path, int], Row]] = {OURS: _compare_heads}
+            jobs[BASELINE] = partial(_train, BASELINE, LOOSE)
             if name == GESTURES:
                 jobs |= {ON_TIGHT: partial(_train, OURS, TIGHT), ROUNDS: _try_rounds}
             for variant, job in jobs.items():
@@ -132,7 +133,8 @@ class _Folder:
         targets /= torch.tensor([_read_length_s(file) for file in self.files])[:, None]
         starts, ends = torch.tensor(WINDOWS).T / PARTS
         shared = (torch.minimum(ends, targets[:, 1:]) - torch.maximum(starts, targets[:, :1])).clamp_min(0)
-        return (shared / (ends - starts + targets.diff() - shared)).float()
+        joined: Tensor = ends - starts + targets.diff() - shared
+        return torch.div(shared, joined).float()
 
 
 def _read_length_s(file: Path) -> float:

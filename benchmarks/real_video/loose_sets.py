@@ -120,7 +120,7 @@ def _surround(target: Floats, fillers: Sequence[Floats], frames: int, rng: np.ra
     def draw_fillers(least_frames: int) -> list[Floats]:
         drawn: list[Floats] = []
         while _count_joined(drawn) < least_frames:
-            drawn.append(fillers[rng.integers(len(fillers))])
+            drawn.append(fillers[int(rng.integers(len(fillers)))])
         return drawn
 
     place = int(rng.integers(frames - len(target) + 1))
@@ -150,7 +150,7 @@ def _join(pieces: Sequence[Floats]) -> Floats:
 
 def _walk_in(walks: Sequence[Floats], rng: np.random.Generator) -> Floats:
     """The person jogs on the spot, and is slid from one side to the middle."""
-    walk = walks[rng.integers(len(walks))]
+    walk = walks[int(rng.integers(len(walks)))]
     frames = walk.take(rng.integers(len(walk)) + np.arange(_WALK_FRAMES), axis=0, mode="wrap")
     offsets = np.linspace(rng.choice((-0.5, 0.5)) * walk.shape[2], 0, _WALK_FRAMES)
     return np.stack([_slide(frame, int(offset)) for frame, offset in zip(frames, offsets, strict=True)])

@@ -8,6 +8,11 @@ rule_files:
   - /etc/neurofed/monitoring/rules.yml
   - /etc/neurofed/alerts.yml
 
+alerting:
+  alertmanagers:
+    - static_configs:
+        - targets: ["127.0.0.1:9093"]
+
 scrape_configs:
   - job_name: neurofed
     scheme: https

@@ -49,6 +49,9 @@ COPY --from=package /opt/package /opt/package
 COPY deploy/docker/entrypoint.sh /usr/local/bin/entrypoint
 ENV PATH=/opt/package/bin:/opt/neurofed/bin:$PATH PYTHONPATH=/opt/package PYTHONUNBUFFERED=1 PYTHONDONTWRITEBYTECODE=1 \
     FLWR_TELEMETRY_ENABLED=0 FLWR_DISABLE_UPDATE_CHECK=1 OMP_WAIT_POLICY=passive
+# For the advice on a missing extra
+ARG EXTRAS=""
+ENV NEUROFED_IMAGE_EXTRAS=${EXTRAS}
 ARG VERSION=0 REVISION=unknown
 LABEL org.opencontainers.image.title="NeuroFed" \
       org.opencontainers.image.description="Federated learning for spiking networks on emulated neuromorphic chips" \

@@ -2,7 +2,7 @@
 # What a container of the image does, by its first word. Any other word is a command of neurofed.
 #
 #   server      the aggregator, at NEUROFED_LISTEN. Boards call NEUROFED_PUBLIC_HOST, at the first of NEUROFED_PUBLIC_PORTS
-#   worker      a worker of NEUROFED_AGGREGATOR, named NEUROFED_WORKER_NAME or, as replica N of a service, worker-N.
+#   worker      a worker of NEUROFED_AGGREGATOR, named NEUROFED_WORKER_NAME or, as a replica, worker-N; see take_number.
 #               With NEUROFED_DATA_NAME it offers the folder /data/WORKER under that name; see data_folder
 #   camera      a worker with its page and its port for predictions, which keeps its frames in /state/frames
 #   health      does the aggregator or the worker of this container work? A worker does while an aggregator serves it
@@ -22,13 +22,48 @@ aggregator=${NEUROFED_AGGREGATOR:-aggregator:9050}
 listen=${NEUROFED_LISTEN:-0.0.0.0:9050}
 
 # Replicas are alike but for the number in the container's name, by which the engine's DNS knows its address.
-replica_name() {
+find_replica_number() {
   for address in $(hostname -i); do
     number=$(getent -s hosts:dns hosts "$address" | sed -n 's/^[^ ]* *[^ .]*[-_]\([0-9][0-9]*\)\..*$/\1/p')
-    [ -z "$number" ] || { echo "worker-$number" && return; }
+    [ -z "$number" ] || { echo "$number" && return; }
   done
   echo "entrypoint: expected a container name that ends in a number, got none: set NEUROFED_WORKER_NAME" >&2
   exit 10
+}
+
+lock_number() { # NUMBER: this container has it until its end
+  exec 8>"/state/.worker-$1.lock"
+  flock -n 8 && number=$1
+}
+
+# Set $number, from 1 to the count that `provision` has handed out. That is the replica's own number if possible. But of
+# five replicas, Compose 2.26 may keep the third and the fourth, which would have neither the right names nor data.
+take_number() {
+  own=$(find_replica_number)
+  number=$own
+  [ -s /tls/count ] && [ -w /state ] || return 0
+  for _ in $(seq 30); do # a surplus replica may still be stopping
+    count=$(cat /tls/count)
+    if [ "$own" -le "$count" ] && lock_number "$own"; then return; fi
+    sleep 1 # the others take their own numbers first
+    for free in $(seq "$count"); do
+      if lock_number "$free"; then return; fi
+    done
+  done
+  free=$((count + 1)) # `--scale` has started more replicas
+  [ "$own" -le "$count" ] || free=$own
+  until lock_number "$free"; do free=$((free + 1)); done
+}
+
+# When the count falls below this worker's number and a lower one is free, end the worker. The engine starts it again
+watch_count() {
+  while sleep 5 && kill -0 $$ 2>/dev/null; do
+    count=$(cat /tls/count)
+    [ "$number" -gt "$count" ] || continue
+    for free in $(seq "$count"); do
+      if flock -n "/state/.worker-$free.lock" true; then kill $$ && return; fi
+    done
+  done
 }
 
 use_credentials() { # of a folder in /tls, where there is one; without, NEUROFED_INSECURE decides
@@ -91,6 +126,7 @@ hand_out() {
 provision() {
   umask 077
   pki=/pki/federation
+  is_command=${1:-}
   if [ $# != 0 ]; then
     command=$1
     shift
@@ -115,6 +151,10 @@ provision() {
   fi
   hand_out aggregator $pki/server $pki/viewer $pki/http
   hand_out workers "$pki"/worker-*
+  if [ -z "$is_command" ]; then # only `up` knows how many replicas there are
+    echo "${NEUROFED_WORKERS:-5}" >/handout/workers/.new
+    mv -f /handout/workers/.new /handout/workers/count
+  fi
   hand_out operator $pki/operator
   umask 022 # monitoring programs run as other users, and only they see this folder
   sed -n 's/^viewer //p' $pki/http/tokens >/handout/monitoring/viewer-token
@@ -156,7 +196,12 @@ case ${1:-} in
     ;;
   worker)
     shift
-    name=${NEUROFED_WORKER_NAME:-$(replica_name)}
+    name=${NEUROFED_WORKER_NAME:-}
+    if [ -z "$name" ]; then
+      take_number
+      name=worker-$number
+      if [ -s /tls/count ] && [ -w /state ]; then watch_count 8>&- & fi
+    fi
     use_credentials "worker-$name"
     if [ -n "${NEUROFED_DATA_NAME:-}" ]; then
       folder=$(data_folder "$name")

@@ -1,7 +1,7 @@
 #!/bin/sh
 # Makes this board a worker that starts with it: a virtual environment, a systemd unit, and a token or a certificate.
-# On a board that is a worker already, it installs this version beside the one in use. If the worker does not join with
-# it, the version before is put back.
+# On a board that is a worker already, it installs this version beside the one in use. If the worker does not join,
+# the version and the settings before are put back.
 #
 # The line of `neurofed invite` runs this script. Such a board keeps it as /opt/neurofed/install.sh. From a clone:
 #
@@ -9,16 +9,22 @@
 #   sudo deploy/edge/install.sh agg.example:9050 --tls worker-board-3
 #   sudo deploy/edge/install.sh                       upgrade, or change an option
 #   sudo deploy/edge/install.sh --back                put the version before back
+#   sudo deploy/edge/install.sh --uninstall           remove the worker with its key and caches, but not its data
 #   deploy/edge/install.sh --check                    only look whether the board can be a worker
 #
-#   --token FILE     join token, as `neurofed provision token` makes it. The line gives -, and NAME:SECRET as input
+#   --token FILE     join token, as `neurofed provision token` makes it. The line gives -, and NAME:SECRET as input.
+#                    Without NAME, the worker is named after this host
 #   --tls FOLDER     or a folder with ca.crt, tls.crt and tls.key, as `neurofed provision issue` makes it
 #   --enrol-address HOST:PORT
 #                    where the token is exchanged, by default at the port after the aggregator's
+#   --fallback-address HOST:PORT
+#                    the aggregator's address, if nothing answers at the present one. The line for an upgrade gives it
+#   --proxy URL      reach the aggregator through this HTTP proxy; off ends that. By default a new board takes
+#                    http_proxy, if only that reaches the aggregator
 #   --wheels FOLDER  take packages from there: for a board without a way to a package index. By default the folder of
 #                    this script, if it has wheels
-#   --memory SIZE    limit of the worker, by default 1G
-#   --rest-above C   let training rest while the board is hotter than C degrees Celsius, by default never
+#   --memory SIZE    limit of the worker, such as 1200M or 2G; by default 1G
+#   --rest-above C   let training rest while the board is hotter than C degrees Celsius, from 30 to 120; off ends that
 #   --chip CHIP      chip to emulate where a run names none
 #   --device DEVICE  cpu, or cuda to train on an NVIDIA GPU
 #   --data NAME=FOLDER
@@ -35,7 +41,7 @@
 #                    --no-trust-aggregator ends that
 #   --extras LIST    optional packages, such as video,events, or none. A folder of wheels adds those that it was made with
 #
-# What is not given stays as it was. `systemctl disable --now neurofed-worker` undoes the installation.
+# What is not given stays as it was.
 set -eu
 umask 022 # the worker's user reads what is installed
 
@@ -46,7 +52,7 @@ settings=/etc/neurofed
 dropins=/etc/systemd/system/neurofed-worker.service.d
 lock=/run/neurofed-install.lock
 token='' tls='' wheels='' memory='' rest_above='' chip='' device='' serve='' camera='' window='' page='' budget='' trust='' extras='' check='' back='' address=''
-enrol_address='' token_text=''
+enrol_address='' token_text='' fallback_address='' proxy='' uninstall=''
 data='' # NAME=FOLDER:NAME=FOLDER
 group=neurofed-data # may write to the folder of a camera
 if ls "$here"/neurofed-*.whl >/dev/null 2>&1; then wheels=$here; fi
@@ -75,6 +81,7 @@ add_data() { # NAME=FOLDER
 read_token() {
   [ -e "$here/ca.crt" ] || fail "expected a file for --token, got -: only the line of \`neurofed invite\` has that"
   IFS=: read -r name secret || true
+  [ -n "$name" ] || name=$(uname -n | cut -d . -f 1 | tr -c 'A-Za-z0-9_\n-' - | sed 's/^[_-]*//; s/^$/board/')
   case $name,$secret in
     ,* | *, | *[!A-Za-z0-9._,-]*) fail "expected NAME:SECRET as input for --token -, got another text: paste the whole line" ;;
   esac
@@ -89,6 +96,10 @@ find_python() {
   return 1
 }
 
+require_python() {
+  find_python || fail "expected $wanted with venv, got none: apt-get install $packages"
+}
+
 # One line has to be enough, so it installs what Debian and Ubuntu may lack
 install_system_packages() {
   missing=''
@@ -97,9 +108,15 @@ install_system_packages() {
 #include <math.h>' | gcc -E - >/dev/null 2>&1; then missing="${missing:+$missing }gcc libc6-dev"; fi
   [ -n "$missing" ] || return 0
   echo "install.sh: apt-get install $missing"
-  apt-get update -qq || true # one broken source need not matter
+  for _ in $(seq 60); do # after its first start, a board often updates itself for minutes
+    told=$(LC_ALL=C apt-get update -qq 2>&1) || true # one broken source need not matter
+    case $told in *'Could not get lock'*) ;; *) break ;; esac
+    echo "install.sh: waiting for another apt to end"
+    sleep 10
+  done
+  [ -z "$told" ] || echo "$told" >&2
   # shellcheck disable=SC2086 # one word each
-  DEBIAN_FRONTEND=noninteractive apt-get install -qq -y --no-install-recommends $missing ||
+  DEBIAN_FRONTEND=noninteractive apt-get install -qq -y --no-install-recommends -o DPkg::Lock::Timeout=600 $missing ||
     fail "expected that apt-get installs $missing, got the error above: install them, and paste the line again"
 }
 
@@ -114,13 +131,54 @@ check_port() { # OPTION VALUE
   esac
 }
 
-check_number() { # OPTION VALUE MAXIMUM
+check_address() { # OPTION VALUE
   case $2 in
-    '' | off) return ;;
-    *[!0-9.]* | *.*.*) ;;
-    *) if LC_ALL=C awk -v value="$2" -v most="$3" 'BEGIN {exit !(value + 0 >= 0.1 && value + 0 <= most)}'; then return; fi ;;
+    '') ;;
+    *[!][A-Za-z0-9_.:-]* | *:) fail "expected $1 HOST:PORT, got $2" ;;
+    \[*\]:* | *[!]:]:*) case $2 in *\] | *:*:*[!0-9]*) ;; *) check_port "$1" "$2" ;; esac ;;
   esac
-  fail "expected $1 from 0.1 to $3, or off, got $2"
+}
+
+is_between() { # NUMBER LEAST MOST
+  case $1 in '' | *[!0-9.]* | *.*.*) return 1 ;; esac
+  LC_ALL=C awk -v value="$1" -v least="$2" -v most="$3" 'BEGIN {exit !(value + 0 >= least && value + 0 <= most)}'
+}
+
+check_number() { # OPTION VALUE LEAST MOST
+  case $2 in '' | off) return ;; esac
+  is_between "$2" "$3" "$4" || fail "expected $1 from $3 to $4, or off, got $2"
+}
+
+# systemd ignores a size that it cannot read, and takes a plain number as bytes
+check_memory() {
+  case $memory in
+    '' | infinity) return ;;
+    *%) is_between "${memory%?}" 1 100 ;;
+    *K) is_between "${memory%?}" 262144 1e12 ;;
+    *M) is_between "${memory%?}" 256 1e9 ;;
+    *G) is_between "${memory%?}" 0.25 1e6 ;;
+    *T) is_between "${memory%?}" 0.001 1000 ;;
+    *) is_between "$memory" 268435456 1e15 ;;
+  esac || fail "expected --memory such as 1200M or 2G, and at least 256M, got $memory"
+}
+
+# Beside wheels there is no list of the chips. A wrong one then fails at the start, and the settings are put back
+check_chip() {
+  chips=$source/neuro_engine/chips
+  case $chip in *[[:cntrl:]]*) fail "expected --chip on one line, got $chip" ;; '' | off) return ;; esac
+  if [ -n "$wheels" ] || [ ! -d "$chips" ] || [ -e "$chips/$chip.toml" ]; then return; fi
+  case $chip in /*) [ ! -f "$chip" ] || return 0 ;; esac
+  if $root/bin/neurofed chips list 2>/dev/null | cut -d : -f 1 | grep -qxF "$chip"; then return; fi # of a plug-in
+  known=$(for file in "$chips"/*.toml; do basename "$file" .toml; done | paste -sd ' ' -)
+  fail "expected --chip of $known, or the full path of a chip's file, got $chip"
+}
+
+check_files() {
+  [ -z "$token" ] || [ "$token" = - ] || [ -s "$token" ] || fail "expected a file for --token, got $token"
+  [ -z "$wheels" ] || [ -d "$wheels" ] || fail "expected a folder for --wheels, got $wheels"
+  for name in ca.crt tls.crt tls.key; do
+    [ -z "$tls" ] || [ -s "$tls/$name" ] || fail "expected $name in the folder of --tls, got none in $tls"
+  done
 }
 
 # What the worker's user cannot read in a folder, with the unit's view: in /home, the folders above it do not count
@@ -153,18 +211,17 @@ check_room() {
 
 # The extras that the package to install has, a line each. pip would only warn of an unknown one
 list_known_extras() {
-  "$python" - "$wheels" "$source/pyproject.toml" <<'PYTHON'
-import sys, tomllib
+  if [ -z "$wheels" ]; then # the board may have no Python yet
+    sed -n '/^\[project.optional-dependencies\]/,/^\[/s/^\([a-z0-9-]*\) = .*/\1/p' "$source/pyproject.toml" | LC_ALL=C sort
+    return
+  fi
+  "$python" - "$wheels" <<'PYTHON'
+import sys
 from importlib.metadata import distributions
 from pathlib import Path
 
-wheels, project = sys.argv[1:]
-if wheels:
-    found = distributions(path=[str(wheel) for wheel in Path(wheels).glob("neurofed-*.whl")])
-    known = {name for wheel in found for name in wheel.metadata.get_all("Provides-Extra", [])}
-else:
-    known = tomllib.loads(Path(project).read_text())["project"]["optional-dependencies"]
-print(*sorted(known), sep="\n")
+found = distributions(path=[str(wheel) for wheel in Path(sys.argv[1]).glob("neurofed-*.whl")])
+print(*sorted({name for wheel in found for name in wheel.metadata.get_all("Provides-Extra", [])}), sep="\n")
 PYTHON
 }
 
@@ -234,7 +291,10 @@ install_source() (
   $pip --quiet hatchling && $pip --no-build-isolation "$source${extras:+[$extras]}"
 )
 
-install_packages() {
+install_packages() (
+  export TMPDIR="$environment/tmp" # /tmp is often in memory, and too small for torch
+  mkdir -p "$TMPDIR"
+  trap 'rm -rf "$TMPDIR"' EXIT
   pip="$environment/bin/python -m pip install"
   if [ -n "$wheels" ]; then
     $pip --quiet --upgrade --pre --no-index --find-links "$wheels" "neurofed${extras:+[$extras]}" ${new_device:+torch} ||
@@ -247,6 +307,33 @@ install_packages() {
   fi
   install -m 755 "$here/credentials.sh" "$environment/bin/neurofed-credentials"
   sed "s|/opt/neurofed/|$environment/|g" "$here/neurofed-worker.service" >"$environment/neurofed-worker.service"
+)
+
+answers() { # ADDRESS PROXY
+  NEUROFED_PROXY=${2#off} sh "$here/answers.sh" "$environment" "$1"
+}
+
+# Complete $address and $proxy with the way on which the aggregator answers
+choose_route() {
+  used_proxy=${proxy:-$(get_option NEUROFED_PROXY)}
+  if [ -n "$fallback_address" ] && ! answers "$address" "$used_proxy" && answers "$fallback_address" "$used_proxy"; then
+    echo "install.sh: nothing answers at $address, so the worker now calls $fallback_address"
+    address=$fallback_address
+  fi
+  if [ -z "$used$used_proxy" ] && [ -n "${http_proxy:-}" ] && ! answers "$address" off && answers "$address" "$http_proxy"; then
+    echo "install.sh: the worker reaches $address through the proxy of http_proxy"
+    proxy=$http_proxy
+  fi
+}
+
+# switch.sh puts this copy back if the worker does not join
+copy_settings() {
+  rm -rf $root/settings-before
+  [ -n "$used" ] && [ -d $settings ] && [ -d $dropins ] || return 0
+  install -d -m 700 $root/settings-before
+  cp -a $settings $root/settings-before/settings
+  cp -a $dropins $root/settings-before/dropins
+  trap 'rm -rf $root/settings-before' EXIT
 }
 
 set_option() { # NAME VALUE: a line of worker.env, which off removes. The others stay
@@ -325,6 +412,7 @@ write_settings() {
   [ -e $settings/worker.env ] ||
     echo "# Read by neurofed-worker.service. Each line is an option of \`neurofed worker join\`." >$settings/worker.env
   set_option NEUROFED_AGGREGATOR "$address"
+  set_option NEUROFED_PROXY "$proxy"
   set_option NEUROFED_WORKER_JOIN_ENROL_ADDRESS "$enrol_address"
   set_option NEUROFED_WORKER_JOIN_CHIP "$chip"
   set_option NEUROFED_WORKER_JOIN_MAX_TEMPERATURE_C "$rest_above"
@@ -348,14 +436,24 @@ write_settings() {
   fi
 }
 
+take_lock() {
+  [ "$(id -u)" = 0 ] || fail "expected root, got $(id -un): sudo $0 ..."
+  [ -d /run/systemd/system ] || fail "expected systemd, got another init: start \`neurofed worker join\` by its means"
+  exec 9>$lock
+  flock -n 9 || fail "expected to be the only one, got another install.sh that runs: wait for its end"
+}
+
+word_count=$#
 while [ $# -gt 0 ]; do
   case $1 in
     --token | --tls | --wheels | --memory | --rest-above | --chip | --data | --device | --serve | --camera | --page | \
-      --window | --privacy-budget | --extras | --enrol-address)
+      --window | --privacy-budget | --extras | --enrol-address | --fallback-address | --proxy)
       [ $# -gt 1 ] || fail "expected a value after $1"
       case $1 in
         --token) token=$2 ;;
         --enrol-address) enrol_address=$2 ;;
+        --fallback-address) fallback_address=$2 ;;
+        --proxy) proxy=$2 ;;
         --tls) tls=$2 ;;
         --wheels) wheels=$2 ;;
         --memory) memory=$2 ;;
@@ -376,12 +474,30 @@ while [ $# -gt 0 ]; do
     --no-trust-aggregator) trust=off && shift ;;
     --check) check=yes && shift ;;
     --back) back=yes && shift ;;
+    --uninstall) uninstall=yes && shift ;;
     -*) fail "expected an option that the head of $0 tells of, got $1" ;;
     *) address=$1 && shift ;;
   esac
 done
 
+if [ -n "$uninstall" ]; then
+  [ $word_count = 1 ] || fail "expected --uninstall alone, got further options"
+  take_lock
+  exec sh "$here/uninstall.sh"
+fi
+
 [ "$token" != - ] || read_token
+check_files
+check_address "the aggregator's" "$address"
+check_address --fallback-address "$fallback_address"
+check_memory
+check_chip
+check_number --rest-above "$rest_above" 30 120
+case $proxy in # no message has the address, which may have a password
+  *[[:space:]\"\'\\]* | http://*/?*) fail "expected --proxy http://[USER:PASSWORD@]HOST:PORT, without spaces and quotes" ;;
+  '' | off | http://?*) ;;
+  *) fail "expected --proxy http://[USER:PASSWORD@]HOST:PORT, or off" ;;
+esac
 [ -z "$token_text" ] || enrol_address=${enrol_address:-off} # a line says all about its aggregator
 check_port --enrol-address "$enrol_address"
 new_device=$device
@@ -392,8 +508,8 @@ case $device in
 esac
 check_port --serve "$serve"
 check_port --page "$page"
-check_number --privacy-budget "$budget" 1000
-check_number --window "$window" 600
+check_number --privacy-budget "$budget" 0.1 1000
+check_number --window "$window" 0.1 600
 tells=$(get_option NEUROFED_WORKER_JOIN_DATA_TELLS)
 if [ "${budget:-off}" != off ] && [ "${tells:-name}" != name ]; then
   fail "--privacy-budget cannot cover NEUROFED_WORKER_JOIN_DATA_TELLS=$tells: remove that line from $settings/worker.env"
@@ -431,10 +547,9 @@ for torch in "$wheels"/torch-*-cp3??-*.whl; do # is for one version of Python
   wanted="$candidates, as the wheels in $wheels,"
   packages="$candidates-venv. If the system lacks it, build the folder with PYTHON_VERSION=${present:-3.13} deploy/release.sh"
 done
-if [ -e "$source/PKG-INFO" ] && [ -z "$wheels$check$back" ] && [ "$(id -u)" = 0 ] && command -v apt-get >/dev/null; then
-  install_system_packages
-fi
-find_python || fail "expected $wanted with venv, got none: apt-get install $packages"
+uses_apt=''
+if [ -e "$source/PKG-INFO" ] && [ -z "$wheels$check$back" ] && command -v apt-get >/dev/null; then uses_apt=yes; fi
+[ -n "$uses_apt" ] || require_python
 # The environment in use, and the one that this script may change
 used=$(sed -n 's|^ExecStart=\([^ ]*\)/bin/.*|\1|p' /etc/systemd/system/neurofed-worker.service 2>/dev/null || true)
 case $used in */a) environment=$root/b ;; *) environment=$root/a ;; esac
@@ -455,16 +570,18 @@ fi
 if [ -z "$token" ] && [ -z "$tls" ] && [ ! -s $settings/join.token ] && [ ! -s $settings/tls.crt ]; then
   fail "expected --token or --tls, got neither: the aggregator must know who joins"
 fi
-[ "$(id -u)" = 0 ] || fail "expected root, got $(id -un): sudo $0 ..."
-[ -d /run/systemd/system ] || fail "expected systemd, got another init: start \`neurofed worker join\` by its means"
+take_lock
 check_data
-exec 9>$lock
-flock -n 9 || fail "expected to be the only one, got another install.sh that runs: wait for its end"
 
 if [ -n "$back" ]; then
   [ "$used" != $root/a ] || [ -e $root/b ] || environment=$root
   [ -e "$environment/neurofed-worker.service" ] || fail "expected a version before this one in $root, got none"
   exec sh "$here/switch.sh" "$environment"
+fi
+# All values are checked. From here on, the board changes
+if [ -n "$uses_apt" ]; then
+  install_system_packages
+  require_python
 fi
 if up_to_date; then
   environment=$used
@@ -478,7 +595,9 @@ echo "$extras" >"$environment/extras.txt"
 fit=yes
 "$environment/bin/python" -m neurofed doctor --state-dir "$environment" || fit=''
 [ -n "$fit" ] || [ -z "$used" ] || fail "see the lines above. Nothing is changed: the worker goes on as before"
+choose_route
 echo "install.sh: settings into $settings"
+copy_settings
 write_settings
 if [ "$environment" != "$used" ] && ! sh "$here/switch.sh" "$environment"; then
   rm -f "$environment/neurofed-worker.service" # --back is not for a version that does not join

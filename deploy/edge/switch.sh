@@ -1,7 +1,7 @@
 #!/bin/sh
 # Takes another version of NeuroFed into use on a board: the environment that is named. If the worker does not join with
-# it, the version before is put back. install.sh runs this. Until the worker has joined, nothing that lasts is changed: so
-# after a power cut, too, the board starts with the version before.
+# it, the version and the settings before are put back. install.sh runs this. Until the worker has joined, the unit is
+# not changed: so after a power cut, too, the board starts with the version before.
 #
 #   switch.sh /opt/neurofed/b
 #   switch.sh /opt/neurofed/a start    restart the version in use, and fail unless its worker runs
@@ -10,10 +10,11 @@ set -eu
 environment=$1
 action=${2:-switch}
 root=/opt/neurofed
+settings=/etc/neurofed
 unit=/etc/systemd/system/neurofed-worker.service
 trial=/run/systemd/system.control/neurofed-worker.service # systemd prefers it to $unit
 join_s=60
-address=$(sed -n 's/^NEUROFED_AGGREGATOR=//p' /etc/neurofed/worker.env)
+address=$(sed -n 's/^NEUROFED_AGGREGATOR=//p' $settings/worker.env)
 
 uptime_s() {
   cut -d . -f 1 /proc/uptime
@@ -57,21 +58,24 @@ restart() {
 }
 
 aggregator_answers() {
-  # The way the worker connects: through its proxy, if it has one. The version before may not know proxies.
-  NEUROFED_PROXY=$(sed -n 's/^NEUROFED_PROXY=//p' /etc/neurofed/worker.env) "$environment/bin/python" -c 'import socket, sys
-host, _, port = sys.argv[1].rpartition(":")
-try:
-    from neurofed.link.proxy import open_connection
-except ImportError:
-    socket.create_connection((host.strip("[]"), int(port)), 5)
-else:
-    open_connection(host.strip("[]"), int(port), 5)' "$address" 2>/dev/null
+  NEUROFED_PROXY=$(sed -n 's/^NEUROFED_PROXY=//p' $settings/worker.env) sh "$(dirname "$0")/answers.sh" "$environment" "$address"
+}
+
+# Put back the copy that install.sh has made. Fails if there is none, or if nothing has changed
+restore_settings() {
+  before=$root/settings-before
+  [ -d $before ] || return 1
+  if diff -rq $before/settings $settings >/dev/null && diff -rq $before/dropins $unit.d >/dev/null; then return 1; fi
+  rm -f $unit.d/*.conf
+  cp -a $before/dropins/. $unit.d
+  cp -a $before/settings/. $settings
 }
 
 go_back() {
   trap - EXIT HUP INT TERM
   why=$got
   rm -f $trial
+  restore_settings || true
   if restart; then now='has joined again'; else now='has not joined again yet'; fi
   echo "install.sh: expected the worker to join $address with $environment within $join_s s, got $why
   The version before is back, and the worker $now. See: journalctl -u neurofed-worker" >&2
@@ -110,6 +114,10 @@ start() {
   else
     journalctl --unit neurofed-worker --lines 8 --output cat --no-pager >&2 || true
     echo "install.sh: expected the worker to join $address, got $got. The lines above are the end of its log" >&2
+    if restore_settings; then
+      if restart; then now='has joined again'; else now='has not joined again yet'; fi
+      echo "install.sh: the settings before are back, and the worker $now" >&2
+    fi
     exit 60
   fi
 }

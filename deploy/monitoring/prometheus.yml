@@ -8,6 +8,12 @@ rule_files:
   - rules.yml
   - alerts.yml
 
+# Start it with alertmanager.sh. Without it, Prometheus only shows the alerts
+alerting:
+  alertmanagers:
+    - static_configs:
+        - targets: ["127.0.0.1:9093"]
+
 scrape_configs:
   - job_name: neurofed
     static_configs:

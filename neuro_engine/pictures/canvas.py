@@ -76,10 +76,10 @@ class Canvas:
         self._parts.append(f"<g {style}>{_write_tip(tip)}<text {place}>{_escape(text)}</text></g>")
 
     def write_over(self, x: float, y: float, text: str, size: float) -> None:
-        """Centred text with a halo, which keeps it readable on stripes."""
-        self._parts.append(f'<g stroke="{PAPER}" stroke-width="3" stroke-linejoin="round" paint-order="stroke">')
+        """Centred text on a blank label, which keeps it readable on stripes."""
+        width = measure_text(text) * size / 12
+        self.fill([(x - width / 2 - 1, y - 0.65 * size, width + 2, 1.3 * size)], PAPER)
         self.write(x, y, text, "middle", INK, size)
-        self._parts.append("</g>")
 
     def begin_group(self, name: str, tip: str) -> None:
         """Begin a group of shapes with a class and a tooltip."""

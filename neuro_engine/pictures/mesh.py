@@ -87,9 +87,8 @@ def _draw_cores(
     bottom = down * (size[1] + gap) - gap + 4
     if is_detailed:
         keys = [Key(f"{NAMES[engine]} busy", COLOURS[engine]) for engine in _ARRAYS]
-        keys.append(
-            Key(f"its parts of the {len(most)} layers" if len(most) > 1 else "its part of the layer", INK, 0.45)
-        )
+        shares = f"share of each of the {len(most)} layers" if len(most) > 1 else "share of the layer"
+        keys.append(Key(f"columns: {shares}", INK, 0.45))
         keys += [Key(f"links, busy up to {format_percent(max(links.values()))}", MESH)] if links else []
         bottom = canvas.add_legend(keys, bottom + 8)
     if count > len(cores):

@@ -38,7 +38,7 @@ _COMMAND_SECTIONS: dict[str, dict[str, tuple[str, str]]] = {
         "submit": ("neurofed.cli.aggregator", "Submit a run to an aggregator."),
         "monitor": ("neurofed.cli.aggregator", "Watch a run in the terminal."),
         "runs": ("neurofed.cli.aggregator", "List the runs of an aggregator, or of this machine."),
-        "workers": ("neurofed.cli.aggregator", "List the workers that have joined an aggregator."),
+        "workers": ("neurofed.cli.worker_list", "List the workers and invitations, or remove one."),
         "use": ("neurofed.cli.predict.use", "Show, choose or pin the model that the boards predict with."),
         "pause": ("neurofed.cli.aggregator", "Pause a run at the end of its current round."),
         "resume": ("neurofed.cli.aggregator", "Continue a paused, stopped or failed run."),

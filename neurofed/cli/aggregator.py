@@ -13,7 +13,6 @@ from typing import Any
 import click
 
 from neuro_engine.extras import install_command
-from neurofed import units
 from neurofed.api.options import require_portable_chip
 from neurofed.api.run_folder import list_runs
 from neurofed.cli.data.choice import choose_options_for_boards, needs_workload, read_fleet_size
@@ -40,10 +39,9 @@ from neurofed.client import AggregatorClient
 from neurofed.errors import ConfigError, DataError, StorageError, UnreachableError
 from neurofed.events.fold import fold
 from neurofed.events.log import fold_log, to_json_line
-from neurofed.events.summary import energy_j, one_line, run_entry_to_dict, worker_condition, worker_state_name
-from neurofed.options.data_faults import explain_missing_data, find_data_faults, format_data_faults, list_data_faults
-from neurofed.options.own_data import format_offer, list_offers, offer_to_dict, require_data_name
-from neurofed.report.in_use import list_board_models
+from neurofed.events.summary import energy_j, one_line, run_entry_to_dict
+from neurofed.options.data_faults import explain_missing_data, format_data_faults, list_data_faults
+from neurofed.options.own_data import list_offers, require_data_name
 from neurofed.security.options import Security
 from neurofed.storage.run_folder import EVENTS_FILE
 from neurofed.system.terminal import exit_with_reader
@@ -279,53 +277,3 @@ def _can_use_full_screen() -> bool:
         click.echo(f"neurofed: the full-screen monitor needs an extra: {install_command('tui')}", err=True)
         return False
     return True
-
-
-@click.command()
-@address_option
-@security_options
-@json_option
-def workers(address: str, security: Security, as_json: bool) -> None:
-    """List the workers that have joined the aggregator."""
-    with AggregatorClient(address, security) as client:
-        entries = client.workers()
-    table = [
-        {
-            "name": entry.name,
-            "state": worker_state_name(entry.state),
-            "condition": worker_condition(entry),
-            "quarantined": entry.quarantined,
-            "chip": entry.chip,
-            "version": entry.version,
-            "device": entry.device,
-            "heartbeat_age_s": entry.heartbeat_age_s,
-            "cpu_s": entry.cpu_s,
-            "rss_bytes": entry.rss_bytes,
-            "temperature_c": entry.temperature_c if entry.HasField("temperature_c") else None,
-            "rested_s": entry.rested_s,
-            "data": [offer_to_dict(offer) for offer in entry.data],
-            "data_faults": [fault._asdict() for fault in find_data_faults(entry)],
-            "models": list_board_models(entry),
-            "model_problem": entry.model_problem,
-        }
-        for entry in entries
-    ]
-    if as_json:
-        click.echo(json.dumps(table))
-        return
-    if table and sys.stdout.isatty():  # scripts expect one line for each worker
-        click.echo(f"{'worker':<20} {'state':<11} {'last seen':>13} {'memory':>9}  chip, device, version and data")
-    for entry, row in zip(entries, table, strict=True):
-        age, memory = units.duration(entry.heartbeat_age_s), units.data(entry.rss_bytes)
-        data = "".join(f"  {format_offer(offer)}" for offer in entry.data)
-        device = f"  {entry.device}" if entry.device else ""
-        models = "".join(f"  predicts with {one_line(model.run_id)}@{model.round}" for model in entry.models)
-        details = f"{entry.chip}{device}  neurofed {entry.version}{data}{models}"
-        click.echo(f"{entry.name:<20} {row['condition']:<11} {age:>9} ago {memory:>9}  {details}")
-    for fault in (fault for entry in entries for fault in find_data_faults(entry)):
-        click.echo(f"warning: {fault}", err=True)
-    for entry in entries:
-        if entry.model_problem:
-            click.echo(one_line(f"warning: {entry.name} {entry.model_problem}", 1000), err=True)
-    if not table:
-        click.echo("no workers yet: `neurofed worker join` starts one", err=True)

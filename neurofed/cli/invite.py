@@ -20,6 +20,8 @@ from neurofed.security.options import Security
 @click.option("--serve", default="", metavar="PORT", help="Port at which the board answers predictions.")
 @click.option("--camera", default="", metavar="ADDRESS|FILE", help="The board's camera, or a file with its address.")
 @click.option("--page", default="", metavar="PORT", help="Port of the board's page, which labels the camera's frames.")
+@click.option("--uses", default="", metavar="N", help="Number of boards that can use the line. Default: 1.")
+@click.option("--hours", default="", metavar="N", help="Hours until the line expires, at most 720. Default: 24.")
 @click.option("--upgrade", is_flag=True, help="Print the line that upgrades installed boards, in place of NAME.")
 @address_option
 @security_options
@@ -28,16 +30,18 @@ def invite(
     name: str,
     data: tuple[str, ...],
     extras: str,
+    hours: str,
     upgrade: bool,
     address: str,
     security: Security,
     as_json: bool,
     **options: str,
 ) -> None:
-    """Print the line that installs the worker NAME on a board. It works once, within 24 hours.
+    """Print the line that installs the worker NAME on a board. By default it works once, within 24 hours.
 
-    The line downloads the installer from the aggregator, checks its digest, and runs it as root. Further options of
-    the installer can be added at its end.
+    With --uses, the boards are named after their hosts, and NAME only names the invitation. The line downloads the
+    installer from the aggregator, checks its digest, and runs it as root. Further options of the installer can be
+    added at its end. `neurofed workers` lists and withdraws invitations.
     """
     if bool(name) == upgrade:
         raise click.UsageError("give either the NAME of a new board, such as board-1, or --upgrade")
@@ -47,8 +51,10 @@ def invite(
         warn_of_options("data", "extras", *options, reason="with --upgrade")
     options["data"] = "".join(data)
     options["extra"] = "" if extras == "none" else extras
+    options["hours"] = hours
+    given = {option: value for option, value in options.items() if value}  # version 0.6 knows no `uses` and `hours`
     with AggregatorClient(address, security) as client:
-        invitation = client.invite(name, **options)
+        invitation = client.invite(name, **given)
     if invitation.problem:
         raise ConfigError(invitation.problem)
     (step,) = invitation.steps

@@ -122,15 +122,22 @@ def token(folder: Path, name: str, hours: float, file: Path | None, as_json: boo
 @click.argument("names", nargs=-1, required=True, metavar="NAME|SERIAL...")
 @json_option
 def revoke(folder: Path, names: tuple[str, ...], as_json: bool) -> None:
-    """Revoke certificates and their renewals by name or serial number. The aggregator closes their connections."""
+    """Revoke certificates and their renewals by name or serial number. The aggregator closes their connections.
+
+    A name also withdraws its invitations and join tokens.
+    """
     from neurofed.security.pki import Pki
 
-    found = Pki(folder).revoke(names)
+    pki = Pki(folder)
+    withdrawn = sorted({token.name for token in pki.list_open_tokens()} & set(names))
+    found = pki.revoke(names)
     if as_json:
-        click.echo(json.dumps({"revoked": [_describe_certificate(peer) for peer in found]}))
+        click.echo(json.dumps({"revoked": [_describe_certificate(peer) for peer in found], "withdrawn": withdrawn}))
         return
     for peer in found:
         click.echo(f"{peer.serial}  {peer}")
+    for name in withdrawn:
+        click.echo(f"the invitation {name} is withdrawn", err=True)
 
 
 @provision.command("list")

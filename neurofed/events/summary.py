@@ -23,6 +23,7 @@ WORKER_SYMBOLS: Final = {
     "rejected": "⊘",
     "quarantined": "⊘",
     "lost": "✕",
+    "removed": "−",
     "away": "?",
     "leaving": "→",
     "left": "○",
@@ -200,8 +201,10 @@ def worker_condition(entry: WorkerEntry) -> str:
     """What a worker's heartbeat says, with or without a run: a key of `WORKER_SYMBOLS`, such as `idle` or `training`.
 
     `resting` means that it pauses to cool down. A worker that is not connected is `away` if it left in an orderly way,
-    and `lost` otherwise.
+    `removed` if its certificate is revoked, and `lost` otherwise.
     """
+    if entry.revoked:
+        return "removed"
     if entry.state == WorkerState.WORKER_STATE_LOST:
         return "away" if entry.leaving else "lost"
     if entry.quarantined:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import ipaddress
 import re
+from urllib.parse import unquote
 
 from neurofed.errors import ConfigError
 from neurofed.options.spec import DEFAULT_PORT
@@ -56,6 +57,14 @@ def _is_ipv6(text: str) -> bool:
 def join_address(host: str, port: int) -> str:
     """The inverse of `split_address`."""
     return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
+
+
+def read_peer_host(peer: str) -> str:
+    """The IP address in gRPC's name for a caller, such as `ipv4:10.0.0.7:51234`; empty for a Unix socket."""
+    kind, _, address = unquote(peer).partition(":")
+    if kind not in ("ipv4", "ipv6"):
+        return ""
+    return address.rpartition(":")[0].strip("[]").removeprefix("::ffff:")
 
 
 def to_page_origin(url: str) -> str:

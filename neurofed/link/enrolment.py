@@ -20,7 +20,7 @@ from neurofed.security.credentials import Credentials, read_certificate, read_ke
 from neurofed.security.file_names import CA_FILE, CERT_FILE, KEY_FILE
 from neurofed.security.identity import Role, build_subject, identify_peer
 from neurofed.security.private import read_file, write_private
-from neurofed.security.tokens import NEW_TOKEN_ADVICE, JoinToken, hash_secret
+from neurofed.security.tokens import NEW_TOKEN_ADVICE, JoinToken, hash_secret, is_name_for
 from neurofed.storage.files import convert_write_errors
 from neurofed.system.sdnotify import notify
 from neurofed.v1 import enrol_pb2
@@ -82,7 +82,7 @@ class EnrolmentClient:
             if token.has_expired_at(get_issue_time(read_certificate(self._folder / CERT_FILE))):
                 raise TokenError(f"it expired at {token.expires}: {NEW_TOKEN_ADVICE}")
             try:
-                self._enrol(token, give_up_after_s=0)
+                return self._enrol(token, give_up_after_s=0)
             except TokenError:
                 self._mark_used(token)
                 raise
@@ -91,22 +91,25 @@ class EnrolmentClient:
                 _LOG.warning("the join token is not used, and the certificate stays: %s", error)
             self._last_problem = str(error)
             return None
-        return token.name
 
-    def _enrol(self, token: JoinToken, give_up_after_s: float | None) -> None:
-        """The key is written first. So after an interruption, the next try has the key for which the token is valid."""
+    def _enrol(self, token: JoinToken, give_up_after_s: float | None) -> str:
+        """Returns the name in the certificate.
+
+        The key is written first. So after an interruption, the next try has the key for which the token is valid.
+        """
         key = _read_or_create_key(self._folder / (_NEXT_KEY_FILE if (self._folder / CERT_FILE).exists() else KEY_FILE))
         csr = x509.CertificateSigningRequestBuilder().subject_name(build_subject(Role.WORKER, token.name))
         request = enrol_pb2.EnrolRequest(
             token=token.secret, csr=csr.sign(key, hashes.SHA256()).public_bytes(serialization.Encoding.DER)
         )
         answer = _request_with_retries(self._address, token, request, give_up_after_s)
-        certificate = _verify_certificate(answer, token, key)
+        name = _verify_certificate(answer, token, key)
         write_private(self._folder / CA_FILE, token.ca.encode())
-        write_private(self._folder / CERT_FILE, certificate)
+        write_private(self._folder / CERT_FILE, answer)
         self._adopt_next_key()
         self._mark_used(token)
-        _LOG.info("enrolled as %s: the certificate is in %s", token.name, self._folder)
+        _LOG.info("enrolled as %s: the certificate is in %s", name, self._folder)
+        return name
 
     def _adopt_next_key(self) -> None:
         """Replace the key if the certificate is for the next one."""
@@ -170,8 +173,8 @@ def _request_certificate(address: str, credentials: Credentials, request: enrol_
     return response.certificate
 
 
-def _verify_certificate(pem: bytes, token: JoinToken, key: PrivateKey) -> bytes:
-    """Check the certificate, and its issuer if one follows it, and return both."""
+def _verify_certificate(pem: bytes, token: JoinToken, key: PrivateKey) -> str:
+    """Check the certificate, and its issuer if one follows it. Returns the worker's name."""
     try:
         chain = [*x509.load_pem_x509_certificates(pem), x509.load_pem_x509_certificate(token.ca.encode())]
         for signed, signer in itertools.pairwise(chain):
@@ -184,10 +187,11 @@ def _verify_certificate(pem: bytes, token: JoinToken, key: PrivateKey) -> bytes:
     peer = identify_peer(certificate)
     if (
         peer is None
-        or (peer.role, peer.name) != (Role.WORKER, token.name)
+        or peer.role is not Role.WORKER
+        or not is_name_for(peer.name, token.name)
         or certificate.public_key() != key.public_key()
     ):
         raise CredentialsError(
             f"enrolment failed: the certificate for {peer} does not match the worker {token.name!r} or its key"
         )
-    return pem
+    return peer.name

@@ -264,12 +264,12 @@ def _render_samples(report: JsonObject, images: Mapping[str, bytes]) -> str:
 
 
 def _render_step(report: JsonObject) -> str:
-    about, pictures = draw_step(report.get("step"))
+    about, pictures, bottleneck = draw_step(report.get("step"))
     figures = []
     for picture in pictures:
         drawings = "".join(f'<div class="{width}">{svg}</div>' for width, svg in picture.drawings.items())
         figures.append(render_figure(picture.title, "modelled", drawings, "drawn full" if picture.is_wide else "drawn"))
-    return render_section("The chip at work", about.replace("`", ""), figures)
+    return render_section("The chip at work", f"{bottleneck} {about}".replace("`", "").strip(), figures)
 
 
 def _render_chip_costs(report: JsonObject) -> str:

@@ -27,6 +27,14 @@ class Picture(NamedTuple):
     is_wide: bool = False
 
 
+class DrawnStep(NamedTuple):
+    """The pictures of a step, and what they show. `bottleneck` is their result in a sentence, or empty."""
+
+    about: str
+    pictures: list[Picture]
+    bottleneck: str = ""
+
+
 def summarize_step(snapshot: Snapshot) -> dict[str, Any] | None:
     """`step` of a report: the newest round that has described its step, or else the newest with the cores' load."""
     described = (view for view in reversed(snapshot.rounds) if f"{metrics.STEP}/batch" in view.train_metrics)
@@ -55,10 +63,10 @@ def read_step(step: Mapping[str, Any], run_id: str) -> MeasuredStep:
     return MeasuredStep.read(step["counts"], run_id, f"measured: round {step['round']} of the run {run_id}")
 
 
-def draw_step(step: Mapping[str, Any] | None) -> tuple[str, list[Picture]]:
-    """What the pictures of `summarize_step` show, and the pictures. Wrong counts never cost a run its report."""
+def draw_step(step: Mapping[str, Any] | None) -> DrawnStep:
+    """The pictures of `summarize_step`. Wrong counts never cost a run its report."""
     if not step:
-        return "", []
+        return DrawnStep("", [])
     from neuro_engine.pictures.mesh import draw_loads
 
     reason = "The run has not stored the shape of its network."
@@ -70,14 +78,16 @@ def draw_step(step: Mapping[str, Any] | None) -> tuple[str, list[Picture]]:
         except (ValueError, ArithmeticError) as error:  # also a chip's file that is gone
             reason = f"The step cannot be drawn: {error}."
     loads = [_draw("The cores", partial(draw_loads, step["core_busy"]))] if step["core_busy"] else []
-    return f"The load of a worker's cores in round {step['round']}. {reason}" if loads else reason, loads
+    about = f"The load of a worker's cores in round {step['round']}. {reason}" if loads else reason
+    return DrawnStep(about, loads)
 
 
-def _draw_schedule(step: Mapping[str, Any]) -> tuple[str, list[Picture]]:
+def _draw_schedule(step: Mapping[str, Any]) -> DrawnStep:
     from neuro_engine.chip import Chip
     from neuro_engine.pictures.energy import draw_energy, split_energy
     from neuro_engine.pictures.mesh import draw_mesh
     from neuro_engine.pictures.timeline import draw_timeline
+    from neuro_engine.studies.bottleneck import describe_bottleneck
 
     chip = Chip.load(step["chip"])
     profile, is_long = read_step(step, "run").profile(chip), chip.noc.columns > _MOST_COLUMNS
@@ -85,13 +95,15 @@ def _draw_schedule(step: Mapping[str, Any]) -> tuple[str, list[Picture]]:
     about = (
         f"A training step of {profile.batch} examples on {chip.name}, with the densities of round {step['round']}. "
         "FP: forward propagation, BP: back-propagation, WG: weight gradient. In the timeline, a full colour is work, "
-        "and the thin line below it says what the engine waits for."
+        "and the thin line below it says what the engine waits for. In a core, each grey column is one layer, as high "
+        "as the core's share of that layer's work."
     )
-    return about, [
+    pictures = [
         _draw("The cores", partial(draw_mesh, profile), is_wide=is_long),
         _draw("Energy by layer", partial(draw_energy, split_energy(profile)), is_wide=is_long),
         _draw("The engines in time", timeline, is_wide=True),
     ]
+    return DrawnStep(about, pictures, describe_bottleneck(profile))
 
 
 def _draw(title: str, draw: Callable[[int], str], *, is_wide: bool = False) -> Picture:

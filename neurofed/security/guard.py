@@ -68,11 +68,15 @@ class AccessGuard(grpc.aio.ServerInterceptor):
         """Until cancelled, end open calls whose certificate was revoked or has expired."""
         while True:
             await asyncio.sleep(_RECHECK_INTERVAL_S)
-            for call in list(self._open):
-                call.refusal = self._check_validity(call.peer)
-                if call.refusal:
-                    _LOG.warning("%s; the call was ended", call.refusal)
-                    call.work.cancel()
+            self.end_invalid_calls()
+
+    def end_invalid_calls(self) -> None:
+        """End the open calls whose certificate is not valid any more."""
+        for call in list(self._open):
+            call.refusal = self._check_validity(call.peer)
+            if call.refusal:
+                _LOG.warning("%s; the call was ended", call.refusal)
+                call.work.cancel()
 
     def _wrap_handler(self, handler: Any, service: str) -> Any:
         inner = handler.unary_unary or handler.unary_stream or handler.stream_unary or handler.stream_stream

@@ -1,20 +1,24 @@
 """The aggregator's record of the boards that it has invited, and enrolled with its issuer.
 
-tokens/    the hashes of their join tokens
-issued/    their first certificates, which `neurofed provision` needs to list and revoke them
+tokens/        the hashes of their join tokens
+issued/        their first certificates, which `neurofed provision` needs to list and revoke them
+revoked.txt    the boards and invitations that operators have removed through the aggregator
 """
 
 from __future__ import annotations
 
 import os
+from collections.abc import Mapping
 from pathlib import Path
 
 from cryptography import x509
 
 from neurofed.security.ca import cert_pem
 from neurofed.security.credentials import read_certificate
+from neurofed.security.file_names import REVOKED_FILE
 from neurofed.security.identity import get_serial
 from neurofed.security.private import write_private
+from neurofed.security.revocation import add_serials
 from neurofed.security.tokens import TokenStore
 
 FOLDER_VARIABLE = "NEUROFED_INVITATIONS"
@@ -30,6 +34,11 @@ class InvitationFolder:
     def __init__(self, server_folder: Path) -> None:
         self._folder = Path(os.environ.get(FOLDER_VARIABLE) or server_folder / "invitations")
         self.tokens = TokenStore(self._folder / "tokens")
+        self.revoked_file = self._folder / REVOKED_FILE
+
+    def revoke(self, holders: Mapping[str, str]) -> None:
+        """Revoke certificates or tokens; see `add_serials`."""
+        add_serials(self.revoked_file, holders)
 
     def record(self, certificate: x509.Certificate) -> None:
         """Keep a copy of a certificate."""

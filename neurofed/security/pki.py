@@ -48,10 +48,9 @@ from neurofed.security.file_names import (
 from neurofed.security.identity import NAME_PATTERN, Peer, Role, get_serial, identify_peer, read_hosts
 from neurofed.security.invitations import InvitationFolder
 from neurofed.security.private import make_folder, write_private
-from neurofed.security.revocation import read_serials
-from neurofed.security.tokens import TokenStore
+from neurofed.security.revocation import add_serials, read_serials
+from neurofed.security.tokens import TokenRecord, TokenStore
 from neurofed.storage.files import convert_write_errors
-from neurofed.storage.text_files import read_text
 
 CA_KEY_FILE = "ca.key"
 _RENEW_WITHIN_DAYS = 365
@@ -60,7 +59,6 @@ _HOST_PATTERN = re.compile(
     r"(?=.{1,253}$)[A-Za-z0-9]([A-Za-z0-9-]*[A-Za-z0-9])?(\.[A-Za-z0-9]([A-Za-z0-9-]*[A-Za-z0-9])?)*"
 )
 _LOOPBACK_HOSTS = ("localhost", "127.0.0.1", "::1")
-_REVOKED_FILE_HEADER = "# One revoked serial number per line. The aggregator reads this file again after each change.\n"
 
 
 class CaFolder:
@@ -168,7 +166,7 @@ class Pki:
             write_private(draft / "ca" / CA_KEY_FILE, key_pem(authority.key))
             pki = cls(draft)
             pki.issue(Role.SERVER, Role.SERVER, hosts, days=days)
-            write_private(draft / "server" / REVOKED_FILE, _REVOKED_FILE_HEADER.encode())
+            add_serials(draft / "server" / REVOKED_FILE, {})
             for role, name in ((Role.OPERATOR, "operator"), (Role.VIEWER, "viewer")):
                 pki.issue(role, name, days=days)
             for name in workers:
@@ -332,34 +330,37 @@ class Pki:
         self.ca.tokens.new(name, lifetime, self.ca.pem.decode()).write(path)
 
     def revoke(self, names: Iterable[str]) -> list[Peer]:
-        """Add certificates to the server's list of revoked ones.
+        """Add certificates, and tokens that can still be used, to the server's list of revoked ones.
 
         Args:
-            names: serial numbers, or names, which mean all their certificates.
+            names: serial numbers, or names, which mean all their certificates and tokens.
 
         Returns:
             The holders of the newly revoked certificates.
 
         Raises:
-            ConfigError: if there is no certificate for a name.
+            ConfigError: if there is no certificate or token for a name.
         """
-        issued = self.list_issued()
+        issued, tokens = self.list_issued(), self.list_open_tokens()
         wanted = list(names)
+        known = {peer.name for peer in issued} | {token.name for token in tokens}
         for name in wanted:
-            if not any(name in (peer.name, peer.serial) for peer in issued):
-                known = ", ".join(sorted({peer.name for peer in issued}))
-                raise ConfigError(f"no certificate has the name or serial number {name!r} (known names: {known})")
-        revoked = self.list_revoked()
-        found = [p for p in issued if (p.name in wanted or p.serial in wanted) and p.serial not in revoked]
+            if name not in known and not any(name == peer.serial for peer in issued):
+                raise ConfigError(
+                    f"no certificate has the name or serial number {name!r} (known names: {', '.join(sorted(known))})"
+                )
         path = self._root / "server" / REVOKED_FILE
-        old = (
-            read_text(path, "a list of revoked certificates", CredentialsError)
-            if path.exists()
-            else _REVOKED_FILE_HEADER
-        )
-        lines = [*old.removesuffix("\n").split("\n"), *(f"{peer.serial}  # {peer}" for peer in found)]
-        write_private(path, "".join(f"{line}\n" for line in lines).encode())
+        listed = read_serials(path) if path.exists() else frozenset()  # relays get only this file
+        found = [p for p in issued if (p.name in wanted or p.serial in wanted) and p.serial not in listed]
+        withdrawn = {token.serial: f"invitation {token.name!r}" for token in tokens if token.name in wanted}
+        add_serials(path, {peer.serial: str(peer) for peer in found} | withdrawn)
         return found
+
+    def list_open_tokens(self) -> list[TokenRecord]:
+        """The join tokens and invitations with which a new worker can enrol."""
+        revoked = self.list_revoked()
+        stores = (self.ca.tokens, InvitationFolder(self._root / "server").tokens)
+        return [record for store in stores for record in store.list_records() if record.is_open(revoked)]
 
     def list_issued(self) -> list[Peer]:
         """The holders of the authority's certificates, and after them the boards that the aggregator has enrolled."""
@@ -367,9 +368,9 @@ class Pki:
         return [*self.ca.list_issued(), *filter(None, enrolled)]
 
     def list_revoked(self) -> frozenset[str]:
-        """The serial numbers on the server's list."""
-        path = self._root / "server" / REVOKED_FILE
-        return read_serials(path) if path.exists() else frozenset()
+        """The serial numbers on the server's list, and those that operators have removed through the aggregator."""
+        paths = (self._root / "server" / REVOKED_FILE, InvitationFolder(self._root / "server").revoked_file)
+        return frozenset().union(*(read_serials(path) for path in paths if path.exists()))
 
 
 def _is_long_lived(role: Role, name: str) -> bool:

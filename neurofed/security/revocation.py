@@ -4,55 +4,65 @@ from __future__ import annotations
 
 import logging
 import re
+from collections.abc import Mapping
 from pathlib import Path
 
 from neurofed.errors import CredentialsError
 from neurofed.security.identity import Peer
-from neurofed.security.private import stat_files
-from neurofed.storage.text_files import read_lines
+from neurofed.security.private import stat_files, write_private
+from neurofed.storage.text_files import read_lines, read_text
 
 _LOG = logging.getLogger(__name__)
 _SERIAL_PATTERN = re.compile(r"[0-9a-f]{1,40}")
+_HEADER = "# One revoked serial number per line. The aggregator reads this file again after each change.\n"
 
 
 class RevocationList:
-    """Revoked serial numbers. The file is read again after each change.
+    """Revoked serial numbers. A file is read again after each change.
 
     Args:
-        path: the file; without it, nothing is revoked.
+        *paths: the files. One that is missing, or None, revokes nothing.
 
     Raises:
-        CredentialsError: if the file is malformed.
+        CredentialsError: if a file is malformed.
     """
 
-    def __init__(self, path: Path | None) -> None:
-        self._path = path
-        self._seen: tuple[int, ...] | None = None
-        self._serials: frozenset[str] = frozenset()
-        if state := self._stat_file():
-            self._serials, self._seen = read_serials(self._path), state
+    def __init__(self, *paths: Path | None) -> None:
+        self._files = [_RevocationFile(path) for path in paths if path]
 
-    def __contains__(self, serial: str) -> bool:
-        if (state := self._stat_file()) != self._seen:
-            self._seen = state
-            self._reload()
-        return serial in self._serials
+    def __contains__(self, serial: object) -> bool:
+        return any(serial in file.read() for file in self._files)
 
     def covers(self, peer: Peer) -> bool:
         """Whether a certificate is revoked, or the one whose renewal it is."""
         return peer.serial in self or peer.first_serial in self
 
-    def _stat_file(self) -> tuple[int, ...] | None:
-        return stat_files([self._path])[0] if self._path else None
 
-    def _reload(self) -> None:
-        """Read the changed file. If it cannot be read, the old list stays valid."""
-        try:
-            self._serials = read_serials(self._path)
-        except CredentialsError as error:
-            _LOG.error("%s; the old list of revoked certificates stays valid", error)
-        else:
-            _LOG.info("%d certificates are revoked", len(self._serials))
+class _RevocationFile:
+    def __init__(self, path: Path) -> None:
+        self._path = path
+        (self._seen,) = stat_files([path])
+        self._serials = read_serials(path) if self._seen else frozenset()
+
+    def read(self) -> frozenset[str]:
+        """The serial numbers. If the changed file cannot be read, the old ones stay valid."""
+        (state,) = stat_files([self._path])
+        if state != self._seen:
+            self._seen = state
+            try:
+                self._serials = read_serials(self._path)
+            except CredentialsError as error:
+                _LOG.error("%s; the old list of revoked certificates stays valid", error)
+            else:
+                _LOG.info("%d certificates are revoked", len(self._serials))
+        return self._serials
+
+
+def add_serials(path: Path, holders: Mapping[str, str]) -> None:
+    """Add serial numbers to a file, each with its holder as a comment. A missing file is created."""
+    old = read_text(path, "a list of revoked certificates", CredentialsError) if path.exists() else _HEADER
+    lines = [*old.removesuffix("\n").split("\n"), *(f"{serial}  # {holder}" for serial, holder in holders.items())]
+    write_private(path, "".join(f"{line}\n" for line in lines).encode())
 
 
 def _has_complete_end(path: Path) -> bool:

@@ -1,20 +1,27 @@
-"""One-time join tokens: the worker's file, and the aggregator's store, which has only hashes."""
+"""Join tokens: the worker's file, and the aggregator's store, which has only hashes."""
 
 from __future__ import annotations
 
 import hashlib
+import itertools
 import json
 import logging
+import re
 import secrets
-from dataclasses import asdict, dataclass
+from collections.abc import Container, Mapping, Sequence
+from dataclasses import asdict, dataclass, field, replace
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 from neurofed.errors import CredentialsError, TokenError
+from neurofed.security.identity import NAME_PATTERN
 from neurofed.security.private import read_secret, write_private
 
 _LOG = logging.getLogger(__name__)
 NEW_TOKEN_ADVICE = "create a new one with `neurofed invite` or `neurofed provision token`"  # noqa: S105 (no secret)
+_SERIAL_DIGITS = 32
+_STEM_CHARS = 58
+"""A name with a number after it must stay within 64 characters."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,18 +69,45 @@ class JoinToken:
 
 
 @dataclass(frozen=True, slots=True)
-class InstallerDownload:
-    """The installer that a token's board may download.
+class TokenRecord:
+    """What an aggregator knows of a token.
 
     Attributes:
-        sha256: the installer's digest.
-        expires: time when the token expires.
-        is_used: whether a worker has enrolled with the token.
+        token_hash: the hash of its secret.
+        name: name of its worker. With several uses, it only names the token. Empty for a line that upgrades boards.
+        expires: time when it expires.
+        uses: how many workers can enrol with it.
+        holders: the names of those that have, by the fingerprint of their key.
+        installer_sha256: digest of the installer that its hash lets a board download; empty if there is none.
+        arguments: the options with which that installer runs.
     """
 
-    sha256: str
+    token_hash: str
+    name: str
     expires: datetime
-    is_used: bool
+    uses: int = 1
+    holders: Mapping[str, str] = field(default_factory=dict)
+    installer_sha256: str = ""
+    arguments: tuple[str, ...] = ()
+
+    @property
+    def serial(self) -> str:
+        """Its number in a list of revoked certificates, which withdraws it. A download needs the whole hash."""
+        return self.token_hash[:_SERIAL_DIGITS].lstrip("0")
+
+    @property
+    def is_spent(self) -> bool:
+        """Whether no further worker can enrol with it."""
+        return len(self.holders) >= self.uses
+
+    @property
+    def has_expired(self) -> bool:
+        """Whether its time is over."""
+        return datetime.now(UTC) > self.expires
+
+    def is_open(self, revoked: Container[str]) -> bool:
+        """Whether a new worker can enrol with it."""
+        return bool(self.name) and not (self.is_spent or self.has_expired or self.serial in revoked)
 
 
 def hash_secret(secret: str) -> str:
@@ -82,7 +116,7 @@ def hash_secret(secret: str) -> str:
 
 
 class TokenStore:
-    """The valid tokens of an aggregator: one file for each, named after the hash of its secret.
+    """The tokens of an aggregator: one file for each, named after the hash of its secret.
 
     Args:
         folder: folder of the files. A token is valid as soon as its file exists.
@@ -91,65 +125,121 @@ class TokenStore:
     def __init__(self, folder: Path) -> None:
         self._folder = folder
 
-    def new(self, name: str, lifetime: timedelta, ca: str, installer_sha256: str = "") -> JoinToken:
-        """Create a token. With `installer_sha256`, the token's hash also lets a board download that installer."""
-        expires = (datetime.now(UTC) + lifetime).isoformat(timespec="seconds")
-        token = JoinToken(name, secrets.token_urlsafe(32), expires, ca)
-        entry = {"name": name, "expires": expires, "used_by": ""}
-        if installer_sha256:
-            entry["installer_sha256"] = installer_sha256
-        self._write(self._path(token.secret), entry)
-        return token
+    def new(
+        self,
+        name: str,
+        lifetime: timedelta,
+        ca: str,
+        *,
+        uses: int = 1,
+        installer_sha256: str = "",
+        arguments: Sequence[str] = (),
+    ) -> JoinToken:
+        """Create a token. `TokenRecord` explains the arguments."""
+        expires = (datetime.now(UTC) + lifetime).replace(microsecond=0)
+        secret = secrets.token_urlsafe(32)
+        self._write(TokenRecord(hash_secret(secret), name, expires, uses, {}, installer_sha256, tuple(arguments)))
+        return JoinToken(name, secret, expires.isoformat(), ca)
 
-    def find_download(self, token_hash: str) -> InstallerDownload | None:
-        """The download that belongs to a token; None if there is none. `token_hash` must be hexadecimal."""
+    def find(self, token_hash: str) -> TokenRecord | None:
+        """The record of a token; None if there is none, or if it is damaged. `token_hash` must be hexadecimal."""
         try:
-            entry = json.loads((self._folder / f"{token_hash}.json").read_bytes())
-            expires = datetime.fromisoformat(entry["expires"])
-            return InstallerDownload(entry["installer_sha256"], expires, bool(entry["used_by"]))
-        except (OSError, ValueError, KeyError, TypeError):
+            return self._read(token_hash)
+        except (OSError, ValueError):
             return None
 
-    def list_downloads(self) -> list[InstallerDownload]:
-        """The downloads of all tokens, also the expired ones."""
-        found = (self.find_download(path.stem) for path in self._folder.glob("*.json"))
-        return [download for download in found if download]
+    def list_records(self) -> list[TokenRecord]:
+        """All tokens, also the spent and expired ones, in the order of their expiry."""
+        found = (self.find(path.stem) for path in self._folder.glob("*.json"))
+        return sorted(filter(None, found), key=lambda record: record.expires)
 
-    def redeem(self, secret: str, name: str, key: str) -> bool:
-        """Use a token. After that it is valid only for the same key.
+    def redeem(
+        self, secret: str, name: str, key: str, taken: Container[str] = (), revoked: Container[str] = ()
+    ) -> TokenRecord:
+        """Use a token. The same key can use it again, and keeps its name.
 
         Args:
             secret: the token's secret.
-            name: name of the worker that uses it.
+            name: the name that the worker asks for.
             key: fingerprint of the worker's public key.
+            taken: names that a token with several uses does not give. Its worker then gets a number after its name.
+            revoked: the list of revoked certificates.
 
         Returns:
-            True at its first use.
+            The record, whose `holders` have the worker's name.
 
         Raises:
             TokenError: if the token is not valid.
         """
-        path = self._path(secret)
+        record = self._require(secret)
+        if record.uses == 1 and record.name != name:
+            raise TokenError(f"the join token belongs to the worker {record.name!r}, not to {name!r}")
+        if record.is_spent and key not in record.holders:
+            raise TokenError(f"the join token was already used{describe_uses(record)}: {NEW_TOKEN_ADVICE}")
+        if record.has_expired:
+            raise TokenError(f"the join token expired at {record.expires.isoformat()}: {NEW_TOKEN_ADVICE}")
+        if key in record.holders:
+            return record
+        if record.serial in revoked:
+            raise TokenError(f"an operator has withdrawn the join token: {NEW_TOKEN_ADVICE}")
+        if record.uses > 1:
+            name = _choose_free_name(name, taken)
+        record = replace(record, holders={**record.holders, key: name})
+        self._write(record)
+        return record
+
+    def _require(self, secret: str) -> TokenRecord:
         try:
-            entry: dict[str, str] = json.loads(path.read_bytes())
+            return self._read(hash_secret(secret))
         except FileNotFoundError:
             raise TokenError(f"the join token is unknown to this aggregator: {NEW_TOKEN_ADVICE}") from None
         except ValueError:
-            _LOG.error("%s is damaged, so its join token is not valid", path)
+            _LOG.error("%s is damaged, so its join token is not valid", self._path(hash_secret(secret)))
             raise TokenError(f"the aggregator's record of the join token is damaged: {NEW_TOKEN_ADVICE}") from None
-        if entry["name"] != name:
-            raise TokenError(f"the join token belongs to the worker {entry['name']!r}, not to {name!r}")
-        if entry["used_by"] not in ("", key):
-            raise TokenError(f"the join token was already used: {NEW_TOKEN_ADVICE}")
-        if datetime.now(UTC) > datetime.fromisoformat(entry["expires"]):
-            raise TokenError(f"the join token expired at {entry['expires']}: {NEW_TOKEN_ADVICE}")
-        if not entry["used_by"]:
-            self._write(path, {**entry, "used_by": key})
-        return not entry["used_by"]
 
-    def _path(self, secret: str) -> Path:
-        return self._folder / f"{hash_secret(secret)}.json"
+    def _path(self, token_hash: str) -> Path:
+        return self._folder / f"{token_hash}.json"
 
-    @staticmethod
-    def _write(path: Path, entry: dict[str, str]) -> None:
-        write_private(path, json.dumps(entry).encode())
+    def _read(self, token_hash: str) -> TokenRecord:
+        entry = json.loads(self._path(token_hash).read_bytes())
+        try:
+            first_holder = {entry["used_by"]: entry["name"]} if entry["used_by"] else {}
+            return TokenRecord(
+                token_hash,
+                entry["name"],
+                datetime.fromisoformat(entry["expires"]),
+                entry.get("uses", 1),
+                entry.get("holders", first_holder),
+                entry.get("installer_sha256", ""),
+                tuple(entry.get("arguments", ())),
+            )
+        except (KeyError, TypeError) as error:
+            raise ValueError(error) from None
+
+    def _write(self, record: TokenRecord) -> None:
+        first_key = next(iter(record.holders), "")
+        entry: dict[str, object] = {"name": record.name, "expires": record.expires.isoformat(), "used_by": first_key}
+        if record.installer_sha256:
+            entry |= {"installer_sha256": record.installer_sha256, "arguments": record.arguments}
+        if record.uses > 1:
+            entry |= {"uses": record.uses, "holders": record.holders}
+        write_private(self._path(record.token_hash), json.dumps(entry).encode())
+
+
+def describe_uses(record: TokenRecord) -> str:
+    """The words that follow "already used"."""
+    return f" by all of its {record.uses} boards" if record.uses > 1 else ""
+
+
+def is_name_for(name: str, wanted: str) -> bool:
+    """Whether `TokenStore.redeem` can give this name to a worker that asks for another."""
+    numbered = rf"{re.escape(wanted[:_STEM_CHARS])}-[0-9]+"
+    return name == wanted or bool(re.fullmatch(numbered, name))
+
+
+def _choose_free_name(wanted: str, taken: Container[str]) -> str:
+    """Boards from one image have one host name."""
+    if not NAME_PATTERN.fullmatch(wanted):
+        raise TokenError(f"the name {wanted[:100]!r} does not match {NAME_PATTERN.pattern}: rename the host")
+    numbered = (f"{wanted[:_STEM_CHARS]}-{number}" for number in itertools.count(2))
+    return next(name for name in itertools.chain([wanted], numbered) if name not in taken)

@@ -77,6 +77,16 @@ class ControlServiceStub:
                 request_serializer=neurofed_dot_v1_dot_control__pb2.InviteBoardRequest.SerializeToString,
                 response_deserializer=neurofed_dot_v1_dot_control__pb2.InviteBoardResponse.FromString,
                 _registered_method=True)
+        self.WithdrawInvitation = channel.unary_unary(
+                '/neurofed.v1.ControlService/WithdrawInvitation',
+                request_serializer=neurofed_dot_v1_dot_control__pb2.WithdrawInvitationRequest.SerializeToString,
+                response_deserializer=neurofed_dot_v1_dot_control__pb2.WithdrawInvitationResponse.FromString,
+                _registered_method=True)
+        self.RemoveBoard = channel.unary_unary(
+                '/neurofed.v1.ControlService/RemoveBoard',
+                request_serializer=neurofed_dot_v1_dot_control__pb2.RemoveBoardRequest.SerializeToString,
+                response_deserializer=neurofed_dot_v1_dot_control__pb2.RemoveBoardResponse.FromString,
+                _registered_method=True)
         self.ListModels = channel.unary_unary(
                 '/neurofed.v1.ControlService/ListModels',
                 request_serializer=neurofed_dot_v1_dot_control__pb2.ListModelsRequest.SerializeToString,
@@ -172,6 +182,21 @@ class ControlServiceServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def WithdrawInvitation(self, request, context):
+        """WithdrawInvitation ends the open invitations with a name. INVALID_ARGUMENT: there is none.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def RemoveBoard(self, request, context):
+        """RemoveBoard revokes a worker's certificates and invitations, and takes it off the list. INVALID_ARGUMENT: there is
+        no such worker, or the aggregator has no TLS.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
     def ListModels(self, request, context):
         """ListModels lists the stored models of a run. NOT_FOUND: there is no such run.
         """
@@ -250,6 +275,16 @@ def add_ControlServiceServicer_to_server(servicer, server):
                     servicer.InviteBoard,
                     request_deserializer=neurofed_dot_v1_dot_control__pb2.InviteBoardRequest.FromString,
                     response_serializer=neurofed_dot_v1_dot_control__pb2.InviteBoardResponse.SerializeToString,
+            ),
+            'WithdrawInvitation': grpc.unary_unary_rpc_method_handler(
+                    servicer.WithdrawInvitation,
+                    request_deserializer=neurofed_dot_v1_dot_control__pb2.WithdrawInvitationRequest.FromString,
+                    response_serializer=neurofed_dot_v1_dot_control__pb2.WithdrawInvitationResponse.SerializeToString,
+            ),
+            'RemoveBoard': grpc.unary_unary_rpc_method_handler(
+                    servicer.RemoveBoard,
+                    request_deserializer=neurofed_dot_v1_dot_control__pb2.RemoveBoardRequest.FromString,
+                    response_serializer=neurofed_dot_v1_dot_control__pb2.RemoveBoardResponse.SerializeToString,
             ),
             'ListModels': grpc.unary_unary_rpc_method_handler(
                     servicer.ListModels,
@@ -496,6 +531,60 @@ class ControlService:
             '/neurofed.v1.ControlService/InviteBoard',
             neurofed_dot_v1_dot_control__pb2.InviteBoardRequest.SerializeToString,
             neurofed_dot_v1_dot_control__pb2.InviteBoardResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def WithdrawInvitation(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/neurofed.v1.ControlService/WithdrawInvitation',
+            neurofed_dot_v1_dot_control__pb2.WithdrawInvitationRequest.SerializeToString,
+            neurofed_dot_v1_dot_control__pb2.WithdrawInvitationResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def RemoveBoard(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/neurofed.v1.ControlService/RemoveBoard',
+            neurofed_dot_v1_dot_control__pb2.RemoveBoardRequest.SerializeToString,
+            neurofed_dot_v1_dot_control__pb2.RemoveBoardResponse.FromString,
             options,
             channel_credentials,
             insecure,

@@ -64,6 +64,12 @@ class ControlServiceStub:
     """InviteBoard makes the line that installs a worker on a board, or upgrades one. INVALID_ARGUMENT: an option is
     wrong, or a connected worker has the name.
     """
+    WithdrawInvitation: _grpc.UnaryUnaryMultiCallable[_control_pb2.WithdrawInvitationRequest, _control_pb2.WithdrawInvitationResponse]
+    """WithdrawInvitation ends the open invitations with a name. INVALID_ARGUMENT: there is none."""
+    RemoveBoard: _grpc.UnaryUnaryMultiCallable[_control_pb2.RemoveBoardRequest, _control_pb2.RemoveBoardResponse]
+    """RemoveBoard revokes a worker's certificates and invitations, and takes it off the list. INVALID_ARGUMENT: there is
+    no such worker, or the aggregator has no TLS.
+    """
     ListModels: _grpc.UnaryUnaryMultiCallable[_control_pb2.ListModelsRequest, _control_pb2.ListModelsResponse]
     """ListModels lists the stored models of a run. NOT_FOUND: there is no such run."""
     UseModel: _grpc.UnaryUnaryMultiCallable[_control_pb2.UseModelRequest, _control_pb2.UseModelResponse]
@@ -112,6 +118,12 @@ class ControlServiceAsyncStub(ControlServiceStub):
     InviteBoard: _aio.UnaryUnaryMultiCallable[_control_pb2.InviteBoardRequest, _control_pb2.InviteBoardResponse]  # type: ignore[assignment]
     """InviteBoard makes the line that installs a worker on a board, or upgrades one. INVALID_ARGUMENT: an option is
     wrong, or a connected worker has the name.
+    """
+    WithdrawInvitation: _aio.UnaryUnaryMultiCallable[_control_pb2.WithdrawInvitationRequest, _control_pb2.WithdrawInvitationResponse]  # type: ignore[assignment]
+    """WithdrawInvitation ends the open invitations with a name. INVALID_ARGUMENT: there is none."""
+    RemoveBoard: _aio.UnaryUnaryMultiCallable[_control_pb2.RemoveBoardRequest, _control_pb2.RemoveBoardResponse]  # type: ignore[assignment]
+    """RemoveBoard revokes a worker's certificates and invitations, and takes it off the list. INVALID_ARGUMENT: there is
+    no such worker, or the aggregator has no TLS.
     """
     ListModels: _aio.UnaryUnaryMultiCallable[_control_pb2.ListModelsRequest, _control_pb2.ListModelsResponse]  # type: ignore[assignment]
     """ListModels lists the stored models of a run. NOT_FOUND: there is no such run."""
@@ -206,6 +218,24 @@ class ControlServiceServicer(metaclass=_abc_1.ABCMeta):
     ) -> _typing.Union[_control_pb2.InviteBoardResponse, _abc.Awaitable[_control_pb2.InviteBoardResponse]]:
         """InviteBoard makes the line that installs a worker on a board, or upgrades one. INVALID_ARGUMENT: an option is
         wrong, or a connected worker has the name.
+        """
+
+    @_abc_1.abstractmethod
+    def WithdrawInvitation(
+        self,
+        request: _control_pb2.WithdrawInvitationRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_control_pb2.WithdrawInvitationResponse, _abc.Awaitable[_control_pb2.WithdrawInvitationResponse]]:
+        """WithdrawInvitation ends the open invitations with a name. INVALID_ARGUMENT: there is none."""
+
+    @_abc_1.abstractmethod
+    def RemoveBoard(
+        self,
+        request: _control_pb2.RemoveBoardRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_control_pb2.RemoveBoardResponse, _abc.Awaitable[_control_pb2.RemoveBoardResponse]]:
+        """RemoveBoard revokes a worker's certificates and invitations, and takes it off the list. INVALID_ARGUMENT: there is
+        no such worker, or the aggregator has no TLS.
         """
 
     @_abc_1.abstractmethod

@@ -25,11 +25,13 @@ class EnrolRequest(_message.Message):
     TOKEN_FIELD_NUMBER: _builtins.int
     CSR_FIELD_NUMBER: _builtins.int
     token: _builtins.str
-    """token is the secret of the join token. A token is valid for one key. If the answer is lost, the worker can repeat
-    the request with the same key.
+    """token is the secret of the join token. A token is valid for a limited number of keys, usually one. If the answer
+    is lost, the worker can repeat the request with the same key.
     """
     csr: _builtins.bytes
-    """csr is a certificate signing request (PKCS #10, DER). Its name must be the name in the join token."""
+    """csr is a certificate signing request (PKCS #10, DER). Its name must be the name in the join token. A token for
+    several workers takes any name. If that is in use, the certificate has it with a number, such as `pi-2`.
+    """
     def __init__(
         self,
         *,

@@ -198,6 +198,7 @@ class ListWorkersResponse(_message.Message):
 
     WORKERS_FIELD_NUMBER: _builtins.int
     FEATURES_FIELD_NUMBER: _builtins.int
+    INVITATIONS_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def workers(self) -> _containers.RepeatedCompositeFieldContainer[Global___WorkerEntry]:
         """workers are the workers, sorted by name."""
@@ -206,19 +207,76 @@ class ListWorkersResponse(_message.Message):
     def features(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """features name what this aggregator supports and older ones ignore, such as `own-data`."""
 
+    @_builtins.property
+    def invitations(self) -> _containers.RepeatedCompositeFieldContainer[Global___InvitationEntry]:
+        """invitations are those that a board can still use, or whose board is about to join."""
+
     def __init__(
         self,
         *,
         workers: _abc.Iterable[Global___WorkerEntry] | None = ...,
         features: _abc.Iterable[_builtins.str] | None = ...,
+        invitations: _abc.Iterable[Global___InvitationEntry] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["features", b"features", "workers", b"workers"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["features", b"features", "invitations", b"invitations", "workers", b"workers"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___ListWorkersResponse: _TypeAlias = ListWorkersResponse  # noqa: Y015
+
+@_typing.final
+class InvitationEntry(_message.Message):
+    """InvitationEntry describes the line of a board, or a join token. It has no secret."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    NAME_FIELD_NUMBER: _builtins.int
+    EXPIRES_UNIX_S_FIELD_NUMBER: _builtins.int
+    USES_FIELD_NUMBER: _builtins.int
+    USED_FIELD_NUMBER: _builtins.int
+    DATA_FIELD_NUMBER: _builtins.int
+    ADDRESS_FIELD_NUMBER: _builtins.int
+    CONTACT_AGE_S_FIELD_NUMBER: _builtins.int
+    LAST_ERROR_FIELD_NUMBER: _builtins.int
+    name: _builtins.str
+    """name is that of the board. With several uses, it only names the invitation."""
+    expires_unix_s: _builtins.float
+    """expires_unix_s is when it expires, in seconds since 1970."""
+    uses: _builtins.int
+    """uses is the number of boards that it is for."""
+    used: _builtins.int
+    """used is the number of boards that have got a certificate with it."""
+    data: _builtins.str
+    """data names the private data that its boards offer; empty if there is none."""
+    address: _builtins.str
+    """address is the IP address of the last request with it; empty if this process of the aggregator has had none."""
+    contact_age_s: _builtins.float
+    """contact_age_s is the time since that request, in seconds."""
+    last_error: _builtins.str
+    """last_error says why that request was refused; empty if it was not."""
+    def __init__(
+        self,
+        *,
+        name: _builtins.str = ...,
+        expires_unix_s: _builtins.float = ...,
+        uses: _builtins.int = ...,
+        used: _builtins.int = ...,
+        data: _builtins.str = ...,
+        address: _builtins.str = ...,
+        contact_age_s: _builtins.float | None = ...,
+        last_error: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_contact_age_s", b"_contact_age_s", "contact_age_s", b"contact_age_s"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_contact_age_s", b"_contact_age_s", "address", b"address", "contact_age_s", b"contact_age_s", "data", b"data", "expires_unix_s", b"expires_unix_s", "last_error", b"last_error", "name", b"name", "used", b"used", "uses", b"uses"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    _WhichOneofReturnType__contact_age_s: _TypeAlias = _typing.Literal["contact_age_s"]  # noqa: Y015
+    _WhichOneofArgType__contact_age_s: _TypeAlias = _typing.Literal["_contact_age_s", b"_contact_age_s"]  # noqa: Y015
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__contact_age_s) -> _WhichOneofReturnType__contact_age_s | None: ...
+
+Global___InvitationEntry: _TypeAlias = InvitationEntry  # noqa: Y015
 
 @_typing.final
 class WorkerEntry(_message.Message):
@@ -248,6 +306,10 @@ class WorkerEntry(_message.Message):
     ACTIVITY_FIELD_NUMBER: _builtins.int
     MODEL_PROBLEM_FIELD_NUMBER: _builtins.int
     STORAGE_FIELD_NUMBER: _builtins.int
+    ADDRESS_FIELD_NUMBER: _builtins.int
+    LAST_ERROR_FIELD_NUMBER: _builtins.int
+    LAST_ERROR_AGE_S_FIELD_NUMBER: _builtins.int
+    REVOKED_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     """name identifies the worker."""
     state: Global___WorkerState.ValueType
@@ -284,6 +346,14 @@ class WorkerEntry(_message.Message):
     """serving_problem is as in the worker's last heartbeat."""
     model_problem: _builtins.str
     """model_problem says why the worker has not got a model in use, for example because its version is too old."""
+    address: _builtins.str
+    """address is the IP address from which the worker last joined."""
+    last_error: _builtins.str
+    """last_error says why its last failed task, or its last refused connection, failed; empty if none has."""
+    last_error_age_s: _builtins.float
+    """last_error_age_s is the time since that error, in seconds."""
+    revoked: _builtins.bool
+    """revoked is true if the certificate with which it last joined is revoked."""
     @_builtins.property
     def data(self) -> _containers.RepeatedCompositeFieldContainer[_fleet_pb2.DataOffer]:
         """data lists the private data that the worker offers."""
@@ -325,10 +395,14 @@ class WorkerEntry(_message.Message):
         activity: _fleet_pb2.BoardActivity | None = ...,
         model_problem: _builtins.str = ...,
         storage: _fleet_pb2.WorkerStorage | None = ...,
+        address: _builtins.str = ...,
+        last_error: _builtins.str = ...,
+        last_error_age_s: _builtins.float = ...,
+        revoked: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_temperature_c", b"_temperature_c", "activity", b"activity", "storage", b"storage", "temperature_c", b"temperature_c"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_temperature_c", b"_temperature_c", "activity", b"activity", "chip", b"chip", "cpu_s", b"cpu_s", "data", b"data", "device", b"device", "heartbeat_age_s", b"heartbeat_age_s", "leaving", b"leaving", "model_problem", b"model_problem", "models", b"models", "name", b"name", "outside_hours", b"outside_hours", "quarantined", b"quarantined", "reports_models", b"reports_models", "rested_s", b"rested_s", "resting", b"resting", "rss_bytes", b"rss_bytes", "serves", b"serves", "serving_problem", b"serving_problem", "state", b"state", "storage", b"storage", "temperature_c", b"temperature_c", "version", b"version"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_temperature_c", b"_temperature_c", "activity", b"activity", "address", b"address", "chip", b"chip", "cpu_s", b"cpu_s", "data", b"data", "device", b"device", "heartbeat_age_s", b"heartbeat_age_s", "last_error", b"last_error", "last_error_age_s", b"last_error_age_s", "leaving", b"leaving", "model_problem", b"model_problem", "models", b"models", "name", b"name", "outside_hours", b"outside_hours", "quarantined", b"quarantined", "reports_models", b"reports_models", "rested_s", b"rested_s", "resting", b"resting", "revoked", b"revoked", "rss_bytes", b"rss_bytes", "serves", b"serves", "serving_problem", b"serving_problem", "state", b"state", "storage", b"storage", "temperature_c", b"temperature_c", "version", b"version"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__temperature_c: _TypeAlias = _typing.Literal["temperature_c"]  # noqa: Y015
     _WhichOneofArgType__temperature_c: _TypeAlias = _typing.Literal["_temperature_c", b"_temperature_c"]  # noqa: Y015

@@ -9,11 +9,11 @@ from __future__ import annotations
 import asyncio
 import logging
 import re
-from datetime import UTC, datetime
 
 from neurofed.errors import CredentialsError
+from neurofed.security.tokens import describe_uses
 from server.boards.installer import Installer, build_installer
-from server.enrolment import Registrar
+from server.boards.registry import BoardRegistry
 
 _LOG = logging.getLogger(__name__)
 _REQUEST = re.compile(rb"GET /([0-9a-f]{64}) HTTP/1\.[01]\r\n")
@@ -32,11 +32,11 @@ class DownloadServer:
     """Answers `GET /HASH` with the installer, if HASH is that of a token that can still be used.
 
     Args:
-        registrar: has the tokens.
+        registry: has the tokens.
     """
 
-    def __init__(self, registrar: Registrar) -> None:
-        self._registrar = registrar
+    def __init__(self, registry: BoardRegistry) -> None:
+        self._registry = registry
         self._connections = 0
 
     async def listen(self, host: str, port: int) -> asyncio.Server:
@@ -56,29 +56,35 @@ class DownloadServer:
 
     async def _answer(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         request = await asyncio.wait_for(reader.readuntil(b"\r\n\r\n"), _REQUEST_S)
+        found = _REQUEST.match(request)
+        token_hash, address = found[1].decode() if found else "", writer.get_extra_info("peername")[0]
         try:
-            installer = await asyncio.to_thread(self._find_installer, request)
+            installer = await asyncio.to_thread(self._find_installer, token_hash)
         except _RefusalError as refusal:
+            self._registry.note_contact(token_hash, address, str(refusal).partition(" ")[2])
             await _respond(writer, str(refusal), b"")
             return
+        self._registry.note_contact(token_hash, address)
         await _respond(writer, "200 OK", installer.content)
-        _LOG.info("%s has downloaded the installer", writer.get_extra_info("peername")[0])
+        _LOG.info("%s has downloaded the installer", address)
 
-    def _find_installer(self, request: bytes) -> Installer:
-        found = _REQUEST.match(request)
-        download = self._registrar.tokens.find_download(found[1].decode()) if found else None
-        if download is None:
+    def _find_installer(self, token_hash: str) -> Installer:
+        registrar = self._registry.registrar
+        record = registrar.tokens.find(token_hash)
+        if record is None or not record.installer_sha256:
             raise _RefusalError("404 This aggregator does not know the line. Make a new one")
-        if download.is_used:
-            raise _RefusalError("410 The token of this line was already used. Make a new line")
-        if download.expires < datetime.now(UTC):
+        if record.is_spent:
+            raise _RefusalError(f"410 The token of this line was already used{describe_uses(record)}. Make a new line")
+        if record.has_expired:
             raise _RefusalError("410 This line has expired. Make a new one")
+        if record.serial in self._registry.revoked:
+            raise _RefusalError("410 This line was withdrawn, or replaced by a newer one")
         try:
-            installer = build_installer(self._registrar.read_authority())
+            installer = build_installer(registrar.read_authority(), record.arguments)
         except CredentialsError as error:
             _LOG.error("%s", error)
             raise _RefusalError("500 The aggregator cannot enrol boards. See its log") from None
-        if installer.sha256 != download.sha256:
+        if installer.sha256 != record.installer_sha256:
             raise _RefusalError("410 The aggregator was updated after this line was made. Make a new line")
         return installer
 

@@ -1,7 +1,8 @@
 """The installer that a board downloads: a shell script, followed by an archive of this aggregator's source.
 
-The script unpacks the archive and runs its `deploy/edge/install.sh`, which builds NeuroFed for the board's own Python
-and processor. Equal sources give equal bytes, so the digest in a board's line outlasts a restart of the aggregator.
+The script unpacks the archive and runs its `deploy/edge/install.sh` with the options of one line. That builds NeuroFed
+for the board's own Python and processor. Equal sources give equal bytes, so the digest in a board's line outlasts a
+restart of the aggregator.
 """
 
 from __future__ import annotations
@@ -10,7 +11,9 @@ import functools
 import gzip
 import hashlib
 import io
+import shlex
 import tarfile
+from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -19,14 +22,22 @@ from neurofed.revision import version
 from server.boards.project_files import find_project_files, refuse_private_key
 
 _ROOT = Path(__file__).resolve().parents[2]
-_SCRIPT = b"""#!/bin/sh
+_SCRIPT = """#!/bin/sh
 # Installs a NeuroFed worker. `sed '1,/^exit$/d' THIS_FILE | tar -tz` lists the source that follows the last line.
 set -eu
+if [ "$(id -u)" != 0 ] && [ "${1:-}" != --check ]; then
+  if ! command -v sudo >/dev/null; then
+    echo "install.sh: expected root or sudo, got the user $(id -un) and no sudo: paste the line as root" >&2
+    exit 60
+  fi
+  proxies=$(env | grep -iE '^(https?|no)_proxy=' | cut -d = -f 1 | paste -sd , -) # sudo would drop them
+  exec sudo ${proxies:+--preserve-env="$proxies"} sh "$0" "$@"
+fi
 source=$(mktemp -d)
 trap 'rm -rf "$source"' EXIT
 trap 'exit 60' HUP INT TERM
 LC_ALL=C sed '1,/^exit$/d' "$0" | tar -xzm -C "$source"
-sh "$source/deploy/edge/install.sh" "$@"
+sh "$source/deploy/edge/install.sh" ARGUMENTS "$@"
 exit
 """
 
@@ -39,13 +50,23 @@ class Installer:
     sha256: str
 
 
-@functools.lru_cache(maxsize=1)
-def build_installer(authority_pem: bytes) -> Installer:
+def build_installer(authority_pem: bytes, arguments: Sequence[str] = ()) -> Installer:
     """The installer for the boards that trust an authority. It has no secret.
+
+    Args:
+        authority_pem: the authority's certificate.
+        arguments: options of `install.sh`, without line breaks.
 
     Raises:
         CredentialsError: if it would contain a private key, or lack a file.
     """
+    content = _SCRIPT.replace("ARGUMENTS", shlex.join(arguments)).encode() + pack_source(authority_pem)
+    return Installer(content, hashlib.sha256(content).hexdigest())
+
+
+@functools.lru_cache(maxsize=1)
+def pack_source(authority_pem: bytes) -> bytes:
+    """The archive of `build_installer`."""
     try:
         refuse_private_key("the certificate of the CA", authority_pem)
         files = {name: path.read_bytes() for name, path in find_project_files(_ROOT).items()}
@@ -59,5 +80,4 @@ def build_installer(authority_pem: bytes) -> Installer:
             entry = tarfile.TarInfo(name)
             entry.size = len(files[name])
             writer.addfile(entry, io.BytesIO(files[name]))
-    content = _SCRIPT + gzip.compress(archive.getvalue(), compresslevel=6, mtime=0)
-    return Installer(content, hashlib.sha256(content).hexdigest())
+    return gzip.compress(archive.getvalue(), compresslevel=6, mtime=0)

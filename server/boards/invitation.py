@@ -15,13 +15,14 @@ from neurofed.security.identity import NAME_PATTERN, read_hosts
 from neurofed.security.options import is_loopback
 from neurofed.security.tokens import hash_secret
 from neurofed.v1.control_pb2 import InviteBoardResponse, JoinStep
-from server.boards.options import BoardOptions
+from neurofed.v1.monitor_pb2 import InvitationEntry
+from server.boards.options import TOKEN_HOURS, BoardOptions
 from server.boards.ports import BoardPorts
 from server.boards.reachability import TLS_ADVICE, UnreachableAggregatorError, choose_public_address
+from server.boards.registry import BoardRegistry
 from server.fleet.service import FleetService
 
 _LOG = logging.getLogger(__name__)
-TOKEN_HOURS = 24
 _UNREACHABLE = "Boards cannot reach this aggregator yet."
 
 
@@ -36,6 +37,7 @@ class BoardInviter:
         ports: its ports for new boards; None without TLS.
         page_makes_tokens: whether operators of the web page get lines. Else they get the command that makes one.
         insecure: whether other machines may join without TLS.
+        page_has_logins: whether the web page knows who its operators are. Else they cannot remove boards.
     """
 
     listen: str
@@ -44,12 +46,13 @@ class BoardInviter:
     ports: BoardPorts | None = None
     page_makes_tokens: bool = False
     insecure: bool = False
+    page_has_logins: bool = False
 
     async def invite(self, name: str, board: BoardOptions, *, for_page: bool = False) -> InviteBoardResponse:
         """The line with which a new board joins.
 
         Args:
-            name: the name of its worker.
+            name: the name of its worker. With several uses, it only names the invitation.
             board: what it does.
             for_page: whether the web page asks.
 
@@ -62,9 +65,25 @@ class BoardInviter:
             return self._invite_without_tls(name, board)
         return await self._answer(name, board, for_page=for_page)
 
-    async def invite_upgrade(self, *, for_page: bool = False) -> InviteBoardResponse:
+    async def invite_upgrade(self, hours: str = "", *, for_page: bool = False) -> InviteBoardResponse:
         """The line that upgrades any installed board to this aggregator's version. It has no secret."""
-        return await self._answer("", BoardOptions(), for_page=for_page)
+        return await self._answer("", BoardOptions.parse({"hours": hours}), for_page=for_page)
+
+    def list_invitations(self) -> list[InvitationEntry]:
+        """See `BoardRegistry.list_invitations`."""
+        return self.ports.registry.list_invitations() if self.ports else []
+
+    def require_registry(self, *, for_page: bool = False) -> BoardRegistry:
+        """The registry, to remove a board or to withdraw an invitation.
+
+        Raises:
+            ConfigError: without TLS, and for a page without logins.
+        """
+        if self.ports is None:
+            raise ConfigError(f"without certificates, a worker can join again under any name. {TLS_ADVICE}")
+        if for_page and not self.page_has_logins:
+            raise ConfigError("this page has no logins: use `neurofed workers --remove NAME`, or --withdraw NAME")
+        return self.ports.registry
 
     async def _answer(self, name: str, board: BoardOptions, *, for_page: bool) -> InviteBoardResponse:
         if self.ports is None or self.credentials is None:
@@ -82,23 +101,42 @@ class BoardInviter:
 
     async def _make_line(self, ports: BoardPorts, address: str, name: str, board: BoardOptions) -> JoinStep:
         """Without a name, the token only permits the download: no worker can have it, and its secret is dropped."""
-        token, installer = await ports.admit(name, timedelta(hours=TOKEN_HOURS))
-        _LOG.info("an operator made a line for %s", f"the board {name}" if name else "an upgrade")
+        hours, uses = int(board.hours or TOKEN_HOURS), int(board.uses or 1)
+        remarks = _describe_replaced(ports.registry, name, uses)
         host, port = split_address(address)
-        enrol_port = port + 1 if self.public else ports.enrol_port
-        url = f"http://{join_address(host, enrol_port + 1)}/{hash_secret(token.secret)}"
+        # The download has no TLS, and a query may have a password. So such an address stays in the line
+        served = board._replace(camera="") if "?" in board.camera else board
+
+        def find_enrol_port() -> int:
+            return port + 1 if self.public else ports.enrol_port
+
+        def list_arguments() -> list[str]:
+            if not name:
+                return ["--fallback-address", address]
+            arguments = [address, "--token", "-"]  # on the standard input, other users of the board do not see it
+            if find_enrol_port() != port + 1:
+                arguments += ["--enrol-address", join_address(host, find_enrol_port())]
+            if board.extras:
+                arguments += ["--extras", board.extras]
+            return [*arguments, *served.list_arguments()]
+
+        token, installer = await ports.admit(name, timedelta(hours=hours), uses, list_arguments)
+        _LOG.info("an operator made a line for %s", name or "an upgrade")
+        url = f"http://{join_address(host, find_enrol_port() + 1)}/{hash_secret(token.secret)}"
         download = f'f=$(mktemp) && wget -nv -O "$f" {shlex.quote(url)} && echo "{installer.sha256}  $f" | sha256sum -c'
+        lifetime = f"{hours} hours" if hours != 1 else "an hour"
         if not name:
-            words = f"Paste this line on each board to upgrade it. It works for {TOKEN_HOURS} hours"
-            return JoinStep(words=words, command=f'{download} && sudo sh "$f"')
-        arguments = [address, "--token", "-"]  # on the standard input, other users of the board do not see it
-        if enrol_port != port + 1:
-            arguments += ["--enrol-address", join_address(host, enrol_port)]
-        if board.extras:
-            arguments += ["--extras", board.extras]
-        install = f'echo {name}:{token.secret} | sudo sh "$f" {shlex.join(arguments)}{board.format_arguments()}'
-        words = f"Paste this line on the board. It works once, within {TOKEN_HOURS} hours"
-        return JoinStep(words=words, command=f"{download} && {install}")
+            words = f"Paste this line on each board to upgrade it. It works for {lifetime}"
+            return JoinStep(words=words, command=f'{download} && sh "$f"')
+        if uses > 1:
+            words = f"Paste this line on up to {uses} boards, within {lifetime}. Each is named after its host"
+            install = f'echo :{token.secret} | sh "$f"'
+        else:
+            words = f"Paste this line on the board. It works once, within {lifetime}"
+            install = f'echo {name}:{token.secret} | sh "$f"'
+        if served != board:
+            install += f" --camera {shlex.quote(board.camera)}"
+        return JoinStep(words=" ".join([*remarks, words]), command=f"{download} && {install}")
 
     def _invite_without_tls(self, name: str, board: BoardOptions) -> InviteBoardResponse:
         """Only a worker that is started by hand can join: the service of a board needs TLS."""
@@ -113,7 +151,9 @@ class BoardInviter:
         else:
             words = "Until then, start a worker on this machine"
             problem = f"{_UNREACHABLE} {TLS_ADVICE}"
-        command += board.format_arguments()
+        if board.uses not in ("", "1"):
+            words += ". Give each one a name of its own"
+        command += "".join(f" {shlex.quote(word)}" for word in board.list_arguments())
         if board.extras:
             words += f". First install the extra {board.extras}, in a clone of NeuroFed"
             command = f"pip install '.[{board.extras}]'\n{command}"
@@ -127,10 +167,28 @@ def find_name_problem(fleet: FleetService, name: str) -> str:
     return ""
 
 
+def _describe_replaced(registry: BoardRegistry, name: str, uses: int) -> list[str]:
+    """Sentences on what a new line takes the place of.
+
+    Raises:
+        ConfigError: if an invitation for several boards would have the name of a board.
+    """
+    remarks = []
+    if registry.has_board(name):
+        if uses > 1:
+            raise ConfigError(f"a board has the name {name!r}; give the invitation another one, such as hall")
+        remarks.append(f"A board has the name {name} already. It is removed when this line is used.")
+    if registry.find_invitations(name):
+        remarks.append(f"The earlier line for {name} does not work any more.")
+    return remarks
+
+
 def _make_operator_step(address: str, name: str, board: BoardOptions) -> JoinStep:
     arguments = "--upgrade"
     if name:
-        page = f" --page {board.page}" if board.page else ""  # `invite` takes only its port
-        arguments = f"{name} --extras {board.extras or 'none'}{board._replace(page='').format_arguments()}{page}"
+        given = {"page": board.page, "uses": board.uses, "hours": board.hours}  # `invite` takes only the page's port
+        more = [word for option, value in given.items() if value for word in (f"--{option}", value)]
+        extras = ["--extras", board.extras or "none"]
+        arguments = shlex.join([name, *extras, *board._replace(page="").list_arguments(), *more])
     words = "This page may not make join tokens. Where the operator's certificate is, this prints the board's line"
     return JoinStep(words=words, command=f"neurofed invite {arguments} --address {address} --tls-dir pki/operator")

@@ -3,17 +3,19 @@
 from __future__ import annotations
 
 import re
-import shlex
 from collections.abc import Mapping
 from typing import NamedTuple
 
 from neurofed.errors import ConfigError
 from neurofed.options.own_data import require_data_name
+from neurofed.options.spec import MAX_WORKERS
 from workloads.data.camera.address import parse_address
 
 _EXTRAS = ("video", "events", "heic")
 """The extras that read data."""
 _LAST_SERVE_PORT = 65534
+TOKEN_HOURS = 24
+_MAX_HOURS = 720
 
 
 class BoardOptions(NamedTuple):
@@ -25,6 +27,8 @@ class BoardOptions(NamedTuple):
         serve: its port for predictions.
         camera: the address of its camera, without a password, or the path of a file with the address.
         page: the port of its page, on all of its interfaces.
+        uses: how many boards can use the line; empty means one.
+        hours: how long the line works; empty means `TOKEN_HOURS`.
     """
 
     data: str = ""
@@ -32,6 +36,8 @@ class BoardOptions(NamedTuple):
     serve: str = ""
     camera: str = ""
     page: str = ""
+    uses: str = ""
+    hours: str = ""
 
     @classmethod
     def parse(cls, values: Mapping[str, str]) -> BoardOptions:
@@ -42,7 +48,9 @@ class BoardOptions(NamedTuple):
         """
         if unknown := sorted(set(values) - set(cls._fields)):
             raise ConfigError(f"unknown parameter {unknown[0]!r}; use {', '.join(cls._fields)}")
-        data, extra, serve, camera, page = options = cls(**values)
+        data, extra, serve, camera, page, uses, hours = options = cls(**values)
+        _check_count("uses", uses, MAX_WORKERS)
+        _check_count("hours", hours, _MAX_HOURS)
         if data:
             name, _, folder = data.partition("=")
             require_data_name(name)
@@ -57,7 +65,9 @@ class BoardOptions(NamedTuple):
             raise ConfigError(f"predictions take the ports {serve} and {int(serve) + 1}; give the page another one")
         if "@" in camera:
             raise ConfigError("put a camera's address with a password into a file on the board, and give its full path")
-        if camera and not (camera.startswith("/") and camera.isprintable()):
+        if not camera.isprintable():
+            raise ConfigError(f"invalid camera {camera!r}; use an address or a full path, on one line")
+        if camera and not camera.startswith("/"):
             parse_address(camera)
         if (camera or page) and not data:
             raise ConfigError("a camera and its page need a folder for the frames; give one, such as /srv/camera")
@@ -68,8 +78,13 @@ class BoardOptions(NamedTuple):
         """The extras to install, with commas between them."""
         return ",".join(sorted({*self.extra.split(","), "video" if self.camera else ""} - {""}))
 
-    def format_arguments(self) -> str:
+    def list_arguments(self) -> list[str]:
         """The end of the command line of both `install.sh` and `worker join`."""
         given = {"data": self.data, "serve": self.serve, "camera": self.camera}
         given["page"] = self.page and f"0.0.0.0:{self.page}"
-        return "".join(f" --{name} {shlex.quote(value)}" for name, value in given.items() if value)
+        return [word for name, value in given.items() if value for word in (f"--{name}", value)]
+
+
+def _check_count(name: str, count: str, most: int) -> None:
+    if count and not (re.fullmatch(r"[0-9]{1,9}", count) and 0 < int(count) <= most):
+        raise ConfigError(f"invalid number of {name} {count!r}; use a whole number from 1 to {most}")

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+from collections.abc import Callable, Sequence
 from datetime import UTC, datetime, timedelta
 
 import grpc
@@ -16,8 +17,9 @@ from neurofed.security.invitations import FOLDER_VARIABLE
 from neurofed.security.tokens import JoinToken
 from neurofed.v1.enrol_pb2_grpc import add_EnrolServiceServicer_to_server
 from server.boards.downloads import DownloadServer
-from server.boards.installer import Installer, build_installer
-from server.enrolment import GRPC_OPTIONS, MAX_CALLS, EnrolService, Registrar
+from server.boards.installer import Installer, build_installer, pack_source
+from server.boards.registry import BoardRegistry
+from server.enrolment import GRPC_OPTIONS, MAX_CALLS, EnrolService
 
 _LOG = logging.getLogger(__name__)
 
@@ -28,14 +30,14 @@ class BoardPorts:
     Args:
         listen: `HOST:PORT` for enrolment; port 0 picks a free port.
         credentials: the aggregator's.
-        registrar: has the tokens, and signs certificates.
+        registry: has the tokens, and decides who gets a certificate.
         always_enrols: whether enrolment stays open, for the tokens that `neurofed provision` makes at any time.
     """
 
-    def __init__(self, listen: str, credentials: Credentials, registrar: Registrar, *, always_enrols: bool) -> None:
+    def __init__(self, listen: str, credentials: Credentials, registry: BoardRegistry, *, always_enrols: bool) -> None:
         self.host, self.enrol_port = split_address(listen)
         self._credentials = credentials
-        self._registrar = registrar
+        self.registry, self._registrar = registry, registry.registrar
         self._always_enrols = always_enrols
         self._enrolment: grpc.aio.Server | None = None
         self._downloads: asyncio.Server | None = None
@@ -56,8 +58,16 @@ class BoardPorts:
             except NeuroFedError as error:
                 _LOG.error("the lines for boards do not work: %s", error)
 
-    async def admit(self, name: str, lifetime: timedelta) -> tuple[JoinToken, Installer]:
-        """Make a token, and open the ports for its lifetime.
+    async def admit(
+        self, name: str, lifetime: timedelta, uses: int = 1, list_arguments: Callable[[], Sequence[str]] = tuple
+    ) -> tuple[JoinToken, Installer]:
+        """Make a token, and open the ports for its lifetime. It replaces the open invitations with its name.
+
+        Args:
+            name: see `TokenRecord`.
+            lifetime: how long it is valid.
+            uses: how many boards can enrol with it.
+            list_arguments: gives the installer's options. It is called when the ports' numbers are known.
 
         Raises:
             AddressInUseError: if a port is taken.
@@ -65,11 +75,21 @@ class BoardPorts:
             StorageError: if the token cannot be stored.
         """
         authority = self._registrar.read_authority()
-        installer = await asyncio.to_thread(build_installer, authority)
+        await asyncio.to_thread(pack_source, authority)
         async with self._changing:
             await self._open()
+            arguments = list_arguments()
+            installer = build_installer(authority, arguments)
+            self.registry.revoke_tokens(self.registry.find_invitations(name))
             try:
-                token = self._registrar.tokens.new(name, lifetime, authority.decode(), installer.sha256)
+                token = self._registrar.tokens.new(
+                    name,
+                    lifetime,
+                    authority.decode(),
+                    uses=uses,
+                    installer_sha256=installer.sha256,
+                    arguments=arguments,
+                )
             except StorageError as error:
                 if self._always_enrols:
                     raise
@@ -90,7 +110,7 @@ class BoardPorts:
         if self._downloads is None:
             port = self.enrol_port + 1
             channels.require_free_port(self.host, port, "--enrol-listen")
-            self._downloads = await DownloadServer(self._registrar).listen(self.host, port)
+            self._downloads = await DownloadServer(self.registry).listen(self.host, port)
             _LOG.info("invited boards download their installer at %s", join_address(self.host, port))
 
     async def _open_enrolment(self) -> None:
@@ -98,7 +118,7 @@ class BoardPorts:
             return
         channels.require_free_port(self.host, self.enrol_port, "--enrol-listen")
         server = grpc.aio.server(options=GRPC_OPTIONS, maximum_concurrent_rpcs=MAX_CALLS)
-        add_EnrolServiceServicer_to_server(EnrolService(self._registrar), server)
+        add_EnrolServiceServicer_to_server(EnrolService(self.registry), server)
         address = join_address(self.host, self.enrol_port)
         self.enrol_port = server.add_secure_port(address, self._credentials.for_strangers())
         await server.start()
@@ -120,7 +140,8 @@ class BoardPorts:
 
     def _find_time_left_s(self) -> float:
         now = datetime.now(UTC)
-        end = max((download.expires for download in self._registrar.tokens.list_downloads()), default=now)
+        lines = (record for record in self._registrar.tokens.list_records() if record.installer_sha256)
+        end = max((line.expires for line in lines), default=now)
         return (end - now).total_seconds()
 
     def _close_downloads(self) -> None:

@@ -38,11 +38,12 @@ class FleetCertificates:
         guard: checks the certificate of each call.
         credentials: as given.
         folder: as given.
+        revoked: as given.
     """
 
     def __init__(self, credentials: Credentials, folder: Path, revoked: RevocationList) -> None:
         self.guard = AccessGuard(revoked)
-        self.credentials, self.folder, self._revoked = credentials, folder, revoked
+        self.credentials, self.folder, self.revoked = credentials, folder, revoked
         self._holders: list[Peer] = []
         self._seen: object = None
         self._reported: set[str] = set()
@@ -67,6 +68,11 @@ class FleetCertificates:
         chain = cert_pem(renewed) + cert_pem(issuer.certificate)
         return RenewCertificateResponse(chain=chain, authority=cert_pem(authority))
 
+    def is_revoked(self, certificate: x509.Certificate) -> bool:
+        """Whether a certificate is revoked, or the one whose renewal it is."""
+        peer = identify_peer(certificate)
+        return peer is not None and self.revoked.covers(peer)
+
     def load_issuer(self) -> tuple[CertificateAuthority, x509.Certificate]:
         """The issuer, and the authority above it.
 
@@ -89,10 +95,10 @@ class FleetCertificates:
             workers: the certificates with which the workers last joined.
         """
         self._reload_holders()
-        peers = [peer for peer in (*self._holders, *self.guard.users.values()) if not self._revoked.covers(peer)]
+        peers = [peer for peer in (*self._holders, *self.guard.users.values()) if not self.revoked.covers(peer)]
         found = [
             *(CertificateExpiry(str(peer.role), peer.name, peer.expires) for peer in peers),
-            *(read_expiry(one) for one in workers if (peer := identify_peer(one)) and not self._revoked.covers(peer)),
+            *(read_expiry(one) for one in workers if (peer := identify_peer(one)) and not self.revoked.covers(peer)),
             *list_own_expiries(self.credentials),
             *(CertificateExpiry(ISSUER, "workers", one.not_valid_after_utc) for one in self._read(ISSUER_CERT_FILE)),
         ]

@@ -54,6 +54,9 @@ def encode_roster(workers: Iterable[Worker]) -> bytes:
             "left": worker.leaving or worker.draining,
             "seen_unix_s": round(worker.last_seen_s + offset_s),
             "certificate": cert_pem(worker.certificate).decode() if worker.certificate else "",
+            "address": worker.address,
+            "last_error": worker.last_error,
+            "last_error_unix_s": round(worker.last_error_s + offset_s) if worker.last_error else 0,
         }
         for worker in workers
     }
@@ -78,6 +81,9 @@ def _parse_worker(name: str, row: dict[str, Any], uploads: Path | None) -> Worke
         cores=int(row["cores"]),
         version=str(row["version"]),
         device=str(row.get("device", "")),
+        address=str(row.get("address", "")),
+        last_error=str(row.get("last_error", "")),
+        last_error_s=time.monotonic() - max(0.0, time.time() - float(row.get("last_error_unix_s", 0))),
         lost=True,
         draining=bool(row["left"]),
         last_seen_s=time.monotonic() - away_s,

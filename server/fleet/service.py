@@ -21,10 +21,11 @@ from google.protobuf.message import Message as Payload
 from grpc import StatusCode
 
 from neurofed.errors import CredentialsError, DamagedError, DataError, VersionMismatchError
+from neurofed.link.addresses import read_peer_host
 from neurofed.options import own_data, spec
 from neurofed.revision import version
 from neurofed.security.expiry import CertificateExpiry
-from neurofed.security.identity import identify_peer, read_caller_certificate, require_name
+from neurofed.security.identity import identify_caller, identify_peer, read_caller_certificate, require_name
 from neurofed.transport import protocol
 from neurofed.transport.framing import Frame, read_frame
 from neurofed.v1 import fleet_pb2, monitor_pb2
@@ -53,6 +54,7 @@ busy machine.
 """
 GRACE_S = 5.0
 """A worker that does not reconnect within this time is lost, and its task fails."""
+REMOVED_REASON = "an operator has removed it"
 _MAX_TEXT_CHARS = 200
 _SIGN_OF_LIFE_S = 8.0
 """How long a join waits to hear from a worker of the same name: over `HEARTBEAT_S`, and below the join's limit."""
@@ -135,7 +137,14 @@ class FleetService(FleetServiceServicer):
     def entries(self) -> list[monitor_pb2.WorkerEntry]:
         """All workers that have ever joined, as `neurofed workers` and the web page show them."""
         reasons = self.quarantine.reasons
-        return [worker.entry(reasons.get(worker.name, "")) for worker in self.roster()]
+        return [
+            worker.entry(reasons.get(worker.name, ""), revoked=self._is_revoked(worker)) for worker in self.roster()
+        ]
+
+    def _is_revoked(self, worker: Worker) -> bool:
+        if worker.connected or worker.certificate is None or self._certificates is None:
+            return False
+        return self._certificates.is_revoked(worker.certificate)
 
     def list_expiries(self) -> list[CertificateExpiry]:
         """When the federation's certificates expire, the earliest first; empty without TLS."""
@@ -169,6 +178,7 @@ class FleetService(FleetServiceServicer):
         try:
             agreement = protocol.negotiate(request)
         except VersionMismatchError as error:
+            self._note_refusal(request.name, error, context)
             await context.abort(StatusCode.FAILED_PRECONDITION, str(error))
         if not WORKER_NAME.fullmatch(request.name):
             await context.abort(StatusCode.INVALID_ARGUMENT, f"a worker's name must match {WORKER_NAME.pattern}")
@@ -183,8 +193,10 @@ class FleetService(FleetServiceServicer):
         try:
             offers = own_data.validate_offers(request.data)
         except DataError as error:
+            self._note_refusal(request.name, error, context)
             await context.abort(StatusCode.INVALID_ARGUMENT, str(error))
         worker = self._admit(request)
+        worker.address = read_peer_host(context.peer())
         worker.data, worker.capabilities = offers, agreement.capabilities
         worker.certificate = read_caller_certificate(context)
         return fleet_pb2.JoinResponse(
@@ -211,6 +223,7 @@ class FleetService(FleetServiceServicer):
             _LOG.warning("worker %s: silent for %g s, closing its stream", worker.name, SILENCE_S)
         except DataError as error:
             _LOG.warning("worker %s: %s, closing its stream", worker.name, error)
+            worker.note_error(str(error))
             stream_error = error
         finally:
             writer.cancel()
@@ -241,6 +254,12 @@ class FleetService(FleetServiceServicer):
             _LOG.warning("the certificate of %s is not renewed: %s", peer, error)
             await context.abort(StatusCode.UNIMPLEMENTED, str(error))
 
+    def _note_refusal(self, name: str, error: Exception, context: grpc.aio.ServicerContext[object, object]) -> None:
+        """Show in the list why a known worker cannot join. With TLS, only the holder of its name can cause that."""
+        peer = identify_caller(context)
+        if name in self._workers and (peer is None or peer.name == name):
+            self._workers[name].note_error(f"it cannot join: {error}")
+
     async def _require_free_name(
         self, known: Worker, instance: str, context: grpc.aio.ServicerContext[object, object]
     ) -> None:
@@ -250,13 +269,14 @@ class FleetService(FleetServiceServicer):
             if known.last_seen_s != heard_s:
                 taken = f"a worker named {known.name!r} is already connected"
                 remedy = (
-                    "each board needs a certificate of its own, also after a copy of an SD card: make a token with "
-                    "`neurofed provision token FOLDER NEW_NAME`, and start the second board with it as --token-file"
+                    "each board needs a certificate of its own, also after a copy of an SD card: paste a line of "
+                    "`neurofed invite NEW_NAME` on the second board, or start it with a --token-file for a new name"
                     if read_caller_certificate(context)
                     else "choose another --name"
                 )
                 if known.refused_instance != instance:
                     known.refused_instance = instance
+                    known.note_error(f"a second worker at {read_peer_host(context.peer())} wants this name")
                     _LOG.warning("refused a second worker from %s, because %s; %s", context.peer(), taken, remedy)
                 await context.abort(StatusCode.ALREADY_EXISTS, f"{taken}; {remedy}")
             if self._loop.time() > deadline_s:
@@ -306,6 +326,17 @@ class FleetService(FleetServiceServicer):
         del self._workers[name]
         self._save_soon()
         return True
+
+    def remove(self, name: str) -> None:
+        """End a worker's task, and remove it from the list. Call it in the event loop, after revoking its access."""
+        worker = self._workers.get(name)
+        if worker is None:
+            return
+        worker.stream = None
+        if not worker.lost:
+            self._lose(worker, REMOVED_REASON)
+        self.forget(name)
+        self.save()
 
     def save(self) -> None:
         """Write the workers to the file, so that the next aggregator knows them."""
@@ -388,6 +419,9 @@ class FleetService(FleetServiceServicer):
             return
         cause = "its process ended" if worker.leaving else "its stream broke"
         reason = f"{cause} and it did not come back within {timeout_s:g} s"
+        self._lose(worker, REMOVED_REASON if self._is_revoked(worker) else reason)
+
+    def _lose(self, worker: Worker, reason: str) -> None:
         emit_task_sent(self, worker)
         worker.lost = True
         _LOG.warning("worker %s is lost: %s", worker.name, reason)

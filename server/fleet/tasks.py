@@ -195,6 +195,8 @@ def finish_task(worker: Worker, outcome: TaskOutcome) -> None:
     """End a worker's task: send the worker a verdict, and deliver the outcome to the caller of `assign`."""
     assignment, worker.assignment = worker.assignment, None
     worker.uploads.drop()
+    if outcome.error:
+        worker.note_error(outcome.error)
     if worker.stream:
         worker.stream.send_verdict(outcome.task_id, accepted=not outcome.rejected, reason=outcome.error)
     if assignment:

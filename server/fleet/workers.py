@@ -14,7 +14,7 @@ from cryptography import x509
 
 from neuro_engine.chip import Chip, available
 from neurofed.errors import StorageError
-from neurofed.events.summary import one_line
+from neurofed.events.summary import MAX_MESSAGE_CHARS, one_line
 from neurofed.link.addresses import to_page_origin
 from neurofed.options.own_data import MAX_OFFERS
 from neurofed.transport.buffers import Buffer, Rope, as_rope
@@ -161,6 +161,9 @@ class Worker:
         reconnect_timer: a timer. It marks the worker as lost if the worker does not reconnect in time.
         certificate: the certificate with which it last joined; None without TLS.
         refused_instance: the last other process that wanted its name, so that the log has one line for each.
+        address: the IP address from which it last joined.
+        last_error: why its last failed task, or its last refused connection, failed; empty if none has.
+        last_error_s: when that happened, on the monotonic clock.
     """
 
     name: str
@@ -190,17 +193,25 @@ class Worker:
     reconnect_timer: asyncio.TimerHandle | None = None
     certificate: x509.Certificate | None = None
     refused_instance: str = ""
+    address: str = ""
+    last_error: str = ""
+    last_error_s: float = 0.0
 
     @property
     def connected(self) -> bool:
         """True while the worker's stream is open."""
         return self.stream is not None
 
-    def entry(self, quarantined: str = "") -> WorkerEntry:
+    def note_error(self, text: str) -> None:
+        """Remember an error for the list of workers. The text may be the worker's own."""
+        self.last_error, self.last_error_s = one_line(text, MAX_MESSAGE_CHARS), time.monotonic()
+
+    def entry(self, quarantined: str = "", *, revoked: bool = False) -> WorkerEntry:
         """The worker's entry in the response of `ListWorkers`.
 
         Args:
             quarantined: why it is in quarantine; empty if it is not.
+            revoked: whether its certificate is revoked.
         """
         state = WorkerState.WORKER_STATE_TRAINING if self.assignment else WorkerState.WORKER_STATE_IDLE
         return WorkerEntry(
@@ -229,6 +240,10 @@ class Worker:
             model_problem="; ".join(self.model_problems.values()),
             activity=self._check_activity(),
             storage=self.heartbeat.storage,
+            address=self.address,
+            last_error=self.last_error,
+            last_error_age_s=time.monotonic() - self.last_error_s if self.last_error else 0.0,
+            revoked=revoked,
         )
 
     def _check_activity(self) -> fleet_pb2.BoardActivity | None:

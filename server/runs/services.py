@@ -208,22 +208,46 @@ class ControlService(ControlServiceServicer):
     ) -> control_pb2.InviteBoardResponse:
         """Make the line for a board."""
         try:
-            if self._inviter is None:
-                raise ConfigError("this run's engine takes no boards; use `neurofed server`")
+            inviter = self._require_inviter()
             if not request.name:
-                return await self._inviter.invite_upgrade()
+                return await inviter.invite_upgrade(request.options.get("hours", ""))
             if problem := find_name_problem(self._fleet, request.name):
                 raise ConfigError(problem)
-            return await self._inviter.invite(request.name, BoardOptions.parse(request.options))
+            return await inviter.invite(request.name, BoardOptions.parse(request.options))
         except NeuroFedError as error:
             await _abort_call(error, context)
+
+    async def WithdrawInvitation(  # noqa: N802
+        self, request: control_pb2.WithdrawInvitationRequest, context: Context
+    ) -> control_pb2.WithdrawInvitationResponse:
+        """End an invitation."""
+        try:
+            words = self._require_inviter().require_registry().withdraw(request.name)
+        except NeuroFedError as error:
+            await _abort_call(error, context)
+        return control_pb2.WithdrawInvitationResponse(words=words)
+
+    async def RemoveBoard(  # noqa: N802
+        self, request: control_pb2.RemoveBoardRequest, context: Context
+    ) -> control_pb2.RemoveBoardResponse:
+        """Refuse a worker from now on."""
+        try:
+            words = self._require_inviter().require_registry().remove(request.name)
+        except NeuroFedError as error:
+            await _abort_call(error, context)
+        return control_pb2.RemoveBoardResponse(words=words)
+
+    def _require_inviter(self) -> BoardInviter:
+        if self._inviter is None:
+            raise ConfigError("this run's engine takes no boards; use `neurofed server`")
+        return self._inviter
 
 
 class MonitorService(MonitorServiceServicer):
     """Shows runs and workers; see monitor.proto."""
 
-    def __init__(self, runs: RunSource, fleet: FleetService) -> None:
-        self._runs, self._fleet = runs, fleet
+    def __init__(self, runs: RunSource, fleet: FleetService, inviter: BoardInviter | None = None) -> None:
+        self._runs, self._fleet, self._inviter = runs, fleet, inviter
 
     async def GetSnapshot(  # noqa: N802
         self, request: monitor_pb2.GetSnapshotRequest, context: Context
@@ -250,8 +274,10 @@ class MonitorService(MonitorServiceServicer):
     async def ListWorkers(  # noqa: N802
         self, request: monitor_pb2.ListWorkersRequest, context: Context
     ) -> monitor_pb2.ListWorkersResponse:
-        """All workers that have ever joined, by name."""
-        return monitor_pb2.ListWorkersResponse(workers=self._fleet.entries(), features=spec.FEATURES)
+        """All workers that have ever joined, by name, and the open invitations."""
+        invitations = self._inviter.list_invitations() if self._inviter else []
+        workers = self._fleet.entries()
+        return monitor_pb2.ListWorkersResponse(workers=workers, features=spec.FEATURES, invitations=invitations)
 
 
 async def add_services(
@@ -259,7 +285,7 @@ async def add_services(
 ) -> health_aio.HealthServicer:
     """Serve control, monitor and health at `server`. The returned health service can announce the end."""
     add_ControlServiceServicer_to_server(ControlService(runs, fleet, inviter), server)
-    add_MonitorServiceServicer_to_server(MonitorService(runs, fleet), server)
+    add_MonitorServiceServicer_to_server(MonitorService(runs, fleet, inviter), server)
     health = health_aio.HealthServicer()
     for name in SERVICES:
         await health.set(name, health_pb2.HealthCheckResponse.SERVING)

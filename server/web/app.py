@@ -24,6 +24,7 @@ from neurofed.options.own_data import list_offers
 from neurofed.options.spec import DEFAULT_PORT
 from neurofed.report.data import headline
 from neurofed.report.in_use import model_entry_to_dict, model_in_use_to_dict
+from neurofed.report.invitations import invitation_to_dict
 from neurofed.report.step import summarize_step
 from neurofed.security.identity import Role
 from neurofed.storage.run_folder import SAMPLES_FOLDER
@@ -90,6 +91,8 @@ def build_app(
         Route("/api/workers/{name}/drain", handlers.drain, methods=["POST"]),
         Route("/api/workers/{name}/forget", handlers.forget, methods=["POST"]),
         Route("/api/workers/{name}/invite", handlers.invite, methods=["POST"]),
+        Route("/api/workers/{name}/remove", handlers.remove, methods=["POST"]),
+        Route("/api/workers/{name}/withdraw", handlers.withdraw, methods=["POST"]),
         Route("/api/workers/upgrade", handlers.invite_upgrade, methods=["POST"]),
     ]
     return Starlette(
@@ -173,7 +176,7 @@ class _Handlers:
         return JSONResponse({"run_id": queued.run_id})
 
     async def list_workers(self, _: Request) -> Response:
-        """The workers with their processes and boards, and what needs care."""
+        """The workers with their processes and boards, the open invitations, and what needs care."""
         boards, run_id = self._feeds.boards(), self._feeds.active()
         run = (await self._feeds.get(run_id)).snapshot if run_id else None
         settled = time.monotonic() - self._started_s > _REJOIN_S
@@ -181,7 +184,9 @@ class _Handlers:
         expiries = self._feeds.list_expiries()
         active_alerts = find_alerts(boards, run, self._folder, standing, settled=settled, expiries=expiries)
         models = [model_in_use_to_dict(model) for model in await asyncio.to_thread(self._runs.list_models_in_use)]
-        return JSONResponse({"boards": boards, "attention": active_alerts, "models": models})
+        invitations = list(map(invitation_to_dict, self._inviter.list_invitations()))
+        answer = {"boards": boards, "invitations": invitations, "attention": active_alerts, "models": models}
+        return JSONResponse({**answer, "removable": self._inviter.ports is not None})
 
     async def snapshot(self, request: Request) -> Response:
         """The current state of a run."""
@@ -278,6 +283,16 @@ class _Handlers:
         if not self._fleet.forget(name):
             return JSONResponse({"error": f"no disconnected worker named {name!r}"}, 404)
         return JSONResponse({"done": True})
+
+    async def remove(self, request: Request) -> Response:
+        """Refuse a board from now on."""
+        words = self._inviter.require_registry(for_page=True).remove(request.path_params["name"])
+        return JSONResponse({"done": True, "words": words})
+
+    async def withdraw(self, request: Request) -> Response:
+        """End an invitation."""
+        words = self._inviter.require_registry(for_page=True).withdraw(request.path_params["name"])
+        return JSONResponse({"done": True, "words": words})
 
     async def invite(self, request: Request) -> Response:
         """The line with which a new board joins."""

@@ -80,6 +80,7 @@ def find_alerts(
         settled: False just after the start of the aggregator, while the workers are on their way back.
         expiries: when the certificates expire.
     """
+    boards = list_members(boards)
     absent = [board for board in boards if not board["connected"]]
     if not settled:
         boards = [board for board in boards if board["connected"]]
@@ -98,6 +99,11 @@ def find_alerts(
         *(finding for health in standing for finding in _standing_alerts(health, settled=settled or not absent)),
     ]
     return sorted(map(_describe_finding, found), key=lambda line: line["severity"] != "critical")
+
+
+def list_members(boards: Sequence[JsonObject]) -> list[JsonObject]:
+    """The boards that can raise an alert: all but those whose certificate an operator has revoked."""
+    return [board for board in boards if board["condition"] != "removed"]
 
 
 def _describe_finding(finding: ActiveAlert) -> JsonObject:

@@ -99,8 +99,8 @@ def classes_view(snapshot: Snapshot) -> JsonObject:
 @lru_cache(maxsize=8)
 def draw_step_view(step_json: str) -> JsonObject:
     """The pictures of a report's `step`, which is given as JSON. All viewers ask for the same ones."""
-    about, pictures = draw_step(json.loads(step_json))
-    return {"about": about, "pictures": [picture._asdict() for picture in pictures]}
+    about, pictures, bottleneck = draw_step(json.loads(step_json))
+    return {"bottleneck": bottleneck, "about": about, "pictures": [picture._asdict() for picture in pictures]}
 
 
 def workers_view(snapshot: Snapshot) -> dict[str, JsonObject]:
@@ -171,6 +171,9 @@ def board_view(entry: WorkerEntry) -> JsonObject:
         "chip": entry.chip,
         "version": entry.version,
         "device": entry.device,
+        "address": entry.address,
+        "last_error": entry.last_error,
+        "last_error_age_s": round(entry.last_error_age_s, 1) if entry.last_error else None,
         "connected": entry.state != WorkerState.WORKER_STATE_LOST,
         "heartbeat_age_s": round(entry.heartbeat_age_s, 1),
         "cpu_s": round(entry.cpu_s, 1),

@@ -39,6 +39,7 @@ from server.web.attention import (
     count_missing_workers,
     find_missed_rounds,
     has_other_version,
+    list_members,
     list_quarantined,
 )
 from server.web.json_views import classes_view, round_view
@@ -85,7 +86,7 @@ class _RunCollector(Collector):
         yield gauge("disk_size_bytes", "Size of the disk of the runs, measured.", disk.size_bytes)
         yield gauge("viewers", "Viewers of the web page.", self._feeds.viewers)
         yield from certificate_metrics(self._feeds.list_expiries())
-        boards, active = self._feeds.boards(), self._feed.snapshot if self._feed else None
+        boards, active = list_members(self._feeds.boards()), self._feed.snapshot if self._feed else None
         yield from _board_metrics(boards)
         yield from _activity_metrics(boards)
         yield from _worker_fault_metrics(boards, active, self._standing)

@@ -4,6 +4,7 @@ from pathlib import Path
 
 import numpy as np
 import pytest
+from PIL import Image
 from support.browser import OPERATOR, VIEWER, Look, guarded, upload
 from support.folders import write_image, write_video
 from support.predict import stored_run
@@ -53,6 +54,15 @@ def test_an_operator_sees_the_class_of_a_clip_and_an_image_before_and_after(look
         assert page.locator("#run").bounding_box()["y"] < 200 < page.locator("#boards").bounding_box()["y"]
         assert upload(page, tmp_path / "scan.png") == "Before After"
         page.get_by_text("192 × 192 pixels").wait_for()
+        assert "an image of up to" in page.locator("#try-words").inner_text()
+        page.get_by_role("button", name="Full size").click()
+        assert page.get_by_alt_text("After").bounding_box()["width"] == 192
+        with page.expect_download() as saved:
+            page.get_by_role("button", name="Save").click()
+        assert (saved.value.suggested_filename, Image.open(saved.value.path()).size) == (
+            "scan-upscaled.png",
+            (192, 192),
+        )
 
         viewer = log_in(look.at(f"{url}#clips"), VIEWER, "clips")
         assert viewer.locator("#try").is_hidden()

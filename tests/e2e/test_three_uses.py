@@ -4,6 +4,7 @@ Each test builds on the one before. The videos are real if NEUROFED_DATA names t
 container with systemd, and without a compiler. Its package index is the mirror of deploy/ci/engine.sh.
 """
 
+import contextlib
 import json
 import os
 import re
@@ -13,7 +14,7 @@ from pathlib import Path
 
 import numpy as np
 import pytest
-from drills.upgrade import NEUROFED, Board
+from drills.upgrade import NEUROFED, Board, wait_until
 from support.backbones import write_tiny_resnet
 from support.browser import launch_browser, upload
 from support.common import need
@@ -93,14 +94,14 @@ def shell(videos, tmp_path_factory):
     run(REMOVE_ALL)
 
 
-@pytest.fixture(scope="module")
-def board(videos):
+@contextlib.contextmanager
+def start_board(name, videos):
     if os.geteuid() != 0:
         pytest.skip("needs root")
     subprocess.run([ROOT / "deploy/ci/board.sh"], check=True)
     engine = need_engine()
     engine.api.timeout = 1200  # a compiler says nothing for minutes
-    board = Board(engine, "neurofed-uses-board", {"/srv/videos": videos[0] / "board"}, "bridge")
+    board = Board(engine, name, {"/srv/videos": videos[0] / "board"}, "bridge")
     try:
         board.wait_for_systemd()
         mirror = f"http://{HOST}:3141"
@@ -115,6 +116,20 @@ def board(videos):
     finally:
         board.container.remove(force=True, v=True)
         engine.close()
+
+
+@pytest.fixture(scope="module")
+def board(videos):
+    with start_board("neurofed-uses-board", videos) as board:
+        yield board
+
+
+@pytest.fixture(scope="module")
+def second_board(videos):
+    """It has a small /tmp, no sudo, and the host name of the first."""
+    with start_board("neurofed-uses-second", videos) as board:
+        board("sh", "-c", "mount -o remount,size=100m /tmp && rm /usr/bin/sudo && hostname neurofed-uses-board")
+        yield board
 
 
 @pytest.fixture
@@ -151,7 +166,8 @@ def test_a_board_joins_by_its_line_and_only_once(shell, board):
     assert (code, "FAILED" in told) == (1, True), "a changed installer"
     assert board.try_command("test", "-e", "/opt/neurofed")[0] == 1
 
-    told = board("sh", "-c", line)
+    board("sh", "-c", "useradd pi && echo 'pi ALL=(ALL) NOPASSWD: ALL' >/etc/sudoers.d/pi")
+    told = board("runuser", "-u", "pi", "--", "sh", "-c", line)
     assert "the worker has joined" in told
     assert re.search("kernels .*built with the package", told)
     assert board(NEUROFED, "--version") == shell("docker compose run --rm cli --version")
@@ -182,6 +198,8 @@ def test_a_browser_uploads_a_clip_and_gets_its_class(page, videos):
 
 def test_the_dialog_gives_the_line_for_an_upgrade_which_keeps_a_changed_option(page, board):
     board("/opt/neurofed/install.sh", "--memory", "900M")
+    code, told = board.try_command("/opt/neurofed/install.sh", "--memory", "2G", "--chip", "/etc/hostname")
+    assert (code, "the settings before are back, and the worker has joined again" in told) == (60, True), told
     page.get_by_role("button", name="Add a board").click()
     page.get_by_role("button", name="Upgrade installed boards").click()
     told = board("sh", "-c", page.locator("#invite-steps code").inner_text())
@@ -194,3 +212,57 @@ def test_the_board_can_be_revoked(shell, board):
     assert "board-1" in shell("docker compose run --rm provision provision revoke board-1")
     code, told = board.try_command("/opt/neurofed/install.sh")
     assert (code, "is revoked" in told) == (60, True)
+
+
+def list_conditions(shell, *options):
+    listed = json.loads(shell(f"docker compose run --rm cli workers --json --invitations {' '.join(options)}"))
+    return {row["name"]: row["condition"] for row in listed if not row["name"].startswith("worker-")}
+
+
+def test_two_boards_join_by_one_line_and_a_third_is_refused(shell, board, second_board, videos):
+    assert list_conditions(shell) == {"board-1": "removed"}
+    line = shell("docker compose run --rm cli invite hall --uses 2 --data own=/srv/videos")
+    assert list_conditions(shell, "--remove", "board-1") == {"hall": "invited"}
+    for one in (board, second_board):
+        assert "the worker has joined" in one("sh", "-c", line)
+    with start_board("neurofed-uses-third", videos) as third:
+        code, told = third.try_command("sh", "-c", line)
+        assert (code, "already used by all of its 2 boards" in told) == (8, True)
+    assert list_conditions(shell) == {"neurofed-uses-board": "idle", "neurofed-uses-board-2": "idle"}
+
+
+def test_a_run_finishes_without_a_board_that_is_removed_during_it(shell, second_board, videos):
+    options = f"{videos[2]} --data own --run-id seven --rounds 3 --set workload.backbone=/cache/resnet.safetensors"
+    shell(f"docker compose run --rm cli submit {options}")
+    events = "docker compose exec aggregator cat /runs/seven/events.jsonl"
+    wait_until(lambda: re.search(r'"task_sent".*board-2", ?"round": ?1', shell(events)), "the first round")
+    assert "neurofed-uses-board-2" not in list_conditions(shell, "--remove", "neurofed-uses-board-2")
+    shell("docker compose run --rm cli monitor")
+    report = json.loads(shell("docker compose exec aggregator cat /runs/seven/report.json"))
+    assert (report["state"], len(report["rounds"][-1]["workers"])) == ("completed", 6)
+    wait_until(lambda: second_board.unit("ExecMainStatus") == "53", "the end of its tries")
+
+
+def test_after_uninstalling_a_board_has_no_key_and_no_cached_example(second_board):
+    def search():
+        places = "/etc /home /opt /root /run /tmp /var"
+        keys = f"grep -rlsI --devices=skip --exclude='*.py' -e '-BEGIN.*PRIVATE KEY-' -e '\"secret\":' {places}"
+        caches = f"find {places} -type f '(' -path '*decoded-examples*' -o -name '*.safetensors' ')'"
+        return second_board.try_command("sh", "-c", f"{keys}; {caches}")[1]
+
+    videos = second_board("find", "/srv/videos")
+    assert all(found in search() for found in ("tls.key", "join.token", "decoded-examples"))
+    second_board("/opt/neurofed/install.sh", "--uninstall")
+    assert search() == ""
+    assert second_board("find", "/etc", "/opt", "/var", "-name", "neurofed*") == ""
+    assert second_board("find", "/srv/videos") == videos
+
+
+def test_fewer_workers_keep_the_lowest_names(shell):
+    shell("echo 'NEUROFED_WORKERS=2\nNEUROFED_WORKER_THREADS=1' >>deploy/.env && docker compose up --detach --wait")
+
+    def list_connected():
+        listed = json.loads(shell("docker compose run --rm cli workers --json"))
+        return {row["name"] for row in listed if row["state"] != "lost" and row["name"].startswith("worker-")}
+
+    wait_until(lambda: list_connected() == {"worker-1", "worker-2"}, "the first two workers")

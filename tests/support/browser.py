@@ -54,7 +54,10 @@ class Look:
     def at(self, url: str, width: int = 1280, scheme: str = "light") -> Any:
         """A page, opened."""
         context = self._browser.new_context(
-            viewport={"width": width, "height": 900}, color_scheme=scheme, reduced_motion="reduce"
+            viewport={"width": width, "height": 900},
+            color_scheme=scheme,
+            reduced_motion="reduce",
+            ignore_https_errors=True,
         )
         page = context.new_page()
         page.set_default_timeout(1000 * PATIENCE_S)
@@ -107,14 +110,14 @@ def submit(client: AggregatorClient, run_id: str, rounds: int = 5000) -> None:
 
 
 @contextlib.contextmanager
-def guarded(folder: Path) -> Iterator[str]:
+def guarded(folder: Path, *more: str, listen: str = "127.0.0.1:0") -> Iterator[str]:
     """An aggregator whose page asks for a token; yields where."""
     folder.mkdir(exist_ok=True)
     tokens, address = folder / "tokens", folder / "address"
     tokens.write_text(f"operator {OPERATOR}\nviewer {VIEWER}\n")
     tokens.chmod(0o600)
     options = ("--out", folder / "runs", "--address-file", address, "--http", "0", "--http-token-file", tokens)
-    command = ("server", "--listen", "127.0.0.1:0", *map(str, options))
+    command = ("server", "--listen", listen, *map(str, options), *more)
     server = support.processes.fork(*command, folder=folder, output=folder / "log")
     try:
         deadline_s = time.monotonic() + 100  # only a hang is as slow

@@ -34,7 +34,7 @@ done
 def make_board(root: Path, scripts: Path, programs: Mapping[str, str]) -> None:
     """Make the board's folders and its programs in `root/bin`, and point the scripts of a folder there."""
     for script in scripts.glob("*.sh"):
-        script.write_text(re.sub(r"(?<=[ =])/(opt|etc|run)(?=/)", rf"{root}/\1", script.read_text()))
+        script.write_text(re.sub(r"(?<=[ ='])/(opt|etc|run|var)(?=/)", rf"{root}/\1", script.read_text()))
     for folder in ("run/systemd/system", SYSTEM, "opt", "bin"):
         (root / folder).mkdir(parents=True)
     for name, does in programs.items():

@@ -24,13 +24,16 @@ def is_open(port):
         return probe.connect_ex(("127.0.0.1", port)) == 0
 
 
-def paste(line, folder, after_download=":"):
-    """`wget` finds `HOST` on the loopback interface. `sudo` keeps the installer, its arguments and its input."""
+def paste(line, folder, after_download=":", user_id=0):
+    """`wget` finds `HOST` on the loopback interface. In place of `install.sh`, its arguments and its input are kept."""
     need_program("wget")
     folder.mkdir()
+    keep = 'cat >input; printf "%s\\n" "${@:2}" >arguments'
     programs = {
         "wget": f'{shutil.which("wget")} --no-proxy "$1" "$2" "$3" "${{4/{HOST}/127.0.0.1}}" && {after_download}',
-        "sudo": 'cp "$2" installer; cat >input; printf "%s\\n" "${@:3}" >arguments',
+        "sh": f'if [[ $1 == */install.sh ]]; then {keep}; else exec {shutil.which("sh")} "$@"; fi',
+        "id": f"if [ -e sudo-option ]; then echo 0; else echo {user_id}; fi",
+        "sudo": 'echo "$1" >sudo-option; [ "$1" = sh ] || shift; exec "$@"',
     }
     for name, text in programs.items():
         (folder / name).write_text(f"#!/bin/bash\n{text}\n")

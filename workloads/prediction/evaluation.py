@@ -95,12 +95,12 @@ def evaluate_folder(
     )
 
 
-def _warn_of_loose_clips(predictor: Predictor, folder: Path, examples: Sequence[Example]) -> list[str]:
+def _warn_of_loose_clips(predictor: Predictor, folder: Path, examples: Sequence[Example]) -> list[ScoreWarning]:
     if not predictor.finds_actions:
         return []
     clip_s = measure_median_length_s(folder / example.path for example in examples)
     advice = predictor.advise_on_length(clip_s or 0.0)
-    return [advice] if advice else []
+    return [ScoreWarning("long-clips", advice)] if advice else []
 
 
 def _read_listing(folder: Path, layout: Layout) -> Listing:

@@ -20,6 +20,7 @@ JsonObject = dict[str, Any]
 def serialize_profile(profile: Profile) -> JsonObject:
     """One training step on one chip: seconds, joules and bytes of the whole step. All values are modelled."""
     from neuro_engine.cost.bit_planes import describe_adders
+    from neuro_engine.studies.bottleneck import describe_bottleneck
     from neuro_engine.studies.comparison import compare, reference_costs
 
     step_cost, shape = profile.cost, profile.shape
@@ -36,6 +37,7 @@ def serialize_profile(profile: Profile) -> JsonObject:
         "batch": profile.batch,
         "sparsity": {**profile.sparsity.table(), "origin": profile.sparsity.origin},
         "provenance": "modelled",
+        "bottleneck": describe_bottleneck(profile),
         "layers": [_serialize_layer(name, engine.value, cost) for (name, engine), cost in step_cost.layers.items()],
         "energy_j": step_cost.energy_j,
         "energy_by_component_j": {

@@ -38,6 +38,7 @@ def show_profile(data: JsonObject, console: TextConsole) -> None:
     console.print(_tabulate_mapping(data["schedule"]["stages"]))
     console.print(_tabulate_schedule(data))
     console.print(_tabulate_gpu(data["gpu"], data["dram_bytes"]))
+    console.print(Text(data["bottleneck"], "bold"))
     console.print(Text(_describe_costliest_layer(data["layers"]), "bold"))
 
 

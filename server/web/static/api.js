@@ -8,7 +8,12 @@ const RETRY_MS = 1500;
 export async function download(path, name) {
   const response = await fetch(path);
   if (!response.ok) await answer(response);
-  const href = URL.createObjectURL(await response.blob());
+  saveBlob(await response.blob(), name);
+}
+
+/** Let the browser save data as a file. */
+export function saveBlob(blob, name) {
+  const href = URL.createObjectURL(blob);
   Object.assign(document.createElement("a"), { href, download: name }).click();
   setTimeout(() => URL.revokeObjectURL(href), 60_000);
 }

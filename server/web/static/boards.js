@@ -1,30 +1,38 @@
-// The boards: a card for each worker that has joined or is in the shown run, and what needs care.
+// The boards: each worker that has joined or is in the shown run, each open invitation, and what needs care.
 
 import { BoardCard } from "./card.js";
+import { BoardRow, drawHead } from "./list.js";
 import { at, h, marked, redraw, show, text } from "./shared/dom.js";
 import { inWords } from "./state.js";
 
-const MANY = 12;
-const cards = new Map();
+const MOST_CARDS = 10;
+const views = new Map();
 
 /**
- * Draw the cards. They are reused, so that the focus and open details are kept.
+ * Draw cards, or the list if there are many. Both are reused, so that the focus and open details are kept.
  *
- * members: from `Fleet.join`. state: the shown run, or null. actions: functions `drain` and `forget`; null for viewers.
+ * members: from `Fleet.join`. state: the shown run, or null. actions: see `listActions`; null for viewers.
  */
 export function drawBoards(members, state, actions) {
-  const counts = {}, box = at("workers");
+  const counts = {}, isList = members.length > MOST_CARDS;
   for (const member of members) counts[member.state] = (counts[member.state] ?? 0) + 1;
   text(at("boards-words"), Object.entries(counts).map(([name, n]) => `${n} ${inWords(name)}`).join(" · "));
   show(at("boards-none"), !members.length);
-  const names = new Set(members.map((member) => member.name));
-  for (const name of cards.keys()) if (!names.has(name)) cards.delete(name);
-  const roots = members.map((member) => {
-    if (!cards.has(member.name)) cards.set(member.name, new BoardCard(member.name));
-    return cards.get(member.name).fill(member, state, actions);
+  show(at("boards-list"), isList);
+  const keys = new Set(members.map((member) => member.key));
+  for (const key of views.keys()) if (!keys.has(key)) views.delete(key);
+  const drawn = members.flatMap((member) => {
+    if (!views.has(member.key)) views.set(member.key, new BoardRow(member.name, new BoardCard(member.name)));
+    const row = views.get(member.key);
+    return isList ? row.fill(member, state, actions) : row.card.fill(member, state, actions);
   });
-  if (roots.length !== box.children.length || roots.some((root, i) => box.children[i] !== root)) box.replaceChildren(...roots);
-  box.classList.toggle("many", members.length > MANY && Boolean(state?.run));
+  redraw(at("boards-head"), true, drawHead);
+  place(at("boards-rows"), isList ? drawn : []);
+  place(at("workers"), isList ? [] : drawn);
+}
+
+function place(box, nodes) {
+  if (nodes.length !== box.children.length || nodes.some((node, i) => box.children[i] !== node)) box.replaceChildren(...nodes);
 }
 
 /** The strip on top: a line for each thing that needs care; none if all is well. */

@@ -1,4 +1,4 @@
-// The card of a board: its answers, its part in the shown run, and its folded details.
+// The card of a board: its answers, its part in the shown run, and its folded details. An invitation has one too.
 
 import { nameOf } from "./models.js";
 import { ownFigures } from "./own.js";
@@ -6,7 +6,7 @@ import { h, redraw, show, text } from "./shared/dom.js";
 import { amount, bytes, count, duration, joules, MISSING, number, percent } from "./shared/format.js";
 import { inWords } from "./state.js";
 
-const GONE = new Set(["lost", "left", "away", "no-data"]);
+const GONE = new Set(["lost", "left", "away", "no-data", "removed"]);
 const LOOPBACK = /^(localhost|127(\.\d+){3}|\[::1\])$/;
 const MAIN_FIGURES = 3;
 
@@ -24,17 +24,17 @@ export class BoardCard {
     this.page = h("p", { class: "page-link" });
     this.more = h("dl", { class: "figures" });
     this.action = h("p", { class: "do" });
-    this.root = h("article", {}, h("header", {}, h("h2", { title: name }, name), this.pill), this.reason, this.answers, this.progress, this.figures, this.holds,
-      h("div", { class: "foot" }, this.page, h("details", {}, h("summary", { "aria-label": `Details of ${name}` }, "Details"), this.more, this.action)));
+    this.foot = h("div", { class: "foot" }, this.page, h("details", {}, h("summary", { "aria-label": `Details of ${name}` }, "Details"), this.more, this.action));
+    this.root = h("article", {}, h("header", {}, h("h2", { title: name }, name), this.pill), this.reason, this.answers, this.progress, this.figures, this.holds, this.foot);
   }
 
   /** Show a member of `Fleet.join`. Returns the card's element. */
   fill(member, state, actions) {
-    const { name, board, inRun, state: now } = member;
+    const { name, board, invitation, inRun, state: now } = member;
     this.root.className = `card worker ${now} ${GONE.has(now) ? "gone" : ""}`;
     this.pill.className = `pill ${now}`;
     text(this.pill, `${member.symbol} ${inWords(now)}`);
-    const reason = findReason(member, state);
+    const reason = findProblem(member, state);
     show(this.reason, Boolean(reason));
     text(this.reason, reason);
     const answers = describeAnswers(member);
@@ -42,11 +42,12 @@ export class BoardCard {
     this.fillProgress(member, state);
     const ofRun = inRun ? [...ownFigures(state, name, board), ...runFigures(member)].filter(isKnown) : [];
     const main = ofRun.slice(0, MAIN_FIGURES), more = [...ofRun.slice(MAIN_FIGURES), ...machineFigures(member).filter(isKnown)];
-    const holds = board ? [["data", dataOf(board)], ["model", modelsOf(board)]].filter(isKnown) : [["was in run", state.id]];
+    const holds = (board ? [["at", board.address], ["data", dataOf(board)], ["model", modelsOf(board)]] : invitation ? describeInvitation(invitation) : [["was in run", state.id]]).filter(isKnown);
     for (const [list, figures] of [[this.figures, main], [this.holds, holds], [this.more, more]]) redraw(list, figures, () => figures.map(drawFigure));
     redraw(this.page, [board?.activity?.page_url], () => pageLink(name, board?.activity?.page_url));
-    const label = !actions || !board || now === "leaving" ? "" : board.connected ? "Drain" : "Forget";
-    redraw(this.action, label, () => label && h("button", { type: "button", class: "small", "aria-label": `${label} ${name}`, onclick: () => actions[label.toLowerCase()](name) }, label));
+    const offered = listActions(member, actions);
+    redraw(this.action, offered.map(({ label }) => label), () => offered.map(({ draw }) => draw()));
+    if (invitation && this.action.parentNode !== this.foot) this.foot.replaceChildren(this.action);
     return this.root;
   }
 
@@ -67,12 +68,34 @@ const drawFigure = ([label, value, kind, of, tone]) => h("div", { class: kind ??
 
 const isKnown = ([, value]) => Boolean(value) && value !== MISSING;
 
+/** What an operator can do with a member, the most final last. `actions` has a function for each label that is possible here. */
+export function listActions({ name, board, invitation, state: now }, actions) {
+  const isOpen = invitation?.used < invitation?.uses, isRevoked = now === "removed";
+  const labels = invitation ? [isOpen ? "Withdraw" : invitation.uses === 1 && "Remove"]
+    : board ? [board.connected ? now !== "leaving" && "Drain" : "Forget", !isRevoked && "Remove"] : [];
+  return labels.filter((label) => label && actions?.[label.toLowerCase()]).map((label) => ({ label,
+    draw: () => h("button", { type: "button", class: "small", "aria-label": `${label} ${name}`, onclick: () => actions[label.toLowerCase()](name) }, label) }));
+}
+
+function describeInvitation({ uses, used, address, data_name: data, expires_unix_s: expires }) {
+  return [["used", uses > 1 && `${used} of ${uses}`], ["expires in", duration(Math.max(0, expires - Date.now() / 1000))], ["at", address], ["data", data]];
+}
+
+/** What is wrong with a member now, or else its last error. */
+export function findProblem(member, state) {
+  const { board, invitation, ageS } = member;
+  if (invitation) return invitation.last_error;
+  return findReason(member, state) || (board?.last_error ? `${ago(board.last_error_age_s + ageS)}: ${board.last_error}` : "");
+}
+
 function findReason({ board, inRun, state: now }, state) {
+  if (now === "removed") return "its certificate is revoked";
   const [fault] = board?.data_faults ?? [];
   const lack = fault && `the data folder '${fault.data}' ${fault.problem}${fault.extent ? ` (${fault.extent})` : ""}`;
   if (now === "no-data") return fault?.data === state.run.data?.name && lack ? lack : `does not have the data set ${state.run.data?.name ?? ""}`;
   if (now === "quarantined") return board?.quarantined || inRun?.worker.quarantined;
-  if (now === "lost") return (inRun?.part?.state === "lost" && inRun.part.reason) || "the connection broke";
+  if (now === "lost" && board?.last_error && board.last_error_age_s < board.heartbeat_age_s) return board.last_error;
+  if (now === "lost") return (inRun?.part?.state === "lost" && inRun.part.reason) || (board ? "the connection broke" : "it is not on the list any more");
   if (board?.connected && board.serving_problem) return `cannot predict: ${board.serving_problem}`;
   if (board?.connected && board.model_problem) return board.model_problem;
   return ["failed", "rejected"].includes(now) ? inRun?.part?.reason ?? "" : lack ?? "";
@@ -126,7 +149,7 @@ function machineFigures({ board, inRun, ageS }) {
     ["temperature", board.temperature_c !== null && `${Math.round(board.temperature_c)} °C`, "measured", board.rested_s && `paused ${duration(board.rested_s)}`]] : figures;
 }
 
-const dataOf = ({ data }) => Object.entries(data).map(([name, examples]) => (examples ? `${name} (${count(examples)})` : name)).join(", ");
+export const dataOf = ({ data }) => Object.entries(data).map(([name, examples]) => (examples ? `${name} (${count(examples)})` : name)).join(", ");
 
 /** The models with which a board answers, the default first. */
 function modelsOf({ serves, models: held }) {
@@ -136,7 +159,7 @@ function modelsOf({ serves, models: held }) {
 }
 
 /** A time in the past, in steps that seldom change. */
-function ago(ageS) {
+export function ago(ageS) {
   const [unit, size] = [["d", 86400], ["h", 3600], ["min", 60], ["s", 1]].find(([, seconds]) => ageS >= seconds) ?? [];
   return ageS < 15 ? "just now" : `${Math.floor(ageS / size)} ${unit} ago`;
 }

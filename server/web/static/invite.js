@@ -3,13 +3,25 @@
 import { post } from "./shared/requests.js";
 import { at, h, show, text } from "./shared/dom.js";
 
-let names = [], dataName = "";
+let names = [], dataName = "", changed = null, awaited = null;
 
-/** Show the button to operators. */
-export function offerInvitation(boards, may) {
-  names = boards.map((board) => board.name);
-  dataName = boards.flatMap((board) => Object.keys(board.data ?? {}))[0] ?? "camera";
-  show(at("add"), may);
+/** Show the button to operators. `onChange` is called when there is a new invitation; it is null for viewers. */
+export function offerInvitation(boards, invitations, onChange) {
+  names = [...boards, ...invitations].map(({ name }) => name);
+  dataName = boards.flatMap((board) => Object.keys(board.data ?? {}))[0] ?? "own";
+  changed = onChange;
+  show(at("add"), Boolean(onChange));
+  text(at("invite-progress"), describeProgress(boards, invitations));
+}
+
+/** How far the boards of the shown line are. */
+function describeProgress(boards, invitations) {
+  if (!awaited) return "";
+  const invitation = invitations.find(({ name }) => name === awaited);
+  if (!invitation) return boards.some(({ name, connected }) => name === awaited && connected) ? `${awaited} has joined.` : "";
+  if (invitation.last_error) return `A board at ${invitation.address} was refused: ${invitation.last_error}.`;
+  if (invitation.uses > 1) return `${invitation.used} of ${invitation.uses} boards have used the line.`;
+  return invitation.address ? `The board at ${invitation.address} is installing. This takes some minutes.` : "Waiting for the board…";
 }
 
 at("add").onclick = () => {
@@ -20,6 +32,9 @@ at("add").onclick = () => {
   at("invite-name").select();
 };
 
+at("invite-uses").oninput = ({ target }) => text(at("invite-name-label"), target.value > 1 ? "Name of the invitation" : "Name");
+at("invite-more").addEventListener("invalid", () => { at("invite-more").open = true; }, true);
+
 at("invite-close").onclick = () => at("invite").close();
 
 at("invite-upgrade").onclick = () => showAnswer("api/workers/upgrade");
@@ -28,20 +43,24 @@ at("invite-form").onsubmit = (event) => {
   event.preventDefault();
   const folder = at("invite-folder").value.trim();
   const options = new URLSearchParams({ data: folder && `${at("invite-data").value}=${folder}`, extra: at("invite-extra").value, serve: at("invite-serve").value,
-    camera: at("invite-camera").value.trim(), page: at("invite-page").value });
-  showAnswer(`api/workers/${encodeURIComponent(at("invite-name").value)}/invite?${options}`);
+    camera: at("invite-camera").value.trim(), page: at("invite-page").value, uses: at("invite-uses").value, hours: at("invite-hours").value });
+  const name = at("invite-name").value;
+  showAnswer(`api/workers/${encodeURIComponent(name)}/invite?${options}`, name);
 };
 
 function clearAnswer() {
-  for (const id of ["invite-error", "invite-problem", "invite-steps"]) at(id).replaceChildren();
+  awaited = null;
+  for (const id of ["invite-progress", "invite-error", "invite-problem", "invite-steps"]) at(id).replaceChildren();
 }
 
-async function showAnswer(path) {
+async function showAnswer(path, name = null) {
   clearAnswer();
   try {
     const { steps, problem } = await post(path);
     at("invite-problem").replaceChildren(...problem.split("`").map((part, index) => (index % 2 ? h("code", {}, part) : part)));
     at("invite-steps").replaceChildren(...steps.map(({ words, command }) => h("li", {}, words, h("div", {}, h("pre", {}, h("code", {}, command)), copier(command, words)))));
+    awaited = name;
+    changed?.();
     at("invite-close").scrollIntoView({ block: "nearest" });
   } catch (error) {
     text(at("invite-error"), error.message);

@@ -13,7 +13,7 @@ import { compare, drawRuns } from "./history.js";
 import { offerInvitation } from "./invite.js";
 import { drawLog, redrawLog } from "./log.js";
 import { drawModels } from "./models.js";
-import { conditionOf, describeData, entryOf, inUse, isEndless, until, waitsFor } from "./own.js";
+import { conditionOf, describeData, entryOf, hasHeldOut, inUse, isEndless, until, waitsFor } from "./own.js";
 import { connection, offerLogin, offerThemes, toast } from "./shared/shell.js";
 import { offerStart } from "./start.js";
 import { finished, Fleet, rangeOf, referencesOf, RunState } from "./state.js";
@@ -22,13 +22,13 @@ import { offerUpload } from "./upload.js";
 
 const LOOK_MS = 5000;
 const fleet = new Fleet();
-let role = null, state = null, stream = "connecting", leave = null, chosen = location.hash.slice(1), charts = null, runs = [], waiting = false;
+let role = null, state = null, stream = "connecting", leave = null, chosen = location.hash.slice(1), charts = null, runs = [], waiting = false, removable = false;
 
 // -- drawing
 
 function draw() {
   waiting = false;
-  drawBoards(fleet.join(state), state, role === "operator" ? { drain, forget } : null);
+  drawBoards(fleet.join(state), state, role === "operator" ? { drain, forget, ...(removable ? { remove, withdraw } : {}) } : null);
   offerStart(fleet.boards, role === "operator", (name) => { toast(`${name} is in the queue.`); choose(""); });
   if (!state?.run) return;
   const { run } = state, rounds = state.list, done = finished(rounds);
@@ -45,6 +45,7 @@ function draw() {
   const begin = run.initial.loss !== null || Object.keys(run.initial.metrics).length > 0;
   const unscored = done.length > 0 && !begin && rounds.every((round) => !Object.keys(round.metrics).length);
   show(at("unscored"), unscored);
+  text(at("unscored"), `This run has no scores. ${hasHeldOut(run) ? "Its workers hold out examples, but have sent no scores of them. The log says why." : "It had no held-out examples or test data to score."}`);
   show(at("chart-quality").parentNode, !unscored);
   show(at("chart-loss").parentNode, together || !unscored);
   const numbers = [...(begin ? [0] : []), ...rounds.map((round) => round.round)], from = (value) => (begin ? [value ?? null] : []);
@@ -98,7 +99,7 @@ function drawHero(run, rounds, done) {
   at("model-link").href = ofRun(run.run_id, "model");
   const mayUseModel = role === "operator" && (run.best?.round === 0 || !run.rounds_planned || rounds.some((round) => round.checkpointed));
   show(at("model-link"), mayUseModel);
-  offerUpload(mayUseModel ? run.run_id : null);
+  offerUpload(mayUseModel ? run.run_id : null, run.workload);
   show(at("run-reason"), Boolean(entry.reason));
   text(at("run-reason"), entry.reason);
   const waits = waitsFor(run, fleet.boards);
@@ -176,13 +177,15 @@ function showRun(visible) {
 
 /** Load the boards and the list of runs. Without a choice, show the active run. */
 async function look() {
-  const [found, { boards, attention, models }] = await Promise.all([get("api/runs"), get("api/workers")]);
+  const [found, listed] = await Promise.all([get("api/runs"), get("api/workers")]), { boards, invitations, attention, models } = listed;
   runs = found.runs;
+  removable = listed.removable;
+  fleet.invitations = invitations;
   if (stream !== "live") fleet.hear(boards); // else the stream brings them, and this answer may be older
   soon();
   show(at("boards"), true);
   drawAttention(attention);
-  offerInvitation(boards, role === "operator");
+  offerInvitation(boards, invitations, role === "operator" ? lookNow : null);
   drawModels(models, boards, role === "operator" ? (words) => { toast(words); lookNow(); } : null);
   if (chosen && !runs.some((run) => run.run_id === chosen)) {
     toast(`This aggregator has no run ${chosen}.`);
@@ -222,8 +225,8 @@ async function lookNow() {
 
 async function wish(path, done) {
   try {
-    await post(path);
-    toast(done);
+    const answer = await post(path);
+    toast(done ?? answer.words);
     lookNow();
   } catch (error) {
     toast(error.message);
@@ -246,11 +249,20 @@ async function drain(name) {
   }
 }
 
+const LEAVES_SUMS =
+  "It leaves this list. When a standing run trains next, it takes this board's examples out of the sums. The totals before and " +
+  "after differ by this board's sums, so the aggregator can compute them. Fine-tuned weights do not forget.";
+
+async function remove(name) {
+  if (await ask(`Remove ${name}?`, `Its certificate is revoked, so it needs a new line to come back. ${LEAVES_SUMS}`, "Remove")) wish(`api/workers/${encodeURIComponent(name)}/remove`);
+}
+
+async function withdraw(name) {
+  if (await ask(`Withdraw the invitation ${name}?`, "Its line stops working. Boards that have joined with it stay.", "Withdraw")) wish(`api/workers/${encodeURIComponent(name)}/withdraw`);
+}
+
 async function forget(name) {
-  const effect =
-    "It leaves this list, and the next burst of a standing run takes its examples out of the sums. The totals before and " +
-    "after differ by this board's sums, so the aggregator can compute them. Fine-tuned weights do not forget. " +
-    "If it joins again, it is back.";
+  const effect = `${LEAVES_SUMS} If it joins again, it is back.`;
   if (await ask(`Forget ${name}?`, effect, "Forget")) {
     wish(`api/workers/${encodeURIComponent(name)}/forget`, `${name} is forgotten.`);
   }

@@ -73,21 +73,23 @@ export class RunState {
 /** The boards that have joined. Nothing else on the page keeps their state. */
 export class Fleet {
   boards = [];
+  invitations = [];
   #heardMs = 0;
 
   hear(boards) {
     [this.boards, this.#heardMs] = [boards, performance.now()];
   }
 
-  /** Each board, and each other worker of a run, with its one state. `ageS` is the age of what is known of the board. */
+  /** Each board, each other worker of a run, and after them each invitation, with its one state. `ageS` is the age of what is known of the board. */
   join(run) {
     const boards = new Map(this.boards.map((board) => [board.name, board])), parts = run?.run ? run.parts : new Map();
     const ageS = (performance.now() - this.#heardMs) / 1000;
-    return [...new Set([...boards.keys(), ...parts.keys()])].sort((a, b) => a.localeCompare(b, "en", { numeric: true })).map((name) => {
+    const workers = [...new Set([...boards.keys(), ...parts.keys()])].sort((a, b) => a.localeCompare(b, "en", { numeric: true })).map((name) => {
       const board = boards.get(name), inRun = parts.get(name);
       const [state, symbol] = !board || runKnowsMore(board, inRun?.worker.state, run) ? [inRun.worker.state, inRun.worker.symbol] : [board.condition, board.symbol];
-      return { name, board, inRun, state, symbol, ageS };
+      return { key: name, name, board, inRun, state, symbol, ageS };
     });
+    return [...workers, ...this.invitations.map((invitation) => ({ key: `${invitation.name} ${invitation.expires_unix_s}`, name: invitation.name, invitation, state: invitation.condition, symbol: "+" }))];
   }
 }
 

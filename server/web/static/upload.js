@@ -1,16 +1,18 @@
 // "Try the model": an operator uploads a file, and sees the answer of the shown run's current model.
 
-import { ofRun } from "./api.js";
+import { ofRun, saveBlob } from "./api.js";
 import { at, h, marked, show, text } from "./shared/dom.js";
 import { duration, joules, percent } from "./shared/format.js";
 import { post } from "./shared/requests.js";
 import { inRound } from "./tiles.js";
 
 const MAX_MIB = 32;
+const INPUTS = { tclsta: "a video", "video-captioning": "a video", "super-resolution": "an image", "image-classification": "an image" };
 let runId = null, busy = false;
 
 /** Offer the upload for a run; null hides it. */
-export function offerUpload(id) {
+export function offerUpload(id, workload) {
+  text(at("try-words"), `Choose or drop ${INPUTS[workload] ?? "a file like its training data,"} of up to ${MAX_MIB} MiB. It is not stored.`);
   show(at("try"), id !== null);
   if (id !== runId) clear();
   runId = id;
@@ -47,7 +49,7 @@ function drawAnswer(name, answer) {
   const { png, input, warning, round, modelled } = answer;
   const cost = modelled.energy_j ? ` · ${joules(modelled.energy_j)} and ${duration(modelled.time_s)} on ${modelled.chip} (modelled)` : "";
   return [
-    png ? h("div", { class: "before-after" }, drawImage("Before", input), drawImage("After", png))
+    png ? h("div", { class: "before-after" }, drawImage("Before", input), drawResult(name, png))
       : h("div", { class: "verdict" }, input ? picture(input, name) : null, answer.classes ? drawClasses(answer) : h("strong", { class: "big" }, answer.caption)),
     warning && h("p", { class: "reason calm" }, ...marked(warning[0].toUpperCase() + warning.slice(1))),
     h("p", { class: "soft hint" }, `${name} · ${inRound(round)}${cost}`),
@@ -57,6 +59,19 @@ function drawAnswer(name, answer) {
 function drawImage(title, png) {
   const size = h("span", { class: "soft" }), measure = ({ target }) => text(size, `${target.naturalWidth} × ${target.naturalHeight} pixels`);
   return png ? h("figure", {}, h("figcaption", {}, h("strong", {}, title), size), picture(png, title, measure)) : null;
+}
+
+/** The enlarged image, which can be seen pixel by pixel, and saved. */
+function drawResult(name, png) {
+  const figure = drawImage("After", png), frame = h("div", { class: "frame", tabindex: "0" }, figure.lastChild);
+  const zoom = h("button", { type: "button", class: "small", onclick: () => text(zoom, figure.classList.toggle("full-size") ? "Fit to the page" : "Full size") }, "Full size");
+  figure.firstChild.append(zoom, h("button", { type: "button", class: "small", onclick: () => savePng(png, `${name.replace(/\.[^.]*$/, "")}-upscaled.png`) }, "Save"));
+  figure.append(frame);
+  return figure;
+}
+
+function savePng(png, name) {
+  saveBlob(new Blob([Uint8Array.from(atob(png), (letter) => letter.charCodeAt(0))], { type: "image/png" }), name);
 }
 
 function drawClasses({ classes, unknown }) {

@@ -8,16 +8,18 @@ import os
 import re
 import runpy
 import shutil
+import signal
 import subprocess
 import sys
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
 import pytest
 from click.testing import CliRunner
 from support.common import need_program
-from support.docker import choose_oldest_compose, copy_compose_files, need_engine
+from support.docker import choose_oldest_compose, copy_compose_files, need_engine, wait_until
 
 from neurofed import __version__
 from neurofed.cli import cli, set_environment
@@ -158,6 +160,37 @@ def test_each_folder_of_a_split_is_offered_by_one_worker(tmp_path, entrypoint, w
     assert entrypoint("worker", NEUROFED_WORKER_NAME="worker-1").stdout == "\n"
 
 
+@pytest.mark.slow
+def test_the_replicas_that_compose_keeps_take_the_lowest_names(tmp_path, entrypoint):
+    """Compose 2.26 may keep the third and the fourth of five. Later it removes the fourth, whatever its name is."""
+    programs = {"hostname": "echo 10.0.0.2", "getent": 'echo "10.0.0.2 neurofed-worker-$REPLICA.fleet"'}
+    programs["neurofed"] = f'echo "$5 $$" >{tmp_path}/replica-$REPLICA; exec sleep 100 >/dev/null 2>&1'
+    for name, text in programs.items():
+        (tmp_path / name).write_text(f"#!/bin/sh\n{text}\n")
+        (tmp_path / name).chmod(0o755)
+    for folder in ("tls", "state"):
+        (tmp_path / folder).mkdir()
+    (tmp_path / "tls/count").write_text("2\n")
+
+    def start(replica):
+        told = tmp_path / f"replica-{replica}"
+        told.write_text("")
+        ending = pool.submit(entrypoint, "worker", REPLICA=str(replica))
+        wait_until(told.read_text, "the worker's name")
+        name, process_id = told.read_text().split()
+        return name, int(process_id), ending
+
+    with ThreadPoolExecutor() as pool:
+        fourth, third = start(4), start(3)
+        assert (fourth[0], third[0]) == ("worker-1", "worker-2")
+        (tmp_path / "tls/count").write_text("1\n")
+        os.kill(fourth[1], signal.SIGTERM)
+        assert third[2].exception().returncode == -signal.SIGTERM
+        again = start(3)
+        os.kill(again[1], signal.SIGTERM)
+    assert again[0] == "worker-1"
+
+
 @pytest.mark.parametrize(("role", "volume"), [("server", "cache"), ("worker", "state/worker-1")])
 def test_temporary_files_are_on_a_volume_and_do_not_outlast_a_restart(tmp_path, entrypoint, role, volume) -> None:
     (tmp_path / "neurofed").write_text('#!/bin/sh\nls "$TMPDIR"; touch "$TMPDIR/left"; echo "$TMPDIR"\n')
@@ -232,6 +265,7 @@ SETTINGS = {
     "NEUROFED_WORKER_IMAGE": ("my-worker", "worker.image"),
     "NEUROFED_TORCH_BACKEND": ("cu126", "worker.build.args.TORCH_BACKEND"),
     "NEUROFED_PROMETHEUS": ("9191", "prometheus.ports"),
+    "NEUROFED_ALERT_WEBHOOK": ("https://hook.example/a", "alertmanager.environment.NEUROFED_ALERT_WEBHOOK"),
     "NEUROFED_GRAFANA": ("3131", "prometheus.ports"),
     "NEUROFED_EXTRAS": ("heic", "worker.build.args.EXTRAS", "aggregator.build.args.EXTRAS"),
     "NEUROFED_WORKER_SERVE": ("8070", "worker.environment.NEUROFED_WORKER_JOIN_SERVE"),
@@ -410,7 +444,8 @@ def test_a_join_token_beside_the_certificates_is_not_handed_out(
     entrypoint("provision", "token", "worker-9", NEUROFED_WORKERS="2")
     assert (tmp_path / "pki" / "federation" / "worker-9.token").exists()
     handed = {path.name for path in (tmp_path / "handout" / "workers").iterdir()}
-    assert handed == {"worker-worker-1", "worker-worker-2"}
+    assert handed == {"count", "worker-worker-1", "worker-worker-2"}
+    assert (tmp_path / "handout/workers/count").read_text() == "1\n", "a command does not change the number of workers"
 
 
 @pytest.mark.slow

@@ -200,6 +200,13 @@ def test_a_half_made_environment_is_not_copied(
         (("agg:9050", "--camera", "missing.txt"), "expected --camera rtsp://"),
         (("agg:9050", "--camera", "/dev/video0"), "expected --data NAME=FOLDER for the frames"),
         (("agg:9050", "--device", "gpu"), "expected --device cpu, cuda or cuda:N, got gpu"),
+        *((("--memory", size), "such as 1200M or 2G") for size in ("2GB", "1200", "2gigs", "10M", "G", "120%")),
+        *((("--rest-above", heat), "--rest-above from 30 to 120") for heat in ("80C", "hot", "176")),
+        *(((address,), "expected the aggregator's") for address in ("agg:", "agg:port", "http://agg:9050", "a b")),
+        *((("--proxy", url), "expected --proxy http://") for url in ("proxy:3128", "http://a b", "http://p/x")),
+        (("agg:9050", "--token", "missing"), "expected a file for --token"),
+        (("agg:9050", "--tls", "missing"), "expected ca.crt in the folder of --tls"),
+        (("--uninstall", "--memory", "2G"), "expected --uninstall alone"),
     ],
 )
 def test_wrong_use_changes_nothing_and_says_why(tmp_path: Path, arguments: tuple[str, ...], hint: str) -> None:
@@ -237,6 +244,7 @@ def board(tmp_path: Path) -> Callable[..., subprocess.CompletedProcess[str]]:
     shutil.copytree(EDGE, tmp_path / "deploy" / "edge")
     for name in ("pyproject.toml", "constraints.txt"):
         shutil.copy(EDGE.parents[1] / name, tmp_path)
+    shutil.copytree(EDGE.parents[1] / "neuro_engine/chips", tmp_path / "neuro_engine/chips")
     make_board(tmp_path, tmp_path / "deploy" / "edge", {**SYSTEM_PROGRAMS, "python3.13": PYTHON})
     (tmp_path / "token").write_text("secret")
 
@@ -257,6 +265,67 @@ def board(tmp_path: Path) -> Callable[..., subprocess.CompletedProcess[str]]:
         )
 
     return install
+
+
+@pytest.mark.slow
+def test_valid_values_pass_the_check(board):
+    for address in ("agg", "agg.example:9050", "[fd00::5]:9050", "[::1]", "10.0.0.5:1"):
+        done = board("--check", address, "--memory", "1.5G", "--rest-above", "off", "--proxy", "http://me:pw@proxy:80/")
+        assert done.returncode == 0, done.stderr
+    assert board("--check", "--memory", "80%", "--chip", "vcu128").returncode == 0
+    assert "expected --chip of core20_28nm" in board("--check", "--chip", "vcu").stderr
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("has_new_packages", [True, False])
+def test_settings_with_which_the_worker_fails_are_taken_back(tmp_path, board, has_new_packages):
+    def read_settings():
+        folders = (tmp_path / "etc/neurofed", tmp_path / SYSTEM / "neurofed-worker.service.d")
+        return {path: path.read_bytes() for folder in folders for path in folder.iterdir()}
+
+    (tmp_path / "wheels").mkdir()
+    same_packages = () if has_new_packages else ("--wheels", str(tmp_path / "wheels"))
+    assert board("agg:9050", "--token", str(tmp_path / "token"), "--rest-above", "80").returncode == 0
+    before = read_settings()
+    options = ("--memory", "300M", "--rest-above", "70", "--data", f"own={tmp_path}/wheels", *same_packages)
+    done = board(*options, bad="b" if has_new_packages else "a", state="ActiveState=failed ExecMainStatus=10")
+    assert done.returncode == errors.MachineError.exit_code
+    assert re.search("before (is|are) back", done.stderr)
+    assert read_settings() == before
+    assert not (tmp_path / "opt/neurofed/settings-before").exists()
+
+
+@pytest.mark.slow
+def test_the_worker_takes_the_way_on_which_the_aggregator_answers(tmp_path, board, monkeypatch):
+    settings, answers = tmp_path / "etc/neurofed/worker.env", tmp_path / "deploy/edge/answers.sh"
+    monkeypatch.setenv("http_proxy", "http://proxy:3128")
+    answers.write_text('[ "$2 $NEUROFED_PROXY" = "agg:9050 http://proxy:3128" ]')
+    assert board("agg:9050", "--token", str(tmp_path / "token")).returncode == 0
+    assert "NEUROFED_PROXY=http://proxy:3128\n" in settings.read_text()
+    assert board("--fallback-address", "new:9050").returncode == 0
+    assert "AGGREGATOR=agg:9050\n" in settings.read_text(), "a relay, or another name, stays"
+    answers.write_text('[ "$2 $NEUROFED_PROXY" = "new:9050 " ]')
+    assert "now calls new:9050" in board("--fallback-address", "new:9050", "--proxy", "off").stdout
+    assert ("AGGREGATOR=new:9050\n" in settings.read_text(), "PROXY" in settings.read_text()) == (True, False)
+
+
+@pytest.mark.slow
+def test_uninstalling_removes_keys_and_caches_and_never_the_owners_data(tmp_path, board):
+    state, cache = (tmp_path / f"var/{kind}/private/neurofed" for kind in ("lib", "cache"))
+    spent, photo = state / "state/_privacy/own.safetensors", tmp_path / "opt/neurofed/photos/1.png"
+    for path in (state / "tls/tls.key", state / "state/r/replay", state / "frames/1.png", cache / "x/1", spent, photo):
+        path.parent.mkdir(parents=True, exist_ok=True)
+        path.touch()
+    for folder in (state, cache):
+        (folder.parents[1] / "neurofed").symlink_to("private/neurofed")
+    assert board("agg:9050", "--token", str(tmp_path / "token"), "--data", f"own={state}/frames").returncode == 0
+    assert "move it first" in board("--uninstall").stderr
+    assert (state / "tls/tls.key").exists()
+    assert board("--data", f"own={photo.parent}").returncode == 0
+    done = board("--uninstall")
+    assert done.returncode == 0, done.stderr
+    left = {path for top in ("etc", "opt", "var") for path in (tmp_path / top).rglob("*") if not path.is_dir()}
+    assert left == {spent, photo}
 
 
 @pytest.mark.slow

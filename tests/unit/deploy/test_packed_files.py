@@ -44,8 +44,7 @@ def clone(tmp_path):
 
 def list_installer(root, monkeypatch, authority=b"certificate"):
     monkeypatch.setattr(installer, "_ROOT", root)
-    content = installer.build_installer.__wrapped__(authority).content
-    with tarfile.open(fileobj=io.BytesIO(content.partition(b"\nexit\n")[2])) as archive:
+    with tarfile.open(fileobj=io.BytesIO(installer.pack_source.__wrapped__(authority))) as archive:
         return set(archive.getnames())
 
 

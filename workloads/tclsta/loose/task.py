@@ -34,6 +34,7 @@ from workloads.tclsta.loose import sums
 from workloads.tclsta.loose.clips import WindowReader
 from workloads.tclsta.loose.model import WindowClassifier, WindowNetwork, extract_features
 from workloads.tclsta.loose.picture import draw_attention
+from workloads.tclsta.loose.sums import Clip
 from workloads.tclsta.loose.windows import PREDICTION_WINDOWS
 from workloads.tclsta.settings import Settings
 
@@ -140,7 +141,7 @@ class LooseTask(ClassificationTask[Settings, WindowClassifier]):
     ) -> Sums:
         return sums.compute_validation_sums(model, self._read_groups(partition, partitions, report))
 
-    def _read_groups(self, partition: int, partitions: int, report: Progress) -> Iterator[Sequence[sums.Clip]]:
+    def _read_groups(self, partition: int, partitions: int, report: Progress) -> Iterator[Sequence[Clip]]:
         """A worker's training clips, without those that cannot be read."""
         indices = self.partition_indices(partitions)[partition].tolist()
         groups = self._train.groups or ()
@@ -149,7 +150,7 @@ class LooseTask(ClassificationTask[Settings, WindowClassifier]):
             for start in range(0, len(members), _MAX_GROUP_CLIPS):
                 clips = []
                 for index in members[start : start + _MAX_GROUP_CLIPS]:
-                    clips += [sums.Clip(torch.tensor(x).float(), label) for x, label in self._train.read([index])]
+                    clips += [Clip(torch.tensor(x).float(), label) for x, label in self._train.read([index])]
                     done += 1
                     report(done, len(indices))
                 if clips:

@@ -1,6 +1,7 @@
 """A run's stored step: its pictures, `neurofed profile RUN`, and the densities for `claims`."""
 
 import json
+import re
 from xml.etree import ElementTree
 
 import pytest
@@ -11,8 +12,9 @@ from support.web import Run
 from neuro_engine.chip import Chip
 from neuro_engine.cost.networks import network
 from neuro_engine.cost.sparsity import Sparsity
-from neuro_engine.pictures.energy import split_energy
+from neuro_engine.pictures.energy import draw_energy, split_energy
 from neuro_engine.pictures.mesh import MAX_CORES, draw_mesh
+from neuro_engine.studies.bottleneck import describe_bottleneck
 from neuro_engine.studies.profile import profile
 from neurofed.cli.hardware import commands
 from neurofed.errors import ConfigError
@@ -22,6 +24,7 @@ from neurofed.report.step import draw_step
 from neurofed.v1 import monitor_pb2 as m
 from neurofed.v1.control_pb2 import RunSpec
 
+BANDWIDTH = "dram.bandwidth_bytes_per_s"
 METRICS = list_step_metrics()
 CHIP = Chip.load("core20_28nm")
 
@@ -37,12 +40,26 @@ def count_cores(svg):
 @pytest.mark.slow
 def test_a_report_draws_its_step_from_its_json(tmp_path):
     report = read_report(write_run_with_step(tmp_path, "one", METRICS))
-    about, (mesh, energy, timeline) = draw_step(report["step"])
+    about, (mesh, energy, timeline), bottleneck = draw_step(report["step"])
     assert "8 examples on core20_28nm" in about
     assert [count_cores(svg) for svg in mesh.drawings.values()] == [20, 20]
     assert all("saved by zeros" in svg for svg in energy.drawings.values())
     assert all("the DRAM" in svg and "micro-batches" in svg for svg in timeline.drawings.values())
     assert timeline.drawings["large-screen"] in render_html(report)
+    assert "the speed" in bottleneck
+    assert bottleneck in render_html(report)
+
+
+@pytest.mark.parametrize(("factor", "limit"), [(1e-3, "The DRAM limits"), (1e3, "The mesh limits")])
+def test_the_sentence_names_the_busiest_part_and_the_largest_energy_of_the_pictures(factor, limit):
+    chip = CHIP.override({BANDWIDTH: CHIP.values[BANDWIDTH] * factor})
+    step = profile(network("conv3"), chip, 4)
+    sentence = describe_bottleneck(step)
+    assert sentence.startswith(limit)
+    assert f" {100 * step.schedule.dram_busy / step.schedule.cycles:.0f} %" in sentence
+    share = re.search(r"energy, (\d+ %), goes", sentence)[1]
+    drawn = re.findall(r">(?:FP|BP|WG|DRAM|[Uu]pdate) (\d+) %<", draw_energy(split_energy(step), 570))
+    assert share == f"{max(map(int, drawn))} %"
 
 
 @pytest.mark.parametrize(
@@ -59,7 +76,7 @@ def test_a_report_draws_its_step_from_its_json(tmp_path):
     ],
 )
 def test_a_step_that_cannot_be_drawn_leaves_the_loads_and_says_why(tmp_path, metrics, chip, reason):
-    about, (loads,) = draw_step(read_report(write_run_with_step(tmp_path, "one", metrics, chip))["step"])
+    about, (loads,), _ = draw_step(read_report(write_run_with_step(tmp_path, "one", metrics, chip))["step"])
     assert reason in about
     assert all("50 %" in svg for svg in loads.drawings.values())
 

@@ -14,10 +14,11 @@ from neurofed.security.options import Security
 from neurofed.security.pki import Pki
 from server.access import AggregatorPorts
 from server.app import ServerOptions, _create_inviter, _create_web_server
-from server.boards.installer import build_installer
+from server.boards.installer import build_installer, pack_source
 from server.boards.invitation import BoardInviter
 from server.boards.options import BoardOptions
 from server.boards.reachability import UnreachableAggregatorError, choose_public_address
+from server.fleet.service import FleetService
 
 CERTIFIED = [HOST, "10.0.0.5", "localhost", "127.0.0.1"]
 
@@ -35,7 +36,7 @@ def serve(pki, act, port=0, **options):
         listen = f"127.0.0.1:{port or free_ports()}"
         given = {"public_address": listen.replace("127.0.0.1", HOST), "security": Security(pki / "server")} | options
         ports = AggregatorPorts(listen, given["security"])
-        inviter = await _create_inviter(ServerOptions(listen, pki, **given), listen, ports.certificates)
+        inviter = await _create_inviter(ServerOptions(listen, pki, **given), listen, ports.certificates, FleetService())
         try:
             return await act(inviter, int(listen.partition(":")[2]))
         finally:
@@ -96,7 +97,7 @@ def test_an_aggregator_that_cannot_take_a_board_gives_no_command_and_opens_no_po
 @pytest.mark.slow
 def test_the_line_runs_the_installer_only_if_its_digest_matches(pki, tmp_path):
     async def act(inviter, port):
-        options = {"data": "door=/srv/my $door", "extra": "heic", "camera": "http://cam/snap?a=1&b=2", "page": "8080"}
+        options = {"data": "door=/srv/my $door", "extra": "heic", "camera": "http://cam/snap?pwd=1&b=2", "page": "8080"}
         line = await make_line(inviter, **options)
         changed = await asyncio.to_thread(paste, line, tmp_path / "changed", 'echo >>"$3"')
         assert (changed.returncode, (tmp_path / "changed/arguments").exists()) == (1, False)
@@ -108,8 +109,9 @@ def test_the_line_runs_the_installer_only_if_its_digest_matches(pki, tmp_path):
     port = serve(pki, act)
     assert (tmp_path / "board/arguments").read_text().splitlines() == [
         *(f"{HOST}:{port}", "--token", "-", "--extras", "heic,video", "--data", "door=/srv/my $door"),
-        *("--camera", "http://cam/snap?a=1&b=2", "--page", "0.0.0.0:8080"),
+        *("--page", "0.0.0.0:8080", "--camera", "http://cam/snap?pwd=1&b=2"),
     ]
+    assert not any(b"pwd=1" in path.read_bytes() for path in (tmp_path / "board").glob("tmp.*")), "it has no TLS"
     name, secret = (tmp_path / "board/input").read_text().strip().split(":")
     assert name == "board-3"
     assert all(secret.encode() not in path.read_bytes() for path in pki.rglob("*") if path.is_file())
@@ -119,7 +121,7 @@ def test_the_line_runs_the_installer_only_if_its_digest_matches(pki, tmp_path):
 def test_the_installer_has_the_source_and_the_authority_and_is_always_the_same(pki, tmp_path):
     authority = Pki(pki).ca.pem
     installer = build_installer(authority)
-    build_installer.cache_clear()
+    pack_source.cache_clear()
     assert build_installer(authority) == installer
     (tmp_path / "installer").write_bytes(installer.content)
     done = subprocess.run(["sh", "installer", "--check"], cwd=tmp_path, capture_output=True, text=True, check=False)
@@ -139,14 +141,18 @@ def test_a_line_that_cannot_work_any_more_says_why_before_anything_runs(pki, tmp
             assert not (tmp_path / name / "arguments").exists()
             return done.stderr
 
-        line = await make_line(inviter)
+        replaced, line = await make_line(inviter), await make_line(inviter)
+        assert "replaced by a newer one" in await refuse(replaced, "replaced")
         assert "does not know the line" in await refuse(line.replace(f":{port + 2}/", f":{port + 2}/0"), "path")
         with monkeypatch.context() as patch:
             patch.setattr("server.boards.invitation.TOKEN_HOURS", -1)
             assert "has expired" in await refuse(await make_line(inviter), "expired")
+        line = await make_line(inviter)
         Pki(pki).ca.extend()
         (pki / "server/ca.crt").write_bytes(Pki(pki).ca.pem)
         assert "was updated" in await refuse(line, "updated")
+        (listed,) = inviter.list_invitations()
+        assert (listed.address, "was updated" in listed.last_error) == ("127.0.0.1", True)
 
     serve(pki, act)
 
@@ -189,7 +195,34 @@ def test_the_line_for_an_upgrade_has_no_token(pki, tmp_path):
         assert (await asyncio.to_thread(paste, step.command, tmp_path / "board")).returncode == 0
 
     serve(pki, act)
-    assert (tmp_path / "board/input").read_text() + (tmp_path / "board/arguments").read_text() == "\n"
+    assert (tmp_path / "board/input").read_text() == ""
+    assert (tmp_path / "board/arguments").read_text().startswith(f"--fallback-address\n{HOST}:")
+
+
+@pytest.mark.slow
+def test_a_line_that_is_broken_at_any_space_installs_with_all_its_options_or_not_at_all(pki, tmp_path):
+    async def act(inviter, _):
+        words = (await make_line(inviter, data="own=/srv/videos")).split(" ")
+        for place in range(1, len(words)):
+            broken = f"{' '.join(words[:place])}\n{' '.join(words[place:])}"
+            folder = tmp_path / str(place)
+            await asyncio.to_thread(paste, broken, folder)
+            if (folder / "input").exists() and (folder / "input").read_text().strip():
+                assert "own=/srv/videos" in (folder / "arguments").read_text(), broken
+
+    serve(pki, act)
+
+
+@pytest.mark.slow
+def test_a_user_who_is_not_root_keeps_the_proxy(pki, tmp_path, monkeypatch):
+    monkeypatch.setenv("https_proxy", "http://proxy.example:3128")
+
+    async def act(inviter, _):
+        await asyncio.to_thread(paste, await make_line(inviter), tmp_path / "board", user_id=1000)
+
+    serve(pki, act)
+    assert "https_proxy" in (tmp_path / "board/sudo-option").read_text().partition("--preserve-env=")[2]
+    assert (tmp_path / "board/input").read_text().startswith("board-3:")
 
 
 @pytest.mark.slow
@@ -238,6 +271,9 @@ def test_a_camera_has_no_password_and_needs_a_folder_and_its_own_port():
         *(("serve", value) for value in ("0", "65535", "80; reboot")),
         ("extra", "video; reboot"),
         ("port", "8070"),
+        *(("uses", value) for value in ("0", "-1", "2.5", "100000")),
+        ("hours", "721"),
+        ("camera", "http://cam/a\nexit"),
     ],
 )
 def test_a_wrong_option_of_a_board_is_refused(name: str, value: str) -> None:

@@ -37,7 +37,8 @@ from neurofed.v1.fleet_pb2 import RenewCertificateRequest
 from neurofed.v1.fleet_pb2_grpc import FleetServiceStub
 from server.access import AggregatorPorts
 from server.boards.ports import BoardPorts
-from server.enrolment import AuthorityRegistrar
+from server.boards.registrars import AuthorityRegistrar
+from server.boards.registry import BoardRegistry
 from server.fleet.roster_file import encode_roster, load_roster
 from server.fleet.service import FleetService
 from server.web.attention import find_alerts
@@ -108,9 +109,8 @@ def _run(root: Path, act: Callable[[_Federation], Awaitable[None]]) -> None:
         federation = _Federation(root)
         await federation.server.start()
         credentials = federation.ports.certificates.credentials
-        enrolment = BoardPorts(
-            federation.enrol_address, credentials, AuthorityRegistrar(root / "ca"), always_enrols=True
-        )
+        registry = BoardRegistry(AuthorityRegistrar(root / "ca"), federation.ports.certificates, federation.fleet)
+        enrolment = BoardPorts(federation.enrol_address, credentials, registry, always_enrols=True)
         await enrolment.start()
         try:
             await asyncio.wait_for(act(federation), 45)
@@ -291,7 +291,7 @@ def test_a_cloned_card_joins_by_the_advice_that_it_gets(root: Path, caplog: pyte
         federation.token = root.parent / "token of the clone"
         clone = federation.start(federation.copy_to_board("clone"), serves=True)
         await _until(lambda: "cannot join: a worker named 'board' is already connected" in caplog.text)
-        assert "neurofed provision token FOLDER NEW_NAME" in caplog.text
+        assert "with a --token-file for a new name" in caplog.text
         federation.pki.token("second", timedelta(hours=1), federation.token)
         assert (await federation.await_certificate(name="second")).public_key() != original.public_key()
         assert await federation.await_certificate() == original

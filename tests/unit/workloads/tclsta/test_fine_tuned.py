@@ -168,7 +168,7 @@ def test_a_loose_clip_gets_advice_from_a_model_of_tight_ones(motion, tmp_path):
     video = write(tmp_path / "up/loose.mp4", draw_scene(["up", "down"])[0])
     write(tmp_path / "down/loose.mp4", draw_scene(["down", "up"])[0])
     assert "to search it for actions" in neurofed.predict([video], run=motion)[0].warning
-    assert any("--preset loose" in warning for warning in neurofed.evaluate(tmp_path, run=motion).warnings)
+    assert any("--preset loose" in warning.text for warning in neurofed.evaluate(tmp_path, run=motion).warnings)
 
 
 @pytest.mark.slow

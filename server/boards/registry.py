@@ -1,0 +1,162 @@
+"""Who may be a board: the open invitations, the names that are taken, and removals."""
+
+from __future__ import annotations
+
+import logging
+import time
+from dataclasses import dataclass
+
+from cryptography import x509
+
+from neurofed.errors import ConfigError, StorageError
+from neurofed.security.ca import PublicKey
+from neurofed.security.identity import Peer, Role, identify_peer
+from neurofed.security.invitations import FOLDER_VARIABLE, InvitationFolder
+from neurofed.security.tokens import TokenRecord, hash_secret
+from neurofed.v1.monitor_pb2 import InvitationEntry
+from server.boards.registrars import Registrar
+from server.fleet.certificates import FleetCertificates
+from server.fleet.service import FleetService
+
+_LOG = logging.getLogger(__name__)
+
+
+@dataclass(frozen=True, slots=True)
+class _Contact:
+    """The last request with a line: where it came from, when on the monotonic clock, and why it was refused."""
+
+    address: str
+    time_s: float
+    error: str
+
+
+class BoardRegistry:
+    """Decides which boards get a certificate, and takes certificates and invitations back. Use it in the event loop.
+
+    Attributes:
+        registrar: has the tokens, and signs certificates.
+        revoked: the revoked certificates and tokens.
+    """
+
+    def __init__(self, registrar: Registrar, certificates: FleetCertificates, fleet: FleetService) -> None:
+        self.registrar, self.revoked = registrar, certificates.revoked
+        self._certificates, self._fleet = certificates, fleet
+        self._folder = InvitationFolder(certificates.folder)
+        self._contacts: dict[str, _Contact] = {}
+
+    def list_invitations(self) -> list[InvitationEntry]:
+        """The invitations that can still be used, and those whose boards have a certificate but have not joined."""
+        records = [record for record in self.registrar.tokens.list_records() if not record.has_expired]
+        return [self._describe(record) for record in records if record.is_open(self.revoked) or self._awaits(record)]
+
+    def note_contact(self, token_hash: str, address: str, error: str = "") -> None:
+        """Remember a request with a token of this aggregator."""
+        if self.registrar.tokens.find(token_hash):
+            self._contacts[token_hash] = _Contact(address, time.monotonic(), error)
+
+    def enrol(self, secret: str, name: str, key: PublicKey, fingerprint: str) -> x509.Certificate:
+        """Exchange a token for a certificate. A board that joins by a line replaces an earlier one with its name.
+
+        Raises:
+            TokenError: if the token is not valid.
+        """
+        before = self.registrar.tokens.find(hash_secret(secret))
+        record = self.registrar.tokens.redeem(secret, name, fingerprint, self._list_taken_names(), self.revoked)
+        name = record.holders[fingerprint]
+        if record == before:  # a used token repeats its answer. A new certificate would undo a revocation
+            for certificate in reversed(self.registrar.read_issued()):
+                if certificate.public_key() == key:
+                    return certificate
+        if record.installer_sha256:
+            self._revoke_certificates(name)
+        return self.registrar.sign(name, key)
+
+    def has_board(self, name: str) -> bool:
+        """Whether a worker with this name has a certificate that counts, as far as the aggregator knows."""
+        return any(peer.name == name for peer in self._list_holders())
+
+    def find_invitations(self, name: str) -> list[TokenRecord]:
+        """The open invitations with a name."""
+        return [one for one in self.registrar.tokens.list_records() if one.name == name and one.is_open(self.revoked)]
+
+    def withdraw(self, name: str) -> str:
+        """End an invitation. Boards that have used it stay. Returns a sentence for the operator.
+
+        Raises:
+            ConfigError: if there is no such invitation.
+        """
+        records = self.find_invitations(name)
+        if not records:
+            raise ConfigError(f"no open invitation has the name {name!r}; see `neurofed workers`")
+        self.revoke_tokens(records)
+        return f"The invitation {name} is withdrawn."
+
+    def remove(self, name: str) -> str:
+        """Refuse a board from now on, and end its invitations. Returns sentences for the operator.
+
+        Raises:
+            ConfigError: if there is no such board or invitation.
+        """
+        is_listed = any(worker.name == name for worker in self._fleet.roster())
+        if not is_listed and not self.has_board(name):
+            if not self.find_invitations(name):
+                raise ConfigError(f"no worker or invitation has the name {name!r}; see `neurofed workers`")
+            return self.withdraw(name)
+        self.revoke_tokens(self.find_invitations(name))
+        self._revoke_certificates(name)
+        self._fleet.remove(name)
+        words = f"{name} is removed. To delete its key and caches, run on it: sudo /opt/neurofed/install.sh --uninstall"
+        for record in self.registrar.tokens.list_records():
+            if name in record.holders.values() and record.is_open(self.revoked):
+                words += f"\nIts line is still valid for other boards. To end that, withdraw {record.name}."
+        return words
+
+    def revoke_tokens(self, records: list[TokenRecord]) -> None:
+        """End tokens."""
+        self._revoke({record.serial: f"invitation {record.name!r}" for record in records})
+
+    def _revoke_certificates(self, name: str) -> None:
+        self._revoke({one.first_serial or one.serial: str(one) for one in self._list_holders() if one.name == name})
+        self._certificates.guard.end_invalid_calls()
+
+    def _revoke(self, holders: dict[str, str]) -> None:
+        if not holders:
+            return
+        try:
+            self._folder.revoke(holders)
+        except StorageError as error:
+            raise StorageError(f"{error}; or set {FOLDER_VARIABLE} to a writable folder") from None
+        _LOG.info("revoked: %s", ", ".join(holders.values()))
+
+    def _list_holders(self) -> list[Peer]:
+        """The workers' certificates that are not revoked: those that the registrar signed, and those that joined."""
+        shown = [worker.certificate for worker in self._fleet.roster() if worker.certificate]
+        peers = filter(None, map(identify_peer, [*self.registrar.read_issued(), *shown]))
+        return [peer for peer in peers if peer.role is Role.WORKER and not self.revoked.covers(peer)]
+
+    def _list_taken_names(self) -> set[str]:
+        invited = (record.name for record in self.registrar.tokens.list_records() if record.is_open(self.revoked))
+        return {*invited, *(peer.name for peer in self._list_holders())}
+
+    def _awaits(self, record: TokenRecord) -> bool:
+        """Whether a board has enrolled with a token, and is neither listed as a worker nor removed."""
+        absent = set(record.holders.values()) - {worker.name for worker in self._fleet.roster()}
+        return bool(absent) and record.serial not in self.revoked and any(map(self.has_board, absent))
+
+    def _describe(self, record: TokenRecord) -> InvitationEntry:
+        entry = InvitationEntry(
+            name=record.name,
+            expires_unix_s=record.expires.timestamp(),
+            uses=record.uses,
+            used=len(record.holders),
+            data=_find_data(record.arguments),
+        )
+        if contact := self._contacts.get(record.token_hash):
+            entry.address, entry.last_error = contact.address, contact.error
+            entry.contact_age_s = time.monotonic() - contact.time_s
+        return entry
+
+
+def _find_data(arguments: tuple[str, ...]) -> str:
+    """The name of the data among an installer's options."""
+    return arguments[arguments.index("--data") + 1].partition("=")[0] if "--data" in arguments else ""
