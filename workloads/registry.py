@@ -113,6 +113,8 @@ def resolve_settings(run: RunSpec) -> Any:
         _require_own_data(run, settings)
         if "data" in fields:
             overrides["data"] = OWN
+    elif describe_settings(settings).data == OWN and "data" not in run.settings:
+        raise ConfigError(f"the preset {run.preset!r} of {run.workload!r} trains on your own files: add --data")
     elif describe_settings(settings).data == OWN:
         raise ConfigError("setting 'data': 'own' needs --data NAME, the name under which the workers offer their data")
     return replace(settings, **overrides) if overrides else settings

@@ -21,45 +21,47 @@ from neurofed.system.siblings import SIBLING_PACKAGES, import_siblings
 from neurofed.system.terminal import protect_streams
 
 _COMMAND_SECTIONS: dict[str, dict[str, tuple[str, str]]] = {
-    "Begin here": {
-        "data": ("neurofed.cli.data.commands", "Check a folder of examples, or partition it among workers."),
+    "Begin on this machine": {
         "run": ("neurofed.cli.run", "Train on this machine, with an aggregator and workers."),
+        "data": ("neurofed.cli.data.commands", "Check a folder of examples, or partition it among workers."),
         "predict": ("neurofed.cli.predict.command", "Classify images, videos, event recordings or a camera's stream."),
         "upscale": ("neurofed.cli.predict.upscale", "Upscale images with a spiking network."),
         "evaluate": ("neurofed.cli.predict.evaluate", "Score a trained model on a labelled folder."),
         "workloads": ("neurofed.cli.catalogue", "List the workloads and presets, or explain the settings of one."),
         "doctor": ("neurofed.cli.doctor", "Check this machine and the connection to an aggregator."),
     },
-    "Train on several machines": {
+    "Launch a federation": {
         "server": ("neurofed.cli.serve", "Start an aggregator."),
-        "worker": ("neurofed.cli.serve", "Start a worker: worker join HOST:PORT."),
-        "provision": ("neurofed.cli.provision", "Create certificates and join tokens for a federation."),
-        "invite": ("neurofed.cli.invite", "Print the line that adds a board, or upgrades one."),
         "submit": ("neurofed.cli.aggregator", "Submit a run to an aggregator."),
-        "monitor": ("neurofed.cli.aggregator", "Watch a run in the terminal."),
-        "runs": ("neurofed.cli.aggregator", "List the runs of an aggregator, or of this machine."),
-        "workers": ("neurofed.cli.worker_list", "List the workers and invitations, or remove one."),
-        "use": ("neurofed.cli.predict.use", "Show, choose or pin the model that the boards predict with."),
         "pause": ("neurofed.cli.aggregator", "Pause a run at the end of its current round."),
         "resume": ("neurofed.cli.aggregator", "Continue a paused, stopped or failed run."),
         "stop": ("neurofed.cli.aggregator", "Stop a run and keep its model."),
     },
-    "Results": {
+    "Run a worker on an edge board": {
+        "invite": ("neurofed.cli.invite", "Print the line that adds a board, or upgrades one."),
+        "worker": ("neurofed.cli.serve", "Start a worker: worker join HOST:PORT."),
+        "provision": ("neurofed.cli.provision", "Create certificates and join tokens for a federation."),
+        "use": ("neurofed.cli.predict.use", "Show, choose or pin the model that the boards predict with."),
+    },
+    "Monitor the aggregator": {
+        "monitor": ("neurofed.cli.aggregator", "Watch a run in the terminal."),
+        "workers": ("neurofed.cli.worker_list", "List the workers and invitations, or remove one."),
+        "runs": ("neurofed.cli.aggregator", "List the runs of an aggregator, or of this machine."),
+    },
+    "Results and chips": {
         "report": ("neurofed.cli.reports", "Rebuild the report of a run from its event log."),
         "compare": ("neurofed.cli.reports", "Compare runs: settings, quality and cost."),
         "models": ("neurofed.cli.predict.models", "List the models of a run, or roll back to an older one."),
         "export": ("neurofed.cli.reports", "Export a run's model, or its metrics to other tools."),
-    },
-    "Chips": {
-        "chips": ("neurofed.cli.catalogue", "List the emulated chips, or show or check one."),
         "profile": ("neurofed.cli.hardware.commands", "Model the time and energy of training a network on a chip."),
+        "chips": ("neurofed.cli.catalogue", "List the emulated chips, or show or check one."),
     },
     "Advanced": {
         "simulate": ("neurofed.cli.simulate", "Train with thousands of simulated clients."),
         "estimate": ("neurofed.cli.estimate", "Estimate the cost of a run before it starts."),
         "init": ("neurofed.cli.init", "Create a project with your own workload, chip and run file."),
         "caption": ("neurofed.cli.predict.caption", "Caption a video with the model of a run."),
-        "interpolate": ("neurofed.cli.predict.upscale", "Upscale an image without a trained model."),
+        "interpolate": ("neurofed.cli.predict.upscale", "Fill in a subsampled image; for photos, use upscale."),
         "relay": ("neurofed.cli.relay", "Start an aggregator that joins another aggregator as a worker."),
         "cluster": ("neurofed.cli.cluster", "Run a federation in containers, and test faults."),
         "sweep": ("neurofed.cli.hardware.commands", "Search a chip's parameters for the best time and energy."),
@@ -69,6 +71,8 @@ _COMMAND_SECTIONS: dict[str, dict[str, tuple[str, str]]] = {
 }
 """Module and help text of each command, by section. Thanks to the text, `neurofed --help` imports no command."""
 _COMMANDS = {name: module for commands in _COMMAND_SECTIONS.values() for name, (module, _) in commands.items()}
+_GUESSES = {"train": "`neurofed run` trains a model", "help": "use `neurofed --help`, or `neurofed COMMAND --help`"}
+"""Commands of other tools."""
 
 
 class _LazyGroup(click.Group):
@@ -90,7 +94,8 @@ class _LazyGroup(click.Group):
         self, ctx: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
         if args and args[0] not in _COMMANDS and not ctx.resilient_parsing:
-            raise click.UsageError(f"unknown command {args[0]!r}: {nearest(args[0], _COMMANDS)}", ctx)
+            advice = _GUESSES.get(args[0]) or nearest(args[0], _COMMANDS)
+            raise click.UsageError(f"unknown command {args[0]!r}: {advice}", ctx)
         return super().resolve_command(ctx, args)
 
     def shell_complete(self, ctx: click.Context, incomplete: str) -> list[CompletionItem]:

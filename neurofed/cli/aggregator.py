@@ -15,7 +15,12 @@ import click
 from neuro_engine.extras import install_command
 from neurofed.api.options import require_portable_chip
 from neurofed.api.run_folder import list_runs
-from neurofed.cli.data.choice import choose_options_for_boards, needs_workload, read_fleet_size
+from neurofed.cli.data.choice import (
+    choose_options_for_boards,
+    choose_workload_of_preset,
+    needs_workload,
+    read_fleet_size,
+)
 from neurofed.cli.ignored import TLS_OPTIONS, warn_of_options, warn_of_settings
 from neurofed.cli.live.follow import follow_any_run, print_connection_state
 from neurofed.cli.live.reconnect import ReconnectingEvents
@@ -78,7 +83,8 @@ def submit(
             entries = client.workers()
         if not _is_offered(data_name, entries):
             raise ConfigError(f"--data: {explain_missing_data(data_name, entries)}")
-        options |= choose_options_for_boards(data_name, entries, options["settings"])
+        options |= choose_options_for_boards(options, entries)
+    options |= choose_workload_of_preset(options)
     options["chip"] = pop_chip(options)
     run_spec = to_spec(options)
     require_portable_chip(run_spec.chip)

@@ -10,6 +10,7 @@ import click
 
 from neurofed import units
 from neurofed.api.memory_check import require_memory
+from neurofed.cli.data.choice import choose_workload_of_preset
 from neurofed.cli.ignored import warn_of_no_effect, warn_of_settings
 from neurofed.cli.options import RunCommand, json_option, pop_chip, run_option, run_options, to_spec
 from neurofed.cli.run_file import merge_settings, run_file_argument
@@ -33,6 +34,7 @@ def estimate(run_file: dict[str, str], as_json: bool, **options: Any) -> None:
     layers in each round. Repeated rounds, evaluation by workers and secure aggregation cost more, and are not included.
     """
     options["settings"] = merge_settings(run_file, options["settings"])
+    options |= choose_workload_of_preset(options)
     options["chip"] = pop_chip(options)
     if options["data"]:
         raise ConfigError(

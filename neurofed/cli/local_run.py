@@ -14,7 +14,7 @@ import click
 from neurofed.api.local_run import LocalRun
 from neurofed.api.run_folder import open_stored_run
 from neurofed.cli.baselines import run_baselines
-from neurofed.cli.data.choice import choose_options
+from neurofed.cli.data.choice import choose_options, choose_workload_of_preset
 from neurofed.cli.data.options import split_local_data_option
 from neurofed.cli.options import is_default, pop_chip, split_chips
 from neurofed.cli.run_file import merge_settings
@@ -56,6 +56,7 @@ def split_options(
     of_run["data"] = name or (_name_data(folder, resumed) if folder else "")
     if folder and not resumed:
         of_run |= choose_options(of_run, folder, named=bool(name), counts_workers=counts_workers)
+    of_run |= choose_workload_of_preset(of_run)
     chips = split_chips(pop_chip(of_run))
     return {**of_run, "chip": chips[0] if len(chips) == 1 else ""}, chips, folder
 

@@ -24,11 +24,12 @@ F = TypeVar("F", bound=Callable[..., Any])
 
 _MAX_SUGGESTED_RUNS = 5
 _OTHER_OPTION_SECTIONS = {
+    **dict.fromkeys(("settings", "out", "run_id", "resume"), spec.HelpSection.COMMON),
     **dict.fromkeys(("clients", "per_round", "processes", "population", "deadline_s"), spec.HelpSection.SIMULATION),
     **dict.fromkeys(("address", "listen", "http"), spec.HelpSection.NETWORK),
     **dict.fromkeys(("tls_dir", "tls_ca", "tls_cert", "tls_key", "insecure"), spec.HelpSection.NETWORK),
 }
-"""The section of options that are not in `spec.OPTIONS`. All others are common options."""
+"""The section of options that are not in `spec.OPTIONS`. All others are in `HelpSection.MORE`."""
 
 json_option = click.option("--json", "as_json", is_flag=True, help="Print JSON.")
 run_id_option = click.option("--run-id", default="", help="Name of the run. Default: date and time.")
@@ -76,7 +77,7 @@ class RunCommand(click.Command):
         rows: dict[spec.HelpSection, list[tuple[str, str]]] = {section: [] for section in spec.HelpSection}
         for parameter in sorted(self.get_params(ctx), key=lambda one: order.get(str(one.name), len(order))):
             if isinstance(parameter, click.Option) and (row := parameter.get_help_record(ctx)):
-                rows[sections.get(str(parameter.name), spec.HelpSection.COMMON)].append(row)
+                rows[sections.get(str(parameter.name), spec.HelpSection.MORE)].append(row)
         for section, its_rows in rows.items():
             if its_rows:
                 with formatter.section(section):

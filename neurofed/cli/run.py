@@ -49,13 +49,15 @@ def run(
 ) -> None:
     """Start an aggregator and workers on this machine, train, and write a report.
 
-    With --data FOLDER alone, the files decide the workload, the preset and the number of workers. RUN.TOML holds
-    options, as for `neurofed submit`.
+    With --data FOLDER alone, the files decide the workload, the preset and the number of workers. RUN.TOML can hold
+    any of the options, as for `neurofed submit`.
 
     Ctrl-C stops the run, keeps its model and writes the report. --resume continues the run.
     """
     if resume:
         require_only_resume("out", "listen", "http", "device", "as_json", "data", "baselines")
+    if not as_json:
+        click.echo("preparing the run")  # loading torch and reading the data can take half a minute
     device = find_devices(device)
     options, chips, data_folder = split_options(
         options, run_file, out / resume if resume else None, counts_workers=is_default("workers")

@@ -14,8 +14,9 @@ from neurofed.options.settings import key_to_field
 from neurofed.storage.text_files import read_toml
 
 _SETTINGS_TABLES = {choice.settings: kind for kind, choice in spec.CHOICES.items()}
-_VALID_KEYS = {*spec.OPTIONS, *_SETTINGS_TABLES, "run_id"}
-_LOCAL_KEYS = {"baselines", "clients", "per_round", "deadline_s", "population"}
+_VALID_KEYS = {*spec.OPTIONS, *_SETTINGS_TABLES, "run_id", "set", "json"}
+_LOCAL_KEYS = {"baselines", "out", "resume", "device", "listen", "http"}
+_LOCAL_KEYS |= {"clients", "per_round", "deadline_s", "population", "processes"}
 """Valid only for the commands that have these options."""
 
 
@@ -37,7 +38,10 @@ def load_run_file(ctx: click.Context, _: click.Parameter, path: Path | None) -> 
     if unknown := next((key for key in options if key not in valid), None):
         known = [key.replace("_", "-") for key in valid]
         raise UnknownNameError(f"{path}: unknown option {unknown!r}: {nearest(unknown.replace('_', '-'), known)}")
-    settings: dict[str, str] = {}
+    if "json" in options:
+        options["as_json"] = options.pop("json")
+    flags = convert_to_default(parameters["settings"], options.pop("set", []), f"{path}: set")
+    settings = dict(spec.parse_settings(tuple(flags)))
     for field, kind in _SETTINGS_TABLES.items():
         values = options.pop(field, {})
         if not isinstance(values, dict) or any(isinstance(value, dict | list) for value in values.values()):

@@ -101,6 +101,7 @@ class HelpSection(StrEnum):
 
     COMMON = "Common options"
     SIMULATION = "Simulation"
+    MORE = "More options"
     ALGORITHM = "Federated algorithm"
     ROUNDS = "Slow and missing workers"
     CONTINUAL = "Continual learning"
@@ -168,12 +169,12 @@ OPTIONS: Mapping[str, RunOption] = {option.name: option for option in (
     RunOption("workload", DEFAULT_WORKLOAD, HelpSection.COMMON,
               "Model and data set to train; see `neurofed workloads`.", metavar="NAME"),
     RunOption("preset", DEFAULT_PRESET, HelpSection.COMMON,
-              "Named group of workload settings.", metavar="NAME"),
+              "Named group of workload settings. If only one workload has it, --workload is not needed.", metavar="NAME"),
     RunOption("workers", DEFAULT_WORKERS, HelpSection.COMMON,
               "Number of workers.", _limit_range(1, MAX_WORKERS)),
     RunOption("rounds", 0, HelpSection.COMMON,
               "Number of rounds. Without it, or with 0, the preset's.", _COUNT_LIMIT),
-    RunOption("seed", 0, HelpSection.COMMON,
+    RunOption("seed", 0, HelpSection.MORE,
               "Random seed of the data, their partition and the initial model.", _limit_range(0, 2**31 - 1)),
     RunOption("chip", DEFAULT_CHIP, HelpSection.COMMON,
               "Chip to emulate: a shipped one, the full path of a file on all workers, or '' for each worker's own. "
@@ -183,7 +184,7 @@ OPTIONS: Mapping[str, RunOption] = {option.name: option for option in (
     RunOption("data", "", HelpSection.COMMON,
               "Train on the workers' private data set of this name. Default: the workload's public data.",
               feature=_PRIVATE_DATA_FEATURE, metavar="NAME"),
-    RunOption("initial", "", HelpSection.COMMON,
+    RunOption("initial", "", HelpSection.MORE,
               "Fine-tune: start with the weights of a run in the same folder of runs, or of a model file. "
               "RUN@best takes those of the run's best round.",
               feature=_CONTINUAL_FEATURE, metavar="RUN|FILE"),

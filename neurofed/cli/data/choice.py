@@ -29,6 +29,24 @@ def needs_workload(options: Mapping[str, Any]) -> bool:
     return not takes_private_data(options["workload"], options["preset"])
 
 
+def choose_workload_of_preset(options: Mapping[str, Any]) -> dict[str, Any]:
+    """The workload, if the user has named only a preset, which the run's workload lacks and one other has."""
+    workload = _prefer_owner(options["workload"], options["preset"])
+    if workload == options["workload"]:
+        return {}
+    click.echo(f"using --workload {workload}, which has the preset {options['preset']}", err=True)
+    return {"workload": workload}
+
+
+def _prefer_owner(workload: str, preset: str) -> str:
+    from workloads import registry
+
+    if not is_default("workload") or is_default("preset") or preset in registry.load(workload).presets:
+        return workload
+    owners = [one.name for one in registry.load_all() if preset in one.presets]
+    return owners[0] if len(owners) == 1 else workload
+
+
 def choose_options(options: Mapping[str, Any], folder: Path, *, named: bool, counts_workers: bool) -> dict[str, Any]:
     """The options that a folder on this machine decides. They are printed.
 
@@ -55,7 +73,7 @@ def choose_options(options: Mapping[str, Any], folder: Path, *, named: bool, cou
         offers = _read_offers(data.name, data.list_folders(count))
         choice = choose_workload(data.name, offers, _select_workload_settings(options["settings"]))
         content = f"{choice.content} in {content}"
-        chosen = _select_open_options(workload=choice.workload, preset=choice.preset)
+        chosen = _select_open_options(workload=_prefer_owner(choice.workload, options["preset"]), preset=choice.preset)
     if counts_workers and count not in (0, options["workers"]) and (chosen or not named or count < options["workers"]):
         chosen["workers"] = count
     if chosen:
@@ -63,7 +81,7 @@ def choose_options(options: Mapping[str, Any], folder: Path, *, named: bool, cou
     return chosen
 
 
-def choose_options_for_boards(data_name: str, boards: Sequence[WorkerEntry], settings: Sequence[str]) -> dict[str, Any]:
+def choose_options_for_boards(options: Mapping[str, Any], boards: Sequence[WorkerEntry]) -> dict[str, Any]:
     """The options that the offers of an aggregator's workers decide. They are printed.
 
     Raises:
@@ -71,8 +89,10 @@ def choose_options_for_boards(data_name: str, boards: Sequence[WorkerEntry], set
     """
     from workloads.choice import choose_workload
 
-    choice = choose_workload(data_name, list_offers(boards), _select_workload_settings(settings), boards)
-    chosen = _select_open_options(workload=choice.workload, preset=choice.preset, workers=choice.workers)
+    settings = _select_workload_settings(options["settings"])
+    choice = choose_workload(options["data"], list_offers(boards), settings, boards)
+    workload = _prefer_owner(choice.workload, options["preset"])
+    chosen = _select_open_options(workload=workload, preset=choice.preset, workers=choice.workers)
     _print_choice(f"{choice.content} on {format_quantity(choice.workers, 'worker')}", chosen)
     return chosen
 
@@ -106,9 +126,10 @@ def choose_for_check(folder: Path, preset: str, settings: Sequence[str], stated:
         choice = choose_workload(data.name, offers, _select_workload_settings(settings))
     except ConfigError as error:
         raise ConfigError(f"{folder}: {str(error).removeprefix('--data: ')}") from None
-    chosen = {"workload": choice.workload, **_select_open_options(preset=choice.preset)}
+    workload = _prefer_owner(choice.workload, preset)
+    chosen = {"workload": workload, **_select_open_options(preset=choice.preset)}
     _print_choice(choice.content, chosen, subject="the folder")
-    return choice.workload, chosen.get("preset", preset)
+    return workload, chosen.get("preset", preset)
 
 
 def read_fleet_size(default: int) -> int:
