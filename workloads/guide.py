@@ -23,7 +23,7 @@ RECOMMENDATIONS: Final = (
     Recommendation("Noisy or compressed photos to enlarge.", "super-resolution", "fast"),
     Recommendation("Everyday photos, also few of them.", "image-classification", "pretrained"),
     Recommendation("A thousand or more images unlike photos, such as cells.", "image-classification", "fine-tuned"),
-    Recommendation("Cropped traffic signs, as in the paper.", "image-classification", "traffic-signs"),
+    Recommendation("Cropped traffic signs.", "image-classification", "traffic-signs"),
     Recommendation("Tens of thousands of small images, for a deep network.", "image-classification", "resnet18-counts"),
     Recommendation("Tens of thousands of small images, for a deep binary network.", "image-classification", "resnet18"),
     Recommendation("Videos with English captions.", "video-captioning", "clip"),

@@ -17,6 +17,7 @@ from neurofed import units
 
 Results = Mapping[str, Mapping[str, Any]]
 """Results files by the name of their benchmark."""
+_ALONE_AND_BEFORE = "best worker alone; before backpropagation"
 
 
 class Highlight(NamedTuple):
@@ -29,6 +30,7 @@ class Highlight(NamedTuple):
     theirs: str
     spikes: str = ""
     page: str = ""
+    seeds: str = ""
 
 
 def list_quality(results: Results) -> list[Highlight]:
@@ -38,8 +40,8 @@ def list_quality(results: Results) -> list[Highlight]:
 
 
 def list_readme_quality(results: Results) -> list[Highlight]:
-    """The scores of the main tasks."""
-    rows = (_describe_exercises, _describe_real_photos, _describe_deep_resnet, _describe_gestures)
+    """The scores of the main tasks, first those to which the training on the chip adds most."""
+    rows = (_describe_gestures, _describe_real_photos, _describe_deep_resnet, _describe_exercises)
     return [describe(results) for describe in rows]
 
 
@@ -67,35 +69,41 @@ def _describe_exercises(results: Results) -> Highlight:
     baselines = [row["accuracy"] for row in alone], [row["round_0"] for row in seeds]
     return Highlight(
         "real_video",
-        "ten exercises in colour video (UCF101), preset `fused`",
+        "ten exercises in colour video (UCF101)",
         _format_percent(fmean(row["accuracy"] for row in seeds)),
-        "best worker alone; round 0",
+        _ALONE_AND_BEFORE,
         "; ".join(_format_percent(fmean(scores)) for scores in baselines),
         "integer",
         "docs/video.md#both-the-preset-fused",
+        _format_seeds(len(seeds), len(alone)),
     )
 
 
 def _describe_real_photos(results: Results) -> Highlight:
-    ours, alone, source = (
-        _find_row(results, "pictures.perceptual", "lpips", variant=f"camera, {name}")["lpips"]
+    rows = [
+        _find_row(results, "pictures.perceptual", "lpips", variant=f"camera, {name}")
         for name in ("five workers", "best worker alone", "Real-ESRGAN without spikes")
-    )
+    ]
+    ours, alone, source = (row["lpips"] for row in rows)
     return Highlight(
         "pictures.perceptual",
-        "a real camera's photos, x4 (LPIPS, lower is better)",
+        "a real camera's photos, enlarged four times (perceptual error LPIPS, lower is better)",
         f"{ours:.3f}",
-        "best worker alone; Real-ESRGAN",
+        "best worker alone; the published Real-ESRGAN",
         f"{alone:.3f}; {source:.3f}",
         "integer",
         "docs/super-resolution.md#real-photos-the-preset-perceptual",
+        _format_seeds(rows[0]["seeds"], rows[1]["seeds"]),
     )
 
 
-def _average_deep_runs(results: Results, figure: str) -> list[float]:
+def _list_deep_runs(results: Results) -> list[list[Mapping[str, Any]]]:
     """With integer spikes, and with ReLUs."""
-    runs = (_find_rows(results, "binary_resnet", variant="counts", network=name) for name in ("counts", "ReLU"))
-    return [fmean(row[figure] for row in seeds) for seeds in runs]
+    return [_find_rows(results, "binary_resnet", variant="counts", network=name) for name in ("counts", "ReLU")]
+
+
+def _average_deep_runs(results: Results, figure: str) -> list[float]:
+    return [fmean(row[figure] for row in seeds) for seeds in _list_deep_runs(results)]
 
 
 def _describe_deep_resnet(results: Results) -> Highlight:
@@ -108,6 +116,7 @@ def _describe_deep_resnet(results: Results) -> Highlight:
         relu,
         "integer",
         "docs/images.md#a-deep-network-the-presets-resnet18-and-resnet18-counts",
+        _format_seeds(*(len(seeds) for seeds in _list_deep_runs(results))),
     )
 
 
@@ -118,10 +127,11 @@ def _describe_gestures(results: Results) -> Highlight:
         "real_video",
         "20 gestures in depth video (MSR Action3D)",
         _format_percent(fmean(row["accuracy"] for row in seeds)),
-        name_best_alone(results["real_video"]["rows"]),
-        _format_percent(alone["accuracy"]),
+        f"{name_best_alone(results['real_video']['rows'])}; before backpropagation",
+        f"{_format_percent(alone['accuracy'])}; {_format_percent(fmean(row['round_0'] for row in seeds))}",
         "integer",
         "docs/video.md",
+        _format_seeds(len(seeds), alone["seeds"]),
     )
 
 
@@ -221,9 +231,12 @@ def _describe_step(results: Results) -> Highlight:
 
 
 def _describe_prediction(results: Results) -> Highlight:
-    ratios = [row["with_cost_over_onnx"] for row in results["inference"]["rows"]]
-    subject = f"a prediction of {len(ratios)} networks"
-    return _compare_speed(results, "inference", subject, ratios, "ONNX Runtime")
+    rows = results["inference"]["rows"]
+    ratios = [row["with_cost_over_onnx"] for row in rows]
+    subject = (
+        f"a prediction of {len(rows)} networks, {sum(row['net'].startswith('random') for row in rows)} of them random"
+    )
+    return _compare_speed(results, "inference", subject, ratios, "the same spiking networks in ONNX Runtime")
 
 
 def _describe_simulation(results: Results) -> list[Highlight]:
@@ -254,6 +267,10 @@ def _find_row(results: Results, benchmark: str, figure: str, **values: object) -
     if len(found) != 1:
         raise ValueError(f"{benchmark} has {len(found)} rows with {figure!r} and {values}; the README needs one")
     return found[0]
+
+
+def _format_seeds(ours: int, baseline: int) -> str:
+    return str(ours) if ours == baseline else f"{ours}; baseline: {baseline} seed{'s' * (baseline > 1)}"
 
 
 def _format_range(ratios: Sequence[float]) -> str:

@@ -175,14 +175,14 @@ def render_highlights(found: Sequence[Result]) -> str:
     """The README's tables: quality on real data, then energy and speed."""
     by_name = merge_results(found)
     quality = [
-        [f"[{one.subject}]({one.page})", one.spikes, one.ours, one.peer, one.theirs]
+        [f"[{one.subject}]({one.page})", one.ours, one.peer, one.theirs, one.seeds]
         for one in list_readme_quality(by_name)
     ]
     costs = [
         [f"[{one.subject}](benchmarks/{_find_section(one.benchmark)})", one.ours, one.peer, one.theirs]
         for one in list_readme_costs(by_name)
     ]
-    lines = _table(["task", "spikes", "NeuroFed", "baseline", "its result"], quality)
+    lines = _table(["task", "NeuroFed", "baseline", "its result", "seeds"], quality)
     return "\n".join([*lines, "", *_table(["cost", "NeuroFed", "baseline", "its result"], costs)])
 
 

@@ -94,8 +94,16 @@ class Figure:
         return self.ours - nearest if self.unit == "%" else 100 * (self.ours / nearest - 1)
 
 
+_OTHER: Final = "not the paper's experiment, whose data and network we do not know"
 ACCURACIES: Final = (
-    Figure("accuracy, 5 workers, traffic signs", "%", (94.75,), 96.97, Basis.MEASURED, "GTSRB, mean of three seeds"),
+    Figure(
+        "accuracy, 5 workers, traffic signs",
+        "%",
+        (94.75,),
+        96.97,
+        Basis.MEASURED,
+        f"GTSRB, mean of three seeds; {_OTHER}",
+    ),
     Figure("accuracy, 5 workers, DVS128 Gesture", "%", (84.03,), None, Basis.NOT_RUN, "needs the data set"),
     Figure(
         "accuracy with new classes, traffic signs",
@@ -103,7 +111,7 @@ ACCURACIES: Final = (
         (92.98,),
         96.26,
         Basis.MEASURED,
-        "GTSRB, 32 classes and then 43",
+        f"GTSRB, 32 classes and then 43; {_OTHER}",
     ),
     Figure("accuracy with new classes, vehicles", "%", (91.3,), None, Basis.NOT_RUN, "the data set is not named"),
     Figure("accuracy with new classes, DVS128 Gesture", "%", (85.47,), None, Basis.NOT_RUN, "needs the data set"),

@@ -169,7 +169,7 @@ OPTIONS: Mapping[str, RunOption] = {option.name: option for option in (
     RunOption("workload", DEFAULT_WORKLOAD, HelpSection.COMMON,
               "Model and data set to train; see `neurofed workloads`.", metavar="NAME"),
     RunOption("preset", DEFAULT_PRESET, HelpSection.COMMON,
-              "Named group of workload settings. If only one workload has it, --workload is not needed.", metavar="NAME"),
+              "Named group of workload settings. One that only one workload has needs no --workload.", metavar="NAME"),
     RunOption("workers", DEFAULT_WORKERS, HelpSection.COMMON,
               "Number of workers.", _limit_range(1, MAX_WORKERS)),
     RunOption("rounds", 0, HelpSection.COMMON,

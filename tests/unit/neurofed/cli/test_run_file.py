@@ -3,9 +3,12 @@
 import click
 import pytest
 
+from neurofed.cli.data.choice import choose_workload_of_preset
 from neurofed.cli.options import run_options, to_spec
+from neurofed.cli.run import run
 from neurofed.cli.run_file import load_run_file, merge_settings
 from neurofed.errors import ConfigError, UnknownNameError
+from neurofed.options.spec import OPTIONS
 
 
 def _load(tmp_path, text):
@@ -93,3 +96,29 @@ def test_a_number_that_no_run_can_have_is_refused_with_its_bounds(option, value)
     command = run_options(click.command("submit")(lambda **given: to_spec({**given, "chip": ""})))
     with pytest.raises(ConfigError, match=rf"^{option}: expected .*\d, got {value}$"):
         command.main([f"--{option}", value], standalone_mode=False)
+
+
+def test_a_run_file_takes_every_option_of_run(tmp_path):
+    flags = {option.opts[0].removeprefix("--") for option in run.params if isinstance(option, click.Option)}
+    values = {"out": '"elsewhere"', "device": '"cpu"', "http": '"off"', "listen": '"127.0.0.1:1"', "resume": '"r"'}
+    values |= {"json": "true", "baselines": "true", "set": '["workload.lr=0.5"]', "run-id": '"r"'}
+    assert flags - {option.key for option in OPTIONS.values()} == values.keys()
+    (tmp_path / "run.toml").write_text("".join(f"{key} = {value}\n" for key, value in values.items()))
+    given = run.make_context("run", [str(tmp_path / "run.toml")]).params
+    assert (given["out"].name, given["http"], given["as_json"]) == ("elsewhere", "off", True)
+    assert given["run_file"] == {"workload.lr": "0.5"}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("arguments", "chosen"),
+    [
+        ("--preset resnet18", {"workload": "image-classification"}),
+        ("--preset fine-tuned", {}),
+        ("--preset tiny", {}),
+        ("--preset resnet18 --workload videos", {}),
+    ],
+)
+def test_a_preset_that_only_one_workload_has_chooses_it(arguments, chosen):
+    with run.make_context("run", arguments.split()) as context:
+        assert choose_workload_of_preset(context.params) == chosen

@@ -56,7 +56,8 @@ def test_the_sentence_names_the_busiest_part_and_the_largest_energy_of_the_pictu
     step = profile(network("conv3"), chip, 4)
     sentence = describe_bottleneck(step)
     assert sentence.startswith(limit)
-    assert f" {100 * step.schedule.dram_busy / step.schedule.cycles:.0f} %" in sentence
+    busy = max(step.schedule.dram_busy, *step.schedule.link_busy.values())
+    assert f"is busy {100 * busy / step.schedule.cycles:.0f} %" in sentence
     share = re.search(r"energy, (\d+ %), goes", sentence)[1]
     drawn = re.findall(r">(?:FP|BP|WG|DRAM|[Uu]pdate) (\d+) %<", draw_energy(split_energy(step), 570))
     assert share == f"{max(map(int, drawn))} %"
