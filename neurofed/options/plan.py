@@ -79,6 +79,10 @@ class RunPlan:
             return metrics.parts(scores, metrics.WORKERS) or scores
         return scores
 
+    def lacks_choosing_scores(self, scores: Mapping[str, float]) -> bool:
+        """Whether `select_choosing_scores` must do with a model's reported scores."""
+        return self.choice_data in ("validation", "workers") and self.select_choosing_scores(scores) is scores
+
     def to_event(self) -> RunPlanned:
         """The plan for the run's log."""
         return RunPlanned(**asdict(self))

@@ -19,13 +19,17 @@ def summarize_best_round(snapshot: Snapshot) -> dict[str, Any] | None:
         return None
     best, run = snapshot.best_rounds[-1], snapshot.spec
     score = f"{get_score_title(best.score)} {format_score(best.score, best.value)}"
-    if read_plan(snapshot).choice_data == "validation":
+    has_test_data = find_evaluator(snapshot.initial_metrics) == EVALUATED_BY_AGGREGATOR
+    choice_data = read_plan(snapshot).choice_data
+    if best.reported and has_test_data:
+        choice_data = "test"
+        score += " on the test data"
+    elif choice_data == "validation":
         score += " on the validation data"
-    elif read_plan(snapshot).choice_data == "workers":
+    elif choice_data == "workers":
         score += " on the workers"
     text = f"Best model: round {best.round}, {score}, {SELECTED}"
-    scored_by_workers = run.data and find_evaluator(snapshot.initial_metrics) != EVALUATED_BY_AGGREGATOR
-    scored_by_workers = scored_by_workers or read_plan(snapshot).choice_data == "workers"
+    scored_by_workers = (run.data and not has_test_data) or choice_data == "workers"
     if scored_by_workers and not snapshot.HasField("hand_over") and run.selection not in ("", "all"):
         text += ", which differ from round to round"
     elif scored_by_workers and is_standing(run):

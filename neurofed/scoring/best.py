@@ -84,6 +84,7 @@ def record_best_round(snapshot: Snapshot, event: ModelEvaluated) -> None:
     new = BestRound(
         round=event.round, score=name, value=scores.get(name, math.inf), loss=scores.get(metrics.LOSS, math.inf)
     )
+    new.reported = plan.lacks_choosing_scores(event.metrics)
     if not math.isfinite(new.value):
         return
     tolerance = -math.inf
@@ -118,7 +119,8 @@ def restart_best_rounds(snapshot: Snapshot, event: ModelEvaluated) -> None:
     scores = read_plan(snapshot).select_choosing_scores(reported)
     if math.isfinite(scores.get(name := choose_score(snapshot.spec, scores), math.nan)):
         loss = scores.get(metrics.LOSS, math.inf)
-        snapshot.best_rounds.add(round=event.earlier_round, score=name, value=scores[name], loss=loss)
+        best = snapshot.best_rounds.add(round=event.earlier_round, score=name, value=scores[name], loss=loss)
+        best.reported = read_plan(snapshot).lacks_choosing_scores(reported)
 
 
 def estimate_margin(name: str, value: float, sums: Sequence[int]) -> float:

@@ -1887,6 +1887,7 @@ class BestRound(_message.Message):
     VALUE_FIELD_NUMBER: _builtins.int
     LOSS_FIELD_NUMBER: _builtins.int
     MARGIN_FIELD_NUMBER: _builtins.int
+    REPORTED_FIELD_NUMBER: _builtins.int
     round: _builtins.int
     """round is the round."""
     score: _builtins.str
@@ -1897,6 +1898,8 @@ class BestRound(_message.Message):
     """loss decides between equal scores."""
     margin: _builtins.float
     """margin is the largest gain over this score that counts as chance. Only a baseline has one."""
+    reported: _builtins.bool
+    """reported is true if the round had no scores on the examples that choose, so that its reported scores rank it."""
     def __init__(
         self,
         *,
@@ -1905,10 +1908,11 @@ class BestRound(_message.Message):
         value: _builtins.float = ...,
         loss: _builtins.float = ...,
         margin: _builtins.float = ...,
+        reported: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["loss", b"loss", "margin", b"margin", "round", b"round", "score", b"score", "value", b"value"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["loss", b"loss", "margin", b"margin", "reported", b"reported", "round", b"round", "score", b"score", "value", b"value"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

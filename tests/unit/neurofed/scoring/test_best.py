@@ -14,6 +14,7 @@ from neurofed.cli import cli
 from neurofed.errors import CheckpointError
 from neurofed.events.log import EventLog, fold_log
 from neurofed.options import spec
+from neurofed.options.plan import RunPlan
 from neurofed.report import report_data
 from neurofed.scoring.best import SELECTED, find_best_round
 from neurofed.scoring.scores import Evaluation
@@ -119,6 +120,18 @@ def test_the_best_model_stays_after_the_user_went_back_to_another(run):
     assert run.load("best") == 3
     roll_back(run.store, 3)
     assert run.load(None) == 3
+
+
+@pytest.mark.parametrize(
+    ("more", "place"), [({}, "90.0 % on the test data"), ({"workers/accuracy": 0.5}, "50.0 % on the workers")]
+)
+def test_the_best_score_names_the_examples_on_which_it_was_measured(tmp_path, more, place):
+    run = StoredRun(tmp_path / "r", data="own")
+    run.log.emit(RunPlan(choice_data="workers").to_event())
+    run.log.emit(ModelEvaluated(round=0, metrics={"accuracy": 0.1}))
+    run.score(1, {"accuracy": 0.9, **more})
+    assert place in report_data(run.log.snapshot())["best"]["text"]
+    run.log.close()
 
 
 def test_the_best_model_has_spent_the_privacy_of_all_rounds(run):
