@@ -37,9 +37,10 @@ def main() -> None:
     """Run the benchmark."""
     parser = make_parser(__doc__)
     parser.add_argument("--part", choices=PARTS, action="append", help="measure only this part")
+    parser.add_argument("--seeds", type=int, choices=range(1, len(SEEDS) + 1), help="measure only so many seeds")
     options = parser.parse_args()
     torch.set_num_threads(1)
-    parts, seeds = options.part or PARTS, SEEDS[:1] if options.quick else SEEDS
+    parts, seeds = options.part or PARTS, SEEDS[: 1 if options.quick else options.seeds]
     measured: dict[str, list[Row]] = {"rows": [], "must": []}
     with tempfile.TemporaryDirectory() as temporary:
         work = options.keep.absolute().with_suffix(".work") if options.keep else Path(temporary)
@@ -52,6 +53,7 @@ def main() -> None:
                 rows += [{"part": part, **row} for row in new]
     if options.part and options.json and options.json.exists():
         earlier = json.loads(options.json.read_text())
+        seeds = max(seeds, tuple(earlier["seeds"]), key=len)
         for name, rows in measured.items():
             rows += [row for row in earlier[name] if row["part"] not in parts]
             rows.sort(key=lambda row: PARTS.index(row["part"]))

@@ -129,12 +129,18 @@ class _Folder:
 
     def compute_ious(self, times: dict[tuple[str, ...], tuple[float, float]]) -> Tensor:
         """(clips, windows): how well each window fits the target."""
-        targets = torch.tensor([times[file.parts[-3:]] for file in self.files])
+        targets = torch.tensor([times[_identify_clip(file)] for file in self.files])
         targets /= torch.tensor([_read_length_s(file) for file in self.files])[:, None]
         starts, ends = torch.tensor(WINDOWS).T / PARTS
         shared = (torch.minimum(ends, targets[:, 1:]) - torch.maximum(starts, targets[:, :1])).clamp_min(0)
         joined: Tensor = ends - starts + targets.diff() - shared
         return torch.div(shared, joined).float()
+
+
+def _identify_clip(file: Path) -> tuple[str, ...]:
+    """Class, session and name. A split puts the class before a session that belongs to one class."""
+    label, session, name = file.parts[-3:]
+    return label, session.removeprefix(f"{label}-"), name
 
 
 def _read_length_s(file: Path) -> float:
@@ -162,7 +168,8 @@ def _compare_heads(name: str, work: Path, seed: int) -> Row:
     load_state(model := test.task.build_model().eval(), trained.weights)
     with (folder / TIMES_FILE).open() as stream:
         times = {
-            Path(one["file"]).parts[-3:]: (float(one["start"]), float(one["end"])) for one in csv.DictReader(stream)
+            _identify_clip(Path(one["file"])): (float(one["start"]), float(one["end"]))
+            for one in csv.DictReader(stream)
         }
     logits, unknown_scores = model.classify(torch.cat(test.list_inputs(), 1))
     attended = torch.stack([model.attend(x).argmax() for x in test.list_inputs()])
