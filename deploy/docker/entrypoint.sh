@@ -200,7 +200,7 @@ case ${1:-} in
     if [ -z "$name" ]; then
       take_number
       name=worker-$number
-      if [ -s /tls/count ] && [ -w /state ]; then watch_count 8>&- >/dev/null 2>&1 & fi
+      if [ -s /tls/count ] && [ -w /state ]; then (exec 8>&- >/dev/null 2>&1 && watch_count) & fi
     fi
     use_credentials "worker-$name"
     if [ -n "${NEUROFED_DATA_NAME:-}" ]; then

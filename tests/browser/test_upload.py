@@ -59,10 +59,8 @@ def test_an_operator_sees_the_class_of_a_clip_and_an_image_before_and_after(look
         assert page.get_by_alt_text("After").bounding_box()["width"] == 192
         with page.expect_download() as saved:
             page.get_by_role("button", name="Save").click()
-        assert (saved.value.suggested_filename, Image.open(saved.value.path()).size) == (
-            "scan-upscaled.png",
-            (192, 192),
-        )
+        with Image.open(saved.value.path()) as image:
+            assert (saved.value.suggested_filename, image.size) == ("scan-upscaled.png", (192, 192))
 
         viewer = log_in(look.at(f"{url}#clips"), VIEWER, "clips")
         assert viewer.locator("#try").is_hidden()

@@ -22,7 +22,11 @@ pytestmark = [pytest.mark.e2e, pytest.mark.slow]
 
 ROOT = Path(__file__).resolve().parents[2]
 COMMITS = {"0.5.0": "4d13a6c4", "0.6.0": "98202758"}
-CHANGED_PRESETS = {("image-classification", "fine-tuned")}
+CHANGED_PRESETS = {
+    ("image-classification", "fine-tuned"),
+    ("video-captioning", "pretrained"),
+    ("video-captioning", "clip"),
+}
 PRINT_PRESETS = """
 import dataclasses, json
 from workloads import registry

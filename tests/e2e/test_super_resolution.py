@@ -11,6 +11,7 @@ import numpy as np
 import pytest
 from support.folders import write_folder, write_image_pair
 from support.imdn_source import write_tiny_imdn
+from support.pictures import read_pixels
 from support.testbed.processes import free_port
 
 import neurofed
@@ -86,4 +87,4 @@ def test_a_board_fine_tunes_imdn_on_pairs_and_serves_the_gain(federation, monkey
     answer = ask_board()
     assert answer["modelled"]["energy_j"] > 0
     neurofed.upscale(small, run=folder / "runs/r", output=folder / "large.png")
-    assert base64.b64decode(answer["png"]) == (folder / "large.png").read_bytes()
+    assert read_pixels(base64.b64decode(answer["png"])) == read_pixels((folder / "large.png").read_bytes())

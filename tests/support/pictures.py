@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import io
 from pathlib import Path
 
 import numpy as np
@@ -26,3 +27,9 @@ def parts(folder: Path, *classes: str) -> Path:
     for number, its in enumerate(classes):
         pictures(folder / f"worker-{number}", its, 20 + 5 * number, seed=number)
     return folder
+
+
+def read_pixels(png: bytes) -> tuple[str, tuple[int, int], bytes]:
+    """An image without its metadata. The file of `upscale` also records its original and its model."""
+    with Image.open(io.BytesIO(png)) as image:
+        return image.mode, image.size, image.tobytes()

@@ -266,7 +266,7 @@ LOOSE: ModelFamily[Settings] = ModelFamily(
     applies=lambda settings: settings.backbone and settings.loose,
     task="workloads.tclsta.loose.task:LooseTask",
     reader="workloads.tclsta.loose.clips:WindowReader.from_settings",
-    reads=(*(name for name in _CLIPS if name != "augment"), *_BACKBONE, "loose"),
+    reads=(*_CLIPS, *_BACKBONE, "loose"),
     estimate_footprint=_estimate_on_backbone,
     check=_check_motion_stream,
     takes=_VIDEOS_AND_RECORDINGS,

@@ -168,3 +168,6 @@ EARLIER_PRESETS = tuple(
     for name in ("msvd", "msr-vtt")
     for version in ((0, 1), (0, 2))
 )
+EARLIER_PRESETS += tuple(
+    EarlierPreset(name, (0, minor), {"min_count": "5"}) for name in ("pretrained", "clip") for minor in range(3, 7)
+)

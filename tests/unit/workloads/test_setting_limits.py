@@ -140,5 +140,5 @@ def test_a_refusal_does_not_wait_for_torch(command, tmp_path):
     script = "import atexit, sys; atexit.register(lambda: print('torch' in sys.modules)); import neurofed.__main__"
     arguments = [sys.executable, "-c", script, command, "--set", "workload.size=100000"]
     done = subprocess.run(arguments, capture_output=True, text=True, cwd=tmp_path, check=False)
-    assert (done.returncode, done.stdout, done.stderr.count("\n")) == (10, "False\n", 1)
+    assert (done.returncode, done.stdout.splitlines()[-1], done.stderr.count("\n")) == (10, "False", 1)
     assert "workload.size=100000" in done.stderr

@@ -12,7 +12,7 @@ import numpy as np
 import pytest
 from click.testing import CliRunner, Result
 from support.common import need
-from support.pictures import pictures
+from support.pictures import pictures, read_pixels
 from support.predict import film, stored_run
 
 import neurofed
@@ -229,7 +229,7 @@ def test_pictures_are_enlarged_and_nothing_is_overwritten(workload: str, command
     settings = trained_model.read(Path("model")).settings
     more = ["--run", "large"] if command == "upscale" else ["--passes", str(settings.passes)]
     CliRunner().invoke(cli, [command, file, "-o", "same.png", *more])
-    assert Path("enlarged/0-000.png").read_bytes() == Path("same.png").read_bytes()
+    assert read_pixels(Path("enlarged/0-000.png").read_bytes()) == read_pixels(Path("same.png").read_bytes())
 
 
 @pytest.mark.slow

@@ -119,7 +119,8 @@ def test_held_out_photos_are_scored_and_those_of_an_earlier_task_are_not(checkpo
     model = task.build_model()
     task.use_own_data(own(folder))
     scores = task.evaluate(model)
-    assert scores.keys() == SuperResolution(WORKLOAD.settings("tiny", {}), 0).evaluate(model).keys()
+    built_in = SuperResolution(WORKLOAD.settings("tiny", {}), 0).evaluate(model)
+    assert scores.keys() == {*built_in, "detail/simulated-inputs"}
     assert scores[GAIN] == pytest.approx(scores[PSNR] - scores[f"{PSNR}/bicubic"])
     assert task.evaluate(model) == scores
     (folder / "test" / "2026" / "may" / "chelsea.jpg").unlink()

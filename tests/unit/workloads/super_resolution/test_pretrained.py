@@ -8,6 +8,7 @@ import pytest
 import torch
 from click.testing import CliRunner
 from PIL import Image
+from support.pictures import read_pixels
 from support.predict import stored_run
 
 import neurofed
@@ -172,7 +173,9 @@ def test_the_model_of_such_a_run_leaves_as_a_file(preset):
     stored_run(Path("runs"), "mine", RunSpec(workload="super-resolution", preset=preset))
     assert upscale("photo.jpg", "--run", "mine", "--onnx", "mine.onnx").exit_code == 0
     CliRunner().invoke(cli, ["export", "mine", "--model", "model"])
-    assert neurofed.predict("photo.jpg", model="model")[0].png == Path("photo-x4.png").read_bytes()
+    assert read_pixels(neurofed.predict("photo.jpg", model="model")[0].png) == read_pixels(
+        Path("photo-x4.png").read_bytes()
+    )
 
 
 @pytest.mark.slow
