@@ -376,7 +376,7 @@ def assert_options_took_effect(row, run, done, models, task, network):
         is_frozen = bool(frozen) and reply.round > run.warm_up
         if is_frozen and run.codec == "dense":  # metrics and masks can outweigh the frozen tensors
             assert reply.size < max(other.size for other in trainings if other.round <= run.warm_up)
-        else:
+        elif run.preset != "loose":  # its two small heads weigh less than the metrics
             assert (reply.size < dense_bytes) == (run.codec != "dense")
         assert frozen.isdisjoint(reply.tensors) or not is_frozen
         assert (EARLY_LAYERS in reply.config) == is_frozen
@@ -455,7 +455,7 @@ def assert_sums_are_exact_or_left_out(row, run, done, models, task):
     assert (statistics["threshold"] > 0) == (summed or (wanted and bool(run.initial)))
     if summed:
         sizes = _list_sizes(run) if run.data else task.partition_sizes(run.workers)
-        copies = 5 if (run.workload, run.preset) == ("tclsta", "fine-tuned") else 1
+        copies = {"fine-tuned": 5, "loose": 30}.get(run.preset, 1) if run.workload == "tclsta" else 1
         assert statistics["examples"] == copies * sum(sizes)
 
 
