@@ -1,6 +1,6 @@
 """A workload for the network of the presets `resnet18` and `resnet18-counts` with ReLUs, on the same emulated chip.
 
-It has all that helps the spiking networks: raised biases, measured statistics, the batch and the learning rates.
+It has all that helps the spiking networks: raised biases, measured statistics, the batch and the readout's rate.
 It is also granted multipliers in FP and WG, which the published chip lacks.
 """
 
