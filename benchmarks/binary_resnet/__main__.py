@@ -2,8 +2,7 @@
 
     step      the time of a binary training step, beside SpikingJelly's; one CPU minute
     preset    the preset `resnet18` as it is; about 25 CPU minutes
-    counts    the preset `resnet18-counts` as it is, and its ReLU twin, with three seeds; two CPU hours
-    same-rate the twin with the preset's learning rate in place of its own, with two seeds; 40 CPU minutes
+    counts    the preset `resnet18-counts` as it is, and its ReLU twin, with three seeds; 90 CPU minutes
     default   `resnet18` from random weights; 25 CPU minutes
     long      `resnet18` for 23 rounds, with momentum on the aggregator; two CPU hours
     trials    settings for `large`: two rounds on a fifth of the images, without a test; 15 CPU minutes
@@ -39,15 +38,13 @@ from benchmarks.pretrained.photos import PhotoSet
 from benchmarks.support.ledger import Ledger, Row, in_parallel, make_parser
 from worker.memory import reuse_heap
 
-VARIANTS = ("step", "preset", "counts", "default", "long", "trials", "large", "boards", "same-rate")
-STEP, PRESET, WITH_COUNTS, DEFAULT, LONG, TRIALS, LARGE, BOARDS, SAME_RATE = VARIANTS
+VARIANTS = ("step", "preset", "counts", "default", "long", "trials", "large", "boards")
+STEP, PRESET, WITH_COUNTS, DEFAULT, LONG, TRIALS, LARGE, BOARDS = VARIANTS
 SEEDS = (0, 1, 2)
 RANDOM_START = "binary, from random weights"
 _LONG = {"rounds": "23"}
 _LONG_MOMENTUM = 0.6
 """The mean of five updates has less noise than one, so the aggregator can take longer steps."""
-_TWIN = {"lr": "0.001"}
-"""The preset's rate suits neurons whose outputs are scaled to their range."""
 _TRIAL = {"size": "48", "rounds": "2"}
 _TRIAL_CHANGES: tuple[dict[str, str], ...] = (
     {},
@@ -83,10 +80,7 @@ class Experiment:
             (DEFAULT, RANDOM_START, SEED): self._describe(BINARY, {"weights": "random"}),
         }
         for seed, network in itertools.product(SEEDS[:1] if self.quick else SEEDS, (COUNTS, RELU)):
-            settings = _TWIN if network == RELU else {}
-            federations[WITH_COUNTS, network, seed] = replace(self._describe(network, settings), seed=seed)
-        for seed in () if self.quick else SEEDS[:2]:
-            federations[SAME_RATE, RELU, seed] = replace(self._describe(RELU, {}), seed=seed)
+            federations[WITH_COUNTS, network, seed] = replace(self._describe(network, {}), seed=seed)
         tests = [(_make_key(*key), partial(one.test, self.photos)) for key, one in federations.items()]
         boards = [] if self.quick else [(_make_key(BOARDS, COUNTS), partial(try_boards, self.photos))]
         return [*tests, *self._list_trials(), *boards]

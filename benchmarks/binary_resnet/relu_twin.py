@@ -1,6 +1,6 @@
 """A workload for the network of the presets `resnet18` and `resnet18-counts` with ReLUs, on the same emulated chip.
 
-It has all that helps the spiking networks: raised biases, measured statistics, the batch and the readout's rate.
+It is `resnet18-counts` without rounding and clipping: the first weights, the batch and the learning rates are equal.
 It is also granted multipliers in FP and WG, which the published chip lacks.
 """
 
@@ -18,10 +18,6 @@ class ReluClassification(CountsResNetClassification):
     @property
     def build_options(self) -> BuildOptions:
         return BuildOptions(width=self.settings.width, norm="batch", neuron="relu")
-
-    @property
-    def full_scale(self) -> int:
-        return 1
 
 
 RELU_TWIN = Plugin(

@@ -4,10 +4,12 @@ import torch.nn.functional as F
 from support.common import need
 
 from benchmarks.binary_resnet.__main__ import LARGE, TRIALS, VARIANTS, Experiment, list_targets, run_variants
+from benchmarks.binary_resnet.relu_twin import RELU_TWIN
 from benchmarks.binary_resnet.step import JellyResNet
 from benchmarks.pretrained.photos import PhotoSet
 from benchmarks.support.ledger import Ledger
 from neuro_engine.models import BuildOptions, build_classifier
+from workloads.image_classification import WORKLOAD
 
 
 @pytest.mark.slow
@@ -23,6 +25,17 @@ def test_the_peer_has_our_logits_and_gradients():
         F.cross_entropy(logits, torch.tensor([0, 1, 2, 0])).backward()
         found.append([logits, *(parameter.grad for parameter in model.parameters())])
     torch.testing.assert_close(*found)
+
+
+@pytest.mark.slow
+def test_the_relu_twin_starts_with_the_weights_of_the_network_with_counts():
+    found = []
+    for workload in (WORKLOAD, RELU_TWIN):
+        task = workload.prepare(workload.settings("resnet18-counts", {"weights": "random", "width": "0.0625"}), 0)
+        model = task.build_model()
+        task.calibrate(model)
+        found.append(dict(model.named_parameters()))
+    torch.testing.assert_close(*found, atol=0, rtol=0)
 
 
 @pytest.mark.slow

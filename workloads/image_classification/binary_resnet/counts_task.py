@@ -40,11 +40,6 @@ class CountsResNetClassification(BinaryResNetClassification):
         s = self.settings
         return BuildOptions(width=s.width, norm="batch", surrogate=rectangle(), max_spikes=s.max_spikes)
 
-    @property
-    def full_scale(self) -> int:
-        """The output of a neuron at its full rate."""
-        return self.settings.max_spikes
-
     def calibrate(self, model: Classifier) -> None:
         """Set the first weights, and the statistics of the batch norms on photos that are nobody's data."""
         s = self.settings
@@ -56,8 +51,7 @@ class CountsResNetClassification(BinaryResNetClassification):
             raise_biases(source)
             with blame_setting("weights"):
                 copy_weights(model, source)
-        if self.full_scale > 1:
-            scale_to_counts(model, images, self.full_scale)
+        scale_to_counts(model, images, s.max_spikes)
         measure_statistics(model, images[None])
 
     def _choose_batch_size(self, examples: int) -> int:
@@ -76,7 +70,8 @@ class CountsResNetClassification(BinaryResNetClassification):
     def create_optimizer(self, model: Classifier, context: RoundContext) -> Optimizer:
         """Adam's steps are those of the same network in firing rates from 0 to 1."""
         lr = self.settings.lr_in_round(context.round_number)
-        scale = self.full_scale if self.settings.optimizer == "adam" else self.full_scale**2
+        max_spikes = self.settings.max_spikes
+        scale = max_spikes if self.settings.optimizer == "adam" else max_spikes**2
         layers = [layer for layer in model.modules() if isinstance(layer, SpikingLayer)]
         groups: list[dict[str, Any]] = [
             {"params": [layer.weight for layer in layers]},
