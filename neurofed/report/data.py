@@ -27,7 +27,7 @@ from neurofed.report.own_data import count_trained_examples, summarize_private_d
 from neurofed.report.privacy import summarize_guarantee
 from neurofed.report.quality import assess_model, compute_interval, find_warnings
 from neurofed.report.step import summarize_step
-from neurofed.scoring.best import PSNR
+from neurofed.scoring.best import MAIN_SCORES, PSNR
 from neurofed.v1.control_pb2 import RunSpec
 from neurofed.v1.monitor_pb2 import RoundView, Snapshot, WorkerRound
 
@@ -277,13 +277,13 @@ def _estimate_link_j(rows: Sequence[JsonObject], moved_bytes: int) -> float | No
 
 
 def headline(snapshot: Snapshot) -> str:
-    """The name of the main metric: accuracy, CIDEr-D, or the workload's own metric."""
+    """The name of the main metric: one of `MAIN_SCORES`, or the workload's own metric."""
     latest = next((v.metrics for v in reversed(snapshot.rounds) if v.metrics), snapshot.initial_metrics)
     names = {*latest} - {metrics.LOSS, metrics.CLIP_S}
     others = sorted(name for name in names if not name.startswith(f"{metrics.WORKERS}/"))
     if not others:
         return _SCORE_OF_WORKLOAD.get(snapshot.spec.workload, metrics.ACCURACY)
-    return next((name for name in (metrics.ACCURACY, metrics.CIDER, metrics.TEXTURE) if name in others), others[0])
+    return next((name for name in MAIN_SCORES if name in others), others[0])
 
 
 def _describe_run(snapshot: Snapshot) -> JsonObject:

@@ -20,8 +20,8 @@ SELECTED: Final = "selected on the held-out data"
 
 PSNR: Final = "psnr-db"
 DECIBEL_SCORES: Final = (metrics.TEXTURE, PSNR)
-_HIGHER_IS_BETTER: Final = (metrics.ACCURACY, "cider", *DECIBEL_SCORES)
-"""The main scores of classifiers, captions and images."""
+MAIN_SCORES: Final = (metrics.ACCURACY, "cider", *DECIBEL_SCORES)
+"""Those of classifiers, captions and images. Higher is better."""
 _TITLES: Final = {metrics.CIDER: "CIDEr-D", PSNR: "PSNR", metrics.TEXTURE: "texture"}
 _FORMATS: Final = {metrics.CIDER: "{:.3f}", **dict.fromkeys(DECIBEL_SCORES, "{:.2f} dB")}
 _REMEMBERED_ROUNDS: Final = 4
@@ -43,7 +43,7 @@ def choose_score(run: RunSpec, scores: Mapping[str, float]) -> str:
     For other scores it is unknown whether more is better, so the loss decides.
     """
     balanced = balances_classes(run) or run.max_drop_metric == metrics.BALANCED_ACCURACY
-    names = (metrics.BALANCED_ACCURACY, *_HIGHER_IS_BETTER) if balanced else _HIGHER_IS_BETTER
+    names = (metrics.BALANCED_ACCURACY, *MAIN_SCORES) if balanced else MAIN_SCORES
     return next((name for name in names if name in scores), metrics.LOSS)
 
 

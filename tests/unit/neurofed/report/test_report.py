@@ -204,6 +204,7 @@ def test_every_figure_has_a_provenance(snapshot: m.Snapshot) -> None:
         ({"loss": 1}, "accuracy"),
         ({"psnr": 30, "loss": 1}, "psnr"),
         ({"accuracy": 1, "a": 2}, "accuracy"),
+        ({"detail/simulated-inputs": 1.0, "psnr-db": 30.0}, "psnr-db"),
     ],
 )
 def test_the_headline_is_accuracy_or_what_stands_in_its_place(metrics: dict[str, float], name: str) -> None:
