@@ -11,7 +11,7 @@ import torch
 from torch import Tensor
 
 from neurofed.errors import ConfigError
-from neurofed.scoring.evaluation import Comparison, FolderEvaluation, ScoredFile
+from neurofed.scoring.evaluation import CIDER, Comparison, FolderEvaluation, ScoredFile
 from neurofed.scoring.scores import MIN_CLASS_EXAMPLES, Scores, ScoreWarning, Tally
 from neurofed.units import format_quantity
 from workloads import registry
@@ -204,7 +204,13 @@ def _describe_scored(listing: Listing, count: int) -> str:
 def _warn_of_comparison(comparison: Comparison) -> Iterator[ScoreWarning]:
     c = comparison
     if len(c.files) < MIN_CLASS_EXAMPLES:
-        yield ScoreWarning("few-examples", f"There are too few test files for a reliable mean: {len(c.files)}.")
+        text = f"There are too few test files for a reliable mean: {len(c.files)}."
+        if c.metric == CIDER:
+            text += (
+                " So few favour the constant caption, which is one of their own, and with one file every CIDEr-D is 0."
+                f" Give at least {MIN_CLASS_EXAMPLES}."
+            )
+        yield ScoreWarning("few-examples", text)
     if c.score <= c.baseline:
         scores = f"{c.title} is {c.format(c.score)}, against {c.format(c.baseline)}"
         yield ScoreWarning("baseline", f"The model is no better than {c.baseline_title}: {scores}.")

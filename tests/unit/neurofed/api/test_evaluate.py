@@ -158,6 +158,7 @@ def test_captions_get_cider_beside_a_constant_caption():
     ours = cider(CaptionCorpus([split_words(p.caption) for p in predictions], references))
     assert result.metrics == pytest.approx({"cider": ours, "cider/constant": 5.0})
     assert "no better than a constant caption" in dict(result.warnings)["baseline"]
+    assert "favour the constant caption" in dict(result.warnings)["few-examples"]
     assert Path("page.html").read_text().count("<img") == 4
 
 
