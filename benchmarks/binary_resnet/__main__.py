@@ -5,7 +5,7 @@
     counts    the preset `resnet18-counts` as it is, and its ReLU twin, with three seeds; 90 CPU minutes
     default   `resnet18` from random weights; 25 CPU minutes
     long      `resnet18` for 23 rounds, with momentum on the aggregator; two CPU hours
-    trials    settings for `large`: two rounds on a fifth of the images, without a test; 15 CPU minutes
+    trials    settings for `large`: two rounds on a fifth of the images, without a test; 25 CPU minutes
     large     `resnet18-counts` and its ReLU twin on enlarged images; three CPU hours
     boards    `resnet18-counts` on real workers: with 200 images each, and the memory of a large one; 5 CPU minutes
 

@@ -122,7 +122,15 @@ ACCURACIES: Final = (
         (85.5,),
         78.83,
         Basis.MEASURED,
-        "five workers, 23 epochs from ImageNet's weights, one seed; theirs is central",
+        "the paper's method: five workers, 23 epochs from ImageNet's weights, one seed; theirs is central",
+    ),
+    Figure(
+        "accuracy with integer spikes, CIFAR-10",
+        "%",
+        (85.5,),
+        86.77,
+        Basis.MEASURED,
+        "not the paper's method: resnet18-counts, 6 epochs at 64 pixels, one seed; their size and epochs are unknown",
     ),
     Figure("accuracy of ResNet-18, CIFAR-100", "%", (63.89,), None, Basis.NOT_RUN, "needs a training run"),
 )

@@ -16,6 +16,7 @@ from neurofed.cli.hardware.tables import make_console, show_figures
 
 CHIP = Chip.load("core32_28nm")
 (RESULTS,) = Path(__file__).parents[4].glob("benchmarks/*/paper_chip.json")
+RECORDS = RESULTS.parent.with_name("records")
 
 
 @pytest.fixture(scope="module")
@@ -35,10 +36,11 @@ def test_the_figures_are_those_that_the_manual_reports(data):
 
 
 def test_the_accuracies_are_those_that_were_measured():
-    targets = json.loads(RESULTS.with_name("paper_federation.json").read_text())["must"]
+    targets = json.loads((RECORDS / "paper_federation.json").read_text())["must"]
     measured = [100 * target["value"] for target in targets if target["name"].startswith("accuracy")]
-    deep_runs = json.loads(RESULTS.with_name("binary_resnet.json").read_text())["rows"]
-    measured += [100 * row["accuracy"] for row in deep_runs if (row["variant"], row["network"]) == ("long", "binary")]
+    deep_runs = json.loads((RECORDS / "binary_resnet.json").read_text())["rows"]
+    for run in (("long", "binary"), ("large", "counts")):
+        measured += [100 * row["accuracy"] for row in deep_runs if (row["variant"], row["network"]) == run]
     stated = [figure.ours for figure in ACCURACIES if figure.basis is Basis.MEASURED]
     assert stated == pytest.approx(measured, abs=0.005), "update ACCURACIES in neuro_engine/studies/paper.py"
 
