@@ -30,7 +30,8 @@ TUNING: Final[Mapping[str, Tuning]] = {
         "validation data",
         "Held-out images choose the round. Central trials of 200 steps, scored on other training images, chose the "
         "first weights and the learning rate of `resnet18`. The aggregator's momentum is untuned. So are rate and "
-        "batch of `resnet18-counts`, which its ReLU twin shares. The rows `trials` chose the large run's settings.",
+        "batch of `resnet18-counts`, which its ReLU twin shares. The rows `trials` chose the large run's settings. "
+        "Only the batch makes a clear difference there, so the longer run keeps its augmentation.",
     ),
     "fine_tuning.ablation": Tuning("validation data", "Its scores are on the same images. No test image is read."),
     "pictures.camera_noise": Tuning("nothing to choose", "It is one trial, and no shipped network comes from it."),
