@@ -82,7 +82,7 @@ def read_board(federation):
 
 def train(federation, data, run_id, *options):
     """Returns the digest of the trained model."""
-    ((workload, preset),) = CHANGED_PRESETS
+    workload, preset = "image-classification", "fine-tuned"
     run = ("--workload", workload, "--preset", preset, "--data", "own", "--workers", "1", "--rounds", "1")
     settings = ("--set", f"workload.backbone={data}/tiny.safetensors", "--set", "workload.size=16")
     done = federation.command("submit", "--address", federation.address, "--run-id", run_id, *run, *settings, *options)
