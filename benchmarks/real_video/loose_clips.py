@@ -1,18 +1,19 @@
-"""The preset `loose` on spliced clips of 10 s, beside `fine-tuned`. It takes an hour of CPU.
+"""The preset `loose` on spliced clips of 10 s, beside `fine-tuned`. It takes two hours of CPU.
 
 Each of five workers has one person's gestures, or a fifth of the exercises. The seed chooses the classes, the filler
-and the places. The baselines without attention and with true times are other heads on the same features. The best
-worker alone is chosen on the test clips, which favours that baseline.
+and the places. The baseline without attention is the trained model's mean head. That with true times trains on each
+clip's true window. Test clips choose the best worker by its sums, whether training helps these two baselines, and
+their heads, which favours them.
 
-Training rounds on the chosen windows are tried on the training people: three train, and two are scored. --quick leaves
-all this out.
+Training rounds are judged on the training people: three train, and two are scored. --quick leaves all this out.
 """
 
 from __future__ import annotations
 
 import csv
-import shutil
+import os
 import statistics
+import zlib
 from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from pathlib import Path
@@ -29,31 +30,34 @@ from benchmarks.real_video import clip_sets
 from benchmarks.real_video.clip_sets import EXERCISES, GESTURES
 from benchmarks.real_video.gestures import VALIDATORS
 from benchmarks.real_video.loose_sets import LOOSE, TIGHT, TIMES_FILE, splice
-from benchmarks.real_video.motion_twins import PLAIN, train_twin
+from benchmarks.real_video.motion_twins import train_round
 from benchmarks.support.ledger import Ledger, Row, mean_of, summarise
 from neurofed import metrics
 from neurofed.api.trained_model import load_from_run
+from workloads.data.private.disk_cache import LIMIT_VARIABLE
 from workloads.data.private.split import partition_folder, write_partition
 from workloads.data.videos import Video
-from workloads.own_data import OwnData, list_examples
-from workloads.task import evaluation_mode
+from workloads.own_data import Array, OwnData, list_examples
 from workloads.tclsta import WORKLOAD
 from workloads.tclsta.loose import sums
-from workloads.tclsta.loose.model import HEADS, WindowClassifier, extract_features
+from workloads.tclsta.loose.model import HEADS, WindowClassifier
 from workloads.tclsta.loose.task import LooseTask
-from workloads.tclsta.loose.windows import PARTS, PREDICTION_WINDOWS, WINDOWS, convert_iou
+from workloads.tclsta.loose.windows import PARTS, WINDOWS, convert_iou
 from workloads.tclsta.settings import Settings
 from workloads.training.parameters import load_state
 
 OURS, BASELINE, ON_TIGHT, ROUNDS = "loose", "fine-tuned", "loose, on the tight clips", "training rounds, on validation"
 _ENERGY_CLIPS = 10
 _RIGHT_IOU = 0.5
+_BASELINE_FACTORS = ((1, 0), (1, 1))
+_Times = dict[tuple[str, ...], tuple[float, float]]
 
 
 def measure(ledger: Ledger, work: Path, seeds: Sequence[int], quick: bool) -> tuple[list[Row], list[Row]]:
     """Measure what the ledger does not have yet."""
     if quick:
         return [], []
+    os.environ.setdefault(LIMIT_VARIABLE, "8192")  # all workers and seeds share one cache
     rows = [ledger.once(key, job, needed=True) for key, job in _list_jobs(work, seeds)]
     by_set = {name: [row for row in rows if row["set"] == f"loose {name}"] for name in (GESTURES, EXERCISES)}
     table = []
@@ -73,7 +77,7 @@ def measure(ledger: Ledger, work: Path, seeds: Sequence[int], quick: bool) -> tu
 def _list_jobs(work: Path, seeds: Sequence[int]) -> Iterator[tuple[Row, Callable[[], Row]]]:
     for name in (GESTURES, EXERCISES):
         for seed in seeds:
-            jobs: dict[str, Callable[[str, Path, int], Row]] = {OURS: _compare_heads}
+            jobs: dict[str, Callable[[str, Path, int], Row]] = {OURS: _compare}
             jobs[BASELINE] = partial(_train, BASELINE, LOOSE)
             if name == GESTURES:
                 jobs |= {ON_TIGHT: partial(_train, OURS, TIGHT), ROUNDS: _try_rounds}
@@ -105,36 +109,64 @@ def _train(preset: str, kind: str, name: str, work: Path, seed: int) -> Row:
     }
 
 
-class _Folder:
-    """The features of all clips in a folder."""
+class _Folder(LooseTask):
+    """The task on all clips of a folder.
 
-    def __init__(self, settings: Settings, path: Path) -> None:
-        examples = [example._replace(held_out=False) for example in list_examples(path, settings.takes)]
-        self.files = [path / example.path for example in examples]
-        self.task = LooseTask(settings, 0)
-        self.task.use_own_data(OwnData(path, examples))
-        self.clips = [sums.Clip(torch.tensor(x).float(), y) for x, y in self.task.data.train.read(range(len(examples)))]
+    Attributes:
+        ious: (clips, windows) how well each window fits the target.
+        true_windows: the window that trains, by a checksum of its clip. If it is empty, attention chooses.
+    """
 
-    def list_inputs(self) -> list[Tensor]:
-        return [clip.features[:PREDICTION_WINDOWS].reshape(1, 1, -1) for clip in self.clips]
+    def __init__(self, settings: Settings, seed: int, path: Path, times: _Times) -> None:
+        super().__init__(settings, seed)
+        examples = [example._replace(held_out=path.name == "test") for example in list_examples(path, settings.takes)]
+        self.use_own_data(OwnData(path, examples))
+        self.ious = _compute_ious([path / example.path for example in examples], times)
+        self.true_windows: dict[int, int] = {}
+
+    def iter_clips(self) -> Iterator[tuple[Array, int]]:
+        for index in range(len(self.data.train)):
+            yield from self.data.train.read([index])
+
+    def list_features(self, model: WindowClassifier) -> list[sums.Clip]:
+        find = self.create_feature_finder(model)
+        return [sums.Clip(find(clip), label) for clip, label in self.iter_clips()]
+
+    def use_true_times(self) -> None:
+        for (clip, _), ious in zip(self.iter_clips(), self.ious, strict=True):
+            self.true_windows[zlib.crc32(clip[0].data)] = int(ious.argmax())
+
+    def _choose_window(self, clip: Array, label: int, rng: np.random.Generator) -> int:
+        if self.true_windows:
+            return self.true_windows[zlib.crc32(clip[0].data)]
+        return super()._choose_window(clip, label, rng)
 
     @torch.no_grad()
-    def score(self, model: WindowClassifier, head_factors: Sequence[float] = ()) -> float:
-        """The accuracy, perhaps with other factors on the attention head and the mean head."""
-        kept = model.head_factors.clone()
-        model.head_factors.copy_(torch.tensor(head_factors) if head_factors else kept)
-        answers = model(torch.cat(self.list_inputs(), 1)).argmax(1)
-        model.head_factors.copy_(kept)
-        return float(np.mean(answers.numpy() == [clip.label for clip in self.clips]))
+    def extract_test_features(self, model: WindowClassifier) -> Tensor:
+        return torch.cat([model.extract_windows(batch.inputs) for batch in self.test_batches()])
 
-    def compute_ious(self, times: dict[tuple[str, ...], tuple[float, float]]) -> Tensor:
-        """(clips, windows): how well each window fits the target."""
-        targets = torch.tensor([times[_identify_clip(file)] for file in self.files])
-        targets /= torch.tensor([_read_length_s(file) for file in self.files])[:, None]
-        starts, ends = torch.tensor(WINDOWS).T / PARTS
-        shared = (torch.minimum(ends, targets[:, 1:]) - torch.maximum(starts, targets[:, :1])).clamp_min(0)
-        joined: Tensor = ends - starts + targets.diff() - shared
-        return torch.div(shared, joined).float()
+    @torch.no_grad()
+    def score_heads(self, model: WindowClassifier, features: Tensor, factors: Sequence[Sequence[float]]) -> float:
+        """The best accuracy among some factors on the attention head and the mean head. The model keeps the last."""
+        accuracies = []
+        for pair in factors:
+            model.head_factors.copy_(torch.tensor(pair))
+            accuracies.append(np.mean(model.compute_logits(features).argmax(1).numpy() == self.data.test.labels))
+        return float(max(accuracies))
+
+
+def _compute_ious(files: Sequence[Path], times: _Times) -> Tensor:
+    targets = torch.tensor([times[_identify_clip(file)] for file in files])
+    targets /= torch.tensor([_read_length_s(file) for file in files])[:, None]
+    starts, ends = torch.tensor(WINDOWS).T / PARTS
+    shared = (torch.minimum(ends, targets[:, 1:]) - torch.maximum(starts, targets[:, :1])).clamp_min(0)
+    joined: Tensor = ends - starts + targets.diff() - shared
+    return torch.div(shared, joined).float()
+
+
+def _read_times(file: Path) -> _Times:
+    rows = csv.DictReader(file.read_text().splitlines())
+    return {_identify_clip(Path(row["file"])): (float(row["start"]), float(row["end"])) for row in rows}
 
 
 def _identify_clip(file: Path) -> tuple[str, ...]:
@@ -148,78 +180,69 @@ def _read_length_s(file: Path) -> float:
         return video.length_s
 
 
-def _fit(folders: Sequence[_Folder]) -> WindowClassifier:
-    """The round of sums, in this process."""
-    model = folders[0].task.build_model().eval()
-    groups = [[clip] for folder in folders for clip in folder.clips]
-    for step in range(len(sums.list_sizes(model))):
-        sums.apply_totals(model, step, sums.compute_sums(model, step, groups))
+@torch.no_grad()
+def _fit(model: WindowClassifier, workers: Sequence[_Folder]) -> WindowClassifier:
+    """The round of sums in this process, without the detector."""
+    clips = [clip for worker in workers for clip in worker.list_features(model.eval())]
+    workers[0].apply_totals(model, 0, sums.compute_sums(model, 0, [clips]))
+    if workers[0].true_windows:
+        weights = convert_iou(torch.cat([worker.ious for worker in workers]))
+        totals = model.statistics.sum_weighted((*clip, own) for clip, own in zip(clips, weights, strict=True))
+        model.load_head(HEADS - 1, model.statistics.fit_weighted(totals))
+        return model
+    for step in range(sums.FIRST_WEIGHTED_STEP, len(sums.list_sizes(model))):
+        workers[0].apply_totals(model, step, sums.compute_sums(model, step, [clips]))
     return model
 
 
-@torch.no_grad()
-def _compare_heads(name: str, work: Path, seed: int) -> Row:
-    """A run of the preset, and the baselines that share its features."""
+def _compare(name: str, work: Path, seed: int) -> Row:
+    """A run of the preset, and its baselines."""
     row = _train(OURS, LOOSE, name, work, seed)
     folder = splice(name, work, seed)
     parts, trained = _divide(name, folder / LOOSE), load_from_run(f"{OURS}-{LOOSE}", folder)
-    workers = [_Folder(trained.settings, worker) for worker in sorted(parts.glob("worker-*"))]
-    test = _Folder(trained.settings, parts / "test")
-    load_state(model := test.task.build_model().eval(), trained.weights)
-    with (folder / TIMES_FILE).open() as stream:
-        times = {
-            _identify_clip(Path(one["file"])): (float(one["start"]), float(one["end"]))
-            for one in csv.DictReader(stream)
-        }
-    logits, unknown_scores = model.classify(torch.cat(test.list_inputs(), 1))
-    attended = torch.stack([model.attend(x).argmax() for x in test.list_inputs()])
-    row |= {
-        "confidence": float(logits.softmax(1).amax(1).mean()),
-        "unknown_share": float((unknown_scores > 1).float().mean()) if unknown_scores is not None else None,
-        "mean_head_factor": float(model.head_factors[1] / model.head_factors[0]),
-        "right_place": float((test.compute_ious(times).gather(1, attended[:, None]) >= _RIGHT_IOU).float().mean()),
-        "without_attention": test.score(model, (0, 1)),
-        "best_worker_alone": max(test.score(_fit([worker]), f) for worker in workers for f in ((1, 0), (1, 1))),
-    }
-    timed = _fit(workers)
-    weighted = (zip(worker.clips, convert_iou(worker.compute_ious(times)), strict=True) for worker in workers)
-    totals = timed.statistics.sum_weighted((*clip, weights) for own in weighted for clip, weights in own)
-    timed.load_head(HEADS - 1, timed.statistics.fit_weighted(totals))
-    return {**row, "true_times": max(test.score(timed, factors) for factors in ((1, 0), (1, 1)))}
+    open_folder = partial(_Folder, trained.settings, seed, times=_read_times(folder / TIMES_FILE))
+    workers = [open_folder(worker) for worker in sorted(parts.glob("worker-*"))]
+    test = open_folder(parts / "test")
+    load_state(model := test.build_model().eval(), trained.weights)
+    row |= _describe_model(model, test)
+    first_features = test.extract_test_features(test.build_model().eval())
 
+    def score_sums(members: Sequence[_Folder]) -> float:
+        return test.score_heads(_fit(test.build_model(), members), first_features, _BASELINE_FACTORS)
 
-def _try_rounds(name: str, work: Path, seed: int) -> Row:
-    """Fine-tune the stages on each training clip's most attended window, and fit the heads to their features."""
-    folder = splice(name, work, seed)
-    parts = clip_sets.give_each_person_a_worker(folder / LOOSE, folder / "three people", VALIDATORS)
-    classes = {"classes": ",".join(sorted({path.name for path in parts.glob("*/*/")}))}
-    settings = WORKLOAD.settings(OURS, classes)
-    workers = [_Folder(settings, worker) for worker in sorted(parts.glob("worker-*"))]
-    validation = _Folder(settings, parts / "test")
-    frozen = _fit(workers)
-    row = {"sums_only": validation.score(frozen)}
-    cut = folder / "chosen windows"
-    shutil.rmtree(cut, ignore_errors=True)
-    for number, worker in enumerate(workers):
-        _write_chosen_windows(frozen, worker, cut / f"worker-{number}")
-    stages = train_twin(PLAIN, WORKLOAD.settings(BASELINE, classes), cut, seed).layers["stages"]
-    with evaluation_mode(stages):
-        for one in (*workers, validation):
-            images = (one.task.encode_maps(one.task.reader(file)[None]) for file in one.files)
-            features = (extract_features(stages, x)[0].float() for x in images)
-            one.clips = [clip._replace(features=x) for clip, x in zip(one.clips, features, strict=True)]
-    return {**row, "accuracy": validation.score(_fit(workers))}
+    best = max(([worker] for worker in workers), key=score_sums)
+    row["best_worker_alone"] = max(score_sums(best), _score_rounds(best, test))
+    for worker in workers:
+        worker.use_true_times()
+    return {**row, "true_times": max(score_sums(workers), _score_rounds(workers, test))}
 
 
 @torch.no_grad()
-def _write_chosen_windows(model: WindowClassifier, worker: _Folder, target: Path) -> None:
-    """A folder with the worker's clips, and a table of times. All of them train."""
-    rows: list[Sequence[object]] = [("file", "start", "end", "label")]
-    (target / "test").mkdir(parents=True)
-    (target / "train").mkdir()
-    for number, (file, clip) in enumerate(zip(worker.files, worker.clips, strict=True)):
-        window = WINDOWS[int(sums.weigh_windows(model, clip, HEADS - 1).argmax())]
-        (target / f"train/{number}.mp4").symlink_to(file)
-        rows.append((f"train/{number}.mp4", *np.multiply(window, _read_length_s(file) / PARTS), file.parts[-3]))
-    with (target / "labels.csv").open("w", newline="") as stream:
-        csv.writer(stream).writerows(rows)
+def _describe_model(model: WindowClassifier, test: _Folder) -> Row:
+    features = test.extract_test_features(model)
+    unknown_scores = model.statistics.unknown_scores(features)
+    attended = torch.stack([model.attend(clip[None]).argmax() for clip in features])
+    return {
+        "confidence": float(model.compute_logits(features).softmax(1).amax(1).mean()),
+        "unknown_share": None if unknown_scores is None else float((unknown_scores.mean(1) > 1).float().mean()),
+        "mean_head_factor": float(model.head_factors[1] / model.head_factors[0]),
+        "right_place": float((test.ious.gather(1, attended[:, None]) >= _RIGHT_IOU).float().mean()),
+        "without_attention": test.score_heads(model, features, [(0, 1)]),
+    }
+
+
+def _score_rounds(workers: Sequence[_Folder], test: _Folder) -> float:
+    model = _fit(test.build_model(), workers)
+    for round_number in range(1, test.settings.rounds + 1):
+        train_round(model, workers, round_number)
+    _fit(model, workers)
+    return test.score_heads(model, test.extract_test_features(model), _BASELINE_FACTORS)
+
+
+def _try_rounds(name: str, work: Path, seed: int) -> Row:
+    folder = splice(name, work, seed)
+    parts = clip_sets.give_each_person_a_worker(folder / LOOSE, folder / "three people", VALIDATORS)
+    run = describe_run(OURS, seed, {}, WORKLOAD.name)
+    run.workers -= len(VALIDATORS)
+    report = simulate(run, parts, folder / "validation").report
+    return {"accuracy": report["final"]["accuracy"], "round_0": report["initial"][metrics.ACCURACY]}

@@ -26,6 +26,7 @@ from workloads.own_data import OwnData, list_examples
 from workloads.pretrained.family import Backbone
 from workloads.task import RoundContext, evaluation_mode
 from workloads.tclsta.fine_tuned.model import STAGES, MotionClassifier, MotionStages
+from workloads.tclsta.fine_tuned.stream_task import M, MotionStreamTask
 from workloads.tclsta.fine_tuned.task import MotionTask
 from workloads.tclsta.settings import COLOURS, Settings
 
@@ -131,7 +132,7 @@ def set_head(model: MotionClassifier, workers: Sequence[MotionTask], steps: int)
             workers[0].apply_totals(model, step, sum(others, first))
 
 
-def train_round(model: MotionClassifier, workers: Sequence[MotionTask], round_number: int) -> None:
+def train_round(model: M, workers: Sequence[MotionStreamTask[M]], round_number: int) -> None:
     """A round of FedAvg."""
     clips = sum(len(worker.data.train) for worker in workers)
     constants = model.list_constant_names()

@@ -514,7 +514,7 @@ TABLES: Final[Mapping[str, Sequence[Table]]] = {
             ("set", "variant"),
             {
                 "accuracy": "accuracy",
-                "sums_only": "without these rounds",
+                "round_0": "round 0",
                 "confidence": "mean confidence",
                 "unknown_share": "marked unknown",
                 "right_place": "most attention on the action",

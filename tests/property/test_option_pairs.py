@@ -376,7 +376,7 @@ def assert_options_took_effect(row, run, done, models, task, network):
         is_frozen = bool(frozen) and reply.round > run.warm_up
         if is_frozen and run.codec == "dense":  # metrics and masks can outweigh the frozen tensors
             assert reply.size < max(other.size for other in trainings if other.round <= run.warm_up)
-        elif run.preset != "loose":  # its two small heads weigh less than the metrics
+        else:
             assert (reply.size < dense_bytes) == (run.codec != "dense")
         assert frozen.isdisjoint(reply.tensors) or not is_frozen
         assert (EARLY_LAYERS in reply.config) == is_frozen
@@ -432,16 +432,16 @@ def assert_sums_are_exact_or_left_out(row, run, done, models, task):
     possible = run.strategy in _BY_EXAMPLES and not run.privacy.startswith("dp") and not run.buffer
     summed = wanted and possible and not run.initial
     steps = 3 if run.workload == "video-captioning" else 5 if run.preset == "loose" else 2
-    renewed = row["image network"] in ("fine-tuned", "fused") and possible
+    renewed = row["image network"] in ("fine-tuned", "fused", "loose") and possible
     queries = sum(reply.kind == "query.sums" for reply in done.replies)
-    if row["image network"] in ("fine-tuned", "fused"):
+    if row["image network"] in ("fine-tuned", "fused", "loose"):
         is_trained = any(
             not np.array_equal(models[ROUNDS][name], array)
             for name, array in state_arrays(task.build_model()).items()
             if name.startswith("layers.stages.")
         )
         validated = renewed and bool(run.data) and is_trained
-        validated += summed and run.preset == "fused"
+        validated += summed and run.preset in ("fused", "loose")
     else:
         validated = summed and run.workload != "video-captioning"
     polled = summed and run.preset == "fused" and bool(run.data)  # whether the frozen streams' sums still hold

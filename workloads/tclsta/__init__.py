@@ -31,8 +31,8 @@ WORKLOAD: Workload[Settings] = BackbonePlugin(
         "actions in a continuous video. It ignores appearance, and needs the least energy.",
         "fused": "For any real videos: the motion stream of fine-tuned, together with the frozen streams of "
         "pretrained, which see appearance.",
-        "loose": "For clips in which only a part tells the class: the frozen motion stream of fine-tuned scores "
-        "windows of each clip, and summed statistics learn which of them to attend to.",
+        "loose": "For clips in which only a part tells the class: summed statistics learn which windows of a clip "
+        "to attend to, and the motion stream of fine-tuned trains on these.",
         "events": "For event recordings: one small network of binary spikes, trained from random weights on the "
         "published chip.",
         "actions24": "Like small, on generated videos of 24 classes.",

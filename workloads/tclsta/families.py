@@ -260,11 +260,6 @@ FUSED: ModelFamily[Settings] = ModelFamily(
 )
 
 
-def _check_loose(settings: Settings) -> None:
-    _check_motion_stream(settings)
-    require(settings.augment, "setting 'augment' has no effect on windows, whose features are cached; remove it")
-
-
 LOOSE: ModelFamily[Settings] = ModelFamily(
     name="loose",
     model="attention over the windows of loosely cut clips",
@@ -274,9 +269,8 @@ LOOSE: ModelFamily[Settings] = ModelFamily(
     reader="workloads.tclsta.loose.clips:WindowReader.from_settings",
     reads=(*_CLIPS, *_BACKBONE, "loose"),
     estimate_footprint=_estimate_on_backbone,
-    check=_check_loose,
+    check=_check_motion_stream,
     takes=_VIDEOS_AND_RECORDINGS,
-    trusts_training=_never_trust,
     worker_needs=(WorkerNeed(LOOSE_CLIPS, lambda _run, _: True, "does not know workload.loose", refused=True),),
 )
 

@@ -144,7 +144,7 @@ class Settings(FamilySettings, ClassificationSettings):
     frozen_backbone: str = ""
     """With `fine_tune`: adds the frozen streams of the preset `pretrained`, on this backbone. They see appearance."""
     loose: bool = False
-    """Whether two frozen stages of the `backbone` see windows of each clip, between which attention chooses."""
+    """Whether two stages of the `backbone` train on windows of each clip, between which attention chooses."""
 
     @property
     def frozen_streams(self) -> Settings:
@@ -232,16 +232,7 @@ PRESETS: Mapping[str, Settings] = MappingProxyType(
         "clip": replace(_PRETRAINED, backbone=CLIP_BACKBONE, size=224),
         "fine-tuned": _FINE_TUNED,
         "fused": replace(_FINE_TUNED, frozen_backbone=VIDEO_BACKBONE),
-        "loose": Settings(
-            rounds=8,
-            data="own",
-            backbone=DEFAULT_BACKBONE,
-            loose=True,
-            frames=12,
-            size=48,
-            lr=1e-3,
-            lr_schedule="cosine",
-        ),
+        "loose": replace(_FINE_TUNED, rounds=4, fine_tune=False, loose=True),
         "events": Settings(
             rounds=30,
             data="own",

@@ -51,9 +51,10 @@ def tabulate_loose_clips(benchmarks: Benchmarks) -> ResultTable:
     sets = [benchmarks["real_video"].select(part="loose_clips", set=name) for name in names]
     figures = {
         "**`loose`**": ("loose", "accuracy"),
+        "its round 0, before backpropagation": ("loose", "round_0"),
         "the mean over its windows, without attention": ("loose", "without_attention"),
         "the best worker alone": ("loose", "best_worker_alone"),
-        "the same heads, fitted with the true times": ("loose", "true_times"),
+        "the same model, trained with the true times": ("loose", "true_times"),
         "`fine-tuned`": ("fine-tuned", "accuracy"),
         "`loose` on the tight clips": ("loose, on the tight clips", "accuracy"),
     }

@@ -3,10 +3,9 @@
 from __future__ import annotations
 
 import zlib
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import replace
-from functools import cached_property
-from typing import Any, Final, NamedTuple
+from typing import Final, NamedTuple
 
 import numpy as np
 import torch
@@ -18,27 +17,21 @@ from workloads.base import Batch
 from workloads.data.dataset import Labelled, Splits
 from workloads.data.motion.change import FRAME_FORMAT
 from workloads.data.private.duplicates import group_by
-from workloads.dataset_task import ClassificationTask
 from workloads.own_data import KINDS, Array, OwnData, format_class_names
 from workloads.prediction import FileInput, TensorInput, WindowInput
-from workloads.pretrained.calibration import calibrate_statistics
-from workloads.pretrained.confidence import CONFIDENCE_SIZE, fit_logit_factor, sum_batch_confidences
-from workloads.pretrained.family import Backbone
-from workloads.pretrained.settings import open_backbone
 from workloads.pretrained.statistics import Sums
 from workloads.progress import Progress
 from workloads.samples import MAX_SAMPLES, Sample, png
-from workloads.task import Loss, RoundContext, SumsMethod, SumsValidation, ValidationQuery, evaluation_mode
+from workloads.task import SumsMethod, SumsValidation, evaluation_mode
 from workloads.tclsta.advice import advise_after_poor_run
 from workloads.tclsta.data.video_files import load_video_files
 from workloads.tclsta.fine_tuned.clips import MAX_VIEWS, ChangeReader
-from workloads.tclsta.fine_tuned.feature_cache import FeatureCache
-from workloads.tclsta.fine_tuned.images import compose_images, compose_varied_images, draw_images, make_moving_maps
+from workloads.tclsta.fine_tuned.images import draw_images
 from workloads.tclsta.fine_tuned.model import MotionClassifier
+from workloads.tclsta.fine_tuned.stream_task import MotionStreamTask
 from workloads.tclsta.settings import COLOURS, Settings
-from workloads.tuning_recipe import TuningRecipe, trace_sums
+from workloads.tuning_recipe import trace_sums
 
-_RECIPE: Final = TuningRecipe(sample_examples=8, head_lr_factor=1.0, whitening_rank=18)
 _VARIED_COPIES: Final = 4
 """The sums have so many augmented copies of each clip, because there are more features than clips."""
 _COPY_STREAM: Final = 105
@@ -54,21 +47,14 @@ class ClipSession(NamedTuple):
     features: Tensor
 
 
-class MotionTask(ClassificationTask[Settings, MotionClassifier]):
-    """Sums set the head, rounds train all layers, and sums set the head again. An example is a clip's views."""
+class MotionTask(MotionStreamTask[MotionClassifier]):
+    """An example is a clip's views."""
 
     test_batch_size = 8
 
     def __init__(self, settings: Settings, seed: int) -> None:
-        self.reader = ChangeReader.from_settings(settings)
         self._copies = _VARIED_COPIES if settings.augment else 0
-        self._features = FeatureCache()
         super().__init__(settings, seed)
-
-    @cached_property
-    def backbone(self) -> Backbone:
-        """The converted backbone. Errors are those of `open_backbone`."""
-        return open_backbone(self.settings)
 
     def datasets(self, own: OwnData | None) -> Splits[Labelled]:
         return load_video_files(self.settings, own, self.reader)
@@ -76,15 +62,6 @@ class MotionTask(ClassificationTask[Settings, MotionClassifier]):
     def select_views(self, clip: Array) -> Array:
         """The views in an example."""
         return clip
-
-    def encode(self, arrays: Array | Tensor, rng: np.random.Generator | None = None) -> Tensor:
-        """One view of each clip (B, steps, S, S) as its images (1, B, intervals size size)."""
-        maps = arrays if isinstance(arrays, Tensor) else torch.tensor(arrays)
-        if rng is not None and self.settings.augment:
-            images = compose_varied_images(maps, self.settings.size, rng)
-        else:
-            images = compose_images(maps, self.settings.size)
-        return images.flatten(1)[None].half().float()
 
     def encode_views(self, views: Array) -> Tensor:
         """All views of one clip as the model's input."""
@@ -101,33 +78,6 @@ class MotionTask(ClassificationTask[Settings, MotionClassifier]):
     def create_model(self) -> MotionClassifier:
         """The pretrained stages, with a random head."""
         return MotionClassifier(self.backbone, self.settings, self.classes)
-
-    def calibrate(self, model: MotionClassifier) -> None:
-        """Standardise the features as those of generated images that move. A round of sums replaces this."""
-
-        def compute(images: Tensor) -> Tensor:
-            return model.compute_features(self.encode(make_moving_maps(images, self.reader.steps)))
-
-        with evaluation_mode(model):
-            calibrate_statistics(model.statistics, self.reader.side, compute)
-
-    def constant_names(self, model: MotionClassifier) -> list[str]:
-        """The statistics."""
-        return model.list_constant_names()
-
-    def create_optimizer(self, model: MotionClassifier, context: RoundContext) -> torch.optim.Optimizer:
-        """See `TuningRecipe`."""
-        return _RECIPE.create_optimizer(self, model, context)
-
-    def create_loss(self, model: MotionClassifier, context: RoundContext) -> Loss:
-        """See `TuningRecipe`."""
-        return _RECIPE.create_loss(self, context)
-
-    def evaluate(self, model: MotionClassifier) -> dict[str, float]:
-        """The scores of a classifier, and the work of the optimizer on the host."""
-        if scores := super().evaluate(model):
-            scores.update(_RECIPE.count_host_work(self, model))
-        return scores
 
     def trace_backbone(self, partition: int, partitions: int) -> Trace | None:
         """A pass for each clip and each of its copies, in both rounds of sums."""
@@ -210,22 +160,6 @@ class MotionTask(ClassificationTask[Settings, MotionClassifier]):
         balanced = self.settings.balance_classes
         if head := model.statistics.apply_totals(step, totals, balanced=balanced, discriminant=True):
             model.load_logits(head, on_trained_stages=self.is_trained(model))
-
-    def is_trained(self, model: MotionClassifier) -> bool:
-        """Whether the stages have seen training clips."""
-        return not model.has_same_stages(self.build_model())
-
-    def create_query(self, model: MotionClassifier, totals: Sums) -> ValidationQuery | None:
-        """Held-out clips calibrate the confidence of a trained model. A published set has only its test clips."""
-        if self.settings.data != "own" or not self.is_trained(model):
-            return None
-        return ValidationQuery({}, CONFIDENCE_SIZE, lambda sums: model.scale_logits(fit_logit_factor(sums)))
-
-    def answer_query(
-        self, model: MotionClassifier, arrays: Mapping[str, Any], partition: int, partitions: int, report: Progress
-    ) -> Sums:
-        """A worker's sums for `create_query`."""
-        return sum_batch_confidences(model, self.test_batches(), lambda done: report(done, len(self.data.test)))
 
     # -- a trained model
 

@@ -61,12 +61,13 @@ def compute_sums(model: WindowClassifier, step: int, groups: Groups) -> Sums:
     return statistics.sum_weighted((*clip, weigh_windows(model, clip, head)) for clip in clips)
 
 
-def apply_totals(model: WindowClassifier, step: int, totals: Sums) -> None:
+def apply_totals(model: WindowClassifier, step: int, totals: Sums, *, is_trained: bool = False) -> None:
     """See `SumsMethod`."""
     if step >= FIRST_WEIGHTED_STEP:
-        model.load_head(1 + step - FIRST_WEIGHTED_STEP, model.statistics.fit_weighted(totals))
+        number = 1 + step - FIRST_WEIGHTED_STEP
+        model.load_head(number, model.statistics.fit_weighted(totals), on_trained_stages=is_trained)
     elif head := model.statistics.apply_totals(step, totals, tune_ridge=False):
-        model.load_head(0, head)
+        model.load_head(0, head, on_trained_stages=is_trained)
 
 
 def weigh_windows(model: WindowClassifier, clip: Clip, head: int) -> Tensor:

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+import math
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from functools import cached_property, partial
 from typing import Any, Final
@@ -12,111 +13,115 @@ import torch
 from torch import Tensor
 
 from neuro_engine.trace import Trace
+from workloads.base import Batch
 from workloads.data.dataset import Labelled, Splits
 from workloads.data.motion.change import FRAME_FORMAT
 from workloads.data.private.duplicates import group_by
-from workloads.dataset_task import ClassificationTask
 from workloads.own_data import KINDS, Array, OwnData, format_class_names
 from workloads.prediction import FileInput, TensorInput, WindowInput
-from workloads.pretrained.calibration import calibrate_statistics
-from workloads.pretrained.family import Backbone
 from workloads.pretrained.features import FeatureDataset
 from workloads.pretrained.frozen import find_digest
-from workloads.pretrained.settings import open_backbone
 from workloads.pretrained.statistics import Sums
 from workloads.progress import Progress
 from workloads.samples import MAX_SAMPLES, Sample, png
-from workloads.task import SumsMethod, SumsValidation, ValidationQuery, evaluation_mode
+from workloads.task import RoundContext, SumsMethod, SumsValidation, ValidationQuery, evaluation_mode
 from workloads.tclsta.data.video_files import load_video_files
-from workloads.tclsta.fine_tuned.images import compose_images, make_moving_maps
 from workloads.tclsta.fine_tuned.model import MotionStages
+from workloads.tclsta.fine_tuned.stream_task import MotionStreamTask
 from workloads.tclsta.loose import sums
 from workloads.tclsta.loose.clips import WindowReader
-from workloads.tclsta.loose.model import WindowClassifier, WindowNetwork, extract_features
+from workloads.tclsta.loose.model import CLASS_BUFFERS, WindowClassifier
 from workloads.tclsta.loose.picture import draw_attention
 from workloads.tclsta.loose.sums import Clip
-from workloads.tclsta.loose.windows import PREDICTION_WINDOWS
+from workloads.tclsta.loose.windows import PREDICTION_WINDOWS, WINDOWS, compute_attention
 from workloads.tclsta.settings import Settings
 
 _MAX_GROUP_CLIPS: Final = 48
 """A larger group is left out in parts, because the work grows with the cube of their size."""
 
 
-class LooseTask(ClassificationTask[Settings, WindowClassifier]):
-    """Sums set the model. An example is the features of a clip's windows (W, F)."""
+class LooseTask(MotionStreamTask[WindowClassifier]):
+    """An example has the maps of each window. In a training clip, the pretrained stages' features follow each map."""
+
+    test_batch_size = 2
 
     def __init__(self, settings: Settings, seed: int) -> None:
-        self.reader = WindowReader.from_settings(settings)
-        self._shown_maps: dict[int, Array] = {}
+        self._training_reader = WindowReader.from_settings(settings)
+        self._prediction_reader = replace(self._training_reader, windows=PREDICTION_WINDOWS)
+        self._map_bytes = math.prod(self._training_reader.shape)
+        self._choice_weights: Tensor | None = None
         super().__init__(settings, seed)
 
     @cached_property
-    def backbone(self) -> Backbone:
-        """The converted backbone. Errors are those of `open_backbone`."""
-        return open_backbone(self.settings)
-
-    @cached_property
-    def stages(self) -> MotionStages:
-        """The frozen motion stream."""
+    def _pretrained_stages(self) -> MotionStages:
         return MotionStages(self.backbone, self.settings).eval()
 
     def datasets(self, own: OwnData | None) -> Splits[Labelled]:
-        clips = load_video_files(self.settings, own, self.reader)
-        key = f"motion stream of {find_digest(self.settings, 'backbone')} at {self.settings.size} pixels"
-        self._train = FeatureDataset(clips.train, self._extract, key, batch_size=1)
-        self._test = FeatureDataset(clips.test, self._extract, key, batch_size=1)
-        self._shown_maps = {}
-        return replace(clips, train=self._train, test=self._test)
+        clips = load_video_files(self.settings, own, self._training_reader)
+        key = f"and the motion stream of {find_digest(self.settings, 'backbone')} at {self.settings.size} pixels"
+        train = FeatureDataset(clips.train, self._append_features, key, batch_size=1)
+        return replace(clips, train=train, test=load_video_files(self.settings, own, self._prediction_reader).test)
 
     @torch.no_grad()
-    def _extract(self, clips: Array) -> Array:
-        features = extract_features(self.stages, self.encode_maps(clips))
-        return features.reshape(*clips.shape[:2], -1).numpy()
+    def _append_features(self, clips: Array) -> Array:
+        features = self._pretrained_stages(self.encode_windows(clips)).half().numpy().view(np.uint8)
+        return np.concatenate([part.reshape(len(clips), len(WINDOWS), -1) for part in (clips, features)], 2)
 
-    def encode_maps(self, clips: Array | Tensor) -> Tensor:
+    def _select_maps(self, clip: Array) -> Array:
+        return clip.reshape(len(clip), -1)[:, : self._map_bytes].reshape(-1, *self.reader.shape)
+
+    def _select_features(self, clip: Array) -> Tensor:
+        return torch.tensor(clip[:, self._map_bytes :]).view(torch.float16).float()
+
+    def encode_windows(self, clips: Array | Tensor) -> Tensor:
         """The maps of clips (B, W, steps, S, S) as their images (1, B, W intervals size size)."""
-        maps = clips if isinstance(clips, Tensor) else torch.tensor(clips)
-        images = compose_images(maps.flatten(0, 1), self.settings.size)
-        return images.reshape(1, -1, maps.shape[1] * self.settings.frames * self.settings.size**2).half().float()
+        images = self.encode(clips.reshape(-1, *self.reader.shape))
+        return images.reshape(1, -1, clips.shape[1] * self.settings.frames * self.settings.size**2)
 
-    def encode(self, arrays: Array, rng: np.random.Generator | None = None) -> Tensor:
-        return torch.tensor(arrays[:, :PREDICTION_WINDOWS]).float().flatten(1)[None]
+    def begin_round(self, model: WindowClassifier, context: RoundContext) -> None:
+        """The global model chooses the windows that train."""
+        self._choice_weights = model.choice_weights.cpu().clone()
+
+    def collate(self, examples: Sequence[Labelled], rng: np.random.Generator | None = None) -> Batch:
+        labels = torch.tensor([label for _, label in examples])
+        if rng is None:
+            clips = [self._select_maps(clip[:PREDICTION_WINDOWS]) for clip, _ in examples]
+            return Batch(self.encode_windows(np.stack(clips)), labels)
+        windows = [self._select_maps(clip)[self._choose_window(clip, label, rng)] for clip, label in examples]
+        return Batch(self.encode(np.stack(windows), rng), labels)
+
+    def _choose_window(self, clip: Array, label: int, rng: np.random.Generator) -> int:
+        """The one with the most attention, or any one if the class has had no sums."""
+        if self._choice_weights is None or not self._choice_weights[label].any():
+            return int(rng.integers(len(clip)))
+        return int(compute_attention(self._select_features(clip) @ self._choice_weights[label]).argmax())
 
     def create_model(self) -> WindowClassifier:
-        """Random heads."""
-        return WindowClassifier(self.stages.features, self.backbone.info.max_spikes, self.classes)
-
-    def calibrate(self, model: WindowClassifier) -> None:
-        """Standardise the features as those of generated images that move. A round of sums replaces this."""
-
-        def compute(images: Tensor) -> Tensor:
-            maps = make_moving_maps(images, self.reader.steps)
-            return torch.from_numpy(self._extract(maps.numpy()[None])[0]).float()
-
-        calibrate_statistics(model.statistics, self.reader.side, compute)
-
-    def constant_names(self, model: WindowClassifier) -> list[str]:
-        """The statistics, and the regressions of the sums."""
-        return model.list_constant_names()
+        """The pretrained stages, with random heads."""
+        stages = MotionStages(self.backbone, self.settings)
+        return WindowClassifier(stages, stages.features, self.backbone.info.max_spikes, self.classes)
 
     def head_names(self, model: WindowClassifier) -> list[str]:
         readouts = [f"layers.{layer}.{name}" for layer in ("mean", "readout") for name in ("weight", "bias")]
-        return [*readouts, "ridge_weights", "ridge_biases", "deviations"]
+        return [*readouts, *CLASS_BUFFERS]
 
     def trace_backbone(self, partition: int, partitions: int) -> Trace | None:
-        """A pass for each window of a clip."""
-        clips = self._train.read_source_batch(self.partition_indices(partitions)[partition].tolist())
-        if not clips:
+        """A pass for each window of a clip, and another in the sums after training."""
+        reads = (self.data.train.read([index]) for index in self.partition_indices(partitions)[partition].tolist())
+        examples = next(filter(None, reads), None)
+        if examples is None:
             return None
+        inputs = self.encode(self._select_maps(examples[0][0]))
+        model = self.build_model()
         trace = Trace()
-        network = WindowNetwork(MotionStages(self.backbone, self.settings), self.build_model())
-        with evaluation_mode(network), network.recording(trace):
-            extract_features(network.layers["backbone"], self.encode_maps(np.stack(clips)))
+        with evaluation_mode(model), model.recording(trace):
+            for _ in range(2 if self.sums() else 1):
+                model.compute_features(inputs)
         trace.steps = 1
-        trace.samples = len(clips)
+        trace.samples = 1
         return trace
 
-    # -- the round of sums
+    # -- the rounds of sums
 
     def sums(self) -> SumsMethod[WindowClassifier] | None:
         if self.settings.start != "ridge":
@@ -124,82 +129,92 @@ class LooseTask(ClassificationTask[Settings, WindowClassifier]):
         return SumsMethod(
             sums.list_sizes,
             self.compute_sums,
-            sums.apply_totals,
-            needs_training=False,
+            self.apply_totals,
+            after_training=True,
             in_bursts=True,
-            validation=SumsValidation(_create_query, self._answer_query),
+            validation=SumsValidation(self.create_query, self.answer_query),
             first_repeated_step=sums.FIRST_WEIGHTED_STEP,
         )
 
     def compute_sums(
         self, model: WindowClassifier, step: int, partition: int, partitions: int, report: Progress
     ) -> Sums:
-        return sums.compute_sums(model, step, self._read_groups(partition, partitions, report))
+        return sums.compute_sums(model, step, self._read_groups(model, partition, partitions, report))
 
-    def _answer_query(
-        self, model: WindowClassifier, _arrays: Mapping[str, Any], partition: int, partitions: int, report: Progress
+    def apply_totals(self, model: WindowClassifier, step: int, totals: Sums) -> None:
+        sums.apply_totals(model, step, totals, is_trained=self.is_trained(model))
+
+    def create_query(self, model: WindowClassifier, totals: Sums) -> ValidationQuery | None:
+        """Round 0 learns the ratio of the heads. It stays, because trained stages know all training clips."""
+        if self.is_trained(model):
+            return super().create_query(model, totals)
+        return ValidationQuery({}, sums.VALIDATION_SIZE, partial(sums.apply_validation, model))
+
+    def answer_query(
+        self, model: WindowClassifier, arrays: Mapping[str, Any], partition: int, partitions: int, report: Progress
     ) -> Sums:
-        return sums.compute_validation_sums(model, self._read_groups(partition, partitions, report))
+        if self.is_trained(model):
+            return super().answer_query(model, arrays, partition, partitions, report)
+        return sums.compute_validation_sums(model, self._read_groups(model, partition, partitions, report))
 
-    def _read_groups(self, partition: int, partitions: int, report: Progress) -> Iterator[Sequence[Clip]]:
-        """A worker's training clips, without those that cannot be read."""
+    def _read_groups(
+        self, model: WindowClassifier, partition: int, partitions: int, report: Progress
+    ) -> Iterator[Sequence[Clip]]:
+        """The model's features of a worker's training clips, without those that cannot be read."""
         indices = self.partition_indices(partitions)[partition].tolist()
-        groups = self._train.groups or ()
+        groups = self.data.train.groups or ()
+        find = self.create_feature_finder(model)
         done = 0
         for members in group_by(indices, lambda index: groups[index]).values():
             for start in range(0, len(members), _MAX_GROUP_CLIPS):
                 clips = []
                 for index in members[start : start + _MAX_GROUP_CLIPS]:
-                    clips += [Clip(torch.tensor(x).float(), label) for x, label in self._train.read([index])]
+                    clips += [Clip(find(clip), label) for clip, label in self.data.train.read([index])]
                     done += 1
                     report(done, len(indices))
                 if clips:
                     yield clips
 
+    def create_feature_finder(self, model: WindowClassifier) -> Callable[[Array], Tensor]:
+        """A function from a training clip to the model's features (W, F)."""
+        if not self.is_trained(model):
+            return self._select_features
+        self._features.use_weights(model.layers["stages"])
+
+        def compute(clip: Array) -> Tensor:
+            return model.compute_features(self.encode(self._select_maps(clip))).half().cpu()
+
+        return lambda clip: self._features.find(clip, compute).float()
+
     # -- a trained model
 
     def samples(self, model: WindowClassifier) -> list[Sample]:
         """The attention on a few test clips, with the predicted class and the true one."""
-        clips = len(self._test)
+        clips = len(self.data.test)
         samples = []
-        for index in np.linspace(0, clips - 1, min(clips, MAX_SAMPLES), dtype=int).tolist():
-            examples = self._test.read([index])
-            if examples and (maps := self._read_shown_maps(index)) is not None:
-                with evaluation_mode(model):
-                    weights = model.attend(self.collate(examples).inputs.to(model.deviations.device))
-                picture = draw_attention(weights, compose_images(torch.tensor(maps), self.settings.size))
-                (caption,) = self.describe_predictions(model, examples)
-                samples.append(Sample(f"{caption} (the window with most attention)", picture))
+        for example in self.data.test.read(np.linspace(0, clips - 1, min(clips, MAX_SAMPLES), dtype=int).tolist()):
+            picture = self._draw_attention(model, self.collate([example]).inputs)
+            (caption,) = self.describe_predictions(model, [example])
+            samples.append(Sample(f"{caption} (the window with most attention)", picture))
         return samples
 
-    def _read_shown_maps(self, index: int) -> Array | None:
-        """They are kept, because the cache has only features."""
-        if index not in self._shown_maps:
-            for maps in self._test.read_source_batch([index]):
-                self._shown_maps[index] = maps[:PREDICTION_WINDOWS].copy()
-        return self._shown_maps.get(index)
+    def _draw_attention(self, model: WindowClassifier, inputs: Tensor) -> Array:
+        with evaluation_mode(model):
+            weights = model.attend(model.extract_windows(inputs.to(model.deviations.device)))
+        return draw_attention(weights, inputs.view(len(weights), -1, self.settings.size, self.settings.size).cpu())
 
     def file_input(self) -> FileInput:
-        reader = replace(self.reader, windows=PREDICTION_WINDOWS)
+        reader = self._prediction_reader
         description = (
             f"(N, windows, steps, rows, columns): maps of change, as {WindowReader.__module__}.{reader!r} reads"
         )
         return FileInput(
             self.classes,
             KINDS["clips"],
-            lambda path: self.encode_maps(reader(path)[None]),
+            lambda path: self.encode_windows(reader(path)[None]),
             replace(self.settings, data="own", folder="", classes=format_class_names(self.classes)),
-            attention=self._draw_attention,
-            complete=lambda trained: WindowNetwork(MotionStages(self.backbone, self.settings), trained),
-            classify=WindowNetwork.classify,
-            tensor=TensorInput("changes", (reader.windows, *reader.shape), description, "uint8", self.encode_maps),
-            windows=WindowInput(FRAME_FORMAT, lambda window: self.encode_maps(reader.read_window(window)[None])),
+            attention=lambda model, inputs: png(self._draw_attention(model, inputs)),
+            classify=WindowClassifier.classify,
+            tensor=TensorInput("changes", (reader.windows, *reader.shape), description, "uint8", self.encode_windows),
+            windows=WindowInput(FRAME_FORMAT, lambda window: self.encode_windows(reader.read_window(window)[None])),
         )
-
-    def _draw_attention(self, network: WindowNetwork, inputs: Tensor) -> bytes:
-        images = inputs.view(PREDICTION_WINDOWS, -1, self.settings.size, self.settings.size)
-        return png(draw_attention(network.attend(inputs), images))
-
-
-def _create_query(model: WindowClassifier, _totals: Sums) -> ValidationQuery:
-    return ValidationQuery({}, sums.VALIDATION_SIZE, partial(sums.apply_validation, model))

@@ -1,5 +1,7 @@
 """TCLSTA's preset `loose`: its sums on made-up features, and runs with a tiny backbone on drawn gestures."""
 
+from dataclasses import replace
+
 import numpy as np
 import pytest
 import torch
@@ -16,6 +18,7 @@ from neurofed.cli import cli
 from neurofed.errors import ConfigError, UpdateError
 from neurofed.local_fleet import LocalData
 from neurofed.simulation import run as simulation
+from workloads.own_data import OwnData, list_examples
 from workloads.prediction.onnx_file import write_onnx
 from workloads.tclsta import WORKLOAD
 from workloads.tclsta.advice import advise_after_poor_run
@@ -23,7 +26,7 @@ from workloads.tclsta.loose import sums
 from workloads.tclsta.loose.clips import WindowReader
 from workloads.tclsta.loose.model import HEADS, WindowClassifier
 from workloads.tclsta.loose.windows import PARTS, PREDICTION_WINDOWS, WINDOWS, spread_over_parts
-from workloads.training.parameters import state_arrays
+from workloads.training.parameters import load_state, state_arrays
 
 FEATURES, NAMES = 24, "abcd"
 
@@ -43,7 +46,7 @@ def make_clips(count, seed):
 
 
 def fit(*workers):
-    model = WindowClassifier(FEATURES, 4, NAMES).eval()
+    model = WindowClassifier(torch.nn.Identity(), FEATURES, 4, NAMES).eval()
     for step in range(len(sums.list_sizes(model))):
         totals = sum(sums.compute_sums(model, step, ([clip] for clip in clips)) for clips in workers)
         sums.apply_totals(model, step, totals)
@@ -60,7 +63,8 @@ def test_the_classes_of_whole_clips_teach_the_attention_where_to_look():
     clips, places = make_clips(80, 2)
     labels = torch.tensor([clip.label for clip in clips])
     assert (model(to_input(clips)).argmax(1) == labels).float().mean() > 0.85
-    attended = np.array([spread_over_parts(model.attend(to_input([clip]))).argmax() for clip in clips])
+    features = model.extract_windows(to_input(clips))
+    attended = np.array([spread_over_parts(model.attend(clip[None])).argmax() for clip in features])
     assert np.mean(abs(attended - places - 0.5) <= 1.5) > 0.85
 
 
@@ -104,6 +108,16 @@ def test_left_out_clips_calibrate_the_confidence_and_the_detector():
     assert (model.classify(1.5 - to_input(new))[1] > 1).all()
 
 
+def test_sums_on_trained_stages_keep_the_choice_of_windows_and_the_factors():
+    model = fit(make_clips(24, 1)[0])
+    model.scale_logits(2)
+    before = {name: tensor.clone() for name, tensor in model.state_dict().items()}
+    sums.apply_totals(model, 0, sums.compute_sums(model, 0, [make_clips(24, 2)[0]]), is_trained=True)
+    kept = {name for name, tensor in model.state_dict().items() if tensor.equal(before[name])}
+    assert {"choice_weights", "head_factors"} <= kept
+    assert "layers.readout.weight" not in kept
+
+
 def test_impossible_weighted_sums_are_refused():
     model = fit(make_clips(8, 1)[0])
     for value in (-1, 1 << 40):
@@ -111,9 +125,7 @@ def test_impossible_weighted_sums_are_refused():
             sums.apply_totals(model, sums.FIRST_WEIGHTED_STEP, np.full(model.statistics.weighted_size, value))
 
 
-@pytest.mark.parametrize(
-    ("name", "value"), [("fine_tune", "true"), ("frozen_backbone", "hog"), ("frames", "8"), ("augment", "false")]
-)
+@pytest.mark.parametrize(("name", "value"), [("fine_tune", "true"), ("frozen_backbone", "hog"), ("frames", "8")])
 def test_a_setting_that_cannot_work_is_refused(name, value):
     with pytest.raises(ConfigError, match=name):
         WORKLOAD.settings("loose", {name: value})
@@ -162,16 +174,16 @@ def run(tmp_path_factory):
                 write(folder / "parts" / owner / label / f"{place}.mp4", draw_loose(label, place))
     settings = {"backbone": str(write_tiny_resnet(folder / "tiny.safetensors")), "size": "16", "frames": "6"}
     named = {f"workload.{name}": value for name, value in settings.items()}
-    spec = neurofed.run_spec("tclsta", preset="loose", workers=3, data="own", settings=named)
+    spec = neurofed.run_spec("tclsta", preset="loose", workers=3, rounds=1, data="own", settings=named)
     data, options = LocalData("own", folder / "parts"), simulation.SimulationOptions(3, (spec.chip,))
     simulation.train(simulation.begin(folder / "run", spec, options, data), options, data=data)
     return folder / "run"
 
 
 @pytest.mark.slow
-def test_sums_alone_give_a_model_that_predicts_and_draws_its_attention(run, tmp_path):
+def test_a_run_gives_a_model_that_predicts_and_draws_its_attention(run, tmp_path):
     report = neurofed.open_run(run).report
-    assert (report["rounds"], report["final"]["accuracy"]) == ([], 1)
+    assert (len(report["rounds"]), report["final"]["accuracy"]) == (1, 1)
     assert report["final"]["energy_j"] > 0
     clip = run.with_name("parts") / "test/up/3.mp4"
     result = CliRunner().invoke(cli, ["predict", str(clip), f"--run={run}", f"--attention={tmp_path}"])
@@ -179,6 +191,29 @@ def test_sums_alone_give_a_model_that_predicts_and_draws_its_attention(run, tmp_
     with Image.open(next(tmp_path.glob("*.png"))) as picture:
         bars = (np.asarray(picture)[-46:-14] == (255, 190, 60)).all(2).sum(0)
     assert bars.argmax() > len(bars) / 2
+
+
+@pytest.mark.slow
+def test_the_stages_train_on_the_window_of_the_action_or_without_sums_on_any(run):
+    trained = load_from_run(run.name, run.parent)
+    task = WORKLOAD.prepare(replace(trained.settings, augment=False, local_epochs=8), 0)
+    folder = run.with_name("parts") / "worker-1"
+    examples = [one for one in list_examples(folder, trained.settings.takes) if one.path.endswith("3.mp4")]
+    task.use_own_data(OwnData(folder, [one._replace(held_out=False) for one in examples]))
+    windows = task.encode(WindowReader.from_settings(trained.settings)(folder / "up/3.mp4"))[0]
+
+    def list_trained_windows(model):
+        batches = task.start_round(model, 0, 1, 1).batches
+        inputs = torch.cat([batch.inputs[0, batch.targets == task.classes.index("up")] for batch in batches])
+        return {WINDOWS[number] for number in torch.cdist(inputs, windows).argmin(1)}
+
+    model = task.build_model()
+    assert len(list_trained_windows(model)) > 3
+    load_state(model, trained.weights)
+    assert task.is_trained(model)
+    ((start, end),) = list_trained_windows(model)
+    assert start >= PARTS / 2
+    assert end > 0.75 * PARTS  # the action fills the last quarter
 
 
 @pytest.mark.slow
