@@ -103,9 +103,17 @@ def _train(preset: str, kind: str, name: str, work: Path, seed: int) -> Row:
     files = sorted((parts / "test").rglob("*.mp4"))
     predictions = neurofed.predict(files[:: len(files) // _ENERGY_CLIPS], run=folder / f"{preset}-{kind}")
     return {
+        **_read_accuracies(run),
+        "prediction_j_modelled": statistics.mean(prediction.energy_j for prediction in predictions),
+    }
+
+
+def _read_accuracies(run: neurofed.Run) -> Row:
+    """The clips that the workers hold out decide whether the result is that of round 0 or of the last round."""
+    return {
         "accuracy": run.report["final"]["accuracy"],
         "round_0": run.report["initial"][metrics.ACCURACY],
-        "prediction_j_modelled": statistics.mean(prediction.energy_j for prediction in predictions),
+        "last_round": run.report["rounds"][-1]["metrics"][metrics.ACCURACY],
     }
 
 
@@ -244,5 +252,4 @@ def _try_rounds(name: str, work: Path, seed: int) -> Row:
     parts = clip_sets.give_each_person_a_worker(folder / LOOSE, folder / "three people", VALIDATORS)
     run = describe_run(OURS, seed, {}, WORKLOAD.name)
     run.workers -= len(VALIDATORS)
-    report = simulate(run, parts, folder / "validation").report
-    return {"accuracy": report["final"]["accuracy"], "round_0": report["initial"][metrics.ACCURACY]}
+    return _read_accuracies(simulate(run, parts, folder / "validation"))

@@ -515,6 +515,7 @@ TABLES: Final[Mapping[str, Sequence[Table]]] = {
             {
                 "accuracy": "accuracy",
                 "round_0": "round 0",
+                "last_round": "last round",
                 "confidence": "mean confidence",
                 "unknown_share": "marked unknown",
                 "right_place": "most attention on the action",

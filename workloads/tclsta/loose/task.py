@@ -123,6 +123,11 @@ class LooseTask(MotionStreamTask[WindowClassifier]):
 
     # -- the rounds of sums
 
+    def list_notes(self) -> Sequence[str]:
+        if not self.sums():
+            return ()
+        return ["the accuracy may fall while the motion stream trains; the last round fits the attention to it again"]
+
     def sums(self) -> SumsMethod[WindowClassifier] | None:
         if self.settings.start != "ridge":
             return None
