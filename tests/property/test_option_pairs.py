@@ -356,7 +356,7 @@ def assert_options_took_effect(row, run, done, models, task, network):
     trainings = [reply for reply in done.replies if reply.kind == "train"]
     precision = run.settings.get("precision", task.precision)
     assert {name for steps in done.steps.values() for _, name in steps} == {precision}
-    assert done.balanced == {row["balance"] == "yes" or row["image network"] in ("fine-tuned", "fused")}
+    assert done.balanced == {row["balance"] == "yes" or row["image network"] in ("fine-tuned", "fused", "loose")}
     if run.local_steps:
         assert {len(steps) for steps in done.steps.values()} == {LOCAL_STEPS}
     for (number, worker), steps in done.steps.items():
