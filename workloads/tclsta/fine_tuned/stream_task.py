@@ -1,4 +1,7 @@
-"""What all tasks that train the motion stream share: its input, its recipe, and the calibration after training."""
+"""What all tasks that train the motion stream share: its input, its recipe, and the calibration after training.
+
+A subclass reads the clips, creates the model, and defines its sums. This class turns their maps of change into images.
+"""
 
 from __future__ import annotations
 
