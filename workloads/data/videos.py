@@ -422,14 +422,14 @@ def _select_evenly(times_s: NDArray[np.float64], count: int) -> NDArray[np.int64
 
 def _read_orientation(side_data: Any) -> tuple[bool, tuple[int, int]]:
     """How a frame becomes upright: whether rows and columns are swapped, and then the direction of each."""
-    for data in side_data:
-        if data.type.name == "DISPLAYMATRIX":
-            # A pixel at (column, row) is shown at column a column + c row, and row b column + d row.
-            a, b, _, c, d = np.frombuffer(bytes(data), np.int32)[:5].tolist()
-            swap = abs(b) > abs(a)
-            down, right = (b, c) if swap else (d, a)
-            return swap, (-1 if down < 0 else 1, -1 if right < 0 else 1)
-    return False, (1, 1)
+    matrix = side_data.get("DISPLAYMATRIX")  # iteration gives keys or values, depending on the version of PyAV
+    if matrix is None:
+        return False, (1, 1)
+    # A pixel at (column, row) is shown at column a column + c row, and row b column + d row.
+    a, b, _, c, d = np.frombuffer(bytes(matrix), np.int32)[:5].tolist()
+    swap = abs(b) > abs(a)
+    down, right = (b, c) if swap else (d, a)
+    return swap, (-1 if down < 0 else 1, -1 if right < 0 else 1)
 
 
 read_film = read_video  # its released name
