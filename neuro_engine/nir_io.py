@@ -14,14 +14,15 @@ with discrete time steps become neurons in continuous time.
 | `SpikingRecurrent`, `Loop`, `Scale`, `Delay` (only read) | loops, Scale, Delay |
 
 snnTorch reads a graph only if its leaks are below 1, and needs `start_dim = 1` in its `Flatten` for batches.
-SpikingJelly needs nir 1.0.7 or newer. nir 1.0.8 reports a wrong shape for a grouped Conv2d in a file: read it with
-`nir.read(path, type_check=False)`.
+SpikingJelly needs nir 1.0.7 or newer. nir 1.0.8 reports a wrong shape for a Conv2d in a file, if it has groups or its
+kernel is not square: read it with `nir.read(path, type_check=False)`.
 """
 
 from __future__ import annotations
 
 import copy
 import logging
+from collections import Counter
 from collections.abc import Sequence
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any
@@ -149,6 +150,18 @@ class _Exporter:
         self.edges += [(source, key) for source in sources]
         return [key]
 
+    def merge_repeats(self, name: str, x: Tensor, sources: list[str]) -> list[str]:
+        """Nodes with the same sum, each shaped like `x`. NIR forbids double edges, so a repeated one is scaled."""
+        shape = x.shape[2:] if x.dim() > 2 else x.shape[1:]
+        merged = []
+        for source, count in Counter(sources).items():
+            if count == 1:
+                merged.append(source)
+            else:
+                scale = self.nir.Scale(np.full(shape, count, self.dtype))
+                merged += self.add(f"{name}.{count}x.{source}", scale, [source])
+        return merged
+
     def layer(self, name: str, layer: nn.Module, x: Tensor, sources: list[str]) -> tuple[Tensor, list[str]]:
         """Add a layer whose input is the sum of `sources`. Returns its output, and the nodes that sum up to it."""
         if isinstance(layer, nn.Identity | Dropout):
@@ -162,7 +175,7 @@ class _Exporter:
                 raise ValueError(f"{name}: NIR only has residual blocks with connect='add', got {layer.connect!r}")
             a, body = self.layer(f"{name}.body", layer.body, x, sources)
             s, shortcut = self.layer(f"{name}.shortcut", layer.shortcut, x, sources)
-            return a + s, body + shortcut
+            return a + s, self.merge_repeats(name, a, body + shortcut)
         if isinstance(layer, BinaryResidual):
             return self.add_binary_block(name, layer, x, sources)
         if isinstance(layer, Graph) and not isinstance(layer, Loop):
@@ -193,6 +206,7 @@ class _Exporter:
         for key, layer in graph.layers.items():
             inputs = [outputs[source] for source in graph.sources[key]]
             total, nodes = sum(y for y, _ in inputs[1:]) + inputs[0][0], [node for _, part in inputs for node in part]
+            nodes = self.merge_repeats(f"{name}.{key}", total, nodes)
             last = outputs[key] = self.layer(f"{name}.{key}", layer, total, nodes)
         return last
 

@@ -29,13 +29,18 @@ def read_nir(path: Path) -> NirFile:
     """
     h5py: Any = importlib.import_module("h5py")
     with h5py.File(path, "r") as file:
-        graph = file["node"]
-        nodes = {name: _read_node(group) for name, group in graph["nodes"].items()}
-        return NirFile(nodes, [(source.decode(), target.decode()) for source, target in graph["edges"][()]])
+        return _read_graph(file["node"])
+
+
+def _read_graph(graph: Any) -> NirFile:
+    nodes = {name: _read_node(group) for name, group in graph["nodes"].items()}
+    return NirFile(nodes, [(source.decode(), target.decode()) for source, target in graph["edges"][()]])
 
 
 def _read_node(group: Any) -> Any:
-    """A node as an object whose class has the name of the node's type."""
+    """A nested graph, or an object whose class has the name of the node's type."""
+    if "nodes" in group:
+        return _read_graph(group)
     fields = {name: _read_value(item) for name, item in group.items()}
     if "shape" in fields:
         fields["input_type"] = {"input": fields["shape"]}

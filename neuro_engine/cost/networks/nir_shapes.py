@@ -1,7 +1,7 @@
 """The shapes of a NIR graph, without building its network.
 
 Nodes are recognised by the names of their types, so neither nir nor torch is needed. `nir.read(path)` returns such a
-graph. It accepts the same graphs as `neuro_engine.interop.nir_import.from_nir`.
+graph.
 """
 
 from __future__ import annotations
@@ -19,6 +19,7 @@ from neuro_engine.interop.nir_wiring import Wiring, inline_subgraphs, read_wirin
 from neuro_engine.layer_names import prefix_errors
 
 _FIRING_KINDS, _INTEGRATING_KINDS = ("LIF", "IF", "CubaLIF"), ("LI", "I")
+_SYNAPSE_KINDS = ("Linear", "Affine", "Conv2d")
 _METADATA_KEY = "neurofed"
 
 
@@ -37,7 +38,7 @@ def shape_from_nir(
 
     Args:
         graph: a graph of the nodes Input, Output, Linear, Affine, Conv2d, AvgPool2d, SumPool2d, Flatten, IF, LIF,
-            CubaLIF, I, LI, also with nested graphs.
+            CubaLIF, I, LI, Scale, also with nested graphs.
         steps: time steps of a sample. A NIR graph does not contain them.
         name: the network's name.
         analog_input: True if the network's input is analog values, not spikes.
@@ -95,9 +96,18 @@ class _GraphReader:
             flow = _NodeOutput((flow.shape[0], *sides), flow.sources, values=True)
         elif kind == "Flatten":
             flow = flow._replace(shape=(math.prod(flow.shape),))
-        elif kind not in (*_FIRING_KINDS, *_INTEGRATING_KINDS, "Output"):
+        elif kind in _FIRING_KINDS:
+            flow = _NodeOutput(flow.shape, self._list_synapses_before(name) or flow.sources, values=False)
+        elif kind in (*_INTEGRATING_KINDS, "Scale"):
+            flow = flow._replace(values=True)
+        elif kind != "Output":
             raise ValueError(f"there is no layer for a node of type {kind}")
         self._outputs[name] = flow
+
+    def _list_synapses_before(self, name: str) -> tuple[str, ...]:
+        """The layers that these neurons belong to. A shortcut without weights ends in them."""
+        synapses = [source for source in self.wiring.before[name] if self.kind(source) in _SYNAPSE_KINDS]
+        return tuple(layer for synapse in synapses for layer in self._outputs[synapse].sources)
 
     def _sum_inputs(self, name: str) -> _NodeOutput:
         """The sum of the outputs of a node's sources."""

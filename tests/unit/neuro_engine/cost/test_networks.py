@@ -11,7 +11,16 @@ from support.common import need
 from neuro_engine.cost.networks import NetworkShape, Window, available, network, read_nir, shape_from_nir
 from neuro_engine.cost.networks.window import count_unpadded_synapses
 from neuro_engine.geometry import Geometry
-from neuro_engine.layers import AvgPool2d, Flatten, Readout, Residual, SpikingConv2d, SpikingLinear
+from neuro_engine.layers import (
+    AvgPool2d,
+    BinaryResidual,
+    Flatten,
+    MaxPool2d,
+    Readout,
+    Residual,
+    SpikingConv2d,
+    SpikingLinear,
+)
 from neuro_engine.network import SpikingNetwork
 from neuro_engine.synapse import ConvSynapse, ConvTransposeSynapse
 from neuro_engine.trace import Trace
@@ -192,6 +201,21 @@ def test_a_nir_graph_with_a_shortcut():
     shape = shape_from_nir(to_nir(net, (1, 4, 4)), 2)
     assert set(shape.sources("readout")) == {"stem", "block_body_conv"}
     assert shape.values == {"readout"}
+
+
+@pytest.mark.parametrize(
+    ("build", "side"),
+    [(lambda: MaxPool2d(2), 2), (lambda: BinaryResidual([SpikingConv2d(2, 2, 1, norm="batch")]), 4)],
+)
+def test_neurons_of_a_nir_graph_fire_spikes_also_after_a_pool_or_a_sum(build, side):
+    need("nir", "interop")
+    from neuro_engine.nir_io import to_nir
+
+    stem = SpikingConv2d(1, 2, 1, norm="none", analog_input=True)
+    net = SpikingNetwork({"stem": stem, "middle": build(), "flatten": Flatten(), "readout": Readout(2 * side**2, 3)})
+    shape = shape_from_nir(to_nir(net, (1, 4, 4)), 3)
+    assert shape.values == _traced(net, 1, 4, 4).values == {"stem"}
+    assert shape.sources("readout") == (list(shape.layers)[-2],)
 
 
 def test_a_nir_file_has_the_shape_of_its_graph(tmp_path):

@@ -9,7 +9,7 @@ import torch.nn.functional as F
 from support.common import need
 from torch import Tensor
 
-from neuro_engine.cost.networks.nir_shapes import shape_from_nir
+from neuro_engine.cost.networks import read_nir, shape_from_nir
 from neuro_engine.nir_io import from_nir
 
 nir = need("nir", "interop")
@@ -205,13 +205,21 @@ def test_nested_graphs_are_read_as_if_they_were_not() -> None:
     assert torch.equal(from_nir(graph, DT).double()(x), expected)
 
 
-def test_profiles_read_sum_pools_and_nested_graphs() -> None:
+def test_profiles_read_sum_pools_and_nested_graphs(tmp_path) -> None:
     graph = convolutional()
     shape = shape_from_nir(graph, STEPS)
     assert [layer.in_size for layer in shape.layers.values()] == [(8, 8), (4, 4), (1, 1)]
-    outer = connected({"all": graph}, ("input", "all"), ("all", "output"))
-    outer.nodes["input"].input_type = graph.nodes["input"].input_type
+    nodes = {"input": graph.nodes["input"], "all": graph, "output": graph.nodes["output"]}
+    outer = nir.NIRGraph(nodes, [("input", "all"), ("all", "output")])
     assert shape_from_nir(outer, STEPS).layers["all_conv2d"] == shape.layers["conv2d"]
+    nir.write(tmp_path / "nested.nir", outer)
+    assert shape_from_nir(read_nir(tmp_path / "nested.nir"), STEPS) == shape_from_nir(outer, STEPS)
+
+
+def build_loop_without_ends():
+    graph = chain(affine(3, 3))
+    graph.nodes, graph.edges = {"a": affine(3, 3)}, [("a", "a")]  # the constructor of nir 1.0.8 refuses them
+    return graph
 
 
 def test_differing_leaks_do_not_learn() -> None:
@@ -228,7 +236,7 @@ def test_differing_leaks_do_not_learn() -> None:
             lambda: chain(affine(3, 4), nir.CubaLIF(array(1, 2, 1, 1), np.ones(4), *[np.ones(4)] * 3)),
             "^cubalif: tau_syn varies .* only one tau_syn for all neurons",
         ),
-        (lambda: nir.NIRGraph({"a": affine(3, 3)}, [("a", "a")]), "^a: the graph lacks an Input or an Output"),
+        (build_loop_without_ends, "^a: the graph lacks an Input or an Output"),
     ],
 )
 def test_graphs_without_an_equal_are_refused_by_node(graph, message: str) -> None:

@@ -8,6 +8,7 @@ import torch
 from support.common import need
 from torch import Tensor, nn
 
+from neuro_engine.cost.networks.nir_shapes import shape_from_nir
 from neuro_engine.layers import (
     AvgPool2d,
     Current,
@@ -176,9 +177,21 @@ def test_split_layers_in_a_graph(dtype: torch.dtype) -> None:
     network, x = SpikingNetwork({"graph": Graph(layers, sources)}).to(dtype), frames(dtype)
     graph = to_nir(network, (2, 8, 8))
     assert graph.nodes["output"].output_type["output"].tolist() == [8]
+    assert len(set(graph.edges)) == len(graph.edges), "nir 1.0.8 refuses double edges"
     expected = network.eval()(x)
     assert expected.count_nonzero()
     assert torch.equal(from_nir(graph)(x), expected)
+
+
+def test_a_block_that_doubles_its_input_has_no_double_edge() -> None:
+    torch.manual_seed(0)
+    layers = {"a": SpikingLinear(6, 8), "twice": Residual(nn.Identity()), "b": SpikingLinear(8, 4)}
+    network, x = SpikingNetwork(layers).eval(), 3 * torch.randn(5, 4, 6)
+    graph = to_nir(network, (6,))
+    assert len(set(graph.edges)) == len(graph.edges)
+    assert network(x).any()
+    assert torch.equal(from_nir(graph)(x), network(x))
+    assert list(shape_from_nir(graph, 5).layers) == ["a", "b"]
 
 
 def test_dilated_convolutions_are_exported() -> None:

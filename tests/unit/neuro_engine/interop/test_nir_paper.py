@@ -1,6 +1,7 @@
 """The networks of the NIR paper, and graphs with loops, several ports and Conv1d."""
 
 import importlib
+import inspect
 
 import numpy as np
 import pytest
@@ -89,7 +90,9 @@ def test_convolutions_of_any_shape_come_back_from_a_file(make, shape, tmp_path) 
     network, x = SpikingNetwork({"conv": make()}), torch.randn(4, 2, *shape)
     nir.write(tmp_path / "a.nir", to_nir(network, shape))
     assert network(x).any()
-    assert torch.equal(from_nir(nir.read(tmp_path / "a.nir"))(x), network(x))
+    # The check of nir 1.0.8 takes each kernel for a square
+    options = {"type_check": False} if "type_check" in inspect.signature(nir.read).parameters else {}
+    assert torch.equal(from_nir(nir.read(tmp_path / "a.nir", **options))(x), network(x))
 
 
 def test_neurons_that_nir_lacks_are_not_written() -> None:
