@@ -4,8 +4,8 @@ A fused model contains those of `fine-tuned` and of `pretrained`, so one run sco
 validation clips choose the preset of `run --data`. These are the workers' held-out clips; for MSR Action3D, whose
 workers hold nothing out, they are two of the training people, in a run of the other three.
 
-The best worker alone has one seed. The test clips choose it by its round 0, which favours this baseline. It then trains
-with as many steps as the five together, and the better of its first and its final model counts.
+The test clips choose the best worker alone by its round 0, which favours this baseline. It then trains with as many
+steps as the five together, and the better of its first and its final model counts. On the films, it has one seed.
 """
 
 from __future__ import annotations
@@ -52,9 +52,9 @@ def list_jobs(work: Path, seeds: Sequence[int]) -> list[tuple[Row, Callable[[], 
     """The key of each row, and its function. All splits come first, because they would empty the caches."""
     runs = [(_VALIDATION, seeds[0]), *((name, seed) for seed in seeds for name in LEAST_ACCURACY)]
     jobs = [create_job(name, work, seed) for name, seed in runs]
-    for name in (EXERCISES, FILMS):
-        job = partial(_train_best_alone, _split(name, work, seeds[0]), seeds[0], work)
-        jobs.append(({"variant": ALONE, "set": name, "seed": seeds[0]}, job))
+    for name, seed in [*((EXERCISES, seed) for seed in seeds), (FILMS, seeds[0])]:
+        job = partial(_train_best_alone, _split(name, work, seed), seed, work)
+        jobs.append(({"variant": ALONE, "set": name, "seed": seed}, job))
     return jobs
 
 
