@@ -3,7 +3,7 @@
 from typing import Final
 
 WHOLE: Final = ("main_job", "paper_chip", "preset_step", "inference", "first_runs")
-"""Benchmarks that are repeated with their peers. Until the suite has run, the report shows their records."""
+"""Benchmarks that are repeated with their peers."""
 PRESETS: Final = ("suite.video", "suite.captions", "suite.images", "suite.resnet18", "suite.upscaling")
 """These repeat only NeuroFed's own rows of a record. README and manual show them beside the record's baselines."""
 SUITE: Final = (*WHOLE, *PRESETS)
