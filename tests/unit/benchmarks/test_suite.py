@@ -48,7 +48,9 @@ def test_a_repeated_row_stands_beside_the_recorded_baseline():
     rows = [{**key, "seed": seed, "accuracy": 0.123, "round_0": 0.1} for seed in range(3)]
     found = [first, {**first, "name": "suite.video", "rows": rows, "origins": {"new": {"version": "9.9"}}}, *others]
     highlights = writer.render_highlights(found)
-    assert "| 12.3 % | best worker alone; before backpropagation | 80.2 %; 10.0 % |" in highlights
+    (record,) = (result for result in found if result["name"] == "real_video")
+    (alone,) = (row["accuracy"] for row in record["rows"] if row.get("gestures") == "best worker alone")
+    assert f"| 12.3 % | best worker alone; before backpropagation | {100 * alone:.1f} %; 10.0 % |" in highlights
     assert "| fine-tuned, msr-action3d | 12.3 % | 12.3 % | 12.3 % |" in writer.render_markdown(found)
     table = tabulate_gestures({"real_video": ResultRows(merge_results(found)["real_video"]["rows"])}).render()
     assert "| **`fine-tuned`** | 12.3 % | 3 | 9.9 |" in table
