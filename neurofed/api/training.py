@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import signal
 import sys
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
@@ -10,6 +11,7 @@ from typing import TYPE_CHECKING, Any, TypeAlias, Unpack
 
 from neurofed import errors
 from neurofed.api.baselines import train_with_progress
+from neurofed.api.interrupts import stop_on_interrupt
 from neurofed.api.local_run import LocalRun, prepare_local_run
 from neurofed.api.options import MoreOptions, Settings, StrPath, build_spec, choose_chip, parse_chips
 from neurofed.api.run_folder import find_event_log
@@ -261,18 +263,30 @@ def _follow(client: AggregatorClient, local_run: LocalRun, progress: Progress) -
     changes = SnapshotChanges()
     snapshot = fold_log(local_run.folder / EVENTS_FILE) if local_run.resumed else Snapshot()
     _report_progress(changes, snapshot, False)
+    is_interrupted = False
+
+    def stop() -> None:
+        nonlocal is_interrupted
+        is_interrupted = True
+        with contextlib.suppress(errors.RunStateError):  # it has just ended
+            client.stop(local_run.run_id)
+
     try:
-        for event in client.watch(local_run.run_id, snapshot.seq):
-            fold(snapshot, event)
-            _report_progress(changes, snapshot, progress)
+        # A KeyboardInterrupt within gRPC can leave its lock held, and the next stream would then wait for ever
+        with stop_on_interrupt(stop, [signal.SIGINT]):
+            for event in client.watch(local_run.run_id, snapshot.seq):
+                fold(snapshot, event)
+                _report_progress(changes, snapshot, progress)
     except errors.LinkError:  # the aggregator is gone, and nobody there to be asked
         raise
     except BaseException:
-        with contextlib.suppress(errors.RunStateError):  # it has just ended
-            client.stop(local_run.run_id)
-        for _ in client.watch(local_run.run_id, snapshot.seq):
-            pass
+        if not is_interrupted:
+            stop()
+            for _ in client.watch(local_run.run_id, snapshot.seq):
+                pass
         raise
+    if is_interrupted:
+        raise KeyboardInterrupt
     if progress is True and (advice := advise_best_round(snapshot)):
         _print_line(advice)
     return snapshot

@@ -133,3 +133,27 @@ def _score(task, model):
     found = task.evaluate(model)
     scores = getattr(found, "scores", None)
     return {**found, "balanced-accuracy": scores.balanced_accuracy} if scores else found
+
+
+CTRL_C_IN_GRPC = """
+import signal, sys
+import neurofed
+
+def press_before_unlocking(frame, event, _):
+    if (event, frame.f_code.co_name) == ("call", "__exit__") and "grpc" in frame.f_back.f_code.co_filename:
+        sys.setprofile(None)
+        signal.raise_signal(signal.SIGINT)
+
+def progress(row):
+    if row["round"] == 1:
+        sys.setprofile(press_before_unlocking)
+
+neurofed.run(preset="tiny", workers=2, rounds=400, run_id="cut", progress=progress)
+"""
+
+
+def test_ctrl_c_stops_a_run_while_grpc_holds_a_lock(tmp_path: Path) -> None:
+    command = [sys.executable, "-c", CTRL_C_IN_GRPC]
+    script = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=240, check=False)
+    assert "KeyboardInterrupt: the run was stopped" in script.stderr
+    assert neurofed.open_run(tmp_path / "runs/cut").state == "stopped"
