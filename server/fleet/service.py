@@ -373,6 +373,8 @@ class FleetService(FleetServiceServicer):
     def _admit(self, request: fleet_pb2.JoinRequest) -> Worker:
         name = request.name
         worker = self._workers.get(name) or Worker(name, hash_node_id(name), UploadReceiver(name, self._folder))
+        if worker.instance != request.instance:  # a new process may have other models
+            worker.heartbeat, worker.resting = fleet_pb2.Heartbeat(), False
         worker.instance, worker.session = request.instance, secrets.token_hex(16)
         worker.chip, worker.cores, worker.version = request.chip, request.cores, request.version
         worker.device, worker.serves = request.device, request.serves

@@ -95,9 +95,8 @@ def train(federation, data, run_id, *options):
 
 
 def predict(federation, data, address, run_id):
-    federation.wait_until(lambda: run_id in [one.run_id for one in read_board(federation).models], "the model")
-    wanted = federation.events(run_id, "model_chosen")[0].model_chosen.model_round
-    federation.wait_until(lambda: read_board(federation).models[0].round == wanted, "the kept round")
+    kept = (run_id, federation.wait_for(run_id, "model_chosen").model_chosen.model_round)
+    federation.wait_until(lambda: kept in [(m.run_id, m.round) for m in read_board(federation).models], "the model")
     done = federation.command("predict", str(data / "new"), "--worker", address, "--json")
     assert done.returncode == 0, done.stderr
     return [json.loads(line)["classes"] for line in done.stdout.splitlines()]

@@ -117,7 +117,7 @@ def test_the_model_in_use_changes_only_when_it_should(federation: Any) -> None:
     federation.wait_for("yard", "run_paused", 3)
     assert board.ask() == "newer@1"
     with AggregatorClient(federation.address) as client:
-        federation.wait_until(lambda: client.workers()[0].models[0].run_id == "newer", "a heartbeat")
+        federation.wait_until(lambda: "newer" in [model.run_id for model in client.workers()[0].models], "a heartbeat")
     assert "predicts with newer@1  predicts with bell@1" in _do(federation, "workers")
 
     # A renamed folder

@@ -152,6 +152,20 @@ def test_what_a_board_says_of_itself_is_shown(aggregator, join):
     assert not worker.entry().HasField("temperature_c")
 
 
+@pytest.mark.parametrize(("instance", "expected"), [("instance of w", (["door"], 1.5)), ("restarted", ([], 0.0))])
+def test_a_heartbeat_outlasts_its_connection_but_not_its_process(aggregator, join, instance, expected):
+    first = join()
+    first.send(heartbeat=fleet_pb2.Heartbeat(cpu_s=1.5, models=[fleet_pb2.BoardModel(run_id="door")]))
+    (worker,) = aggregator.fleet.roster()
+    aggregator.wait_until(lambda: worker.entry().models)
+    first.cut()
+    aggregator.wait_until(lambda: not worker.connected)
+    with ScriptedWorker(aggregator.address, "w") as second:
+        second.join(instance=instance)
+        entry = worker.entry()
+    assert ([model.run_id for model in entry.models], entry.cpu_s) == expected
+
+
 # -- transfers
 
 
