@@ -56,6 +56,7 @@ def stored(federation: Any, commit: str) -> Any:
         ("11feaa6a", "cut-private"),
         ("4d13a6c4", "cut-motion"),
         ("98202758", "cut-resnet"),
+        ("5526de31", "cut-loose"),
     ],
 )
 def test_a_stored_run_is_reported_as_it_was(stored: Any, name: str) -> None:
@@ -96,15 +97,15 @@ def test_a_stored_run_goes_on_to_its_end(stored: Any, arguments: list[str], roun
     assert ("model_chosen" in log) == (arguments[0] == "cut-tuned")
 
 
-@pytest.mark.parametrize("commit", ["4d13a6c4"])
-def test_a_stored_run_with_a_plan_goes_on_and_keeps_its_held_out_set(stored: Any) -> None:
+@pytest.mark.parametrize(("commit", "name", "last"), [("4d13a6c4", "cut-motion", 8), ("5526de31", "cut-loose", 12)])
+def test_a_stored_run_with_a_plan_goes_on_and_keeps_its_held_out_set(stored: Any, name: str, last: int) -> None:
     need("av", "video")
-    done = stored.command("run", "--resume", "cut-motion", "--data", "camera=video-parts", "--json", timeout=500)
+    done = stored.command("run", "--resume", name, "--data", "camera=video-parts", "--json", timeout=500)
     assert done.returncode == 0, done.stderr
     report = json.loads(done.stdout)
-    assert (report["state"], [row["round"] for row in report["rounds"]]) == ("completed", [*range(1, 9)])
+    assert (report["state"], [row["round"] for row in report["rounds"]]) == ("completed", [*range(1, last + 1)])
     assert report["gain"]["chosen_on"] == "workers"
-    rounds = fold_log(stored.runs / "cut-motion" / "events.jsonl").rounds
+    rounds = fold_log(stored.runs / name / "events.jsonl").rounds
     assert len({frozenset((one.name, one.held_out) for one in view.workers) for view in rounds}) == 1
 
 
@@ -148,6 +149,7 @@ def test_a_stored_run_file_is_taken(stored: Any) -> None:
         ("11feaa6a", "cut-tuned", "stopped", 2),
         ("4d13a6c4", "cut-motion", "stopped", 2),
         ("98202758", "cut-resnet", "stopped", 14),
+        ("5526de31", "cut-loose", "stopped", 2),
     ],
 )
 def test_a_stored_run_on_private_data_opens(stored: Any, name: str, state: str, rounds: int) -> None:
@@ -173,6 +175,8 @@ def test_a_stored_run_on_private_data_opens(stored: Any, name: str, state: str, 
         ("4d13a6c4", "new-clips", "--model=motion.safetensors", "answers-motion.json"),
         ("4d13a6c4", "new-clips", "--model=fused.safetensors", "answers-fused.json"),
         ("98202758", "new-images", "--model=resnet18.safetensors", "answers-resnet18.json"),
+        ("5526de31", "new-images", "--model=counts.safetensors", "answers-counts.json"),
+        ("5526de31", "new-clips", "--model=loose.safetensors", "answers-loose.json"),
     ],
 )
 def test_a_stored_model_predicts_as_it_did(stored: Any, commit: str, files: str, source: str, recorded: str) -> None:
@@ -194,7 +198,7 @@ def test_a_stored_model_predicts_as_it_did(stored: Any, commit: str, files: str,
         assert now["modelled"]["time_s"] > 0
     with pytest.MonkeyPatch.context() as patch:
         patch.chdir(stored.folder)
-        if commit not in ("4d13a6c4", "98202758"):  # since then, they stay on the chip
+        if commit not in ("4d13a6c4", "98202758", "5526de31"):  # since then, they stay on the chip
             patch.setattr("workloads.prediction.chip_cost._keep_maps_on_chip", lambda trace, _chip: trace)
         with_maps_in_dram = CliRunner().invoke(cli, ["predict", files, source, "--json"]).stdout.splitlines()
     for now, then in zip(map(json.loads, with_maps_in_dram), map(json.loads, answers), strict=True):
@@ -243,6 +247,7 @@ def test_a_project_of_a_released_init_trains(stored: Any, name: str, options: li
         ("4d13a6c4", "--model=fast.safetensors", "large-fast.png"),
         ("4d13a6c4", "--student=shipped:fast-x4", "large-shipped.png"),
         ("98202758", "--model=perceptual.safetensors", "large-perceptual.png"),
+        ("5526de31", "--scale=4", "small-x4.png"),
     ],
 )
 def test_a_stored_model_enlarges_as_it_did(stored: Any, source: str, recorded: str) -> None:
@@ -257,9 +262,9 @@ def test_a_stored_model_enlarges_as_it_did(stored: Any, source: str, recorded: s
     assert np.abs(now - then).mean() < 0.2, "on another processor, a few spikes differ"
 
 
-@pytest.mark.parametrize("commit", ["11feaa6a"])
-def test_a_stored_program_with_its_own_algorithm_trains(stored: Any) -> None:
-    done = subprocess.run(
-        [sys.executable, "own_algorithm.py"], cwd=stored.folder, capture_output=True, text=True, check=False
-    )
+@pytest.mark.parametrize(("commit", "program"), [("11feaa6a", "own_algorithm.py"), ("5526de31", "metered.py")])
+def test_a_stored_program_passes_its_own_checks(stored: Any, program: str) -> None:
+    if program == "metered.py":
+        need("snntorch", "interop")
+    done = subprocess.run([sys.executable, program], cwd=stored.folder, capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stderr
