@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+import functools
 import importlib
 from collections.abc import Iterable, Mapping
-from importlib.metadata import EntryPoint
+from importlib.metadata import Distribution, EntryPoint
 from typing import Any
 
 from neuro_engine.entry_points import find_entry_points
@@ -58,6 +59,17 @@ def find_workload(name: str) -> object | None:
     except ConfigError:
         return None
     return workload
+
+
+def is_built_in_workload(name: str) -> bool:
+    """Whether NeuroFed's own distribution declares the entry point of a workload."""
+    point = installed(WORKLOAD_GROUP).get(name)
+    return point is not None and point.dist is not None and _read_name(point.dist) == "neurofed"
+
+
+@functools.lru_cache(maxsize=32)  # it parses the whole metadata, and each task asks
+def _read_name(distribution: Distribution) -> str:
+    return distribution.name
 
 
 def import_extra(module: str, extra: str) -> Any:

@@ -14,7 +14,7 @@ from typing import Any
 
 from neurofed.errors import ConfigError
 from neurofed.options.settings import format_value
-from neurofed.plugins import find_workload
+from neurofed.plugins import find_workload, is_built_in_workload
 from neurofed.version import __version__
 
 
@@ -58,8 +58,7 @@ def _read_preset(workload: str, preset: str) -> tuple[dict[str, Any], dict[str, 
     if not dataclasses.is_dataclass(settings):
         return {}, {}
     # A plug-in's text may be a path or a secret of the machine that has imported it
-    is_built_in = type(settings).__module__.startswith("workloads.")
-    kinds = (bool, int, float, str) if is_built_in else (bool, int, float)
+    kinds = (bool, int, float, str) if is_built_in_workload(workload) else (bool, int, float)
     fields = [one for one in dataclasses.fields(settings) if one.init and type(getattr(settings, one.name)) in kinds]
     values = {field.name: getattr(settings, field.name) for field in fields}
     return values, {field.name: field.default for field in fields if type(field.default) in kinds}
