@@ -23,6 +23,7 @@ from workloads.data.dataset import Dataset, Indices, Labelled, Splits
 from workloads.notices import warn_once
 from workloads.own_data import Array, OwnData, parse_class_names
 from workloads.pretrained.progress import iter_batch_starts
+from workloads.registry import MIN_PARTITION_SIZE
 from workloads.samples import describe_prediction
 from workloads.settings import ClassificationSettings, DatasetSettings, require
 from workloads.task import BaseTask, Loss, M, RoundContext, as_task, evaluation_mode
@@ -117,6 +118,12 @@ class DatasetTask(BaseTask[S, M], Generic[S, M, E]):
             1 <= partitions <= len(train),
             f"expected from 1 to {len(train)} workers, because each needs a training example, got {partitions}",
         )
+        even_size = len(train) // partitions
+        require(
+            s.partition != "dirichlet" or s.min_partition_size <= max(even_size, MIN_PARTITION_SIZE),
+            f"setting 'min_partition_size': expected at most {even_size} for {len(train)} examples and {partitions} "
+            f"workers, got {s.min_partition_size}",
+        )
         rng = np.random.default_rng([self.seed, self.streams.partition, partitions])
         if s.partition != "group":
             return partition.divide(
@@ -126,6 +133,7 @@ class DatasetTask(BaseTask[S, M], Generic[S, M, E]):
                 rng,
                 alpha=s.alpha,
                 classes=s.classes_per_worker,
+                min_size=s.min_partition_size,
             )
         if train.groups is None:
             raise ConfigError("setting 'partition': these examples have no groups; set workload.partition=iid")

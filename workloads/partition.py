@@ -20,12 +20,21 @@ Scheme: TypeAlias = Literal["iid", "dirichlet", "classes"]
 
 
 def divide(
-    scheme: Scheme, labels: Indices, parts: int, rng: np.random.Generator, *, alpha: float, classes: int
+    scheme: Scheme,
+    labels: Indices,
+    parts: int,
+    rng: np.random.Generator,
+    *,
+    alpha: float,
+    classes: int,
+    min_size: int = 1,
 ) -> list[Indices]:
-    """Divide with the method `scheme`: `iid`, `dirichlet` with `alpha`, or `by_class` with `classes` per part."""
+    """Divide by `scheme`: `iid`, `dirichlet` with `alpha` and `min_size`, or `by_class` with `classes`."""
     if scheme == "iid":
         return iid(labels, parts, rng)
-    return by_class(labels, parts, classes, rng) if scheme == "classes" else dirichlet(labels, parts, alpha, rng)
+    if scheme == "classes":
+        return by_class(labels, parts, classes, rng)
+    return dirichlet(labels, parts, alpha, rng, min_size)
 
 
 def iid(labels: Indices, parts: int, rng: np.random.Generator) -> list[Indices]:
@@ -46,17 +55,19 @@ def iid(labels: Indices, parts: int, rng: np.random.Generator) -> list[Indices]:
     return [np.sort(part) for part in np.array_split(rng.permutation(len(labels)), parts)]
 
 
-def dirichlet(labels: Indices, parts: int, alpha: float, rng: np.random.Generator) -> list[Indices]:
+def dirichlet(labels: Indices, parts: int, alpha: float, rng: np.random.Generator, min_size: int = 1) -> list[Indices]:
     """Divide with label skew: the shares of each class are drawn from Dirichlet(alpha, ..., alpha).
 
-    With a small alpha, few workers have most examples of a class. With a large alpha, each class is divided evenly. An
-    empty part gets one random example from the largest part (the first of equal ones).
+    With a small alpha, few workers have most examples of a class. With a large alpha, each class is divided evenly. A
+    part that is too small gets random examples, each from the largest part (the first of equal ones). Drawing the
+    shares again might never end, and would favour splits with less skew.
 
     Args:
         labels: (N,) class of each example.
         parts: number of parts, from 1 to N.
         alpha: concentration, above 0.
         rng: random generator.
+        min_size: least number of examples of a part, as far as there are enough for all parts.
 
     Returns:
         For each part, the sorted indices of its examples.
@@ -74,7 +85,7 @@ def dirichlet(labels: Indices, parts: int, alpha: float, rng: np.random.Generato
         cuts = np.rint(np.cumsum(shares)[:-1] * len(members)).astype(np.int64)
         for part, chunk in enumerate(np.split(members, cuts)):
             owner[chunk] = part
-    _fill_empty(owner, parts, rng)
+    _fill_small_parts(owner, parts, min(max(min_size, 1), len(labels) // parts), rng)
     return [np.flatnonzero(owner == part) for part in range(parts)]
 
 
@@ -104,7 +115,7 @@ def by_class(labels: Indices, parts: int, classes: int, rng: np.random.Generator
     owner = np.empty(len(labels), dtype=np.int64)
     for shard, position in zip(np.array_split(ordered, parts * classes), rng.permutation(parts * classes), strict=True):
         owner[shard] = position % parts
-    _fill_empty(owner, parts, rng)
+    _fill_small_parts(owner, parts, 1, rng)
     return [np.flatnonzero(owner == part) for part in range(parts)]
 
 
@@ -136,11 +147,14 @@ def by_group(groups: Sequence[str], parts: int, rng: np.random.Generator) -> lis
     return [np.array(sorted(indices), dtype=np.int64) for indices in partitions]
 
 
-def _fill_empty(owner: Indices, parts: int, rng: np.random.Generator) -> None:
+def _fill_small_parts(owner: Indices, parts: int, min_size: int, rng: np.random.Generator) -> None:
+    sizes = np.bincount(owner, minlength=parts)
     for part in range(parts):
-        sizes = np.bincount(owner, minlength=parts)
-        if sizes[part] == 0:
-            owner[rng.choice(np.flatnonzero(owner == sizes.argmax()))] = part
+        while sizes[part] < min_size:
+            largest = sizes.argmax()
+            owner[rng.choice(np.flatnonzero(owner == largest))] = part
+            sizes[largest] -= 1
+            sizes[part] += 1
 
 
 def _check_parts(labels: Indices, parts: int) -> None:

@@ -37,6 +37,8 @@ OWN = "own"
 """The value of a workload's setting `data` if each worker uses its own data."""
 SCRIPT_WORKLOAD = "module"
 """The name of the workload of `federate`, unless the user chooses one."""
+MIN_PARTITION_SIZE = 2
+"""The least number of examples of a worker in a new run's Dirichlet partition. A batch norm needs two."""
 _PROVIDED: ContextVar[Workload[Any] | None] = ContextVar("workload", default=None)
 
 
@@ -189,6 +191,17 @@ def set_default_codecs(run: RunSpec) -> None:
     run.codec_settings["down"] = run.codec
     if find_conflicts(run, RunSetup(), refused=True):
         del run.codec_settings["down"]
+
+
+def set_min_partition_size(run: RunSpec) -> None:
+    """Give a new run's Dirichlet partition its least size, unless it has one.
+
+    It is a setting of the run, so stored runs keep their partitions, and an older worker cannot draw another one.
+    """
+    traits = describe_settings(resolve_settings(run))
+    if traits.partition == "dirichlet" and traits.min_partition_size == 0 and not run.data:
+        keys = [key for key in run.settings if key_to_field(key) == "min_partition_size"]
+        run.settings[keys[0] if keys else "min_partition_size"] = str(MIN_PARTITION_SIZE)
 
 
 def describe_preset(workload: Workload[Any], preset: str) -> str:

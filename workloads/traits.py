@@ -63,6 +63,9 @@ class WorkloadTraits:
     """Whether a run keeps its last model, and not a trained round 0, if its examples are too few to compare them."""
     enlarges_images: bool = False
     """Whether the model's answer is an image, which a camera cannot use."""
+    partition: str = ""
+    min_partition_size: int | None = None
+    """None if there is no such setting."""
     clients: int = 0
     """Number of clients of a simulation, unless the user chooses one."""
     per_round: int = 0

@@ -61,6 +61,8 @@ class Training:
         """The task of the run."""
         workload = registry.load(self.workload)
         given = {name: str(value) for name, value in self.settings.items()}
+        if given.get("partition") == "dirichlet":
+            given.setdefault("min_partition_size", str(registry.MIN_PARTITION_SIZE))
         return workload.prepare(workload.settings(self.preset, given), self.seed)
 
 

@@ -45,7 +45,7 @@ def warn_of_settings(run: RunSpec, *, simulated: bool = False) -> None:
     if run.local_steps:
         unused["local_epochs"] = "with --local-steps"
     if run.data:
-        divisions = ("partition", "alpha", "classes_per_worker")
+        divisions = ("partition", "alpha", "min_partition_size", "classes_per_worker")
         unused |= dict.fromkeys(divisions, "with --data: `neurofed data split` divides private data")
     with suppress(ConfigError):  # the checks of the run report it, and the workload may be on the aggregator only
         unused = {**describe_settings(registry.resolve_settings(run)).unused_settings, **unused}

@@ -50,11 +50,13 @@ COUNTS_RESNET = "counts-resnet/1"
 """The worker trains `spiking_resnet18` on integer spikes."""
 LOOSE_CLIPS = "loose-clips/1"
 """The worker trains the video preset `loose`. A relay opens a repeated step only with all workers of the first."""
+PARTITION_SIZES = "partition-sizes/1"
+"""The worker gives a Dirichlet partition its least size."""
 CAPABILITIES = frozenset(
     {NUMERICS, OWN_DATA, ROUND_STATE, CLASS_SCORES, FROZEN_FILES, *(f"codec/{name}" for name in spec.CODECS)}
     | {FEATURE_PROGRESS, LATER_SUMS, MODEL_FOR_EACH_DATA, NOISY_SUMS, VALIDATED_SUMS, MODEL_BASES}
     | {INTEGER_UPSCALERS, BINARY_BLOCKS, SIGNED_SPIKES, TRAINED_SUMS, PLAIN_RECIPE, PRESET_VALUES, COUNTS_RESNET}
-    | {LOOSE_CLIPS}
+    | {LOOSE_CLIPS, PARTITION_SIZES}
 )
 REQUIRED = frozenset({NUMERICS})
 _MAX_CHARS = 40

@@ -34,6 +34,7 @@ from server.runs import validation
 from server.runs.joining import await_run
 from server.runs.run import Run
 from server.training_app import AppServices, build_app, run_app
+from workloads import registry
 
 __all__ = ["AppServices", "app", "build_app", "new_run", "run_alone", "run_app"]
 app = ServerApp()
@@ -65,6 +66,7 @@ def new_run(
     settings = validation.check(run_spec, setup=RunSetup(has_strategy_object=has_strategy_object))
     default_rounds = spec.has_default_rounds(run_spec)
     run_spec.rounds = run_spec.rounds or settings.rounds
+    registry.set_min_partition_size(run_spec)
     import_initial(folder.parent, run_spec)
     check_initial(folder.parent, run_spec, run_spec.rounds)
     run = Run(folder, tests)

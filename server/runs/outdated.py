@@ -15,6 +15,7 @@ from neurofed.transport.protocol import (
     LATER_SUMS,
     NOISY_SUMS,
     OWN_DATA,
+    PARTITION_SIZES,
     PRESET_VALUES,
     ROUND_STATE,
 )
@@ -23,10 +24,17 @@ from server.fleet.workers import Worker
 from workloads import registry
 from workloads.pretrained import frozen
 from workloads.rules import WorkerNeed
+from workloads.traits import describe_settings
 
 _NEEDS_OF_OPTIONS: Final[tuple[WorkerNeed[Any], ...]] = (
     WorkerNeed(NOISY_SUMS, lambda run, _: protects_examples(run), "cannot add noise to its sums", refused=True),
     WorkerNeed(FROZEN_FILES, lambda _, settings: frozen.list_files(settings), "cannot get a backbone", refused=True),
+    WorkerNeed(
+        PARTITION_SIZES,
+        lambda _, settings: describe_settings(settings).min_partition_size,
+        "draws Dirichlet partitions without a least size",
+        refused=True,
+    ),
     WorkerNeed(OWN_DATA, lambda run, _: run.local_steps, "ignores --local-steps"),
     WorkerNeed(OWN_DATA, lambda run, _: run.late_layers, "ignores --late-layers"),
     WorkerNeed(OWN_DATA, lambda run, _: run.replay, "ignores --replay"),

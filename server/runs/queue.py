@@ -43,6 +43,7 @@ from server.runs.index import RunStore, make_entry
 from server.runs.model_distribution import ModelDistributor
 from server.runs.models_in_use import ModelsInUse
 from server.runs.run import Run
+from workloads import registry
 
 _LOG = logging.getLogger(__name__)
 _INDEXED_EVENTS = frozenset(
@@ -112,6 +113,7 @@ class RunManager:
         settings = validation.check(run_spec, setup=RunSetup(test_data=run_spec.data in self._test_folders))
         default_rounds = spec.has_default_rounds(run_spec)
         run_spec.rounds = run_spec.rounds or settings.rounds
+        registry.set_min_partition_size(run_spec)
         check_initial(self._folder, run_spec, run_spec.rounds)
         with self._changed:
             run_id = spec.require_run_id(run_id) if run_id else reserve_run_id(self._folder)

@@ -115,3 +115,17 @@ def test_a_part_has_at_least_one_class():
 def test_alpha_is_above_zero(alpha):
     with pytest.raises(ValueError, match="alpha above 0"):
         dirichlet(np.zeros(3, dtype=np.int64), 2, alpha, rng(0))
+
+
+@pytest.mark.parametrize("min_size", [2, 10, 1000])
+def test_a_least_size_moves_only_the_missing_examples(min_size):
+    labels = np.arange(400) % 10
+    least = min(min_size, 20)
+    for seed, alpha in enumerate([0.01, 0.05, 0.3, 10]):
+        before = dirichlet(labels, 20, alpha, rng(seed))
+        after = dirichlet(labels, 20, alpha, rng(seed), min_size)
+        assert_partition(after, labels, 20)
+        assert min(map(len, after)) >= least
+        for old, new in zip(before, after, strict=True):
+            assert len(old) >= least or len(new) == least
+            assert min(map(len, before)) < least or np.array_equal(old, new)

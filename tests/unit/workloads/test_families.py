@@ -26,7 +26,7 @@ FAMILIES = {
 }
 CHOOSING = {"perceptual", "backbone", "fine_tune", "loose", "streams", "integer_spikes", "text_tower"}
 """They choose the family. So they have an effect if no task reads them, and code of two families may read them."""
-SHARED_DATA = {"partition", "alpha", "classes_per_worker", "clients", "per_round"}
+SHARED_DATA = {"partition", "alpha", "min_partition_size", "classes_per_worker", "clients", "per_round"}
 OTHER_SCHEDULES = {"rounds", "momentum", "lr_schedule", "lr_half_rounds"}
 NOT_IN_TINY_RUN = {
     "image-classification from-scratch": {"tables"},

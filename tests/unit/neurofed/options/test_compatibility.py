@@ -11,6 +11,7 @@ from server.fleet.uploads import UploadReceiver
 from server.fleet.workers import Worker
 from server.runs import validation
 from server.runs.outdated import describe_outdated
+from workloads import registry
 from workloads.registry import find_all_conflicts
 
 MASKED = {"privacy": "secure-aggregation", "data": "own", "workload": "image-classification"}
@@ -80,6 +81,16 @@ def test_a_worker_that_cannot_honour_an_option_is_named(capabilities, options, s
     assert describe_outdated(run_with(**options), worker) == (
         says and f"door has neurofed 0.1.0, which {says}: update it"
     )
+
+
+def test_a_worker_that_would_draw_another_partition_is_refused():
+    capabilities = tuple(protocol.CAPABILITIES - {protocol.PARTITION_SIZES})
+    worker = Worker("door", 1, UploadReceiver("door"), version="0.7.0", capabilities=capabilities)
+    run = run_with()
+    run.settings["partition"] = "dirichlet"
+    assert not describe_outdated(run, worker), "a stored run"
+    registry.set_min_partition_size(run)
+    assert "without a least size: update it to take part" in describe_outdated(run, worker)
 
 
 @pytest.mark.parametrize(
