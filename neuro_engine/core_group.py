@@ -20,6 +20,7 @@ from neuro_engine.layers import engine_layers
 from neuro_engine.meter.coverage import Coverage
 from neuro_engine.meter.recorder import record_module
 from neuro_engine.network import SpikingNetwork
+from neuro_engine.norm_statistics import measure_norms
 from neuro_engine.precision import FP16, LossScaler
 from neuro_engine.precision import precision as precision_of
 from neuro_engine.replay import Graphs
@@ -131,6 +132,27 @@ class CoreGroup:
         if not isinstance(inputs, Tensor):
             return None
         return 1 if self.coverage is None or inputs.shape[1:2] == targets.shape[:1] else 0
+
+    def measure_norms(self, batches: Iterable[tuple[Tensor, Tensor]]) -> Trace | None:
+        """Fit the batch norms' statistics to the weights, by forward passes of some inputs and targets of `train_step`.
+
+        Returns the counts of these passes, or None if the core group does not count.
+        """
+        parts: list[tuple[Tensor, int]] = []
+        for inputs, targets in batches:
+            axis = self._find_batch_axis(inputs, targets)
+            if axis is None:
+                parts.append((inputs, len(targets)))
+                continue
+            count = math.ceil(inputs.shape[axis] / self.micro_batch) if self.micro_batch else 1
+            parts += [(part, part.shape[axis]) for part in inputs.tensor_split(count, axis)]
+        trace = Trace() if self.tracing else None
+        with self._record(trace):
+            measure_norms(self.network, parts)
+        if trace is not None:
+            trace.steps = len(parts)
+            trace.samples = sum(size for _, size in parts)
+        return trace
 
     def run_own_step(self, step: Callable[[], Mapping[str, float]], optimizer: Optimizer, examples: int) -> Step:
         """Count a step that does its own passes and updates. It has no loss scale, so it needs a format of 32 bits.

@@ -53,7 +53,15 @@ from server.rounds.model_exchange import ModelExchange
 from server.rounds.model_parts import ModelParts
 from server.rounds.new_classes import extend_checkpoint, require_extensible
 from server.rounds.pinning import pin_files
-from server.rounds.planning import PlanInputs, find_sums, list_plan_notes, needs_held_out, plan_run, resume_plan
+from server.rounds.planning import (
+    PlanInputs,
+    describe_last_sums,
+    find_sums,
+    list_plan_notes,
+    needs_held_out,
+    plan_run,
+    resume_plan,
+)
 from server.rounds.secagg_strategy import SecAggStrategy
 from server.rounds.selection import WorkerSelector, find_selection
 from server.rounds.strategy import BufferedStrategy, RoundPolicy, RuleStrategy
@@ -197,7 +205,7 @@ def _create_loop(grid: Grid, run: RunSpec, task: AnyTask, services: AppServices)
 
     # Round 0, whose outcome completes the plan
     if stored is None:
-        if runner and not run.initial:
+        if runner and runner.method.before_training and not run.initial:
             start = _sum_round_zero(runner, network, start, parts, strategy)
         plan = plan_run(inputs, Lineage.read(run, start))
         services.emit(plan.to_event())
@@ -302,6 +310,9 @@ def _create_first_checkpoint(
 ) -> Checkpoint:
     """Round 0: the calibrated network, or the weights of `--initial`. The user gets the notes about the options."""
     notes = [*registry.find_all_conflicts(run, RunSetup(), refused=False), *task.list_notes()]
+    notes += describe_last_sums(run, task)
+    if task.measures_norms:
+        _require_batch_norms(network)
     if run.trace and (share := _find_counted_share(network)) is not None:
         notes.append(describe_counted_share(share))
     if run.trace and (uncounted := network.uncounted_layers()):
@@ -326,6 +337,13 @@ def _create_first_checkpoint(
         notes.extend(lineage.describe_privacy(run))
     _emit_notes(notes, services)
     return Checkpoint(0, model, {**state, **lineage.state})
+
+
+def _require_batch_norms(network: SpikingNetwork) -> None:
+    from neuro_engine.norm_statistics import list_batch_norms  # it imports torch
+
+    if not list_batch_norms(network):
+        raise ConfigError("setting 'measure_norms': this network has no batch norm; set workload.measure_norms=false")
 
 
 def _create_policy(run: RunSpec, task: AnyTask, services: AppServices, frozen: frozenset[str]) -> RoundPolicy:

@@ -1,4 +1,4 @@
-"""Adds the passes of a frozen backbone to the cost of a round.
+"""Adds the passes of a frozen backbone, and those of last sums, to the cost of a round.
 
 A run pays one pass for each training example, in the first round in which a worker has it. That a cache may spare the
 emulator this work does not matter. So runs can be compared, and a repeated round reports the same cost.
@@ -15,17 +15,14 @@ import xxhash
 from neuro_engine.chip import Chip
 from neuro_engine.trace import Engine, Trace
 from neurofed import metrics
+from neurofed.options.compatibility import find_last_sums_obstacle
 from worker.task import RoundState, TaskConfig
-from worker.trainer import Trainer, compute_cost_metrics, compute_trace_metrics
+from worker.trainer import Trainer, add_metrics, compute_additive_metrics
 from workloads.own_data import OwnData
 from workloads.prediction.chip_cost import prediction_cost
 
 _PAID = "backbone-paid"
 """Name of the state with a number for each example whose pass has been counted."""
-ADDITIVE = (
-    *(metrics.ENERGY_J, metrics.DRAM_BYTES, metrics.CYCLES, metrics.CHIP_S),
-    *(metrics.OPS_DENSE, metrics.OPS_EXECUTED),
-)
 
 
 def add_backbone_cost(
@@ -40,9 +37,22 @@ def add_backbone_cost(
         examples = np.array([xxhash.xxh3_64_intdigest(os.fsencode(one.path)) >> 1 for one in own_data.train], np.int64)
     new = len(np.setdiff1d(examples, state.load(_PAID).get(_PAID, examples[:0])))
     if new and (trace := trainer.task.trace_backbone(task.partition, task.partitions)) and trace.samples:
-        for name, value in compute_backbone_metrics(trace, new, trainer.chip).items():
-            values[name] = values.get(name, 0.0) + value
+        add_metrics(values, compute_backbone_metrics(trace, new, trainer.chip))
         state.save(_PAID, {_PAID: examples})
+
+
+def add_last_sums_cost(values: dict[str, float | int], trainer: Trainer, task: TaskConfig) -> None:
+    """Add a pass for each training example to the metrics of the last round, if a run's only sums follow it."""
+    run = trainer.run
+    if not run.trace or task.round_number != run.rounds:
+        return
+    method = trainer.task.sums()
+    if method is None or method.before_training or find_last_sums_obstacle(run):
+        return
+    examples = trainer.task.partition_sizes(task.partitions)[task.partition]
+    trace = trainer.trace_prediction(task.partition, task.partitions)
+    if trace.samples:
+        add_metrics(values, compute_backbone_metrics(trace, examples, trainer.chip))
 
 
 def compute_sums_cost(trainer: Trainer, task: TaskConfig, own_data: OwnData | None) -> Mapping[str, float]:
@@ -57,11 +67,10 @@ def compute_sums_cost(trainer: Trainer, task: TaskConfig, own_data: OwnData | No
 
 def compute_backbone_metrics(trace: Trace, examples: int, chip: Chip) -> Mapping[str, float]:
     """The cost of `examples` passes like those of `trace`. In the parts of a metric, the backbone is an engine."""
-    counted = compute_trace_metrics(trace) | compute_cost_metrics(prediction_cost(trace, chip), chip)
+    counted = compute_additive_metrics(trace, prediction_cost(trace, chip), chip)
     values = {
         name.replace(f"/{Engine.FP}", f"/{metrics.BACKBONE}"): value * examples / trace.samples
         for name, value in counted.items()
-        if name.partition("/")[0] in ADDITIVE
     }
     shares = {share: values[total] for total, share in metrics.BACKBONE_SHARES.items()}
     return {**values, **shares, metrics.BACKBONE_EXAMPLES: float(examples)}

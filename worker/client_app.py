@@ -49,7 +49,7 @@ from neurofed.transport.record_names import (
 from neurofed.transport.tensors import Array
 from neurofed.v1 import records_pb2
 from neurofed.v1.control_pb2 import RunSpec
-from worker.backbone_cost import add_backbone_cost, compute_sums_cost
+from worker.backbone_cost import add_backbone_cost, add_last_sums_cost, compute_sums_cost
 from worker.burst_scores import find_first_rounds, find_new_labels, score_groups, score_new_labels
 from worker.comparison import pair_scores
 from worker.continual.replay import ReplayMemory
@@ -175,9 +175,17 @@ def _compute_sums(
             own_data.test = []
             trainer.use_own_data(own_data)
     method = trainer.task.sums()
-    if own_data and method and method.in_bursts:
+    if own_data and method and (method.in_bursts or not method.before_training):
         trusts = trusts_aggregator(context.node_config)
-        selection = SumsSelection(own_data, state.store, state.run_id, task.data, task.round_number, trusts=trusts)
+        selection = SumsSelection(
+            own_data,
+            state.store,
+            state.run_id,
+            task.data,
+            task.round_number,
+            trusts=trusts,
+            has_round_zero=method.before_training,
+        )
         if step == POLL_STEP:
             return selection.answer_poll(replays=trainer.run.replay > 0, tells_waiting=task.polls_waiting_examples), {}
         trainer.use_own_data(selection.select())
@@ -267,13 +275,6 @@ def _train(
     constants = load_constants(config)
     _pass_on_model(on_model, state, task, trainer, {**constants, **arrays}, personal)
 
-    def prepare(network: nn.Module, optimizer: Optimizer) -> None:
-        if scaffold:
-            scaffold.attach(network, optimizer)
-        add_proximal_term(optimizer, task.mu)
-        if task.lr is not None:
-            _set_learning_rate(optimizer, task.lr)
-
     def on_step(done: int, steps: int, task_metrics: Mapping[str, float]) -> None:
         report(done, steps, disclose_training(run, task_metrics))
 
@@ -281,9 +282,12 @@ def _train(
     describes_step = is_described(task.round_number, run.rounds) and not _is_plain_flower(message, config)
     options = LocalOptions(task.work, personal, replay, describes_step=describes_step)
     model = {**constants, **arrays}
+    prepare = partial(_prepare_optimizer, task, scaffold)
     result = trainer.train(model, task.partition, task.partitions, task.round_number, on_step, prepare, options)
     result = dataclasses.replace(result, arrays=omit_tensors(result.arrays, constants))
     add_backbone_cost(result.metrics, trainer, task, state, own_data)
+    if not _is_plain_flower(message, config):  # Flower's strategies ask for no sums
+        add_last_sums_cost(result.metrics, trainer, task)
     if replay:
         state.save(_REPLAY, replay.arrays)
     if own_data is not None:
@@ -303,6 +307,16 @@ def _train(
     if result.personal:
         state.save(_PERSONAL, result.personal)
     return Message(RecordDict(records), reply_to=message)
+
+
+def _prepare_optimizer(
+    task: TaskConfig, scaffold: ScaffoldCorrection | None, network: nn.Module, optimizer: Optimizer
+) -> None:
+    if scaffold:
+        scaffold.attach(network, optimizer)
+    add_proximal_term(optimizer, task.mu)
+    if task.lr is not None:
+        _set_learning_rate(optimizer, task.lr)
 
 
 def _reply_to_flower(

@@ -43,10 +43,19 @@ class SumsSelection:
         name: the name of the data.
         round_number: the round.
         trusts: whether the owner trusts the aggregator, so that every change counts at once.
+        has_round_zero: whether the run began with sums. If not, its first ones have all examples, however few.
     """
 
     def __init__(
-        self, own_data: OwnData, store: StateStore, run_id: str, name: str, round_number: int, *, trusts: bool = False
+        self,
+        own_data: OwnData,
+        store: StateStore,
+        run_id: str,
+        name: str,
+        round_number: int,
+        *,
+        trusts: bool = False,
+        has_round_zero: bool = True,
     ) -> None:
         self._own_data = own_data
         self._store = store
@@ -58,7 +67,8 @@ class SumsSelection:
         state = store.load(run_id, _STATE_PREFIX + name, round_number + 1)
         history = _read_history(state, own_data.folder, own_data.train, self._digests) if state else SumsHistory()
         self._is_stored = bool(state and state.round_number == round_number and history.newest <= present)
-        self._history = history if self._is_stored else history.advance(present, round_number, trusts=trusts)
+        takes_all = trusts or (state is None and not has_round_zero)
+        self._history = history if self._is_stored else history.advance(present, round_number, trusts=takes_all)
 
     def answer_poll(self, *, replays: bool, tells_waiting: bool = False) -> npt.NDArray[np.int64]:
         """The sums of the step `POLL_STEP`. With `replays`, the model has to keep what deleted examples have taught."""

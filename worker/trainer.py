@@ -10,8 +10,8 @@ import json
 import math
 import statistics
 import time
-from collections import Counter
-from collections.abc import Callable, Mapping
+from collections import Counter, deque
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 from types import MappingProxyType
@@ -26,6 +26,7 @@ from neuro_engine.core_group import CoreGroup, Step
 from neuro_engine.cost import Cost
 from neuro_engine.kernels import buffers
 from neuro_engine.network import SpikingNetwork
+from neuro_engine.norm_statistics import are_norms_stale
 from neuro_engine.threads import borrow_torch_threads
 from neuro_engine.trace import Engine, TensorClass, Trace
 from neurofed import metrics
@@ -40,10 +41,12 @@ from worker.measured_step import compute_step_metrics
 from worker.memory import trim_heap
 from workloads import registry
 from workloads.base import Batch
+from workloads.notices import warn_once
 from workloads.own_data import Layout, OwnData
-from workloads.prediction.chip_cost import drop_membrane_writes
+from workloads.prediction.chip_cost import compute_forward_cost, drop_membrane_writes
 from workloads.pretrained.progress import set_position
-from workloads.task import LocalTraining, as_task, evaluation_mode
+from workloads.settings import DatasetSettings
+from workloads.task import LocalTraining, RoundContext, as_task, evaluation_mode
 from workloads.training import device
 from workloads.training.footprint import describe_shortage
 from workloads.training.late_layers import freeze_early_layers
@@ -60,6 +63,13 @@ PrepareCallback = Callable[[SpikingNetwork, Optimizer], object]
 `worker.gradient_correction` uses this."""
 _MAX_SUM = 1 << 52
 """The sums of 2047 workers then fit into 64 bits."""
+ADDITIVE = (
+    *(metrics.ENERGY_J, metrics.DRAM_BYTES, metrics.CYCLES, metrics.CHIP_S),
+    *(metrics.OPS_DENSE, metrics.OPS_EXECUTED),
+)
+"""The metrics to which further passes add."""
+_NORM_BATCHES = 4
+"""So many of a round's last batches measure the batch norms again."""
 _RATE_INTERVAL_S = 0.2
 """Reading a trace takes as long as a step of a small network, so progress does it only so often."""
 
@@ -254,18 +264,26 @@ class Trainer:
         )
         prepare(network, training.optimizer)
         stats, inputs = _TrainingStats(), None
+        last_batches = deque[Batch](maxlen=_NORM_BATCHES if task.measures_norms else 0)
         with freeze_early_layers(network, self.run.late_layers if round_number > self.run.warm_up else 0) as frozen:
             for fresh in (batch for batch in training.batches if batch.size):
                 batch = options.replay.mix(fresh) if options.replay else fresh
                 if not self._has_checked_batch and device.is_cpu():
                     self._require_memory(batch.size)
-                stats.add(train_batch(self._group, training, batch), fresh.size)
+                step = train_batch(self._group, training, batch)
+                stats.add(step, fresh.size)
+                if step.applied:
+                    last_batches.append(batch)
                 inputs = None if training.own_step else batch.inputs
                 report(stats.steps, training.steps, stats.compute_progress(exact=stats.steps == training.steps))
+            norm_metrics = self._measure_norms(last_batches, stats.steps)
+            if round_number == self.run.rounds and not training.own_step:
+                self._warn_of_stale_norms(round_number * stats.steps)
         if not stats.steps:
             raise ConfigError(f"no training examples in partition {partition} (of {partitions}): use fewer workers")
         sizes = task.partition_sizes(partitions)
         task_metrics = stats.compute_metrics(self._group, sizes[partition], frozen)
+        add_metrics(task_metrics, norm_metrics)
         if options.describes_step and stats.trace is not None:
             task_metrics.update(compute_step_metrics(stats.trace, self._group, inputs))
         if self._reports_size:
@@ -274,6 +292,36 @@ class Trainer:
         trained = state_arrays(network)
         trim_heap()
         return LocalResult(trained, task_metrics, {name: trained.pop(name) for name in self.initial_personal})
+
+    def _measure_norms(self, batches: Sequence[Batch], steps: int) -> dict[str, float]:
+        """Returns the cost. The statistics are part of the update, so the run's privacy covers them."""
+        if not batches or not are_norms_stale(self._network, steps):
+            return {}
+        trace = self._group.measure_norms((batch.inputs, batch.targets) for batch in batches)
+        if trace is None:
+            return {}
+        cost = compute_forward_cost(drop_membrane_writes(trace, trace.layers), self.chip)
+        return compute_additive_metrics(trace, cost, self.chip)
+
+    def _warn_of_stale_norms(self, steps: int) -> None:
+        could_measure = isinstance(self._settings, DatasetSettings) and not self.task.measures_norms
+        if could_measure and are_norms_stale(self._network, steps):
+            warn_once(
+                "after so few steps, the statistics of the batch norms lag behind the weights, which costs accuracy: "
+                "set workload.measure_norms=true, or train longer"
+            )
+
+    @borrow_torch_threads()
+    def trace_prediction(self, partition: int, partitions: int) -> Trace:
+        """Count the forward pass of some training examples in the model that `train` has just made."""
+        trace = Trace()
+        context = RoundContext(self.task.seed, partition, partitions, 1, 1)
+        if batch := next(self.task.epoch_batches(context, 0), None):
+            with evaluation_mode(self._network), self._network.recording(trace):
+                self._network(batch.inputs)
+            trace.steps = 1
+            trace.samples = batch.size
+        return trace
 
 
 def _release_memory() -> None:
@@ -391,6 +439,18 @@ def compute_cost_metrics(cost: Cost, chip: Chip) -> dict[str, float]:
     for core, busy in enumerate(core_busy(cost, chip)):
         task_metrics[f"{metrics.CORE_BUSY}/{core:02}"] = busy
     return task_metrics
+
+
+def compute_additive_metrics(trace: Trace, cost: Cost, chip: Chip) -> dict[str, float]:
+    """The operations and the cost of some passes, without rates and shares."""
+    counted = compute_trace_metrics(trace) | compute_cost_metrics(cost, chip)
+    return {name: value for name, value in counted.items() if name.partition("/")[0] in ADDITIVE}
+
+
+def add_metrics(totals: dict[str, float | int], added: Mapping[str, float]) -> None:
+    """Add additive metrics to those of a round, in place."""
+    for name, value in added.items():
+        totals[name] = totals.get(name, 0.0) + value
 
 
 def load_chip(name: str) -> Chip:

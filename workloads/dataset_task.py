@@ -76,6 +76,7 @@ class DatasetTask(BaseTask[S, M], Generic[S, M, E]):
     def __init__(self, settings: S, seed: int) -> None:
         super().__init__(settings, seed)
         self.epochs, self.precision = settings.local_epochs, settings.precision
+        self.measures_norms = settings.measure_norms
         self.data = self.datasets(None)
 
     @abstractmethod

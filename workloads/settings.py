@@ -106,6 +106,8 @@ class DatasetSettings(TrainSettings):
     """Least number of examples of a worker in the partition `dirichlet`. A new run replaces 0 with 2."""
     classes_per_worker: Annotated[int, Range(1, 10_000)] = 2
     """Approximate number of classes of each worker in the partition `classes`."""
+    measure_norms: bool = False
+    """Whether a worker that has taken few steps in a round measures its batch norms again, with its final weights."""
 
     @property
     def unused_settings(self) -> dict[str, str]:

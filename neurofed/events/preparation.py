@@ -54,11 +54,15 @@ def describe_sums(sums: SumsFinished) -> str:
     """The outcome of a round of sums, as a note."""
     if sums.obstacle and not sums.round:
         return RANDOM_START + sums.obstacle
+    if sums.obstacle and sums.only_head:
+        return f"round {sums.round}: no sums, so the last layer stays as it was trained: {sums.obstacle}"
     if sums.obstacle:
         return (
             f"round {sums.round}: no new sums, so head and detector of unknown inputs are not renewed: {sums.obstacle}"
         )
-    if sums.round:
+    if sums.only_head:
+        text = f"round {sums.round}: the totals of {sums.contributors} workers have refitted the last layer"
+    elif sums.round:
         text = f"round {sums.round}: the totals of {sums.contributors}{SUMS_RENEWED}"
     else:
         text = f"{SUMS_DONE}{sums.contributors} workers have set the initial model"

@@ -280,6 +280,17 @@ def find_sums_obstacle(run: RunSpec) -> str:
     return "with --buffer, no round waits for all workers" if run.buffer else ""
 
 
+def find_last_sums_obstacle(run: RunSpec) -> str:
+    """Why a run leaves out the optional sums of the setting `last_sums`; empty if it has them."""
+    if is_standing(run):
+        return "a standing run trains its last layer further"
+    if run.replay:
+        return "they would lack deleted examples, which --replay keeps"
+    if run.max_drop:
+        return "--max-drop judges the model of each round"
+    return find_sums_obstacle(run)
+
+
 def require_compatible(run: RunSpec, setup: RunSetup = RunSetup()) -> None:
     """Check that the options of a run work together.
 

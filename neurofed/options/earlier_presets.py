@@ -25,6 +25,8 @@ class EarlierPreset:
         values: the settings that had another value in this version.
         implied: those of them that the version did not know. Its workers follow these values, but refuse the names.
         only_with: if not empty, the values concern only the runs that set this setting.
+        added: as `implied`, for settings that came after version 0.7, and whose value here is their default. A task
+            states them among its preset's values, where any worker may ignore a default.
     """
 
     name: str
@@ -32,6 +34,7 @@ class EarlierPreset:
     values: Mapping[str, str]
     implied: tuple[str, ...] = ()
     only_with: str = ""
+    added: tuple[str, ...] = ()
 
 
 def is_earlier_default_timeout(version: str, round_timeout_s: float) -> bool:
@@ -49,6 +52,12 @@ def find_implied_values(workload: str, settings: Mapping[str, str]) -> dict[str,
     """Those of a run's settings that older workers would refuse as unknown, although they follow them anyway."""
     implied = {(name, earlier.values[name]) for earlier in _list_presets(workload) for name in earlier.implied}
     return {key: value for key, value in settings.items() if (key_to_field(key), value) in implied}
+
+
+def find_reset_settings(workload: str, settings: Mapping[str, str]) -> set[str]:
+    """The keys with which a run sets an `added` setting back to its default."""
+    added = {(name, earlier.values[name]) for earlier in _list_presets(workload) for name in earlier.added}
+    return {key for key, value in settings.items() if (key_to_field(key), value.lower()) in added}
 
 
 def find_inherited_values(workload: str, preset: str, initial: object, settings: Mapping[str, str]) -> dict[str, str]:

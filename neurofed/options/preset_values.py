@@ -9,20 +9,24 @@ from __future__ import annotations
 import dataclasses
 import functools
 import json
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from typing import Any
 
 from neurofed.errors import ConfigError
-from neurofed.options.settings import format_value
+from neurofed.options.settings import format_value, key_to_field
 from neurofed.plugins import find_workload, is_built_in_workload
 from neurofed.version import __version__
 
 
-def encode_preset(workload: str, preset: str) -> str:
-    """Two JSON objects in a list: the settings that have their default, and the others. Empty without such a preset."""
+def encode_preset(workload: str, preset: str, reset: Iterable[str] = ()) -> str:
+    """Two JSON objects in a list: the settings that have their default, and the others. Empty without such a preset.
+
+    The settings with the keys `reset` have their default, whatever the preset says.
+    """
     values, defaults = _read_preset(workload, preset)
     if not values:
         return ""
+    values |= {name: defaults[name] for name in map(key_to_field, reset)}
     usual = {name: value for name, value in values.items() if value == defaults.get(name)}
     chosen = {name: value for name, value in values.items() if name not in usual}
     return json.dumps([usual, chosen], separators=(",", ":"))

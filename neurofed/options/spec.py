@@ -23,7 +23,7 @@ from neurofed.options.compatibility import (
     is_strategy_object,
     require_compatible,
 )
-from neurofed.options.earlier_presets import add_earlier_values, find_implied_values
+from neurofed.options.earlier_presets import add_earlier_values, find_implied_values, find_reset_settings
 from neurofed.options.model_choice import split_model_choice
 from neurofed.options.own_data import require_data_name
 from neurofed.options.preset_values import encode_preset, find_differing_values
@@ -442,7 +442,7 @@ def to_task_config(spec: RunSpec) -> dict[str, bool | int | float | str]:
     }
     config = {**to_run_config(spec), "initial": split_model_choice(spec.initial)[0]}  # older workers refuse RUN@best
     config |= format_task_settings(spec)
-    if encoded := encode_preset(spec.workload, spec.preset):
+    if encoded := encode_preset(spec.workload, spec.preset, find_reset_settings(spec.workload, spec.settings)):
         config[PRESET_VALUES_KEY] = encoded
     return {key: value for key, value in config.items() if key not in unused}
 
@@ -450,7 +450,8 @@ def to_task_config(spec: RunSpec) -> dict[str, bool | int | float | str]:
 def format_task_settings(spec: RunSpec) -> dict[str, str]:
     """The entries of a task's configuration with the settings that a run has changed."""
     implied = find_implied_values(spec.workload, spec.settings)
-    known = json.dumps({key: value for key, value in spec.settings.items() if key not in implied}, sort_keys=True)
+    hidden = {*implied, *find_reset_settings(spec.workload, spec.settings)}
+    known = json.dumps({key: value for key, value in spec.settings.items() if key not in hidden}, sort_keys=True)
     if not implied:
         return {"settings": known}
     implied_text = json.dumps(implied, sort_keys=True)

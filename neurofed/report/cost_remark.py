@@ -49,7 +49,7 @@ def _describe_backbone(backbone_j: float | None) -> str:
         return ""
     return (
         f"The energy includes {units.energy(backbone_j)} for computing features. A frozen backbone computes them once "
-        "for each training example, and a fine-tuned one before and after training. The energy leaves out evaluation "
+        "for each training example, and a trained one for each round of sums. The energy leaves out evaluation "
         "and the host's work, such as decoding images, masking their statistics, and ridge regression."
     )
 

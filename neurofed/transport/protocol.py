@@ -52,11 +52,16 @@ LOOSE_CLIPS = "loose-clips/1"
 """The worker trains the video preset `loose`. A relay opens a repeated step only with all workers of the first."""
 PARTITION_SIZES = "partition-sizes/1"
 """The worker gives a Dirichlet partition its least size."""
+LAST_SUMS = "last-sums/1"
+"""The worker knows the setting `last_sums`."""
+MEASURED_NORMS = "measured-norms/1"
+"""The worker knows the setting `measure_norms`."""
 CAPABILITIES = frozenset(
     {NUMERICS, OWN_DATA, ROUND_STATE, CLASS_SCORES, FROZEN_FILES, *(f"codec/{name}" for name in spec.CODECS)}
     | {FEATURE_PROGRESS, LATER_SUMS, MODEL_FOR_EACH_DATA, NOISY_SUMS, VALIDATED_SUMS, MODEL_BASES}
     | {INTEGER_UPSCALERS, BINARY_BLOCKS, SIGNED_SPIKES, TRAINED_SUMS, PLAIN_RECIPE, PRESET_VALUES, COUNTS_RESNET}
     | {LOOSE_CLIPS, PARTITION_SIZES}
+    | {LAST_SUMS, MEASURED_NORMS}
 )
 REQUIRED = frozenset({NUMERICS})
 _MAX_CHARS = 40

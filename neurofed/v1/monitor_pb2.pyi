@@ -1676,6 +1676,7 @@ class SumsFinished(_message.Message):
     OBSTACLE_FIELD_NUMBER: _builtins.int
     UNCHANGED_FIELD_NUMBER: _builtins.int
     WAITING_FIELD_NUMBER: _builtins.int
+    ONLY_HEAD_FIELD_NUMBER: _builtins.int
     round: _builtins.int
     """round is the round that the sums belong to; 0 for the initial model."""
     contributors: _builtins.int
@@ -1686,6 +1687,8 @@ class SumsFinished(_message.Message):
     """unchanged means that there are no new totals because none were needed."""
     waiting: _builtins.int
     """waiting is the number of workers whose changes are too few to leave them."""
+    only_head: _builtins.bool
+    """only_head means that the model has no detector of unknown inputs, which the sums would renew too."""
     @_builtins.property
     def absent(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """absent are the run's workers that the totals lack."""
@@ -1699,10 +1702,11 @@ class SumsFinished(_message.Message):
         obstacle: _builtins.str = ...,
         unchanged: _builtins.bool = ...,
         waiting: _builtins.int = ...,
+        only_head: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["absent", b"absent", "contributors", b"contributors", "obstacle", b"obstacle", "round", b"round", "unchanged", b"unchanged", "waiting", b"waiting"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["absent", b"absent", "contributors", b"contributors", "obstacle", b"obstacle", "only_head", b"only_head", "round", b"round", "unchanged", b"unchanged", "waiting", b"waiting"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

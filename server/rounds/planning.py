@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Any
 
-from neurofed.options.compatibility import adds_noise, find_sums_obstacle, protects_examples
+from neurofed.options.compatibility import adds_noise, find_last_sums_obstacle, find_sums_obstacle, protects_examples
 from neurofed.options.plan import RunPlan, ScoredData, Start, read_plan
 from neurofed.options.standing import is_standing
 from neurofed.v1.control_pb2 import RunSpec
@@ -49,7 +49,22 @@ def find_sums(run: RunSpec, task: AnyTask, network: SpikingNetwork) -> SumsMetho
     sums = task.sums()
     if sums is None or not sums.list_sizes(network) or protects_examples(run):
         return None
+    if not sums.before_training and find_last_sums_obstacle(run):
+        return None
     return sums
+
+
+def describe_last_sums(run: RunSpec, task: AnyTask) -> list[str]:
+    """The note of a task whose only sums follow its training: what they reveal, or why the run has none."""
+    sums = task.sums()
+    if sums is None or sums.before_training:
+        return []
+    if obstacle := find_last_sums_obstacle(run):
+        return [f"the run ends without sums, so it learns less if its workers have different classes: {obstacle}"]
+    return [
+        "the run ends with sums that refit its last layer. Their totals reveal each class's number of examples and "
+        "mean features, and the features' covariance: --set workload.last_sums=false turns them off"
+    ]
 
 
 def plan_run(inputs: PlanInputs, origin: Lineage) -> RunPlan:
@@ -100,7 +115,8 @@ def needs_held_out(inputs: PlanInputs) -> bool:
     run = inputs.run
     if run.initial or is_standing(run) or inputs.has_personal_layers or _choose_data(inputs) != "workers":
         return False
-    return inputs.traits.has_trained_start or (inputs.sums is not None and not _skips_rounds(inputs))
+    starts_with_sums = inputs.sums is not None and inputs.sums.before_training
+    return inputs.traits.has_trained_start or (starts_with_sums and not _skips_rounds(inputs))
 
 
 def describe_blind_choice(plan: RunPlan) -> str:

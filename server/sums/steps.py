@@ -194,5 +194,6 @@ class SumsRunner:
 
     def report(self, outcome: SumsFinished) -> None:
         """Write to the log that sums have set the model, or why there are none."""
+        outcome.only_head = not self.method.before_training
         self.pool.emit(outcome)
         self.pool.emit(RunNoted(text=describe_sums(outcome)))

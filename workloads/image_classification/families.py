@@ -8,7 +8,14 @@ from typing import TYPE_CHECKING, Final
 
 from neuro_engine.models import find_backbone
 from neurofed.options.earlier_presets import EarlierPreset
-from neurofed.transport.protocol import BINARY_BLOCKS, COUNTS_RESNET, MODEL_BASES, PLAIN_RECIPE
+from neurofed.transport.protocol import (
+    BINARY_BLOCKS,
+    COUNTS_RESNET,
+    LAST_SUMS,
+    MEASURED_NORMS,
+    MODEL_BASES,
+    PLAIN_RECIPE,
+)
 from workloads.backbone_constants import BINARY_RESNET, PHOTO_SIDE
 from workloads.backbones import choose_width
 from workloads.family import ModelFamily, collect_conflicts, collect_worker_needs, list_settings
@@ -30,6 +37,24 @@ _TOO_MANY_LAYERS_FOR_PRIVACY: Final = (
 # Groups of settings that several families read
 _IMAGES: Final = (*list_settings(ClassificationSettings), "data", "folder", "tables", "classes", "size", "fit")
 _BACKBONE: Final = ("backbone", "spikes", "stages", "start")
+_TRAINING: Final = ("mirror", "distort", "label_smoothing", "last_sums")
+
+_ADDED_NEEDS: tuple[WorkerNeed[Settings], ...] = (
+    WorkerNeed(
+        LAST_SUMS,
+        lambda _, settings: settings.last_sums,
+        "does not know workload.last_sums",
+        refused=True,
+        fallback={"last_sums": "false"},
+    ),
+    WorkerNeed(
+        MEASURED_NORMS,
+        lambda _, settings: settings.measure_norms,
+        "does not know workload.measure_norms",
+        refused=True,
+        fallback={"measure_norms": "false"},
+    ),
+)
 
 
 def _check_from_scratch(settings: Settings) -> None:
@@ -67,12 +92,13 @@ FROM_SCRATCH: ModelFamily[Settings] = ModelFamily(
     reads=(
         *_IMAGES,
         *("model", "channels", "width", "norm", "steps", "leak"),
-        *("mirror", "distort", "local_contrast", "label_smoothing"),
+        *(*_TRAINING, "local_contrast"),
     ),
     estimate_footprint=_estimate_from_scratch,
     check=_check_from_scratch,
     find_privacy_obstacle=lambda _settings: _TOO_MANY_LAYERS_FOR_PRIVACY,
     advise_on_files=_advise_on_photos,
+    worker_needs=_ADDED_NEEDS,
 )
 
 
@@ -89,11 +115,14 @@ RESNET18: ModelFamily[Settings] = ModelFamily(
     applies=lambda settings: settings.model == BINARY_RESNET,
     task="workloads.image_classification.binary_resnet.task:BinaryResNetClassification",
     reader=_READER,
-    reads=(*_IMAGES, "model", "weights", "width", "steps", "leak", "mirror", "distort", "label_smoothing"),
+    reads=(*_IMAGES, "model", "weights", "width", "steps", "leak", *_TRAINING),
     estimate_footprint=_estimate_from_scratch,
     check=_check_binary_resnet,
     find_privacy_obstacle=lambda _settings: _TOO_MANY_LAYERS_FOR_PRIVACY,
-    worker_needs=(WorkerNeed(BINARY_BLOCKS, lambda _run, _: True, f"does not know {BINARY_RESNET}", refused=True),),
+    worker_needs=(
+        WorkerNeed(BINARY_BLOCKS, lambda _run, _: True, f"does not know {BINARY_RESNET}", refused=True),
+        *_ADDED_NEEDS,
+    ),
 )
 
 
@@ -104,11 +133,14 @@ RESNET18_COUNTS: ModelFamily[Settings] = ModelFamily(
     applies=lambda settings: settings.model == BINARY_RESNET and settings.max_spikes > 1 and settings.steps == 1,
     task="workloads.image_classification.binary_resnet.counts_task:CountsResNetClassification",
     reader=_READER,
-    reads=(*_IMAGES, "model", "weights", "width", "steps", "max_spikes", "mirror", "distort", "label_smoothing"),
+    reads=(*_IMAGES, "model", "weights", "width", "steps", "max_spikes", *_TRAINING),
     estimate_footprint=_estimate_from_scratch,
     check=_check_binary_resnet,
     find_privacy_obstacle=lambda _settings: _TOO_MANY_LAYERS_FOR_PRIVACY,
-    worker_needs=(WorkerNeed(COUNTS_RESNET, lambda _run, _: True, "does not know workload.max_spikes", refused=True),),
+    worker_needs=(
+        WorkerNeed(COUNTS_RESNET, lambda _run, _: True, "does not know workload.max_spikes", refused=True),
+        *_ADDED_NEEDS,
+    ),
 )
 
 
@@ -190,6 +222,10 @@ FAMILIES: Final = (FINE_TUNED, PRETRAINED, RESNET18_COUNTS, RESNET18, FROM_SCRAT
 CONFLICTS: Final = collect_conflicts(FAMILIES)
 WORKER_NEEDS: Final = collect_worker_needs(FAMILIES)
 EARLIER_PRESETS = (
+    EarlierPreset("resnet18", (0, 6), {"measure_norms": "false"}, added=("measure_norms",)),
+    EarlierPreset("resnet18", (0, 7), {"measure_norms": "false"}, added=("measure_norms",)),
+    EarlierPreset("resnet18-counts", (0, 7), {"measure_norms": "false"}, added=("measure_norms",)),
+    EarlierPreset("resnet18-counts", (0, 7), {"last_sums": "false"}, added=("last_sums",)),
     EarlierPreset("fine-tuned", (0, 4), {"recipe": "direct"}, implied=("recipe",)),
     EarlierPreset("fine-tuned", (0, 5), {"recipe": "gradual"}, implied=("recipe",)),
     EarlierPreset("", (0, 4), {"tables": "0.4"}, implied=("tables",), only_with="folder"),

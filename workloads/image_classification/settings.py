@@ -72,6 +72,9 @@ class Settings(FamilySettings, ClassificationSettings):
     """Whether brightness and contrast are normalised around each pixel, not once for the image. It removes shadows."""
     label_smoothing: Annotated[float, Range(0.0, 0.5)] = 0.0
     """Share of a training label that is spread over all classes. The loss on test images stays the plain one."""
+    last_sums: bool = False
+    """Whether a run without a `backbone` ends with a round of sums, which refits its last layer. That helps most if
+    the workers have different classes. The totals reveal each class's number of examples and mean features."""
     backbone: str = ""
     """A pretrained ResNet in place of `model`: its name on the Hugging Face hub, or a safetensors file on the
     aggregator. It is converted to spikes and frozen, and a spiking head trains on its features."""
@@ -137,6 +140,7 @@ PRESETS: Mapping[str, Settings] = MappingProxyType(
             batch_size=32,
             lr=2e-3,
             lr_schedule="cosine",
+            measure_norms=True,
         ),
         "resnet18-counts": Settings(
             rounds=4,
@@ -147,6 +151,8 @@ PRESETS: Mapping[str, Settings] = MappingProxyType(
             batch_size=192,
             lr=3e-3,
             lr_schedule="cosine",
+            measure_norms=True,
+            last_sums=True,
         ),
         "fedsnn-cifar10": Settings(
             rounds=100,

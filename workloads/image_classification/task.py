@@ -21,10 +21,13 @@ from workloads.own_data import OwnData
 from workloads.prediction import FileInput
 from workloads.samples import Sample
 from workloads.settings import require
-from workloads.task import Loss, RoundContext
+from workloads.task import Loss, RoundContext, SumsMethod
+from workloads.training.last_sums import create_readout_sums
 
 _TEST_FRAMES = 200
 """Number of images in a test batch times time steps. It limits the memory."""
+_MAX_SHORTCUTS = 16
+"""Residual blocks can add up the spikes of several neurons before the readout."""
 
 
 class ImageClassification(ClassificationTask[Settings, Classifier]):
@@ -87,6 +90,12 @@ class ImageClassification(ClassificationTask[Settings, Classifier]):
         """Load pretrained weights, and set the gains of all other layers on generated images."""
         with blame_setting("model"):
             model.initialize(self.encode(generate_calibration_images(self.seed, self.settings.size)))
+
+    def sums(self) -> SumsMethod[Classifier] | None:
+        """The last sums, with the setting `last_sums`."""
+        if not self.settings.last_sums:
+            return super().sums()
+        return create_readout_sums(self, self.settings.steps, _MAX_SHORTCUTS * self.build_options.max_spikes)
 
     def samples(self, model: Classifier) -> list[Sample]:
         """A few test images, with the predicted class and the true one."""

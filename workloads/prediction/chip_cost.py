@@ -26,8 +26,12 @@ def prediction_cost(trace: Trace, chip: Chip) -> Cost:
         trace: the forward pass, as the engines counted it.
         chip: the chip.
     """
+    return compute_forward_cost(_keep_maps_on_chip(drop_membrane_writes(trace, trace.layers), chip), chip)
+
+
+def compute_forward_cost(forward: Trace, chip: Chip) -> Cost:
+    """The cost of a trace that has only forward passes, with all the bytes that it lists."""
     policy = replace(chip.policy, membrane=MembranePolicy.STORE16)  # with `recompute`, FP would run twice
-    forward = _keep_maps_on_chip(drop_membrane_writes(trace, trace.layers), chip)
     return cost(forward, replace(chip, policy=policy))
 
 

@@ -36,7 +36,7 @@ class _PluginTask(BaseTask[None, "SpikingNetwork"]):
         self._read_attributes()
 
     def _read_attributes(self) -> None:
-        for name in ("epochs", "precision", "micro_batch"):
+        for name in ("epochs", "precision", "micro_batch", "measures_norms"):
             setattr(self, name, getattr(self.plugin, name, getattr(BaseTask, name)))
 
     @property

@@ -81,6 +81,8 @@ class BaseTask(ABC, Generic[S, M]):
     """Number format in which workers train, see `neuro_engine.precision`."""
     micro_batch: int = 0
     """Most examples of a batch that are in memory at once, see `CoreGroup`; 0 means all."""
+    measures_norms: bool = False
+    """Whether a worker measures the statistics of the batch norms again after a round of few steps."""
 
     def __init__(self, settings: S, seed: int) -> None:
         self.settings, self.seed = settings, seed

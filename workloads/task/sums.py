@@ -65,6 +65,7 @@ class SumsMethod(Generic[M]):
         trained_part: the steps of only those sums that training changes. They serve while the examples are the same.
         first_repeated_step: from this step on, workers sum the examples of step 0 again with other weights. Totals with
             and without a worker would reveal its sums, so if one is missing, the steps end with the model so far.
+        before_training: whether round 0 has sums. If not, they are optional, and some options of a run leave them out.
     """
 
     list_sizes: Callable[[M], Sequence[int]]
@@ -78,6 +79,7 @@ class SumsMethod(Generic[M]):
     validation: SumsValidation[M] | None = None
     trained_part: SumsMethod[M] | None = None
     first_repeated_step: int | None = None
+    before_training: bool = True
 
     def repeats(self, step: int) -> bool:
         """Whether a step is `first_repeated_step` or a later one."""

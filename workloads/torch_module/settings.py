@@ -81,6 +81,7 @@ def check_settings(workload: ModuleDefinition, settings: ModuleSettings) -> None
                 f"setting {name!r} has no effect, because a function makes the optimizer: set it in that function",
             )
     if workload.step:
+        require(not settings.measure_norms, "setting 'measure_norms': only step= can call the module: remove it")
         require(not settings.micro_batch, "setting 'micro_batch': step= gets whole batches: divide them in the step")
         require(
             "fp16" not in settings.precision,

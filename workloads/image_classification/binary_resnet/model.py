@@ -13,6 +13,7 @@ from neuro_engine.layers import BatchNorm, BinaryResidual, SpikingLayer
 from neuro_engine.models import Classifier
 from neuro_engine.models.pretrained.layout import BlockLayout, ConvLayout
 from neuro_engine.models.pretrained.relu_resnet import STEM_POOL, ReluResNet
+from neuro_engine.norm_statistics import measure_norms
 
 _RANDOM_LENGTH, _PRETRAINED_LENGTH = 2.0, 3.0
 """Mean length of a layer's filters. A batch norm follows, so it only decides how far a step of Adam turns them."""
@@ -84,14 +85,9 @@ def convert_weights(model: Classifier, source: ReluResNet, images: Tensor, steps
 @torch.no_grad()
 def measure_statistics(model: Classifier, inputs: Tensor) -> None:
     """Set the running statistics of all batch norms to those of one batch (T, B, 3, S, S)."""
-    momenta = {norm: norm.momentum for norm in model.modules() if isinstance(norm, BatchNorm)}
     was_training = model.training
-    for norm in momenta:
-        norm.momentum = 1.0
-    model.train()(inputs)
+    measure_norms(model.train(), [(inputs, inputs.shape[1])])
     model.train(was_training)
-    for norm, momentum in momenta.items():
-        norm.momentum = momentum
 
 
 def _measure_units(source: ReluResNet, images: Tensor) -> dict[ConvLayout, float]:
