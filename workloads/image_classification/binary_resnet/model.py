@@ -83,7 +83,7 @@ def convert_weights(model: Classifier, source: ReluResNet, images: Tensor, steps
 
 
 @torch.no_grad()
-def measure_statistics(model: Classifier, inputs: Tensor) -> None:
+def measure_statistics(model: torch.nn.Module, inputs: Tensor) -> None:
     """Set the running statistics of all batch norms to those of one batch (T, B, 3, S, S)."""
     was_training = model.training
     measure_norms(model.train(), [(inputs, inputs.shape[1])])

@@ -1,0 +1,1 @@
+"""Accuracy when the workers have different classes."""
