@@ -20,6 +20,9 @@ if TYPE_CHECKING:
 
     from neurofed.report.data import JsonObject
 
+_MAX_RUN_COLUMNS = 4
+"""More runs do not fit a terminal, so their means stand for them."""
+
 
 @click.command()
 @click.argument("run_id", metavar="RUN", shell_complete=complete_runs)
@@ -58,32 +61,83 @@ def report(run_id: str, out: Path, html: str | None, as_json: bool) -> None:
 @click.argument("runs", nargs=-1, required=True, metavar="RUN RUN...", shell_complete=complete_runs)
 @out_option
 @click.option("--html", type=click.Path(dir_okay=False, path_type=Path), help="Write an HTML page with charts to FILE.")
+@click.option(
+    "--csv",
+    type=click.Path(dir_okay=False, allow_dash=True, path_type=Path),
+    help="Write the means and deviations over seeds to FILE; - is the standard output.",
+)
+@click.option("--plot", type=click.Path(dir_okay=False, path_type=Path), help="Draw them into FILE, an SVG image.")
 @json_option
-def compare(runs: tuple[str, ...], out: Path, html: Path | None, as_json: bool) -> None:
+def compare(
+    runs: tuple[str, ...], out: Path, html: Path | None, csv: Path | None, plot: Path | None, as_json: bool
+) -> None:
     """Compare the settings, quality and cost of runs.
 
-    RUN is the name of a run in --out, or the path of its folder.
+    RUN is the name of a run in --out, or the path of its folder. Runs that differ only in their seed are averaged.
     """
     if len(runs) < 2:
         raise click.UsageError(f"expected at least two runs, got {len(runs)}")
+    if plot and plot.suffix.lower() != ".svg":
+        raise click.UsageError(f"--plot: expected a name that ends in .svg, got {plot.name!r}")
+    prints_csv = csv == Path("-")
+    if prints_csv and as_json:
+        raise click.UsageError("--json and --csv - both use the standard output: give --csv a file")
     from neurofed.events.log import fold_log
     from neurofed.report import report_data
-    from neurofed.report.comparison import compare_runs
+    from neurofed.report.comparison import compare_runs, read_simulation_options
+    from neurofed.report.comparison_html import render_comparison
+    from neurofed.report.seed_tables import draw_plot, format_csv
     from neurofed.storage.files import write_atomically
 
-    data = compare_runs([report_data(fold_log(find_event_log(out, run))) for run in runs])
-    if html is not None:
-        from neurofed.report.comparison_html import render_comparison
-
-        write_atomically(html, render_comparison(data).encode(errors="replace"))
+    logs = [find_event_log(out, run) for run in runs]
+    reports = [report_data(fold_log(log)) for log in logs]
+    data = compare_runs(reports, [read_simulation_options(log.parent) for log in logs])
+    written = []
+    for path, render in ((html, render_comparison), (None if prints_csv else csv, format_csv), (plot, draw_plot)):
+        if path:
+            write_atomically(path, render(data).encode(errors="replace"))
+            written.append(path)
     if as_json:
         click.echo(json.dumps(data, allow_nan=False))
-        return
-    from neurofed.cli.console import TextConsole
+    elif prints_csv:
+        click.echo(format_csv(data), nl=False)
+    else:
+        _print_comparison(data)
+        for path in written:
+            click.echo(path)
 
-    TextConsole().print(render_comparison_table(data))
-    if html is not None:
-        click.echo(html)
+
+def _print_comparison(data: JsonObject) -> None:
+    from neurofed.cli.console import TextConsole
+    from neurofed.report.seed_tables import GROUP_CAPTION, has_means
+
+    if has_means(data) and len(data["runs"]) > _MAX_RUN_COLUMNS:
+        click.echo(f"{len(data['runs'])} runs; --html and --json show each of them.")
+    else:
+        TextConsole().print(render_comparison_table(data))
+    if has_means(data):
+        TextConsole().print(_render_group_table(data))
+        click.echo(GROUP_CAPTION)
+    elif "seed" in data["different"] and "name" in data["groups"][0]["settings"]:
+        click.echo("No means: some runs have the same settings and seed. Leave these out, or name runs VARIANT-SEED.")
+
+
+def _render_group_table(data: JsonObject) -> RenderableType:
+    from rich import box
+    from rich.table import Table
+    from rich.text import Text
+
+    from neurofed.events.summary import one_line
+    from neurofed.report.seed_tables import build_group_table
+
+    head, rows = build_group_table(data)
+    table = Table(box=box.SIMPLE_HEAD, pad_edge=False, padding=(0, 1, 0, 0))
+    for name, kind in head:
+        title = Text.assemble(one_line(name), (f"\n{kind}", "dim italic"))
+        table.add_column(title, justify="right" if kind else "left", overflow="fold", no_wrap=bool(kind))
+    for row in rows:
+        table.add_row(*(Text(one_line(cell)) for cell in row))
+    return table
 
 
 def render_comparison_table(data: JsonObject) -> RenderableType:
@@ -100,7 +154,8 @@ def render_comparison_table(data: JsonObject) -> RenderableType:
     from rich.text import Text
 
     from neurofed.events.summary import one_line
-    from neurofed.report.comparison_html import build_target_rows, build_total_rows, format_setting, format_target
+    from neurofed.report.comparison_html import build_target_rows, build_total_rows, format_target
+    from neurofed.report.seed_tables import format_setting
 
     runs = data["runs"]
     table = Table(box=box.SIMPLE_HEAD, pad_edge=False, padding=(0, 1, 0, 0))

@@ -2,15 +2,21 @@
 
 from __future__ import annotations
 
+import hashlib
 import itertools
+import json
 from collections import Counter
 from collections.abc import Callable, Sequence
+from pathlib import Path
 from typing import Any, Final
 
 from neurofed import metrics
+from neurofed.errors import DataError
 from neurofed.events.summary import EVALUATED_BY_WORKERS
 from neurofed.report.data import PROVENANCE, JsonObject
 from neurofed.report.own_data import score_range
+from neurofed.report.seed_groups import group_runs
+from neurofed.storage.run_folder import SIMULATION_FILE
 
 _COMPARED_FACTS: Final = ("chips", "parameters", "model_bytes", "version", "commit")
 """Values that can differ between runs, besides their settings."""
@@ -34,34 +40,62 @@ TARGET_RULE: Final = (
 )
 
 
-def compare_runs(reports: Sequence[JsonObject]) -> JsonObject:
+def compare_runs(reports: Sequence[JsonObject], simulations: Sequence[JsonObject] = ()) -> JsonObject:
     """Compare runs.
 
     Args:
         reports: the result of `report_data` for each run, in the order to show them.
+        simulations: the result of `read_simulation_options` for each run.
 
     Returns:
         Data for JSON: `same` and `different` have the settings, `runs` the totals of each run and its curve (the metric
-        after each round, and the energy and bytes until then).
+        after each round, and the energy and bytes until then). `groups` has the means over seeds, see `group_runs`.
     """
     names = _make_unique_labels([report["run_id"] for report in reports])
     headline = _choose_common_metric(reports)
     options = _collect_by_key([report["spec"] for report in reports])
     options |= _collect_by_key([report["settings"] for report in reports], "settings.")
     options |= _collect_by_key([{name: report[name] for name in _COMPARED_FACTS} for report in reports])
+    options |= _collect_by_key(simulations)
     evaluated_by = [report["final"]["evaluated_by"] for report in reports]
     if EVALUATED_BY_WORKERS in evaluated_by:
         options["evaluated_by"] = evaluated_by
     runs = [_summarize_run(name, report, headline) for name, report in zip(names, reports, strict=True)]
+    different = {name: values for name, values in options.items() if not _all_equal(values)}
     return {
         "headline": headline,
         "same": {name: values[0] for name, values in options.items() if _all_equal(values)},
-        "different": {name: values for name, values in options.items() if not _all_equal(values)},
+        "different": different,
         "target": _find_common_target(runs, headline),
         "runs": runs,
+        "groups": group_runs(runs, different),
         "target_rule": TARGET_RULE,
         "provenance": {**{name: PROVENANCE[name] for name in COMPARED_TOTALS}, "value": "measured"},
     }
+
+
+def read_simulation_options(folder: Path) -> JsonObject:
+    """The deadline and the population of a simulated run, if it has any. Its event log has neither.
+
+    Raises:
+        DataError: if the simulation's file is damaged.
+    """
+    try:
+        plan = json.loads((folder / SIMULATION_FILE).read_text())["plan"]
+        population = dict(plan.get("population", {}))
+        groups = population.pop("clients", [])
+        if windows := population.pop("windows", None):  # too long for a table
+            population["trace"] = hashlib.sha256(json.dumps(windows, sort_keys=True).encode()).hexdigest()[:8]
+        options = {f"population.{name}": value for name, value in population.items()}
+        for name, values in _collect_by_key(groups, "clients.").items():
+            options[name] = values[0] if len(values) == 1 else values
+        if plan.get("deadline_s"):
+            options["deadline_s"] = plan["deadline_s"]
+    except FileNotFoundError:
+        return {}
+    except (OSError, ValueError, KeyError, TypeError, AttributeError) as error:
+        raise DataError(f"cannot read {folder / SIMULATION_FILE}: {error}") from None
+    return options
 
 
 def _collect_by_key(tables: Sequence[JsonObject], prefix: str = "") -> dict[str, list[Any]]:
@@ -74,6 +108,7 @@ def _summarize_run(name: str, report: JsonObject, headline: str) -> JsonObject:
     return {
         "name": name,
         "run_id": report["run_id"],
+        "seed": report["seed"],
         "state": report["state"],
         "rounds": report["final"]["rounds"],
         "final": {figure: report["final"][figure] for figure in COMPARED_TOTALS},

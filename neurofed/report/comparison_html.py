@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 from collections.abc import Callable, Mapping, Sequence
 from html import escape
 from typing import Any, Final
@@ -12,6 +11,7 @@ from neurofed.report import tables
 from neurofed.report.charts import ChartLine, filter_drawable, legend, line_chart
 from neurofed.report.data import JsonObject
 from neurofed.report.page import PROVENANCE_LEGEND, render_figure, render_page, render_section
+from neurofed.report.seed_tables import GROUP_CAPTION, build_group_table, format_setting, has_means
 from neurofed.report.tables import render_tag
 from neurofed.scoring.best import get_score_title
 
@@ -49,6 +49,7 @@ def render_comparison(data: JsonObject) -> str:
     about = "Settings that are not listed here were the same in all runs."
     parts = (
         head,
+        render_section("Means over seeds", GROUP_CAPTION, [], _render_groups(data)),
         render_section("Different settings", about, [], _render_settings(data["different"], names)),
         render_section("Quality and cost", "", _render_charts(data)),
         render_section("Totals", "All rounds of each run.", [], _render_run_columns(build_total_rows(data), data)),
@@ -63,13 +64,11 @@ def render_comparison(data: JsonObject) -> str:
     return render_page(" and ".join(names), parts)
 
 
-def format_setting(value: object) -> str:
-    """A value of a run's settings as text."""
-    if isinstance(value, list):
-        return ", ".join(map(str, value))
-    if value is None or isinstance(value, str):
-        return value or units.MISSING
-    return json.dumps(value, ensure_ascii=False)
+def _render_groups(data: JsonObject) -> str:
+    if not has_means(data):
+        return ""
+    head, rows = build_group_table(data)
+    return tables.render_table(head, [list(map(escape, row)) for row in rows])
 
 
 def build_target_rows(data: JsonObject) -> list[tuple[str, str, list[str]]]:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import csv
 import json
 import os
 import subprocess
@@ -9,6 +10,7 @@ import sys
 from html.parser import HTMLParser
 from pathlib import Path
 from typing import Any
+from xml.etree import ElementTree
 
 import pytest
 from click.testing import CliRunner
@@ -272,3 +274,34 @@ def test_a_report_is_the_same_where_the_locale_is_no_utf_8(tmp_path: Path) -> No
     done = subprocess.run(command, env=os.environ | locale, capture_output=True, check=True)
     assert json.loads(done.stdout) == json.loads((tmp_path / "one" / "report.json").read_bytes())
     assert "Zoë" in done.stdout.decode()
+
+
+def test_runs_that_differ_only_in_their_seed_are_averaged(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    runs = [a_run(f"a{seed}", [0.5 + seed / 10], seed=seed, energy_j=2.0 * seed + 1) for seed in range(3)]
+    runs += [a_run(f"b{seed}", [0.2], seed=seed, energy_j=seed or None, settings={"x": EVIL}) for seed in range(2)]
+    written(tmp_path, *runs, a_run("c", [0.1], seed=7))
+    Path("c/simulation.json").write_text(json.dumps({"plan": {"population": {"clients": [{"dropout": 0.5}]}}}))
+    line = "a0 b0 a1 b1 a2 c --out . --csv t.csv --plot t.svg --html t.html"
+    printed = CliRunner().invoke(compare, line.split(), catch_exceptions=False).output
+    a, b, dropping = csv.DictReader(Path("t.csv").read_text().splitlines())
+    figures = [float(a[f"{name}_{kind}"]) for name in ("accuracy", "bytes", "energy_j") for kind in ("mean", "std")]
+    assert figures == pytest.approx([0.6, 0.1, 30, 0, 3, 2])
+    assert (b["runs"], b["settings.x"], b["energy_j_mean"]) == ("b0 b1", EVIL, "")
+    assert (dropping["clients.dropout"], dropping["seeds"], dropping["accuracy_std"]) == ("0.5", "1", "")
+    page = Path("t.html").read_text()
+    assert "<script" not in page
+    for shown in (printed, page, list(ElementTree.parse("t.svg").getroot().itertext())):
+        assert "60.0 % ± 10.0 %" in shown
+
+
+def test_unfinished_runs_and_equal_seeds_are_not_averaged() -> None:
+    def group(*runs: list[m.Event]) -> list[list[str]]:
+        return [one["runs"] for one in compared(*runs)["groups"]]
+
+    a, b, unfinished = (a_run(name, [0.5], seed=seed) for seed, name in enumerate("abc"))
+    assert group(a, b, unfinished[:-1]) == [["a", "b"], ["c"]]
+    assert group(a, a, b) == [["a (1)"], ["a (2)"], ["b"]]
+    for name in ("a{alpha}-{seed}", "s{seed}-a{alpha}"):
+        names = [[name.format(alpha=alpha, seed=seed) for seed in (0, 1)] for alpha in (0.1, 10)]
+        assert group(*(a_run(one, [0.5], seed=seed) for row in names for seed, one in enumerate(row))) == names

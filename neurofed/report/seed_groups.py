@@ -1,0 +1,75 @@
+"""Groups the compared runs that differ only in their seed, and computes their means and standard deviations."""
+
+from __future__ import annotations
+
+import json
+import re
+import statistics
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from typing import Any, Final
+
+from neurofed.report.data import JsonObject
+
+GROUP_FIGURES: Final = ("value", "bytes", "bytes_up", "bytes_down", "energy_j")
+"""`value` is the score of the comparison's headline, and `bytes` are those of both directions."""
+_MAX_FIGURE: Final = 1e30
+"""A diverged run can report a loss that no mean or axis can take."""
+
+
+def group_runs(runs: Sequence[JsonObject], different: Mapping[str, Sequence[Any]]) -> list[JsonObject]:
+    """Divide runs into groups, in their order. A run that has ended early is not averaged with complete ones.
+
+    Args:
+        runs: the entry `runs` of a comparison.
+        different: the settings that differ, with a value for each run.
+
+    Returns:
+        For each group its `runs`, their `seeds`, the `settings` in which the groups differ, and the `mean` and the
+        sample standard `deviation` of `GROUP_FIGURES`. A figure that one of the runs lacks is None.
+    """
+    columns = {name: values for name, values in different.items() if name != "seed"}
+    if any(run["state"] != "completed" for run in runs):
+        columns["state"] = [f"{run['state']}, round {run['rounds']}" for run in runs]
+    # Equal seeds show a difference that no run records, such as a module or a folder. Then the names must tell it
+    for name_run in (_mask_seed, lambda run: run["name"]):
+        if any(len({runs[index]["seed"] for index in group}) < len(group) for group in _divide(len(runs), columns)):
+            columns["name"] = [name_run(run) for run in runs]
+    return [
+        _summarize_group([runs[index] for index in group], {name: values[group[0]] for name, values in columns.items()})
+        for group in _divide(len(runs), columns)
+    ]
+
+
+def _divide(count: int, columns: Mapping[str, Sequence[Any]]) -> Iterable[list[int]]:
+    groups: dict[str, list[int]] = {}
+    for index in range(count):
+        key = json.dumps([values[index] for values in columns.values()], sort_keys=True)
+        groups.setdefault(key, []).append(index)
+    return groups.values()
+
+
+def _mask_seed(run: JsonObject) -> str:
+    """The run's name, with `*` for the last number that is its seed."""
+    return re.sub(rf"^(.*)(?<!\d)(?<!\d\.)0*{run['seed']}(?!\.?\d)", r"\1*", run["run_id"])
+
+
+def _summarize_group(runs: Sequence[JsonObject], settings: JsonObject) -> JsonObject:
+    figures = {name: [_read_figure(run, name) for run in runs] for name in GROUP_FIGURES}
+    return {
+        "runs": [run["name"] for run in runs],
+        "seeds": [run["seed"] for run in runs],
+        "settings": settings,
+        "mean": {name: _reduce(statistics.mean, values, 1) for name, values in figures.items()},
+        "deviation": {name: _reduce(statistics.stdev, values, 2) for name, values in figures.items()},
+    }
+
+
+def _read_figure(run: JsonObject, name: str) -> float | None:
+    final = run["final"]
+    figure: float | None = {**final, "value": run["value"], "bytes": final["bytes_up"] + final["bytes_down"]}[name]
+    return figure
+
+
+def _reduce(function: Callable[[list[float]], float], values: Sequence[float | None], min_count: int) -> float | None:
+    known = [value for value in values if value is not None and abs(value) < _MAX_FIGURE]
+    return function(known) if len(known) == len(values) >= min_count else None
