@@ -78,7 +78,7 @@ from workloads.data.camera.limits import MAX_WINDOW_S
     default=None,
     envvar="NEUROFED_HTTP",
     metavar="HOST:PORT",
-    help="HOST:PORT for the web page and /metrics; port 0 picks a free port. Default: no web page.",
+    help="HOST:PORT for the web page and /metrics, or off; port 0 picks a free port. Default: off.",
 )
 @click.option(
     "--http-token-file",
@@ -107,6 +107,8 @@ from workloads.data.camera.limits import MAX_WINDOW_S
 @log_options
 def server(threads: int, **options: Any) -> None:
     """Start an aggregator. It waits for workers and for submitted runs."""
+    if options["http"] == "off":
+        options["http"] = None
     if options["public_address"]:
         split_address(options["public_address"])  # refuses a malformed one
     if not (options["security"].folder or options["security"].cert):
