@@ -110,6 +110,7 @@ class AppServices:
         read_snapshot: returns the run's state, with its last rounds.
         pinned: the settings whose frozen files the run's log has recorded.
         create_strategy: makes the strategy of an object in the user's script. None takes the rule that the run names.
+        may_skip_round: as in `RoundPolicy`.
     """
 
     emit: Callable[[Payload], object]
@@ -123,6 +124,7 @@ class AppServices:
     read_snapshot: Callable[[], monitor_pb2.Snapshot] = monitor_pb2.Snapshot
     pinned: frozenset[str] = frozenset()
     create_strategy: Callable[[StrategyParts], RuleStrategy] | None = None
+    may_skip_round: Callable[[int], bool] = lambda _round_number: False
 
 
 def build_app(services: AppServices) -> ServerApp:
@@ -362,6 +364,7 @@ def _create_policy(run: RunSpec, task: AnyTask, services: AppServices, frozen: f
         frozen=FrozenLayers(frozen, run.warm_up, services.checkpoints.folder.parent),
         classes=task.classes,
         step_plan=_create_step_plan(run, task),
+        may_skip_round=services.may_skip_round,
     )
 
 

@@ -167,7 +167,7 @@ class SimulatedGrid(BaseGrid):
             return stays_s, _reply_unavailable(request, f"left after {stays_s:g} s, but the task takes {took_s:g} s")
         self.clock.late += 1
         reason = f"missed the deadline of {self._deadline_s:g} s: the task takes {took_s:g} s"
-        return self._deadline_s, flower.reply_message(request, None, reason)
+        return self._deadline_s, flower.reply_message(request, None, reason, flower.ERROR_LATE)
 
 
 def _read_metric(task_metrics: MetricRecord, name: str) -> float:

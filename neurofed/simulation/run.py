@@ -185,6 +185,10 @@ def train(
     clock = clock_store.load(checkpoint.round_number if checkpoint else 0)
     del checkpoint
 
+    def may_skip_round(round_number: int) -> bool:
+        """Nobody can bring simulated clients back. Only a run that would end without any update fails."""
+        return round_number < spec.rounds or any(view.updates for view in run.snapshot.rounds)
+
     @borrow_torch_threads()
     def work() -> None:
         executor = _create_executor(run, population, processes, data, devices)
@@ -201,6 +205,7 @@ def train(
             chips = {client.name: client.chip for client in population.clients}
             services = run.services if own_process else replace(run.services, evaluation_thread=InlineWork())
             services = replace(services, create_strategy=strategy.create if strategy else None)
+            services = replace(services, may_skip_round=may_skip_round)
 
             def between_rounds() -> None:
                 services.between_rounds()

@@ -17,7 +17,7 @@ from flwr.app import Message
 from google.protobuf.message import Message as Payload
 
 from neurofed import flower, metrics
-from neurofed.errors import UpdateError
+from neurofed.errors import NotEnoughWorkersError, UpdateError
 from neurofed.events.summary import one_line
 from neurofed.transport.tensors import is_floating
 from neurofed.v1 import monitor_pb2
@@ -46,6 +46,7 @@ class RoundInputs:
         extra_records: the names of the array records that each reply has besides the model.
         memory: the rule's state from earlier rounds.
         step_plan: limits the numbers of steps that workers report.
+        may_skip: whether the model stays as it is, without an error, if absent workers leave too few updates.
     """
 
     round_number: int
@@ -56,6 +57,7 @@ class RoundInputs:
     extra_records: Collection[str]
     memory: Memory
     step_plan: StepPlan
+    may_skip: bool = False
 
 
 class RoundResult(NamedTuple):
@@ -65,7 +67,7 @@ class RoundResult(NamedTuple):
         model: the new global model.
         memory: the rule's state for the next round.
         means: the means of the workers' metrics, and the rule's own metrics.
-        updates: the number of updates in the model.
+        updates: the number of updates in the model; 0 if the round is skipped.
         examples: their total number of examples.
     """
 
@@ -125,6 +127,7 @@ class UpdateCollector:
             start_round = self._assigner.close_task(node_id)
             if reply.has_error():
                 total.record_failure(worker, flower.get_failure_reason(reply))
+                total.absent += reply.error.code in (flower.ERROR_NODE_UNAVAILABLE, flower.ERROR_LATE)
             elif not self._assigner.lacks_model(reply):
                 try:
                     self._add(total, current, worker, round_number if start_round is None else start_round, reply)
@@ -134,7 +137,22 @@ class UpdateCollector:
                 break
         if isinstance(replies, Generator):
             replies.close()  # the other replies are not needed
-        return self._finish(total, current)
+        try:
+            return self._finish(total, current)
+        except NotEnoughWorkersError:
+            if not (current.may_skip and total.absent):
+                raise
+        return self._skip(total, current)
+
+    def _skip(self, total: _RoundTotal, current: RoundInputs) -> RoundResult:
+        selected = len(self._assigner.assigned_nodes)
+        text = f"round {current.round_number} is skipped: {total.count} of {selected} updates have arrived"
+        if total.count >= self._assigner.count_needed_updates(current.quorum):
+            text += f", too few for {self._rule.name}"
+        elif total.count:
+            text += "; --min-workers 1 would use them"
+        self._emit(monitor_pb2.RunNoted(text=text))
+        return RoundResult(current.models[current.round_number], current.memory, {}, 0, 0)
 
     def _add(self, total: _RoundTotal, current: RoundInputs, worker: str, start_round: int, reply: Message) -> None:
         """Decode an update, check it, and add it to the total.
@@ -202,6 +220,7 @@ class _RoundTotal:
         steps: the number of steps of each update.
         staleness: how many rounds late each update is.
         failures: why workers sent no acceptable update, a line for each.
+        absent: the number of workers that were lost or too slow.
     """
 
     state: Any
@@ -210,6 +229,7 @@ class _RoundTotal:
     steps: list[int] = field(default_factory=list)
     staleness: list[int] = field(default_factory=list)
     failures: list[str] = field(default_factory=list)
+    absent: int = 0
 
     @property
     def count(self) -> int:

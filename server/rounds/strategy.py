@@ -56,6 +56,7 @@ class RoundPolicy:
         frozen: the tensors that no round after the warm-up changes.
         classes: the names of the model's outputs, to which the workers' counts by class refer.
         step_plan: the workers' numbers of steps, as far as the aggregator can derive them.
+        may_skip_round: whether the round of this number is skipped if absent workers leave it too few updates.
     """
 
     partitions: int
@@ -71,6 +72,7 @@ class RoundPolicy:
     frozen: FrozenLayers = field(default_factory=FrozenLayers)
     classes: tuple[str, ...] = ()
     step_plan: StepPlan = field(default_factory=StepPlan)
+    may_skip_round: Callable[[int], bool] = lambda _round_number: False
 
 
 class _RollbackState(NamedTuple):
@@ -213,6 +215,8 @@ class RuleStrategy(Strategy):
         typical_distance = self._collector.screen.typical_distance
         self._rollback_state = _RollbackState(self.memory, typical_distance, dict(self._assigner.state_rounds))
         result = self._combine(server_round, replies)
+        if not result.updates:  # the few workers that have answered must forget the round too
+            self.roll_back_round()
         previous = self._whole_model
         # Momentum, noise and error feedback would move frozen tensors, though no worker has changed them
         frozen = self._policy.frozen.list_names(server_round)
@@ -268,6 +272,7 @@ class RuleStrategy(Strategy):
             records,
             self.memory,
             self._policy.step_plan,
+            self._policy.may_skip_round(round_number),
         )
         return self._collector.collect(current, replies)
 

@@ -109,6 +109,7 @@ class FlowerStrategy(RuleStrategy):
         return [self._apply_request(task, self._models[round_number]) for task in super()._assign(grid, set(nodes))]
 
     def _combine(self, round_number: int, replies: Iterable[Message]) -> RoundResult:
+        self._train_metrics = {}  # a skipped round has none
         result = super()._combine(round_number, replies)
         return result._replace(means={**result.means, **self._train_metrics})
 
