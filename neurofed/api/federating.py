@@ -43,7 +43,8 @@ def federate(model: nn.Module | Callable[..., nn.Module], clients: Any, test: An
             among `workers`.
         test: the Dataset on which each round's model is scored, or one for each client.
         options: the other arguments of `define_workload`, such as `loss`, `step` and `metrics`; training settings, such
-            as `lr`, `batch_size` and `steps`; and the options of `run`, such as `rounds`, `strategy` and `baselines`.
+            as `lr`, `batch_size` and `steps`; and the options of `run`, such as `rounds`, `strategy`, `per_round`,
+            `client_dropout` and `baselines`.
 
     Returns:
         The run at its end.
@@ -60,8 +61,10 @@ def federate(model: nn.Module | Callable[..., nn.Module], clients: Any, test: An
         arguments.remove("optimizer")
     workload = define_workload(model, clients, test, **_pop_all(options, arguments))
     run_options = [*_list_keywords(run), *MoreOptions.__annotations__]
-    chosen = _pop_all(options, run_options)
     names = [field.name for field in dataclasses.fields(workload.presets["small"]) if field.name != "per_round"]
+    # A model's function keeps its own argument of such a name, as for a population code
+    of_model = {"client_dropout", "deadline_s", "population"}.intersection(names)
+    chosen = _pop_all(options, [name for name in run_options if name not in of_model])
     settings = {f"workload.{name}": format_setting(value) for name, value in _pop_all(options, names).items()}
     if options:
         name = next(iter(options))

@@ -41,6 +41,9 @@ class LocalRun:
         completed: whether it had done all its rounds before.
         strategy: the object that its strategy names, if it is one.
         reading: lines that say how the workers' folders are read; empty for a resumed run.
+        per_round: as in `SimulationOptions`; 0 means all clients.
+        deadline_s: as in `SimulationOptions`.
+        population: as in `SimulationOptions`.
     """
 
     spec: RunSpec
@@ -53,6 +56,9 @@ class LocalRun:
     completed: bool = False
     strategy: StrategyObject | None = None
     reading: Sequence[str] = ()
+    per_round: int = 0
+    deadline_s: float = 0.0
+    population: Mapping[str, Any] | None = None
 
     @property
     def folder(self) -> Path:
@@ -99,20 +105,18 @@ class LocalRun:
         if self.baselines:
             request_baselines(self.folder)
 
-    def open_simulation(
-        self, per_round: int = 0, deadline_s: float = 0.0, population: Mapping[str, Any] | None = None
-    ) -> tuple[Run, SimulationOptions]:
+    def open_simulation(self) -> tuple[Run, SimulationOptions]:
         """Begin or resume the run with simulated clients, in place of `processes` and `begin`.
 
-        The arguments are those of `SimulationOptions`; by default all clients train. A resumed run keeps its own.
+        A resumed run keeps its own `SimulationOptions`.
         """
         from neurofed.simulation import run as simulation  # it imports torch
 
         if self.resumed:
             run, options = simulation.resume(self.folder, self.data, self.strategy)
         else:
-            per_round = per_round or self.spec.workers
-            options = simulation.SimulationOptions(per_round, self.chips, deadline_s, population or {})
+            per_round = self.per_round or self.spec.workers
+            options = simulation.SimulationOptions(per_round, self.chips, self.deadline_s, self.population or {})
             run = simulation.begin(self.folder, self.spec, options, self.data, self.strategy)
         if self.baselines:
             request_baselines(self.folder)

@@ -8,6 +8,7 @@ from pathlib import Path
 from types import ModuleType
 from typing import Any, TypeAlias, TypedDict, Unpack
 
+from neurofed.api.ignored import warn_of_settings
 from neurofed.errors import ConfigError, UnknownNameError, nearest
 from neurofed.options import spec
 from neurofed.options.settings import parse
@@ -104,6 +105,8 @@ def run_spec(
         settings,
     )
     require_portable_chip(run.chip)
+    if run.settings and _import_registry():
+        warn_of_settings(run)
     return run
 
 
@@ -118,7 +121,7 @@ def build_spec(options: Mapping[str, object], settings: Settings | None) -> RunS
         if name not in values:
             raise UnknownNameError(f"a run has no option {name!r}: {nearest(name, values)}")
         if value is not None:
-            values[name] = parse(name, type(values[name]), _to_python_value(value))
+            values[name] = parse(name, type(values[name]), to_python_value(value))
     run = spec.create_spec(values, _format_settings(settings or {}))
     if options.get("codec") is None and (registry := _import_registry()):
         registry.set_default_codecs(run)
@@ -166,7 +169,7 @@ def parse_chips(chip: StrPath | Sequence[StrPath]) -> tuple[str, ...]:
     return tuple(os.fspath(name) for name in names)
 
 
-def _to_python_value(value: object) -> object:
+def to_python_value(value: object) -> object:
     """Paths as text, and numbers of numpy and torch as Python's own."""
     if isinstance(value, os.PathLike):
         return os.fspath(value)
@@ -189,5 +192,5 @@ def _format_settings(settings: Settings) -> dict[str, str]:
                 f"settings: invalid key {name!r}: write KIND.KEY, such as 'workload.{key or kind}'; KIND is one of "
                 f"{', '.join(spec.CHOICES)}"
             )
-        texts[name] = str(value).lower() if isinstance(value, bool) else str(_to_python_value(value))
+        texts[name] = str(value).lower() if isinstance(value, bool) else str(to_python_value(value))
     return texts

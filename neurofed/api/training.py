@@ -6,14 +6,17 @@ import contextlib
 import signal
 import sys
 from collections.abc import Callable, Mapping, Sequence
+from dataclasses import fields, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, TypeAlias, Unpack
 
 from neurofed import errors
 from neurofed.api.baselines import train_with_progress
+from neurofed.api.ignored import warn_of_no_effect, warn_of_settings
 from neurofed.api.interrupts import stop_on_interrupt
 from neurofed.api.local_run import LocalRun, prepare_local_run
 from neurofed.api.options import MoreOptions, Settings, StrPath, build_spec, choose_chip, parse_chips
+from neurofed.api.participation import TIMEOUTS, Participation, parse_participation
 from neurofed.api.run_folder import find_event_log
 from neurofed.api.stored import Run
 from neurofed.client import AggregatorClient
@@ -58,6 +61,10 @@ def run(
     baselines: bool = False,
     http: str | int = 0,
     progress: Progress = True,
+    per_round: int = 0,
+    client_dropout: float = 0.0,
+    deadline_s: float = 0.0,
+    population: StrPath | Mapping[str, Any] | None = None,
     **options: Unpack[MoreOptions],
 ) -> Run:
     """Train on this machine: start an aggregator and workers, wait until the run has ended, and end them.
@@ -88,6 +95,12 @@ def run(
         http: port of the page that shows the run, 0 takes a free one; or `HOST:PORT`, or `off`.
         progress: True prints a line for each round, False nothing; a function is called with the numbers of each
             finished round, as `Run.rounds` has them.
+        per_round: number of workers that are selected in each round; 0 means all.
+        client_dropout: probability that a selected client does not answer. Like the next two arguments, it needs the
+            simulated clients of a workload or strategy object.
+        deadline_s: time limit of a client's task, in simulated seconds; 0 means none.
+        population: the clients' chips, links, availability and dropout rates: a file as for `neurofed simulate`, or a
+            dict with its entries.
         options: any other option of `neurofed run`, such as `selection="utility"` or `device="cuda"`.
 
     Returns:
@@ -108,10 +121,7 @@ def run(
         provided = match_stored_run(provided, find_event_log(Path(out), str(resume)).parent)
     with registry.provide(provided):
         try:
-            if not (isinstance(progress, bool) or callable(progress)):
-                raise ConfigError(f"progress: expected True, False or a function, got {progress!r}")
-            if not isinstance(baselines, bool):
-                raise ConfigError(f"baselines: expected True or False, got {baselines!r}")
+            _check_switches(progress, baselines)
             name = getattr(workload, "name", workload)
             chips = parse_chips(choose_chip(name, preset) if chip is None else chip)
             data_name, data_folder = _split_data_option(data)
@@ -123,7 +133,10 @@ def run(
             devices = find_devices(parse_devices(str(options.pop("device", "cpu")), several=not in_process))
             if workers is None and not (resume or data_name):
                 chosen["workers"] = _count_clients(workload)
-            run_spec = build_spec({**chosen, **options}, settings)
+            clients = parse_participation(per_round, client_dropout, deadline_s, population)
+            _check_participation(clients, in_process=in_process, resumes=bool(resume))
+            run_spec = build_spec(*clients.select({**chosen, **options}, settings))
+            described = clients.describe_population(run_spec, chips)
             folder = Path(out)
             if resume:
                 _require_only_resume(run_spec, run_id, {"workload": workload, "strategy": strategy})
@@ -147,6 +160,10 @@ def run(
                 strategy=own,
                 simulation_processes=1 if in_process else 0,
             )
+            local_run = replace(
+                local_run, per_round=clients.per_round, deadline_s=clients.deadline_s, population=described
+            )
+            _warn_of_ignored(local_run, provided, in_process=in_process)
         except errors.NeuroFedError as error:
             raise error.with_traceback(None) from None  # its text says it all
         try:
@@ -174,6 +191,37 @@ def _find_provided(workload: str | Workload[Any]) -> Workload[Any] | None:
             "neurofed.federate trains a module"
         )
     return None if registry.is_installed(workload) else workload
+
+
+def _check_switches(progress: object, baselines: object) -> None:
+    if not (isinstance(progress, bool) or callable(progress)):
+        raise ConfigError(f"progress: expected True, False or a function, got {progress!r}")
+    if not isinstance(baselines, bool):
+        raise ConfigError(f"baselines: expected True or False, got {baselines!r}")
+
+
+def _check_participation(clients: Participation, *, in_process: bool, resumes: bool) -> None:
+    for name in clients.list_given():
+        if resumes:
+            raise _create_resume_error(name)
+        if name != "per_round" and not in_process:
+            raise ConfigError(f"{name}: needs simulated clients: use neurofed.federate, or `neurofed simulate`")
+
+
+def _warn_of_ignored(local_run: LocalRun, provided: Workload[Any] | None, *, in_process: bool) -> None:
+    from workloads.torch_module import ModuleWorkload
+
+    if local_run.resumed:
+        return
+    run_spec = local_run.spec
+    defaults = []
+    if isinstance(provided, ModuleWorkload):  # the arguments of `define_workload`
+        preset = provided.presets[run_spec.preset]
+        defaults = [field.name for field in fields(preset) if getattr(preset, field.name) != field.default]
+    warn_of_settings(run_spec, defaults)
+    for name in TIMEOUTS:
+        if in_process and getattr(run_spec, name) != spec.OPTIONS[name].default:
+            warn_of_no_effect(name, "on simulated clients: deadline_s limits their time")
 
 
 def _count_clients(workload: object) -> int | None:
@@ -219,9 +267,11 @@ def _require_only_resume(run_spec: RunSpec, run_id: str, parts: Mapping[str, obj
     if run_id:
         given.append("run_id")
     if given:
-        raise ConfigError(
-            f"{given[0]}: cannot be used with resume, because a resumed run keeps its settings: remove it"
-        )
+        raise _create_resume_error(given[0])
+
+
+def _create_resume_error(name: str) -> ConfigError:
+    return ConfigError(f"{name}: cannot be used with resume, because a resumed run keeps its settings: remove it")
 
 
 def _train_in_processes(local_run: LocalRun, http: str, devices: Sequence[str], progress: Progress) -> None:

@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-from contextlib import suppress
+from collections.abc import Mapping
 from typing import TYPE_CHECKING
 
 import click
 
+from neurofed.api.ignored import ONLY_SIMULATED, find_ignored_settings
 from neurofed.cli.options import is_on_command_line
-from neurofed.errors import ConfigError
-from neurofed.options.settings import key_to_field
 
 if TYPE_CHECKING:
     from neurofed.v1.control_pb2 import RunSpec
@@ -34,22 +33,7 @@ def warn_of_options(*names: str, reason: str) -> None:
             warn_of_no_effect(max(one.opts, key=len), reason)
 
 
-def warn_of_settings(run: RunSpec, *, simulated: bool = False) -> None:
-    """Warn of the workload's settings that a run sets, but does not use."""
-    from workloads import registry
-    from workloads.traits import describe_settings
-
-    unused = {} if simulated else dict.fromkeys(("clients", "per_round"), "outside `neurofed simulate`")
-    if run.rounds and str(run.rounds) != run.settings.get("rounds"):
-        unused["rounds"] = "with --rounds"
-    if run.local_steps:
-        unused["local_epochs"] = "with --local-steps"
-    if run.data:
-        divisions = ("partition", "alpha", "min_partition_size", "classes_per_worker")
-        unused |= dict.fromkeys(divisions, "with --data: `neurofed data split` divides private data")
-    with suppress(ConfigError):  # the checks of the run report it, and the workload may be on the aggregator only
-        unused = {**describe_settings(registry.resolve_settings(run)).unused_settings, **unused}
-        unread = registry.find_unread_settings(run)
-        for key in sorted(run.settings):
-            if reason := unread.get(key) or unused.get(key_to_field(key)):
-                warn_of_no_effect(f"workload.{key}", reason)
+def warn_of_settings(run: RunSpec, unused: Mapping[str, str] = ONLY_SIMULATED) -> None:
+    """Warn of the workload's settings that a run sets, but does not use. The command itself ignores `unused`."""
+    for key, reason in find_ignored_settings(run, unused).items():
+        warn_of_no_effect(f"workload.{key}", reason)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -10,6 +11,7 @@ import click
 
 from neurofed.api.interrupts import stop_on_interrupt
 from neurofed.api.local_run import prepare_local_run
+from neurofed.api.participation import FRACTION_SETTING, TIMEOUTS, load_population
 from neurofed.cli import numbers
 from neurofed.cli.baselines import baselines_option
 from neurofed.cli.ignored import warn_of_options, warn_of_settings
@@ -43,7 +45,9 @@ if TYPE_CHECKING:
 @click.option(
     "--clients", type=int, default=0, help=f"Number of clients, up to {spec.MAX_WORKERS}; replaces --workers."
 )
-@click.option("--per-round", type=int, default=0, help="Number of clients selected in each round. Default: all.")
+@click.option(
+    "--per-round", type=int, default=0, help="Number of clients selected in each round. Default: the preset's, or all."
+)
 @click.option(
     "--processes",
     type=click.IntRange(0, spec.MAX_WORKERS),
@@ -94,15 +98,18 @@ def simulate(
         spec.require_run_id(resume)
     resumed, counts_workers = out / resume if resume else None, is_default("workers") and not clients
     options, chips, data_folder = split_options(options, run_file, resumed, counts_workers=counts_workers)
-    timeouts = ("join_timeout_s", "round_timeout_s", "stall_timeout_s")
-    warn_of_options(*timeouts, reason="on simulated clients: --deadline-s limits their time")
+    warn_of_options(*TIMEOUTS, reason="on simulated clients: --deadline-s limits their time")
     if clients and clients != options["workers"]:
         warn_of_options("workers", reason="with --clients")
-    if counts_workers and not resume:
-        clients, planned = _get_preset_clients(options)
-        per_round = per_round or planned
+    replaced = _find_replaced_settings(options, per_round, counts_workers=counts_workers)
+    if not resume:
+        preset_clients, preset_per_round = _get_preset_clients(options)
+        if "clients" not in replaced:
+            clients = preset_clients
+        if "per_round" not in replaced:
+            per_round = min(preset_per_round, clients or options["workers"])
     run_spec = to_spec(options if resume else _set_clients(options, clients, per_round))
-    described = {} if resume else _read_population(population, run_spec.workers, chips)
+    described = {} if resume else load_population(population, run_spec.workers, chips)
     local_run = prepare_local_run(
         run_spec,
         chips,
@@ -117,12 +124,12 @@ def simulate(
     for line in local_run.reading:
         click.echo(line, err=True)
     if not resume:
-        warn_of_settings(local_run.spec, simulated=True)
+        warn_of_settings(local_run.spec, replaced)
     from neurofed.simulation import run as simulation  # after the checks, because importing torch takes seconds
 
-    run, plan = local_run.open_simulation(per_round, deadline_s, described)
+    run, plan = replace(local_run, per_round=per_round, deadline_s=deadline_s, population=described).open_simulation()
     if not as_json:
-        _print_progress(run)
+        _print_progress(run, resumed=local_run.resumed)
     with stop_on_interrupt(run.stop):
         count = min(processes, local_run.spec.workers) or simulation.most_processes(plan.per_round, device)
         outcome = simulation.train(run, plan, count, local_run.data, device)
@@ -133,12 +140,29 @@ def simulate(
     finish_and_exit(local_run, snapshot, device, as_json=as_json, processes=for_baselines, simulation=outcome)
 
 
+def _find_replaced_settings(options: Mapping[str, Any], per_round: int, *, counts_workers: bool) -> dict[str, str]:
+    """Those of the workload's settings `clients` and `per_round` that an option replaces, each with that option."""
+    replaced = {} if counts_workers else {"clients": "with --clients or --workers"}
+    if per_round:
+        replaced["per_round"] = "with --per-round"
+    elif FRACTION_SETTING in spec.parse_settings(options["settings"]):
+        replaced["per_round"] = f"with {FRACTION_SETTING}"
+    elif options["selection"] == spec.SELECTIONS[0] and not is_default("selection"):
+        replaced["per_round"] = f"with --selection {spec.SELECTIONS[0]}"
+    return replaced
+
+
 def _get_preset_clients(options: Mapping[str, Any]) -> tuple[int, int]:
     """The number of clients, and of those in a round, in the settings of the workload; 0 where they name none."""
     from workloads import registry
     from workloads.traits import describe_settings
 
-    traits = describe_settings(registry.resolve_settings(to_spec(dict(options))))
+    # Only the workload's options: the others may suit only the final number of clients
+    chosen = {name: option.default for name, option in spec.OPTIONS.items()}
+    chosen |= {name: options[name] for name in ("workload", "preset", "data")}
+    settings = spec.parse_settings(options["settings"])
+    run = spec.create_spec(chosen, {key: value for key, value in settings.items() if key.startswith("workload.")})
+    traits = describe_settings(registry.resolve_settings(run))
     return traits.clients, traits.per_round
 
 
@@ -153,28 +177,17 @@ def _set_clients(options: dict[str, Any], clients: int, per_round: int) -> dict[
         raise ConfigError(f"--per-round: expected 1 to {count}, the number of clients, got {per_round}")
     if options["selection"] == spec.SELECTIONS[0]:
         options["selection"] = "uniform"
-    options["settings"] = (*options["settings"], f"selection.fraction={per_round / count!r}")
+    options["settings"] = (*options["settings"], f"{FRACTION_SETTING}={per_round / count!r}")
     return options
 
 
-def _read_population(population: Path | None, count: int, chips: tuple[str, ...]) -> Mapping[str, Any]:
-    if population is None:
-        return {}
-    from neurofed.simulation.population import Population, read
-
-    data = read(population)
-    used = {client.chip for client in Population(count, chips, 0, data).clients}
-    from worker.trainer import load_chip
-
-    for chip in used:
-        load_chip(chip)
-    return data
-
-
-def _print_progress(run: Run) -> None:
+def _print_progress(run: Run, *, resumed: bool) -> None:
     """From now on, print each round, and the notes on the run. Notes on single clients would be thousands."""
     snapshot, changes = run.snapshot, SnapshotChanges()
     changes.rounds(snapshot)  # those before --resume
+    if not resumed:
+        for note in snapshot.notes:  # those on the clients' data
+            click.echo(f"neurofed: {note}", err=True)
 
     def follow(event: Event) -> None:
         fold(snapshot, event)

@@ -187,9 +187,13 @@ def read(path: Path) -> dict[str, Any]:
     Raises:
         ConfigError: if a file cannot be read, or has an unknown entry or a wrong value.
     """
-    data = read_toml(path, "a population in TOML")
+    return resolve_trace(read_toml(path, "a population in TOML"), path.parent)
+
+
+def resolve_trace(data: dict[str, Any], folder: Path) -> dict[str, Any]:
+    """Replace the entry `trace`, a file relative to `folder`, with the windows in that file."""
     if trace := data.pop("trace", None):
-        data["windows"] = _read_trace(path.parent / str(trace))
+        data["windows"] = _read_trace(folder / str(trace))
     return data
 
 

@@ -49,7 +49,7 @@ def test_a_preset_chooses_the_clients_unless_the_command_does(federation: Any, t
     small = ("model=conv3", "channels=4", "steps=1", "local_epochs=1", f"folder={folder}")
     chosen = ("--workload", "image-classification", "--preset", "fedsnn-cifar10", "--rounds", "1", "--json")
     chosen += tuple(part for setting in small for part in ("--set", f"workload.{setting}"))
-    for more, clients, per_round in ((), 10, 2), (("--per-round", "3"), 10, 3), (("--clients", "4"), 4, 4):
+    for more, clients, per_round in ((), 10, 2), (("--per-round", "3"), 10, 3), (("--clients", "4"), 4, 2):
         report = _report(federation.command("simulate", *chosen, *more, "--processes", "1", timeout=PATIENCE_S))
         assert (report["workers"], len(report["rounds"][0]["workers"])) == (clients, per_round)
 

@@ -229,6 +229,8 @@ def test_private_data_get_no_estimate_of_other_data():
         ("submit --workload elsewhere --set workload.momentum=0.5", ""),
         ("simulate --clients 3 --workers 2 --round-timeout-s 5", "--round-timeout-s --workers"),
         ("estimate --codec int8 --selection uniform --set selection.fraction=0.5", "--selection selection.fraction"),
+        ("simulate --clients 3 --set workload.clients=4 --set workload.per_round=2", "workload.clients"),
+        ("simulate --per-round 3 --set workload.per_round=2", "workload.per_round"),
         ("estimate --no-trace --rounds 2", "--no-trace"),
         ("upscale . --out large.png", "--out"),
         ("upscale . --run a --out elsewhere", ""),
@@ -293,3 +295,22 @@ def test_the_shell_completes_names(line, names):
     *arguments, typed = line.split(" ")
     found = ShellComplete(cli, {}, "neurofed", "_NEUROFED_COMPLETE").get_completions(arguments, typed)
     assert [item.value for item in found] == names.split()
+
+
+@pytest.mark.parametrize(
+    ("options", "fraction"),
+    [
+        ("--clients 8 --min-workers 2", "0.25"),
+        ("--workers 4", "0.5"),
+        ("--clients 8 --per-round 6 --min-workers 6", "0.75"),
+        ("--clients 8 --selection uniform --set selection.fraction=0.5", "0.5"),
+        ("--clients 8 --selection all", None),
+    ],
+)
+def test_the_setting_per_round_holds_unless_an_option_replaces_it(options, fraction):
+    (local_run,) = call(f"simulate --set workload.per_round=2 {options}").exception.args
+    assert local_run.spec.selection_settings.get("fraction") == fraction
+
+
+def test_the_server_takes_off_for_no_page():
+    assert call("server --http off").exception.args[0].http is None
