@@ -70,7 +70,7 @@ def test_python_warns_of_ignored_settings_in_the_users_line():
 @pytest.mark.parametrize(
     "options",
     [
-        {"per_round": 1, "baselines": True, "trace": True},
+        {"per_round": 1},
         {"strategy": "fedadam", "codec": "top-k"},
         {"strategy": "scaffold", "optimizer": "sgd", "momentum": 0},
         {"strategy": "krum", "min_workers": 1, "workers": 9},
