@@ -1,17 +1,19 @@
-"""Carries the colour profile, the EXIF data and the DPI of an image file over to an upright, resized copy."""
+"""Carries the colour space, EXIF data, texts and DPI of an image file over to an upright, resized copy."""
 
 from __future__ import annotations
 
 import math
+import re
 import struct
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
 from PIL import Image as Pillow
 from PIL.ExifTags import IFD, Base
-from PIL.PngImagePlugin import PngInfo
+from PIL.PngImagePlugin import PngImageFile, PngInfo
 
+from workloads.data import adobe_rgb
 from workloads.data.images import PILLOW_ERRORS
 from workloads.notices import warn_once
 
@@ -35,6 +37,31 @@ _SRGB_CHUNKS = {
 }
 _PNG_SIGNATURE_BYTES, _PNG_CHECKSUM_BYTES = 8, 4
 _INCH, _MAX_DPI, _MAX_JPEG_EXIF_BYTES = 2, 65535, 65533
+_ADOBE_RGB_INDEX, _SRGB_SPACE = "R03", 1
+_COMMENT = "Comment"
+_TEXT_TAGS = {
+    "Title": Base.DocumentName,
+    "Author": Base.Artist,
+    "Description": Base.ImageDescription,
+    "Copyright": Base.Copyright,
+    "Software": Base.Software,
+    _COMMENT: Base.ImageDescription,
+}
+"""Where other formats store the texts of PNG."""
+_XMP_TEXT = re.compile(rb"dc:(?:rights|creator|title|description)")
+
+
+class _RawText(str):
+    """A text of EXIF with a character for each byte, as Pillow reads it. Its encoding is not known.
+
+    Pillow would write `?` for each byte beyond ASCII. As `bytes`, the tags that it does not know would lose their type.
+    """
+
+    __slots__ = ()
+
+    def encode(self, *_arguments: Any, **_options: Any) -> bytes:
+        """The original bytes."""
+        return super().encode("latin-1")
 
 
 @dataclass(frozen=True, slots=True)
@@ -47,6 +74,8 @@ class ImageMetadata:
     dpi: tuple[float, float] | None
     colour_chunks: tuple[tuple[bytes, bytes], ...] = ()
     """Type and content of each chunk of a PNG file that states its colour space."""
+    texts: dict[str, str] = field(default_factory=dict)
+    """The texts of a PNG file by their keywords, or the comment of another file."""
 
     def build_save_options(self, target: Path, file_format: str, size: tuple[int, int]) -> dict[str, Any]:
         """Options of Pillow's `save` for an image of this width and height. The log names what is lost."""
@@ -54,18 +83,22 @@ class ImageMetadata:
         options |= self._keep_colour_space(target, file_format)
         if file_format not in _FORMATS_WITH_METADATA:
             lost_dpi = self.dpi and file_format not in _FORMATS_WITH_DPI
-            parts = {"colour profile": self.profile, "EXIF data": self.tags, "DPI": lost_dpi}
+            parts = {"colour profile": self.profile, "EXIF data": self.tags, "texts": self.texts, "DPI": lost_dpi}
             if lost := [name for name, value in parts.items() if value]:
                 warn_once(f"{target}: {file_format} cannot store the {' and the '.join(lost)}: use .png to keep them")
             return options
-        if self.tags or (self.dpi and file_format not in _FORMATS_WITH_DPI):
+        tags = self._place_texts(target, file_format, options)
+        if tags or (self.dpi and file_format not in _FORMATS_WITH_DPI):
             try:
-                exif = self._encode_exif(size)
+                tags = self._update_tags(tags, size)
+                exif = _encode_exif(tags)
             except (*PILLOW_ERRORS, AttributeError):
                 warn_once(f"{target}: the original's EXIF data are damaged, and are left out")
             else:
                 if file_format == "JPEG" and len(exif) > _MAX_JPEG_EXIF_BYTES:
                     warn_once(f"{target}: JPEG cannot store {len(exif)} bytes of EXIF data: use .png to keep them")
+                elif file_format == "TIFF":  # Pillow would decode the texts again, and lose the nested directory
+                    options["tiffinfo"] = tags
                 else:
                     options["exif"] = exif
         return {**options, "icc_profile": self.profile}
@@ -82,25 +115,47 @@ class ImageMetadata:
             warn_once(f"{target}: {file_format} cannot store the original's colour space: use .png to keep it")
         return {}
 
-    def _encode_exif(self, size: tuple[int, int]) -> bytes:
-        exif = Pillow.Exif()
-        exif.update(self.tags)
-        if IFD.Exif in self.tags:
-            exif[IFD.Exif] = {**self.tags[IFD.Exif], Base.ExifImageWidth: size[0], Base.ExifImageHeight: size[1]}
+    def _place_texts(self, target: Path, file_format: str, options: dict[str, Any]) -> dict[int, Any]:
+        """Add the texts that a format can store to its options. Returns the EXIF tags, with the other texts."""
+        tags = dict(self.tags)
+        for keyword, text in self.texts.items():
+            raw = _RawText(text.encode().decode("latin-1"))
+            if file_format == "PNG":
+                options.setdefault("pnginfo", PngInfo()).add_text(keyword, text)
+            elif file_format == "JPEG" and keyword == _COMMENT and len(raw) <= _MAX_JPEG_EXIF_BYTES:
+                options["comment"] = text.encode()
+            elif keyword not in _TEXT_TAGS or tags.setdefault(_TEXT_TAGS[keyword], raw) != raw:
+                warn_once(f"{target}: {file_format} cannot store the text {keyword!r}: use .png to keep it")
+        return tags
+
+    def _update_tags(self, original: dict[int, Any], size: tuple[int, int]) -> dict[int, Any]:
+        tags = _keep_bytes(original)
+        if IFD.Exif in tags:
+            tags[IFD.Exif] |= {Base.ExifImageWidth: size[0], Base.ExifImageHeight: size[1]}
         if self.dpi:
-            exif.update({Base.XResolution: self.dpi[0], Base.YResolution: self.dpi[1], Base.ResolutionUnit: _INCH})
-        return exif.tobytes()
+            tags |= {Base.XResolution: self.dpi[0], Base.YResolution: self.dpi[1], Base.ResolutionUnit: _INCH}
+        return tags
+
+
+def _keep_bytes(tags: dict[int, Any]) -> dict[int, Any]:
+    """A copy of some tags whose texts Pillow writes as it has read them."""
+    texts = {tag: _RawText(value) for tag, value in tags.items() if isinstance(value, str)}
+    directories = {tag: _keep_bytes(value) for tag, value in tags.items() if isinstance(value, dict)}
+    return {**tags, **texts, **directories}
+
+
+def _encode_exif(tags: dict[int, Any]) -> bytes:
+    exif = Pillow.Exif()
+    exif.update(tags)
+    return exif.tobytes()
 
 
 def add_xmp(options: dict[str, Any], file_format: str, packet: bytes) -> None:
     """Add an XMP packet to the result of `build_save_options`. Formats without metadata ignore it."""
     if file_format == "PNG":
         options.setdefault("pnginfo", PngInfo()).add_itxt("XML:com.adobe.xmp", packet.decode())
-    elif file_format == "TIFF":  # Pillow takes either its tags or the EXIF data
-        exif = Pillow.Exif()
-        exif.load(options.get("exif", b""))
-        exif[Base.XMLPacket] = packet
-        options["exif"] = exif
+    elif file_format == "TIFF":
+        options.setdefault("tiffinfo", {})[Base.XMLPacket] = packet
     else:
         options["xmp"] = packet
 
@@ -109,16 +164,48 @@ def read_metadata(path: Path, image: Pillow.Image) -> ImageMetadata:
     """The metadata of an open image that is already decoded. Damaged EXIF data are left out with a warning."""
     profile = b"" if image.mode in _NON_RGB_MODES else image.info.get("icc_profile") or b""
     chunks = _read_colour_chunks(path) if image.format == "PNG" else ()
+    texts = _read_texts(path, image)
     try:
         exif = image.getexif()
         tags: dict[int, Any] = {tag: exif[tag] for tag in _DESCRIPTIVE_TAGS if tag in exif}
         for directory in (IFD.Exif, IFD.GPSInfo):
             if entries := {tag: value for tag, value in exif.get_ifd(directory).items() if tag != IFD.Interop}:
                 tags[directory] = entries
-        return ImageMetadata(profile, tags, _read_dpi(image, exif), chunks)
+        if index := _read_interop_index(image, exif):
+            tags.setdefault(IFD.Exif, {})[IFD.Interop] = {Base.InteropIndex: index}
+        is_adobe_rgb = index == _ADOBE_RGB_INDEX and tags[IFD.Exif].get(Base.ColorSpace) != _SRGB_SPACE
+        if is_adobe_rgb and not (profile or chunks) and image.mode in ("RGB", "RGBA"):
+            profile = adobe_rgb.build_profile()
+        return ImageMetadata(profile, tags, _read_dpi(image, exif), chunks, texts)
     except (*PILLOW_ERRORS, ZeroDivisionError):
         warn_once(f"{path}: its EXIF data are damaged, and are left out")
-        return ImageMetadata(profile, {}, _read_dpi(image, Pillow.Exif()), chunks)
+        return ImageMetadata(profile, {}, _read_dpi(image, Pillow.Exif()), chunks, texts)
+
+
+def _read_interop_index(image: Pillow.Image, exif: Pillow.Exif) -> str:
+    """A camera states its colour space there. Editors often leave a broken pointer, which must not cost other tags."""
+    if image.mode in _NON_RGB_MODES or IFD.Interop not in exif.get_ifd(IFD.Exif):
+        return ""
+    try:
+        index = exif.get_ifd(IFD.Interop).get(Base.InteropIndex)
+    except PILLOW_ERRORS:
+        return ""
+    return index if isinstance(index, str) else ""
+
+
+def _read_texts(path: Path, image: Pillow.Image) -> dict[str, str]:
+    """Keywords such as `date:create` and `Raw profile type exif` describe the original's file."""
+    if isinstance(xmp := image.info.get("xmp"), bytes) and _XMP_TEXT.search(xmp):
+        warn_once(f"{path}: the texts in its XMP data are not kept: copy them with a photo editor if you need them")
+    if isinstance(image, PngImageFile) and not image.is_animated:  # Pillow would decode all frames
+        return {key: text for key, text in image.text.items() if ":" not in key and not key.startswith("Raw profile")}
+    comment = image.info.get("comment")
+    if not isinstance(comment, bytes) or not (comment := comment.replace(b"\0", b"")):
+        return {}
+    try:
+        return {_COMMENT: comment.decode()}
+    except UnicodeDecodeError:
+        return {_COMMENT: comment.decode("latin-1")}
 
 
 def _read_colour_chunks(path: Path) -> tuple[tuple[bytes, bytes], ...]:
