@@ -255,6 +255,7 @@ class EvaluationData(OwnData):
         self, folder: Path, listing: Listing, classes: Collection[str], examples: Sequence[Example] = ()
     ) -> None:
         super().__init__(folder, examples or listing.test_examples())
+        self.captions = listing.captions
         match_class = create_class_matcher(classes)
         labels = Counter(match_class(example.label) for example in self.test)
         self.unknown_classes = {label: n for label, n in sorted(labels.items()) if classes and label not in classes}

@@ -200,13 +200,14 @@ class Relay:
             raise DataError(f"the task must have one model and one configuration, but has {sorted(records)}")
         config = configs[CONFIG]
         run = spec.from_run_config(config)
+        rules = spec.get_reading_rules(config)
         config.update(spec.format_task_settings(run))  # so workers up to 0.6 follow the aggregator's preset too
         if run.strategy != tree.TREE.name:
             raise ConfigError(f"`neurofed relay` needs --strategy {tree.TREE.name}, but the run has {run.strategy!r}")
         if kind != EVALUATE or run_id != self._run_id:
             self._await_workers()
         if run_id != self._run_id:
-            self._begin_run(run_id, run)
+            self._begin_run(run_id, run, rules)
         received = model = arrays.get(ARRAYS, ArrayRecord())
         # Older workers need the whole model
         if EARLY_LAYERS in config and not self._grid.can_deliver(str(config[EARLY_LAYERS])):
@@ -225,7 +226,9 @@ class Relay:
         task_metrics = {**dict(means), **_combine_metrics(self._reported)}
         if missing := self._strategy.count_missing_workers(round_number):
             task_metrics[metrics.MISSING_WORKERS] = task_metrics.get(metrics.MISSING_WORKERS, 0) + missing
-        if outdated := [text for worker in self._fleet.workers() if (text := describe_outdated(run, worker))]:
+        if outdated := [
+            text for worker in self._fleet.workers() if (text := describe_outdated(run, worker, rules=rules))
+        ]:
             _LOG.warning("%s", "; ".join(outdated))
             task_metrics[metrics.OUTDATED_WORKERS] = task_metrics.get(metrics.OUTDATED_WORKERS, 0) + len(outdated)
         return RecordDict({_SUM_RECORD: total, METRICS: MetricRecord(task_metrics)})
@@ -242,7 +245,7 @@ class Relay:
             raise DataError("this relay has restarted during the round of sums")
         return self._sums.collect_as_relay(config)
 
-    def _begin_run(self, run_id: str, run: RunSpec) -> None:
+    def _begin_run(self, run_id: str, run: RunSpec, rules: int) -> None:
         flower.set_identity(LOCAL_RUN_NUMBER, flower.SERVER_NODE_ID)
         participants = Participants.from_run(run)
         self._grid = FleetGrid(
@@ -250,7 +253,7 @@ class Relay:
             run_id,
             stall_timeout_s=_STALL_TIME_FRACTION * run.stall_timeout_s or math.inf,
             total_timeout_s=run.round_timeout_s or math.inf,
-            takes_part=lambda worker: participants.include(worker) and not is_refused(run, worker),
+            takes_part=lambda worker: participants.include(worker) and not is_refused(run, worker, rules),
         )
         members = sum(map(participants.include, self._fleet.workers())) if run.data else self._workers
         policy = RoundPolicy(

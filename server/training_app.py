@@ -25,6 +25,7 @@ from neurofed.options import spec
 from neurofed.options.compatibility import RunSetup, protects_examples
 from neurofed.options.own_data import MAX_CLASSES
 from neurofed.options.plan import RunPlan
+from neurofed.options.reading_rules import ReadingRules
 from neurofed.options.standing import ends_burst
 from neurofed.report.uncounted import MAX_UNCOUNTED_LAYERS, describe_counted_share, describe_uncounted
 from neurofed.scoring.best import find_best_round
@@ -234,6 +235,8 @@ def _create_task_config(inputs: PlanInputs, origin: Lineage, services: AppServic
     config = {**origin.task_config(inputs.run, services.begun_unix_s), "num-server-rounds": inputs.rounds}
     if needs_held_out(inputs):
         config[HOLD_OUT] = True
+    if inputs.run.data:
+        config[spec.READING_RULES_KEY] = int(ReadingRules.from_version(services.read_snapshot().version))
     return config
 
 

@@ -393,7 +393,13 @@ class _TrainerCache:
             self._folders[key] = OwnFolder(name, node, self._decode_cache)
         initial = task.initial_model
         own_data = self._folders[key].load_round(
-            trainer.layout, state.store, state.run_id, round_number, initial, holds_out=task.holds_out
+            trainer.layout,
+            state.store,
+            state.run_id,
+            round_number,
+            initial,
+            holds_out=task.holds_out,
+            rules=task.reading_rules,
         )
         trainer.use_own_data(own_data)
         if task.sums_obstacle is not None:

@@ -302,7 +302,7 @@ class FleetClient:
             background_tasks.append(asyncio.create_task(self._end_on_new_certificate(call, stream, self._credentials)))
         try:
             async for frame in call:
-                if frame.kind == "task" and protocol.PRESET_VALUES not in joined.capabilities:
+                if frame.kind == "task" and protocol.STATED_RULES not in joined.capabilities:
                     _add_aggregator_version(frame.message.task, joined.version)
                 self._handle(stream, frame)
         except grpc.aio.AioRpcError as error:
@@ -499,7 +499,7 @@ class FleetClient:
 
 
 def _add_aggregator_version(task: fleet_pb2.Task, aggregator_version: str) -> None:
-    """Let the task's preset mean what it does in that version. A relay above may have done so already."""
+    """Let the task's preset and reading rules be those of that version. A relay above may have done so already."""
     for config in task.content.configs.values():
         if "preset" in config.values and AGGREGATOR_VERSION_KEY not in config.values:
             config.values[AGGREGATOR_VERSION_KEY].text = aggregator_version

@@ -9,13 +9,15 @@ from pathlib import Path
 
 from neurofed.errors import ConfigError
 from neurofed.options.model_choice import split_model_choice
+from neurofed.options.reading_rules import NEWEST_RULES
 from neurofed.storage.run_folder import STATE_FOLDER
 from neurofed.v1.control_pb2 import RunSpec
 from worker.own_data import choose_examples, describe_poor_split
+from worker.run_listing import read_run_listing
 from worker.split_history import STATE_PREFIX, find_history
 from worker.state import State, StateStore
 from workloads import registry
-from workloads.data.private.listing import Layout, read_folder
+from workloads.data.private.listing import Layout
 
 _LOG = logging.getLogger(__name__)
 
@@ -43,7 +45,8 @@ def continue_splits(folder: Path, run: RunSpec, parts: Sequence[Path], *, resume
     layout = registry.find_layout(registry.resolve_settings(run)) or Layout(())
     for store, part in zip(stores, parts, strict=True):
         with contextlib.suppress(OSError, ConfigError):  # the worker reports these
-            listing = read_folder(part, layout)
+            states = store.folder / folder.name / f"{STATE_PREFIX}{run.data}"
+            listing = read_run_listing(part, layout, states, NEWEST_RULES)
             examples, _ = choose_examples(part, listing, store, folder.name, run.data, initial, is_late=False)
             if warning := describe_poor_split(listing, examples):
                 _LOG.warning("%s: %s", part.name, warning)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import logging
 import threading
 import time
@@ -12,11 +13,12 @@ from typing import Final, Literal
 from neurofed.errors import ConfigError
 from neurofed.options.data_faults import MAX_UNREADABLE_FRACTION
 from neurofed.options.own_data import is_class_name, limit_offer_size
+from neurofed.options.reading_rules import NEWEST_RULES, ReadingRules
 from neurofed.v1 import fleet_pb2
 from neurofed.v1.fleet_pb2 import DataFault, DataOffer
 from worker.continual.turnover import DeletionCounter
 from worker.data_faults import count_unreadable, has_closed_folders, leave_out_unreadable
-from worker.split_history import STATE_PREFIX, has_earlier_rules, has_earlier_times
+from worker.split_history import STATE_PREFIX, list_possible_rules, read_state
 from workloads.data.camera.limits import UNLABELLED_FOLDER
 from workloads.data.camera.unlabelled import list_unlabelled
 from workloads.data.private.listing import FolderContent, Listing, read_content
@@ -152,16 +154,20 @@ class FolderWatch:
 
     def _read_content(self, name: str, folder: Path) -> tuple[FolderContent, str]:
         """A stored run of an earlier version must get its data, also if today's rules refuse their tables."""
-        try:
-            content = leave_out_unreadable(folder, read_content(folder))
+
+        def read(rules: ReadingRules) -> tuple[FolderContent, str]:
+            content = leave_out_unreadable(folder, read_content(folder, rules=rules))
             return content, content.find_usable_kind()
+
+        try:
+            return read(NEWEST_RULES)
         except ConfigError:
-            states = list(self._state.glob(f"*/{STATE_PREFIX}{name}")) if self._state else []
-            if not any(map(has_earlier_times, states)):
-                raise
-        as_earlier = any(map(has_earlier_rules, states))
-        content = leave_out_unreadable(folder, read_content(folder, as_earlier=as_earlier, earlier_times=True))
-        return content, content.find_usable_kind()
+            states = map(read_state, self._state.glob(f"*/{STATE_PREFIX}{name}") if self._state else ())
+            stored = {rules for state in states if state for rules in list_possible_rules(state)}
+            for rules in sorted(stored - {NEWEST_RULES}, reverse=True):
+                with contextlib.suppress(ConfigError):
+                    return read(rules)
+            raise
 
     def _disclose(self, found: DataOffer, deleted: int) -> DataOffer:
         """The part of a full offer that the aggregator may learn."""

@@ -13,39 +13,42 @@ import contextlib
 import hashlib
 import logging
 import secrets
-import zlib
 from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import replace
 from pathlib import Path
 from typing import Any, Final
 
-import numpy as np
-
 from neurofed import metrics
 from neurofed.errors import ConfigError, NeuroFedError, PrivateError
+from neurofed.options.reading_rules import NEWEST_RULES, ReadingRules
 from neurofed.storage.files import write_atomically
 from neurofed.system.memory import is_shortage
 from worker.example_digests import hash_contents
 from worker.jobs import TaskCancelled
+from worker.run_listing import read_run_listing
 from worker.split_history import (
+    FILE_LIST,
+    HELD_OUT_LIST,
     STATE_PREFIX,
     SplitHistory,
     find_history,
-    has_earlier_rules,
-    has_earlier_times,
+    pack_paths,
     read_history,
+    read_state,
+    unpack_paths,
 )
 from worker.state import State, StateStore
 from workloads.data.frame_folders import list_source_files
 from workloads.data.private.groups import find_private_group
 from workloads.data.private.held_out import describe_imbalance, is_held_out, set_sides, shares_groups
-from workloads.data.private.listing import Listing, read_as_earlier, read_folder, read_with_earlier_times
+from workloads.data.private.listing import Listing
 from workloads.data.private.reading_options import advise_option
+from workloads.notices import warn_once
 from workloads.own_data import DecodeCache, Example, Layout, OwnData
 
 FOLDER_PREFIX: Final = "data-"
 """Prefix in a node's configuration: the value of `data-NAME` is the folder of the data `NAME`."""
 _KEY_FILE, _KEY_BYTES, _DIGEST_BYTES = "own.key", 32, 6  # events store the digest as a double, exact up to 53 bits
-_FILE_LIST, _HELD_OUT_LIST = "list", "held-out-list"
 _LOG = logging.getLogger(__name__)
 
 
@@ -80,27 +83,29 @@ class OwnFolder:
         initial: str = "",
         *,
         holds_out: bool = False,
+        rules: int = NEWEST_RULES,
     ) -> OwnData:
         """The examples of a round, in a run that starts from the model `initial` if there is one.
 
         The first time, these are all examples in the folder, and their list is stored. If the round is repeated, files
-        that are not in the list are left out. For `holds_out`, see `SplitHistory.choose_sides`.
+        that are not in the list are left out. For `holds_out`, see `SplitHistory.choose_sides`, and for the run's
+        `rules`, see `read_run_listing`.
         """
         states = store.folder / run_id / f"{STATE_PREFIX}{self._name}"
-        listing = self._read_listing(layout, states, as_earlier=has_earlier_rules(states))
+        listing = self._read_listing(layout, states, rules)
         state = store.load(run_id, f"{STATE_PREFIX}{self._name}", round_number + 1)
         if state is None or state.round_number != round_number:
             examples, history = choose_examples(
                 self._folder, listing, store, run_id, self._name, initial, is_late=round_number > 1, holds_out=holds_out
             )
             held_out = [example for example in examples if example.held_out]
-            state = State(round_number, {_FILE_LIST: _pack_paths(examples), _HELD_OUT_LIST: _pack_paths(held_out)})
+            state = State(round_number, {FILE_LIST: pack_paths(examples), HELD_OUT_LIST: pack_paths(held_out)})
             store.save(run_id, f"{STATE_PREFIX}{self._name}", history.add_to(state) if history else state)
         else:
-            first_paths = _unpack_paths(state.arrays[_FILE_LIST])
+            first_paths = unpack_paths(state.arrays[FILE_LIST])
             examples = [e for e in _restore_sides(listing, SplitHistory.from_state(state)) if e.path in first_paths]
-            if _HELD_OUT_LIST in state.arrays:  # since version 0.6, a unit may have examples on both sides
-                held_paths = _unpack_paths(state.arrays[_HELD_OUT_LIST])
+            if HELD_OUT_LIST in state.arrays:  # since version 0.6, a unit may have examples on both sides
+                held_paths = unpack_paths(state.arrays[HELD_OUT_LIST])
                 examples = [example._replace(held_out=example.path in held_paths) for example in examples]
         if not self._warned and (warning := describe_poor_split(listing, examples)):
             self._warned = True
@@ -108,18 +113,24 @@ class OwnFolder:
         self._cache.forget_others(self._folder, {self._folder / example.path for example in examples})
         own_data = OwnData(self._folder, examples, self._cache)
         own_data.only_chooses = not listing.divided and shares_groups(examples)
+        own_data.captions = listing.captions
         return own_data
 
-    def load_units(self, layout: Layout, store: StateStore, run_id: str) -> tuple[OwnData, bool]:
+    def load_units(
+        self, layout: Layout, store: StateStore, run_id: str, rules: int = NEWEST_RULES
+    ) -> tuple[OwnData, bool]:
         """The training examples for differential privacy, and whether they have groups. Nothing is held out.
 
         A held-out set would not be scored, and balancing it would let one example change the sides of others. An
         example's unit is its group, or else its file, whatever other files there are. Later runs will not hold these
         out.
         """
-        listing = self._read_listing(layout, store.folder / run_id / f"{STATE_PREFIX}{self._name}")
+        states = store.folder / run_id / f"{STATE_PREFIX}{self._name}"
+        # Older rules miss groups that epsilon must cover, so the aggregator cannot ask for them
+        oldest = ReadingRules.V0_5 if read_state(states) else NEWEST_RULES
+        listing = self._read_listing(layout, states, rules, oldest)
         examples = [e._replace(held_out=False) for e in listing.examples if not (listing.divided and e.held_out)]
-        history = SplitHistory(earlier_times=listing.options.earlier_times).record(examples)
+        history = SplitHistory(rules=listing.options.rules).record(examples)
         store.save(run_id, f"{STATE_PREFIX}{self._name}", history.add_to(State(0)))
         groups = {e.path: find_private_group(listing.entries[e.path], listing.options) for e in examples}
         if ungrouped := [path for path, group in groups.items() if listing.entries[path].group and not group]:
@@ -130,14 +141,20 @@ class OwnFolder:
         units = [example._replace(unit=groups[example.path] or f"/{example.path}") for example in examples]
         return OwnData(self._folder, units, DecodeCache(0)), any(groups.values())
 
-    def _read_listing(self, layout: Layout, states: Path, *, as_earlier: bool = False) -> Listing:
+    def _read_listing(
+        self, layout: Layout, states: Path, rules: int, oldest: ReadingRules = ReadingRules.V0_4
+    ) -> Listing:
         try:
-            if as_earlier:
-                return read_as_earlier(self._folder, layout)
-            return (read_with_earlier_times if has_earlier_times(states) else read_folder)(self._folder, layout)
+            listing = read_run_listing(self._folder, layout, states, rules, oldest)
         except (OSError, ConfigError) as error:
             _LOG.error("%s cannot be read: %s", self._folder, error)
             raise PrivateError(f"data {self._name!r} cannot be read now: see this worker's log") from error
+        if listing.tables and listing.options.rules < NEWEST_RULES:
+            warn_once(
+                f"data {self._name}: the run {states.parent.name} reads {listing.tables[0]} as version "
+                f"{listing.options.rules.version} did: for today's rules, start a new run on an updated aggregator"
+            )
+        return listing
 
 
 def choose_examples(
@@ -155,7 +172,7 @@ def choose_examples(
 
     Args:
         folder: the private data.
-        listing: the folder as it is now.
+        listing: the folder as it is now, from `read_run_listing`.
         store: the worker's states.
         run_id: the run.
         name: name of the data.
@@ -172,24 +189,20 @@ def choose_examples(
         history = SplitHistory()
     if history is None:
         return _restore_sides(listing, None), None
-    listing = _apply_rules(listing, history)
+    history = replace(history, rules=listing.options.rules)
+    listing = _select_test_split(listing)
     contents = {} if listing.divided else hash_contents(folder, listing.examples)
     examples = history.choose_sides(listing, contents, may_add=has_state or not is_late, holds_out=holds_out)
     return examples, history.record(examples, contents)
 
 
-def _apply_rules(listing: Listing, history: SplitHistory | None) -> Listing:
-    """A run keeps the splits, groups and time ranges of the version that began it."""
-    if history is None or history.earlier_rules:
-        return listing.apply_earlier_rules()
-    if history.earlier_times:
-        listing = listing.apply_earlier_times()
-    return listing.hold_out_validation()
+def _select_test_split(listing: Listing) -> Listing:
+    return listing if listing.options.rules < ReadingRules.V0_5 else listing.hold_out_validation()
 
 
 def _restore_sides(listing: Listing, history: SplitHistory | None) -> list[Example]:
     """The sides of a stored round. Without a history, the names alone decide."""
-    listing = _apply_rules(listing, history)
+    listing = _select_test_split(listing)
     if listing.divided:
         return listing.examples
     if history:
@@ -249,15 +262,6 @@ def _load_or_create_key(path: Path) -> bytes:
     key = secrets.token_bytes(_KEY_BYTES)
     write_atomically(path, key, 0o600)
     return key
-
-
-def _pack_paths(examples: Sequence[Example]) -> np.ndarray[tuple[int], np.dtype[np.uint8]]:
-    text = "\0".join(example.path for example in examples)
-    return np.frombuffer(zlib.compress(text.encode(errors="surrogateescape"), 1), np.uint8)
-
-
-def _unpack_paths(packed: Any) -> frozenset[str]:
-    return frozenset(zlib.decompress(packed.tobytes()).decode(errors="surrogateescape").split("\0"))
 
 
 @contextlib.contextmanager

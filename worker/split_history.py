@@ -8,17 +8,19 @@ from __future__ import annotations
 
 import contextlib
 import functools
+import zlib
 from collections.abc import Collection, Container, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from types import MappingProxyType
-from typing import Final
+from typing import Any, Final
 
 import numpy as np
 import numpy.typing as npt
 import xxhash
 
 from neurofed.errors import DataError
+from neurofed.options.reading_rules import NEWEST_RULES, ReadingRules
 from neurofed.storage import state_file
 from worker.state import State
 from workloads.data.private.class_names import normalize_name
@@ -28,6 +30,8 @@ from workloads.data.private.listing import Listing
 Digests = npt.NDArray[np.uint64]
 STATE_PREFIX: Final = "data-"
 """With the name of the data, the name of their state."""
+FILE_LIST, HELD_OUT_LIST = "list", "held-out-list"
+"""The arrays of a state with the paths of its round."""
 Contents = Mapping[str, int]
 """A digest of each example's content, by its path."""
 _NO_CONTENTS: Final[Contents] = MappingProxyType({})
@@ -43,36 +47,34 @@ class SplitHistory:
             owner states other groups later.
         held_out: the units that were always held out.
         complete: False if it was also trained without a record. Then only what the names hold out is safe.
-        earlier_rules: True if it has units of version 0.4 or earlier, see `Listing.apply_earlier_rules`.
+        rules: those by which its units were read.
         trained_contents: the contents that it may have been trained on. Versions up to 0.5 did not record them.
         held_out_contents: those that were held out. One is in both if the folder has copies on both sides.
-        earlier_times: True if version 0.5 or an earlier one has begun the run, see `Listing.apply_earlier_times`.
     """
 
     trained: Digests = field(default_factory=lambda: _hash_units(()))
     held_out: Digests = field(default_factory=lambda: _hash_units(()))
     complete: bool = True
-    earlier_rules: bool = False
+    rules: ReadingRules = NEWEST_RULES
     trained_contents: Digests = field(default_factory=lambda: _hash_units(()))
     held_out_contents: Digests = field(default_factory=lambda: _hash_units(()))
-    earlier_times: bool = False
 
     @classmethod
     def from_state(cls, state: State) -> SplitHistory | None:
         """None for the state of a run that began with a version in which the names alone decided."""
         if "trained" not in state.arrays:
             return None
-        earlier_rules = state.facts.get("earlier-rules", True)
-        earlier_times = state.facts.get("earlier-times", True)
         contents = [state.arrays.get(name, _hash_units(())) for name in _CONTENT_ARRAYS]
         units = state.arrays["trained"], state.arrays["held-out"]
-        return cls(*units, state.facts["complete"], earlier_rules, contents[0], contents[1], earlier_times)
+        return cls(*units, state.facts["complete"], list_possible_rules(state)[0], contents[0], contents[1])
 
     def add_to(self, state: State) -> State:
         """The state with this history."""
         arrays = {**state.arrays, "trained": self.trained, "held-out": self.held_out}
         arrays.update(zip(_CONTENT_ARRAYS, (self.trained_contents, self.held_out_contents), strict=True))
-        facts = {"complete": self.complete, "earlier-rules": self.earlier_rules, "earlier-times": self.earlier_times}
+        facts = {"complete": self.complete, "rules": int(self.rules)}
+        # A board that goes back to version 0.7 or earlier needs these
+        facts |= {"earlier-rules": self.rules < ReadingRules.V0_5, "earlier-times": self.rules < ReadingRules.V0_6}
         return State(state.round_number, arrays, facts)
 
     def choose_sides(
@@ -116,6 +118,11 @@ class SplitHistory:
         """The examples with the sides that they had when they were last recorded."""
         return set_sides(examples, _select_units(list({example.unit for example in examples}), self.held_out))
 
+    def select_known(self, examples: Sequence[Example]) -> list[Example]:
+        """The examples whose units have had a side."""
+        known = _select_units([example.unit for example in examples], np.union1d(self.trained, self.held_out))
+        return [example for example in examples if example.unit in known]
+
     def record(self, examples: Collection[Example], contents: Contents = _NO_CONTENTS) -> SplitHistory:
         """The history after a round with these examples."""
         held_out = _hash_units(example.unit for example in examples if example.held_out)
@@ -132,14 +139,14 @@ class SplitHistory:
 
     def translate(self, listing: Listing) -> SplitHistory:
         """The history for a new run, in which a model of an earlier version meets today's groups."""
-        if self.complete and not self.earlier_rules:
-            return replace(self, earlier_times=False)
+        if self.complete and self.rules >= ReadingRules.V0_5:
+            return self
         units = {example.path: example.unit for example in listing.examples}
-        regrouped = [e for e in listing.apply_earlier_rules().examples if units.get(e.path, e.unit) != e.unit]
+        earlier = listing.apply_rules(ReadingRules.V0_4)
+        regrouped = [e for e in earlier.examples if units.get(e.path, e.unit) != e.unit]
         trained = _select_units([example.unit for example in regrouped], self.trained)
         seen = (e for e in regrouped if e.unit in trained or not (self.complete or is_held_out(e.unit)))
-        merged = self.merge(SplitHistory(_hash_units(map(_name_path, seen))))
-        return replace(merged, earlier_rules=False, earlier_times=False)
+        return self.merge(SplitHistory(_hash_units(map(_name_path, seen))))
 
     def merge(self, other: SplitHistory) -> SplitHistory:
         """The history of a model that has both."""
@@ -151,10 +158,8 @@ class SplitHistory:
             held = np.union1d(self.held_out_contents, other.held_out_contents)
             held_out_contents = np.union1d(held_out_contents, np.setdiff1d(held, trained_contents))
         complete = self.complete and other.complete
-        earlier_rules = self.earlier_rules or other.earlier_rules
-        contents = trained_contents, held_out_contents
-        earlier_times = self.earlier_times or other.earlier_times
-        return SplitHistory(trained, held_out, complete, earlier_rules, *contents, earlier_times)
+        rules = min(self.rules, other.rules)
+        return SplitHistory(trained, held_out, complete, rules, trained_contents, held_out_contents)
 
     def _list_copies(self) -> Digests:
         return np.intersect1d(self.trained_contents, self.held_out_contents)
@@ -162,7 +167,7 @@ class SplitHistory:
     def keep_trained(self) -> SplitHistory:
         """The history of a model that may come from this one, or from a run without a record."""
         contents = self.trained_contents, self._list_copies()
-        return SplitHistory(self.trained, _hash_units(()), False, False, *contents)
+        return SplitHistory(self.trained, _hash_units(()), False, NEWEST_RULES, *contents)
 
 
 def _hold_out(examples: Iterable[Example], paths: Container[str]) -> list[Example]:
@@ -200,20 +205,20 @@ def find_history(runs: Mapping[str, Sequence[Path]], initial: str) -> SplitHisto
     return functools.reduce(SplitHistory.merge, known, SplitHistory()).keep_trained()
 
 
-def has_earlier_rules(states: Path) -> bool:
-    """Whether a folder has the states of a run that version 0.4 or an earlier one has begun."""
-    if not any(states.glob("round-*")):
-        return False
-    history = read_history(states)
-    return history is None or history.earlier_rules
+def list_possible_rules(state: State) -> list[ReadingRules]:
+    """The rules by which a stored round may have been read. The states of versions 0.6 and 0.7 look alike."""
+    if "rules" in state.facts:
+        return [ReadingRules(min(state.facts["rules"], NEWEST_RULES))]
+    if state.facts.get("earlier-rules", True):
+        return [ReadingRules.V0_4]
+    if state.facts.get("earlier-times", True):
+        return [ReadingRules.V0_5]
+    return [ReadingRules.V0_7, ReadingRules.V0_6]
 
 
-def has_earlier_times(states: Path) -> bool:
-    """Whether a folder has the states of a run that version 0.5 or an earlier one has begun."""
-    if not any(states.glob("round-*")):
-        return False
-    history = read_history(states)
-    return history is None or history.earlier_times
+def read_state(folder: Path) -> State | None:
+    """The newest readable state in a folder, as `read_history` finds it."""
+    return _find_newest_state(folder)[0]
 
 
 def _read_histories(runs: Iterable[Path]) -> list[SplitHistory | None]:
@@ -222,8 +227,28 @@ def _read_histories(runs: Iterable[Path]) -> list[SplitHistory | None]:
 
 def read_history(folder: Path) -> SplitHistory | None:
     """The newest history among the states in a folder. Unlike `StateStore.load`, it is safe beside a running worker."""
-    for skipped, path in enumerate(sorted(folder.glob("round-*"), reverse=True)):
+    state, skipped = _find_newest_state(folder)
+    if state is None:
+        return SplitHistory(complete=False)
+    history = SplitHistory.from_state(state)
+    return replace(history, complete=False) if history and skipped else history
+
+
+def _find_newest_state(folder: Path) -> tuple[State | None, int]:
+    """Also returns the number of newer states, which are damaged."""
+    paths = sorted(folder.glob("round-*"), reverse=True)
+    for skipped, path in enumerate(paths):
         with contextlib.suppress(DataError):
-            history = SplitHistory.from_state(State(0, *state_file.read(path)))
-            return replace(history, complete=False) if history and skipped else history
-    return SplitHistory(complete=False)
+            return State(0, *state_file.read(path)), skipped
+    return None, len(paths)
+
+
+def pack_paths(examples: Sequence[Example]) -> npt.NDArray[np.uint8]:
+    """The paths of some examples, as an array of a state."""
+    text = "\0".join(example.path for example in examples)
+    return np.frombuffer(zlib.compress(text.encode(errors="surrogateescape"), 1), np.uint8)
+
+
+def unpack_paths(packed: Any) -> frozenset[str]:
+    """The inverse of `pack_paths`."""
+    return frozenset(zlib.decompress(packed.tobytes()).decode(errors="surrogateescape").split("\0"))

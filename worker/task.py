@@ -13,6 +13,7 @@ from typing import Any
 from flwr.app import Context, Message
 
 from neurofed.errors import DataError
+from neurofed.options.spec import get_reading_rules
 from neurofed.secagg.messages import SESSION
 from neurofed.transport.record_names import (
     BEGUN,
@@ -120,6 +121,11 @@ class TaskConfig:
     def holds_out(self) -> bool:
         """Whether the run needs held-out examples of each worker, to choose its model."""
         return HOLD_OUT in self.record
+
+    @property
+    def reading_rules(self) -> int:
+        """The number of the run's `ReadingRules`."""
+        return get_reading_rules(self.record)
 
     @property
     def model_round(self) -> int:

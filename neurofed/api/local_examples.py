@@ -44,7 +44,7 @@ def check_examples(data: LocalData, run_spec: RunSpec) -> list[str]:
             continue
         except ConfigError as error:
             raise ConfigError(f"--data: {folder}: {error}") from None
-        if listing.examples and layout.captioned and not listing.captions.path:
+        if listing.examples and listing.captions.problem and not (listing.captions.path and run_spec.min_workers):
             raise ConfigError(f"--data: {listing.captions.problem}")
         if listing.examples:
             listings[folder] = listing

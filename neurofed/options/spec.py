@@ -27,6 +27,7 @@ from neurofed.options.earlier_presets import add_earlier_values, find_implied_va
 from neurofed.options.model_choice import split_model_choice
 from neurofed.options.own_data import require_data_name
 from neurofed.options.preset_values import encode_preset, find_differing_values
+from neurofed.options.reading_rules import ReadingRules
 from neurofed.options.settings import key_to_field
 from neurofed.plugins import installed
 from neurofed.v1.control_pb2 import RunSpec
@@ -419,7 +420,9 @@ _IMPLIED_KEY = "implied-settings"
 PRESET_VALUES_KEY = "preset-values"
 """The key of `encode_preset` in a task."""
 AGGREGATOR_VERSION_KEY = "aggregator-version"
-"""Aggregators up to 0.6 state no values. A worker or relay adds their version to a task, under this key."""
+"""Aggregators up to 0.6 state no values, and up to 0.7 no reading rules. A worker or relay adds their version."""
+READING_RULES_KEY = "reading-rules"
+"""In a task on private data, the key of the run's `ReadingRules`."""
 TASK_SETTINGS_KEYS = (_IMPLIED_KEY, PRESET_VALUES_KEY, AGGREGATOR_VERSION_KEY)
 """The keys that `from_run_config` reads beside those of `to_run_config`."""
 
@@ -489,6 +492,12 @@ def from_run_config(config: Mapping[str, object]) -> RunSpec:
     validate(spec)
     _follow_aggregators_preset(spec, values)
     return spec
+
+
+def get_reading_rules(config: Mapping[str, Any]) -> int:
+    """The number of a task's `ReadingRules`. Aggregators up to 0.7 state none, so their version decides."""
+    version = str(config.get(AGGREGATOR_VERSION_KEY, ""))
+    return int(config.get(READING_RULES_KEY, ReadingRules.from_version(version)))
 
 
 def _follow_aggregators_preset(spec: RunSpec, config: Mapping[str, object]) -> None:

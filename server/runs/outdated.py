@@ -8,6 +8,7 @@ from neurofed.metrics import BALANCED_ACCURACY
 from neurofed.options.compatibility import is_masked, protects_examples
 from neurofed.options.earlier_presets import find_misread_values
 from neurofed.options.plan import RunPlan
+from neurofed.options.reading_rules import NEWEST_RULES, ReadingRules
 from neurofed.options.settings import key_to_field
 from neurofed.transport.protocol import (
     CLASS_SCORES,
@@ -18,9 +19,12 @@ from neurofed.transport.protocol import (
     PARTITION_SIZES,
     PRESET_VALUES,
     ROUND_STATE,
+    STATED_RULES,
 )
 from neurofed.v1.control_pb2 import RunSpec
+from neurofed.v1.fleet_pb2 import LABEL_KIND_CLASSES, LABEL_KIND_NONE
 from server.fleet.workers import Worker
+from server.own_data import Participants
 from workloads import registry
 from workloads.pretrained import frozen
 from workloads.rules import WorkerNeed
@@ -53,11 +57,21 @@ _NEEDS_OF_OPTIONS: Final[tuple[WorkerNeed[Any], ...]] = (
         ROUND_STATE, lambda run, _: is_masked(run) and run.data, "reports metrics that show its number of examples"
     ),
 )
+_MISREAD_CAPTIONS: Final = {
+    ReadingRules.V0_7: "the columns split and group of captions",
+    ReadingRules.V0_8: "stated columns and nested cells of captions",
+}
+_MISREAD_VIDEO_LABELS: Final = {
+    ReadingRules.V0_6: "time ranges",
+    ReadingRules.V0_7: "transcripts and exports of annotation tools",
+    ReadingRules.V0_8: "some exports of ELAN",
+}
+"""What each version of the reading rules has changed most."""
 
 
-def is_refused(run: RunSpec, worker: Worker) -> bool:
+def is_refused(run: RunSpec, worker: Worker, rules: int = NEWEST_RULES) -> bool:
     """Whether a worker is too old to take part at all. This is known before the run has a plan."""
-    return bool(find_refusal(run, worker))
+    return any(need.refused for need in (*_list_unmet_needs(run, worker), *_list_reading_needs(run, worker, rules)))
 
 
 def find_refusal(run: RunSpec, worker: Worker) -> str:
@@ -74,12 +88,13 @@ def find_fallback(run: RunSpec, worker: Worker) -> dict[str, str]:
     return {name: value for fallback in fallbacks for name, value in fallback.items()}
 
 
-def describe_outdated(run: RunSpec, worker: Worker, plan: RunPlan | None = None) -> str:
+def describe_outdated(run: RunSpec, worker: Worker, plan: RunPlan | None = None, rules: int = NEWEST_RULES) -> str:
     """A line for the user that names the worker and what it does wrong in this run; empty if it is new enough."""
     subject = f"{worker.name} has neurofed {worker.version}"
-    if refusal := find_refusal(run, worker):
+    needs = [*_list_unmet_needs(run, worker), *_list_reading_needs(run, worker, rules)]
+    if refusal := next((need.fault for need in needs if need.refused), ""):
         return f"{subject}, which {refusal}: update it to take part"
-    faults = [need.fault for need in _list_unmet_needs(run, worker)]
+    faults = [need.fault for need in needs]
     if plan and LATER_SUMS not in worker.capabilities:
         if plan.sums_in_bursts:
             faults.append("keeps all bursts from renewing their sums")
@@ -97,3 +112,30 @@ def _list_unmet_needs(run: RunSpec, worker: Worker) -> list[WorkerNeed[Any]]:
         fault = f"has other values of the preset {run.preset}, such as workload.{name}={misread[name]}"
         unmet.append(WorkerNeed(PRESET_VALUES, lambda _run, _settings: True, fault, refused=True))
     return unmet
+
+
+def _list_reading_needs(run: RunSpec, worker: Worker, rules: int) -> list[WorkerNeed[Any]]:
+    """A worker up to 0.7 reads its videos' tables by its own rules.
+
+    It does not report its tables. So it is refused only if its offer shows a misreading, and is otherwise named.
+    """
+    if not run.data or STATED_RULES in worker.capabilities:
+        return []
+    layout = registry.find_layout(registry.resolve_settings(run))
+    offer = Participants.from_run(run).select_offers([worker]).get(worker.name)
+    if not layout or not offer or "clips" not in layout.kinds or not (layout.captioned or layout.by_class):
+        return []
+    own = ReadingRules.from_version(worker.version)
+    changes = _MISREAD_CAPTIONS if layout.captioned else _MISREAD_VIDEO_LABELS
+    # Workers of 0.6 and 0.7 follow the earlier rules for time ranges
+    differing = [
+        text for since, text in changes.items() if own < since <= rules or max(rules, ReadingRules.V0_6) < since <= own
+    ]
+    if not differing:
+        return []
+    lacks_labels = offer.labels == LABEL_KIND_NONE or (layout.captioned and offer.labels == LABEL_KIND_CLASSES)
+    if own < rules and lacks_labels:
+        fault = f"finds no {'captions' if layout.captioned else 'classes'} in its data by its older reading rules"
+        return [WorkerNeed(STATED_RULES, lambda _run, _settings: True, fault, refused=True)]
+    fault = f"reads {differing[0]} differently from this run, if its data have any"
+    return [WorkerNeed(STATED_RULES, lambda _run, _settings: True, fault)]

@@ -11,6 +11,7 @@ from neurofed.events.log import EventLog
 from neurofed.events.summary import one_line
 from neurofed.options.data_faults import list_data_faults
 from neurofed.options.plan import RunPlan
+from neurofed.options.reading_rules import ReadingRules
 from neurofed.v1 import monitor_pb2
 from neurofed.v1.control_pb2 import RunSpec
 from neurofed.v1.monitor_pb2 import Snapshot
@@ -45,6 +46,7 @@ class RunDataTracker:
         self._log, self._fleet = log, fleet
         self.participants = Participants.from_run(snapshot.spec)
         self._run, self._notes = snapshot.spec, set(snapshot.notes)
+        self._rules = ReadingRules.from_version(snapshot.version)
         self._noted_faults: set[tuple[str, str]] = set()
         self._may_fall_back = not snapshot.model_bytes  # the run has no model yet
         self._file_digests = _read_file_digests(snapshot)
@@ -54,7 +56,7 @@ class RunDataTracker:
         return self.participants.include(worker) and not self._is_refused(worker)
 
     def _is_refused(self, worker: Worker) -> bool:
-        return is_refused(self._adapt_run(worker), worker)
+        return is_refused(self._adapt_run(worker), worker, self._rules)
 
     def _adapt_run(self, worker: Worker) -> RunSpec:
         """The run as it would begin with this worker."""
@@ -79,7 +81,9 @@ class RunDataTracker:
     def note_refused(self) -> list[str]:
         """Tell the user which workers are too old to take part. Returns a line for each."""
         workers = filter(self.participants.include, self._fleet.workers())
-        lines = [describe_outdated(self._run, worker) for worker in workers if self._is_refused(worker)]
+        lines = [
+            describe_outdated(self._run, worker, rules=self._rules) for worker in workers if self._is_refused(worker)
+        ]
         for line in lines:
             self._note_once(line)
         return lines
@@ -96,7 +100,7 @@ class RunDataTracker:
     def note_outdated(self, plan: RunPlan) -> None:
         """Tell the user which workers are too old for a part of the plan."""
         for worker in filter(self.participants.include, self._fleet.workers()):
-            self._note_once(describe_outdated(self._run, worker, plan))
+            self._note_once(describe_outdated(self._run, worker, plan, self._rules))
 
     def agree_on_data(self) -> None:
         """Agree on the run's data and classes, once for all rounds.
@@ -130,7 +134,7 @@ class RunDataTracker:
             worker = next((worker for worker in self._fleet.roster() if worker.name == payload.name), None)
             payload.lacks_data = worker is not None and not self.participants.include(worker)
             if worker and not payload.lacks_data:
-                self._note_once(describe_outdated(self._adapt_run(worker), worker))
+                self._note_once(describe_outdated(self._adapt_run(worker), worker, rules=self._rules))
         if isinstance(payload, monitor_pb2.ResultReceived) and self._run.data:
             self.note_data_faults(worker for worker in self._fleet.roster() if worker.name == payload.worker)
         if isinstance(payload, monitor_pb2.ResultReceived) and payload.metrics.get(metrics.OUTDATED_WORKERS):

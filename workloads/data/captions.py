@@ -6,13 +6,14 @@ import csv
 import functools
 import io
 import re
+import sys
 import unicodedata
 from collections.abc import Iterable, Sequence
 from pathlib import Path
 
 from neurofed.errors import ConfigError, DataError
 from workloads.data.private.caption_table import CAPTION as CAPTION  # noqa: PLC0414 (a released path)
-from workloads.data.private.caption_table import CaptionTable
+from workloads.data.private.caption_table import Caption, CaptionTable
 from workloads.data.private.listing import Example, Layout, Listing, read_folder
 from workloads.data.tables import FILE
 from workloads.notices import warn_once
@@ -75,11 +76,12 @@ def split_captions(folder: Path, table: CaptionTable, examples: Sequence[Example
     captions: dict[str, list[Words]] = {}
     short = []
     for example in examples:
-        for caption in table.by_clip.get(example.path, ()):
-            if len(words := split_words(caption.text)) >= MIN_WORDS:
-                captions.setdefault(example.path, []).append(words)
-            else:
-                short.append(caption)
+        if example.path not in table.words:
+            table.words[example.path] = _split_by_length(table.by_clip.get(example.path, ()))
+        words, too_short = table.words[example.path]
+        if words:
+            captions[example.path] = list(words)
+        short += too_short
     path = folder / table.path
     if short:
         first = f"the first is {min(short).text[:80]!r} in line {min(short).line}"
@@ -89,6 +91,17 @@ def split_captions(folder: Path, table: CaptionTable, examples: Sequence[Example
     if examples and not captions:
         raise DataError(f"{path}: no row names one of these videos, such as {examples[0].path!r}: add their captions")
     return captions
+
+
+def _split_by_length(captions: Sequence[Caption]) -> tuple[list[Words], list[Caption]]:
+    """The words of the captions that are long enough, and the other captions."""
+    long, short = [], []
+    for caption in captions:
+        if len(words := split_words(caption.text)) >= MIN_WORDS:
+            long.append(tuple(map(sys.intern, words)))  # they stay in memory, and most words repeat
+        else:
+            short.append(caption)
+    return long, short
 
 
 def format_captions(listing: Listing, paths: Iterable[str]) -> str:

@@ -50,6 +50,7 @@ class Column:
         required: False if the table may lack the column, and if a cell with a number may be empty.
         needs_title: True if the column is never found by its position. Such columns come last.
         is_time: True if a number of seconds may also be written as `1:02.5` or `0:01:02.5`.
+        stated_title: the title that the user has chosen. It replaces the usual one and the synonyms.
     """
 
     name: str
@@ -58,6 +59,7 @@ class Column:
     required: bool = True
     needs_title: bool = False
     is_time: bool = False
+    stated_title: str = ""
 
 
 FILE = Column(
@@ -134,7 +136,7 @@ class TableStream:
         records = []
         try:
             _require_text(Record(1, list(self.titles)))
-            _refuse_equal_titles(Record(1, list(self.titles)), positions.values())
+            _refuse_equal_titles(Record(1, list(self.titles)), positions.values(), columns)
             for record in self.iter_records():
                 _refuse_extra_cells([record], len(self.titles), titled=True)
                 records.append(Record(record.line, [record.get(at) for at in positions.values()]))
@@ -350,12 +352,24 @@ def is_index_title(title: str) -> bool:
 
 def match_titles(cells: Sequence[str], columns: Sequence[Column]) -> dict[str, int]:
     """The position of each column that has one of its titles among the cells."""
-    titles, positions = [normalize_title(cell) for cell in cells], {}
+    stated = {column.name: find_title(cells, column.stated_title) for column in columns if column.stated_title}
+    positions = {name: at for name, at in stated.items() if at is not None}
+    every = [normalize_title(cell) for cell in cells]
+    free = ["" if at in positions.values() else title for at, title in enumerate(every)]
     for column in columns:
+        titles = every if column.name == FILE.name else free  # the files may also be the groups
         known = (normalize_title(title) for title in (column.name, *column.synonyms.split()))
-        if title := next((title for title in known if title in titles), ""):
+        if not column.stated_title and (title := next((title for title in known if title in titles), "")):
             positions[column.name] = titles.index(title)
     return positions
+
+
+def find_title(titles: Sequence[str], wanted: str) -> int | None:
+    """The position of a title, or else of one that differs only in case, punctuation or a remark in brackets."""
+    if wanted and wanted in titles:
+        return titles.index(wanted)
+    simple = normalize_title(wanted)
+    return next((at for at, title in enumerate(titles) if simple and normalize_title(title) == simple), None)
 
 
 def _has_all_titles(cells: Sequence[str], columns: Sequence[Column]) -> bool:
@@ -407,7 +421,7 @@ def _locate_columns(
     if columns[0].kind is str and _has_index(records, len(header.cells)):  # R writes no title for its row numbers
         header = Record(header.line, ["", *header.cells])
     titles, positions = [normalize_title(cell) for cell in header.cells], match_titles(header.cells, columns)
-    _refuse_equal_titles(header, positions.values())
+    _refuse_equal_titles(header, positions.values(), columns)
     missing = [column.name for column in columns if column.required and column.name not in positions]
     unknown = [at for at, title in enumerate(titles) if at not in positions.values()]
     unknown = [at for at in unknown if not is_index_title(titles[at])]
@@ -420,10 +434,12 @@ def _locate_columns(
     return header, dict(sorted(positions.items(), key=lambda item: item[1]))
 
 
-def _refuse_equal_titles(header: Record, positions: Iterable[int]) -> None:
+def _refuse_equal_titles(header: Record, positions: Iterable[int], columns: Sequence[Column]) -> None:
+    """The user may choose `text (de)` beside `text (en)`."""
+    stated = {column.stated_title for column in columns if header.cells.count(column.stated_title) == 1} - {""}
     titles = [normalize_title(cell) for cell in header.cells]
     for at in positions:
-        if titles.count(titles[at]) > 1:
+        if titles.count(titles[at]) > 1 and header.cells[at] not in stated:
             raise _LineError(header.line, f"two columns have the title {header.cells[at]!r}: rename or remove one")
 
 

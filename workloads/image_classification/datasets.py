@@ -6,9 +6,10 @@ import functools
 
 import numpy as np
 
+from neurofed.options.reading_rules import NEWEST_RULES, ReadingRules
 from workloads.data.dataset import ArrayDataset, Labelled, Splits, file_splits
 from workloads.data.private.held_out import describe_imbalance
-from workloads.data.private.listing import read_as_earlier, read_folder
+from workloads.data.private.listing import read_folder
 from workloads.data.synthetic.leaves import dead_leaves
 from workloads.data.synthetic.moving_actions import load_digit_scans
 from workloads.data.transforms import Pixels, SquareReader, fit_image
@@ -38,8 +39,8 @@ def load_images(settings: Settings, own: OwnData | None, own_classes: tuple[str,
         return load_digits(s.size)
     if s.data == "own":
         return file_splits(None, classes, read)
-    read_listing = read_as_earlier if s.tables == "0.4" else read_folder
-    shared = OwnData(folder, read_listing(folder, s.takes).examples)
+    rules = ReadingRules.V0_4 if s.tables == "0.4" else NEWEST_RULES
+    shared = OwnData(folder, read_folder(folder, s.takes, rules=rules).examples)
     _warn_of_large_photos(s, shared)
     if uneven := describe_imbalance((*shared.train, *shared.test)):  # no worker keeps a history of this folder
         warn_once(f"{folder}: the held-out set does not represent {uneven[0]}: divide it into `train` and `test`")

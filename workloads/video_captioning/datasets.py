@@ -15,7 +15,7 @@ import numpy as np
 
 from neurofed.errors import DataError
 from neurofed.storage.folders import expand_home
-from workloads.data.captions import MIN_WORDS, Words, read_captions
+from workloads.data.captions import MIN_WORDS, Words, read_captions, split_captions
 from workloads.data.dataset import Dataset, Indices, Splits
 from workloads.data.fit import Fit
 from workloads.data.private.disk_cache import DiskCache
@@ -366,7 +366,10 @@ def read_own_captions(own: OwnData) -> dict[str, list[Words]]:
         parts = {part.folder.name: read_own_captions(part) for part in own.parts if part.train}
         return {f"{name}/{path}": words for name, part in parts.items() for path, words in part.items()}
     examples = [*own.train, *own.test]
-    captions = read_captions(own.folder, examples)
+    if own.captions is None:
+        captions = read_captions(own.folder, examples)
+    else:
+        captions = split_captions(own.folder, own.captions, examples)
     if uncaptioned := [Path(example.path) for example in examples if example.path not in captions]:
         warn_once(
             f"{own.folder}: left out {len(uncaptioned)} of {len(examples)} clips without a caption of at least "

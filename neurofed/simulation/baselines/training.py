@@ -20,6 +20,7 @@ from neurofed.local_fleet import LocalData
 from neurofed.options import spec
 from neurofed.options.model_choice import split_model_choice
 from neurofed.options.plan import read_plan
+from neurofed.options.reading_rules import ReadingRules
 from neurofed.report.baselines import ACCURACY_HIGH, ACCURACY_LOW, FEDERATED, POOLED
 from neurofed.scoring.best import choose_score, rate
 from neurofed.scoring.scores import Evaluation
@@ -38,10 +39,11 @@ from server.sums.steps import apply_steps
 from worker.continual.replay import ReplayMemory
 from worker.disclosure import disclose_scores
 from worker.own_data import choose_examples
+from worker.run_listing import read_run_listing
+from worker.split_history import STATE_PREFIX
 from worker.state import StateStore
 from worker.trainer import Arrays, LocalOptions, Trainer
 from workloads.data.private.held_out import shares_groups
-from workloads.data.private.listing import read_for_run
 from workloads.data.private.pooled import PooledData
 from workloads.own_data import DecodeCache, OwnData
 from workloads.training import device
@@ -261,14 +263,17 @@ class BaselineTrainer:
 
     def _read_worker_folder(self, worker: str, path: Path) -> OwnData:
         """The examples have the sides that they had in the run."""
-        listing = read_for_run(path, self._trainer.layout, self._beginning.version)
         store = StateStore(self._folder / STATE_FOLDER / worker)
+        states = store.folder / self._beginning.run_id / f"{STATE_PREFIX}{self._run.data}"
+        rules = ReadingRules.from_version(self._beginning.version)
+        listing = read_run_listing(path, self._trainer.layout, states, rules)
         initial, _ = split_model_choice(self._run.initial)
         examples, _ = choose_examples(
             path, listing, store, self._beginning.run_id, self._run.data, initial, is_late=True, holds_out=True
         )
         own = OwnData(path, examples, self._cache)
         own.only_chooses = not listing.divided and shares_groups(examples)
+        own.captions = listing.captions
         return own
 
     @functools.cached_property

@@ -19,8 +19,8 @@ from server.own_data import load_test_data
 from server.rounds.lineage import Lineage
 from worker.local_splits import continue_splits
 from worker.offers import FolderWatch
-from worker.own_data import OwnFolder, _pack_paths
-from worker.split_history import _hash_units
+from worker.own_data import OwnFolder
+from worker.split_history import _hash_units, pack_paths
 from worker.state import State, StateStore
 from workloads import registry
 from workloads.data.private.held_out import SIDES_FILE
@@ -95,7 +95,7 @@ def test_a_class_that_was_all_trained_on_holds_out_a_new_session(folder, tmp_pat
 
 @pytest.mark.slow
 def test_a_run_of_a_released_worker_keeps_its_split_and_warns(folder, tmp_path, caplog):
-    stored = State(1, {"list": _pack_paths(list_examples(folder, IMAGES))})
+    stored = State(1, {"list": pack_paths(list_examples(folder, IMAGES))})
     StateStore(tmp_path / "state").save("old", "data-camera", stored)
     (again,) = _split(folder, tmp_path / "again", 1)
     for number in (1, 2, 3):
@@ -124,7 +124,7 @@ def test_other_groups_hold_out_nothing_that_was_trained_on_and_an_earlier_run_ke
 def test_a_new_run_holds_out_the_validation_split_and_a_stored_one_the_test_split(tmp_path):
     for split in ("train", "val", "test"):
         _fill(tmp_path / "data" / split, "cat", {f"in {split}": 1})
-    StateStore(tmp_path / "state").save("old", "data-camera", State(1, {"list": _pack_paths([])}))
+    StateStore(tmp_path / "state").save("old", "data-camera", State(1, {"list": pack_paths([])}))
     for _ in range(2):
         assert _held(_load(tmp_path / "data", tmp_path / "state", "new", 1)) == {"in val"}
         assert _held(_load(tmp_path / "data", tmp_path / "state", "old", 2)) == {"in test"}
@@ -148,7 +148,7 @@ def test_a_run_of_version_0_4_keeps_its_examples_whatever_its_table_has(tmp_path
     _write_distinct(data := tmp_path / "data", files)
     (data / name).write_text("\n".join([titles, *(row.format(file=file, label=files[file]) for file in files)]))
     store = StateStore(tmp_path / "state")
-    store.save("old", "data-camera", State(1, {"list": _pack_paths([])}))
+    store.save("old", "data-camera", State(1, {"list": pack_paths([])}))
     watch = FolderWatch({"camera": data}, state=store.folder)
     watch.look()
     assert watch.offers

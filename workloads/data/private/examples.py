@@ -15,6 +15,7 @@ import numpy as np
 import numpy.typing as npt
 
 from neurofed.errors import DataError
+from workloads.data.private.caption_table import CaptionTable
 from workloads.data.private.class_names import create_class_matcher
 from workloads.data.private.disk_cache import CacheEntry, DiskCache, read_file_version
 from workloads.data.private.listing import Example
@@ -88,6 +89,7 @@ class OwnData:
         unreadable: paths of examples that could not be read.
         other_classes: number of examples whose class the run does not have.
         only_chooses: whether the held-out examples are of groups that also train. Their scores are not shown.
+        captions: those of the folder, as the run reads them; None if they are not read yet.
     """
 
     def __init__(self, folder: Path, examples: Iterable[Example], decoded: DecodeCache | None = None) -> None:
@@ -99,6 +101,7 @@ class OwnData:
         self.unreadable: set[str] = set()
         self.other_classes = 0
         self.only_chooses = False
+        self.captions: CaptionTable | None = None
         self._has_run_labels = False
 
     def keep_classes(self, classes: Collection[str]) -> None:

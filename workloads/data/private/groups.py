@@ -21,6 +21,7 @@ import statistics
 from collections import Counter, defaultdict
 from collections.abc import Collection, Iterable, Sequence
 
+from neurofed.options.reading_rules import ReadingRules
 from workloads.data.clip_paths import ClipPath
 from workloads.data.private.class_names import normalize_name
 from workloads.data.private.layouts import Entry
@@ -36,7 +37,7 @@ _ROBOFLOW_NAME = re.compile(r"(.+)\.rf\.[0-9a-f]{32}\.\w+")
 def assign_groups(entries: Sequence[Entry], options: ReadingOptions) -> bool:
     """Give labelled entries their groups, and shorten their names to match. Returns whether there are tracks."""
     training = [entry for entry in entries if entry.split in ("", TRAIN)]
-    if not options.earlier_rules:
+    if options.rules >= ReadingRules.V0_5:
         for entry in entries:
             while _begins_with_container(entry.name):
                 entry.name = entry.name.partition("/")[2]
@@ -68,7 +69,7 @@ def _find_group(entry: Entry, options: ReadingOptions, *, tracks: bool) -> str:
 
 
 def _find_group_by_name(entry: Entry, options: ReadingOptions, *, tracks: bool) -> str:
-    if not options.earlier_rules and (copy := _ROBOFLOW_NAME.fullmatch(entry.name)):
+    if options.rules >= ReadingRules.V0_5 and (copy := _ROBOFLOW_NAME.fullmatch(entry.name)):
         return normalize_name(copy[1])
     if occasion := _OCCASION_NAME.fullmatch(entry.name):
         return occasion[1]

@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Final
 
 from neurofed.errors import ConfigError, DataError
+from neurofed.options.reading_rules import ReadingRules
 from workloads.data import images, videos
 from workloads.data.private.labels.assignment import Match, TableReport, assign_rows, match_rows
 from workloads.data.private.labels.doubts import check_unread_labels
@@ -52,18 +53,19 @@ def apply_tables(
         ConfigError: if a file seems to have the labels but cannot be used, or the classes have two readings.
     """
     report = TableReport()
-    if options.earlier_rules:
+    if options.rules < ReadingRules.V0_5:
         tables = [path for path in tables if _is_earlier_table(path)]
     if not tables and not any(options.columns.values()):
         return list(entries), report
     index = FileIndex(entries)
-    may_have_times = index.has_clips and not options.earlier_times
-    own = {path for path in tables if may_have_times and find_own_video(folder, path, index)}
+    may_have_times = index.has_clips and options.rules >= ReadingRules.V0_6
+    own = {path for path in tables if may_have_times and find_own_video(folder, path, index, options.rules)}
     chosen = [*_choose_tables([path for path in tables if path not in own], entries, options, report), *sorted(own)]
     surveys = [survey_table(folder, path, index, options) for path in chosen]
-    if not options.earlier_rules and (named_folders := _survey_folders(folder, surveys, entries, options)):
+    if options.rules >= ReadingRules.V0_5 and (named_folders := _survey_folders(folder, surveys, entries, options)):
         entries, surveys = named_folders
         report.names_folders = True
+    _reject_unfinished(surveys, options)
     read: dict[str, LabelTable] = {}
     matches: list[Match] = []
     dividing = select_dividing_tables(tables)
@@ -80,7 +82,7 @@ def apply_tables(
     divided = {match.entry.path for match in matches if match.row.time_range}
     if entries:
         _require_stated(surveys, read, options)
-    if "label" not in options.columns and not options.earlier_rules:
+    if "label" not in options.columns and options.rules >= ReadingRules.V0_5:
         covered = {match.entry.path for match in matches if match.row.label}
         unread = [replace(one, named=one.named - covered) for one in surveys if one.path not in labelling]
         twins = {remove_ending(path) for path, table in read.items() if table.rows}  # `train.json` beside `train.txt`
@@ -88,7 +90,7 @@ def apply_tables(
         report.doubts = check_unread_labels([one for one in unread if one.named or not covered], entries)
         lost = (one for one in surveys if _is_lost(one, covered, divided))
         report.doubts += [f"{one.path} is not used: {one.problem}" for one in lost]
-    if options.columns.get("start") != "" and not options.earlier_times:
+    if options.columns.get("start") != "" and options.rules >= ReadingRules.V0_6:
         report.time_doubts += _list_unread_times(surveys, divided)
     report.doubts = _shorten(report.doubts)
     report.time_doubts = _shorten(report.time_doubts)
@@ -99,6 +101,14 @@ def apply_tables(
         else:
             report.left_out[survey.path] = _explain_unused(survey, survey.path in labelling)
     return assigned, report
+
+
+def _reject_unfinished(surveys: Sequence[TableSurvey], options: ReadingOptions) -> None:
+    """The tiers of ELAN are classes only if no export has its classes in the annotations."""
+    annotated = [survey.path for survey in surveys if survey.is_elan and not survey.has_only_tiers]
+    for survey in surveys:
+        if annotated and survey.has_only_tiers and options.rules >= ReadingRules.V0_8:
+            survey.problem = f"its annotations are empty, unlike those of {annotated[0]}: write their classes in ELAN"
 
 
 def _shorten(doubts: list[str]) -> list[str]:
@@ -205,7 +215,7 @@ def _read_matches(
 ) -> tuple[LabelTable, list[Match]]:
     endings = set() if survey.index.has_folders else set(map(get_ending, survey.named))
     has_time = not endings or not endings.issubset(images.ENDINGS)
-    table = _read_table(folder, survey, options, report, has_time=has_time and not options.earlier_rules)
+    table = _read_table(folder, survey, options, report, has_time=has_time and options.rules >= ReadingRules.V0_5)
     rows = table.rows
     is_numbered = len(rows) > 1 and all(row.file.isdigit() and not row.time_range for row in rows)
     if endings and is_numbered and len({row.label for row in rows}) == len(rows):
@@ -216,7 +226,7 @@ def _read_matches(
         raise DataError(unused[0][1])
     if endings and any(one.row.time_range and get_ending(one.entry.path) not in videos.ENDINGS for one in matches):
         raise DataError(f"only videos have time ranges: to use whole files, {advise_option('start', '')}")
-    if not options.earlier_times:
+    if options.rules >= ReadingRules.V0_6:
         fitter = RangeFitter(folder, table.unit, options)
         matches = fitter.fit(matches)
         if fitter.unused and not matches:
@@ -238,7 +248,7 @@ def _read_table(
     """A table may only tell when its clips were recorded, or where they were cut out. That is not read."""
     assert survey.stream is not None
     read = partial(read_rows, folder, survey, survey.stream, options)
-    is_certain = options.columns.get("start") or options.earlier_times or survey.index.has_folders
+    is_certain = options.columns.get("start") or options.rules < ReadingRules.V0_6 or survey.index.has_folders
     if not has_time or "start" not in survey.positions or is_certain:
         return read(has_time=has_time)
     classes = {entry.label for cell in survey.cells for entry in survey.index.find(cell, survey.path)}
@@ -248,7 +258,7 @@ def _read_table(
         if not has_classes:
             report.time_doubts.append(f"the times in {survey.path} are dates, so whole videos are used: {advice}")
         return read(has_time=False)
-    if survey.video and any(classes) and not survey.is_elan:
+    if survey.video and any(classes) and not survey.is_elan and options.rules >= ReadingRules.V0_7:
         whole = read(has_time=False)
         if "label" not in whole.titles and not _cuts_without_labels(survey, whole, report):
             return whole

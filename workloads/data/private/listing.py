@@ -22,16 +22,16 @@ import stat
 from collections import Counter
 from collections.abc import Callable, Collection, Container, Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from functools import partial
+from functools import lru_cache, partial
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 from neurofed.errors import ConfigError
-from neurofed.options.earlier_presets import is_older
+from neurofed.options.reading_rules import NEWEST_RULES, ReadingRules
 from workloads.data import images, videos
 from workloads.data.clip_paths import ClipPath
 from workloads.data.private.caption_table import CAPTIONS as CAPTIONS  # noqa: PLC0414 (a released path)
-from workloads.data.private.caption_table import CaptionTable, apply_captions, find_caption_table
+from workloads.data.private.caption_table import CaptionTable, apply_captions, find_caption_table, hash_caption_tables
 from workloads.data.private.class_names import normalize_name
 from workloads.data.private.frame_entries import find_frames, join_into_folders, label_by_folders
 from workloads.data.private.groups import assign_groups, describe_groups, find_leaking_groups
@@ -42,7 +42,6 @@ from workloads.data.private.held_out import is_held_out as is_held_out  # noqa: 
 from workloads.data.private.label_tables import apply_tables
 from workloads.data.private.labels.assignment import TableReport
 from workloads.data.private.labels.table_names import CSV_ENDINGS, is_split_table, is_table
-from workloads.data.private.labels.unread_times import list_caption_doubts
 from workloads.data.private.layouts import Arrangement, Entry, apply_layout, recognise_layout
 from workloads.data.private.pairs import Pairing, find_pairs
 from workloads.data.private.reading_options import (
@@ -73,6 +72,7 @@ KINDS: Final[Mapping[str, frozenset[str]]] = {
 }
 """Endings of the files in a folder, by kind of data."""
 _ARCHIVE_ENDINGS: Final = frozenset({".zip", ".tar", ".gz", ".tgz", ".bz2", ".xz", ".zst", ".7z", ".rar"})
+_MAX_CACHED_LISTINGS: Final = 32
 _MAX_NAMES: Final = 3
 """Number of names that a summary gives for each reason."""
 
@@ -141,17 +141,11 @@ class Listing:
         """The classes of the examples."""
         return {example.label for example in self.examples} - {""}
 
-    def apply_earlier_rules(self) -> Listing:
-        """The listing with the splits and units that the runs of version 0.4 and earlier have."""
-        if self.read_again is None:
+    def apply_rules(self, rules: ReadingRules) -> Listing:
+        """The listing of the same files by the rules of another version."""
+        if self.read_again is None or rules == self.options.rules:
             return self
-        return self.read_again(_select_earlier_rules(self.options))
-
-    def apply_earlier_times(self) -> Listing:
-        """The listing with the time ranges that the runs of version 0.5 have."""
-        if self.read_again is None or self.options.earlier_times:
-            return self
-        return self.read_again(replace(self.options, earlier_times=True))
+        return self.read_again(self.options.select_rules(rules))
 
     def hold_out_validation(self) -> Listing:
         """The listing of a worker. Its held-out examples choose the model, so a validation split replaces the test."""
@@ -171,6 +165,8 @@ class Listing:
         if self.unused_rows:
             place, reason = self.unused_rows[0]
             warnings.append(f"rows of tables are not used ({len(self.unused_rows)}), such as {place}: {reason}")
+        if nested := [name for name in self.classes if name.startswith(("['", '["', "{'"))]:
+            warnings.append(f"the class {min(nested)[:60]} looks like a list: write one class into each cell")
         if groups := find_leaking_groups(self.entries.values()):
             warnings.append(
                 f"groups are both trained and tested on ({len(groups)}), such as {groups[0]!r}, so the scores may be "
@@ -252,7 +248,9 @@ class FolderContent(NamedTuple):
         return main
 
 
-def read_folder(folder: Path, layout: Layout, stated: Mapping[str, Any] | None = None) -> Listing:
+def read_folder(
+    folder: Path, layout: Layout, stated: Mapping[str, Any] | None = None, *, rules: ReadingRules = NEWEST_RULES
+) -> Listing:
     """Recognise the layout of a folder, and account for each file in it. `stated` has the values of `--read`.
 
     Raises:
@@ -263,31 +261,12 @@ def read_folder(folder: Path, layout: Layout, stated: Mapping[str, Any] | None =
     if not layout.by_class and (unused := set(stated or ()) - known):
         raise ConfigError(f"--read: {min(unused)} has no effect on data without classes: remove it")
     tree = _find_files(folder)
-    return read_tree(folder, tree, layout, load_options(folder, tree, stated))
-
-
-def read_as_earlier(folder: Path, layout: Layout) -> Listing:
-    """As `Listing.apply_earlier_rules`, also for a folder that `read_folder` refuses."""
-    tree = _find_files(folder)
-    return read_tree(folder, tree, layout, _select_earlier_rules(load_options(folder, tree)))
-
-
-def read_with_earlier_times(folder: Path, layout: Layout) -> Listing:
-    """As `Listing.apply_earlier_times`, also for a folder that `read_folder` refuses."""
-    tree = _find_files(folder)
-    return read_tree(folder, tree, layout, replace(load_options(folder, tree), earlier_times=True))
+    return read_tree(folder, tree, layout, load_options(folder, tree, stated).select_rules(rules))
 
 
 def read_for_run(folder: Path, layout: Layout, version: str) -> Listing:
     """As `read_folder`, by the rules of the version that has begun a run. An empty version is this one."""
-    if is_older(version, (0, 5)):
-        return read_as_earlier(folder, layout)
-    return read_with_earlier_times(folder, layout) if is_older(version, (0, 6)) else read_folder(folder, layout)
-
-
-def _select_earlier_rules(options: ReadingOptions) -> ReadingOptions:
-    layout = "" if options.layout == PAIRS else options.layout  # those versions knew no pairs
-    return replace(options, layout=layout, sessions="", tracks=None, earlier_rules=True, earlier_times=True)
+    return read_folder(folder, layout, rules=ReadingRules.from_version(version))
 
 
 def list_examples(folder: Path, layout: Layout) -> list[Example]:
@@ -308,13 +287,11 @@ def scan_folder(folder: Path) -> tuple[FolderSummary, Listing]:
 
 
 def read_content(
-    folder: Path, stated: Mapping[str, Any] | None = None, *, as_earlier: bool = False, earlier_times: bool = False
+    folder: Path, stated: Mapping[str, Any] | None = None, *, rules: ReadingRules = NEWEST_RULES
 ) -> FolderContent:
     """Read each kind of data on its own, so that none hides another. Arguments and errors are as in `read_folder`."""
     tree = _find_files(folder)
-    options = replace(load_options(folder, tree, stated), earlier_times=earlier_times)
-    if as_earlier:
-        options = _select_earlier_rules(options)
+    options = load_options(folder, tree, stated).select_rules(rules)
     endings = Counter(map(get_ending, tree.files))
     files = {kind: sum(endings[ending] for ending in KINDS[kind]) for kind in KINDS}
     listings: dict[str, Listing] = {}
@@ -360,7 +337,7 @@ def _read_any_layout(folder: Path, tree: FolderTree, kinds: tuple[str, ...], opt
 
 def _find_pairs(folder: Path, tree: FolderTree, kinds: tuple[str, ...], options: ReadingOptions) -> Pairing | None:
     """Another stated layout has no pairs."""
-    if kinds != ("images",) or options.layout not in ("", PAIRS) or options.earlier_rules:
+    if kinds != ("images",) or options.layout not in ("", PAIRS) or options.rules < ReadingRules.V0_5:
         return None
     return find_pairs(folder, [path for path in tree.files if get_ending(path) in KINDS["images"]])
 
@@ -378,7 +355,7 @@ def _read_any_labels(folder: Path, tree: FolderTree, kinds: tuple[str, ...], opt
     unlabelled = read_tree(folder, tree, Layout(kinds, False, bool(captions)), options)
     tables = {path: why for path, why in listing.left_out.items() if why.reason == Reason.UNUSED_TABLE}
     tables.pop(captions, None)
-    return replace(unlabelled, left_out={**unlabelled.left_out, **tables}, doubts=listing.doubts)
+    return replace(unlabelled, left_out={**unlabelled.left_out, **tables}, doubts=[*listing.doubts, *unlabelled.doubts])
 
 
 def find_splits(folder: Path) -> list[tuple[str, Path]]:
@@ -423,7 +400,10 @@ def read_tree(folder: Path, tree: FolderTree, layout: Layout, options: ReadingOp
 
     A classifier of videos gets folders of frames, if these have more classes than the video files.
     """
-    read = partial(_read_examples, folder, tree, layout, options or ReadingOptions())
+    options = options or ReadingOptions()
+    if layout.captioned and not layout.by_class and "clips" in layout.kinds:
+        return _get_listing_cache(folder, layout, options.rules).read(tree, options)
+    read = partial(_read_examples, folder, tree, layout, options)
     takes_frames = layout.by_class and "clips" in layout.kinds and "images" not in layout.kinds
     if not takes_frames or KINDS["images"].isdisjoint(map(get_ending, tree.files)):
         return read(as_frames=False)
@@ -443,6 +423,28 @@ def read_tree(folder: Path, tree: FolderTree, layout: Layout, options: ReadingOp
             return listing
         raise
     return frames if len(frames.classes) > len(listing.classes) else listing
+
+
+class _ListingCache:
+    """The last listing of a folder with captions. Each task asks for it again, and a large table takes seconds."""
+
+    def __init__(self, folder: Path, layout: Layout) -> None:
+        self._folder = folder
+        self._layout = layout
+        self._last: tuple[object, Listing] | None = None
+
+    def read(self, tree: FolderTree, options: ReadingOptions) -> Listing:
+        """Read the folder again only if its paths, its options or its captions have changed."""
+        key = tree, options, hash_caption_tables(self._folder, tree.files)
+        last = self._last  # another thread may replace it
+        if last is None or last[0] != key or last[1].captions.problem:
+            last = self._last = key, _read_examples(self._folder, tree, self._layout, options, as_frames=False)
+        return replace(last[1], examples=list(last[1].examples))
+
+
+@lru_cache(maxsize=_MAX_CACHED_LISTINGS)
+def _get_listing_cache(folder: Path, layout: Layout, _rules: ReadingRules) -> _ListingCache:
+    return _ListingCache(folder, layout)
 
 
 @dataclass(slots=True)
@@ -500,12 +502,8 @@ def _read_examples(
 
 
 def _read_captions(folder: Path, tree: FolderTree, reading: _Reading, options: ReadingOptions) -> CaptionTable:
-    path = find_caption_table(folder, tree.files)
-    if not path:
-        return CaptionTable(problem=f"{folder} has no {CAPTIONS}: add it, with a line FILE,CAPTION for each caption")
-    reading.entries, reading.report, captions = apply_captions(folder, path, reading.entries, options)
-    reading.report.time_doubts = list_caption_doubts(folder / path)
-    reading.left_out.pop(path, None)
+    reading.entries, reading.report, captions = apply_captions(folder, tree.files, reading.entries, options)
+    reading.left_out.pop(captions.path, None)
     reading.left_out.update(reading.report.left_out)
     return captions
 

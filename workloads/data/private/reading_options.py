@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any, Final
 
 from neurofed.errors import ConfigError
+from neurofed.options.reading_rules import NEWEST_RULES, ReadingRules
 from neurofed.storage.text_files import read_toml
 from workloads.data.private.split_names import TRAIN, match_splits
 from workloads.data.private.walk import FolderTree
@@ -39,8 +40,7 @@ class ReadingOptions:
         sessions: whether sessions of one name in several classes are one group.
         tracks: whether files named TRACK_FRAME are a group for each track.
         frame_rate: frames per second, of folders of frames, and of tables that do not count a video's own frames.
-        earlier_rules: read splits and groups as for the stored runs of version 0.4 and earlier.
-        earlier_times: read times as for the stored runs of version 0.5 and earlier.
+        rules: the version of the rules. A run chooses it, not the owner.
     """
 
     layout: str = ""
@@ -49,8 +49,13 @@ class ReadingOptions:
     sessions: str = ""
     tracks: bool | None = None
     frame_rate: float = 0.0
-    earlier_rules: bool = False
-    earlier_times: bool = False
+    rules: ReadingRules = NEWEST_RULES
+
+    def select_rules(self, rules: ReadingRules) -> ReadingOptions:
+        """The options under other rules, without those that these rules do not know."""
+        if rules >= ReadingRules.V0_5:
+            return replace(self, rules=rules)
+        return replace(self, layout="" if self.layout == PAIRS else self.layout, sessions="", tracks=None, rules=rules)
 
 
 def load_options(folder: Path, tree: FolderTree, stated: Mapping[str, Any] | None = None) -> ReadingOptions:

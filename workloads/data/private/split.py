@@ -12,7 +12,7 @@ from typing import Any, Final
 
 import numpy as np
 
-from neurofed.errors import ConfigError
+from neurofed.errors import ConfigError, DataError
 from neurofed.storage.files import convert_write_errors, write_atomically
 from workloads.data.captions import format_captions
 from workloads.data.clip_paths import ClipPath
@@ -21,18 +21,20 @@ from workloads.data.private.duplicates import find_equal_files, group_by
 from workloads.data.private.groups import advise_on_sessions
 from workloads.data.private.held_out import SIDES_FILE, balance_sides, format_sides, is_held_out, set_sides
 from workloads.data.private.labels.json_exports import NEEDED_COLUMNS
-from workloads.data.private.labels.table_names import LABELS, has_label_name
+from workloads.data.private.labels.table_names import BINARY_ENDINGS, LABELS, has_label_name, is_table
+from workloads.data.private.labels.video_tables import has_time_ranges
 from workloads.data.private.listing import CAPTIONS, KINDS, Example, Layout, Listing, read_content, read_folder
 from workloads.data.private.parts import Part, arrange_part
 from workloads.data.private.reading_options import RECORD_FILE, advise_option, format_options
 from workloads.data.private.split_names import ADVICE_WITHOUT_TRAINING
-from workloads.data.private.walk import Reason, get_ending, remove_ending
+from workloads.data.private.walk import Reason, get_ending, get_name, remove_ending
 from workloads.partition import Scheme, divide
 
 TEST: Final = "test"
 """The folder with the examples that the owner holds out."""
 VALIDATION: Final = "val"
 """The folder with the owner's validation split, if there is one beside the test split."""
+_PROSE_NAMES: Final = ("readme", "licen", "copying", "notice")
 
 
 @dataclass(frozen=True, slots=True)
@@ -110,6 +112,7 @@ def partition_folder(
     if sum(trainable) < len(workers):
         raise ConfigError(_describe_lack_of_groups(folder, listing, trainable, len(workers)))
     warnings = [*listing.list_warnings(), *_warn_of_copies(folder, examples, [*test_examples, *listing.validation])]
+    warnings += _check_unread_tables(folder, listing)
     rng = np.random.default_rng(seed)
     if scheme == "iid":
         shares = _balance_classes(groups, len(workers), rng)
@@ -145,7 +148,10 @@ def _read_listing(folder: Path, stated: Mapping[str, Any] | None) -> Listing:
         if not (has_videos and has_caption_table(folder, has_classes=len(listing.classes) > 1)):
             _refuse_tables_without_classes(folder, listing)
             return listing
-    return read_folder(folder, Layout(tuple(KINDS), False, True), stated)
+    listing = read_folder(folder, Layout(tuple(KINDS), False, True), stated)
+    if listing.examples and listing.captions.problem:
+        raise DataError(listing.captions.problem)
+    return listing
 
 
 def _read_all_kinds(folder: Path, stated: Mapping[str, Any] | None) -> Listing:
@@ -176,6 +182,34 @@ def _refuse_tables_without_classes(folder: Path, listing: Listing) -> None:
                 f"{folder}: the table {path} gives no example a class ({detail}): give it {NEEDED_COLUMNS}, or name "
                 f"yours with --read label=TITLE. To divide the files without classes, {advise_option('tables', [])}"
             )
+
+
+def _check_unread_tables(folder: Path, listing: Listing) -> list[str]:
+    """A warning of files that may have labels, but were not recognised as tables of these examples.
+
+    Raises:
+        ConfigError: if one has time ranges, and the videos have neither classes nor captions.
+    """
+    if listing.options.tables is not None:
+        return []
+    others = sorted(path for path, why in listing.left_out.items() if why.reason == Reason.OTHER_FILE)
+    tables = [path for path in others if is_table(path) or get_ending(path) in BINARY_ENDINGS]
+    tables = [path for path in tables if not get_name(path).lower().startswith(_PROSE_NAMES)]
+    advice = f"To read no table, {advise_option('tables', [])}"
+    if tables and listing.captions.path:
+        return [f"the parts get only the captions, and no labels from {tables[0]}: for classes, move the captions away"]
+    has_videos = any(get_ending(ClipPath.parse(one.path).source) in KINDS["clips"] for one in listing.examples)
+    if timed := next((path for path in tables if has_videos and has_time_ranges(folder / path)), ""):
+        problem = f"{timed} seems to have time ranges, but names no video: give it the name of its video. {advice}"
+        if not listing.classes:
+            raise ConfigError(f"{folder}: {problem}")
+        return [problem]
+    if tables and not listing.classes:
+        return [
+            f"no example has a class: if {tables[0]} has labels, write them into a {LABELS} with {NEEDED_COLUMNS}. "
+            f"{advice}"
+        ]
+    return []
 
 
 def _describe_lack_of_groups(folder: Path, listing: Listing, trainable: Sequence[bool], workers: int) -> str:

@@ -7,10 +7,13 @@ from click.testing import CliRunner
 
 from neurofed.cli import cli
 from neurofed.errors import ConfigError, DataError
+from neurofed.options.reading_rules import ReadingRules
 from neurofed.v1.fleet_pb2 import LABEL_KIND_CAPTIONS, LABEL_KIND_CLASSES
 from workloads.data.captions import read_captions
+from workloads.data.private.caption_cells import split_cell
 from workloads.data.private.labels import survey
 from workloads.data.private.listing import Layout, read_content, read_folder
+from workloads.data.private.split import partition_folder
 from workloads.offer import create_offer_of_all_kinds
 from workloads.video_captioning.text.ngrams import prepare_cider
 from workloads.video_captioning.text.rare_words import advise_on_rare_words, choose_min_count
@@ -78,6 +81,116 @@ def test_a_column_can_be_named_or_ignored(tmp_path):
     table = join(";", "file,Satz,text,split", [(file, text, "no", "test") for file, text in ROWS])
     listing = read_folder(write(tmp_path, "captions.csv", table), CAPTIONED, {"label": "Satz", "split": ""})
     assert ([one.text for one in listing.captions.by_clip["day/b.mp4"]], listing.divided) == (["a café closes"], False)
+
+
+@pytest.mark.parametrize("name", ["captions.csv", "captions.json"])
+@pytest.mark.parametrize(
+    ("usual", "stated"),
+    [("caption", "german"), ("text", "corrected text"), ("caption (en)", "caption (de)"), ("text", "set")],
+)
+def test_a_stated_column_beats_a_usual_one(tmp_path, name, usual, stated):
+    row = {"file": "b", usual: "a dog runs", stated: "ein Hund rennt", "group": "take", "who": "ann", "new file": "a"}
+    write(tmp_path, name, json.dumps([row]) if "json" in name else join(";", ",".join(row), [row.values()]))
+    listing = read_folder(tmp_path, CAPTIONED, {"label": stated, "group": "Who", "file": "new file"})
+    assert (listing.captions.by_clip["a.mp4"][0].text, listing.entries["a.mp4"].group) == ("ein Hund rennt", "ann")
+
+
+@pytest.mark.parametrize("option", ["file", "label", "split", "group"])
+def test_an_unknown_title_is_refused_unless_a_table_of_labels_has_it(tmp_path, option):
+    write(tmp_path, "captions.csv", join(";"))
+    assert (
+        f"the option {option} names the column 'x'" in read_folder(tmp_path, CAPTIONED, {option: "x"}).captions.problem
+    )
+    write(tmp_path, "labels.csv", "file,x\na.mp4,dog")
+    assert read_folder(tmp_path, CAPTIONED, {option: "x"}).captions.by_clip.keys() == EXPECTED.keys()
+    assert "no labels from labels.csv" in partition_folder(tmp_path, ["w"], "iid", 0, alpha=1, classes=1).warnings[0]
+
+
+def test_a_stated_table_is_used_and_a_stated_split_must_name_one(tmp_path):
+    write(write(tmp_path, "captions.csv", "file,caption,fold\na,a dog runs,1"), "captions.json", json.dumps(EXPECTED))
+    assert read_folder(tmp_path, CAPTIONED, {"tables": ["captions.json"]}).captions.path == "captions.json"
+    assert "names no split" in read_folder(tmp_path, CAPTIONED, {"split": "fold"}).captions.problem
+
+
+@pytest.mark.parametrize(
+    "cell",
+    [
+        """['a dog runs'\n "it's fast"]""",
+        """('a dog runs', "it's fast")""",
+        """{"text": ["a dog runs", "it's fast"]}""",
+        """[{'id': 0, 'caption': 'a dog runs'}, {'id': 1, 'caption': "it's fast"}]""",
+        """[["a dog runs"], null, {"tokens": ["it"], "raw": "it's fast"}]""",
+    ],
+)
+def test_a_nested_cell_has_several_captions(cell):
+    assert split_cell(cell) == ["a dog runs", "it's fast"]
+
+
+@pytest.mark.parametrize(
+    "cell", ["[music] a dog barks [twice]", '("Hello") says a man', "(none of them) runs", '"Go" he says']
+)
+def test_brackets_in_prose_are_no_list(cell):
+    assert split_cell(cell) == [cell]
+
+
+@pytest.mark.parametrize(
+    "cell",
+    [
+        '{"en": "a dog runs"}',
+        "['a dog runs' ... 'it sits']",
+        "['a dog runs', 'it s",
+        "['a', 'dog', 'runs']",
+        "[np.str_('a b c')]",
+        "[" * 5000,
+    ],
+    ids=lambda cell: cell[:20],
+)
+def test_other_nested_cells_are_refused(cell):
+    with pytest.raises(DataError, match="expected"):
+        split_cell(cell)
+
+
+def export_areas(**values):
+    results = [{"from_name": "caption", "value": {"text": [text], **values}} for text in EXPECTED["a.mp4"]]
+    return [{"data": {"video": "a.mp4"}, "annotations": [{"result": results}]}]
+
+
+@pytest.mark.parametrize(
+    ("content", "warning"),
+    [
+        (
+            {"a": {"duration": 9, "timestamps": [[0, 2.5], [3, 9]], "sentences": EXPECTED["a.mp4"]}},
+            "times ('timestamps')",
+        ),
+        ({"a": [{"segment": [1, 2], "sentence": text} for text in EXPECTED["a.mp4"]]}, "seems to have times"),
+        (export_areas(start=1, end=2), "seems to have times"),
+        (export_areas(), ""),
+        (
+            {"a": {"caption": EXPECTED["a.mp4"], "caption_2": "it sits down"}},
+            "'caption_2' of captions.json is not read",
+        ),
+    ],
+)
+def test_a_split_names_what_it_drops_of_the_captions(tmp_path, content, warning):
+    write(tmp_path, "captions.json", json.dumps(content))
+    partition = partition_folder(tmp_path, ["w"], "iid", 0, alpha=1, classes=1)
+    assert [caption.text for caption in partition.listing.captions.by_clip["a.mp4"]] == EXPECTED["a.mp4"]
+    assert [warning in line for line in partition.warnings] == [True] * bool(warning)
+
+
+def test_captions_are_matched_again_only_after_a_change(tmp_path):
+    first = read_folder(write(tmp_path, "captions.csv", "a.mp4,a dog runs\nc.mp4,a cow eats"), CAPTIONED)
+    assert read_folder(tmp_path, CAPTIONED).captions is first.captions
+    assert read_captions(tmp_path, first.examples)["a.mp4"][0] is read_captions(tmp_path, first.examples)["a.mp4"][0]
+    write(tmp_path, "captions.csv", "a.mp4,a cat runs\nc.mp4,a cow eats")
+    assert read_captions(tmp_path, first.examples) == {"a.mp4": [("a", "cat", "runs")]}
+    assert "c.mp4" in read_folder(write(tmp_path, "c.mp4", "c"), CAPTIONED).captions.by_clip
+
+
+def test_a_row_of_version_0_6_names_a_clip_in_each_split(tmp_path):
+    clips = {"train/a.mp4", "test/a.mp4"}
+    write(tmp_path, "captions.csv", "A.avi,a dog runs", clips)
+    assert read_folder(tmp_path, CAPTIONED, rules=ReadingRules.V0_6).captions.by_clip.keys() == clips
 
 
 def test_two_splits_for_one_clip_and_a_huge_table_are_refused(tmp_path, monkeypatch):

@@ -11,12 +11,13 @@ from support.numbered_videos import draw_number, read_numbers, write_numbered
 from neurofed.cli import cli
 from neurofed.errors import ConfigError
 from worker.offers import FolderWatch
-from worker.own_data import OwnFolder, _pack_paths
-from worker.split_history import SplitHistory
+from worker.own_data import OwnFolder
+from worker.split_history import SplitHistory, pack_paths
 from worker.state import State, StateStore
 from workloads.data.private.labels import survey
 from workloads.data.private.listing import Layout, read_folder, read_for_run
 from workloads.data.private.reading_options import OPTIONS_FILE
+from workloads.data.private.split import partition_folder
 from workloads.data.videos import Video
 
 CLIPS = Layout(("clips",))
@@ -56,6 +57,9 @@ ELAN_TIMES = "00:00:01.000\t1.0\t00:00:02.500\t2.5", "00:00:04.000\t4.0\t00:00:0
         {"x.csv": "file,start_frames,end_frames,end_time,label\na,10,24,9,fall\na,40,59,9,sit"},
         {"x.csv": "file,start_frame,length,fps,label\na,10,15,10,fall\na,40,20,10,sit"},
         {"x.csv": "file,start,duration_ms,label\na,0:01,1500,fall\na,0:04,2000,sit"},
+        {"a.txt": "acts\t\t1000\t2500\t1500\tfall\nacts\t\t4000\t6000\t2000\tsit"},
+        {"a.txt": "acts\tann\t1.0\t1000\t2.5\t2500\t1.5\t1500\tfall\nacts\tann\t4.0\t4000\t6.0\t6000\t2.0\t2000\tsit"},
+        {"all.txt": "acts\t\t1.0\t2.5\t1.5\tfall\ta.eaf\nacts\t\t4.0\t6.0\t2.0\tsit\ta.eaf"},
         {"a.csv": "id,start,end,label\n1,1,2.5,fall\n2,4,6,sit"},
         {"a.txt": '"#file:///C:/a.eaf -- Monday"\n\n{}\tTier 1\n{}\tfall\n{}\tsit'.format(ELAN_TITLES, *ELAN_TIMES)},
         {
@@ -148,6 +152,10 @@ def test_other_numbers_are_no_times(tmp_path):
         ({"a.txt": "left\t\t{}\tfall\nright\t\t{}\tsit".format(*ELAN_TIMES)}, "several tiers"),
         ({"a.csv": "start,end,kind\n1,2,fall"}, 'label = "kind"'),
         ({"x.csv": 'file,label,segment\na,fall,"[1, 2]"\na,sit,"[4, 6"'}, "line 3: expected regions"),
+        ({"a.txt": "{}\tfall\n{}\tsit".format(*ELAN_TIMES)}, "with the names of the tiers"),
+        ({"a.txt": "acts\t\t1000\t2500\tfall"}, "time format hh:mm:ss.ms"),
+        ({"a.txt": "acts\t\t1\t3\t2\tfall"}, "time format hh:mm:ss.ms"),
+        ({"all.txt": "acts\t\t00:00:01:00\t00:00:02:12\tfall\ta.eaf"}, "time format hh:mm:ss.ms"),
         ({"cvat.xml": "<source>a.mp4</source>"}, "also start and end"),
     ],
 )
@@ -207,7 +215,7 @@ def test_only_a_run_of_version_0_5_counts_from_the_first_frame(tmp_path):
     table = "file,start_ms,duration,label\na,4000,2,fall\na,4000,2000,sit"
     data = write(tmp_path / "data", {"labels.csv": table}, ticks=range(25, 100), has_sound=True)
     store = StateStore(tmp_path / "state")
-    old = SplitHistory().add_to(State(1, {"list": _pack_paths([])}))
+    old = SplitHistory().add_to(State(1, {"list": pack_paths([])}))
     store.save("old", "data-camera", State(1, old.arrays, {"complete": True, "earlier-rules": False}))
 
     def list_paths(run, round_number, initial=""):
@@ -303,3 +311,40 @@ def test_a_segment_without_a_length_is_named(tmp_path):
     rows = [{"label": label, "segment": times} for label, times in (("fall", [1, 2.5]), ("x", [0, 0]), ("sit", [4, 6]))]
     result = split(write(tmp_path / "clips", {"x.json": {"database": {"a": {"annotations": rows}}}}))
     assert "unused row: x.json, line 1: expected a start and a later end in the video, got 0 and 0 s" in result.stdout
+
+
+ANNOTATED = "acts\t\t{}\tfall\nacts\t\t{}\tsit".format(*ELAN_TIMES)
+
+
+def test_an_unfinished_export_of_elan_gives_a_class_only_in_stored_runs(tmp_path):
+    write(tmp_path, {"a.txt": ANNOTATED, "b.txt": f"acts\t\t{ELAN_TIMES[0]}\t"}, ("a.mp4", "b.mp4"))
+    examples, (warning,) = read(tmp_path)
+    assert examples == TWO_RANGES
+    assert re.match(r"b\.txt .* its annotations are empty", warning)
+    assert read_for_run(tmp_path, CLIPS, "0.7.0").classes == {"acts", "fall", "sit"}
+
+
+def test_a_run_of_version_0_6_keeps_the_cut_of_a_transcript_and_the_ids_of_elan(tmp_path):
+    tables = {"fall/a.csv": "start,end,text\n1,2,Ready?", "c.txt": f"acts\t\t{ELAN_TIMES[0]}\tsit [a1]"}
+    write(tmp_path, tables, ("fall/a.mp4", "sit/b.mp4", "c.mp4"))
+    assert "sit [a1]" in read_for_run(tmp_path, CLIPS, "0.6.0").classes
+    assert "fall/a.mp4#t=1,2" in read_for_run(tmp_path, CLIPS, "0.6.0").entries
+
+
+def test_a_split_names_a_file_that_may_have_the_labels(tmp_path):
+    def split(**stated):
+        return partition_folder(tmp_path, ["w"], "iid", 0, alpha=1, classes=1, stated=stated).warnings
+
+    write(tmp_path, {"README.txt": "Films of Monday"})
+    assert split() == []
+    write(tmp_path, {"a.txt": "fall"}, ())
+    assert "if a.txt has labels" in split()[0]
+    write(tmp_path, {"export.txt": ANNOTATED}, ())
+    with pytest.raises(ConfigError, match=r"export\.txt seems to have time ranges, but names no video"):
+        split()
+    assert split(tables=[]) == []
+
+
+def test_a_list_of_python_as_a_class_is_named(tmp_path):
+    _, (warning,) = read(write(tmp_path, {"labels.csv": "file,label\na.mp4,['fall' 'sit']"}))
+    assert "looks like a list" in warning

@@ -6,6 +6,7 @@ import torch
 from PIL import Image
 
 from neurofed.errors import ConfigError
+from neurofed.options.reading_rules import ReadingRules
 from workloads.data.images import read_image
 from workloads.data.private.check import Finding, check_folder
 from workloads.data.private.inspection import inspect_files
@@ -126,7 +127,9 @@ def test_a_stated_layout_makes_pairs_of_one_size_and_stays_in_parts(tmp_path):
     (tmp_path / "all/neurofed-data.toml").write_text('layout = "PAIRS"')
     write_partition(partition_folder(tmp_path / "all", ["w"], "iid", 0, alpha=1, classes=1), tmp_path / "parts", int)
     assert scan_folder(tmp_path / "parts/w")[0] == ("images", 3, ())
-    assert len(read_folder(tmp_path / "all", Settings.takes).apply_earlier_rules().examples) == 6, "--initial needs it"
+    assert len(read_folder(tmp_path / "all", Settings.takes).apply_rules(ReadingRules.V0_4).examples) == 6, (
+        "--initial needs it"
+    )
     with pytest.raises(ConfigError, match="needs super-resolution"):
         read_folder(tmp_path / "all", Layout(("images",)))
 
@@ -163,7 +166,7 @@ def test_pairs_of_different_scenes_are_found_despite_noise_and_other_light(tmp_p
 
 def test_a_run_of_an_earlier_version_keeps_its_examples(tmp_path):
     write_pairs(tmp_path)
-    assert len(read_folder(tmp_path, Settings.takes).apply_earlier_rules().examples) == 6
+    assert len(read_folder(tmp_path, Settings.takes).apply_rules(ReadingRules.V0_4).examples) == 6
 
 
 @pytest.mark.parametrize("changed", [{}, {"augment": "true"}, {"size": "96"}])

@@ -7,6 +7,7 @@ from dataclasses import dataclass, field, replace
 from typing import Final, NamedTuple
 
 from neurofed.errors import ConfigError
+from neurofed.options.reading_rules import ReadingRules
 from workloads.data.clip_paths import ClipPath
 from workloads.data.private.class_names import create_class_matcher
 from workloads.data.private.labels.file_index import find_cut_range
@@ -94,7 +95,7 @@ def assign_rows(
     names = _reconcile_classes(entries, [match for match in matches if match.row.label], options)
     by_entry: dict[str, list[Match]] = {}
     for match in matches:
-        if not options.earlier_rules or (match.row.label and not match.entry.label):
+        if options.rules >= ReadingRules.V0_5 or (match.row.label and not match.entry.label):
             row = match.row._replace(label=names.get(match.row.label, ""))
             by_entry.setdefault(match.entry.path, []).append(match._replace(row=row))
     assigned: list[Entry] = []
@@ -107,7 +108,7 @@ def assign_rows(
                 conflicts[entry.path] = LeftOut(Reason.NO_LABEL, f"two rows differ: {conflict}")
             else:
                 assigned.append(_apply_rows(entry, own, report))
-    if not options.earlier_rules and len(conflicts) > sum(bool(entry.label) for entry in assigned):
+    if options.rules >= ReadingRules.V0_5 and len(conflicts) > sum(bool(entry.label) for entry in assigned):
         path, (_, detail) = next(iter(conflicts.items()))
         advice = "give each example one class, split and group"
         if len(useful) > 1:
@@ -128,7 +129,7 @@ def _reconcile_classes(entries: Sequence[Entry], matches: Sequence[Match], optio
     if not in_folders or options.layout:
         return names
     if not classes.isdisjoint(names.values()):
-        if not options.earlier_rules:
+        if options.rules >= ReadingRules.V0_5:
             _require_agreement(in_folders, names)
         return names
     pairs = {(match.entry.label, match.row.label) for match in in_folders}

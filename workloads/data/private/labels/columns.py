@@ -8,7 +8,7 @@ from typing import Final
 
 from workloads.data.private.labels.time_columns import locate_time_columns
 from workloads.data.private.split_names import split_into_words
-from workloads.data.tables import FILE, LABEL, SPLIT, Column, is_index_title, match_titles, normalize_title
+from workloads.data.tables import FILE, LABEL, SPLIT, Column, find_title, is_index_title, match_titles, normalize_title
 
 GROUP: Final = Column(
     "group", "session group_id session_id track track_id subject subject_id patient_id", required=False
@@ -30,26 +30,19 @@ _PERSON_WORDS: Final = frozenset({"person", "participant", "subject", "patient",
 def locate_columns(titles: Sequence[str], stated: Mapping[str, str], *, reads_times: bool) -> dict[str, int]:
     """The position of each column that has its stated title, or a usual one. See `TableSurvey` for `reads_times`."""
     usual = match_titles(titles, TEXT_COLUMNS) | locate_time_columns(titles, earlier=not reads_times)
-    if is_label_studio(titles) and (choice := _find_title(titles, "choice")) is not None:
+    if is_label_studio(titles) and (choice := find_title(titles, "choice")) is not None:
         usual["label"] = choice
     if reads_times and REGION_LABEL in titles:
         usual["label"] = titles.index(REGION_LABEL)
     if reads_times and stated.get("start", "start" in usual) and (action := match_titles(titles, (_ACTION,))):
         usual.setdefault("label", action[_ACTION.name])
-    chosen = {name: at for name, title in stated.items() if (at := _find_title(titles, title)) is not None}
+    chosen = {name: at for name, title in stated.items() if (at := find_title(titles, title)) is not None}
     positions = {name: at for name, at in usual.items() if name not in stated and at not in chosen.values()} | chosen
     if "start" not in positions or "end" in positions:
         positions.pop("duration", None)
     if stated.get("start") == "":
         positions.pop("end", None)
     return positions
-
-
-def _find_title(titles: Sequence[str], wanted: str) -> int | None:
-    if wanted and wanted in titles:
-        return titles.index(wanted)
-    simple = normalize_title(wanted)
-    return next((at for at, title in enumerate(titles) if simple and normalize_title(title) == simple), None)
 
 
 def list_other_columns(titles: Sequence[str], positions: Mapping[str, int]) -> list[int]:

@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Any
 
 from neurofed.errors import DataError
+from neurofed.options.reading_rules import NEWEST_RULES, ReadingRules
 from neurofed.storage.text_files import read_json, read_text
 from workloads.data.tables import Record, TableStream
 
@@ -17,7 +18,7 @@ _MAX_COLUMNS = 1024
 _Object = dict[str, Any]
 
 
-def read_json_table(path: Path, *, has_regions: bool) -> TableStream:
+def read_json_table(path: Path, rules: ReadingRules = NEWEST_RULES, *, has_regions: bool) -> TableStream:
     """A table with a row for each object of a file. A cell with a list or an object has its JSON text.
 
     With `has_regions`, the labelled regions of a video are kept, as a list in a cell.
@@ -26,7 +27,7 @@ def read_json_table(path: Path, *, has_regions: bool) -> TableStream:
         DataError: if the file has another structure.
     """
     try:
-        objects = list(_read_objects(path, has_regions))
+        objects = list(_read_objects(path, rules, has_regions))
         titles = list(dict.fromkeys(title for one in objects for title, _ in one.items()))[:_MAX_COLUMNS]
     except (AttributeError, KeyError, TypeError):
         raise DataError(UNKNOWN_STRUCTURE) from None
@@ -39,7 +40,7 @@ def read_json_table(path: Path, *, has_regions: bool) -> TableStream:
     return TableStream(titles, iter_records)
 
 
-def _read_objects(path: Path, has_regions: bool) -> Iterator[_Object]:
+def _read_objects(path: Path, rules: ReadingRules, has_regions: bool) -> Iterator[_Object]:
     if path.suffix.lower() in (".jsonl", ".ndjson"):
         yield from _read_json_lines(path)
         return
@@ -47,13 +48,14 @@ def _read_objects(path: Path, has_regions: bool) -> Iterator[_Object]:
     if isinstance(content, list):
         for one in content:
             if "annotations" in one and "data" in one:
-                yield from _flatten_label_studio(one, has_regions)
+                yield from _flatten_label_studio(one, rules, has_regions)
             else:
                 yield one
     elif "files" in content:
         yield from map(_flatten_edge_impulse, content["files"])
     elif has_regions and "database" in content:
-        yield from _flatten_by_file(_name_training_subset(content["database"]))
+        database = content["database"]
+        yield from _flatten_by_file(database if rules < ReadingRules.V0_7 else _name_training_subset(database))
     else:
         yield from _flatten_by_file(content)
 
@@ -88,23 +90,32 @@ def _flatten_edge_impulse(file: _Object) -> _Object:
     return {**(file.get("metadata") or {}), **row}
 
 
-def _flatten_label_studio(task: _Object, has_regions: bool) -> Iterator[_Object]:
+def _flatten_label_studio(task: _Object, rules: ReadingRules, has_regions: bool) -> Iterator[_Object]:
     """A row for each annotation, as in its CSV export. The predictions of models are not labels."""
     for annotation in task["annotations"]:
         if not annotation.get("was_cancelled"):
-            answers: _Object = {}
-            regions: dict[str, list[_Object]] = {}
-            for result in annotation["result"]:
-                if has_regions and (result.get("type") == "relation" or _repeats_box(result)):
-                    continue
-                name = result.get("from_name", "choice")
-                value = result["value"]
-                if has_regions and value.keys() & {"start", "ranges"}:
-                    regions.setdefault(name, []).append(value)
-                    answers.setdefault(name, None)  # the columns keep their order
-                else:
-                    answers[name] = value.get("choices", value)
-            yield {"annotation_id": annotation.get("id"), "annotator": None, **task["data"], **answers, **regions}
+            answers = _collect_answers(annotation["result"], rules, has_regions)
+            yield {"annotation_id": annotation.get("id"), "annotator": None, **task["data"], **answers}
+
+
+def _collect_answers(results: list[_Object], rules: ReadingRules, has_regions: bool) -> _Object:
+    """The answers of an annotation, by the name of their control."""
+    answers: _Object = {}
+    keeps_regions = rules >= ReadingRules.V0_7  # before, a later answer of the same name replaced them
+    regions: _Object = {} if keeps_regions else answers
+    for result in results:
+        if has_regions and (result.get("type") == "relation" or (keeps_regions and _repeats_box(result))):
+            continue
+        name = result.get("from_name", "choice")
+        value = result["value"]
+        if has_regions and value.keys() & {"start", "ranges"}:
+            regions.setdefault(name, []).append(value)
+            answers.setdefault(name, None)  # the columns keep their order
+        elif rules >= ReadingRules.V0_8 and "text" in value and isinstance(answers.get(name), dict):
+            answers[name] = {"text": [answers[name].get("text"), value["text"]]}  # each box has its own text area
+        else:
+            answers[name] = value.get("choices", value)
+    return answers | regions
 
 
 def _repeats_box(result: _Object) -> bool:

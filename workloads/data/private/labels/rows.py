@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from neurofed.errors import DataError
+from neurofed.options.reading_rules import ReadingRules
 from workloads.data.clip_paths import TimeRange
 from workloads.data.private.class_names import normalize_name
 from workloads.data.private.labels.columns import (
@@ -88,7 +89,7 @@ def read_rows(
     if get_name(survey.path) == ROBOFLOW:  # a class may be called `track` or `stop`
         positions = {"file": positions["file"]}
     others = list_other_columns(stream.titles, positions)
-    if "start" in positions and not options.earlier_times:  # the same times may be there in other formats
+    if "start" in positions and options.rules >= ReadingRules.V0_6:  # the same times may be there in other formats
         others = [at for at in others if not find_time_role(stream.titles[at]) and not _is_rate(stream.titles[at])]
     one_hot: Sequence[int] = ()
     if "label" not in positions and "label" not in options.columns and survey.is_explicit:
@@ -156,8 +157,8 @@ def _find_scale(stream: TableStream, positions: Mapping[str, int], options: Read
         )
     head = list(itertools.islice(stream.iter_records(), _HEAD_ROWS if titles else 0))
     clocks = [name for name in titles if any(":" in record.get(positions[name]) for record in head)]
-    units = find_units(titles, clocks, earlier=options.earlier_times)
-    if units and all(unit.counts_frames for unit in units.values()) and not options.earlier_times:
+    units = find_units(titles, clocks, earlier=options.rules < ReadingRules.V0_6)
+    if units and all(unit.counts_frames for unit in units.values()) and options.rules >= ReadingRules.V0_6:
         return _Scale(titles, units, dict.fromkeys(titles, 1.0), units["start"])
     factors = {}
     for name, unit in units.items():

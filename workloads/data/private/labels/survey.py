@@ -12,6 +12,7 @@ from typing import Final
 
 from neurofed.errors import DataError
 from neurofed.options.own_data import MAX_CLASSES
+from neurofed.options.reading_rules import ReadingRules
 from neurofed.storage.text_files import MAX_BYTES
 from workloads.data import images
 from workloads.data.private.class_names import normalize_name
@@ -69,6 +70,7 @@ class TableSurvey:
         video: the video that it is named after, if it has times.
         is_elan: whether ELAN has written it, whose users choose the title of the labels.
         offset_ms: the offset that ELAN has given its video.
+        has_only_tiers: whether ELAN's annotations are all empty, so that their tiers give the labels.
     """
 
     path: str
@@ -84,6 +86,7 @@ class TableSurvey:
     video: str = ""
     is_elan: bool = False
     offset_ms: int = 0
+    has_only_tiers: bool = False
 
     def add_cells(self, cells: Iterable[str]) -> None:
         """Note the entries that some cells name."""
@@ -98,15 +101,15 @@ def survey_table(folder: Path, path: str, index: FileIndex, options: ReadingOpti
     is_stated = options.tables is not None
     survey = TableSurvey(path, index, is_stated or has_label_name(path) or get_name(path) in EXPORT_NAMES)
     ending = get_ending(path)
-    survey.reads_times = index.has_clips and not options.earlier_times
-    if survey.reads_times and (video := find_own_video(folder, path, index)):
+    survey.reads_times = index.has_clips and options.rules >= ReadingRules.V0_6
+    if survey.reads_times and (video := find_own_video(folder, path, index, options.rules)):
         survey.video = video
         survey.is_explicit = True
         survey.named.add(video)
     try:
         if ending == ELAN_ENDING:
             raise DataError("ELAN's own files are not read: export it as tab-delimited text, under the same name")
-        if ending not in BINARY_ENDINGS and not options.earlier_times:
+        if ending not in BINARY_ENDINGS and options.rules >= ReadingRules.V0_6:
             refuse_large_table(folder / path, survey)
         if ending in (*JSON_ENDINGS, ".xml"):
             survey.add_cells(_iter_quoted_texts(folder / path))
@@ -115,7 +118,7 @@ def survey_table(folder: Path, path: str, index: FileIndex, options: ReadingOpti
         if ending not in JSON_ENDINGS:
             _survey_rows(survey, _open_table(folder, survey, options), options)
         elif survey.named or is_stated:
-            _survey_rows(survey, read_json_table(folder / path, has_regions=survey.reads_times), options)
+            _survey_rows(survey, read_json_table(folder / path, options.rules, has_regions=survey.reads_times), options)
     except DataError as error:
         survey.problem = describe_problem(folder / path, error)
         if survey.reads_times and ending in TEXT_ENDINGS and survey.stream is None:
@@ -163,9 +166,12 @@ def _count_lines(path: Path) -> int:
 
 def _open_table(folder: Path, survey: TableSurvey, options: ReadingOptions) -> TableStream:
     """In a list of paths, spaces and commas separate nothing."""
-    if survey.reads_times and (table := open_video_table(folder, survey.path, survey.video, survey.index)):
+    if survey.reads_times and (
+        table := open_video_table(folder, survey.path, survey.video, survey.index, options.rules)
+    ):
         survey.is_elan = table.is_elan
         survey.offset_ms = table.offset_ms
+        survey.has_only_tiers = table.has_only_tiers
         survey.is_explicit = True
         return table.stream
     lines = stream_lines(folder / survey.path)

@@ -6,7 +6,6 @@ import contextlib
 import itertools
 import re
 from collections.abc import Mapping, Sequence
-from pathlib import Path
 from typing import Final
 
 from neurofed.errors import DataError
@@ -14,7 +13,7 @@ from workloads.data.private.labels.columns import is_technical, list_other_colum
 from workloads.data.private.labels.time_columns import TIME, find_time_role
 from workloads.data.private.reading_options import advise_option
 from workloads.data.private.split_names import split_into_words
-from workloads.data.tables import FILE, LABEL, Record, TableStream, match_titles, stream_table
+from workloads.data.tables import FILE, Record, TableStream, match_titles
 
 _HEAD_ROWS: Final = 20
 _MAX_TITLES: Final = 4
@@ -23,7 +22,7 @@ _MAX_DIGITS: Final = 8
 _TIME: Final = re.compile(rf"-1|(?![0-9]{{{_MAX_DIGITS + 1}}}){TIME}")
 _SPAN: Final = re.compile(
     rf"^{TIME} ?(?:-+>?|\u2013) ?{TIME}$|[\[(]\"?{TIME}\"?, ?\"?{TIME}\"?[\])]|(?:^| ){TIME} {TIME}(?:;|$)"
-    r"|\"(?:start|begin)\w*\": ?\"?[0-9]"
+    r"|[\"'](?:start|begin)\w*[\"']: ?[\"']?[0-9]"
 )
 """Two times in one cell: `1:02-1:05`, `[3, 7]`, Charades' `c092 11.9 21.2;`, or a JSON object."""
 _LEADING_TIMES: Final = re.compile(rf"\S+ {TIME} {TIME}(?![0-9])")
@@ -48,15 +47,14 @@ def describe_unread_times(table: str, stream: TableStream, positions: Mapping[st
     )
 
 
-def list_caption_doubts(path: Path) -> list[str]:
+def list_caption_doubts(table: str, stream: TableStream) -> list[str]:
     """A warning if a table of captions has times. Its other faults are named when the captions are read."""
     with contextlib.suppress(DataError, OSError):
-        stream = stream_table(path, (FILE, LABEL))
         found = _find_time_columns(stream, match_titles(stream.titles, (FILE,)) or {"file": 0})
         lines = [" ".join(record.cells) for record in _read_head(stream) if not stream.titles]
         if found or (lines and all(map(_LEADING_TIMES.match, lines))):
             return [
-                f"{path.name} seems to have times{_name_columns(stream, found)}, but each caption describes its whole "
+                f"{table} seems to have times{_name_columns(stream, found)}, but each caption describes its whole "
                 "video: cut each range into a file of its own, and write lines FILE,CAPTION"
             ]
     return []
@@ -89,7 +87,7 @@ def _find_time_columns(stream: TableStream, positions: Mapping[str, int]) -> lis
             numeric.append(at)
             if is_named or ":" in cells[0]:
                 found.add(at)
-        elif 2 * sum(bool(_SPAN.search(cell)) for cell in cells) > len(cells):
+        elif 2 * sum(bool(_SPAN.search(cell)) for cell in cells) > len(cells) or "timestamps" in words:
             found.add(at)
     for first, second in itertools.pairwise(numeric):
         if second == first + 1 and are_ranges([(record.get(first), record.get(second)) for record in head]):
