@@ -11,6 +11,7 @@ import pytest
 from PIL import Image
 from sklearn.datasets import load_digits
 from support.backbones import write_tiny_resnet
+from support.common import need
 from support.testbed.processes import free_port
 
 from neurofed.client import AggregatorClient
@@ -27,6 +28,11 @@ CHANGED_PRESETS = {
     ("video-captioning", "pretrained"),
     ("video-captioning", "clip"),
 }
+IMAGES = ("--workload=image-classification", "--preset=fine-tuned", "--data=own", "--set=workload.size=16")
+CAPTIONS = (
+    *("--workload=video-captioning", "--preset=pretrained", "--data=clips"),
+    *(f"--set=workload.{value}" for value in ("size=64", "frames=2", "channels=16", "hidden=16", "vocabulary_size=20")),
+)
 PRINT_PRESETS = """
 import dataclasses, json
 from workloads import registry
@@ -65,10 +71,31 @@ def data(tmp_path_factory):
         yield folder
 
 
+@pytest.fixture(scope="module")
+def captioned_clips(data):
+    """Version 0.6 leaves their rare words out of the vocabulary, and ignores the column `split`."""
+    av = need("av", "video")
+    (data / "clips").mkdir()
+    rows = ["file,caption,split"]
+    for number in range(12):
+        with av.open(data / f"clips/v{number}.avi", "w") as container:
+            stream = container.add_stream(
+                "ffv1", rate=2, width=16, height=16
+            )  # it has no side data, on which 0.6 fails
+            for blue in (0, 99):
+                container.mux(
+                    stream.encode(av.VideoFrame.from_image(Image.new("RGB", (16, 16), (20 * number, 0, blue))))
+                )
+            container.mux(stream.encode())
+        rows.append(f"v{number}.avi,the wall is red{number % 4},{'test' if number < 4 else 'train'}")
+    (data / "clips/captions.csv").write_text("\n".join(rows))
+
+
 def start_board(federation, data, source, address=""):
     """Returns the process, and the address at which it predicts."""
     port = free_port()
     options = ("--name", "board", "--threads", "1", "--state-dir", "state", "--data", f"own={data}/board")
+    options += ("--data", f"clips={data}/clips")
     serving = ("--trust-aggregator", "--serve", f"127.0.0.1:{port}")
     board = federation.start("worker", "join", address or federation.address, *options, *serving, source=source)
     federation.wait_for_join(board)
@@ -80,11 +107,10 @@ def read_board(federation):
         return client.workers()[0]
 
 
-def train(federation, data, run_id, *options):
+def train(federation, data, run_id, *options, task=IMAGES):
     """Returns the digest of the trained model."""
-    workload, preset = "image-classification", "fine-tuned"
-    run = ("--workload", workload, "--preset", preset, "--data", "own", "--workers", "1", "--rounds", "1")
-    settings = ("--set", f"workload.backbone={data}/tiny.safetensors", "--set", "workload.size=16")
+    run = (*task, "--workers", "1", "--rounds", "1")
+    settings = ("--set", f"workload.backbone={data}/tiny.safetensors")
     done = federation.command("submit", "--address", federation.address, "--run-id", run_id, *run, *settings, *options)
     assert done.returncode == 0, done.stderr
     report = federation.runs / run_id / "report.json"
@@ -115,19 +141,25 @@ def test_each_changed_value_of_a_preset_is_known(sources, version):
 
 
 @pytest.mark.parametrize("version", [pytest.param("0.5.0", marks=pytest.mark.drill), "0.6.0"])
+@pytest.mark.usefixtures("captioned_clips")
 def test_either_role_of_a_released_version_gives_what_it_gives_alone(federation, sources, data, version):
-    results = []
+    results, captioners = [], []
     for aggregator, workers in ((version, (version, "today")), ("today", (version,))):
         server = federation.start_server("--out", "runs", source=sources[aggregator])
         for worker in workers:
             board, address = start_board(federation, data, sources[worker])
             run_id = f"{aggregator}-{worker}"
             results.append((train(federation, data, run_id), predict(federation, data, address, run_id)))
+            stated = ["--set=workload.min_count=5"] if aggregator == "today" else []  # else the worker is refused
+            captioners.append(train(federation, data, f"{run_id}-captions", *stated, task=CAPTIONS))
             board.terminate()
             board.wait()
         server.terminate()
         server.wait()
     assert results[1:] == [results[0]] * 2
+    assert captioners[1:] == [captioners[0]] * 2
+    report = (federation.runs / f"today-{version}-captions/report.json").read_text()
+    assert "which reads the columns split and group of captions differently" in report
 
 
 def test_a_board_that_is_too_old_keeps_its_model_and_is_named(federation, sources, data):
