@@ -202,6 +202,7 @@ TABLES: Final[Mapping[str, Sequence[Table]]] = {
             show=units.percent,
         ),
     ),
+    "caption_reading": (Table("CPU s", "measured", ("reading",), {"cpu_s": "this version", "earlier_cpu_s": "0.6"}),),
     "first_runs": (
         Table("Whole runs", "measured", ("variant", "code"), {"run_cpu_s": "CPU s", "upload_mb": "uploads, MB"}),
         Table("CPU s for one image", "measured", ("variant",), {"ours_s": "NeuroFed", "onnx_s": "ONNX Runtime"}),
