@@ -32,8 +32,8 @@ _WAIT_ADVICE = "wait until the run has finished a round, or resume it if it has 
 class StoredRun:
     """The models of a run, which may still be training. From now on, tasks in this process find its frozen files.
 
-    A `choice` is a stored round, or `best`. None is the current model, which is the newest unless the run was rolled
-    back.
+    A `choice` is a stored round, or `best`. None is the current model, which is the newest finished one unless the
+    run was rolled back.
     """
 
     def __init__(self, folder: Path) -> None:
@@ -60,6 +60,11 @@ class StoredRun:
             raise CheckpointError(f"{self.folder} has no checkpoint yet: {_WAIT_ADVICE}")
         if Lineage.is_untrained(checkpoint):
             raise CheckpointError(f"the last layer of the model in {self.folder} is untrained: {_WAIT_ADVICE}")
+        if choice is None and not checkpoint.is_finished:
+            raise CheckpointError(
+                f"{self.folder} has no finished model, because its last sums are missing: wait for the end of the run, "
+                f"or resume it; to use the unfinished model, name it as {self.folder.name}@{checkpoint.model_round}"
+            )
         return checkpoint
 
     def resolve_settings(self, checkpoint: Checkpoint | None = None) -> Any:

@@ -112,6 +112,7 @@ class AppServices:
         pinned: the settings whose frozen files the run's log has recorded.
         create_strategy: makes the strategy of an object in the user's script. None takes the rule that the run names.
         may_skip_round: as in `RoundPolicy`.
+        only_finishes: whether the run has been stopped, and only gives its newest model the last sums.
     """
 
     emit: Callable[[Payload], object]
@@ -126,6 +127,7 @@ class AppServices:
     pinned: frozenset[str] = frozenset()
     create_strategy: Callable[[StrategyParts], RuleStrategy] | None = None
     may_skip_round: Callable[[int], bool] = lambda _round_number: False
+    only_finishes: bool = False
 
 
 def build_app(services: AppServices) -> ServerApp:
@@ -158,7 +160,11 @@ def _run(grid: Grid, run: RunSpec, services: AppServices) -> None:
     task = as_task(registry.load(run.workload).prepare(settings, run.seed))
     if run.max_drop and not run.max_drop_metric and describe_settings(settings).balance_classes:
         run.max_drop_metric = metrics.BALANCED_ACCURACY  # balancing trades accuracy for it
-    _create_loop(grid, run, task, services).run()
+    loop = _create_loop(grid, run, task, services)
+    if services.only_finishes:
+        loop.finish_stopped_run()
+    else:
+        loop.run()
 
 
 def _create_loop(grid: Grid, run: RunSpec, task: AnyTask, services: AppServices) -> RoundLoop:
@@ -200,8 +206,7 @@ def _create_loop(grid: Grid, run: RunSpec, task: AnyTask, services: AppServices)
     strategy = _create_strategy(grid, run, task, policy, inputs.rounds, origin, services)
     config = _create_task_config(inputs, origin, services)
     started = _create_started_event(grid, shared, start.round_number + 1, task, data.unknown_classes)
-    _add_coverage(started, network)
-    services.emit(started)
+    _emit_start(started, network, services)
     runner = None
     if inputs.sums:
         runner = SumsRunner(run, task, inputs.sums, strategy.create_pool(grid), config, folder, strategy.bases)
@@ -225,7 +230,7 @@ def _create_loop(grid: Grid, run: RunSpec, task: AnyTask, services: AppServices)
     device.place(network)
     evaluator = data.create_evaluator(plan, network, folder, services.emit, services.evaluation_thread)
     renewal = SumsRenewal(plan, runner, parts, services.evaluation_thread.wait) if runner else None
-    hooks = _create_hooks(plan, inputs, Lineage.read(run, start), parts, services)
+    hooks = _create_hooks(plan, inputs, task, Lineage.read(run, start), parts, services)
     loop = RoundLoop(run, plan, config, strategy, grid, evaluator, hooks, renewal, parts)
     loop.start_at(start, services.evaluated_round if stored else -1)
     return loop
@@ -278,10 +283,21 @@ def _require_planned_data(plan: RunPlan, inputs: PlanInputs) -> None:
 
 
 def _create_hooks(
-    plan: RunPlan, inputs: PlanInputs, origin: Lineage, parts: ModelParts, services: AppServices
+    plan: RunPlan, inputs: PlanInputs, task: AnyTask, origin: Lineage, parts: ModelParts, services: AppServices
 ) -> LoopHooks:
     def save(checkpoint: Checkpoint) -> None:
         _save_checkpoint(replace(checkpoint, state={**checkpoint.state, **origin.state}), inputs.run, services)
+
+    def save_finished(checkpoint: Checkpoint) -> None:
+        path = services.checkpoints.save_finished(replace(checkpoint, state={**checkpoint.state, **origin.state}))
+        services.emit(monitor_pb2.CheckpointWritten(round=checkpoint.round_number, file=_format_run_path(path)))
+
+    def load_finished() -> Checkpoint | None:
+        finished = services.checkpoints.find_finished()
+        if finished and inputs.run.new_classes and Lineage.read(inputs.run, finished).classes != task.classes:
+            services.evaluation_thread.wait()  # it uses the task
+            return extend_checkpoint(inputs.run, finished, task, task.build_model())
+        return finished
 
     def choose_final_model(judge: ModelJudge) -> None:
         advise = inputs.sums.advise_after_run if inputs.sums else None
@@ -289,16 +305,27 @@ def _create_hooks(
 
     if plan.chooses_final_model(inputs.run) or plan.holds_back_models(inputs.run):
         services.checkpoints.keep_initial()
+    hooks = LoopHooks(
+        services.emit,
+        save,
+        services.between_rounds,
+        keep_finished=services.checkpoints.keep_finished,
+        load_finished=load_finished,
+        save_finished=save_finished,
+    )
     if not plan.chooses_final_model(inputs.run):
-        return LoopHooks(services.emit, save, services.between_rounds)
+        return hooks
     services.emit(monitor_pb2.HandOverPlanned(skips_rounds=plan.skips_rounds, ends_with_sums=plan.sums_after_training))
-    return LoopHooks(services.emit, save, services.between_rounds, choose_final_model)
+    return replace(hooks, finish=choose_final_model)
 
 
-def _add_coverage(started: monitor_pb2.RunStarted, network: SpikingNetwork) -> None:
+def _emit_start(started: monitor_pb2.RunStarted, network: SpikingNetwork, services: AppServices) -> None:
+    if services.only_finishes:
+        return
     started.uncounted_layers.extend(network.uncounted_layers()[:MAX_UNCOUNTED_LAYERS])
     if (share := _find_counted_share(network)) is not None:
         started.counted_share = share
+    services.emit(started)
 
 
 def _find_counted_share(network: SpikingNetwork) -> float | None:
@@ -422,11 +449,13 @@ def _find_constant_names(task: AnyTask, network: SpikingNetwork) -> frozenset[st
 
 def _save_checkpoint(checkpoint: Checkpoint, run: RunSpec, services: AppServices) -> None:
     path = services.checkpoints.save(checkpoint, find_best_round(services.read_snapshot()))
-    if ends_burst(run, checkpoint.round_number):
+    if ends_burst(run, checkpoint.round_number) and checkpoint.is_finished:
         services.checkpoints.keep(checkpoint)
     file = _format_run_path(path)
     model_round = checkpoint.state.get(MODEL_ROUND_KEY)
-    services.emit(monitor_pb2.CheckpointWritten(round=checkpoint.round_number, file=file, model_round=model_round))
+    written = monitor_pb2.CheckpointWritten(round=checkpoint.round_number, file=file, model_round=model_round)
+    written.unfinished = not checkpoint.is_finished
+    services.emit(written)
 
 
 def _format_run_path(path: Path) -> str:

@@ -19,7 +19,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from neurofed import metrics
-from neurofed.errors import ConfigError, NeuroFedError, PrivateError
+from neurofed.errors import ConfigError, NeuroFedError, PrivateError, StoppedError
 from neurofed.options.reading_rules import NEWEST_RULES, ReadingRules
 from neurofed.storage.files import write_atomically
 from neurofed.system.memory import is_shortage
@@ -276,7 +276,7 @@ def hide_private_errors() -> Iterator[None]:
     """
     try:
         yield
-    except (TaskCancelled, MemoryError, PrivateError):
+    except (TaskCancelled, StoppedError, MemoryError, PrivateError):
         raise
     except Exception as error:
         if is_shortage(error):

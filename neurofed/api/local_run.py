@@ -170,7 +170,7 @@ def prepare_local_run(
         if not simulation_processes:  # a simulation stores its chips
             chips = (run_spec.chip,) if run_spec.chip else _get_worker_chips(recorded) or chips
         baselines = baselines or has_pending_baselines(out / resume)
-        completed = recorded.state == RunState.RUN_STATE_COMPLETED
+        completed = recorded.state == RunState.RUN_STATE_COMPLETED and not recorded.unfinished_round
     elif run_id and (out / spec.require_run_id(run_id) / EVENTS_FILE).exists() and simulation_processes:
         raise RunStateError(f"the run {run_id!r} already exists in {out}: choose another name, or resume it")
     setup = RunSetup(baselines=baselines, has_strategy_object=bool(strategy))

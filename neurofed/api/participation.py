@@ -16,7 +16,7 @@ from neurofed.options.settings import Range, parse, require
 from neurofed.v1.control_pb2 import RunSpec
 
 FRACTION_SETTING: Final = "selection.fraction"
-TIMEOUTS: Final = ("join_timeout_s", "round_timeout_s", "stall_timeout_s")
+TIMEOUTS: Final = ("round_timeout_s", "stall_timeout_s")
 """The options of a run that simulated clients ignore."""
 
 

@@ -17,14 +17,14 @@ from neurofed.api.interrupts import stop_on_interrupt
 from neurofed.api.local_run import LocalRun
 from neurofed.api.module_state import write_module_state
 from neurofed.api.stored import Run
-from neurofed.errors import CheckpointError, ConfigError, StoppedError
+from neurofed.errors import CheckpointError, ConfigError
 from neurofed.events.fold import fold
 from neurofed.events.log import fold_beginning
 from neurofed.options.compatibility import RunSetup, require_compatible
 from neurofed.simulation import run as simulation
 from neurofed.storage.run_folder import EVENTS_FILE, MODULE_FILE
-from neurofed.v1.control_pb2 import RunSpec, RunState
-from neurofed.v1.monitor_pb2 import Event, RunFinished, Snapshot
+from neurofed.v1.control_pb2 import RunSpec
+from neurofed.v1.monitor_pb2 import Event, Snapshot
 from workloads import registry
 from workloads.base import Workload
 from workloads.torch_module import ModuleWorkload
@@ -95,12 +95,7 @@ def simulate_run(local_run: LocalRun, devices: Sequence[str], report: Callable[[
         with stop_on_interrupt(lambda: stop(KeyboardInterrupt()), [signal.SIGINT]), _borrow_process():
             simulation.train(run, options, 1, local_run.data, devices, own_process=False, strategy=local_run.strategy)
     finally:
-        if not run.log.closed:
-            run.finish(
-                RunFinished(
-                    state=RunState.RUN_STATE_STOPPED, reason="the run was interrupted", exit_code=StoppedError.exit_code
-                )
-            )
+        run.finish_interrupted()
         _store_module_state(local_run.folder)
     if raised:
         raise raised[0]

@@ -142,7 +142,9 @@ def finish_and_exit(
         click.echo(json.dumps({**json.loads(report), "simulation": simulation}) if simulation else report)
     else:
         click.echo(f"report: {folder / REPORT_PAGE}  ({folder / REPORT_FILE})")
-        if not snapshot.exit_code and (steps := _list_next_steps(local_run)):
+        if not snapshot.exit_code and snapshot.unfinished_round:
+            click.echo(f"next, to finish the model: {_format_resume_command(local_run)}")
+        elif not snapshot.exit_code and (steps := _list_next_steps(local_run)):
             click.echo("next, " + "\nor, ".join(steps))
         if snapshot.exit_code == StoppedError.exit_code:
             click.echo(f"next, to continue the run: {_format_resume_command(local_run)}")

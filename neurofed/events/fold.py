@@ -12,7 +12,7 @@ from neurofed import metrics
 from neurofed.events.preparation import describe_sums, parse_earlier_sums
 from neurofed.events.summary import EVALUATED_BY_WORKERS, find_evaluator, is_over, one_line
 from neurofed.options.earlier_presets import add_earlier_values
-from neurofed.options.plan import read_plan
+from neurofed.options.plan import has_finished_model, read_plan
 from neurofed.options.standing import format_wait_condition
 from neurofed.scoring.best import find_best_round, forget_best_rounds, record_best_round, restart_best_rounds
 from neurofed.scoring.bursts import read_groups, record_burst_scores
@@ -281,6 +281,7 @@ def _on_model_evaluated(snapshot: Snapshot, event: monitor_pb2.ModelEvaluated) -
         _set_metrics(view.metrics, event.metrics)
         view.wall_s = event.wall_s or view.wall_s
         view.evaluated = True
+        view.unfinished = event.unfinished
         by_workers = find_evaluator(event.metrics) == EVALUATED_BY_WORKERS
         workers_choose = by_workers or read_plan(snapshot).choice_data == "workers"
         if workers_choose and event.round == snapshot.burst.round:
@@ -289,6 +290,8 @@ def _on_model_evaluated(snapshot: Snapshot, event: monitor_pb2.ModelEvaluated) -
         view.sums[:] = event.sums
         if snapshot.HasField("baseline") and by_workers:
             snapshot.examples_differ |= _count_held_out(view) != _count_held_out(snapshot.sums_round)
+        if event.unfinished and has_finished_model(snapshot):
+            return
         snapshot.scored_round = snapshot.scored_round if event.refused else event.round
         if event.confusion:
             snapshot.confusion[:], snapshot.confusion_round = event.confusion, event.round
@@ -337,6 +340,7 @@ def _on_burst_started(snapshot: Snapshot, event: monitor_pb2.BurstStarted) -> No
 def _on_model_chosen(snapshot: Snapshot, event: monitor_pb2.ModelChosen) -> None:
     snapshot.model_round, snapshot.model_since_unix_s = event.model_round, snapshot.updated_unix_s
     snapshot.scored_round = snapshot.confusion_round = event.model_round
+    snapshot.unfinished_round = 0
     snapshot.confusion[:] = event.confusion
     for worker in snapshot.workers:  # their scores are of another model
         worker.scores.clear()
@@ -418,10 +422,16 @@ def _on_checkpoint_written(snapshot: Snapshot, event: monitor_pb2.CheckpointWrit
     if view is not None:
         view.checkpointed = True
     snapshot.fault, snapshot.failed_attempts = "", 0
+    snapshot.unfinished_round = event.round if event.unfinished else 0
+    if event.unfinished:
+        snapshot.models_refused += event.HasField("model_round")
+        return
     if event.HasField("model_round"):  # the new model was refused, and an older one stays the current one
         snapshot.models_refused += 1
         forget_best_rounds(snapshot, event.round)  # older versions do not mark its scores as refused
         snapshot.scored_round = event.model_round
+        if snapshot.plan.sums_after_training:  # it may have been unfinished until now
+            snapshot.model_round = event.model_round
         return
     snapshot.model_round, snapshot.model_since_unix_s = event.round, snapshot.updated_unix_s
     if snapshot.HasField("burst") and snapshot.rounds:

@@ -7,6 +7,7 @@ from dataclasses import asdict, dataclass, fields
 from typing import Literal, TypeAlias
 
 from neurofed import metrics
+from neurofed.options.compatibility import find_sums_obstacle
 from neurofed.options.standing import ends_burst, is_standing
 from neurofed.v1.control_pb2 import RunSpec
 from neurofed.v1.monitor_pb2 import RunPlanned, Snapshot
@@ -61,6 +62,14 @@ class RunPlan:
         """Whether the run ends with a choice between round 0 and later rounds. A standing run chooses in each burst."""
         return self.choice != "last" and not is_standing(run)
 
+    def awaits_sums(self, run: RunSpec) -> bool:
+        """Whether a trained model is unfinished until sums have refitted its head. Nobody gets it by default."""
+        return self.sums_after_training and self.choice != "best-score" and not find_sums_obstacle(run)
+
+    def ends_training(self, run: RunSpec, round_number: int) -> bool:
+        """Whether this is the last round of the run or of a burst."""
+        return round_number == self.rounds or ends_burst(run, round_number)
+
     def holds_back_models(self, run: RunSpec) -> bool:
         """Whether some rounds make models that boards must not get, because their comparison comes later."""
         if self.choice != "compared" or not self.has_trained_start or self.skips_rounds:
@@ -86,6 +95,19 @@ class RunPlan:
     def to_event(self) -> RunPlanned:
         """The plan for the run's log."""
         return RunPlanned(**asdict(self))
+
+
+def has_finished_model(snapshot: Snapshot) -> bool:
+    """Whether a run has a model that can be used, that of `snapshot.model_round`."""
+    return snapshot.model_round > 0 or read_plan(snapshot).has_trained_start
+
+
+def needs_sums_at_stop(snapshot: Snapshot) -> bool:
+    """Whether a stop first finishes the newest model. If that would have to beat an earlier one, the earlier stays."""
+    if not snapshot.unfinished_round:
+        return False
+    keeps_last = read_plan(snapshot).choice == "last" and not snapshot.spec.max_drop
+    return keeps_last or not has_finished_model(snapshot)
 
 
 def read_plan(snapshot: Snapshot) -> RunPlan:

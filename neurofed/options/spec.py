@@ -215,7 +215,7 @@ OPTIONS: Mapping[str, RunOption] = {option.name: option for option in (
     RunOption("max_staleness", DEFAULT_MAX_STALENESS, HelpSection.ROUNDS,
               "With --buffer: discard updates that are more rounds late than this.", _COUNT_LIMIT),
     RunOption("join_timeout_s", DEFAULT_JOIN_TIMEOUT_S, HelpSection.ROUNDS,
-              "Longest wait for the workers to join, in seconds.", _TIMEOUT_LIMIT),
+              "Longest wait for the workers to join, or to return for the last sums, in seconds.", _TIMEOUT_LIMIT),
     RunOption("round_timeout_s", 0.0, HelpSection.ROUNDS,
               "Longest wait for the updates of a round, in seconds. "
               f"Default: {DEFAULT_ROUND_TIMEOUT_S:g}, after any time that a worker needs to prepare features.",

@@ -17,7 +17,7 @@ from neurofed.events.summary import (
     run_state_name,
     worker_state_name,
 )
-from neurofed.options.plan import read_plan
+from neurofed.options.plan import has_finished_model, read_plan
 from neurofed.options.spec import CHOICES
 from neurofed.report.baselines import summarize_baselines
 from neurofed.report.best import summarize_best_round
@@ -168,6 +168,7 @@ def round_data(view: RoundView) -> JsonObject:
         **_scores_to_dict(view.metrics),
         "accuracy_interval": compute_interval(view),
         "evaluated_by": find_evaluator(view.metrics),
+        "unfinished": view.unfinished,
         "train_loss": _get_finite(view.train_metrics, metrics.LOSS),
         **_compute_totals(worker_rounds, together=max),
         "straggler": find_straggler(worker_rounds),
@@ -220,7 +221,9 @@ def worker_data(worker_round: WorkerRound) -> JsonObject:
 
 
 def find_final_round(snapshot: Snapshot) -> int | None:
-    """The round of the run's model, once the run has chosen one. None means the newest round."""
+    """The round of the run's model, if newer ones are unfinished or not chosen. None means the newest round."""
+    if has_finished_model(snapshot) and any(view.unfinished for view in snapshot.rounds[-2:]):
+        return snapshot.scored_round
     return snapshot.model_round if snapshot.HasField("hand_over") else None
 
 

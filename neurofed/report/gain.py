@@ -8,6 +8,7 @@ from statistics import fmean
 from typing import Any, Final
 
 from neurofed import metrics
+from neurofed.events.preparation import join_names
 from neurofed.events.summary import EVALUATED_BY_AGGREGATOR, find_evaluator, finite, is_over, one_line
 from neurofed.options.compatibility import is_masked
 from neurofed.options.plan import RunPlan, read_plan
@@ -100,7 +101,10 @@ def describe_comparison(
         outcome = f"the run keeps the model of round {compared.round if compared.keeps_trained else 0}"
     if not compared.score:
         return f"No {kind} example was scored, so by default {outcome}."
-    return f"{examples} {_describe_finding(compared, plan)} {outcome}.{_describe_disagreement(compared)}"
+    text = f"{examples} {_describe_finding(compared, plan)} {outcome}.{_describe_disagreement(compared)}"
+    if unscored := one_line(join_names(compared.unscored_workers)):
+        text += f" There are no scores from {unscored}, so classes that no other worker has were not judged."
+    return text
 
 
 def _describe_finding(compared: ModelsCompared, plan: RunPlan) -> str:

@@ -33,6 +33,7 @@ from neurofed.report.page import (
 from neurofed.report.step import draw_step
 from neurofed.report.tables import render_tag
 from neurofed.report.uncounted import describe_counted_share, describe_uncounted
+from neurofed.report.unfinished import UNFINISHED
 from neurofed.scoring.best import DECIBEL_SCORES, get_score_title
 from neurofed.scoring.scores import Scores, format_interval
 
@@ -118,9 +119,9 @@ def _format_version(report: JsonObject) -> str:
 def _describe_progress(report: JsonObject) -> str:
     """The rounds behind the scores of a run. A standing run is not meant to reach its last round."""
     final = report["final"]
-    if (report.get("gain") or {}).get("kept_round") is not None and (
-        not final["round"] or final["round"] < final["rounds"]
-    ):
+    is_chosen = (report.get("gain") or {}).get("kept_round") is not None
+    has_unfinished = any(row.get(UNFINISHED) for row in report["rounds"])
+    if (is_chosen or has_unfinished) and (not final["round"] or final["round"] < final["rounds"]):
         return f"model of round {final['round']}"
     planned = (
         ""
@@ -201,6 +202,9 @@ def render_curves(report: JsonObject) -> str:
         for name in metrics.REFERENCES:
             if points := filter_drawable((row["round"], row["metrics"].get(f"{headline}/{name}")) for row in tested):
                 lines.append(ChartLine(name, points))
+        unfinished = {row["round"] for row in report["rounds"] if row.get(UNFINISHED)}
+        if points := [point for point in quality if point[0] in unfinished]:
+            lines.append(ChartLine(f"{UNFINISHED}: before the last sums", points))
         ceiling = tables.get_axis_ceiling(headline)
         chart = line_chart(lines, f"{title} by round", show, on_axis, band=spread, ceiling=ceiling)
         chart += legend([line.name for line in lines])

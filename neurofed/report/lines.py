@@ -13,6 +13,7 @@ from neurofed.report.data import headline, round_data
 from neurofed.report.own_data import score_range
 from neurofed.report.quality import WARNING_TITLES, ModelQuality, find_warnings
 from neurofed.report.tables import format_references, get_metric_formatter
+from neurofed.report.unfinished import UNFINISHED
 from neurofed.scoring.best import DECIBEL_SCORES, choose_score, format_score, get_score_title
 from neurofed.scoring.scores import ScoreWarning, format_interval
 from neurofed.v1.monitor_pb2 import RoundView, Snapshot
@@ -89,6 +90,8 @@ def format_round(snapshot: Snapshot, view: RoundView) -> str:
     if view.metrics:
         score = get_metric_formatter(name)(row["metrics"].get(name))
         scores = f"{one_line(get_score_title(name), 20)} {score}{spread}, loss {units.number(row['loss'])}"
+    if view.unfinished:
+        scores += f" ({UNFINISHED})"
     return (
         f"round {view.round}/{snapshot.spec.rounds}: {scores},"
         f" up {units.data(row['bytes_up'])}, down {units.data(row['bytes_down'])},"

@@ -16,11 +16,12 @@ from neurofed import metrics, units
 from neurofed.events.preparation import find_sums_warnings
 from neurofed.events.summary import EVALUATED_BY_WORKERS, find_evaluator, one_line
 from neurofed.options.compatibility import is_masked
-from neurofed.options.plan import read_plan
+from neurofed.options.plan import has_finished_model, read_plan
 from neurofed.options.standing import is_standing
 from neurofed.report.best import is_selected
 from neurofed.report.gain import describe_worse_result
 from neurofed.report.lost_work import find_lost_work
+from neurofed.report.unfinished import UNFINISHED, describe_unfinished_run
 from neurofed.scoring.best import PSNR, SELECTED, balances_classes, format_score, get_score_title
 from neurofed.scoring.score_counts import unpack_counts
 from neurofed.scoring.scores import Scores, ScoreWarning, find_warnings_without_counts
@@ -28,6 +29,7 @@ from neurofed.v1.control_pb2 import RunState
 from neurofed.v1.monitor_pb2 import RoundView, Snapshot
 
 WARNING_TITLES: Final[Mapping[str, str]] = {
+    UNFINISHED: "The newest model lacks its last sums",
     "quarantine": "A worker is in quarantine",
     "missing-workers": "A worker's updates are missing",
     "unreadable-data": "A worker cannot read many of its examples",
@@ -134,7 +136,8 @@ def assess_model(snapshot: Snapshot) -> ModelQuality | None:
 
 def find_warnings(snapshot: Snapshot) -> list[ScoreWarning]:
     """The reasons not to trust a run's model or its accuracy, the gravest first. A kind occurs at most once."""
-    quality = assess_model(snapshot)
+    is_unfinished = not has_finished_model(snapshot) and any(view.unfinished for view in snapshot.rounds[-2:])
+    quality = None if is_unfinished else assess_model(snapshot)
     scores = quality.scores if quality else None
     balances = balances_classes(snapshot.spec)
     texts = dict(scores.find_warnings(balances=balances) if scores else ())
@@ -147,6 +150,7 @@ def find_warnings(snapshot: Snapshot) -> list[ScoreWarning]:
     if texts["silent-layers"]:  # they explain the missing classes, and more examples would not help
         texts["never-predicted"] = texts["rare-classes"] = ""
     texts |= find_sums_warnings(snapshot)
+    texts[UNFINISHED] = describe_unfinished_run(snapshot)
     texts["worse-than-start"] = describe_worse_result(snapshot)
     texts["baseline"] = _describe_baseline(snapshot)
     texts["few-captions"] = _describe_few_captions(snapshot)
@@ -271,6 +275,8 @@ def _describe_unknown_classes(examples: Mapping[str, int]) -> str:
 def _describe_rise(snapshot: Snapshot, examples: int) -> str:
     """Compares the last fifth of the rounds with the fifth before. `examples` is 0 if their number is not known."""
     if snapshot.state not in (RunState.RUN_STATE_COMPLETED, RunState.RUN_STATE_STOPPED) or is_standing(snapshot.spec):
+        return ""
+    if any(view.unfinished for view in snapshot.rounds):  # their curve says little about the finished model
         return ""
     curve = [view.metrics[metrics.ACCURACY] for view in snapshot.rounds if metrics.ACCURACY in view.metrics]
     if read_plan(snapshot).sums_after_training and len(curve) == snapshot.spec.rounds:

@@ -76,7 +76,7 @@ def record_best_round(snapshot: Snapshot, event: ModelEvaluated) -> None:
     plan = read_plan(snapshot)
     # Earlier versions have not kept the model of `--initial`
     keeps_start = plan.has_trained_start and (snapshot.HasField("plan") or plan.choice == "best-score")
-    if event.refused or not (event.round or keeps_start):
+    if event.refused or event.unfinished or not (event.round or keeps_start):
         return
     forget_best_rounds(snapshot, event.round)
     scores = plan.select_choosing_scores(event.metrics)

@@ -7,7 +7,7 @@ modelled time of its chip and its link. Results are the same, bit for bit, as fr
 from __future__ import annotations
 
 import math
-from collections.abc import Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator
 
 from flwr.app import Message, MessageType, MetricRecord, RecordDict
 from flwr.proto.node_pb2 import NodeInfo
@@ -32,6 +32,7 @@ class SimulatedGrid(BaseGrid):
         min_clients: number of available clients to start a round.
         target_updates: number of updates that end a round, in the order of simulated time; 0 means all.
         deadline_s: how long a task may take, in simulated time.
+        is_resumed: whether the run has a checkpoint. Clients that its last round has lost can then return.
     """
 
     def __init__(
@@ -44,10 +45,13 @@ class SimulatedGrid(BaseGrid):
         min_clients: int,
         target_updates: int = 0,
         deadline_s: float = math.inf,
+        is_resumed: bool = False,
     ) -> None:
         self._population, self._executor, self._clock_store, self.clock = population, executor, clock_store, clock
         self._min_clients, self._target_updates, self._deadline_s = min_clients, target_updates, deadline_s
         self._clients = {client.node_id: client for client in population.clients}
+        self._round_number = None if is_resumed else 0
+        """The round whose dropouts are away. The messages of sums do not name it."""
 
     def can_omit_tensors(self) -> bool:
         """Always, because the clients are of this version."""
@@ -103,13 +107,32 @@ class SimulatedGrid(BaseGrid):
                 "change `online` or the trace in the population file"
             )
 
+    def await_return(self, names: Collection[str], timeout_s: float) -> None:
+        """Advance the time until all these clients are available, if that happens in time. Dropouts stay away."""
+        population = self._population
+        clients = [client for client in population.clients if client.name in names]
+        if self._round_number is None:  # the user resumes a run when its clients are back
+            timeout_s = math.inf
+        at_s = self.clock.now_s
+        horizon_s = at_s + min(timeout_s, population.period_s or math.inf)
+        while not all(population.compute_stay_s(client, at_s) for client in clients):
+            at_s = max(population.find_next_arrival_s(at_s), math.nextafter(at_s, math.inf))
+            if at_s > horizon_s or at_s == math.inf:
+                return
+        self.clock.waited_s += at_s - self.clock.now_s
+        self.clock.now_s = at_s
+
+    def _has_dropped_out(self, client: Client, message: Message) -> bool:
+        round_number = read_round(message) or self._round_number
+        return round_number is not None and self._population.drops_out(client, round_number)
+
     def _answer_at_once(self, messages: list[Message]) -> Iterator[Message]:
         """Scores and sums. They take no simulated time. Clients that have dropped out of the round give none."""
         requests = {message.metadata.dst_node_id: message for message in messages}
         tasks = [
             ClientTask(client, message.content, message.metadata.message_type, read_round(message))
             for node_id, message in requests.items()
-            if not self._population.drops_out(client := self._clients[node_id], read_round(message))
+            if not self._has_dropped_out(client := self._clients[node_id], message)
         ]
         for task, outcome in self._executor.run_tasks(tasks):
             request = requests[task.client.node_id]
@@ -122,6 +145,7 @@ class SimulatedGrid(BaseGrid):
         """Replies: with `enough`, in the order of simulated time, else in the order of computation."""
         requests = {message.metadata.dst_node_id: message for message in messages}
         round_number, taken_s = read_round(messages[0]), 0.0
+        self._round_number = round_number
         replies = self._simulate_tasks(requests, round_number)
         try:
             if self._target_updates:

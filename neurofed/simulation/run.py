@@ -183,6 +183,7 @@ def train(
     clock_store = ClockStore(run.folder)
     checkpoint = CheckpointStore(run.folder / CHECKPOINTS_FOLDER).newest()
     clock = clock_store.load(checkpoint.round_number if checkpoint else 0)
+    is_resumed = checkpoint is not None
     del checkpoint
 
     def may_skip_round(round_number: int) -> bool:
@@ -201,6 +202,7 @@ def train(
                 min_clients=options.per_round,
                 target_updates=spec.updates,
                 deadline_s=options.deadline_s or math.inf,
+                is_resumed=is_resumed or run.is_finishing,
             )
             chips = {client.name: client.chip for client in population.clients}
             services = run.services if own_process else replace(run.services, evaluation_thread=InlineWork())
@@ -217,7 +219,11 @@ def train(
         finally:
             executor.close()
 
-    run.train_with(work)
+    try:
+        run.train_with(work)
+    except KeyboardInterrupt:  # a second Ctrl-C
+        run.finish_interrupted()
+        raise
     outcome = {"processes": processes, **_summarize_clock(clock)}
     _write(run.folder, {"plan": asdict(options), "device": device_name, "outcome": outcome})
     return outcome

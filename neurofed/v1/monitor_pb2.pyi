@@ -1251,6 +1251,7 @@ class ModelEvaluated(_message.Message):
     CONFUSION_FIELD_NUMBER: _builtins.int
     EARLIER_ROUND_FIELD_NUMBER: _builtins.int
     EARLIER_METRICS_FIELD_NUMBER: _builtins.int
+    UNFINISHED_FIELD_NUMBER: _builtins.int
     round: _builtins.int
     """round is the round; 0 means the initial model."""
     wall_s: _builtins.float
@@ -1263,6 +1264,8 @@ class ModelEvaluated(_message.Message):
     """refused is true if this model was worse than the current one, and was dropped."""
     earlier_round: _builtins.int
     """earlier_round is the round of the model from which a burst has started, in the burst's first round."""
+    unfinished: _builtins.bool
+    """unfinished is true if this model still awaits its last sums."""
     @_builtins.property
     def metrics(self) -> _containers.ScalarMap[_builtins.str, _builtins.float]:
         """metrics are the workload's metrics on test data, such as accuracy and loss."""
@@ -1297,10 +1300,11 @@ class ModelEvaluated(_message.Message):
         confusion: _abc.Iterable[_builtins.int] | None = ...,
         earlier_round: _builtins.int = ...,
         earlier_metrics: _abc.Mapping[_builtins.str, _builtins.float] | None = ...,
+        unfinished: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["confusion", b"confusion", "earlier_metrics", b"earlier_metrics", "earlier_round", b"earlier_round", "evaluation_s", b"evaluation_s", "metrics", b"metrics", "refused", b"refused", "round", b"round", "sums", b"sums", "wall_s", b"wall_s"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["confusion", b"confusion", "earlier_metrics", b"earlier_metrics", "earlier_round", b"earlier_round", "evaluation_s", b"evaluation_s", "metrics", b"metrics", "refused", b"refused", "round", b"round", "sums", b"sums", "unfinished", b"unfinished", "wall_s", b"wall_s"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -1315,22 +1319,26 @@ class CheckpointWritten(_message.Message):
     ROUND_FIELD_NUMBER: _builtins.int
     FILE_FIELD_NUMBER: _builtins.int
     MODEL_ROUND_FIELD_NUMBER: _builtins.int
+    UNFINISHED_FIELD_NUMBER: _builtins.int
     round: _builtins.int
     """round is the round."""
     file: _builtins.str
     """file is the name of the file in the run's folder."""
     model_round: _builtins.int
     """model_round is the round whose model stays the current one, if this round's model was refused."""
+    unfinished: _builtins.bool
+    """unfinished is true if its model still awaits its last sums. The last finished model stays the current one."""
     def __init__(
         self,
         *,
         round: _builtins.int = ...,
         file: _builtins.str = ...,
         model_round: _builtins.int | None = ...,
+        unfinished: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_model_round", b"_model_round", "model_round", b"model_round"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_model_round", b"_model_round", "file", b"file", "model_round", b"model_round", "round", b"round"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_model_round", b"_model_round", "file", b"file", "model_round", b"model_round", "round", b"round", "unfinished", b"unfinished"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__model_round: _TypeAlias = _typing.Literal["model_round"]  # noqa: Y015
     _WhichOneofArgType__model_round: _TypeAlias = _typing.Literal["_model_round", b"_model_round"]  # noqa: Y015
@@ -1728,6 +1736,7 @@ class ModelsCompared(_message.Message):
     BETTER_WORKERS_FIELD_NUMBER: _builtins.int
     WORSE_WORKERS_FIELD_NUMBER: _builtins.int
     KNOWN_GROUPS_FIELD_NUMBER: _builtins.int
+    UNSCORED_WORKERS_FIELD_NUMBER: _builtins.int
     round: _builtins.int
     """round made the trained model."""
     verdict: _builtins.str
@@ -1752,6 +1761,10 @@ class ModelsCompared(_message.Message):
     def worse_workers(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """worse_workers are the first workers whose own examples show a clear loss."""
 
+    @_builtins.property
+    def unscored_workers(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """unscored_workers are the first workers of the run that have not scored both models."""
+
     def __init__(
         self,
         *,
@@ -1765,10 +1778,11 @@ class ModelsCompared(_message.Message):
         better_workers: _abc.Iterable[_builtins.str] | None = ...,
         worse_workers: _abc.Iterable[_builtins.str] | None = ...,
         known_groups: _builtins.bool = ...,
+        unscored_workers: _abc.Iterable[_builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["after", b"after", "before", b"before", "better_workers", b"better_workers", "examples", b"examples", "keeps_trained", b"keeps_trained", "known_groups", b"known_groups", "round", b"round", "score", b"score", "verdict", b"verdict", "worse_workers", b"worse_workers"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["after", b"after", "before", b"before", "better_workers", b"better_workers", "examples", b"examples", "keeps_trained", b"keeps_trained", "known_groups", b"known_groups", "round", b"round", "score", b"score", "unscored_workers", b"unscored_workers", "verdict", b"verdict", "worse_workers", b"worse_workers"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -2584,6 +2598,7 @@ class Snapshot(_message.Message):
     SUMS_FIELD_NUMBER: _builtins.int
     COMPARISON_FIELD_NUMBER: _builtins.int
     RENEWAL_FIELD_NUMBER: _builtins.int
+    UNFINISHED_ROUND_FIELD_NUMBER: _builtins.int
     run_id: _builtins.str
     """run_id names the run."""
     version: _builtins.str
@@ -2638,6 +2653,8 @@ class Snapshot(_message.Message):
     """default_rounds is as in RunSubmitted."""
     examples_differ: _builtins.bool
     """examples_differ is true if the workers have scored a round of such a run on other examples than round 0."""
+    unfinished_round: _builtins.int
+    """unfinished_round is the newest saved round if its model still awaits its last sums, and else 0."""
     @_builtins.property
     def spec(self) -> _control_pb2.RunSpec:
         """spec describes the run."""
@@ -2805,10 +2822,11 @@ class Snapshot(_message.Message):
         sums: Global___SumsFinished | None = ...,
         comparison: Global___ModelsCompared | None = ...,
         renewal: Global___SumsFinished | None = ...,
+        unfinished_round: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_counted_share", b"_counted_share", "baseline", b"baseline", "baselines", b"baselines", "burst", b"burst", "comparison", b"comparison", "counted_share", b"counted_share", "data", b"data", "hand_over", b"hand_over", "hand_over_plan", b"hand_over_plan", "plan", b"plan", "renewal", b"renewal", "samples", b"samples", "spec", b"spec", "sums", b"sums", "sums_round", b"sums_round"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_counted_share", b"_counted_share", "baseline", b"baseline", "baseline_scores", b"baseline_scores", "baselines", b"baselines", "best_rounds", b"best_rounds", "burst", b"burst", "bursts", b"bursts", "classes", b"classes", "commit", b"commit", "comparison", b"comparison", "confusion", b"confusion", "confusion_round", b"confusion_round", "counted_share", b"counted_share", "data", b"data", "default_rounds", b"default_rounds", "examples_differ", b"examples_differ", "exit_code", b"exit_code", "failed_attempts", b"failed_attempts", "fault", b"fault", "frozen_bytes_down", b"frozen_bytes_down", "frozen_files", b"frozen_files", "hand_over", b"hand_over", "hand_over_plan", b"hand_over_plan", "initial_metrics", b"initial_metrics", "initial_sums", b"initial_sums", "model_bytes", b"model_bytes", "model_round", b"model_round", "model_since_unix_s", b"model_since_unix_s", "models_refused", b"models_refused", "notes", b"notes", "parameters", b"parameters", "plan", b"plan", "preparing_file", b"preparing_file", "reason", b"reason", "renewal", b"renewal", "rounds", b"rounds", "run_id", b"run_id", "samples", b"samples", "scored_round", b"scored_round", "seq", b"seq", "spec", b"spec", "started_unix_s", b"started_unix_s", "state", b"state", "sums", b"sums", "sums_note", b"sums_note", "sums_round", b"sums_round", "uncounted_layers", b"uncounted_layers", "undone", b"undone", "unknown_test_classes", b"unknown_test_classes", "until_examples", b"until_examples", "until_unix_s", b"until_unix_s", "until_workers", b"until_workers", "updated_unix_s", b"updated_unix_s", "version", b"version", "workers", b"workers"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_counted_share", b"_counted_share", "baseline", b"baseline", "baseline_scores", b"baseline_scores", "baselines", b"baselines", "best_rounds", b"best_rounds", "burst", b"burst", "bursts", b"bursts", "classes", b"classes", "commit", b"commit", "comparison", b"comparison", "confusion", b"confusion", "confusion_round", b"confusion_round", "counted_share", b"counted_share", "data", b"data", "default_rounds", b"default_rounds", "examples_differ", b"examples_differ", "exit_code", b"exit_code", "failed_attempts", b"failed_attempts", "fault", b"fault", "frozen_bytes_down", b"frozen_bytes_down", "frozen_files", b"frozen_files", "hand_over", b"hand_over", "hand_over_plan", b"hand_over_plan", "initial_metrics", b"initial_metrics", "initial_sums", b"initial_sums", "model_bytes", b"model_bytes", "model_round", b"model_round", "model_since_unix_s", b"model_since_unix_s", "models_refused", b"models_refused", "notes", b"notes", "parameters", b"parameters", "plan", b"plan", "preparing_file", b"preparing_file", "reason", b"reason", "renewal", b"renewal", "rounds", b"rounds", "run_id", b"run_id", "samples", b"samples", "scored_round", b"scored_round", "seq", b"seq", "spec", b"spec", "started_unix_s", b"started_unix_s", "state", b"state", "sums", b"sums", "sums_note", b"sums_note", "sums_round", b"sums_round", "uncounted_layers", b"uncounted_layers", "undone", b"undone", "unfinished_round", b"unfinished_round", "unknown_test_classes", b"unknown_test_classes", "until_examples", b"until_examples", "until_unix_s", b"until_unix_s", "until_workers", b"until_workers", "updated_unix_s", b"updated_unix_s", "version", b"version", "workers", b"workers"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__counted_share: _TypeAlias = _typing.Literal["counted_share"]  # noqa: Y015
     _WhichOneofArgType__counted_share: _TypeAlias = _typing.Literal["_counted_share", b"_counted_share"]  # noqa: Y015
@@ -2873,6 +2891,7 @@ class RoundView(_message.Message):
     EVALUATED_FIELD_NUMBER: _builtins.int
     STARTED_UNIX_S_FIELD_NUMBER: _builtins.int
     SUMS_FIELD_NUMBER: _builtins.int
+    UNFINISHED_FIELD_NUMBER: _builtins.int
     round: _builtins.int
     """round is the number of the round, from 1."""
     updates: _builtins.int
@@ -2889,6 +2908,8 @@ class RoundView(_message.Message):
     """evaluated is true after the evaluation, even if it gave no scores."""
     started_unix_s: _builtins.float
     """started_unix_s is when the round started, in seconds since 1970."""
+    unfinished: _builtins.bool
+    """unfinished is as in ModelEvaluated."""
     @_builtins.property
     def metrics(self) -> _containers.ScalarMap[_builtins.str, _builtins.float]:
         """metrics are the scores of the new global model; empty before the evaluation."""
@@ -2919,10 +2940,11 @@ class RoundView(_message.Message):
         evaluated: _builtins.bool = ...,
         started_unix_s: _builtins.float = ...,
         sums: _abc.Iterable[_builtins.int] | None = ...,
+        unfinished: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["checkpointed", b"checkpointed", "evaluated", b"evaluated", "metrics", b"metrics", "model_sha256", b"model_sha256", "round", b"round", "started_unix_s", b"started_unix_s", "sums", b"sums", "train_metrics", b"train_metrics", "updates", b"updates", "wall_s", b"wall_s", "workers", b"workers"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["checkpointed", b"checkpointed", "evaluated", b"evaluated", "metrics", b"metrics", "model_sha256", b"model_sha256", "round", b"round", "started_unix_s", b"started_unix_s", "sums", b"sums", "train_metrics", b"train_metrics", "unfinished", b"unfinished", "updates", b"updates", "wall_s", b"wall_s", "workers", b"workers"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

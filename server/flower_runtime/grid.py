@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import weakref
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 
 from flwr.app import ArrayRecord, Message, MessageType, RecordDict
 from flwr.proto.node_pb2 import NodeInfo
@@ -49,6 +49,13 @@ class ObservedGrid(BaseGrid):
     def can_omit_tensors(self) -> bool:
         """Not on Flower's engines, whose nodes do not report a version."""
         return isinstance(self._grid, BaseGrid) and self._grid.can_omit_tensors()
+
+    def await_return(self, names: Collection[str], timeout_s: float) -> None:
+        """A simulation waits in its own time."""
+        if isinstance(self._grid, BaseGrid):
+            self._grid.await_return(names, timeout_s)
+        else:
+            super().await_return(names, timeout_s)
 
     # -- Flower's interface
 

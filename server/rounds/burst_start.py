@@ -64,7 +64,7 @@ class BurstStart:
         if self._stored:
             remove_constants(self._parts.folder, self._stored.file)
         self._stored = None
-        if plan.choice == "last":
+        if plan.choice == "last" or not start.is_finished:
             return
         if has_new_sums or (plan.choice == "compared" and plan.has_trained_start):
             file = store_constants(self._parts.folder, flower.to_numpy(start.arrays))
@@ -78,7 +78,8 @@ class BurstStart:
             tensors = load_constants(self._stored.file)
         except DataError:  # the file is gone if the run repeats an earlier burst
             return candidate
-        start = replace(trained, arrays=flower.to_record({name: tensors[name] for name in trained.arrays}))
+        arrays = flower.to_record({name: tensors[name] for name in trained.arrays})
+        start = replace(trained, arrays=arrays, is_finished=True)
         before = judge.score(start)
         after = judge.score(candidate, 1)
         compared = judge.compare(before, after, candidate.round_number)

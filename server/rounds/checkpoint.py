@@ -9,7 +9,7 @@ from __future__ import annotations
 import contextlib
 import os
 import re
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Final
@@ -33,6 +33,10 @@ _BEST_FILE = re.compile(r"best-(\d{6,})\.safetensors")
 """The name of the best round's checkpoint, once it is no longer one of the newest."""
 _PINNED_FILE = re.compile(r"pinned-(\d{6,})\.safetensors")
 """The name of the checkpoint whose model the user has pinned."""
+_FINISHED_FILE = re.compile(r"finished-(\d{6,})\.safetensors")
+"""The name of the checkpoint with the run's model, while the newest one is unfinished."""
+UNFINISHED_KEY: Final = "unfinished"
+"""In the state of a checkpoint: whether its model still awaits its last sums. Versions up to 0.7 do not store it."""
 MODEL_ROUND_KEY: Final = "model-of"
 """In the state of a checkpoint: the round whose model it has, if that is an earlier one."""
 BURST_START_KEY: Final = "burst-start"
@@ -62,6 +66,11 @@ class Checkpoint:
         """The round in which the model was made. It is an earlier one if the run went back to an older model."""
         return int(self.state.get(MODEL_ROUND_KEY, self.round_number))
 
+    @property
+    def is_finished(self) -> bool:
+        """False if the model still awaits its last sums. Training continues from it, but nobody gets it by default."""
+        return not self.state.get(UNFINISHED_KEY)
+
 
 class CheckpointStore:
     """The checkpoints of one run, in one folder."""
@@ -85,12 +94,27 @@ class CheckpointStore:
                 continue
             with convert_write_errors(old):
                 old.replace(self.folder / f"best-{best_round:06d}.safetensors")
+        for old in self._list_files(_FINISHED_FILE)[1:]:
+            if _parse_round(old) != best_round:
+                old.unlink(missing_ok=True)
         return path
 
-    def _write(self, checkpoint: Checkpoint) -> Path:
+    def save_finished(self, checkpoint: Checkpoint) -> Path:
+        """Write the finished model of a round beside its checkpoint. Raises `StorageError` if that fails."""
+        return self._write(checkpoint, "finished")
+
+    def keep_finished(self, round_number: int) -> None:
+        """Keep a round's checkpoint, because unfinished ones will follow. Raises `StorageError` if that fails."""
+        path = self.folder / f"round-{round_number:06d}.safetensors"
+        kept = self.folder / f"finished-{round_number:06d}.safetensors"
+        if path.exists():
+            kept.unlink(missing_ok=True)
+            _link_or_copy(path, kept)
+
+    def _write(self, checkpoint: Checkpoint, kind: str = "round") -> Path:
         """Write a checkpoint. Partial files that a crash has left are deleted first, to free their space."""
         remove_temporaries(self.folder)
-        path = self.folder / f"round-{checkpoint.round_number:06d}.safetensors"
+        path = self.folder / f"{kind}-{checkpoint.round_number:06d}.safetensors"
         metadata = {"round": checkpoint.round_number, "state": checkpoint.state}
         memory = {_MEMORY_PREFIX + name: array for name, array in checkpoint.memory.items()}
         state_file.write(path, {**checkpoint.model, **memory}, metadata)
@@ -155,14 +179,19 @@ class CheckpointStore:
                     path.unlink()
 
     def load_all(self) -> list[Checkpoint]:
-        """All valid checkpoints: the newest first, and the replaced, kept, best and pinned ones last."""
-        found = []
+        """All valid checkpoints: the newest first, and the replaced, kept, best, pinned and finished ones last."""
         # In this order, a checkpoint that is renamed meanwhile is still found
-        for pattern in (_ROUND_FILE, _REPLACED_FILE, _KEPT_FILE, _BEST_FILE, _PINNED_FILE):
+        return list(self._load_valid(_ROUND_FILE, _REPLACED_FILE, _KEPT_FILE, _BEST_FILE, _PINNED_FILE, _FINISHED_FILE))
+
+    def find_finished(self) -> Checkpoint | None:
+        """The last finished checkpoint of a run whose newest one is unfinished. None if it has had none."""
+        return next(self._load_valid(_FINISHED_FILE, _KEPT_FILE), None)
+
+    def _load_valid(self, *patterns: re.Pattern[str]) -> Iterator[Checkpoint]:
+        for pattern in patterns:
             for path in self._list_files(pattern):
                 with contextlib.suppress(DataError, ValueError, KeyError, TypeError):
-                    found.append(_load(path))
-        return found
+                    yield _load(path)
 
     def newest(self, on_skipped: Callable[[Path, str], object] = lambda _path, _reason: None) -> Checkpoint | None:
         """Load the newest valid checkpoint. Returns None if the run has no checkpoints.

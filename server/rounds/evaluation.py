@@ -41,6 +41,7 @@ class GlobalModel:
         unsent: the other tensors: constants, and the initial values of personal parts.
         entries: what a task's configuration needs, so that the worker finds the constants.
         is_shown: whether its test also makes the samples for the page.
+        is_finished: false while it awaits its last sums.
     """
 
     round_number: int
@@ -48,6 +49,7 @@ class GlobalModel:
     unsent: Model = field(default_factory=dict)
     entries: Mapping[str, str] = field(default_factory=dict)
     is_shown: bool = True
+    is_finished: bool = True
 
     @property
     def whole(self) -> Model:
@@ -79,7 +81,7 @@ class Evaluator:
         self._emit = emit
         self.thread = thread
         self._validate = validate
-        self._scores: dict[int, Scores] = {}
+        self._scores: dict[tuple[int, bool], Scores] = {}
 
     @property
     def has_test_data(self) -> bool:
@@ -112,28 +114,34 @@ class Evaluator:
     def publish(self, model: GlobalModel, round_s: float) -> None:
         """Score a model and write the scores to the log, without waiting. `round_s` is the duration of its round."""
 
+        def emit(scores: Scores, wall_s: float, evaluation_s: float) -> None:
+            event = create_evaluated_event(model.round_number, scores, wall_s, evaluation_s)
+            event.unfinished = not model.is_finished
+            self._emit(event)
+
         def work() -> None:
             began_s = time.monotonic()
             scores = self._score_once(model)
             evaluation_s = time.monotonic() - began_s
             wall_s = round_s if model.round_number else evaluation_s
-            self._emit(create_evaluated_event(model.round_number, scores, wall_s, evaluation_s))
+            emit(scores, wall_s, evaluation_s)
 
         if self.has_test_data:
             self.thread.submit(work)
         elif model.round_number:  # the event also ends the round in every view
-            self._emit(create_evaluated_event(model.round_number, {}, round_s, 0.0))
+            emit({}, round_s, 0.0)
 
     def _score_once(self, model: GlobalModel) -> Scores:
         """The scores of the two models that were asked for last are kept: the current one, and a candidate."""
-        scores = self._scores.pop(model.round_number, None)
+        key = model.round_number, model.is_finished
+        scores = self._scores.pop(key, None)
         if scores is None:
             scores = self._test(model) if self._test else {}
             if self._validate:
                 found = self._validate(model).scores
                 named = {f"{metrics.VALIDATION}/{name}": score for name, score in found.items() if "/" not in name}
                 scores = Evaluation({**scores, **named}, _get_counts(scores))
-        self._scores = dict([*self._scores.items(), (model.round_number, scores)][-2:])
+        self._scores = dict([*self._scores.items(), (key, scores)][-2:])
         return scores
 
 

@@ -52,7 +52,7 @@ class FinalModel:
 
     def choose(self, snapshot: Snapshot) -> None:
         """Let the newest checkpoint have the chosen model. This can be repeated after a crash."""
-        stored = load_versions(self.store)
+        stored = {number: saved for number, saved in load_versions(self.store).items() if saved.is_finished}
         if snapshot.HasField("hand_over") or 0 not in stored:
             return
         if not max(stored):

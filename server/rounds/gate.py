@@ -6,7 +6,7 @@ its test data, or else on the workers' held-out examples. So no score is stored 
 Of three or more workers, a winsorised mean of the gains is compared too, and a drop of either mean refuses the model.
 So one worker's false scores cannot get a worse model accepted. On the workers, each round sends two more models,
 uncompressed. Round 1 is checked only if round 0 has a trained model. After a refusal, the aggregation rule and the
-workers roll their state back.
+workers roll their state back. `RoundLoop` decides which rounds are judged, and against which model.
 """
 
 from __future__ import annotations
@@ -73,6 +73,7 @@ class ModelGate:
     """Compares the two models of one round. Create it before the training tasks are sent.
 
     At the start of a burst, the workers score the current model even without `--max-drop`, to show its drift.
+    Without `is_judged`, the round's model is always accepted.
     """
 
     def __init__(
@@ -83,13 +84,15 @@ class ModelGate:
         in_use: GlobalModel,
         evaluator: Evaluator,
         score: ScoreAtWorkers,
+        *,
+        is_judged: bool = True,
     ) -> None:
         self._in_use = in_use
         self._evaluator = evaluator
         self._score_at_workers = score
         self._metric = run.max_drop_metric
         self._uses_validation_data = plan.max_drop_data == "validation"
-        self._enabled = bool(run.max_drop and (round_number > 1 or plan.has_trained_start))
+        self._enabled = bool(run.max_drop and is_judged and (round_number > 1 or plan.has_trained_start))
         shows_drift = run.data and not run.buffer and ends_burst(run, round_number - 1)
         asks_workers = shows_drift or (self._enabled and not evaluator.has_test_data)
         self._worker_scores = score(in_use, IN_USE) if asks_workers else {}

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+import contextlib
 import math
 import queue
 import time
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from types import MappingProxyType
 from typing import Any, Final
@@ -27,6 +28,7 @@ from server.rounds.evaluation import filter_scores
 
 LATE: Final = "no result within"
 """Begins the reason of a task that has reached its time limit."""
+_POLL_S: Final = 0.2
 
 
 @dataclass(frozen=True, slots=True)
@@ -80,6 +82,19 @@ class BaseGrid(Grid):
     def list_removed(self, names: Iterable[str]) -> set[str]:
         """Those of these workers that are known to have left the run, unlike those that are only away."""
         return set()
+
+    def list_away(self, names: Collection[str]) -> set[str]:
+        """Those of these workers that cannot get a task now."""
+        return set(names) - {node.name for node in self.get_nodes()}
+
+    def await_return(self, names: Collection[str], timeout_s: float) -> None:
+        """Wait until none of these workers is away, or until the timeout."""
+        deadline_s = time.monotonic() + timeout_s
+        while self.list_away(names) - self.list_removed(names) and time.monotonic() < deadline_s:
+            self._pause()
+
+    def _pause(self) -> None:
+        time.sleep(_POLL_S)
 
 
 class FleetGrid(BaseGrid):
@@ -143,6 +158,19 @@ class FleetGrid(BaseGrid):
     def list_removed(self, names: Iterable[str]) -> set[str]:
         """Those that the user has forgotten, and those that are connected but have the run's data no longer."""
         return set(names) - {w.name for w in self._fleet.roster() if not w.connected or self._takes_part(w)}
+
+    def list_away(self, names: Collection[str]) -> set[str]:
+        """Also those that only evaluate for now."""
+        return super().list_away(names) | self.list_off_duty().intersection(names)
+
+    def await_return(self, names: Collection[str], timeout_s: float) -> None:
+        """A stop ends the wait. Nobody restarts the workers of `neurofed run`, so it does not wait."""
+        if self._fleet.workers_return:
+            super().await_return(names, timeout_s)
+
+    def _pause(self) -> None:
+        with contextlib.suppress(queue.Empty):
+            self._handle_outcome(self._outcomes.get(timeout=_POLL_S))
 
     def list_lacking(self, capability: str) -> list[str]:
         """The workers of the run that are too old to have a capability."""

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 from collections import Counter
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import dataclass, replace
 from typing import Final
 
@@ -38,6 +38,7 @@ class ModelJudge:
         evaluator: has the aggregator's examples.
         score_at_workers: asks the workers.
         name_worker: the name of a node's worker.
+        workers: the names of all workers of the run, also of those that are away.
     """
 
     run: RunSpec
@@ -45,6 +46,7 @@ class ModelJudge:
     evaluator: Evaluator
     score_at_workers: ScoreAtWorkers
     name_worker: Callable[[int], str] = str
+    workers: Collection[str] = ()
 
     @property
     def _asks_workers(self) -> bool:
@@ -76,6 +78,9 @@ class ModelJudge:
         if len(nodes) > 1:
             compared.better_workers.extend(self._list_names(nodes[index] for index in decision.better))
             compared.worse_workers.extend(self._list_names(nodes[index] for index in decision.worse))
+        if self._asks_workers:
+            unscored = set(self.workers).difference(map(self.name_worker, nodes))
+            compared.unscored_workers.extend(sorted(unscored)[:_MAX_NAMES])
         mean_before, mean_after = combine_common_scores(before, after)
         if name in mean_before:
             compared.score = name

@@ -14,7 +14,7 @@ from neurofed.v1.control_pb2 import RunSpec
 from server.own_data import CLASSES_SETTING
 from server.privacy import resolve_protection
 from server.privacy.central import ROUNDS_KEY, DPSettings
-from server.rounds.checkpoint import MODEL_ROUND_KEY, Checkpoint
+from server.rounds.checkpoint import MODEL_ROUND_KEY, UNFINISHED_KEY, Checkpoint
 from workloads import registry
 from workloads.own_data import format_class_names
 from workloads.pretrained import frozen
@@ -106,7 +106,8 @@ class Lineage:
     def select_state(run_state: Mapping[str, Any], chosen: Checkpoint) -> dict[str, Any]:
         """The state of a run's newest checkpoint, for a checkpoint with the model of `chosen` in place of its own."""
         lineage = {_STATE_KEY: chosen.state[_STATE_KEY]} if _STATE_KEY in chosen.state else {}
-        return {**run_state, **lineage, MODEL_ROUND_KEY: chosen.model_round}
+        mark = {UNFINISHED_KEY: not chosen.is_finished} if UNFINISHED_KEY in run_state else {}
+        return {**run_state, **lineage, **mark, MODEL_ROUND_KEY: chosen.model_round}
 
     def task_config(self, run: RunSpec, begun_unix_s: float) -> dict[str, Any]:
         """The configuration that each task of the run carries."""

@@ -16,17 +16,18 @@ from neurofed import flower
 from neurofed.options.plan import RunPlan
 from neurofed.options.spec import get_round_timeout_s
 from neurofed.options.standing import ends_burst, find_burst_start, is_standing
-from neurofed.transport.record_names import BURST_ROUND, MODEL_ROUND, PURPOSE, SUMS_OBSTACLE
+from neurofed.transport.record_names import BURST_ROUND, CANDIDATE, MODEL_ROUND, PURPOSE, SUMS_OBSTACLE
 from neurofed.v1.control_pb2 import RunSpec
 from neurofed.v1.monitor_pb2 import RunNoted
 from server.rounds.burst_start import BurstStart
-from server.rounds.checkpoint import MODEL_ROUND_KEY, Checkpoint
+from server.rounds.checkpoint import MODEL_ROUND_KEY, UNFINISHED_KEY, Checkpoint
 from server.rounds.evaluation import (
     MIN_WAIT_S,
     Evaluator,
     GlobalModel,
     Scores,
     WorkerScores,
+    combine_scores,
     create_evaluated_event,
     have_same_examples,
     merge_scores,
@@ -43,6 +44,8 @@ class Renewal(Protocol):
 
     obstacle: str
     """Why the model keeps its earlier sums; empty if nothing prevents new ones."""
+    is_awaited: bool
+    """Whether a trained model is unfinished until `end_training` succeeds."""
 
     @property
     def state(self) -> dict[str, Any]:
@@ -54,7 +57,7 @@ class Renewal(Protocol):
     def begin_burst(self, in_use: GlobalModel, round_number: int) -> GlobalModel:
         """The model that a burst trains."""
 
-    def end_training(self, trained: GlobalModel) -> GlobalModel:
+    def end_training(self, trained: GlobalModel, *, may_wait: bool = True) -> GlobalModel:
         """The model of the last round of a run or a burst."""
 
     def forget_training(self) -> None:
@@ -72,13 +75,19 @@ class LoopHooks:
         emit: writes an event to the run's log.
         save: writes the checkpoint of a round.
         between_rounds: called before each round but the first. It raises an error if the run must stop or pause.
-        finish: called once the last round has its scores.
+        finish: called once the last round has its scores, if its model is finished.
+        keep_finished: keeps the checkpoint of a round, before unfinished ones follow it.
+        load_finished: returns the checkpoint that was kept last, if there is one.
+        save_finished: writes the finished model of a stopped run.
     """
 
     emit: Callable[[Payload], object]
     save: Callable[[Checkpoint], object]
     between_rounds: Callable[[], None] = lambda: None
     finish: Callable[[ModelJudge], None] = lambda _judge: None
+    keep_finished: Callable[[int], None] = lambda _round_number: None
+    load_finished: Callable[[], Checkpoint | None] = lambda: None
+    save_finished: Callable[[Checkpoint], None] = lambda _checkpoint: None
 
 
 class RoundLoop:
@@ -115,6 +124,7 @@ class RoundLoop:
         self._evaluator = evaluator
         self._hooks = hooks
         self._renewal = renewal
+        self._awaits_sums = renewal is not None and renewal.is_awaited
         self._parts = parts
         self._plan = plan
         self._burst_start = BurstStart(plan, parts, hooks.emit)
@@ -130,7 +140,12 @@ class RoundLoop:
         if self._renewal:
             self._renewal.restore(checkpoint)
         self._burst_start.restore(checkpoint)
-        self._in_use = self._parts.divide(checkpoint.model_round, checkpoint.model)
+        model_round = checkpoint.model_round
+        is_finished = checkpoint.is_finished
+        if self._awaits_sums and model_round and UNFINISHED_KEY not in checkpoint.state:
+            is_last = checkpoint.round_number == self._plan.rounds
+            is_finished = is_last or self._plan.ends_training(self._run, model_round)
+        self._in_use = replace(self._parts.divide(model_round, checkpoint.model), is_finished=is_finished)
         self._first_round = checkpoint.round_number + 1
         self._published_round = min(published_round, checkpoint.round_number)  # repeated rounds are scored again
 
@@ -143,16 +158,40 @@ class RoundLoop:
                 if is_unscored and self._plan.has_trained_start and self._run.data and self._strategy.workers_evaluate:
                     self._score_start()
                 self._publish(self._first_round - 1, 0.0)
+                if self._first_round > last_round and not self._in_use.is_finished:
+                    self._repeat_last_sums()
                 for round_number in range(self._first_round, last_round + 1):
                     self._run_round(round_number)
                     if round_number < last_round:
                         self._hooks.between_rounds()
                 self._evaluator.thread.wait()
-                self._hooks.finish(self._create_judge(last_round))
+                if self._in_use.is_finished:
+                    self._hooks.finish(self._create_judge(last_round))
         finally:
-            self._strategy.close(self._grid)
-            if self._strategy.bases:
-                self._strategy.bases.remove_file()
+            self._close()
+
+    def finish_stopped_run(self) -> None:
+        """Give the newest model its last sums. Its checkpoint stays, so a resumed run still gets the same weights."""
+        assert self._renewal is not None
+        round_number = self._first_round - 1
+        try:
+            with self._evaluator.thread:
+                model = self._renewal.end_training(replace(self._in_use, round_number=round_number), may_wait=False)
+                if not model.is_finished:
+                    return
+                asks_workers = self._strategy.workers_evaluate
+                by_node = self.score_at_workers(round_number, model, CANDIDATE) if asks_workers else {}
+                scores = merge_scores(combine_scores(by_node.values()), self._evaluator.score(model))
+                self._emit_scores(model, scores, 0.0, 0.0)
+                self._hooks.save_finished(self._create_checkpoint(round_number, model))
+                self._parts.discard([model], self._in_use)
+        finally:
+            self._close()
+
+    def _close(self) -> None:
+        self._strategy.close(self._grid)
+        if self._strategy.bases:
+            self._strategy.bases.remove_file()
 
     def score_at_workers(self, round_number: int, model: GlobalModel, purpose: str) -> Mapping[int, WorkerScores]:
         """Let the workers score any model on their held-out examples of a round. Returns the scores by node."""
@@ -172,44 +211,91 @@ class RoundLoop:
         strategy = self._strategy
         grid = self._grid
         # Sum, if a burst begins
-        earlier = start = self._in_use
+        start = self._in_use
         if is_standing(self._run) and find_burst_start(self._run, round_number) == round_number:
             start = self._begin_burst(round_number)
         # Train
         config = self._create_train_config(round_number, start)
         tasks = strategy.configure_train(round_number, start.arrays, config, grid)
-        gate = self._create_gate(round_number)
-        self._start_scores = self._in_use.round_number, gate.start_scores
+        earlier = self._find_earlier_model(round_number)
+        gate = self._create_gate(round_number, earlier)
+        self._start_scores = earlier.round_number, gate.start_scores
         replies = strategy.send(round_number, tasks, grid)
         # Aggregate
-        trained = replace(start, round_number=round_number, arrays=strategy.aggregate_train(round_number, replies)[0])
+        arrays, _ = strategy.aggregate_train(round_number, replies)
+        trained = replace(start, round_number=round_number, arrays=arrays, is_finished=not self._awaits_sums)
+        self._end_round(earlier, start, trained, gate, began_s)
+
+    def _repeat_last_sums(self) -> None:
+        """Continue a run that has all its rounds, but whose last sums have failed."""
+        round_number = self._plan.rounds
+        earlier = self._find_earlier_model(round_number)
+        trained = replace(self._in_use, round_number=round_number)
+        self._published_round = round_number - 1
+        self._end_round(earlier, trained, trained, self._create_gate(round_number, earlier), time.monotonic())
+
+    def _end_round(
+        self, earlier: GlobalModel, start: GlobalModel, trained: GlobalModel, gate: ModelGate, began_s: float
+    ) -> None:
+        """The stages after `start` has become `trained`. If the result is refused, the run goes back to `earlier`."""
+        round_number = trained.round_number
+        previous = self._in_use
+        is_last = self._plan.ends_training(self._run, round_number)
         # Sum, and compare with the burst's start, if a burst or the run ends
-        candidate = trained
-        if round_number == self._plan.rounds or ends_burst(self._run, round_number):
-            candidate = self._end_training(trained)
+        candidate = self._end_training(trained) if is_last else trained
         # Evaluate, if the decision needs it
-        comparison = gate.compare(candidate)
-        # Accept or refuse
-        kept = earlier if comparison and comparison.is_worse(self._run.max_drop) else candidate
-        if kept is not trained and kept is not start:
+        lacks_sums = is_last and not candidate.is_finished and self._is_usable(earlier)
+        comparison = None if lacks_sums else gate.compare(candidate)
+        is_worse = comparison is not None and comparison.is_worse(self._run.max_drop)
+        # Accept or refuse. A burst without its sums is refused too, because the next one needs a finished start
+        is_refused = is_worse or (lacks_sums and round_number < self._plan.rounds)
+        kept = earlier if is_refused else candidate
+        if is_worse and candidate.is_finished:  # the earlier model has beaten the sums, so it awaits none
+            kept = earlier if earlier.is_finished else replace(earlier, is_finished=True)
+        if kept.arrays is not trained.arrays and kept.arrays is not start.arrays:
             self._send_whole(kept)
-        self._parts.discard((earlier, start, candidate), kept)
-        if comparison and kept is earlier:
-            self._refuse(round_number, self._evaluator.score(candidate) or comparison.candidate, began_s)
-            if self._renewal and start is not earlier:
+        self._parts.discard((previous, earlier, start, candidate), kept)
+        self._in_use = kept
+        if is_refused:
+            self._refuse(candidate, comparison, began_s)
+            if self._renewal and is_worse and start.entries != earlier.entries:
                 self._renewal.report_refusal(round_number)
         else:
             self._accept(candidate, comparison, began_s)
         round_s = time.monotonic() - began_s
         # Checkpoint
-        state = {**strategy.state, **self._burst_start.state}
-        if self._renewal:
-            state |= self._renewal.state
-        if self._in_use.round_number != round_number:
-            state[MODEL_ROUND_KEY] = self._in_use.round_number
-        self._hooks.save(Checkpoint(round_number, self._in_use.whole, state, strategy.arrays))
+        if self._is_usable(previous) and not kept.is_finished:
+            self._hooks.keep_finished(round_number - 1)
+        self._hooks.save(self._create_checkpoint(round_number, kept))
         # Publish
         self._publish(round_number, round_s)
+
+    def _create_checkpoint(self, round_number: int, model: GlobalModel) -> Checkpoint:
+        state = {**self._strategy.state, **self._burst_start.state}
+        if self._renewal:
+            state |= self._renewal.state
+        if self._awaits_sums:
+            state[UNFINISHED_KEY] = not model.is_finished
+        if model.round_number != round_number:
+            state[MODEL_ROUND_KEY] = model.round_number
+        return Checkpoint(round_number, model.whole, state, self._strategy.arrays)
+
+    def _is_usable(self, model: GlobalModel) -> bool:
+        return model.is_finished and (model.round_number > 0 or self._plan.has_trained_start)
+
+    def _judges_only_finished(self, round_number: int) -> bool:
+        """A run from random weights has no finished model to compare with, until its first burst has ended."""
+        follows_burst = is_standing(self._run) and find_burst_start(self._run, round_number) > 1
+        return self._awaits_sums and (self._plan.has_trained_start or follows_burst)
+
+    def _find_earlier_model(self, round_number: int) -> GlobalModel:
+        """The model that stays if this round's is refused."""
+        may_refuse = self._run.max_drop or is_standing(self._run)
+        is_last = self._plan.ends_training(self._run, round_number)
+        if self._in_use.is_finished or not (may_refuse and is_last and self._judges_only_finished(round_number)):
+            return self._in_use
+        finished = self._hooks.load_finished()
+        return self._parts.divide(finished.model_round, finished.model) if finished else self._in_use
 
     def _begin_burst(self, round_number: int) -> GlobalModel:
         start = self._in_use
@@ -224,6 +310,8 @@ class RoundLoop:
 
     def _end_training(self, trained: GlobalModel) -> GlobalModel:
         candidate = self._renewal.end_training(trained) if self._renewal else trained
+        if not candidate.is_finished:
+            return candidate
         chosen = self._burst_start.choose(trained, candidate, self._create_judge(trained.round_number))
         if self._renewal and chosen is not candidate:
             self._renewal.forget_training()
@@ -232,7 +320,8 @@ class RoundLoop:
 
     def _create_judge(self, round_number: int) -> ModelJudge:
         score_at_workers = partial(self.score_at_workers, round_number)
-        return ModelJudge(self._run, self._plan, self._evaluator, score_at_workers, self._strategy.name_worker)
+        workers = self._strategy.create_pool(self._grid).list_workers()
+        return ModelJudge(self._run, self._plan, self._evaluator, score_at_workers, self._strategy.name_worker, workers)
 
     def _send_whole(self, model: GlobalModel) -> None:
         """Workers get all of a model that sums have set. A lossy codec would send its constants, but not its head."""
@@ -249,21 +338,23 @@ class RoundLoop:
         burst = {BURST_ROUND: find_burst_start(self._run, round_number)} if is_standing(self._run) else {}
         return {**self._config, **model.entries, **burst}
 
-    def _create_gate(self, round_number: int) -> ModelGate:
-        score_at_workers = partial(self.score_at_workers, round_number)
-        return ModelGate(self._run, self._plan, round_number, self._in_use, self._evaluator, score_at_workers)
+    def _create_gate(self, round_number: int, earlier: GlobalModel) -> ModelGate:
+        score = partial(self.score_at_workers, round_number)
+        is_judged = self._plan.ends_training(self._run, round_number) or not self._judges_only_finished(round_number)
+        return ModelGate(self._run, self._plan, round_number, earlier, self._evaluator, score, is_judged=is_judged)
 
-    def _refuse(self, round_number: int, scores: Scores, began_s: float) -> None:
-        """Keep the current model. The log gets the scores of the refused one, and the reason."""
-        self._strategy.roll_back_round()
-        round_s = time.monotonic() - began_s
-        self._emit_scores(round_number, scores, round_s, 0.0, refused=True)
+    def _refuse(self, model: GlobalModel, comparison: ScoreComparison | None, began_s: float) -> None:
+        """The log gets the scores of a refused model, and the reason. Only an unfinished one has no comparison."""
+        if model.round_number >= self._first_round:  # else an earlier process has aggregated it
+            self._strategy.roll_back_round()
+        scores = self._evaluator.score(model) or (comparison.candidate if comparison else {})
+        self._emit_scores(model, scores, time.monotonic() - began_s, 0.0, refused=True)
+        fault = "worse" if comparison else "unfinished"
         older = self._in_use.round_number
-        self._emit_note(round_number, f"its model is worse, so the run continues from that of round {older}")
+        self._emit_note(model.round_number, f"its model is {fault}, so the run continues from that of round {older}")
 
     def _accept(self, model: GlobalModel, comparison: ScoreComparison | None, began_s: float) -> None:
         """Use the new model. With private data the workers score it now, as they cannot while they train."""
-        self._in_use = model
         round_number = model.round_number
         if comparison and not comparison.has_both_scores:
             self._emit_note(round_number, "--max-drop cannot judge its model, because no held-out example was scored")
@@ -284,12 +375,12 @@ class RoundLoop:
         workers = self._strategy.collect_scores(round_number, self._grid.send_and_receive(tasks, timeout=limit_s))
         scores = merge_scores(workers, self._evaluator.score(model))
         now_s = time.monotonic()
-        self._emit_scores(round_number, scores, now_s - began_s, now_s - evaluating_s, workers=workers)
+        self._emit_scores(model, scores, now_s - began_s, now_s - evaluating_s, workers=workers)
         return workers
 
     def _emit_scores(
         self,
-        round_number: int,
+        model: GlobalModel,
         scores: Scores,
         wall_s: float,
         evaluation_s: float,
@@ -297,7 +388,9 @@ class RoundLoop:
         refused: bool = False,
         workers: Scores | None = None,
     ) -> None:
+        round_number = model.round_number
         event = create_evaluated_event(round_number, scores, wall_s, evaluation_s, refused=refused)
+        event.unfinished = not model.is_finished
         earlier_round, earlier = self._start_scores
         if ends_burst(self._run, round_number - 1) and have_same_examples(earlier, workers or scores):
             event.earlier_round = earlier_round

@@ -7,7 +7,7 @@ aggregator can remove the masks from the sum.
 from __future__ import annotations
 
 import secrets
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import dataclass
 from typing import Any
 
@@ -28,6 +28,7 @@ from neurofed.v1 import monitor_pb2
 from server.fleet.quarantine import Quarantine
 from server.privacy.secagg import MaskedSum
 from server.rounds.assignments import TaskAssigner
+from server.rounds.grid import BaseGrid
 
 ReplyHandler = Callable[[int, RecordDict], None]
 """Takes a node and its reply. Raises `UpdateError` if the reply is invalid."""
@@ -52,6 +53,16 @@ class WorkerPool:
     emit: Callable[[Payload], object]
     timeout_s: float
     on_error: Callable[[str, Error], None] | None = None
+
+    def list_workers(self) -> set[str]:
+        """The workers whose examples belong to the run, also those that are away."""
+        names = set(self.assigner.partitions.by_worker)
+        return names - self.list_removed(names)
+
+    def list_removed(self, names: Collection[str]) -> set[str]:
+        """Those of these workers that have left the run for good."""
+        removed = self.grid.list_removed(names) if isinstance(self.grid, BaseGrid) else set()
+        return removed | {name for name in names if name in self.quarantine}
 
     def accept(self, round_number: int, reply: Message, handle: ReplyHandler, failures: list[str]) -> bool:
         """Pass a reply to `handle`, and return whether it is valid. If not, the reason is added to `failures`."""

@@ -15,7 +15,7 @@ from neurofed.v1.control_pb2 import ModelEntry
 from neurofed.v1.monitor_pb2 import ModelChosen, Snapshot
 from server.aggregation import rule
 from server.privacy.central import roll_back_memory
-from server.rounds.checkpoint import BURST_START_KEY, SUMS_KEY, Checkpoint, CheckpointStore
+from server.rounds.checkpoint import BURST_START_KEY, SUMS_KEY, UNFINISHED_KEY, Checkpoint, CheckpointStore
 from server.rounds.downloads import SENT_PREFIX
 from server.rounds.lineage import Lineage
 
@@ -24,7 +24,11 @@ def load_versions(store: CheckpointStore) -> dict[int, Checkpoint]:
     """A checkpoint with each stored model, by the model's round. The current model is the first."""
     found: dict[int, Checkpoint] = {}
     for checkpoint in store.load_all():
-        found.setdefault(checkpoint.model_round, checkpoint)
+        if not found and not checkpoint.is_finished and (finished := store.find_finished()):
+            found[finished.model_round] = finished
+        known = found.setdefault(checkpoint.model_round, checkpoint)
+        if checkpoint.is_finished and not known.is_finished:
+            found[checkpoint.model_round] = checkpoint
     return found
 
 
@@ -52,20 +56,28 @@ def load_version(folder: Path, choice: ModelChoice = None) -> Checkpoint | None:
 
     Args:
         folder: folder of the run, which may still be running.
-        choice: which model.
+        choice: which model. None is the last finished one, or else the newest.
 
     Raises:
         CheckpointError: if this model is not stored, or all checkpoints are damaged.
     """
     store = CheckpointStore(folder / CHECKPOINTS_FOLDER)
     newest = store.newest()
-    if newest is None or choice is None:
-        return newest
+    if newest is None:
+        return None
+    if choice is None:
+        finished = None if newest.is_finished else store.find_finished()
+        return _replace_model(newest, finished) if finished else newest
     # The scores of a round can be in the log before its checkpoint is on the disk
     model_round = read_best_round(folder, newest.round_number) if choice == BEST else choice
     if model_round is None:
         raise CheckpointError(f"{folder} has no best model, because no round has a score: leave out @{BEST}")
-    chosen = newest if model_round == newest.model_round else require_version(load_versions(store), model_round)
+    if model_round == newest.model_round and newest.is_finished:
+        return _replace_model(newest, newest)
+    return _replace_model(newest, require_version(load_versions(store), model_round))
+
+
+def _replace_model(newest: Checkpoint, chosen: Checkpoint) -> Checkpoint:
     return Checkpoint(newest.round_number, chosen.model, Lineage.select_state(newest.state, chosen), newest.memory)
 
 
@@ -102,7 +114,7 @@ def roll_back(store: CheckpointStore, model_round: int, *, keep_memory: bool = F
     """Let a run continue from the model of another round. No other process may train the run.
 
     The run repeats no round: its next one starts from this model, and uses the examples that are new. The workers
-    keep their state, because they no longer have that of old rounds.
+    keep their state, because they no longer have that of old rounds. A chosen model counts as finished.
 
     Args:
         store: the checkpoints of the run.
@@ -113,10 +125,9 @@ def roll_back(store: CheckpointStore, model_round: int, *, keep_memory: bool = F
         CheckpointError: if this model is not stored.
         StorageError: if the disk is full. The run is then unchanged.
     """
-    stored = load_versions(store)
-    chosen = require_version(stored, model_round)
-    newest = next(iter(stored.values()))
-    if newest is chosen:
+    chosen = require_version(load_versions(store), model_round)
+    newest = store.newest() or chosen
+    if newest.model_round == model_round and newest.is_finished:
         return
     # The workers still have the newest model, and the partitions that belong to the newest round
     sent = {name: array for name, array in newest.memory.items() if name.startswith(SENT_PREFIX)}
@@ -125,5 +136,7 @@ def roll_back(store: CheckpointStore, model_round: int, *, keep_memory: bool = F
     if chosen.state.get(SUMS_KEY) != newest.state.get(SUMS_KEY):  # a part of its head would not suit its constants
         memory = {name: array for name, array in memory.items() if name not in sent}
     state = Lineage.select_state(newest.state, chosen)
+    if not chosen.is_finished:
+        state[UNFINISHED_KEY] = False
     state.pop(BURST_START_KEY, None)  # else the end of the burst could undo this choice
     store.replace(Checkpoint(newest.round_number, chosen.model, state, memory))

@@ -29,7 +29,7 @@ from neurofed.v1.control_pb2 import ModelInUse, RunEntry, RunSpec
 from neurofed.v1.monitor_pb2 import Snapshot
 from server.rounds.checkpoint import Checkpoint, CheckpointStore
 from server.rounds.planning import is_trained
-from server.rounds.versions import load_versions, require_version
+from server.rounds.versions import load_version, load_versions, require_version
 from workloads import registry
 from workloads.traits import describe_settings
 
@@ -112,7 +112,8 @@ class ModelsInUse:
 
     def follows(self, run: Snapshot) -> bool:
         """Whether boards may predict with the models in the tasks of a run."""
-        if read_plan(run).holds_back_models(run.spec):
+        plan = read_plan(run)
+        if plan.holds_back_models(run.spec) or plan.awaits_sums(run.spec):
             return False
         choice = self._choices.get(run.spec.data)
         return choice is None or (choice.pinned is None and choice.followed.is_of(run))
@@ -170,7 +171,7 @@ class ModelsInUse:
             StorageError: if the choice cannot be stored. It is then unchanged.
         """
         with self._lock:
-            model = _require_trained(run, self._open_checkpoints(run.run_id).newest())
+            model = _require_trained(run, self._load_finished(run.run_id))
             choice = _follow(self._choices.get(run.spec.data), run, model)
             last = next(reversed([entry.run_id for entry in self._list_runs()]), "")
             self._change(run.spec.data, replace(choice, chosen_unix_s=time.time(), chosen_after=last, pinned=None))
@@ -187,7 +188,9 @@ class ModelsInUse:
         model = _require_trained(run, checkpoint)
         with self._lock:
             store.pin(checkpoint)
-            choice = self._choices.get(run.spec.data) or _follow(None, run, _require_trained(run, store.newest()))
+            choice = self._choices.get(run.spec.data)
+            if choice is None:
+                choice = _follow(None, run, _require_trained(run, self._load_finished(run.run_id) or checkpoint))
             self._change(run.spec.data, replace(_add_run(choice, run.run_id), pinned=model))
 
     def unpin(self, name: str) -> None:
@@ -238,6 +241,10 @@ class ModelsInUse:
     def _open_checkpoints(self, run_id: str) -> CheckpointStore:
         return CheckpointStore(self._folder / run_id / CHECKPOINTS_FOLDER)
 
+    def _load_finished(self, run_id: str) -> Checkpoint | None:
+        checkpoint = load_version(self._folder / run_id)
+        return checkpoint if checkpoint and checkpoint.is_finished else None
+
     def _check_choices(self) -> None:
         """Take up what has happened to the runs while no aggregator ran."""
         for data, choice in self._choices.items():
@@ -280,7 +287,7 @@ class ModelsInUse:
 
     def _read_newest(self, run_id: str) -> Checkpoint | None:
         try:
-            return self._open_checkpoints(run_id).newest()
+            return self._load_finished(run_id)
         except CheckpointError as error:
             _LOG.warning("run %s has no model for the boards: %s", run_id, error)
             return None
@@ -355,6 +362,8 @@ def _add_run(choice: DataChoice, run_id: str) -> DataChoice:
 
 
 def _require_trained(run: Snapshot, checkpoint: Checkpoint | None) -> RunModel:
+    if checkpoint is None and run.unfinished_round:
+        raise CheckpointError(f"run {run.run_id!r} has no finished model: wait for its last sums, or resume it")
     if checkpoint is None or not is_trained(run, checkpoint):
         raise CheckpointError(f"this model of run {run.run_id!r} is not trained: wait until a round has made one")
     return RunModel(run.run_id, run.started_unix_s, checkpoint.model_round)

@@ -296,8 +296,10 @@ class RunManager:
         with self._changed:
             self._closing = True
             self._changed.notify_all()
-            if self._training:
-                (self._training.stop if stop else self._training.suspend)()
+            if self._training and stop:
+                self._training.stop(at_once=True)
+            elif self._training:
+                self._training.suspend()
             for run in self._runs.values():
                 if stop and run is not self._training and run.log.state == RunState.RUN_STATE_WAITING:
                     self._finish_untrained(run)
@@ -318,7 +320,10 @@ class RunManager:
                 self._store.put(*run.log.summary(), run.log.whole_bytes)
                 if line := _describe_event(event):
                     _LOG.info("run %s %s", run_id, line)
-            if event.HasField("checkpoint_written"):
+            if event.checkpoint_written.unfinished:
+                if event.checkpoint_written.round == 1:  # the checkpoint of round 0 has no event
+                    self._in_use.observe(run.recent_snapshot, 0, 0)
+            elif event.HasField("checkpoint_written"):
                 saved = event.checkpoint_written
                 model_round = saved.model_round if saved.HasField("model_round") else saved.round
                 self._in_use.observe(run.recent_snapshot, saved.round, model_round)

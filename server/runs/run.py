@@ -19,7 +19,7 @@ from neurofed.errors import NeuroFedError, NotEnoughWorkersError, RunFailedError
 from neurofed.events.log import EventLog
 from neurofed.events.summary import is_finished, is_over
 from neurofed.options.earlier_presets import is_earlier_default_timeout
-from neurofed.options.plan import read_plan
+from neurofed.options.plan import needs_sums_at_stop, read_plan
 from neurofed.options.standing import format_wait_condition
 from neurofed.report import write_report
 from neurofed.storage import frozen_store
@@ -80,6 +80,9 @@ class Run:
         self._data_wait = DataWait(self.log)
         self._lock = threading.RLock()
         self._stop_requested = threading.Event()
+        self._stops_at_once = False
+        self.is_finishing = False
+        """Whether the run has been stopped, and only gives its newest model the last sums."""
         self._suspended = False
         self._storage_error: StorageError | None = None
         self._resume_error = ""
@@ -121,8 +124,8 @@ class Run:
 
     @property
     def stopping(self) -> bool:
-        """Whether the run will stop or be suspended soon."""
-        return self._stop_requested.is_set()
+        """Whether the current work must end, because the run stops or is suspended."""
+        return self._stops_at_once if self.is_finishing else self._stop_requested.is_set()
 
     @property
     def services(self) -> AppServices:
@@ -139,6 +142,7 @@ class Run:
             self._evaluation_thread,
             read_snapshot=lambda: self.recent_snapshot,
             pinned=_list_pinned(snapshot),
+            only_finishes=self.is_finishing,
         )
 
     @property
@@ -183,8 +187,9 @@ class Run:
             return StandingRunHealth(self.recent_snapshot, str(error))
         return replace(health, obstacle=health.obstacle or self._resume_error) if self.is_waiting else health
 
-    def stop(self) -> None:
-        """Stop a run that is training."""
+    def stop(self, *, at_once: bool = False) -> None:
+        """Stop a run that is training. It may first do its last sums, unless this is the second request."""
+        self._stops_at_once = at_once or self._stop_requested.is_set()
         self._stop_requested.set()
         if self._grid:
             self._grid.stop()
@@ -192,7 +197,7 @@ class Run:
     def suspend(self) -> None:
         """Interrupt a run that is training, so that the next aggregator continues it."""
         self._suspended = True
-        self.stop()
+        self.stop(at_once=True)
 
     def pause(self, *, training: bool) -> None:
         """Pause the run: at once, or, if it is training, at the end of its round."""
@@ -212,6 +217,12 @@ class Run:
             self.log.emit(finished_event, must_write=False)
             self.log.close()
         self._write_report()
+
+    def finish_interrupted(self) -> None:
+        """End the run as stopped, unless it has ended."""
+        if not self.log.closed:
+            state = RunState.RUN_STATE_STOPPED
+            self.finish(RunFinished(state=state, reason="the run was interrupted", exit_code=StoppedError.exit_code))
 
     def _write_report(self) -> None:
         try:
@@ -281,9 +292,10 @@ class Run:
         self._data_tracker = data = RunDataTracker(self.log, fleet)
         wait_policy = self._get_wait_policy(fleet)
         fleet.absence_s = self.recent_snapshot.spec.join_timeout_s
-        self._await_workers(fleet, data)
-        data.adapt_to_older_workers()
-        data.agree_on_data()
+        if not self.is_finishing:
+            self._await_workers(fleet, data)
+            data.adapt_to_older_workers()
+            data.agree_on_data()
         snapshot = self.recent_snapshot
         earlier_attempts = Counter(view.round for view in (*snapshot.undone, *snapshot.rounds))
         self._grid = FleetGrid(
@@ -299,7 +311,8 @@ class Run:
         # A checkpoint has only the failures of complete rounds.
         self._grid.quarantine.restore({w.name: w.quarantined for w in snapshot.workers if w.quarantined})
         self._handle_requests()
-        self._before_round(wait_policy, data)
+        if not self.is_finishing:
+            self._before_round(wait_policy, data)
         run_app(self.services, self._grid, self._read_spec(), run_number)
 
     def _read_spec(self) -> RunSpec:
@@ -312,7 +325,7 @@ class Run:
     def _run_to_end(self, work: Callable[[], None]) -> RunFinished | None:
         """Do the work, and return the end of the run; None if the run will continue later."""
         try:
-            work()
+            self._work_until_stopped(work)
         except _PausedError:
             return None
         except NeuroFedError as error:
@@ -323,6 +336,19 @@ class Run:
                 return self._create_finished_event(RunFailedError(describe_memory_error(error, "the aggregator")))
             return self._create_finished_event(RunFailedError(f"unexpected {type(error).__name__}: {error}"))
         return RunFinished(state=RunState.RUN_STATE_COMPLETED)
+
+    def _work_until_stopped(self, work: Callable[[], None]) -> None:
+        """After a stop, the work may begin again at the newest checkpoint, only for the last sums."""
+        try:
+            work()
+        except StoppedError:
+            recent = self.recent_snapshot
+            if self._stop_requested.is_set() and not self._stops_at_once and needs_sums_at_stop(recent):
+                text = "the run stops after the last sums of this model; to skip them, stop it again"
+                self.log.emit(monitor_pb2.RunNoted(text=f"round {recent.unfinished_round}: {text}"))
+                self.is_finishing = True
+                work()
+            raise
 
     def _create_finished_event(self, error: NeuroFedError) -> RunFinished | None:
         error = self._storage_error or error
@@ -351,9 +377,9 @@ class Run:
         """Between rounds, stop, suspend or pause the run if requested, or if its log has lost an event."""
         if self._storage_error:
             raise self._storage_error
-        if self._stop_requested.is_set():
+        if self.stopping:
             raise StoppedError("the run was stopped")
-        if self.log.state != RunState.RUN_STATE_PAUSING:
+        if self.is_finishing or self.log.state != RunState.RUN_STATE_PAUSING:
             return
         self._evaluation_thread.wait()  # the scores of the last round come before the pause
         with self._lock:

@@ -64,6 +64,7 @@ class SumsCollector:
         invited: the names of the workers that were asked in the first step.
         late: the failures so far of the workers that have reached a time limit.
         trusting: the workers that have said so far that they trust the aggregator.
+        class_counts: the examples of each class in the totals; empty until `SumsRunner` has read them.
         required: the workers without which no total is unmasked, each with the reason.
         protected: the workers of earlier totals that do not trust. A small total without one would isolate it.
             A worker behind a relay is `RELAY/WORKER`. A relay's own name stands for workers that it has not named.
@@ -89,6 +90,7 @@ class SumsCollector:
         self._may_shorten = True
         self.late: list[str] = []
         self.trusting: set[str] = set()
+        self.class_counts: dict[str, int] = {}
         self.required: Mapping[str, str] = {}
         self.protected: set[str] = set()
         self._relayed_states: Mapping[str, str] = {}

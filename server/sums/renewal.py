@@ -5,8 +5,9 @@
 
 They belong to a training round, and only its checkpoint stores their result. So a repeated round repeats them too.
 
-The sums that end a burst wait neither for a disconnected worker nor for `--replay`, because the old sums do not fit the
-new features. They still follow the rules of privacy. Pending labels are held back from the sums, not from training.
+The sums after training wait a while for a worker that is away, but not for `--replay`, because the old sums do not fit
+the new features. Pending labels are held back from the sums, not from training. No sums are used that would lose a
+class because a worker is away (`server.sums.absence`).
 """
 
 from __future__ import annotations
@@ -19,7 +20,8 @@ from neurofed.errors import NotEnoughWorkersError, UpdateError
 from neurofed.events.preparation import join_names
 from neurofed.options.compatibility import find_sums_obstacle, is_masked
 from neurofed.options.plan import RunPlan
-from neurofed.options.standing import MIN_NEW_EXAMPLES, is_standing
+from neurofed.options.standing import MIN_NEW_EXAMPLES, find_burst_start, is_standing
+from neurofed.secagg.messages import MIN_WORKERS
 from neurofed.transport.protocol import LATER_SUMS, TRAINED_SUMS
 from neurofed.transport.record_names import POLL_SIZE, POLL_STEP, POLL_WAITING, POLL_WAITING_UNIT, SUMS_SIZE, SUMS_STEP
 from neurofed.v1.monitor_pb2 import RunNoted, SumsFinished
@@ -27,6 +29,7 @@ from server.rounds.checkpoint import SUMS_KEY, Checkpoint
 from server.rounds.evaluation import GlobalModel
 from server.rounds.grid import BaseGrid
 from server.rounds.model_parts import ModelParts
+from server.sums.absence import list_lost_classes
 from server.sums.collection import SumsCollector, create_collector, get_top_name
 from server.sums.steps import SumsRunner
 from workloads.training.parameters import load_state, state_arrays
@@ -42,6 +45,10 @@ class _NoSumsError(Exception):
     """Says why the model keeps its earlier sums. The round goes on."""
 
 
+class _ImpossibleSumsError(_NoSumsError):
+    """The run has never had sums, and its workers allow none. So there are none to wait for."""
+
+
 @dataclass(frozen=True, slots=True)
 class _SumsRecord:
     """A run's newest sums.
@@ -55,6 +62,7 @@ class _SumsRecord:
         relayed: the workers behind relays in them, as `RELAY/WORKER`.
         awaited: those of `relayed` that the newest poll lacked.
         relayed_trust: whether each worker behind a relay trusts the aggregator, for all sums of the run.
+        class_counts: the examples of each class, including the earlier ones of workers that were away.
     """
 
     round: int = 0
@@ -65,12 +73,18 @@ class _SumsRecord:
     relayed: Sequence[str] = field(default_factory=list)
     awaited: Sequence[str] = field(default_factory=list)
     relayed_trust: Mapping[str, bool] = field(default_factory=dict)
+    class_counts: Mapping[str, int] = field(default_factory=dict)
 
 
 def describe_first_sums(collector: SumsCollector) -> dict[str, Any]:
     """The entry of the state of round 0."""
     relayed = collector.relayed
-    record = _SumsRecord(members=_list_members(collector), relayed=list(relayed), relayed_trust=relayed)
+    record = _SumsRecord(
+        members=_list_members(collector),
+        relayed=list(relayed),
+        relayed_trust=relayed,
+        class_counts=collector.class_counts,
+    )
     return {SUMS_KEY: asdict(record)}
 
 
@@ -89,6 +103,7 @@ class SumsRenewal:
 
     Attributes:
         obstacle: what has held the sums back when the burst began; empty if nothing has.
+        is_awaited: whether a trained model is unfinished until `end_training` has had its sums.
     """
 
     def __init__(
@@ -101,13 +116,14 @@ class SumsRenewal:
         self._parts = parts
         self._await_evaluation = await_evaluation
         self.obstacle = ""
+        self.is_awaited = plan.awaits_sums(runner.run) and not parts.personal
         self._record = _SumsRecord()
         self._record_before_training = self._record
 
     @property
     def state(self) -> dict[str, Any]:
         """The entry of a checkpoint's state, if there is anything to remember."""
-        return {} if self._record.constants is None else {SUMS_KEY: asdict(self._record)}
+        return {} if self._record == _SumsRecord() else {SUMS_KEY: asdict(self._record)}
 
     def restore(self, checkpoint: Checkpoint) -> None:
         """Continue after a checkpoint."""
@@ -140,28 +156,80 @@ class SumsRenewal:
         self._record_totals(round_number, renewed, poll, collector)
         return renewed
 
-    def end_training(self, trained: GlobalModel) -> GlobalModel:
-        """The model of the last round of a run or a burst."""
+    def end_training(self, trained: GlobalModel, *, may_wait: bool = True) -> GlobalModel:
+        """The model of the last round of a run or a burst. It stays unfinished if its sums may succeed later."""
         self._record_before_training = self._record
         if not self._plan.sums_after_training:
             return trained
-        round_number = trained.round_number
         try:
-            collector = self._create_collector()
-            if self._plan.sums_in_bursts and is_masked(self._run) and self._members:
-                # As in `begin_burst`, which has admitted the newcomers that trust
-                collector.required = {name: _PRIVACY_REASON for name, trusts in self._members.items() if not trusts}
-                collector.leave_out(set(collector.invited) - self._members.keys())
-            self._pool.emit(RunNoted(text=f"round {round_number}: the workers add up statistics of the trained model"))
+            return self._wait_and_sum(trained) if may_wait and self.is_awaited else self._sum_trained(trained)
+        except (_NoSumsError, NotEnoughWorkersError, UpdateError) as error:
+            self._runner.report(SumsFinished(round=trained.round_number, obstacle=str(error)))
+            return replace(trained, is_finished=True) if isinstance(error, _ImpossibleSumsError) else trained
+
+    def _wait_and_sum(self, trained: GlobalModel) -> GlobalModel:
+        """A worker that is lost during the sums gets a second attempt."""
+        round_number = trained.round_number
+        awaited = self._pool.list_workers()
+        if is_standing(self._run):  # a board that has missed the whole burst must not delay each further one
+            earliest = find_burst_start(self._run, round_number) - 1
+            awaited = {name for name in awaited if self._pool.assigner.state_rounds.get(name, -1) >= earliest}
+        self._await_return(awaited, round_number)
+        present = awaited - self._list_away(awaited)
+        try:
+            return self._sum_trained(trained)
+        except (_NoSumsError, NotEnoughWorkersError):
+            if not self._await_return(present, round_number):
+                raise
+        return self._sum_trained(trained)
+
+    def _list_away(self, names: set[str]) -> set[str]:
+        grid = self._pool.grid
+        return grid.list_away(names) if isinstance(grid, BaseGrid) else set()
+
+    def _await_return(self, names: set[str], round_number: int) -> bool:
+        """Wait for those of these workers that are away. Returns whether there were some, and all are back."""
+        grid = self._pool.grid
+        away = sorted(self._list_away(names))
+        if not away or not isinstance(grid, BaseGrid):
+            return False
+        timeout_s = self._run.join_timeout_s
+        text = f"the last sums wait for {join_names(away)}, for up to {timeout_s:g} s (--join-timeout-s)"
+        self._pool.emit(RunNoted(text=f"round {round_number}: {text}"))
+        grid.await_return(names, timeout_s)
+        return not grid.list_away(names)
+
+    def _sum_trained(self, trained: GlobalModel) -> GlobalModel:
+        round_number = trained.round_number
+        if not self._members and (older := self._runner.list_lacking(LATER_SUMS)):
+            raise _ImpossibleSumsError(f"update neurofed on {join_names(older)}")
+        collector = self._create_collector()
+        if self._plan.sums_in_bursts and is_masked(self._run) and self._members:
+            # As in `begin_burst`, which has admitted the newcomers that trust
+            collector.required = {name: _PRIVACY_REASON for name, trusts in self._members.items() if not trusts}
+            collector.leave_out(set(collector.invited) - self._members.keys())
+        elif is_masked(self._run) and self.is_awaited:  # a resumed run may sum the same model again
+            untrusting = (name for name in self._pool.list_workers() if not self._members.get(name))
+            collector.required = dict.fromkeys(untrusting, _PRIVACY_REASON)
+        self._pool.emit(RunNoted(text=f"round {round_number}: the workers add up statistics of the trained model"))
+        try:
             is_part = self._can_keep_frozen_part(collector, round_number)
             whole = self._sum(collector, trained, round_number, only_trained_part=is_part)
-            renewed = self._parts.divide(round_number, whole)
-        except (_NoSumsError, NotEnoughWorkersError, UpdateError) as error:
-            self._runner.report(SumsFinished(round=round_number, obstacle=str(error)))
-            return trained
+        except (NotEnoughWorkersError, UpdateError) as error:
+            if away := sorted(self._list_away(self._pool.list_workers()) - collector.required.keys()):
+                raise _NoSumsError(f"they would lack {join_names(away)}; {error}") from None
+            if not self._members and (isinstance(error, UpdateError) or self._is_too_small(collector)):
+                raise _ImpossibleSumsError(str(error)) from None
+            raise
+        renewed = self._parts.divide(round_number, whole)
         poll = self._record.poll if self._record.constants == trained.entries else None
         self._record_totals(round_number, renewed, poll, collector)
         return renewed
+
+    def _is_too_small(self, collector: SumsCollector) -> bool:
+        """Whether the fleet may have too few workers for a secure sum. A relay that fails does not count its own."""
+        workers = self._pool.list_workers()
+        return collector.has_relays or (len(workers) < MIN_WORKERS and not workers <= collector.trusting)
 
     def _can_keep_frozen_part(self, collector: SumsCollector, round_number: int) -> bool:
         """Whether the sums of round 0 have had all of today's examples. A relay may have workers that are too old."""
@@ -204,10 +272,7 @@ class SumsRenewal:
 
     def _list_removed(self) -> set[str]:
         """The workers that have left the run for good."""
-        names = {*self._members, *self._pool.assigner.state_rounds}
-        grid = self._pool.grid
-        removed = grid.list_removed(names) if isinstance(grid, BaseGrid) else set()
-        return removed | {name for name in names if name in self._pool.quarantine}
+        return self._pool.list_removed({*self._members, *self._pool.assigner.state_rounds})
 
     def _list_required(self, in_use: GlobalModel, round_number: int) -> dict[str, str]:
         """A board that is away for one burst must not lose its scene. A model that lacks its sums cannot wait."""
@@ -276,11 +341,12 @@ class SumsRenewal:
             self._record.waiting,
             relayed=list(collector.relayed),
             relayed_trust={**self._record.relayed_trust, **collector.relayed},
+            class_counts=self._record.class_counts,
         )
         self._runner.report(self._describe(round_number, collector))
 
     def _describe(self, round_number: int, collector: SumsCollector) -> SumsFinished:
-        expected = {*collector.invited, *collector.absent_behind_relays}
+        expected = {*collector.invited, *collector.absent_behind_relays, *self._pool.list_workers()}
         if self._run.data:  # else another worker has taken the partition of one that is away
             expected |= self._pool.assigner.state_rounds.keys() - self._list_removed()
         return SumsFinished(
@@ -298,6 +364,27 @@ class SumsRenewal:
         network = self._runner.task.build_model()
         load_state(network, model.whole)
         self._runner.set_model(
-            collector, network, round_number, validates=self._plan.validates_sums, only_trained_part=only_trained_part
+            collector,
+            network,
+            round_number,
+            validates=self._plan.validates_sums,
+            only_trained_part=only_trained_part,
+            may_end_early=model.is_finished,
         )
+        counts = collector.class_counts
+        if absent := self._list_absent(collector):
+            earlier = self._record.class_counts
+            if lost := list_lost_classes(counts, earlier):
+                raise _NoSumsError(f"they would lack {join_names(absent)}, and so the classes {join_names(lost)}")
+            if not counts and not model.is_finished:
+                raise _NoSumsError(f"they would lack {join_names(absent)}")
+            counts = {name: max(count, earlier.get(name, 0)) for name, count in counts.items()}
+        self._record = replace(self._record, class_counts=counts)
         return state_arrays(network)
+
+    def _list_absent(self, collector: SumsCollector) -> list[str]:
+        """The run's workers that the totals lack."""
+        expected = self._pool.list_workers() | collector.absent_behind_relays
+        if self._run.data:
+            expected |= self._members.keys() - self._list_removed()
+        return sorted(expected.difference(collector.contributors))

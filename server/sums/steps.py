@@ -47,6 +47,7 @@ def apply_steps(
     is_trained: bool,
     validates: bool,
     only_trained_part: bool = False,
+    may_end_early: bool = True,
 ) -> str:
     """Set a network from the totals of each step. Returns what the model lacks, if an optional step has failed."""
     method = task.sums()
@@ -65,7 +66,7 @@ def apply_steps(
         try:
             totals = collect(step, size, select_tensors(step))
         except NotEnoughWorkersError as error:
-            if not method.repeats(step):
+            if not (may_end_early and method.repeats(step)):
                 raise
             return f"the sums have ended early, so the model is less accurate, and not calibrated: {error}"
         method.apply_totals(network, step, totals)
@@ -142,6 +143,7 @@ class SumsRunner:
         *,
         validates: bool,
         only_trained_part: bool = False,
+        may_end_early: bool = True,
     ) -> None:
         """Set a network from the workers' examples of a round. Errors are those of `SumsCollector.collect`."""
         config = {**self.config, "server-round": max(1, round_number)}
@@ -157,10 +159,15 @@ class SumsRunner:
             if self.method.repeats(step):
                 of_step[SUMS_REPEATED] = True
             with self._provide(tensors, step, is_trained=round_number > 0) as entries:
-                return asked.collect({**config, **entries, **of_step})
+                totals = asked.collect({**config, **entries, **of_step})
+            if step == 0 and self.method.count_classes:
+                counts = self.method.count_classes(network, totals).tolist()
+                names = self.task.classes or map(str, range(len(counts)))
+                collector.class_counts = dict(zip(names, counts, strict=False))
+            return totals
 
         options = {"is_trained": round_number > 0, "validates": validates, "only_trained_part": only_trained_part}
-        if failure := apply_steps(self.task, network, collect, **options):
+        if failure := apply_steps(self.task, network, collect, may_end_early=may_end_early, **options):
             self.pool.emit(RunNoted(text=f"round {round_number}: {failure}"))
 
     @contextmanager

@@ -1,6 +1,7 @@
 """The round of sums of the preset `pretrained`, with real processes: the same bits on each way, and after a kill."""
 
 import json
+import signal
 
 import pytest
 import support.slow_board
@@ -66,6 +67,47 @@ def test_a_run_that_is_killed_in_the_round_of_sums_has_the_bits_of_a_simulation(
     assert (network.classes[best], float(confidence)) == (answer.label, answer.confidence)
     with pytest.raises(ValueError, match="32, 32, 3"):
         network(pixels.movedim(2, 0)[None])
+
+
+LAST_SUMS = ("--workload", "image-classification", "--preset", "small", "--set", "workload.last_sums=true")
+
+
+@pytest.mark.drill
+def test_a_stop_does_the_last_sums_and_the_last_round_waits_for_a_killed_board(federation):
+    write_parts(federation.folder / "parts", write_image, [12] * 3)
+    federation.start_server("--out", "runs")
+    workers = [_join(federation, federation.address, index) for index in range(3)]
+    address = ("--address", federation.address)
+    options = ("--workers", "3", "--min-workers", "2", "--data", "camera", "--run-id", "r", "--rounds", "40")
+    assert federation.command("submit", *address, *LAST_SUMS, *options).returncode == 0
+    federation.wait_for("r", "checkpoint_written")
+    federation.command("stop", "r", *address)
+    report = federation.report("r")
+    sums = federation.wait_for("r", "sums_finished").sums_finished
+    assert (report["state"], report["final"]["round"], sums.contributors) == ("stopped", sums.round, 3)
+
+    federation.command("resume", "r", *address)
+    federation.wait_for("r", "run_started", 2)
+    workers[2].kill()
+    federation.wait_until(lambda: "sums wait for worker-2" in str(federation.events("r", "run_noted")), "the wait")
+    in_use = federation.runs / "in-use.json"
+    assert json.loads(in_use.read_text())["choices"][0]["followed"]["round_number"] == sums.round
+    _join(federation, federation.address, 2)
+    assert federation.report("r")["final"]["round"] == 40
+    assert json.loads(in_use.read_text())["choices"][0]["followed"]["round_number"] == 40
+
+
+@pytest.mark.drill
+@pytest.mark.parametrize("command", [("run",), ("simulate", "--processes", "2")])
+def test_ctrl_c_does_the_last_sums(federation, command):
+    write_parts(federation.folder / "parts", write_image, [12] * 3)
+    process = federation.start(*command, *LAST_SUMS, "--data", "parts", "--run-id", "r", "--rounds", "1000")
+    federation.wait_for("r", "checkpoint_written", 2)
+    process.send_signal(signal.SIGINT)
+    assert process.wait() == 35
+    assert "have refitted the last layer" in federation.log_of(process)
+    assert "Traceback" not in federation.log_of(process)
+    assert neurofed.predict(next(federation.folder.glob("parts/**/*.png")), run=federation.runs / "r")
 
 
 @pytest.mark.slow

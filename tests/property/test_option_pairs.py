@@ -61,6 +61,7 @@ from neurofed.events.preparation import SUMS_RENEWED
 from neurofed.local_fleet import LocalData
 from neurofed.options import spec
 from neurofed.options.compatibility import MEAN_RULES
+from neurofed.options.plan import read_plan
 from neurofed.options.standing import MIN_NEW_EXAMPLES
 from neurofed.revision import version
 from neurofed.simulation.baselines import train_baselines
@@ -389,10 +390,16 @@ def assert_options_took_effect(row, run, done, models, task, network):
     if run.privacy == "secure-aggregation":
         assert not any(metrics.NUM_EXAMPLES in reply.numbers for reply in trainings)
         assert not (run.data and any(name.startswith("ops-") for reply in trainings for name in reply.numbers))
-    if run.max_drop:
+    if judges_only_last_round(done):
+        assert done.checkpoints[REFUSED_ROUND].model_round == REFUSED_ROUND
+    elif run.max_drop:
         assert done.checkpoints[REFUSED_ROUND].model_round < REFUSED_ROUND
         np.testing.assert_equal(models[REFUSED_ROUND], models[REFUSED_ROUND - 1])
     assert any(reply.kind == "evaluate" for reply in done.replies) == bool(run.data and not run.buffer)
+
+
+def judges_only_last_round(done):
+    return not done.checkpoints[REFUSED_ROUND].is_finished and read_plan(done.snapshot).has_trained_start
 
 
 def assert_round_1_is_the_mean(row, run, done, models):
@@ -503,12 +510,12 @@ def assert_scores_belong_to_their_rounds(row, run, done, models, task, network, 
 def assert_resumes_with_the_same_bits(run, tests, done, folder, spy):
     """The aggregator loses its last checkpoints, so the workers are ahead. This time a refused round is spoiled."""
     last_kept = REFUSED_ROUND - 1 if run.max_drop else ROUNDS - 1
-    spy.spoils, spy.delays = bool(run.max_drop), None
+    spy.spoils, spy.delays = bool(run.max_drop) and not judges_only_last_round(done), None
 
     def resume():
         checkpoints = folder / "runs/pairs/checkpoints"
-        shutil.rmtree(checkpoints)
-        checkpoints.mkdir()
+        for file in set(checkpoints.iterdir()) - set(checkpoints.glob("finished-*")):
+            file.unlink()
         shutil.copy(folder / f"all-checkpoints/round-{last_kept:06}.safetensors", checkpoints)
         again = Run(folder / "runs/pairs", tests)
         again.resume(training=False)

@@ -62,16 +62,21 @@ TINY_RUNS = {
 """By workload and family."""
 
 
-def create_trainer(case, folder):
-    """A worker's trainer with four private training examples and two test examples."""
+def describe_run(case, folder):
+    """A run on the private data `own`."""
     tiny = TINY_RUNS[case]
     settings = dict(pair.split("=") for pair in tiny.settings.split())
     settings |= {name: str(SOURCES[value](folder)) for name, value in settings.items() if value in SOURCES}
     run = spec.default_spec()
     run.MergeFrom(RunSpec(workload=case.split()[0], preset=tiny.preset, settings=settings, data="own"))
     run.MergeFrom(RunSpec(seed=5, rounds=2, local_steps=2))
-    trainer = Trainer(spec.to_run_config(run), "core20_28nm")
-    write_folder(folder / "own", tiny.write, 4, 2)
+    return run
+
+
+def create_trainer(case, folder):
+    """A worker's trainer with four private training examples and two test examples."""
+    trainer = Trainer(spec.to_run_config(describe_run(case, folder)), "core20_28nm")
+    write_folder(folder / "own", TINY_RUNS[case].write, 4, 2)
     trainer.use_own_data(OwnData(folder / "own", list_examples(folder / "own", trainer.layout)))
     return trainer
 

@@ -60,7 +60,11 @@ class BackboneClassification(ClassificationTask[Settings, H]):
 
     def sums(self) -> SumsMethod[H] | None:
         method = super().sums()
-        return method and replace(method, validation=self.create_validation())
+        return method and replace(
+            method,
+            validation=self.create_validation(),
+            count_classes=lambda model, totals: model.statistics.count_classes(totals),
+        )
 
     def create_validation(self) -> SumsValidation[H]:
         """Calibrates the confidence on the held-out examples, because trained stages have seen all others."""

@@ -252,6 +252,11 @@ class FeatureStatistics(nn.Module):
 
     # -- on the aggregator
 
+    def count_classes(self, totals: Sums) -> Sums:
+        """The examples of each class, from totals that begin with those of step 0."""
+        end = self.sum_sizes[0]
+        return totals[end - self.classes : end]
+
     @torch.no_grad()
     def apply_totals(
         self,

@@ -65,6 +65,8 @@ class SumsMethod(Generic[M]):
         trained_part: the steps of only those sums that training changes. They serve while the examples are the same.
         first_repeated_step: from this step on, workers sum the examples of step 0 again with other weights. Totals with
             and without a worker would reveal its sums, so if one is missing, the steps end with the model so far.
+        count_classes: reads the examples of each class from the totals of step 0. Without it, the sums after training
+            need all workers.
         before_training: whether round 0 has sums. If not, they are optional, and some options of a run leave them out.
     """
 
@@ -79,6 +81,7 @@ class SumsMethod(Generic[M]):
     validation: SumsValidation[M] | None = None
     trained_part: SumsMethod[M] | None = None
     first_repeated_step: int | None = None
+    count_classes: Callable[[M, _Vector], _Vector] | None = None
     before_training: bool = True
 
     def repeats(self, step: int) -> bool:

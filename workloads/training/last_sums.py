@@ -83,7 +83,12 @@ def create_last_sums(
     def apply_totals(model: M, _step: int, totals: Sums) -> None:
         find_layer(model).refit(totals, balanced=balanced)
 
-    return SumsMethod(list_sizes, compute, apply_totals, before_training=False, after_training=True)
+    def count_classes(model: M, totals: Sums) -> Sums:
+        return find_layer(model).create_statistics().count_classes(totals)
+
+    return SumsMethod(
+        list_sizes, compute, apply_totals, before_training=False, after_training=True, count_classes=count_classes
+    )
 
 
 def weigh_time_steps(readout: Readout, steps: int) -> Tensor:

@@ -182,8 +182,10 @@ def render_final_table(snapshot: Snapshot, *, rounds: bool = True) -> Renderable
         table.add_row("sums" if read_sums(snapshot) else "0", *format_cells(dict.fromkeys(final) | report["initial"]))
     if rounds:
         for row in report["rounds"]:
-            table.add_row(str(row["round"]), *format_cells(row))
+            table.add_row(f"*{row['round']}" if row["unfinished"] else str(row["round"]), *format_cells(row))
     remarks = [Text(final["cost_remark"], "dim")] if final["cost_remark"] else []
+    if rounds and any(view.unfinished for view in snapshot.rounds):
+        remarks.append(Text("* unfinished: scored before the last sums", "dim"))
     if report["rounds"] and snapshot.sums_round.workers and read_sums(snapshot):
         remarks.append(Text("The wall time leaves out the first sums. Their energy is in round 1.", "dim"))
     if references := format_references(final["metrics"], name):

@@ -300,7 +300,8 @@ class BaselineTrainer:
     def _score_federated(self, model_round: int | None) -> dict[str, float]:
         """Score the run's model again, because its round may have been scored by only some of the workers."""
         rounds = self._run.rounds if model_round is None else model_round
-        is_accepted = rounds in load_versions(CheckpointStore(self._folder / CHECKPOINTS_FOLDER))
+        stored = load_versions(CheckpointStore(self._folder / CHECKPOINTS_FOLDER))
+        is_accepted = rounds in stored and stored[rounds].is_finished
         checkpoint = load_version(self._folder, rounds if is_accepted else None)  # not one that was selected
         if checkpoint is None:
             raise CheckpointError(f"{self._folder} has no checkpoint")

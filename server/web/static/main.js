@@ -40,8 +40,9 @@ function draw() {
   const name = run.headline, shown = quality(name), train = rounds.map((round) => round.train_loss);
   const by = run.data && rounds.some((round) => rangeOf(round.metrics, name)) ? done.at(-1)?.evaluated_by ?? "workers" : "";
   const balanced = rounds.some((round) => BALANCED in round.metrics);
-  const references = referencesOf(run.figures.metrics, name), together = sharesLoss(run), layout = JSON.stringify([name, by, balanced, references, together]);
-  if (charts?.layout !== layout) charts = { ...makeCharts(name, shown, by, balanced, references, together), layout };
+  const unfinished = rounds.some((round) => round.unfinished);
+  const references = referencesOf(run.figures.metrics, name), together = sharesLoss(run), layout = JSON.stringify([name, by, balanced, references, together, unfinished]);
+  if (charts?.layout !== layout) charts = { ...makeCharts(name, shown, by, balanced, references, together, unfinished), layout };
   const begin = run.initial.loss !== null || Object.keys(run.initial.metrics).length > 0;
   const unscored = done.length > 0 && !begin && rounds.every((round) => !Object.keys(round.metrics).length);
   show(at("unscored"), unscored);
@@ -50,7 +51,7 @@ function draw() {
   show(at("chart-loss").parentNode, together || !unscored);
   const numbers = [...(begin ? [0] : []), ...rounds.map((round) => round.round)], from = (value) => (begin ? [value ?? null] : []);
   charts.quality.show(numbers, [(round) => round.metrics[name], ...(by ? [1, 0].map((end) => (round) => rangeOf(round.metrics, name)?.[end]) : []), ...(balanced ? [(round) => round.metrics[BALANCED]] : []),
-    ...references.map((one) => (round) => round.metrics[`${name}/${one}`])]
+    ...references.map((one) => (round) => round.metrics[`${name}/${one}`]), ...(unfinished ? [(round) => (round.unfinished ? round.metrics[name] : null)] : [])]
     .map((pick) => [...from(pick(run.initial)), ...rounds.map((round) => pick(round) ?? null)]));
   const losses = [[...from(run.initial.loss), ...rounds.map((round) => round.loss)], [...from(null), ...train]];
   charts.loss.show(numbers, together ? losses : [losses[0]]);
@@ -70,7 +71,7 @@ function soon() {
 }
 
 /** The charts of quality and loss. by: where the model is evaluated if the workers' scores are known, else "". together: see `sharesLoss`. */
-function makeCharts(name, shown, by, balanced, references, together) {
+function makeCharts(name, shown, by, balanced, references, together, unfinished) {
   text(at("quality-title"), titleOf(name));
   charts?.quality.close();
   charts?.loss.close();
@@ -82,7 +83,7 @@ function makeCharts(name, shown, by, balanced, references, together) {
   const range = by ? [{ label: "highest worker", colour: "c0", kind: "edge" }, { label: "lowest", colour: "c0", kind: "edge" }] : [];
   return {
     quality: new Chart(at("chart-quality"), { about: `${scoreName(name)} on ${where}`, shown, ticks: onAxis(name), ...scaleOf(name), band: by ? [1, 2] : null, series: [{ label, colour: "c6", kind: by ? "line" : "area" }, ...range, ...(balanced ? [{ label: "balanced", colour: "c3", dash: [5, 4] }] : []),
-      ...references.map((one, i) => ({ label: one, colour: ["c7", "c1"][i], dash: [5, 4] }))] }),
+      ...references.map((one, i) => ({ label: one, colour: ["c7", "c1"][i], dash: [5, 4] })), ...(unfinished ? [{ label: "unfinished", colour: "c4" }] : [])] }),
     loss: lossChart("chart-loss", "Loss", together ? [tested, trained] : [tested]),
     training: together ? null : lossChart("chart-training", "Training loss", [trained]) };
 }

@@ -100,6 +100,7 @@ class MotionTask(MotionStreamTask[MotionClassifier]):
             self.apply_totals,
             after_training=True,
             in_bursts=True,
+            count_classes=lambda model, totals: model.statistics.count_classes(totals),
             advise_after_run=advise_after_poor_run,
             validation=SumsValidation(self.create_query, self.answer_query),
         )

@@ -137,6 +137,7 @@ class LooseTask(MotionStreamTask[WindowClassifier]):
             self.apply_totals,
             after_training=True,
             in_bursts=True,
+            count_classes=lambda model, totals: model.statistics.count_classes(totals),
             validation=SumsValidation(self.create_query, self.answer_query),
             first_repeated_step=sums.FIRST_WEIGHTED_STEP,
         )

@@ -102,6 +102,11 @@ class LinearHeads(nn.Module):
 
     # -- the round of sums
 
+    def count_classes(self, totals: Sums) -> Sums:
+        """The clips of each class, from the totals of step 0."""
+        statistics, _ = self._heads[0]
+        return statistics.count_classes(totals)
+
     def _list_sizes(self, step: int) -> list[int]:
         heads = len(self._sizes)
         return [scale.sum_sizes[step] for scale, _ in self._heads] + step * [self._classes * (heads + 1) ** 2]

@@ -145,7 +145,11 @@ class PretrainedTclsta(StreamsTask[FeatureStreams]):
     def sums(self) -> SumsMethod[FeatureStreams] | None:
         """Sessions that are left out also calibrate the confidence."""
         method = super().sums()
-        return method and replace(method, validation=SumsValidation(self._create_query, self._sum_confidences))
+        return method and replace(
+            method,
+            validation=SumsValidation(self._create_query, self._sum_confidences),
+            count_classes=lambda model, totals: model.linear.count_classes(totals),
+        )
 
     def _create_query(self, model: FeatureStreams, _moments: Sums) -> ValidationQuery:
         arrays = {"fusion": model.fusion_weights.detach().numpy()}

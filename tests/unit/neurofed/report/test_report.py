@@ -189,7 +189,7 @@ def test_what_nobody_reported_is_none_and_not_zero() -> None:
 def test_every_figure_has_a_provenance(snapshot: m.Snapshot) -> None:
     report = report_data(snapshot)
     assert set(PROVENANCE.values()) == {"measured", "counted", "modelled"}
-    words = {"straggler", "model_sha256", "name", "state", "reason", "evaluated_by", "cost_remark"}
+    words = {"straggler", "model_sha256", "name", "state", "reason", "evaluated_by", "unfinished", "cost_remark"}
     figures = {"rounds", "workers", "round", "spike_round", "step", "steps"} | words
     for row in (report["final"], report["rounds"][0], report["rounds"][0]["workers"][0]):
         assert row.keys() - figures <= PROVENANCE.keys()

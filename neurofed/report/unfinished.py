@@ -1,0 +1,30 @@
+"""What all views say of models that still await their last sums (`RunPlan.awaits_sums`)."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from neurofed.events.summary import is_over, one_line
+from neurofed.options.plan import has_finished_model
+from neurofed.v1.monitor_pb2 import Snapshot
+
+UNFINISHED: Final = "unfinished"
+
+
+def describe_unfinished_run(snapshot: Snapshot) -> str:
+    """The warning of a run that has ended before its last sums; or empty."""
+    round_number = snapshot.unfinished_round
+    if not round_number or not is_over(snapshot.state):
+        return ""
+    reason = "the run has ended before its last sums"
+    advice = "resume the run"
+    if snapshot.renewal.round == round_number and snapshot.renewal.obstacle and not snapshot.renewal.unchanged:
+        reason = f"it has no last sums: {one_line(snapshot.renewal.obstacle, 400)}"
+        advice += " when all workers are ready"
+    outcome = "has no model to use yet"
+    if has_finished_model(snapshot):
+        outcome = f"keeps the model of round {snapshot.model_round}"
+    return (
+        f"The model of round {round_number} is unfinished, because {reason}. So the run {outcome}. "
+        f"The training is stored: to finish it, {advice}."
+    )
