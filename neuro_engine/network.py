@@ -9,6 +9,7 @@ from functools import cached_property, partial
 import torch
 from torch import Tensor, nn
 
+from neuro_engine.built_in import mark_engine_module
 from neuro_engine.engines.deferred import DeferredReads
 from neuro_engine.layers import Chain, EngineLayer, engine_layers
 from neuro_engine.layers.base import counting_into
@@ -22,6 +23,7 @@ from neuro_engine.trained_chain import train_at_once
 from neuro_engine.uncounted import find_uncounted_layers, has_foreign_layers
 
 
+@mark_engine_module
 class SpikingNetwork(nn.Module):
     """Layers that run one after the other. `state_dict` keys are `layers.NAME.PARAMETER`.
 

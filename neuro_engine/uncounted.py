@@ -6,9 +6,8 @@ from collections.abc import Iterator
 
 from torch import nn
 
+from neuro_engine.built_in import is_engine_module, is_workload_module
 from neuro_engine.layers import EngineLayer
-
-_OUR_PACKAGES = ("neuro_engine", "workloads")
 
 
 def find_uncounted_layers(module: nn.Module) -> list[str]:
@@ -24,13 +23,13 @@ def has_foreign_layers(module: nn.Module) -> bool:
 
     Our workloads name their own. A `replayable` layer without weights is only named too, so that it keeps its graph.
     """
-    if any(type(part).__module__.startswith("workloads.") for part in module.modules()):
+    if any(is_workload_module(part) for part in module.modules()):
         return False
     return any(_needs_meter(module.get_submodule(name)) for name in _list_uncounted(module))
 
 
 def _needs_meter(layer: nn.Module) -> bool:
-    if type(layer).__module__.startswith("neuro_engine."):
+    if is_engine_module(layer):
         return False
     return vars(type(layer)).get("replayable") is not True or bool(layer.state_dict())
 
@@ -61,5 +60,7 @@ def _find_uncounted(module: nn.Module, name: str, counted: set[int]) -> Iterator
 
 
 def _is_known(module: nn.Module) -> bool:
+    if is_engine_module(module) or is_workload_module(module):
+        return True
     packages = [kind.__module__.partition(".")[0] for kind in type(module).__mro__ if kind is not nn.Module]
-    return packages[0] in _OUR_PACKAGES or "torch" in packages
+    return "torch" in packages

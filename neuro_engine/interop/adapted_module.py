@@ -8,6 +8,7 @@ from typing import Any, NamedTuple, cast
 
 from torch import Tensor
 
+from neuro_engine.built_in import mark_engine_module
 from neuro_engine.interop.arguments import Inputs
 from neuro_engine.interop.module_call import InputLayout, ModuleCall, arrange_batch, restore_batch
 from neuro_engine.interop.module_copy import copy_module
@@ -20,6 +21,7 @@ from neuro_engine.network import SpikingNetwork
 State = Mapping[str, Tensor]
 
 
+@mark_engine_module
 class ScoreNetwork(SpikingNetwork):
     """Layers whose output may have time steps, as a network that returns (B, outputs).
 
@@ -28,6 +30,8 @@ class ScoreNetwork(SpikingNetwork):
         counts_spikes: whether the time steps are added up. Otherwise the result is their mean.
         last_output: the module's output in the newest call, for a loss that needs the time steps.
     """
+
+    calls_users_code = True  # so the meter watches it
 
     time_axis: int | None = None
     counts_spikes = False
@@ -41,6 +45,7 @@ class ScoreNetwork(SpikingNetwork):
         return output.sum(self.time_axis) if self.counts_spikes else output.mean(self.time_axis)
 
 
+@mark_engine_module
 class OwnForwardNetwork(ScoreNetwork):
     """A module with its own forward method. Its layers have the names that they have in the module.
 
@@ -48,6 +53,8 @@ class OwnForwardNetwork(ScoreNetwork):
         call: runs the module.
         local_names: the module's buffers that are no part of the network's `state_dict`.
     """
+
+    calls_users_code = True  # so the meter watches it
 
     def __init__(self, call: ModuleCall, local_names: Collection[str] = ()) -> None:
         super().__init__({"call": call})

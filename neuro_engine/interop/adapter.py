@@ -16,6 +16,7 @@ import torch
 from torch import Tensor, nn
 from torch.nn.parameter import is_lazy
 
+from neuro_engine.built_in import is_engine_module
 from neuro_engine.interop.adapted_module import AdaptedModule, FirstCall, OwnForwardNetwork, ScoreNetwork, State
 from neuro_engine.interop.arguments import Inputs, to_arguments
 from neuro_engine.interop.module_call import InputLayout, ModuleCall, OutputSelector, arrange_batch
@@ -196,7 +197,7 @@ def _list_local_buffers(module: nn.Module) -> list[str]:
 
 
 def _is_ours(module: nn.Module) -> bool:
-    return type(module).__module__.startswith("neuro_engine.") or type(module) in (nn.Identity, nn.Sequential)
+    return is_engine_module(module) or type(module) in (nn.Identity, nn.Sequential)
 
 
 def _widen_output(_layer: nn.Module, _inputs: Any, output: Any) -> Any:

@@ -9,6 +9,7 @@ from typing import Any, ClassVar
 import torch
 from torch import Tensor, nn
 
+from neuro_engine.built_in import is_engine_module, mark_engine_module
 from neuro_engine.interop.convert_neurons import ConvertedNeurons, require_attribute
 from neuro_engine.interop.weight_links import link_change, link_weights
 from neuro_engine.layer_names import prefix_errors
@@ -45,6 +46,7 @@ NORMS = ("BatchNorm1d", "BatchNorm2d", "ThresholdDependentBatchNorm1d", "Thresho
 POOLS = ("MaxPool2d", "AvgPool2d")
 
 
+@mark_engine_module
 class PooledCurrent(Norm):
     """A norm that pools the current before the neurons receive it, as in Conv2d, MaxPool2d, Leaky.
 
@@ -100,7 +102,7 @@ def _same_for_both_axes(module: nn.Module, attribute: str) -> int:
 
 def convert_stateless(module: Any) -> nn.Module:
     """Layers without weights."""
-    if isinstance(module, nn.Module) and type(module).__module__.startswith("neuro_engine."):
+    if isinstance(module, nn.Module) and is_engine_module(module):
         return module
     kind = type(module).__name__.removeprefix("MultiStep")
     if kind in POOLS:

@@ -12,6 +12,7 @@ import torch
 from torch import Tensor, nn
 from torch.utils._pytree import tree_map, tree_map_only
 
+from neuro_engine.built_in import mark_engine_module
 from neuro_engine.engines.storage import widen
 from neuro_engine.interop.arguments import Arguments, Inputs, to_arguments
 from neuro_engine.interop.module_copy import OriginalModule, copy_module, find_tensors
@@ -27,6 +28,7 @@ _RESETS = ("reset_mem", "reset", "reset_state", "reset_states")
 _STATE_NAME = re.compile(r"state|hidden|mem|syn|spk|spike|carry|prev|^(hx|[chisuvz])_?\d*$", re.IGNORECASE)
 
 
+@mark_engine_module
 class ModuleCall(nn.Module):
     """Runs a module's own forward method from state 0, and returns one tensor.
 
@@ -43,6 +45,8 @@ class ModuleCall(nn.Module):
         last_outputs: what `output` chose in the newest call, if that was several tensors.
         unused_arguments: in the layout `step`, optional arguments that may or may not be meant for the returned state.
     """
+
+    calls_users_code = True  # so the meter watches it
 
     def __init__(
         self,

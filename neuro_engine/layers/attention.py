@@ -7,6 +7,7 @@ from typing import Any, Literal, get_args
 
 from torch import Tensor, nn
 
+from neuro_engine.built_in import mark_engine_module
 from neuro_engine.engines.no_compile import exclude_from_compile
 from neuro_engine.engines.product import run_product
 from neuro_engine.layers.base import EngineLayer
@@ -22,6 +23,7 @@ from neuro_engine.trace import Engine, EngineCount, TensorClass, TensorCount
 AttentionKind = Literal["spikformer", "spike-driven"]
 
 
+@mark_engine_module
 class MatMul(EngineLayer):
     """The matrix product of two outputs: (T, B, ..., M, K) and (T, B, ..., K, N) to values (T, B, ..., M, N).
 
@@ -52,6 +54,7 @@ class MatMul(EngineLayer):
         return product
 
 
+@mark_engine_module
 class _AttentionNeurons(Neurons):
     """Neurons whose current is a matrix product. It stays in the accumulators."""
 
@@ -62,6 +65,7 @@ class _AttentionNeurons(Neurons):
         return self._fire(current.transpose(2, 3).flatten(3).unsqueeze(3).permute(0, 1, 4, 2, 3))
 
 
+@mark_engine_module
 class SpikingSelfAttention(nn.Module):
     """Attention between the pixels of maps (T, B, C, H, W), or between tokens (T, B, C, L). Returns such spikes.
 
@@ -143,6 +147,7 @@ class SpikingSelfAttention(nn.Module):
         return self.project.follow(any(outputs))
 
 
+@mark_engine_module
 class SpikingTransformerBlock(Chain):
     """The block of Spikformer: `attention`, then an `mlp` of two layers, each with a shortcut that is added.
 

@@ -9,6 +9,7 @@ from typing import Protocol, runtime_checkable
 import torch
 from torch import Tensor, nn
 
+from neuro_engine.built_in import mark_engine_module
 from neuro_engine.engines.deferred import DeferredReads
 from neuro_engine.engines.forward import LayerSpec
 from neuro_engine.engines.prepared import forget_weights
@@ -24,6 +25,7 @@ StateVariables = dict[str, Tensor]
 """The state of a layer after a time step, by name. Each tensor is (B, ...). A variable that is missing is 0."""
 
 
+@mark_engine_module
 class TemporalLayer(nn.Module):
     """A layer whose time steps depend on each other. `keep_state`, `record_membranes` and `Masked` act on it."""
 
@@ -60,6 +62,7 @@ def mean_over_time(x: Tensor, mask: Tensor | None) -> Tensor:
     return x.mean(0) if mask is None else apply_mask(x, mask).sum(0) / apply_mask(x.new_ones(x.shape), mask).sum(0)
 
 
+@mark_engine_module
 class EngineLayer(TemporalLayer):
     """A layer that runs on the engines. A network sets its name, and its trace while `recording`.
 

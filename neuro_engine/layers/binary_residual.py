@@ -8,12 +8,14 @@ from typing import cast
 
 from torch import Tensor, nn
 
+from neuro_engine.built_in import mark_engine_module
 from neuro_engine.layers.base import follow
 from neuro_engine.layers.current import count_current
 from neuro_engine.layers.spiking import SpikingLayer
 from neuro_engine.synapse import ConvSynapse
 
 
+@mark_engine_module
 class BinaryResidual(nn.Module):
     """Adds the shortcut to the current of its last neurons, as the Spiking ResNet of Hu et al. (2021) does.
 

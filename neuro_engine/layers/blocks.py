@@ -7,11 +7,13 @@ from typing import Literal, get_args
 
 from torch import Tensor, nn
 
+from neuro_engine.built_in import mark_engine_module
 from neuro_engine.layers.base import follow
 
 Connect = Literal["add", "and", "iand"]
 
 
+@mark_engine_module
 class Chain(nn.ModuleDict):
     """Named layers that run one after the other.
 
@@ -44,6 +46,7 @@ def _as_module(layers: nn.Module | Mapping[str, nn.Module]) -> nn.Module:
     return layers if isinstance(layers, nn.Module) else Chain(layers)
 
 
+@mark_engine_module
 class Residual(nn.Module):
     """A block with a shortcut: g(A, S) of the body's spikes A and the shortcut's spikes S.
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from torch import Tensor
 
+from neuro_engine.built_in import mark_engine_module
 from neuro_engine.layers.base import check_input
 from neuro_engine.layers.norms import NormFactory, NormName
 from neuro_engine.layers.spiking import SpikingConv2d
@@ -11,6 +12,7 @@ from neuro_engine.neuron import LIF
 from neuro_engine.surrogate import Surrogate
 
 
+@mark_engine_module
 class SpikingConv1d(SpikingConv2d):
     """Spiking convolution: (T, B, C, L) to spikes (T, B, C', L'). The arguments are those of `SpikingConv2d`.
 

@@ -10,6 +10,7 @@ import math
 import torch
 from torch import Tensor, nn
 
+from neuro_engine.built_in import mark_engine_module
 from neuro_engine.engines.forward import LayerSpec
 from neuro_engine.engines.no_compile import exclude_from_compile
 from neuro_engine.engines.storage import widen
@@ -22,6 +23,7 @@ from neuro_engine.synapse import LinearSynapse
 from neuro_engine.trace import Engine, EngineCount, TensorClass, TensorCount, Trace, batch_norm_passes
 
 
+@mark_engine_module
 class Current(nn.Module):
     """The synapse and the norm of a spiking layer without its neurons: (T, B, ...) to a current (T, B, ...).
 
@@ -54,6 +56,7 @@ class Current(nn.Module):
         return True
 
 
+@mark_engine_module
 class Neurons(EngineLayer):
     """LIF neurons without a synapse: a current (T, B, ...) to spikes of the same shape.
 
@@ -111,6 +114,7 @@ class Neurons(EngineLayer):
         return run_lif(self, current, self.leak, self.threshold)
 
 
+@mark_engine_module
 class Membranes(Neurons):
     """`Neurons` that fire and reset, but whose output is their membrane before the reset."""
 
@@ -122,6 +126,7 @@ class Membranes(Neurons):
         return True
 
 
+@mark_engine_module
 class AlphaNeurons(Neurons):
     """Neurons whose membrane rises and falls after an input: a current (T, B, ...) to spikes of the same shape.
 

@@ -5,10 +5,12 @@ from __future__ import annotations
 import torch
 from torch import Tensor, nn
 
+from neuro_engine.built_in import mark_engine_module
 from neuro_engine.engines.storage import widen
 from neuro_engine.layers.base import TemporalLayer
 
 
+@mark_engine_module
 class Scale(nn.Module):
     """Multiply each feature by a learned factor. `state_dict`: `scale`.
 
@@ -29,6 +31,7 @@ class Scale(nn.Module):
         return True
 
 
+@mark_engine_module
 class Constant(nn.Module):
     """A tensor that a `Graph` adds to an output or multiplies it with, such as positions. `state_dict`: `value`.
 
@@ -46,6 +49,7 @@ class Constant(nn.Module):
         return self.value
 
 
+@mark_engine_module
 class Delay(TemporalLayer):
     """Pass each feature on some time steps later, and zeros before.
 
@@ -77,6 +81,7 @@ class Delay(TemporalLayer):
         return values
 
 
+@mark_engine_module
 class SynapseFilter(TemporalLayer):
     """A current that each spike raises by 1, and that decays while no spike comes: (T, B, ...) to values (T, B, ...).
 

@@ -8,6 +8,7 @@ from dataclasses import replace
 import torch
 from torch import Tensor, nn
 
+from neuro_engine.built_in import mark_engine_module
 from neuro_engine.engines.forward import LayerSpec
 from neuro_engine.engines.function import run_synapse
 from neuro_engine.engines.no_compile import exclude_from_compile
@@ -20,6 +21,7 @@ from neuro_engine.surrogate import Surrogate, triangle
 from neuro_engine.synapse import LinearSynapse
 
 
+@mark_engine_module
 class _GatedLayer(EngineLayer):
     """What the layers share. Their state "h" returns through the recurrent synapse."""
 
@@ -71,6 +73,7 @@ class _GatedLayer(EngineLayer):
         return widen(fire_once(current, self.neuron.threshold, spec)[0])
 
 
+@mark_engine_module
 class SpikingLSTM(_GatedLayer):
     """An LSTM whose gates, cell and output are spikes (Lotfi Rezaabad and Vishwanath 2020): (T, B, I) to (T, B, O).
 
@@ -98,6 +101,7 @@ class SpikingLSTM(_GatedLayer):
         return state["h"]
 
 
+@mark_engine_module
 class SpikingGRU(_GatedLayer):
     """A GRU whose gates and output are spikes. Arguments and `state_dict` are those of `SpikingLSTM`.
 
@@ -116,6 +120,7 @@ class SpikingGRU(_GatedLayer):
         return state["h"]
 
 
+@mark_engine_module
 class ThresholdLSTM(_GatedLayer):
     """An ordinary LSTM that fires where its output reaches the threshold. Arguments are those of `SpikingLSTM`.
 

@@ -10,6 +10,7 @@ from typing import Literal, get_args
 import torch
 from torch import Tensor, nn
 
+from neuro_engine.built_in import mark_engine_module
 from neuro_engine.engines.step_trace import Counted, spec_at_step
 from neuro_engine.engines.storage import widen
 from neuro_engine.layers.attention import MatMul
@@ -17,6 +18,7 @@ from neuro_engine.layers.base import TemporalLayer, apply_mask, engine_layers, f
 from neuro_engine.layers.stateful import override_attribute
 
 
+@mark_engine_module
 class Graph(nn.Module):
     """Layers that each take the sum of the outputs of other layers. The output is that of the last layer.
 
@@ -60,6 +62,7 @@ def _joins_inputs(layer: nn.Module) -> bool:
     return isinstance(layer, Multiply | MatMul | Concatenate)
 
 
+@mark_engine_module
 class Loop(Graph, TemporalLayer):
     """A `Graph` that runs step by step. A source that is not before a layer gives its output of the step before.
 
@@ -111,6 +114,7 @@ class Loop(Graph, TemporalLayer):
         return self._follow(flows)
 
 
+@mark_engine_module
 class Multiply(nn.Module):
     """The product of several outputs with the same shape; for spikes it is an AND."""
 
@@ -123,6 +127,7 @@ class Multiply(nn.Module):
         return values
 
 
+@mark_engine_module
 class Concatenate(nn.Module):
     """Several outputs (T, B, C, ...) behind each other on the axis `dim`; by default the channels or features."""
 
@@ -143,6 +148,7 @@ class Concatenate(nn.Module):
         return values
 
 
+@mark_engine_module
 class Complement(nn.Module):
     """1 - x: for spikes a NOT."""
 
@@ -158,6 +164,7 @@ class Complement(nn.Module):
 Reduction = Literal["mean", "sum", "max", "last"]
 
 
+@mark_engine_module
 class OverTime(TemporalLayer):
     """One value for all time steps: (T, B, ...) to (B, ...).
 

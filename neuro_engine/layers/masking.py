@@ -8,6 +8,7 @@ from contextlib import ExitStack
 import torch
 from torch import Tensor, nn
 
+from neuro_engine.built_in import mark_engine_module
 from neuro_engine.engines.storage import widen
 from neuro_engine.layers.base import apply_mask
 from neuro_engine.layers.blocks import Chain
@@ -20,6 +21,7 @@ def pad_sequences(sequences: Sequence[Tensor]) -> Tensor:
     return nn.utils.rnn.pad_sequence([widen(x) for x in sequences], padding_value=torch.nan)
 
 
+@mark_engine_module
 class Masked(Chain):
     """Named layers that ignore the time steps after the end of each sequence.
 

@@ -21,6 +21,7 @@ import torch.nn.functional as F
 from torch import Tensor, nn
 from torch.autograd.function import once_differentiable
 
+from neuro_engine.built_in import mark_engine_module
 from neuro_engine.engines import exporting
 from neuro_engine.engines.forward import LayerSpec
 from neuro_engine.engines.function import run_neuron, run_synapse
@@ -83,6 +84,7 @@ def standardise(weight: Tensor, gain: Tensor) -> Tensor:
     return rows if is_native else rows.view(weight.shape)
 
 
+@mark_engine_module
 class Norm(nn.Module):
     """Plain weights and a bias, and the base class of the other norms. Norms get the weights as rows (O, fan-in).
 
@@ -114,6 +116,7 @@ class Norm(nn.Module):
         return run_neuron(self(run_synapse(x, weight, None, spec)), spec, leak)
 
 
+@mark_engine_module
 class WeightNorm(Norm):
     """Weight standardisation with a learned gain, see `standardise`."""
 
@@ -128,6 +131,7 @@ class WeightNorm(Norm):
         return standardise(rows, gain), bias
 
 
+@mark_engine_module
 class FrozenAffine(Norm):
     """A fixed scale and shift for each output channel: a batch norm that was folded for deployment.
 
@@ -150,6 +154,7 @@ class FrozenAffine(Norm):
         return rows * self.scale.unsqueeze(1), self.shift
 
 
+@mark_engine_module
 class BatchNorm(Norm):
     """Batch norm of the current over time, batch and positions (Ioffe and Szegedy 2015).
 

@@ -7,6 +7,7 @@ from dataclasses import replace
 import torch
 from torch import Tensor, nn
 
+from neuro_engine.built_in import mark_engine_module
 from neuro_engine.engines.function import run_neuron, run_synapse
 from neuro_engine.engines.no_compile import exclude_from_compile
 from neuro_engine.kernels.choice import is_exporting
@@ -18,6 +19,7 @@ from neuro_engine.surrogate import Surrogate, triangle
 from neuro_engine.synapse import ConvSynapse
 
 
+@mark_engine_module
 class ParallelNeurons(EngineLayer):
     """Neurons that fire where a weighted sum over time, plus a bias, reaches 0: a current (T, B, ...) to spikes.
 

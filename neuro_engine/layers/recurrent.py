@@ -12,6 +12,7 @@ import math
 import torch
 from torch import Tensor, nn
 
+from neuro_engine.built_in import mark_engine_module
 from neuro_engine.engines.no_compile import exclude_from_compile
 from neuro_engine.layers.norms import NormFactory, NormName
 from neuro_engine.layers.spiking import SpikingLinear
@@ -20,6 +21,7 @@ from neuro_engine.neuron import LIF
 from neuro_engine.surrogate import Surrogate
 
 
+@mark_engine_module
 class SpikingRecurrent(SpikingLinear):
     """Fully connected spiking layer with recurrent connections between all its neurons: (T, B, I) to spikes (T, B, O).
 

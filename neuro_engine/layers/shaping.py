@@ -9,6 +9,7 @@ import torch
 import torch.nn.functional as F
 from torch import Tensor, nn
 
+from neuro_engine.built_in import mark_engine_module
 from neuro_engine.engines.pool import flatten_features, max_pool
 from neuro_engine.engines.storage import widen
 from neuro_engine.kernels.choice import is_exporting
@@ -46,6 +47,7 @@ def _pool_all_steps(pool: MaxPool2d | AvgPool2d | SumPool2d, x: Tensor, function
     return pooled.view(*x.shape[:2], *pooled.shape[1:])
 
 
+@mark_engine_module
 class MaxPool2d(nn.Module):
     """Maximum over square windows; for spikes it is an OR: (T, B, C, H, W) to (T, B, C, H', W').
 
@@ -73,6 +75,7 @@ class MaxPool2d(nn.Module):
         return values
 
 
+@mark_engine_module
 class RateMaxPool2d(MaxPool2d, TemporalLayer):
     """A pool that fires as often as the most active neuron of its window. `MaxPool2d` fires whenever any of them does.
 
@@ -90,6 +93,7 @@ class RateMaxPool2d(MaxPool2d, TemporalLayer):
         return (largest[1:] - largest[:-1]).to(x.dtype)
 
 
+@mark_engine_module
 class AvgPool2d(nn.Module):
     """Mean over square windows: (T, B, C, H, W) to values (T, B, C, H', W').
 
@@ -114,6 +118,7 @@ class AvgPool2d(nn.Module):
         return True
 
 
+@mark_engine_module
 class SumPool2d(nn.Module):
     """Sum over square windows, for spikes their number: (T, B, C, H, W) to values (T, B, C, H', W').
 
@@ -140,6 +145,7 @@ class SumPool2d(nn.Module):
         return True
 
 
+@mark_engine_module
 class GlobalAvgPool2d(nn.Module):
     """Mean over all pixels of a channel: (T, B, C, H, W) to values (T, B, C), with `keepdim` (T, B, C, 1, 1)."""
 
@@ -161,6 +167,7 @@ class GlobalAvgPool2d(nn.Module):
         return True
 
 
+@mark_engine_module
 class Flatten(nn.Module):
     """Put all features on one axis: (T, B, ...) to (T, B, F)."""
 
@@ -173,6 +180,7 @@ class Flatten(nn.Module):
         return values
 
 
+@mark_engine_module
 class JoinSteps(nn.Module):
     """Puts the features of all time steps side by side: (T, B, F) to (1, B, T F)."""
 
@@ -185,6 +193,7 @@ class JoinSteps(nn.Module):
         return values
 
 
+@mark_engine_module
 class Unflatten(nn.Module):
     """Give the features several axes: (T, B, ...) to (T, B, *shape).
 
@@ -211,6 +220,7 @@ class Unflatten(nn.Module):
         return values
 
 
+@mark_engine_module
 class Vote(nn.Module):
     """Mean over groups of neighbouring neurons that stand for the same class: (T, B, C k) to values (T, B, C).
 
@@ -238,6 +248,7 @@ class Vote(nn.Module):
         return True
 
 
+@mark_engine_module
 class Dropout(nn.Module):
     """In training, set random features of each sample to 0, the same ones at all time steps.
 
@@ -270,6 +281,7 @@ class Dropout(nn.Module):
         return values or self.scaled
 
 
+@mark_engine_module
 class Operation(nn.Module):
     """A method of tensors, as in `Operation("softmax", -1)`. Count axes from the end, and leave time and batch alone.
 

@@ -7,6 +7,7 @@ import math
 import torch
 from torch import Tensor, nn
 
+from neuro_engine.built_in import mark_engine_module
 from neuro_engine.engines.function import run_layer, run_synapse
 from neuro_engine.engines.no_compile import exclude_from_compile
 from neuro_engine.engines.prepared import PreparedWeights, prepare_weights
@@ -24,6 +25,7 @@ from neuro_engine.synapse import ConvSynapse, ConvTransposeSynapse, LinearSynaps
 from neuro_engine.trace import batch_norm_passes
 
 
+@mark_engine_module
 class SpikingLayer(EngineLayer):
     """A synapse, a norm and LIF neurons. Base class of the spiking layers.
 
@@ -216,6 +218,7 @@ def _check_groups(in_channels: int, out_channels: int, groups: int) -> None:
         )
 
 
+@mark_engine_module
 class SpikingConv2d(SpikingLayer):
     """Spiking convolution: (T, B, C, H, W) to spikes (T, B, C', H', W').
 
@@ -267,6 +270,7 @@ class SpikingConv2d(SpikingLayer):
         )
 
 
+@mark_engine_module
 class SpikingConvTranspose2d(SpikingLayer):
     """Spiking transposed convolution: (T, B, C, H, W) to spikes (T, B, C', H', W').
 
@@ -322,6 +326,7 @@ class SpikingConvTranspose2d(SpikingLayer):
         )
 
 
+@mark_engine_module
 class SpikingLinear(SpikingLayer):
     """Fully connected spiking layer: (T, B, I) to spikes (T, B, O).
 
@@ -359,6 +364,7 @@ class SpikingLinear(SpikingLayer):
         )
 
 
+@mark_engine_module
 class Readout(EngineLayer):
     """Leaky integrators that never fire: (T, B, I) to their mean over time (B, O). `state_dict`: `weight`, `bias`.
 

@@ -15,11 +15,11 @@ from typing import Any, TypeAlias
 
 from torch import nn
 
+from neuro_engine.built_in import is_engine_module
 from neuro_engine.interop.module_call import ModuleCall
 from neuro_engine.layers import Chain, EngineLayer
 from neuro_engine.meter.neurons import NeuronLayer, is_neuron_layer
 
-_OUR_CLASSES = ("neuro_engine.layers.", "neuro_engine.models.", "neuro_engine.network", "neuro_engine.interop.convert")
 _MOVING = (nn.Identity, nn.Dropout)
 
 
@@ -69,7 +69,7 @@ def is_ours(module: nn.Module) -> bool:
     """Whether a module counts itself: a layer of NeuroFed, or a container with only such layers."""
     if isinstance(module, EngineLayer):
         return True
-    is_our_class = type(module).__module__.startswith(_OUR_CLASSES)
+    is_our_class = is_engine_module(module) and not getattr(module, "calls_users_code", False)
     return is_our_class and all(is_ours(child) or type(child) in _MOVING for child in module.children())
 
 

@@ -13,6 +13,7 @@ import torch
 from torch import Tensor, nn
 from torch.overrides import _get_current_function_mode
 
+from neuro_engine.built_in import is_engine_module
 from neuro_engine.engines.deferred import DeferredReads
 from neuro_engine.interop.arguments import Arguments
 from neuro_engine.interop.module_copy import find_tensors
@@ -158,7 +159,7 @@ class Recorder:
         forward = ForwardPass(self._traces[torch.is_grad_enabled()], self._coverage, self._examples)
         forward.input_shape = inputs[0].shape if inputs else ()
         self._watcher.forward = forward
-        has_all_steps = type(part.module).__module__.startswith("neuro_engine.")
+        has_all_steps = is_engine_module(part.module)
         self._steps = None if has_all_steps else StepFollower(forward, part.module, self._modules)
         self._mark_parameters()
 

@@ -10,6 +10,7 @@ import safetensors.torch
 import torch
 from torch import Tensor, nn
 
+from neuro_engine.built_in import mark_engine_module
 from neuro_engine.calibration import calibrate
 from neuro_engine.layers import Chain
 from neuro_engine.models import topology
@@ -25,6 +26,7 @@ _LUMA = (0.299, 0.587, 0.114)
 """Weights of red, green and blue in grey (ITU-R BT.601)."""
 
 
+@mark_engine_module
 class Backbone(Chain):
     """Layers from images (T, B, C, H, W) to feature maps (T, B, C', H', W'). `build_backbone` makes one.
 
@@ -66,6 +68,7 @@ class Backbone(Chain):
         self.load_state_dict(tensors)
 
 
+@mark_engine_module
 class Classifier(SpikingNetwork):
     """A backbone, its head and a readout in one chain: (T, B, C, H, W) to (B, classes)."""
 

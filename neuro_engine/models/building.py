@@ -8,6 +8,7 @@ from typing import Any, Literal
 
 from torch import Tensor, nn
 
+from neuro_engine.built_in import mark_engine_module
 from neuro_engine.layers import (
     BinaryResidual,
     Chain,
@@ -40,6 +41,7 @@ def run_relu(layer: SpikingConv2d | SpikingLinear, x: Tensor, skip: Tensor | Non
     return values
 
 
+@mark_engine_module
 class RectifiedConv2d(SpikingConv2d):
     """A spiking convolution without neurons: the same parameters and current, followed by a ReLU."""
 

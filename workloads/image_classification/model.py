@@ -17,6 +17,7 @@ from typing import cast
 import torch
 from torch import Tensor, nn
 
+from neuro_engine.built_in import mark_workload_module
 from neuro_engine.layers import EngineLayer, Readout, SpikingLinear, engine_layers
 from neuro_engine.neuron import LIF
 from workloads.image_classification.settings import Settings
@@ -59,6 +60,7 @@ def _build_later_stages(backbone: Backbone, settings: Settings, *, trainable: bo
     return PooledStages(backbone, stages, settings.size, trainable=trainable)
 
 
+@mark_workload_module
 class _RepeatSteps(nn.Module):
     """(1, B, F) to (T, B, F) in the same memory, so that the engines compute its current once."""
 
@@ -74,6 +76,7 @@ def _count_features(backbone: Backbone, settings: Settings) -> int:
     return sum(list_feature_sizes(backbone.info, settings))
 
 
+@mark_workload_module
 class FeatureClassifier(SummedClassifier):
     """Has a hidden layer with binary spikes, after the stages of `train_stages`."""
 
@@ -120,6 +123,7 @@ class FeatureClassifier(SummedClassifier):
         return (rates * levels).round() * (_LOGITS_PER_SCORE * _SCORE_RANGE / levels)
 
 
+@mark_workload_module
 class TunedClassifier(LinearClassifier):
     """That of `fine_tune`: all stages train, and the head is linear."""
 
@@ -128,6 +132,7 @@ class TunedClassifier(LinearClassifier):
         super().__init__(stages, _count_features(backbone, settings), backbone.info.max_spikes, class_names)
 
 
+@mark_workload_module
 class PretrainedClassifier(WithBackbone[SummedClassifier]):
     """The whole network, from scaled images (1, B, 3, S, S) to logits (B, classes). It shares the trained layers."""
 

@@ -25,6 +25,7 @@ import numpy as np
 import torch
 from torch import nn
 
+from neuro_engine.built_in import mark_workload_module
 from neuro_engine.layers import Readout
 from neuro_engine.network import SpikingNetwork
 from neurofed import metrics
@@ -90,6 +91,7 @@ class GreyCropReader:
         return grey
 
 
+@mark_workload_module
 class MomentsModel(SpikingNetwork):
     """The layer W. `batch_rows` is the size of the latest batch, from which the optimizer sets its learning rate."""
 

@@ -9,6 +9,7 @@ from dataclasses import dataclass
 import torch
 from torch import Tensor, nn
 
+from neuro_engine.built_in import mark_workload_module
 from neuro_engine.chip import Chip
 from neuro_engine.interop.module_call import ModuleCall
 from neuro_engine.network import SpikingNetwork
@@ -52,6 +53,7 @@ class ExportedModel:
         return torch.randint(end, (count, *self.input.shape), generator=generator).to(getattr(torch, self.input.dtype))
 
 
+@mark_workload_module
 class WholeNetwork(nn.Module):
     """A trained model with all that lies between examples and scores, such as the scaling and a frozen backbone.
 

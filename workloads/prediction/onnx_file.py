@@ -15,6 +15,7 @@ from typing import Any
 import torch
 from torch import Tensor, nn
 
+from neuro_engine.built_in import mark_workload_module
 from neuro_engine.layers import Norm, SpikingLayer, WeightNorm
 from neurofed.errors import ConfigError
 from neurofed.plugins import import_extra
@@ -39,6 +40,7 @@ _TRACING_ERRORS = (AttributeError, RuntimeError, TypeError)
 """The code of a plug-in may fail in any of these ways."""
 
 
+@mark_workload_module
 class _Pipeline(nn.Module):
     """All that the graph computes."""
 

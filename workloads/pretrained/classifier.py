@@ -9,12 +9,14 @@ import numpy as np
 import torch
 from torch import Tensor, nn
 
+from neuro_engine.built_in import mark_workload_module
 from neuro_engine.layers import Readout
 from neuro_engine.network import SpikingNetwork
 from workloads.pretrained.statistics import FeatureStatistics, RidgeHead, checksum_classes
 from workloads.training.parameters import state_arrays
 
 
+@mark_workload_module
 class SummedClassifier(SpikingNetwork):
     """The trained part: from the vectors of the frozen stages (1, B, ...) to logits (B, classes).
 
@@ -67,6 +69,7 @@ class SummedClassifier(SpikingNetwork):
         return all(np.array_equal(ours[name], theirs[name]) for name in ours)
 
 
+@mark_workload_module
 class LinearClassifier(SummedClassifier):
     """Stages that train, and a linear head on their standardised features, which are at most `max_spikes`."""
 

@@ -6,11 +6,13 @@ from typing import Generic, Self, TypeVar
 
 from torch import nn
 
+from neuro_engine.built_in import mark_workload_module
 from neuro_engine.network import SpikingNetwork
 
 T = TypeVar("T", bound=SpikingNetwork)
 
 
+@mark_workload_module
 class WithBackbone(SpikingNetwork, Generic[T]):
     """Shares the layers of the trained part, so that a trace counts the work of both. It starts in that part's mode.
 

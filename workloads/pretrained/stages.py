@@ -10,6 +10,7 @@ from typing import Any, Self, cast
 import torch
 from torch import Tensor, nn
 
+from neuro_engine.built_in import mark_workload_module
 from neuro_engine.kernels.choice import is_exporting
 from neuro_engine.layers import Chain
 from neuro_engine.models.pretrained.stages import run_stages
@@ -20,6 +21,7 @@ from workloads.pretrained.family import Backbone
 _BIAS_UNIT = 256.0
 
 
+@mark_workload_module
 class PooledStages(Chain):
     """Stages of a backbone. They return a vector (1, B, F): the mean of each channel over a stage's blocks and places.
 
@@ -74,6 +76,7 @@ class PooledStages(Chain):
         return True
 
 
+@mark_workload_module
 class TunedStages(PooledStages):
     """The first stages of a backbone, to be fine-tuned. They evaluate and predict with their weights rounded.
 

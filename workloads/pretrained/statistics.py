@@ -20,6 +20,7 @@ import torch
 import torch.nn.functional as F
 from torch import Tensor, nn
 
+from neuro_engine.built_in import mark_workload_module
 from neuro_engine.kernels.choice import is_exporting
 from neurofed.errors import DataError, UpdateError
 
@@ -79,6 +80,7 @@ def checksum_classes(names: Sequence[str]) -> int:
     return 1 + zlib.crc32(json.dumps(sorted(names)).encode()) % (1 << 23)
 
 
+@mark_workload_module
 class FeatureStatistics(nn.Module):
     """Standardises features, and scores how unlike the training data they are. It has only buffers.
 

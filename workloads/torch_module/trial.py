@@ -9,6 +9,7 @@ import torch
 from torch import Tensor, nn
 from torch.optim import Optimizer
 
+from neuro_engine.built_in import is_engine_module
 from neuro_engine.interop.adapted_module import OwnForwardNetwork
 from neuro_engine.interop.module_copy import find_reached_parameters, preserve_hook_lists
 from neuro_engine.layer_names import format_tensor_name
@@ -250,8 +251,8 @@ class _WriteWatch:
 
 
 def _is_users(module: nn.Module) -> bool:
-    libraries = ("torch.", "neuro_engine.", "snntorch.", "spikingjelly.", "norse.", "sinabs.")
-    return not (type(module).__module__.startswith(libraries) or is_library_neuron(module))
+    libraries = ("torch.", "snntorch.", "spikingjelly.", "norse.", "sinabs.")
+    return not (is_engine_module(module) or type(module).__module__.startswith(libraries) or is_library_neuron(module))
 
 
 def are_identical(a: Tensor, b: Tensor) -> bool:

@@ -14,6 +14,7 @@ from typing import NamedTuple
 import torch
 from torch import Tensor, nn
 
+from neuro_engine.built_in import mark_workload_module
 from workloads.video_captioning.layout import GEOMETRY_COLUMNS
 from workloads.video_captioning.text.vocabulary import BLANK
 from workloads.video_captioning.vlad import Assignment, Vlad
@@ -53,6 +54,7 @@ class EncodedClips(NamedTuple):
         return (self.objects * mask).sum((1, 2)) / mask.sum((1, 2)).clamp_min(1)
 
 
+@mark_workload_module
 class Attention(nn.Module):
     """Additive attention: softmax(w . tanh(key + U h)) over an axis.
 
@@ -82,6 +84,7 @@ class Attention(nn.Module):
         return weights
 
 
+@mark_workload_module
 class CaptionDecoder(nn.Module, ABC):
     """Encodes clips in one reading direction, and predicts their captions word by word."""
 
@@ -136,6 +139,7 @@ class CaptionDecoder(nn.Module, ABC):
         return scores, weights
 
 
+@mark_workload_module
 class Branch(CaptionDecoder):
     """Aggregation and decoder for one reading direction.
 

@@ -13,6 +13,7 @@ from typing import cast
 import torch
 from torch import Tensor, nn
 
+from neuro_engine.built_in import mark_workload_module
 from neuro_engine.engines.storage import widen
 from neuro_engine.models import Backbone, BuildOptions, build_backbone, find_backbone, prepare_input
 from neuro_engine.network import SpikingNetwork
@@ -23,6 +24,7 @@ from workloads.video_captioning.settings import Settings
 from workloads.video_captioning.text.vocabulary import BLANK
 
 
+@mark_workload_module
 class CaptionNetwork(SpikingNetwork, ABC):
     """Writes captions for clips, with `layers` on the core group and a decoder for each reading direction.
 
@@ -71,6 +73,7 @@ class CaptionNetwork(SpikingNetwork, ABC):
         return cast(CaptionDecoder, self.branches[index])
 
 
+@mark_workload_module
 class Captioner(CaptionNetwork):
     """A `CaptionNetwork` whose backbone trains. Its input has the `layout`."""
 

@@ -13,9 +13,12 @@ import torch
 import torch.nn.functional as F
 from torch import Tensor, nn
 
+from neuro_engine.built_in import mark_workload_module
+
 Assignment = Literal["softmax", "gru"]
 
 
+@mark_workload_module
 class SoftAssignment(nn.Module):
     """Turns descriptors (T, B, H, W, D) into shares (T, B, H, W, K), which sum to 1 over the centres.
 
@@ -33,6 +36,7 @@ class SoftAssignment(nn.Module):
         return self.score(x).softmax(-1)  # type: ignore[no-any-return]
 
 
+@mark_workload_module
 class GruAssignment(nn.Module):
     """Turns descriptors (T, B, H, W, D) into the states (T, B, H, W, K) of a convolutional GRU, from -1 to 1.
 
@@ -69,6 +73,7 @@ def _hard_sigmoid(x: Tensor) -> Tensor:
     return (0.2 * x + 0.5).clamp(0, 1)
 
 
+@mark_workload_module
 class Vlad(nn.Module):
     """Turns maps (T, B, C, H, W) into vectors (T, B, K D) of length sqrt(K D), so that a mean squared entry is 1.
 

@@ -10,6 +10,7 @@ import numpy as np
 import torch
 from torch import Tensor, nn
 
+from neuro_engine.built_in import mark_engine_module
 from neuro_engine.kernels.integer_check import choose_instructions
 from neuro_engine.kernels.native.integer import IntegerWeights
 from neuro_engine.layers import Norm, SpikingConv2d
@@ -46,6 +47,7 @@ def _is_exact_in_half(whole: Tensor, scale: Tensor) -> bool:
     return bool(((largest <= _HALF.max) & ((scale % step == 0) | (largest == 0))).all())
 
 
+@mark_engine_module
 class _GivenWeights(Norm):
     """Starts a layer with the given weights, instead of random ones."""
 
@@ -57,6 +59,7 @@ class _GivenWeights(Norm):
         return self._initial.pop()
 
 
+@mark_engine_module
 class ConvertedConv2d(SpikingConv2d):
     """A convolution with converted weights in floats.
 
@@ -110,6 +113,7 @@ class ConvertedConv2d(SpikingConv2d):
         """`calibrate` must not change converted weights."""
 
 
+@mark_engine_module
 class IntegerConv2d(ConvertedConv2d):
     """A frozen convolution that holds only integers. `weight` and `state_dict` give a copy of them in float16.
 

@@ -10,6 +10,7 @@ import torch
 import torch.nn.functional as F
 from torch import Tensor, nn
 
+from neuro_engine.built_in import mark_engine_module
 from neuro_engine.layer_names import prefix_errors
 from neuro_engine.models.pretrained.attention_pool import AttentionPool
 from neuro_engine.models.pretrained.header import read_header
@@ -26,6 +27,7 @@ def halve_maps(x: Tensor) -> Tensor:
     return F.avg_pool2d(x, 2, ceil_mode=True, count_include_pad=False)
 
 
+@mark_engine_module
 class ReluResNet(nn.Module):
     """A ResNet without its classifier: images (B, 3, H, W) to maps. `state_dict` has timm's keys.
 

@@ -6,6 +6,7 @@ from collections.abc import Iterator, Mapping
 
 from torch import Tensor, nn
 
+from neuro_engine.built_in import mark_engine_module
 from neuro_engine.engines.storage import widen
 from neuro_engine.layers import Chain, Current, MaxPool2d, follow
 from neuro_engine.layers.current import count_current
@@ -27,6 +28,7 @@ def round_input(x: Tensor) -> Tensor:
     return (x.clamp(-INPUT_LIMIT, INPUT_LIMIT) / INPUT_STEP).round_().mul_(INPUT_STEP)
 
 
+@mark_engine_module
 class _InputRounding(nn.Module):
     def forward(self, x: Tensor) -> Tensor:
         return round_input(x)
@@ -35,6 +37,7 @@ class _InputRounding(nn.Module):
         return wiring.round_input(source, INPUT_STEP, INPUT_LIMIT)
 
 
+@mark_engine_module
 class SpikePool(nn.Module):
     """Stands for a 2x2 mean: it adds the spikes of a window. If a byte could not hold that, it rounds their mean.
 
@@ -61,6 +64,7 @@ class SpikePool(nn.Module):
         return wiring.sum_windows(source, 4 // self.gain)
 
 
+@mark_engine_module
 class _IdentityShortcut(nn.Module):
     """Turns spikes into the current of neurons whose spikes stand for other values: a fixed factor by channel."""
 
@@ -74,6 +78,7 @@ class _IdentityShortcut(nn.Module):
         return widen(x) * self.factors
 
 
+@mark_engine_module
 class _ResidualBlock(nn.Module):
     """A block whose shortcut adds to the current of its last neurons."""
 
@@ -138,6 +143,7 @@ def build_stage(info: BackboneInfo, weights: ConvertedWeights, stage: int, *, tr
     return chain
 
 
+@mark_engine_module
 class SpikingResNet(SpikingNetwork):
     """Stages of a converted ResNet in `fp16`: (1, B, C, H, W) to the numbers of spikes of the last (1, B, C', H', W').
 

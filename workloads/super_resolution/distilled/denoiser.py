@@ -13,6 +13,7 @@ from abc import ABC, abstractmethod
 import torch
 from torch import Tensor, nn
 
+from neuro_engine.built_in import mark_workload_module
 from workloads.super_resolution.distilled.diffusion import DiffusionProcess
 from workloads.super_resolution.photos.latent import RESIDUAL_VARIANCE
 
@@ -40,6 +41,7 @@ def signal_noise_variances(eta: Tensor, kappa: Tensor) -> tuple[Tensor, Tensor]:
     return (1 - eta).square() * RESIDUAL_VARIANCE, kappa.square() * eta
 
 
+@mark_workload_module
 class Teacher(nn.Module, ABC):
     """Predicts x0; satisfies `workloads.super_resolution.distilled.diffusion.Predictor`.
 

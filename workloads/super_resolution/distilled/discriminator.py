@@ -8,6 +8,7 @@ import torch
 import torch.nn.functional as F
 from torch import Tensor, nn
 
+from neuro_engine.built_in import mark_workload_module
 from workloads.super_resolution.distilled.denoiser import embed_time, modulate
 
 ADAM_BETAS = (0.5, 0.99)
@@ -17,6 +18,7 @@ _GROUPS = 8
 _SLOPE = 0.2
 
 
+@mark_workload_module
 class DiscriminatorHead(nn.Module):
     """Computes a verdict for each position of a feature map.
 
@@ -40,6 +42,7 @@ class DiscriminatorHead(nn.Module):
         return self.verdict(F.leaky_relu(h, _SLOPE)).flatten(1)  # type: ignore[no-any-return]
 
 
+@mark_workload_module
 class Discriminator(nn.Module):
     """Heads at several scales whose features are modulated by gamma(t) and beta(t).
 

@@ -15,6 +15,7 @@ import torch
 import torch.nn.functional as F
 from torch import Tensor, nn
 
+from neuro_engine.built_in import mark_workload_module
 from neuro_engine.engines.function import run_layer, run_synapse
 from neuro_engine.layers import EngineLayer, SpikingConv2d
 from neuro_engine.layers.base import check_input
@@ -42,6 +43,7 @@ def average_steps(x: Tensor) -> Tensor:
     return functools.reduce(torch.add, x.unbind()) / len(x)  # `sum` is slow on the engines' channels-last maps
 
 
+@mark_workload_module
 class CurrentReadout(EngineLayer):
     """A convolution whose current, averaged over time, is the output: (T, B, C, H, W) to (B, C', H, W).
 
@@ -73,6 +75,7 @@ class CurrentReadout(EngineLayer):
         return average_steps((run_layer if needs_neurons else run_synapse)(x, self.weight, self.bias, spec))
 
 
+@mark_workload_module
 class SpikingBody(nn.Module):
     """The part of a student that runs on the core group.
 
@@ -115,6 +118,7 @@ class SpikingBody(nn.Module):
         return spikes, current
 
 
+@mark_workload_module
 class SpikingUNet(SpikingBody):
     """Computes residuals of images: (T, B, 96, H, W) with even H and W to (B, 48, H, W).
 
@@ -155,6 +159,7 @@ class SpikingUNet(SpikingBody):
         return residual
 
 
+@mark_workload_module
 class Student(SpikingNetwork):
     """The student with additional parts for training. They are federated with it but not used for inference.
 

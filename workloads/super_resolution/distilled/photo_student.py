@@ -16,6 +16,7 @@ import torch
 from safetensors import SafetensorError
 from torch import Tensor, nn
 
+from neuro_engine.built_in import mark_workload_module
 from neuro_engine.layers import SpikingConv2d
 from neurofed.errors import ConfigError, DataError
 from workloads.super_resolution.common.bands import BANDS, measure_bands
@@ -42,6 +43,7 @@ _HOST_REACH = 6
 """How many blocks far the host's filters see. The three more of `measure_bands` seldom change a spike."""
 
 
+@mark_workload_module
 class SpikingResNet(SpikingBody):
     """Residual blocks: (T, B, 49, H, W), or 53 channels with `bands`, to (B, 48, H, W).
 
@@ -71,6 +73,7 @@ class SpikingResNet(SpikingBody):
         return residual
 
 
+@mark_workload_module
 class PhotoStudent(Student):
     """See `Student`.
 

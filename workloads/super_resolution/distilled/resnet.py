@@ -12,11 +12,13 @@ import torch
 import torch.nn.functional as F
 from torch import Tensor, nn
 
+from neuro_engine.built_in import mark_workload_module
 from workloads.super_resolution.distilled.denoiser import Teacher, modulate, signal_noise_variances
 from workloads.super_resolution.distilled.diffusion import DiffusionProcess
 from workloads.super_resolution.photos.latent import CHANNELS, RESIDUAL_VARIANCE, extract_detail
 
 
+@mark_workload_module
 class _ResidualBlock(nn.Module):
     """Two convolutions, with modulation by the time between them. Initially the block is the identity."""
 
@@ -32,6 +34,7 @@ class _ResidualBlock(nn.Module):
         return x + branch
 
 
+@mark_workload_module
 class ResNet(Teacher):
     """See `Teacher`.
 

@@ -6,6 +6,7 @@ import torch
 import torch.nn.functional as F
 from torch import Tensor, nn
 
+from neuro_engine.built_in import mark_workload_module
 from workloads.super_resolution.distilled.denoiser import (
     Teacher,
     modulate,
@@ -17,6 +18,7 @@ from workloads.super_resolution.photos.latent import CHANNELS
 _GROUPS = 8
 
 
+@mark_workload_module
 class ResidualBlock(nn.Module):
     """Two convolutions, with modulation by the time between them. Initially the block is the identity.
 
@@ -43,6 +45,7 @@ class ResidualBlock(nn.Module):
         return self.skip(x) + self.conv2(F.silu(h))  # type: ignore[no-any-return]
 
 
+@mark_workload_module
 class UNet(Teacher):
     """Predicts x0; satisfies `workloads.super_resolution.distilled.diffusion.Predictor`.
 

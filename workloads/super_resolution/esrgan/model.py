@@ -13,6 +13,7 @@ from safetensors import SafetensorError
 from safetensors.torch import load
 from torch import Tensor, nn
 
+from neuro_engine.built_in import mark_workload_module
 from workloads.super_resolution.integer.graph import INPUT, Channels, ConvGraph, ConvNode, GraphConv, SignedConv
 from workloads.super_resolution.integer.model import IntegerUpscaler
 from workloads.super_resolution.photos.latent import BLOCK, CHANNELS, MID_GREY
@@ -23,6 +24,7 @@ _WHITE = 255
 _TILE = 336
 
 
+@mark_workload_module
 class _ChangedWeights(GraphConv):
     """Its parameters are a change of the source's weights and bias, in their units."""
 
@@ -46,10 +48,12 @@ class _ChangedWeights(GraphConv):
         return (self.base_weight + self.weight) * gains, (self.base_bias + self.bias) / self.output_units
 
 
+@mark_workload_module
 class _ChangedSignedConv(_ChangedWeights, SignedConv):
     """A hidden layer."""
 
 
+@mark_workload_module
 class SpikingEsrgan(IntegerUpscaler):
     """See `IntegerUpscaler`. `tensors` are those of a conversion."""
 

@@ -16,6 +16,7 @@ import torch
 from safetensors import SafetensorError
 from torch import Tensor, nn
 
+from neuro_engine.built_in import mark_workload_module
 from neurofed.errors import ConfigError, DataError
 from workloads.super_resolution.common.bands import BANDS, measure_pixel_bands
 from workloads.super_resolution.common.pretrained import STUDENTS
@@ -40,6 +41,7 @@ _HOST_REACH = 7
 """How many pixels far the host's filters see."""
 
 
+@mark_workload_module
 class ScaledConv(GraphConv):
     """Its parameters have the size that those of a ReLU network would have, so one learning rate suits all layers."""
 
@@ -53,6 +55,7 @@ class ScaledConv(GraphConv):
         return self.weight * (self._output_gain / self._input_gain), self.bias * self._output_gain
 
 
+@mark_workload_module
 class FastUpscaler(IntegerUpscaler):
     """See `IntegerUpscaler`. It has `blocks` residual blocks of `width` channels."""
 

@@ -7,6 +7,7 @@ from typing import NamedTuple
 import torch
 from torch import Tensor, nn
 
+from neuro_engine.built_in import mark_workload_module
 from neuro_engine.kernels.native.integer import SIGNED_LIMIT
 from neuro_engine.layers import SpikingConv2d
 from neuro_engine.layers.current import count_current
@@ -56,6 +57,7 @@ class ConvNode(NamedTuple):
         return sum(source.stop - source.start for source in self.sources)
 
 
+@mark_workload_module
 class GraphConv(SpikingConv2d):
     """A convolution whose neurons round their current. A subclass says which weights its parameters stand for.
 
@@ -82,6 +84,7 @@ class GraphConv(SpikingConv2d):
         """`calibrate` must not change the weights."""
 
 
+@mark_workload_module
 class SignedConv(GraphConv):
     """Its neurons have two thresholds, and fire positive or negative spikes. So they stand for a PReLU.
 
@@ -107,6 +110,7 @@ class SignedConv(GraphConv):
         return counts * signs.to(counts.dtype)
 
 
+@mark_workload_module
 class ConvGraph(nn.Module):
     """Maps whole numbers (1, B, C, H, W) to the current of its last layer (B, C', H, W).
 

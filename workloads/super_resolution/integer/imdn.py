@@ -16,6 +16,7 @@ from safetensors import SafetensorError
 from safetensors.torch import load
 from torch import Tensor, nn
 
+from neuro_engine.built_in import mark_workload_module
 from workloads.super_resolution.integer.graph import INPUT, Channels, ConvGraph, ConvNode, GraphConv
 from workloads.super_resolution.integer.model import IntegerUpscaler, enlarge_bicubically
 from workloads.super_resolution.photos.latent import BLOCK, CHANNELS, MID_GREY, local_contrast, local_mean
@@ -61,6 +62,7 @@ def has_resting_channel(name: str) -> bool:
     return name.endswith(("entry", "mix", "tail"))
 
 
+@mark_workload_module
 class ConvertedConv(GraphConv):
     """Its parameters are a change of the converted weights, in units of the deviations of its inputs and outputs.
 
@@ -92,6 +94,7 @@ class ConvertedConv(GraphConv):
         return self.base_weight + change, bias - shift.sum((1, 2, 3))
 
 
+@mark_workload_module
 class SpikingImdn(IntegerUpscaler):
     """See `IntegerUpscaler`. `tensors` are those of a conversion."""
 

@@ -10,6 +10,7 @@ import torch
 import torch.nn.functional as F
 from torch import Tensor
 
+from neuro_engine.built_in import mark_workload_module
 from neuro_engine.kernels.integer_check import choose_instructions
 from neuro_engine.models.pretrained.stages import suits_one_call
 from neuro_engine.network import SpikingNetwork
@@ -21,6 +22,7 @@ from workloads.super_resolution.photos.latent import MID_GREY, to_pixels
 from workloads.super_resolution.photos.resize import enlarge
 
 
+@mark_workload_module
 class IntegerUpscaler(SpikingNetwork):
     """Maps pixels from -1 to 1 (1, B, 3, h, w) to the block of the result for each of them (B, 3 scale^2, h, w).
 

@@ -12,6 +12,7 @@ from typing import Final, cast
 import torch
 from torch import Tensor
 
+from neuro_engine.built_in import mark_workload_module
 from neuro_engine.models.pretrained.stages import run_stages
 from neuro_engine.models.pretrained.trained_stages import compute_place_moments, train_stages_at_once
 from workloads.pretrained.classifier import LinearClassifier
@@ -24,6 +25,7 @@ _VIEW_ADVANTAGE: Final = 1.15
 """A view that leaves somebody out is taken if it divides the squared distance from the training clips by this."""
 
 
+@mark_workload_module
 class MotionStages(TunedStages):
     """From the images of clips (1, B, intervals S S) to their features (1, B, F), in the order of the images."""
 
@@ -44,6 +46,7 @@ class MotionStages(TunedStages):
         return torch.cat([*parts, compute_place_moments(outputs[0].maps)], 2).reshape(1, -1, self.features)
 
 
+@mark_workload_module
 class MotionClassifier(LinearClassifier):
     """From the views of clips (1, B, V intervals S S) to logits. Absent views are 0. Training sees only the first."""
 

@@ -7,6 +7,7 @@ from collections.abc import Sequence
 import torch
 from torch import Tensor
 
+from neuro_engine.built_in import mark_workload_module
 from workloads.pretrained.family import Backbone
 from workloads.pretrained.network import WithBackbone
 from workloads.tclsta.fine_tuned.clips import MAX_VIEWS
@@ -19,6 +20,7 @@ from workloads.tclsta.pretrained.model import FINE_MOTION_FACTOR, FINE_RIDGE, LO
 from workloads.tclsta.settings import Settings
 
 
+@mark_workload_module
 class FusedClassifier(MotionClassifier):
     """Its input has a clip's views, and then its summaries from 0 to 1. The motion stream trains as if it were alone.
 
@@ -69,6 +71,7 @@ class FusedClassifier(MotionClassifier):
         return logits, torch.lerp(motion_scores, frozen_scores, frozen_weight / self.stream_weights.sum())
 
 
+@mark_workload_module
 class FusedNetwork(WithBackbone[FusedClassifier]):
     """The whole network. Its input has a clip's views, and then the vector of the extractor's reader."""
 

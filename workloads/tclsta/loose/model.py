@@ -12,6 +12,7 @@ from typing import Final, cast
 import torch
 from torch import Tensor, nn
 
+from neuro_engine.built_in import mark_workload_module
 from neuro_engine.layers import Readout
 from workloads.pretrained.classifier import SummedClassifier
 from workloads.pretrained.statistics import FeatureStatistics, RidgeHead
@@ -24,6 +25,7 @@ FIRST_MEAN_FACTOR: Final = 0.5
 CLASS_BUFFERS: Final = ("ridge_weights", "ridge_biases", "deviations", "choice_weights")
 
 
+@mark_workload_module
 class WindowClassifier(SummedClassifier):
     """From the images of the first W windows of clips (1, B, W intervals S S) to logits. In training, W is 1.
 

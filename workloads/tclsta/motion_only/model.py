@@ -4,11 +4,13 @@ from __future__ import annotations
 
 from torch import Tensor
 
+from neuro_engine.built_in import mark_workload_module
 from neuro_engine.models import Classifier, prepare_input
 from neuro_engine.network import SpikingNetwork
 from workloads.tclsta.two_streams.model import split_streams
 
 
+@mark_workload_module
 class MotionNetwork(SpikingNetwork):
     """The layers of a classifier, which get the channels of motion only."""
 

@@ -17,6 +17,7 @@ import torch
 import torch.nn.functional as F
 from torch import Tensor, nn
 
+from neuro_engine.built_in import mark_workload_module
 from neurofed.errors import UpdateError
 from workloads.pretrained.statistics import (
     DETECTOR_RIDGE,
@@ -40,6 +41,7 @@ _MAX_SESSION_SHARE = 0.6
 """A session with more of its class is left out clip by clip: the other sessions would hardly know the class."""
 
 
+@mark_workload_module
 class LinearHeads(nn.Module):
     """A ridge regression for each summary. It has only buffers. All scores are 0 until sums of these classes set it.
 

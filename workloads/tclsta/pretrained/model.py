@@ -15,6 +15,7 @@ import torch
 import torch.nn.functional as F
 from torch import Tensor, nn
 
+from neuro_engine.built_in import mark_workload_module
 from neuro_engine.engines.storage import widen
 from neuro_engine.layers import SpikingConv2d, follow
 from neuro_engine.neuron import LIF
@@ -47,6 +48,7 @@ _STREAMS = ("static", "motion")
 _MIN_WEIGHT = 1e-3
 
 
+@mark_workload_module
 class StreamLayers(nn.Module):
     """The spiking layers of both streams: from feature vectors (1, B, ...) to a vector with the spikes of each."""
 
@@ -88,6 +90,7 @@ def _create_layer(inputs: int, channels: int, kernel: int, leak: float, stride: 
     return layer
 
 
+@mark_workload_module
 class CoincidenceHead(nn.Module):
     """Classifies which channels fire together: their covariance over the places and frames that a stream attends to.
 
@@ -112,6 +115,7 @@ class CoincidenceHead(nn.Module):
         return F.log_softmax(self.out(self.dropout(_COINCIDENCE_GAIN * F.layer_norm(roots, roots.shape[1:]))), 1)
 
 
+@mark_workload_module
 class FeatureStreams(TwoStreams):
     """The trained part. Its input is the vectors of `FeatureLayout` (1, B, ...), from 0 to 1.
 
@@ -218,6 +222,7 @@ class FeatureStreams(TwoStreams):
         return ((1 - _SMOOTHING) * probability + _SMOOTHING / self._classes).log()
 
 
+@mark_workload_module
 class VideoClassifier(WithBackbone[FeatureStreams]):
     """The whole network, from the vector of a `ViewReader` (1, 1, ...) to log-probabilities. It shares `trained`."""
 

@@ -8,6 +8,7 @@ import torch
 import torch.nn.functional as F
 from torch import Tensor, nn
 
+from neuro_engine.built_in import mark_workload_module
 from workloads.tclsta.settings import Collaboration
 from workloads.tclsta.two_streams.heads import create_output_layer
 from workloads.tclsta.two_streams.stages import StageClock
@@ -15,6 +16,7 @@ from workloads.tclsta.two_streams.stages import StageClock
 _KEEP_PROBABILITY = 0.5
 
 
+@mark_workload_module
 class Dropout(nn.Module):
     """In training, half of the values become 0 and the others are doubled. The random numbers come from the clock.
 
@@ -34,6 +36,7 @@ class Dropout(nn.Module):
         return x * kept.div_(_KEEP_PROBABILITY).to(x.device)
 
 
+@mark_workload_module
 class GuidedAttention(nn.Module):
     """Attention over frames: h = tanh(W X + V guide), a = softmax_t(w . dropout(h)), and the mean of X weighted by a.
 
@@ -59,6 +62,7 @@ class GuidedAttention(nn.Module):
         return torch.einsum("tb,tbd->bd", attention, x), attention
 
 
+@mark_workload_module
 class CoAttention(nn.Module):
     """Alternating co-attention (Lu et al. 2016), as in the authors' code, with D features instead of 2048.
 
@@ -94,6 +98,7 @@ class CoAttention(nn.Module):
         return self.out(joined), static_attention, motion_attention
 
 
+@mark_workload_module
 class Fusion(nn.Module):
     """score_c = w_c p_static(c) + (1 - w_c) p_motion(c), normalised, with w = sigmoid(logits), 0.5 at first.
 
@@ -127,6 +132,7 @@ class CollaborationOutput(NamedTuple):
     """Log-probabilities (B, K) of each part with learned parameters. The loss of a part is the cross-entropy."""
 
 
+@mark_workload_module
 class CollaborationHead(nn.Module):
     """Fusion and co-attention, or only one of them.
 

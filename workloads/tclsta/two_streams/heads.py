@@ -12,6 +12,7 @@ import torch
 import torch.nn.functional as F
 from torch import Tensor, nn
 
+from neuro_engine.built_in import mark_workload_module
 from workloads.tclsta.settings import Temporal
 from workloads.weighted import weighted_sum
 
@@ -27,6 +28,7 @@ def create_output_layer(features: int, classes: int) -> nn.Linear:
     return layer
 
 
+@mark_workload_module
 class SpatialAttention(nn.Module):
     """Spatial attention: the class-activation map (CAM) of a small convolutional branch.
 
@@ -60,6 +62,7 @@ def weighted_pool(maps: Tensor, saliency: Tensor) -> Tensor:
     return torch.einsum("np,ncp->nc", attention, maps.flatten(2))
 
 
+@mark_workload_module
 class TemporalAttention(nn.Module):
     """Temporal attention: alpha_t = softmax_t(u . tanh(V h_t)), logits = W sum_t alpha_t h_t + b.
 
@@ -107,6 +110,7 @@ class StreamOutput(NamedTuple):
     """(B, K): the score of the stream: the mean of its heads' probabilities."""
 
 
+@mark_workload_module
 class StreamHeads(nn.Module):
     """The heads of one stream.
 

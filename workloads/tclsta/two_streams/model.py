@@ -10,6 +10,7 @@ from typing import cast
 import torch
 from torch import Tensor, nn
 
+from neuro_engine.built_in import mark_workload_module
 from neuro_engine.calibration import calibrate
 from neuro_engine.engines.storage import widen
 from neuro_engine.layers import follow
@@ -30,6 +31,7 @@ def split_streams(x: Tensor) -> tuple[Tensor, Tensor]:
     return x[..., :-MOTION_CHANNELS, :, :].contiguous(), x[..., -MOTION_CHANNELS:, :, :].contiguous()
 
 
+@mark_workload_module
 class Backbones(nn.Module):
     """Both backbones, each with its own channels of the input. Pretrained weights are for the static stream.
 
@@ -75,6 +77,7 @@ class Backbones(nn.Module):
         return torch.cat([frames] * self._channels, -3) if is_grey else frames
 
 
+@mark_workload_module
 class Heads(nn.Module):
     """All parts that the host computes.
 
@@ -133,6 +136,7 @@ class ModelOutput:
         return self.fused.probability
 
 
+@mark_workload_module
 class TwoStreams(SpikingNetwork):
     """Both streams and the heads that combine them.
 

@@ -11,6 +11,7 @@ import torch
 import torch.nn.functional as F
 from torch import Tensor, nn
 
+from neuro_engine.built_in import mark_workload_module
 from workloads.video_captioning.decoder import GEOMETRY_SCALE, Attention, CaptionDecoder, EncodedClips
 from workloads.video_captioning.layout import GEOMETRY_COLUMNS
 from workloads.video_captioning.pretrained.lexicon import Lexicon
@@ -32,6 +33,7 @@ def drop_out(x: Tensor, rate: float, noise: torch.Generator) -> Tensor:
     return x * ((torch.rand(x.shape, generator=noise) >= rate) / (1 - rate))
 
 
+@mark_workload_module
 class _Aggregation(nn.Module):
     """Turns maps of spikes (T, B, C, H, W) into vectors (T, B, hidden)."""
 
@@ -47,6 +49,7 @@ class _Aggregation(nn.Module):
         return vectors + _SIDE_GAIN * self.by_vlad(self.vlad(maps)) if self.vlad and self.by_vlad else vectors
 
 
+@mark_workload_module
 class GatedBranch(CaptionDecoder):
     """See the module.
 

@@ -15,6 +15,7 @@ import torch
 import torch.nn.functional as F
 from torch import Tensor, nn
 
+from neuro_engine.built_in import mark_workload_module
 from neurofed.errors import UpdateError
 from workloads.pretrained.statistics import Sums
 from workloads.video_captioning.decoder import EncodedClips
@@ -29,6 +30,7 @@ _LEVELS = 1 << 15
 """Embeddings are rounded to 1 / `_LEVELS`, for exact sums."""
 
 
+@mark_workload_module
 class EmbeddingMean(nn.Module):
     """Centres embeddings of one kind by their mean, which a round of sums sets."""
 
@@ -64,6 +66,7 @@ class EmbeddingMean(nn.Module):
         self.mean.copy_(mean)
 
 
+@mark_workload_module
 class EmbeddingCaptioner(FeatureCaptioner):
     """Between the features and the captions, its input has the captions' embeddings (R, E), or zeros.
 

@@ -9,6 +9,7 @@ import numpy as np
 import torch
 from torch import Tensor, nn
 
+from neuro_engine.built_in import mark_workload_module
 from neurofed.errors import UpdateError
 from workloads.data.captions import Words
 from workloads.pretrained.statistics import Sums
@@ -20,6 +21,7 @@ _LEVELS, _LIMIT = 1 << 10, 16.0
 _UNUSED_LOGIT = -1e4
 
 
+@mark_workload_module
 class Lexicon(nn.Module):
     """A vocabulary in buffers, so that a round of sums can set it, and every checkpoint and model file has it.
 

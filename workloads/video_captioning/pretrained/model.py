@@ -14,6 +14,7 @@ from typing import cast
 import torch
 from torch import Tensor, nn
 
+from neuro_engine.built_in import mark_workload_module
 from neuro_engine.engines.storage import widen
 from neuro_engine.layers import SpikingLinear
 from neuro_engine.spike_units import rounding_neuron
@@ -37,6 +38,7 @@ and at most twice as many. The host subtracts them, because what all clips have 
 _CHANNEL_DROPOUT = 0.2
 
 
+@mark_workload_module
 class FeatureCaptioner(CaptionNetwork):
     """The trained part. Its input (T, B, P) is the features of clips, and then their captions as in `Layout`.
 
@@ -116,6 +118,7 @@ class FeatureCaptioner(CaptionNetwork):
         return spikes.view(*descriptors.shape[:3], CELLS, CELLS, -1).movedim(5, 3)
 
 
+@mark_workload_module
 class PretrainedCaptioner(WithBackbone[FeatureCaptioner]):
     """The whole network. `describe_frames` runs it, because the host finds the regions between its parts."""
 
