@@ -190,7 +190,7 @@ def _trim_kernels(stage: nn.Module) -> None:
 def _prepare_worker_step(task: AnyTask, partitions: int) -> tuple[StepFunction, list[Batch]]:
     """A step on the next of the first worker's full batches, and these."""
     model = task.build_model()
-    if sums := task.sums():
+    if (sums := task.sums()) and sums.before_training:
         with evaluation_mode(model):
             sums.apply_totals(model, 0, sums.compute(model, 0, 0, partitions, lambda *_: None))
     else:

@@ -66,6 +66,10 @@ class WorkloadTraits:
     partition: str = ""
     min_partition_size: int | None = None
     """None if there is no such setting."""
+    is_users_module: bool = False
+    """Whether `define_workload` has made the settings."""
+    last_sums: bool | None = None
+    """Whether a run ends with optional sums. None if there is no such setting."""
     clients: int = 0
     """Number of clients of a simulation, unless the user chooses one."""
     per_round: int = 0

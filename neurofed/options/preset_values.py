@@ -47,7 +47,8 @@ def find_differing_values(workload: str, preset: str, encoded: str) -> Mapping[s
         wanted = {**defaults, **usual, **chosen}
     except (TypeError, ValueError, RecursionError):
         raise ConfigError(f"expected a preset's values as two JSON objects, got {encoded[:80]!r}") from None
-    if unknown := sorted(chosen.keys() - values.keys()):
+    known = {field.name for field in dataclasses.fields(_find_preset(workload, preset))}  # 0.7 may send local texts
+    if unknown := sorted(chosen.keys() - known):
         raise ConfigError(
             f"the aggregator's preset {preset!r} of {workload!r} sets {unknown[0][:80]!r}, which is unknown to this "
             f"worker (neurofed {__version__}): update it"
@@ -56,9 +57,20 @@ def find_differing_values(workload: str, preset: str, encoded: str) -> Mapping[s
     return {name: text for name, text in texts.items() if text != format_value(values[name])}
 
 
+def list_changed_texts(workload: str, preset: str) -> list[str]:
+    """The text settings to which a preset does not give their default."""
+    settings = _find_preset(workload, preset)
+    fields = dataclasses.fields(settings) if dataclasses.is_dataclass(settings) else ()
+    return [one.name for one in fields if isinstance(one.default, str) and getattr(settings, one.name) != one.default]
+
+
+def _find_preset(workload: str, preset: str) -> Any:
+    return getattr(find_workload(workload), "presets", {}).get(preset)
+
+
 def _read_preset(workload: str, preset: str) -> tuple[dict[str, Any], dict[str, Any]]:
     """The values of a preset that travel, and the defaults of these settings."""
-    settings = getattr(find_workload(workload), "presets", {}).get(preset)
+    settings = _find_preset(workload, preset)
     if not dataclasses.is_dataclass(settings):
         return {}, {}
     # A plug-in's text may be a path or a secret of the machine that has imported it

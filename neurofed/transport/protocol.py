@@ -58,12 +58,14 @@ MEASURED_NORMS = "measured-norms/1"
 """The worker knows the setting `measure_norms`."""
 STATED_RULES = "stated-rules/1"
 """Each task on private data states the reading rules of its run, and the worker follows them."""
+LOCAL_TEXTS = "local-texts/1"
+"""The worker keeps the text settings of a plug-in's preset, with any Python."""
 CAPABILITIES = frozenset(
     {NUMERICS, OWN_DATA, ROUND_STATE, CLASS_SCORES, FROZEN_FILES, *(f"codec/{name}" for name in spec.CODECS)}
     | {FEATURE_PROGRESS, LATER_SUMS, MODEL_FOR_EACH_DATA, NOISY_SUMS, VALIDATED_SUMS, MODEL_BASES}
     | {INTEGER_UPSCALERS, BINARY_BLOCKS, SIGNED_SPIKES, TRAINED_SUMS, PLAIN_RECIPE, PRESET_VALUES, COUNTS_RESNET}
     | {STATED_RULES, LOOSE_CLIPS, PARTITION_SIZES}
-    | {LAST_SUMS, MEASURED_NORMS}
+    | {LAST_SUMS, MEASURED_NORMS, LOCAL_TEXTS}
 )
 REQUIRED = frozenset({NUMERICS})
 _MAX_CHARS = 40

@@ -8,12 +8,14 @@ from neurofed.metrics import BALANCED_ACCURACY
 from neurofed.options.compatibility import is_masked, protects_examples
 from neurofed.options.earlier_presets import find_misread_values
 from neurofed.options.plan import RunPlan
+from neurofed.options.preset_values import list_changed_texts
 from neurofed.options.reading_rules import NEWEST_RULES, ReadingRules
 from neurofed.options.settings import key_to_field
 from neurofed.transport.protocol import (
     CLASS_SCORES,
     FROZEN_FILES,
     LATER_SUMS,
+    LOCAL_TEXTS,
     NOISY_SUMS,
     OWN_DATA,
     PARTITION_SIZES,
@@ -111,6 +113,8 @@ def _list_unmet_needs(run: RunSpec, worker: Worker) -> list[WorkerNeed[Any]]:
         name = min(misread)
         fault = f"has other values of the preset {run.preset}, such as workload.{name}={misread[name]}"
         unmet.append(WorkerNeed(PRESET_VALUES, lambda _run, _settings: True, fault, refused=True))
+    if PRESET_VALUES in worker.capabilities and LOCAL_TEXTS not in worker.capabilities:
+        unmet += _list_needs_of_texts(run)
     return unmet
 
 
@@ -139,3 +143,13 @@ def _list_reading_needs(run: RunSpec, worker: Worker, rules: int) -> list[Worker
         return [WorkerNeed(STATED_RULES, lambda _run, _settings: True, fault, refused=True)]
     fault = f"reads {differing[0]} differently from this run, if its data have any"
     return [WorkerNeed(STATED_RULES, lambda _run, _settings: True, fault)]
+
+
+def _list_needs_of_texts(run: RunSpec) -> list[WorkerNeed[Any]]:
+    """With Python 3.12 or newer, version 0.7 gives the texts of `define_workload` their defaults."""
+    given = set(map(key_to_field, run.settings))
+    names = [name for name in list_changed_texts(run.workload, run.preset) if name not in given]
+    if not names or not describe_settings(registry.resolve_settings(run)).is_users_module:
+        return []
+    fault = f"may ignore the plug-in's {', '.join(names)}, unless the run has --set workload.{names[0]}=VALUE"
+    return [WorkerNeed(LOCAL_TEXTS, lambda _run, _settings: True, fault, refused=True)]

@@ -95,7 +95,7 @@ class ImageClassification(ClassificationTask[Settings, Classifier]):
         """The last sums, with the setting `last_sums`."""
         if not self.settings.last_sums:
             return super().sums()
-        return create_readout_sums(self, self.settings.steps, _MAX_SHORTCUTS * self.build_options.max_spikes)
+        return create_readout_sums(self, self.settings.steps, _MAX_SHORTCUTS * self.settings.max_spikes)
 
     def samples(self, model: Classifier) -> list[Sample]:
         """A few test images, with the predicted class and the true one."""

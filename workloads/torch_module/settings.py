@@ -5,7 +5,7 @@ from __future__ import annotations
 import inspect
 from collections.abc import Callable
 from dataclasses import dataclass, field, fields, make_dataclass
-from typing import Annotated, Literal
+from typing import Annotated, ClassVar, Literal
 
 from workloads.own_data import Layout
 from workloads.settings import ClassificationSettings, Count, Range, require
@@ -20,6 +20,8 @@ _OPTIMIZER_SETTINGS = ("optimizer", "lr", "momentum", "weight_decay")
 @dataclass(frozen=True, kw_only=True)
 class ModuleSettings(ClassificationSettings):
     """The settings of every workload of a module."""
+
+    is_users_module: ClassVar[bool] = True
 
     batch_size: Count = 32
     augment: bool = False

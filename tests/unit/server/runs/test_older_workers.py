@@ -1,14 +1,17 @@
 """A run that begins with an older worker keeps the earlier value of its preset, if that worker needs it."""
 
+import json
 from types import SimpleNamespace
 
 import pytest
 
 import neurofed
+from neurofed.options import spec
+from neurofed.options.earlier_presets import add_earlier_values
 from neurofed.transport import protocol
 from neurofed.v1.fleet_pb2 import DataOffer
 from server.flower_runtime.app import new_run
-from server.runs.outdated import describe_outdated, is_refused
+from server.runs.outdated import describe_outdated, find_fallback, find_refusal, is_refused
 from server.runs.run_data import RunDataTracker
 from workloads import registry
 
@@ -58,3 +61,53 @@ def test_a_worker_with_other_reading_rules_is_named_and_refused_if_it_lacks_labe
     line = describe_outdated(run, worker, rules=rules)
     assert line.startswith(f"board-{version} has neurofed {version}, which {text}") if text else not line
     assert is_refused(run, worker, rules) == (labels == "NONE")
+
+
+SEVEN = create_worker(
+    "0.7.0", protocol.CAPABILITIES - {protocol.LAST_SUMS, protocol.MEASURED_NORMS, protocol.LOCAL_TEXTS}
+)
+
+
+def test_a_worker_of_0_7_gets_resnet18_counts_as_it_was():
+    run = neurofed.run_spec("image-classification", preset="resnet18-counts")
+    earlier = {"last_sums": "false", "measure_norms": "false"}
+    assert "last_sums" in find_refusal(run, SEVEN)
+    assert find_fallback(run, SEVEN) == earlier
+    assert add_earlier_values(run.workload, run.preset, "0.7.0", {}) == earlier
+    run.settings.update(earlier)
+    assert not find_refusal(run, SEVEN)
+    task = spec.to_task_config(run)
+    assert spec.from_run_config(task).settings == earlier
+    _, chosen = json.loads(task.pop(spec.PRESET_VALUES_KEY))
+    assert not any(name in json.dumps([task, chosen]) for name in earlier), "0.7 would refuse these names"
+
+
+@pytest.fixture
+def plug_in_run(tmp_path, monkeypatch):
+    (info := tmp_path / "finches-1.dist-info").mkdir()
+    (info / "METADATA").write_text("Metadata-Version: 2.1\nName: finches\nVersion: 1\n")
+    (info / "entry_points.txt").write_text("[neurofed.workloads]\nfinches = finches:WORKLOAD\n")
+    (tmp_path / "finches.py").write_text(
+        "import neurofed\n"
+        "WORKLOAD = neurofed.define_workload(lambda key='secret': 0, list, list, name='finches', optimizer='sgd')\n"
+        "type(WORKLOAD.presets['small']).__module__ = 'workloads.torch_module.settings'  # as from Python 3.12 on\n"
+    )
+    monkeypatch.syspath_prepend(tmp_path)
+    run = spec.default_spec()
+    run.workload = "finches"
+    return run
+
+
+def test_a_plug_ins_texts_are_neither_sent_nor_followed(plug_in_run):
+    task = spec.to_task_config(plug_in_run)
+    assert "secret" not in json.dumps(task)
+    task[spec.PRESET_VALUES_KEY] = '[{"key": "other"}, {"optimizer": "sgd"}]'  # as 0.7 may send them
+    settings = registry.resolve_settings(spec.from_run_config(task))
+    assert (settings.key, settings.optimizer) == ("secret", "sgd")
+
+
+def test_a_worker_that_may_reset_a_plug_ins_optimizer_is_refused(plug_in_run):
+    assert "--set workload.optimizer=" in find_refusal(plug_in_run, SEVEN)
+    assert not find_refusal(plug_in_run, NEW)
+    plug_in_run.settings["optimizer"] = "sgd"
+    assert not find_refusal(plug_in_run, SEVEN)
