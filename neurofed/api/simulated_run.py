@@ -20,7 +20,7 @@ from neurofed.api.stored import Run
 from neurofed.errors import CheckpointError, ConfigError
 from neurofed.events.fold import fold
 from neurofed.events.log import fold_beginning
-from neurofed.options.compatibility import RunSetup, require_compatible
+from neurofed.options.compatibility import RunSetup, find_last_sums_obstacle, require_compatible
 from neurofed.simulation import run as simulation
 from neurofed.storage.run_folder import EVENTS_FILE, MODULE_FILE
 from neurofed.v1.control_pb2 import RunSpec
@@ -47,6 +47,8 @@ def check_workload(workload: Workload[Any], run_spec: RunSpec) -> None:
         registry.set_min_partition_size(run_spec)
         with preserve_random_state():
             task = workload.create_task(registry.resolve_settings(run_spec), run_spec.seed)
+            if task.settings.last_sums and (obstacle := find_last_sums_obstacle(run_spec)):
+                raise ConfigError(f"last_sums: remove it, because {obstacle}")
             task.check(run_spec.workers, replays=run_spec.replay > 0)
 
 

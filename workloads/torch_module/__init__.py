@@ -110,7 +110,7 @@ def define_workload(
             `neurofed predict` classifies files.
         files: what `read` reads: `images`, `clips` or `recordings`.
         settings: defaults of the training settings, such as `rounds`, `lr` and `batch_size`. `steps=N` repeats
-            examples without time for N time steps.
+            examples without time for N time steps. `last_sums=True` refits the last linear layer after training.
 
     Raises:
         ConfigError: naming the argument that is wrong.

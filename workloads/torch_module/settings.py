@@ -31,6 +31,8 @@ class ModuleSettings(ClassificationSettings):
     """The workload's Datasets, or each worker's private files. `--data` sets `own`."""
     classes: str = ""
     """Names of the classes, separated by commas. With `--data`, the aggregator sets them."""
+    last_sums: bool = False
+    """Whether sums refit the last linear layer after training. It helps if clients have different classes."""
 
     def __post_init__(self) -> None:
         super().__post_init__()

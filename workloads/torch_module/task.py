@@ -31,9 +31,10 @@ from workloads.dataset_task import DatasetTask, parse_classes
 from workloads.own_data import KINDS, Array, OwnData
 from workloads.prediction import FileInput, TensorInput
 from workloads.settings import require
-from workloads.task import LocalTraining, Loss, RoundContext
+from workloads.task import LocalTraining, Loss, RoundContext, SumsMethod
 from workloads.torch_module.batches import Collator, repeat_steps
 from workloads.torch_module.definition import ModuleDefinition
+from workloads.torch_module.last_layer import find_head
 from workloads.torch_module.prepared import PreparedModule, StepContext, list_names, prepare_module
 from workloads.torch_module.random_state import preserve_random_state, seed_globally
 from workloads.torch_module.scoring import loss_ranks_classes, score_module
@@ -42,6 +43,7 @@ from workloads.torch_module.trial import TrialResult, are_identical, run_trial
 from workloads.torch_module.unused_outputs import UnusedOutput, find_unused_outputs
 from workloads.torch_module.wrapped_optimizers import is_private
 from workloads.training.balancing import BalancedLoss
+from workloads.training.last_sums import Progress, create_last_sums
 
 T = TypeVar("T")
 _SAMPLE_EXAMPLES = 32
@@ -106,6 +108,8 @@ class ModuleTask(DatasetTask[ModuleSettings, SpikingNetwork, Pair]):
             "batch at least two, and micro_batch at least three",
         )
         self._refuse_features_as_scores()
+        if sums := self.sums():
+            sums.list_sizes(self.adapted.network)  # refuses too wide a layer
 
     def _check_class_lists(self) -> None:
         """Where the Datasets disagree on classes, the outputs and the setting `classes` must fit their common list."""
@@ -402,6 +406,32 @@ class ModuleTask(DatasetTask[ModuleSettings, SpikingNetwork, Pair]):
         for group in optimizer.param_groups:
             group["lr"] *= self.settings.lr_in_round(context.round_number) / self.settings.lr
         return optimizer
+
+    def sums(self) -> SumsMethod[SpikingNetwork] | None:
+        """With the setting `last_sums`, those that refit the module's last linear layer."""
+        if not self.settings.last_sums:
+            return None
+        require(self._classifies, "last_sums: needs class labels, and one output for each class: remove it")
+        if self.workload.optimizer:
+            adds_noise = self._find_once("noise", lambda: is_private(self.prepared.call_optimizer(self.create_model())))
+            require(not adds_noise, "last_sums: exact sums would break the privacy of the optimizer: remove it")
+        head = self._find_once("head", lambda: find_head(self.prepared))
+        fixed_batch = self.adapted.call.fixed_batch
+        size = fixed_batch or self.test_batch_size
+
+        def read_features(
+            model: SpikingNetwork, partition: int, partitions: int, report: Progress
+        ) -> Iterator[tuple[Tensor, Tensor]]:
+            self.begin_round(model, RoundContext(self.seed, partition, partitions))
+            indices = self.partition_indices(partitions)[partition].tolist()
+            for start in range(0, len(indices), size):
+                if examples := self.data.train.read(indices[start : start + size]):
+                    count = len(examples)
+                    batch = self.collate([*examples, *examples[:1] * (fixed_batch - count)])
+                    yield head.compute_features(model, batch)[:count], batch.targets[:count]
+                report(min(start + size, len(indices)), len(indices))
+
+        return create_last_sums(head.find_layer, read_features, balanced=self.settings.balance_classes)
 
     def evaluate(self, model: SpikingNetwork) -> dict[str, float]:
         """Accuracy, loss and the user's metrics, as far as they exist. Also by client, if each has a test set."""

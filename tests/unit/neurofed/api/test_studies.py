@@ -1,4 +1,4 @@
-"""Studies in Python: skewed partitions, sampled clients, dropouts and last sums."""
+"""Studies in Python: skewed partitions, ignored settings, sampled clients and dropouts."""
 
 import itertools
 
