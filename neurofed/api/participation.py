@@ -37,7 +37,7 @@ class Participation:
         """The options and settings of a run that selects `per_round` clients in each round."""
         if not self.per_round or not isinstance(settings or {}, Mapping):  # `build_spec` refuses such settings
             return options, settings
-        count = parse("workers", int, to_python_value(options["workers"] or spec.DEFAULT_WORKERS))
+        count = int(parse("workers", int, to_python_value(options["workers"] or spec.DEFAULT_WORKERS)))
         require(self.per_round <= count, f"per_round: expected at most the {count} clients, got {self.per_round}")
         require(FRACTION_SETTING not in (settings or {}), f"per_round sets {FRACTION_SETTING}: remove one of them")
         if options.get("selection") in (None, spec.SELECTIONS[0]):
@@ -57,9 +57,9 @@ def parse_participation(
     """Check the arguments. A `ConfigError` names the wrong one."""
     require(not (client_dropout and population), "client_dropout: remove it, and set `dropout` in the population")
     return Participation(
-        parse("per_round", Annotated[int, Range(0)], to_python_value(per_round or 0)),
-        parse("client_dropout", Annotated[float, Range(0.0, 1.0)], to_python_value(client_dropout or 0.0)),
-        parse("deadline_s", Annotated[float, Range(0.0)], to_python_value(deadline_s or 0.0)),
+        int(parse("per_round", Annotated[int, Range(0)], to_python_value(per_round or 0))),
+        float(parse("client_dropout", Annotated[float, Range(0.0, 1.0)], to_python_value(client_dropout or 0.0))),
+        float(parse("deadline_s", Annotated[float, Range(0.0)], to_python_value(deadline_s or 0.0))),
         population,
     )
 

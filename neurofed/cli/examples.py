@@ -28,7 +28,10 @@ EXAMPLES: Mapping[str, Mapping[str, str]] = {
     },
     "evaluate": {"Score the best model, and see its mistakes": "test-photos --run first@best --html mistakes.html"},
     "upscale": {"Enlarge a photo four times": "photo.jpg -o large.png", "Double a folder": "photos --scale 2 -o large"},
-    "compare": {"Compare two runs, also as a page": "first second --html comparison.html", "Means over seeds, for a paper": "runs/alpha-* --csv table.csv --plot table.svg"},
+    "compare": {
+        "Compare two runs, also as a page": "first second --html comparison.html",
+        "Means over seeds, for a paper": "runs/alpha-* --csv table.csv --plot table.svg",
+    },
     "export": {
         "Take a model to another machine": "first --model first.safetensors",
         "Write it for ONNX Runtime": "first --model first.onnx",

@@ -128,3 +128,11 @@ def test_what_cannot_be_is_said_at_once(federation: Any, tmp_path: Path) -> None
     ):
         done = federation.command("simulate", *arguments, timeout=PATIENCE_S)
         assert (done.returncode, told in done.stderr) == (code, True), done.stderr
+
+
+@pytest.mark.slow
+def test_the_note_on_different_classes_is_printed(federation: Any, tmp_path: Path) -> None:
+    folder = parts(tmp_path / "parts", "blue", "green", "red")
+    chosen = ("--workload", "image-classification", "--preset", "tiny", "--rounds", "1", "--no-trace")
+    done = federation.command("simulate", *chosen, "--data", f"camera={folder}", "--processes", "1", timeout=PATIENCE_S)
+    assert done.stderr.count("the workers have different classes") == 1

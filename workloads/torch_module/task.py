@@ -427,7 +427,7 @@ class ModuleTask(DatasetTask[ModuleSettings, SpikingNetwork, Pair]):
             for start in range(0, len(indices), size):
                 if examples := self.data.train.read(indices[start : start + size]):
                     count = len(examples)
-                    batch = self.collate([*examples, *examples[:1] * (fixed_batch - count)])
+                    batch = self.collate([*examples, *[examples[0]] * (fixed_batch - count)])
                     yield head.compute_features(model, batch)[:count], batch.targets[:count]
                 report(min(start + size, len(indices)), len(indices))
 
