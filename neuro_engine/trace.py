@@ -275,7 +275,7 @@ class Trace:
         return gradient.nonzeros / gradient.elements if gradient.elements else 0.0
 
 
-def batch_norm_passes(elements: int) -> dict[Engine, EngineCount]:
+def batch_norm_passes(elements: int, *, has_backward: bool = True) -> dict[Engine, EngineCount]:
     """What a batch norm adds to FP and BP: it stores the current in memory and reads it again.
 
     The statistics need the whole batch before the first value can be normalised. FP therefore writes the current and
@@ -284,13 +284,14 @@ def batch_norm_passes(elements: int) -> dict[Engine, EngineCount]:
 
     Args:
         elements: number of values of the current, over batch and time.
+        has_backward: False for a pass without gradients.
     """
     once = TensorCount.values(elements, elements)
     current = {TensorClass.CURRENT: once}
-    return {
-        Engine.FP: EngineCount(reads=current, writes=current, waits_for_batch=True),
-        Engine.BP: EngineCount(reads={TensorClass.CURRENT: once + once + once}, writes=current),
-    }
+    passes = {Engine.FP: EngineCount(reads=current, writes=current, waits_for_batch=True)}
+    if has_backward:
+        passes[Engine.BP] = EngineCount(reads={TensorClass.CURRENT: once + once + once}, writes=current)
+    return passes
 
 
 def values_written(elements: int) -> EngineCount:

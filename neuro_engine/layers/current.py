@@ -106,7 +106,7 @@ class Neurons(EngineLayer):
         if self.trace is not None and not self.stays_in_core:
             count_current(self.trace, self.name, current, read=True)
         if self.trace is not None and self.follows_batch_norm and self.training:
-            for engine, count in batch_norm_passes(current.numel()).items():
+            for engine, count in batch_norm_passes(current.numel(), has_backward=torch.is_grad_enabled()).items():
                 self.trace.record(self.name, engine, count)
         return self._fire(widen(current))
 

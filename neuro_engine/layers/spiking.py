@@ -206,7 +206,7 @@ class SpikingLayer(EngineLayer):
             return
         steps = 1 if x.stride(0) == 0 else x.shape[0]
         shape = self.synapse.output_shape(torch.Size((steps * x.shape[1], *x.shape[2:])), self.weight.shape)
-        for engine, count in batch_norm_passes(shape.numel()).items():
+        for engine, count in batch_norm_passes(shape.numel(), has_backward=torch.is_grad_enabled()).items():
             self.trace.record(self.name, engine, count)
 
 

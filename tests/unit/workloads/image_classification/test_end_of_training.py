@@ -53,7 +53,8 @@ def test_measured_norms_fit_the_final_weights_and_cost_only_forward_passes(micro
     for engine, factor in (("fp", 2), ("bp", 1), ("wg", 1)):
         name = f"{metrics.OPS_DENSE}/{engine}"
         assert measured.metrics[name] == factor * stale.metrics[name]
-    assert 1 < measured.metrics[metrics.ENERGY_J] / stale.metrics[metrics.ENERGY_J] < 1.5
+    forward_j = sum(value for name, value in stale.metrics.items() if name.startswith(f"{metrics.ENERGY_J}/fp/"))
+    assert 0 < measured.metrics[metrics.ENERGY_J] - stale.metrics[metrics.ENERGY_J] < forward_j, "no membrane is stored"
 
     load_state(model := trainer.task.build_model(), measured.arrays)
     images = torch.cat([batch.inputs[0] for batch in trainer.task.start_round(model, 0, 18, 1).batches])
