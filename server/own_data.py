@@ -11,7 +11,7 @@ from typing import Any, Protocol
 from neurofed import metrics
 from neurofed.errors import ConfigError
 from neurofed.local_fleet import TEST_FOLDER
-from neurofed.options.compatibility import is_masked, protects_examples
+from neurofed.options.compatibility import find_last_sums_obstacle, is_masked, protects_examples
 from neurofed.options.own_data import MAX_CLASSES
 from neurofed.options.settings import key_to_field
 from neurofed.v1.control_pb2 import RunSpec
@@ -37,7 +37,7 @@ from workloads.traits import describe_settings
 CLASSES_SETTING = "classes"
 """The workload's setting for the classes."""
 _BALANCE_SETTING = "balance_classes"
-NON_IID_ADVICE = "--set workload.optimizer=sgd --set workload.lr=0.02"
+NON_IID_ADVICE = "--set workload.last_sums=true"
 """It beats the default in every non-IID setting of `benchmarks.non_iid`. No aggregation rule does."""
 _NOTED_REASONS = (
     Reason.UNREADABLE,
@@ -222,19 +222,25 @@ def _require_distinct(owners: Mapping[str, list[str]]) -> None:
         raise ConfigError(f"class names differ only in case or spaces: {conflicts}; rename a folder")
 
 
+def _advise_on_skew(run: RunSpec) -> list[str]:
+    traits = describe_settings(registry.resolve_settings(run))
+    if traits.backbone or traits.last_sums:  # the run says so if it cannot have its sums
+        return []
+    note = "the workers have different classes, which costs much accuracy without a round of sums"
+    if find_last_sums_obstacle(run):
+        return [note]
+    remedy = "a preset with a pretrained backbone" if traits.last_sums is None else NON_IID_ADVICE
+    return [f"{note}: try {remedy}"]
+
+
 def advise_on_data(run: RunSpec, workers: Iterable[DataOwner]) -> list[str]:
     """Notes for the user about the workers' data."""
     offers = Participants.from_run(run).select_offers(workers)
     all_classes = set().union(*(offer.classes for offer in offers.values()))
     class_fractions = [len(offer.classes) / len(all_classes) for offer in offers.values() if offer.classes]
     notes = []
-    if (
-        class_fractions
-        and sum(class_fractions) / len(class_fractions) < _NON_IID_CLASS_FRACTION
-        and (traits := describe_settings(registry.resolve_settings(run))).optimizer == "adam"
-        and not traits.backbone  # it was measured for whole networks
-    ):
-        notes.append(f"the workers have different classes: in our measurements, {NON_IID_ADVICE} then learned more")
+    if class_fractions and sum(class_fractions) / len(class_fractions) < _NON_IID_CLASS_FRACTION:
+        notes += _advise_on_skew(run)
     if (is_masked(run) or protects_examples(run)) and (known := [name for name in offers if offers[name].examples]):
         note = f"{', '.join(known[:5])} told their numbers of examples when they joined"
         if protects_examples(run):

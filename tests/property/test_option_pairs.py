@@ -441,6 +441,12 @@ def assert_sums_are_exact_or_left_out(row, run, done, models, task):
     steps = 3 if run.workload == "video-captioning" else 5 if run.preset == "loose" else 2
     renewed = row["image network"] in ("fine-tuned", "fused", "loose") and possible
     queries = sum(reply.kind == "query.sums" for reply in done.replies)
+    if row["image network"] in ("resnet18-counts", "last sums"):
+        has_sums = possible and not (run.replay or run.max_drop)
+        assert queries == run.workers * has_sums
+        log = " ".join(done.snapshot.notes)
+        assert ("refitted the last layer" if has_sums else "the run ends without sums") in log
+        return
     if row["image network"] in ("fine-tuned", "fused", "loose"):
         is_trained = any(
             not np.array_equal(models[ROUNDS][name], array)
@@ -498,8 +504,7 @@ def assert_scores_belong_to_their_rounds(row, run, done, models, task, network, 
         replies = [
             r for r in done.replies if (r.worker, r.kind, r.config.get("purpose")) == ("worker-0", "evaluate", None)
         ]
-        has_trained_start = run.initial or any(reply.kind == "query.sums" for reply in done.replies)
-        has_trained_start = has_trained_start or done.snapshot.plan.start == "shipped"
+        has_trained_start = run.initial or done.snapshot.plan.start in ("sums", "shipped")
         scored = accepted if has_trained_start else accepted[1:]
         assert [reply.round for reply in replies] == scored
         expected = [loss_on(folder / "parts/worker-0", number) for number in scored]
@@ -600,6 +605,12 @@ def test_clip_for_captions_meets_each_option(tmp_path, spy, sources):
 @pytest.mark.slow
 def test_the_motion_stream_meets_each_option(tmp_path, spy, sources):
     for index, row in enumerate(list_motion_rows()):
+        check_noted_row(row, index, tmp_path, spy, sources)
+
+
+@pytest.mark.slow
+def test_last_sums_and_measured_norms_meet_each_option(tmp_path, spy, sources):
+    for index, row in enumerate(list_preset_rows("image-classification", "last sums")):
         check_noted_row(row, index, tmp_path, spy, sources)
 
 

@@ -88,6 +88,7 @@ _LEVELS["image network"]["fused"] = {"settings": {"backbone": BACKBONE_FILE, "fr
 _LEVELS["image network"]["loose"] = {"settings": {"backbone": BACKBONE_FILE, "size": "16"}}
 _LEVELS["image network"]["resnet18"] = {"preset": "resnet18", "settings": {"weights": BACKBONE_FILE, "width": "0.0625"}}
 _LEVELS["image network"]["resnet18-counts"] = {**_LEVELS["image network"]["resnet18"], "preset": "resnet18-counts"}
+_LEVELS["image network"]["last sums"] = {"settings": {"last_sums": "true"}}
 _LEVELS["image network"]["perceptual"] = {"settings": {"backbone": BACKBONE_FILE}}
 _LEVELS["image network"]["equal pairs"] = _LEVELS["image network"]["perceptual"]
 _DEFAULTS = {factor: next(iter(levels)) for factor, levels in FACTORS.items()}
@@ -104,6 +105,8 @@ def to_run(row):
     run.workers = _NEEDED_UPDATES.get(run.strategy, 3)
     if row["buffer"] == "yes":
         run.buffer, run.workers = run.workers, run.workers + 1
+    if (row["image network"], row["norm"]) == ("last sums", "batch"):
+        run.settings["measure_norms"] = "true"
     if run.workload == "tclsta" and row["norm"] == "batch":  # its own small network has no batch norm
         run.settings.update({"model": "vgg9", "width": "0.02"})
     if (run.workload, row["image network"]) == ("tclsta", "varied images"):  # its own kind of variations

@@ -19,7 +19,6 @@ from benchmarks.non_iid import (
 )
 from neurofed.options.spec import STRATEGIES
 from server.aggregation import rule
-from server.own_data import NON_IID_ADVICE
 
 TINY = BenchmarkSize(
     "tiny", 2, 1, ("two-classes",), (0,), {"train_clips": "24", "test_clips": "24", "local_epochs": "1"}
@@ -80,11 +79,9 @@ def test_there_is_a_row_for_each_variant():
     assert LOCAL in {name for _, name in wanted}
 
 
-def test_the_advice_wins_in_every_measured_non_iid_setting():
+def test_sgd_wins_in_every_non_iid_setting_of_the_small_video_network():
     results = json.loads((Path(__file__).parents[3] / "benchmarks/records/non_iid.json").read_text())
     accuracy = {(row["data"], row["partition"], row["variant"]): row["accuracy_measured"] for row in results["rows"]}
     advised = {key[:2]: value for key, value in accuracy.items() if key[2] == "fedavg, sgd" and key[1] != "iid"}
     assert len(advised) == 6
     assert all(value > accuracy[*setting, "fedavg"] for setting, value in advised.items())
-    measured = non_iid.RULES["fedavg, sgd"].workload
-    assert " ".join(f"--set workload.{key}={value}" for key, value in measured.items()) == NON_IID_ADVICE

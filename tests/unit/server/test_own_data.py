@@ -77,10 +77,10 @@ def test_classes_that_cannot_be_used_are_named_with_their_workers(workers, said)
         agree_on_data(_run(), [_camera(*worker) for worker in workers])
 
 
-def test_workers_with_different_classes_are_advised_sgd():
+def test_workers_with_different_classes_are_advised_last_sums():
     alike, different = [_camera("a", "x y"), _camera("b", "x y")], [_camera("a", "x"), _camera("b", "y z")]
-    (with_sgd := _run()).settings["optimizer"] = "sgd"
-    assert advise_on_data(_run(), alike) == advise_on_data(with_sgd, different) == []
+    (with_sums := _run()).settings["last_sums"] = "true"
+    assert advise_on_data(_run(), alike) == advise_on_data(with_sums, different) == []
     (note,) = advise_on_data(_run(), different)
     assert NON_IID_ADVICE in note
 
