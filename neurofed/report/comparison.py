@@ -16,6 +16,7 @@ from neurofed.events.summary import EVALUATED_BY_WORKERS
 from neurofed.report.data import PROVENANCE, JsonObject
 from neurofed.report.own_data import score_range
 from neurofed.report.seed_groups import group_runs
+from neurofed.report.unfinished import UNFINISHED
 from neurofed.storage.run_folder import SIMULATION_FILE
 
 _COMPARED_FACTS: Final = ("chips", "parameters", "model_bytes", "version", "commit")
@@ -60,6 +61,9 @@ def compare_runs(reports: Sequence[JsonObject], simulations: Sequence[JsonObject
     evaluated_by = [report["final"]["evaluated_by"] for report in reports]
     if EVALUATED_BY_WORKERS in evaluated_by:
         options["evaluated_by"] = evaluated_by
+    lacks_sums = [any(warning["kind"] == UNFINISHED for warning in report["warnings"]) for report in reports]
+    if any(lacks_sums):
+        options[UNFINISHED] = lacks_sums
     runs = [_summarize_run(name, report, headline) for name, report in zip(names, reports, strict=True)]
     different = {name: values for name, values in options.items() if not _all_equal(values)}
     return {

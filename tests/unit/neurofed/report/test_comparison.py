@@ -305,3 +305,9 @@ def test_unfinished_runs_and_equal_seeds_are_not_averaged() -> None:
     for name in ("a{alpha}-{seed}", "s{seed}-a{alpha}"):
         names = [[name.format(alpha=alpha, seed=seed) for seed in (0, 1)] for alpha in (0.1, 10)]
         assert group(*(a_run(one, [0.5], seed=seed) for row in names for seed, one in enumerate(row))) == names
+
+
+def test_a_run_without_its_last_sums_is_not_averaged_with_finished_ones() -> None:
+    reports = [report_data(fold_all(a_run(name, [0.5], seed=seed))) for seed, name in enumerate("abc")]
+    reports[1]["warnings"].append({"kind": "unfinished", "text": ""})
+    assert [group["runs"] for group in compare_runs(reports)["groups"]] == [["a", "c"], ["b"]]
