@@ -51,4 +51,8 @@ def _count_examples(settings: object, workers: int, data_folder: Path | None) ->
     folder = own or (expand_home(traits.folder) if shared else None)
     if folder is None or layout is None or not folder.is_dir():
         return 1
-    return math.ceil(len(OwnData(folder, list_examples(folder, layout)).train) / (workers if shared else 1))
+    try:
+        examples = list_examples(folder, layout)
+    except ConfigError:  # a stored run may read it by earlier rules, and a new run reports this later
+        return 1
+    return math.ceil(len(OwnData(folder, examples).train) / (workers if shared else 1))

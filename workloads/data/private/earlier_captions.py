@@ -39,7 +39,7 @@ def match_plain_rows(rows: Sequence[LabelRow], entries: Sequence[Entry]) -> Iter
     paths = {name.casefold(): clips for name, clips in paths.items() if caseless[name.casefold()] == 1} | paths
     for row in rows:
         name = _normalize_path(row.file)
-        for path in paths.get(name) or paths.get(name.casefold(), ()):
+        for path in paths.get(name) or paths.get(name.casefold()) or ():
             yield path, row
 
 
