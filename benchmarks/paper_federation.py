@@ -170,7 +170,8 @@ class Experiment:
         command = ["simulate", f"--data=signs={parts}", f"--out={runs}", "--processes=1"]
         report = runs / name / REPORT_FILE
         if not (runs / name / EVENTS_FILE).exists():
-            preset = ("--workload=image-classification", "--preset=traffic-signs", *self.size.options)
+            as_in_paper = "--set=workload.last_sums=false"
+            preset = ("--workload=image-classification", "--preset=traffic-signs", as_in_paper, *self.size.options)
             _call(*command, *preset, f"--run-id={name}", f"--seed={seed}", *options)
         elif resume_options or not report.exists() or json.loads(report.read_text())["state"] != "completed":
             _call(*command, f"--resume={name}", *resume_options)

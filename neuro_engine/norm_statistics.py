@@ -51,4 +51,4 @@ def measure_norms(network: nn.Module, batches: Iterable[tuple[Tensor, int]]) -> 
         for hook in hooks:
             hook.remove()
         for changed, momentum in momenta.items():
-            changed.momentum = momentum  # type: ignore[assignment]  # only torch's can have had None
+            changed.momentum = momentum

@@ -342,7 +342,7 @@ def _create_first_checkpoint(
 ) -> Checkpoint:
     """Round 0: the calibrated network, or the weights of `--initial`. The user gets the notes about the options."""
     notes = [*registry.find_all_conflicts(run, RunSetup(), refused=False), *task.list_notes()]
-    notes += describe_last_sums(run, task)
+    notes += describe_last_sums(run, task, network)
     if task.measures_norms:
         _require_batch_norms(network)
     if run.trace and (share := _find_counted_share(network)) is not None:

@@ -15,7 +15,6 @@ import xxhash
 from neuro_engine.chip import Chip
 from neuro_engine.trace import Engine, Trace
 from neurofed import metrics
-from neurofed.options.compatibility import find_last_sums_obstacle
 from worker.task import RoundState, TaskConfig
 from worker.trainer import Trainer, add_metrics, compute_additive_metrics
 from workloads.own_data import OwnData
@@ -44,10 +43,7 @@ def add_backbone_cost(
 def add_last_sums_cost(values: dict[str, float | int], trainer: Trainer, task: TaskConfig) -> None:
     """Add a pass for each training example to the metrics of the last round, if a run's only sums follow it."""
     run = trainer.run
-    if not run.trace or task.round_number != run.rounds:
-        return
-    method = trainer.task.sums()
-    if method is None or method.before_training or find_last_sums_obstacle(run):
+    if not (run.trace and task.round_number == run.rounds and trainer.has_only_last_sums):
         return
     examples = trainer.task.partition_sizes(task.partitions)[task.partition]
     trace = trainer.trace_prediction(task.partition, task.partitions)

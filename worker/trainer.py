@@ -32,6 +32,7 @@ from neuro_engine.trace import Engine, TensorClass, Trace
 from neurofed import metrics
 from neurofed.errors import ConfigError, DataError, UnknownChipError
 from neurofed.options import spec
+from neurofed.options.compatibility import find_last_sums_obstacle
 from neurofed.scoring.scores import Evaluation
 from neurofed.transport.record_names import QUERY_PREFIX, VALIDATION_STEP
 from neurofed.transport.tensors import select_prefixed
@@ -310,6 +311,14 @@ class Trainer:
                 "after so few steps, the statistics of the batch norms lag behind the weights, which costs accuracy: "
                 "set workload.measure_norms=true, or train longer"
             )
+
+    @property
+    def has_only_last_sums(self) -> bool:
+        """Whether the run plans sums after its training, and none before."""
+        method = self.task.sums()
+        if method is None or method.before_training or find_last_sums_obstacle(self.run):
+            return False
+        return bool(method.list_sizes(self._network))
 
     @borrow_torch_threads()
     def trace_prediction(self, partition: int, partitions: int) -> Trace:

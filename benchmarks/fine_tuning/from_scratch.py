@@ -72,7 +72,7 @@ class ComparedClassification(ImageClassification):
 FROM_SCRATCH = Plugin(
     "from-scratch",
     "the networks of traffic-signs, for a comparison",
-    {"small": ComparedSettings(**dataclasses.asdict(PRESETS["traffic-signs"]))},
+    {"small": ComparedSettings(**dataclasses.asdict(PRESETS["traffic-signs"]) | {"last_sums": False})},
     f"{__name__}:ComparedClassification",
     file_reader="workloads.data.transforms:SquareReader.from_settings",
 )

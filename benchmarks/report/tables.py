@@ -318,6 +318,28 @@ TABLES: Final[Mapping[str, Sequence[Table]]] = {
             {"encode_cpu_s": "to write", "decode_cpu_s": "to read"},
         ),
     ),
+    "skew": tuple(
+        Table(
+            f"Accuracy on {part} data",
+            "measured",
+            ("set", "split", "variant", "mu"),
+            {"accuracy_before_sums": "before the last sums", "accuracy": "after them"},
+            only={"scored_on": part},
+            show=units.percent,
+            derive=average("set", "split", "variant", "mu", "scored_on"),
+        )
+        for part in ("test", "validation")
+    ),
+    "batch_norms": (
+        Table(
+            "Points that a model gains if its norms are measured again",
+            "measured",
+            ("variant",),
+            {"gain_points_before_sums": "before the last sums", "gain_points": "after them"},
+            show=_hundredths,
+            derive=average("variant"),
+        ),
+    ),
     "non_iid": (
         Table(
             "Accuracy by how the data are divided, means of three seeds (least–most)",

@@ -82,6 +82,12 @@ TUNING: Final[Mapping[str, Tuning]] = {
     ),
     "pictures.shipped": Tuning("test data", f"{_SET5} Nothing was tuned on the last 50 photos of BSD200."),
     "interpolation": Tuning("test data", "The method was tuned on these ten images. `pictures` scores it on others."),
+    "batch_norms": Tuning("nothing to choose", "The first rule that was tried is the one in use."),
+    "skew": Tuning(
+        "test data",
+        "The presets are unchanged, and their prototypes were compared on test data. Validation data of one seed chose "
+        "FedProx's mu, and the presets that end with sums. The central worker's rate and epochs are untuned.",
+    ),
     "non_iid": Tuning(
         "test data", f"The `lr` of `fedadam` is the best of three. The other rules are untuned. {_NO_VALIDATION_CLIPS}"
     ),

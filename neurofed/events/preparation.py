@@ -124,6 +124,8 @@ def _warn_of_missing_sums(snapshot: Snapshot) -> dict[str, str]:
             "To avoid this, remove the cause and start a new run."
         }
     if absent := join_names(snapshot.renewal.absent if snapshot.renewal.unchanged else sums.absent):
+        if sums.only_head:
+            return {"partial-sums": f"The round of sums lacks {absent}, so the last layer fits only others' examples."}
         return {
             "partial-sums": f"The round of sums lacks {absent}. So the model may mark their examples as unknown. "
             "Start a new run when all workers are ready. A standing run adds them in its next burst with them; "

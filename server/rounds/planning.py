@@ -54,12 +54,15 @@ def find_sums(run: RunSpec, task: AnyTask, network: SpikingNetwork) -> SumsMetho
     return sums
 
 
-def describe_last_sums(run: RunSpec, task: AnyTask) -> list[str]:
+def describe_last_sums(run: RunSpec, task: AnyTask, network: SpikingNetwork) -> list[str]:
     """The note of a task whose only sums follow its training: what they reveal, or why the run has none."""
     sums = task.sums()
     if sums is None or sums.before_training:
         return []
-    if obstacle := find_last_sums_obstacle(run):
+    obstacle = find_last_sums_obstacle(run)
+    if not sums.list_sizes(network):
+        obstacle = "the network's last layer has too many inputs"
+    if obstacle:
         return [f"the run ends without sums, so it learns less if its workers have different classes: {obstacle}"]
     return [
         "the run ends with sums that refit its last layer. Their totals reveal each class's number of examples and "

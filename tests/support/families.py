@@ -73,9 +73,11 @@ def describe_run(case, folder):
     return run
 
 
-def create_trainer(case, folder):
+def create_trainer(case, folder, **settings):
     """A worker's trainer with four private training examples and two test examples."""
-    trainer = Trainer(spec.to_run_config(describe_run(case, folder)), "core20_28nm")
+    run = describe_run(case, folder)
+    run.settings.update(settings)
+    trainer = Trainer(spec.to_run_config(run), "core20_28nm")
     write_folder(folder / "own", TINY_RUNS[case].write, 4, 2)
     trainer.use_own_data(OwnData(folder / "own", list_examples(folder / "own", trainer.layout)))
     return trainer
@@ -90,7 +92,7 @@ def train_one_round(trainer):
     def collect(step, _size, tensors):
         return trainer.compute_sums(tensors, step, 0, 1, lambda *_: None)
 
-    if task.sums():
+    if (sums := task.sums()) and sums.before_training:
         apply_steps(task, network, collect, is_trained=False, validates=True)
     load_state(network, trainer.train(state_arrays(network), 0, 1, 1, lambda *_: None).arrays)
     return network

@@ -222,6 +222,10 @@ FAMILIES: Final = (FINE_TUNED, PRETRAINED, RESNET18_COUNTS, RESNET18, FROM_SCRAT
 CONFLICTS: Final = collect_conflicts(FAMILIES)
 WORKER_NEEDS: Final = collect_worker_needs(FAMILIES)
 EARLIER_PRESETS = (
+    *(
+        EarlierPreset("traffic-signs", (0, minor), {"last_sums": "false"}, added=("last_sums",))
+        for minor in range(3, 8)
+    ),
     EarlierPreset("resnet18", (0, 6), {"measure_norms": "false"}, added=("measure_norms",)),
     EarlierPreset("resnet18", (0, 7), {"measure_norms": "false"}, added=("measure_norms",)),
     EarlierPreset("resnet18-counts", (0, 7), {"measure_norms": "false"}, added=("measure_norms",)),

@@ -186,6 +186,7 @@ PRESETS: Mapping[str, Settings] = MappingProxyType(
             lr_schedule="cosine",
             weight_decay=0.05,
             label_smoothing=0.1,
+            last_sums=True,
         ),
     }
 )

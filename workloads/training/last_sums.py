@@ -16,11 +16,10 @@ from neuro_engine.layers import Readout
 from neuro_engine.network import SpikingNetwork
 from workloads.dataset_task import ClassificationTask
 from workloads.pretrained.statistics import Batches, FeatureStatistics, Sums
-from workloads.settings import require
 from workloads.task import M, SumsMethod
 
 MAX_FEATURES: Final = 2048
-"""The sums grow with the square of the features. So many take 17 MB on each worker."""
+"""The sums grow with the square of the features. So many take 17 MB on each worker. A wider layer has none."""
 Progress: TypeAlias = Callable[[int, int], None]
 
 
@@ -68,12 +67,8 @@ def create_last_sums(
 
     def list_sizes(model: M) -> Sequence[int]:
         layer = find_layer(model)
-        features = layer.weight.shape[1]
-        require(
-            features <= MAX_FEATURES,
-            f"setting 'last_sums': the last layer has {features} inputs, but the sums allow at most {MAX_FEATURES}: "
-            "use a narrower network, or set workload.last_sums=false",
-        )
+        if layer.weight.shape[1] > MAX_FEATURES:
+            return ()
         return layer.create_statistics().sum_sizes[:1]
 
     def compute(model: M, step: int, partition: int, partitions: int, report: Progress) -> Sums:

@@ -9,7 +9,7 @@ from typing import Final
 
 from benchmarks.report import writer
 from benchmarks.report.current_rows import merge_results
-from benchmarks.report.manual_tables import images, super_resolution, videos
+from benchmarks.report.manual_tables import images, skew, super_resolution, videos
 from benchmarks.report.manual_tables.grid import Benchmarks, ResultRows, ResultTable
 
 DOCS: Final = writer.HERE.parent / "docs"
@@ -24,6 +24,7 @@ TABLES: Final[Mapping[str, Callable[[Benchmarks], ResultTable]]] = {
     "fine-tuning": images.tabulate_fine_tuning,
     "binary-resnet": images.tabulate_binary_resnet,
     "counts-energy": images.tabulate_counts_energy,
+    "skew": skew.tabulate_skew,
     "dp-examples": images.tabulate_privacy,
     "upscalers": super_resolution.tabulate_networks,
     "perceptual": super_resolution.tabulate_perceptual,

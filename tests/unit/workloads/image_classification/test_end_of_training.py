@@ -7,7 +7,6 @@ import torch
 import neurofed
 from neuro_engine.layers import Readout
 from neurofed import metrics
-from neurofed.errors import ConfigError
 from neurofed.options import spec
 from neurofed.simulation import run as simulation
 from neurofed.transport.tensors import is_statistic
@@ -89,11 +88,13 @@ def test_a_run_says_what_its_last_sums_reveal_or_why_it_has_none(options):
     run, task = trainer.run, trainer.task
     run.MergeFrom(type(run)(**options))
     assert (find_sums(run, task, task.build_model()) is None) == bool(options)
-    (note,) = describe_last_sums(run, task)
+    (note,) = describe_last_sums(run, task, task.build_model())
     assert ("ends without sums" if options else "reveal each class's number of examples") in note
 
 
-def test_too_many_features_are_refused():
+def test_a_run_with_too_many_features_says_that_it_has_no_sums():
     trainer = create_trainer(last_sums="true", size="128")
-    with pytest.raises(ConfigError, match=r"'last_sums': the last layer has \d+ inputs"):
-        find_sums(trainer.run, trainer.task, trainer.task.build_model())
+    arguments = trainer.run, trainer.task, trainer.task.build_model()
+    assert find_sums(*arguments) is None
+    assert not trainer.has_only_last_sums
+    assert "too many inputs" in describe_last_sums(*arguments)[0]
