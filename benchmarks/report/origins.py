@@ -23,8 +23,9 @@ RELEASES: Final = {
     "0.4": "11feaa6a",
     "0.5": "4d13a6c4",
     "0.6": "98202758",
+    "0.7": "5526de31",
 }
-NEXT_RELEASE: Final = "0.7"
+NEXT_RELEASE: Final = "0.8"
 
 
 def list_result_files() -> list[Path]:
