@@ -20,6 +20,7 @@ import os
 import platform
 import shutil
 import subprocess
+import sys
 import tempfile
 import threading
 from collections.abc import Iterator
@@ -48,7 +49,9 @@ LEVELS: dict[str, tuple[str, ...]] = {
 }
 """Levels of x86-64 that have kernels, best first, and the CPU flags that each needs."""
 ARM = "aarch64"
-_FLAGS = ("-std=gnu11", "-O3", "-ffp-contract=fast", "-fno-math-errno", "-shared", "-fPIC")
+_OWN_SYMBOLS = () if sys.platform == "darwin" else ("-Wl,-Bsymbolic",)
+"""Without this flag, the kernels would call another library's function of the same name. macOS does not need it."""
+_FLAGS = ("-std=gnu11", "-O3", "-ffp-contract=fast", "-fno-math-errno", "-shared", "-fPIC", *_OWN_SYMBOLS)
 _SLOW_COMPILE_S = 10.0
 _MAX_COMPILERS = 4
 """At once. Each needs up to 200 MB, and a board has little more than that for each core."""

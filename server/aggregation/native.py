@@ -14,6 +14,7 @@ import numpy as np
 import numpy.typing as npt
 
 from neuro_engine.kernels import build
+from neuro_engine.kernels.signatures import bind_kernel
 
 _LOG = logging.getLogger(__name__)
 
@@ -34,13 +35,7 @@ def add(sums: npt.NDArray[np.int64], values: npt.NDArray[Any], weight: int, firs
         raise ValueError(f"expected {sums.size} values, one for each sum, got {values.size}")
     if not _is_contiguous_float32(values) or (kernels := library()) is None:
         return None
-    bits = kernels.fixed_add(
-        ctypes.c_void_p(sums.ctypes.data),
-        ctypes.c_void_p(values.ctypes.data),
-        ctypes.c_int64(values.size),
-        ctypes.c_int64(weight),
-        ctypes.c_int32(first),
-    )
+    bits = bind_kernel(kernels, "fixed_add")(sums.ctypes.data, values.ctypes.data, values.size, weight, first)
     return float(np.uint32(bits).view(np.float32))
 
 
@@ -55,12 +50,7 @@ def scale(sums: npt.NDArray[np.int64], values: npt.NDArray[Any], unit: float) ->
     """
     if values.dtype != np.float32 or (kernels := library()) is None:
         return False
-    kernels.fixed_scale(
-        ctypes.c_void_p(sums.ctypes.data),
-        ctypes.c_void_p(values.ctypes.data),
-        ctypes.c_int64(sums.size),
-        ctypes.c_double(unit),
-    )
+    bind_kernel(kernels, "fixed_scale")(sums.ctypes.data, values.ctypes.data, sums.size, unit)
     return True
 
 
@@ -74,8 +64,7 @@ def squared_distance(one: npt.NDArray[Any], other: npt.NDArray[Any]) -> float | 
         raise ValueError(f"expected arrays of the same size, got {one.size} and {other.size}")
     if not (_is_contiguous_float32(one) and _is_contiguous_float32(other)) or (kernels := library()) is None:
         return None
-    pointers = ctypes.c_void_p(one.ctypes.data), ctypes.c_void_p(other.ctypes.data)
-    return float(kernels.squared_distance(*pointers, ctypes.c_int64(one.size)))
+    return float(bind_kernel(kernels, "squared_distance")(one.ctypes.data, other.ctypes.data, one.size))
 
 
 def _is_contiguous_float32(array: npt.NDArray[Any]) -> bool:
@@ -93,7 +82,4 @@ def library() -> ctypes.CDLL | None:
         loaded, reason = None, str(error)
     if loaded is None:
         _LOG.info("there are no compiled kernels for sums (%s): numpy gives the same bits, but is slower", reason)
-        return None
-    loaded.fixed_add.restype, loaded.fixed_scale.restype = ctypes.c_uint32, None
-    loaded.squared_distance.restype = ctypes.c_double
     return loaded

@@ -17,6 +17,7 @@ import torch
 from torch import Tensor
 
 from neuro_engine.kernels import build
+from neuro_engine.kernels.signatures import bind_kernel
 from neuro_engine.threads import count_threads
 
 _LOG = logging.getLogger(__name__)
@@ -47,7 +48,7 @@ def unavailable_reason() -> str:
     return f"cannot load {path}" if path else reason
 
 
-def kernel(name: str) -> ctypes._NamedFuncPointer:
+def kernel(name: str) -> Callable[..., int]:
     """Look up a kernel by its name in `csrc`.
 
     Raises:
@@ -56,7 +57,7 @@ def kernel(name: str) -> ctypes._NamedFuncPointer:
     loaded = library()
     if loaded is None:
         raise RuntimeError(f"the native kernels are not available: {unavailable_reason()}")
-    return getattr(loaded, name)  # type: ignore[no-any-return]  # unlike loaded[name], made once
+    return bind_kernel(loaded, name)
 
 
 def call(function: Callable[..., int], *arguments: Any, tasks: int) -> None:
@@ -105,8 +106,3 @@ def _check_address(
 def address(x: Tensor | None) -> ctypes.c_void_p | None:
     """`pointer` for a tensor that the caller has made or checked."""
     return None if x is None else ctypes.c_void_p(x.data_ptr())
-
-
-def int64(x: int) -> ctypes.c_int64:
-    """An integer in the type that the kernels expect."""
-    return ctypes.c_int64(x)

@@ -11,7 +11,7 @@ import torch
 import torch.nn.functional as F
 from torch import Tensor
 
-from neuro_engine.kernels.native.binding import address, call, flat_pointer, int64, kernel
+from neuro_engine.kernels.native.binding import address, call, flat_pointer, kernel
 from neuro_engine.kernels.native.events import Geometry
 from neuro_engine.kernels.native.sequence import SequenceStruct
 from neuro_engine.kernels.native.synapse import check_offsets
@@ -101,9 +101,9 @@ class KernelChain:
             check_offsets(g)
         readout = stages[-1].neurons
         self._stages = (ChainStage * len(stages))(*stages)
-        self._count = int64(len(stages))
+        self._count = len(stages)
         self._dtype = dtype
-        self._most_values = int64(max(*inputs, *outputs))
+        self._most_values = max(*inputs, *outputs)
         self._membranes = torch.empty(readout.steps, readout.pixels, readout.c, dtype=torch.float32, device="cpu")
         self._mean = self._membranes[0]  # torch allocates sooner by an example than by a shape
         self._repeats = stages[0].repeats > 1

@@ -10,7 +10,7 @@ import torch
 from torch import Tensor
 
 from neuro_engine.kernels import buffers
-from neuro_engine.kernels.native.binding import VALUES, address, call, int64, kernel
+from neuro_engine.kernels.native.binding import VALUES, address, call, kernel
 
 _MAX_PIXELS = 2**31
 
@@ -57,7 +57,7 @@ def transpose_maps(x: Tensor, out: Tensor, images: int, rows: int) -> Tensor:
     Torch copies element by element, which takes several times as long.
     """
     if x.numel():
-        sizes = map(int64, (images, rows, x.numel() // (images * rows)))
+        sizes = (images, rows, x.numel() // (images * rows))
         call(kernel("transpose_maps"), address(x), address(out), x.dtype == torch.float16, *sizes, tasks=images)
     return out
 

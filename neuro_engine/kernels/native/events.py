@@ -10,7 +10,7 @@ import torch
 from torch import Tensor
 
 from neuro_engine.kernels import buffers
-from neuro_engine.kernels.native.binding import VALUES, address, call, int64, kernel, pointer
+from neuro_engine.kernels.native.binding import VALUES, address, call, kernel, pointer
 from neuro_engine.kernels.native.checks import check_map, check_shape, pixels
 
 _BITS, _FLOATS, _HALVES = range(3)
@@ -97,7 +97,7 @@ def _find_events(x: Tensor) -> tuple[Spikes, bool]:
     counts = torch.empty((x.shape[0], *x.shape[2:]), dtype=torch.int32)
     graded = ctypes.c_int32(0)
     call(
-        kernel("pack"), pointer("spikes", x, *VALUES), x.dtype == torch.float16, int64(count), int64(c),
+        kernel("pack"), pointer("spikes", x, *VALUES), x.dtype == torch.float16, count, c,
         pointer("bits", bits, torch.int64), pointer("counts", counts, torch.int32), ctypes.byref(graded),
         tasks=-(-count // _ROWS),
     )  # fmt: skip
@@ -130,7 +130,7 @@ def count_planes(tensors: Sequence[Tensor], channels: int, area: int, zero: floa
     counts, graded = torch.empty(count, maps, area, dtype=torch.int32), (ctypes.c_int32 * count)()
     call(
         kernel("count_planes"), (ctypes.c_void_p * count)(*[x.data_ptr() for x in tensors]),
-        *map(int64, (count, maps, channels, area)), ctypes.c_float(zero), address(counts), graded, tasks=count,
+        count, maps, channels, area, zero, address(counts), graded, tasks=count,
     )  # fmt: skip
     return counts, list(map(bool, graded))
 
@@ -140,7 +140,7 @@ def unpack(spikes: Spikes, dtype: torch.dtype) -> Tensor:
     x = buffers.empty(spikes.shape, dtype)
     count = pixels(spikes.shape)
     call(
-        kernel("unpack"), pointer("bits", spikes.bits, torch.int64), int64(count), int64(spikes.shape[1]),
+        kernel("unpack"), pointer("bits", spikes.bits, torch.int64), count, spikes.shape[1],
         pointer("spikes", x, *VALUES), dtype == torch.float16, tasks=-(-count // _ROWS),
     )  # fmt: skip
     return x
@@ -178,7 +178,7 @@ def tally(counts: Tensor, steps: int, by_row: Tensor, by_column: Tensor) -> tupl
         )
     events, ops = (ctypes.c_int64 * steps)(), (ctypes.c_int64 * steps)()
     kernel("tally")(
-        pointer("counts", counts, torch.int32), int64(steps), int64(n // steps * h), int64(h), int64(w),
+        pointer("counts", counts, torch.int32), steps, n // steps * h, h, w,
         pointer("rows", by_row, torch.int32), pointer("columns", by_column, torch.int32), events, ops,
     )  # fmt: skip
     return tuple(events), tuple(ops)

@@ -13,7 +13,7 @@ import torch
 from torch import Tensor
 
 from neuro_engine.kernels import buffers
-from neuro_engine.kernels.native.binding import VALUES, address, call, flat_pointer, int64, kernel
+from neuro_engine.kernels.native.binding import VALUES, address, call, flat_pointer, kernel
 from neuro_engine.kernels.native.checks import check_per_channel, check_shape, empty_maps
 
 MAX_BYTE = 255
@@ -65,7 +65,7 @@ class IntegerWeights:
         self._words.copy_(torch.from_numpy(rows).view(word).view(blocks, block, side, words).permute(0, 2, 3, 1))
         self._budgets = torch.empty(blocks * side, -(-words // _PANEL_PAIRS), dtype=torch.int64, device="cpu")
         if mode == _NARROW:
-            sizes = int64(blocks * side), int64(words)
+            sizes = blocks * side, words
             call(kernel("find_integer_budgets"), address(self._words), *sizes, address(self._budgets), tasks=blocks)
         suits_winograd = self.is_wide and side == 3 and inputs % 2 == 0 and _fit_winograd(values, limit)
         self._fields = self._words.data_ptr(), self._budgets.data_ptr(), mode, suits_winograd, self.scale.data_ptr()
@@ -336,8 +336,8 @@ class IntegerNetwork:
         first = memory[: given.bytes].view(torch.uint8 if given.limit <= MAX_BYTE else torch.int16)
         first.view(x.movedim(1, 3).shape).movedim(3, 1).copy_(x)
         call(
-            kernel("run_integer_network"), self._structs, table.ctypes, int64(len(self.steps)), address(memory),
-            int64(self._padded_place), counted.ctypes if counts else None, dtype == torch.float16,
+            kernel("run_integer_network"), self._structs, table.ctypes, len(self.steps), address(memory),
+            self._padded_place, counted.ctypes if counts else None, dtype == torch.float16,
             tasks=x.numel(),
         )  # fmt: skip
         if not (last := self.formats[-1]).limit:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import ctypes
 import math
 from collections.abc import Sequence
 
@@ -10,7 +9,7 @@ import torch
 from torch import Tensor
 
 from neuro_engine.kernels import buffers
-from neuro_engine.kernels.native.binding import VALUES, address, call, int64, kernel, pointer
+from neuro_engine.kernels.native.binding import VALUES, address, call, kernel, pointer
 from neuro_engine.kernels.native.checks import empty_maps, read_maps, transpose_maps
 
 WIDEST_POOL = 15
@@ -32,7 +31,7 @@ def pool_forward(x: Tensor, k: int) -> tuple[Tensor, Tensor]:
     pooled = (*images, c, h // k, w // k)
     out, winner = empty_maps(pooled, 2, x.dtype), empty_maps(pooled, 2, torch.uint8)
     call(
-        kernel("pool_forward"), address(x), x.dtype == torch.float16, int64(n), int64(h), int64(w), int64(c), int64(k),
+        kernel("pool_forward"), address(x), x.dtype == torch.float16, n, h, w, c, k,
         address(out), address(winner), tasks=n * (h // k),
     )  # fmt: skip
     return out, winner
@@ -50,8 +49,8 @@ def pool_backward(grad: Tensor, winner: Tensor, shape: Sequence[int], k: int) ->
     grad, winner = read_maps("gradient", grad, 2), read_maps("winners", winner, 2, (torch.uint8,))
     out, n = empty_maps(tuple(shape), 2, grad.dtype), math.prod(images)
     call(
-        kernel("pool_backward"), address(grad), address(winner), grad.dtype == torch.float16, int64(n), int64(h),
-        int64(w), int64(c), int64(k), address(out), tasks=n * h,
+        kernel("pool_backward"), address(grad), address(winner), grad.dtype == torch.float16, n, h,
+        w, c, k, address(out), tasks=n * h,
     )  # fmt: skip
     return out
 
@@ -88,7 +87,7 @@ def round_half(x: Tensor, seed: int = 0) -> Tensor:
         out = torch.empty_like(x)
     given, rounded = (values.as_strided((x.numel(),), (1,)) for values in (x, out))  # in the order of memory
     call(
-        kernel("round_half"), pointer("values", given, torch.float32), int64(x.numel()), ctypes.c_uint32(seed),
+        kernel("round_half"), pointer("values", given, torch.float32), x.numel(), seed,
         pointer("result", rounded, torch.float32), tasks=-(-x.numel() // _ROUNDED),
     )  # fmt: skip
     return out

@@ -9,7 +9,7 @@ import torch
 from torch import Tensor
 
 from neuro_engine.kernels import buffers
-from neuro_engine.kernels.native.binding import VALUES, call, int64, kernel, pointer
+from neuro_engine.kernels.native.binding import VALUES, call, kernel, pointer
 from neuro_engine.kernels.native.checks import check_map, check_per_channel, pixels
 from neuro_engine.neuron import LIF
 from neuro_engine.surrogate import Surrogate
@@ -95,7 +95,7 @@ def neuron_forward(
         current.dtype == torch.float16, constant, pointer("scale", scale, torch.float32),
         pointer("shift", shift, torch.float32), pointer("spikes", spikes, *VALUES),
         pointer("membrane", membrane, *VALUES), dtype == torch.float16, pointer("fired", fired, torch.int64),
-        int64(steps), int64(count), int64(c), tasks=blocks,
+        steps, count, c, tasks=blocks,
     )  # fmt: skip
     return spikes, membrane, fired.sum(0)
 
@@ -143,7 +143,7 @@ def neuron_backward(
         kernel("neuron_backward"), ctypes.byref(neuron_struct(neuron, surrogate)), pointer("gradient", grad, *VALUES),
         pointer("membrane", membrane, *VALUES), pointer("result", out, *VALUES), membrane.dtype == torch.float16,
         constant, pointer("current", current, membrane.dtype), None, None, pointer("sums", sums, torch.float32),
-        pointer("non-zeros", nonzeros, torch.int32), int64(steps), int64(count), int64(c), tasks=blocks,
+        pointer("non-zeros", nonzeros, torch.int32), steps, count, c, tasks=blocks,
     )  # fmt: skip
     return out, sums.sum(0, dtype=torch.float64), nonzeros
 
@@ -154,8 +154,8 @@ def integrate(x: Tensor, neuron: LIF, *, backward: bool = False) -> Tensor:
         raise ValueError(f"current: expected (T, B, O), got {tuple(x.shape)}")
     x, out = x.contiguous(), buffers.empty(x.shape, torch.float32)
     call(
-        kernel("integrate"), pointer("current", x, torch.float32), ctypes.c_float(neuron.leak),
-        ctypes.c_float(neuron.gain), backward, int64(len(x)), int64(x.shape[1] * x.shape[2]),
+        kernel("integrate"), pointer("current", x, torch.float32), neuron.leak,
+        neuron.gain, backward, len(x), x.shape[1] * x.shape[2],
         pointer("result", out, torch.float32), tasks=1,
     )  # fmt: skip
     return out

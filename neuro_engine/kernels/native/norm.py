@@ -7,7 +7,7 @@ from typing import NamedTuple
 import torch
 from torch import Tensor
 
-from neuro_engine.kernels.native.binding import VALUES, call, int64, kernel, pointer
+from neuro_engine.kernels.native.binding import VALUES, call, kernel, pointer
 from neuro_engine.kernels.native.checks import check_map, check_per_channel, pixels
 
 _ROWS = 1024  # as in csrc
@@ -20,7 +20,7 @@ def channel_statistics(y: Tensor) -> tuple[Tensor, Tensor]:
     tasks = -(-count // _ROWS)
     sums = torch.empty(tasks, 2, c)
     call(
-        kernel("channel_sums"), pointer("map", y, *VALUES), y.dtype == torch.float16, int64(count), int64(c),
+        kernel("channel_sums"), pointer("map", y, *VALUES), y.dtype == torch.float16, count, c,
         pointer("sums", sums, torch.float32), tasks=tasks,
     )  # fmt: skip
     mean, square = (sums.sum(0, dtype=torch.float64) / count).unbind()
@@ -98,7 +98,7 @@ def norm_backward_(grad: Tensor, y: Tensor, a: Tensor, b: Tensor, d: Tensor) -> 
     nonzeros = torch.empty((y.shape[0], *y.shape[2:]), dtype=torch.int32)
     call(
         kernel("norm_backward"), pointer("gradient", grad, y.dtype), pointer("map", y, *VALUES),
-        y.dtype == torch.float16, *(pointer("factors", x, torch.float32) for x in factors), int64(count), int64(c),
+        y.dtype == torch.float16, *(pointer("factors", x, torch.float32) for x in factors), count, c,
         pointer("non-zeros", nonzeros, torch.int32), tasks=-(-count // _ROWS),
     )  # fmt: skip
     return nonzeros

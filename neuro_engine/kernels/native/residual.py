@@ -10,7 +10,7 @@ import torch
 from torch import Tensor
 
 from neuro_engine.kernels import buffers
-from neuro_engine.kernels.native.binding import address, call, flat_pointer, int64, kernel, pointer
+from neuro_engine.kernels.native.binding import address, call, flat_pointer, kernel, pointer
 from neuro_engine.kernels.native.checks import check_map, check_shape
 from neuro_engine.kernels.native.layer import LayerStruct
 from neuro_engine.kernels.native.training import SynapseCounts
@@ -85,7 +85,7 @@ class ResidualNetwork:
         if not (ends or (steps[-1].is_current and steps[-1].learns)):
             raise ValueError("steps: expected features, or a last step that learns and has no neurons")
         self._bytes = (ctypes.c_size_t * 2)()
-        kernel("measure_residual")(self._steps, int64(len(steps)), self._bytes)
+        kernel("measure_residual")(self._steps, len(steps), self._bytes)
 
     def forward(self, x: Tensor, convs: Sequence[ConvTensors]) -> ResidualPass | None:
         """FP of the input (N, C, H, W). None if weights are not finite."""
@@ -97,8 +97,8 @@ class ResidualNetwork:
         numbers = (ctypes.c_int64 * (len(self._steps) * _NUMBERS))()
         invalid = ctypes.c_int32(0)
         call(
-            kernel("residual_forward"), self._steps, int64(len(self._steps)), self._point(convs),
-            pointer("input", x, torch.float16), address(record), address(shared), address(sums), int64(self._features),
+            kernel("residual_forward"), self._steps, len(self._steps), self._point(convs),
+            pointer("input", x, torch.float16), address(record), address(shared), address(sums), self._features,
             numbers, ctypes.byref(invalid), tasks=g.n * g.oh,
         )  # fmt: skip
         return None if invalid.value else ResidualPass(sums, x, record, numbers[:])
@@ -121,8 +121,8 @@ class ResidualNetwork:
         shared = buffers.empty((self._bytes[1],), torch.uint8)
         numbers = (ctypes.c_int64 * (len(self._steps) * _NUMBERS))(*done.numbers)
         call(
-            kernel("residual_backward"), self._steps, int64(len(self._steps)), addresses, address(done.input),
-            address(done.record), address(shared), pointer("gradient", grad, torch.float32), int64(self._features),
+            kernel("residual_backward"), self._steps, len(self._steps), addresses, address(done.input),
+            address(done.record), address(shared), pointer("gradient", grad, torch.float32), self._features,
             numbers, tasks=self._first.n * self._first.oh,
         )  # fmt: skip
         return grads, numbers[:]

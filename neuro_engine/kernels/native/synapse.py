@@ -10,7 +10,7 @@ import torch
 from torch import Tensor
 
 from neuro_engine.kernels import buffers
-from neuro_engine.kernels.native.binding import VALUES, call, int64, kernel, pointer
+from neuro_engine.kernels.native.binding import VALUES, call, kernel, pointer
 from neuro_engine.kernels.native.checks import check_map, check_per_channel, check_shape
 from neuro_engine.kernels.native.events import SOURCES, Geometry, Spikes, source_of
 from neuro_engine.kernels.native.neuron import NeuronStruct, neuron_struct, step_blocks
@@ -99,7 +99,7 @@ def _run_gather(
     call(
         kernel("synapse_gather"), ctypes.byref(g), kind, pointer("events", events, SOURCES[kind]),
         pointer("rows", rows, *VALUES), rows.dtype == torch.float16, pointer("bias", bias, torch.float32),
-        neuron and ctypes.byref(neuron), int64(1 if fired is None else len(fired)), pointer("result", out, *VALUES),
+        neuron and ctypes.byref(neuron), 1 if fired is None else len(fired), pointer("result", out, *VALUES),
         pointer("membrane", membrane, out.dtype), out.dtype == torch.float16, pointer("fired", fired, torch.int64),
         tasks=g.n * g.oh,
     )  # fmt: skip
@@ -171,7 +171,7 @@ def scatter(x: Tensor | Spikes, grad: Tensor, geometry: Geometry, weight_shape: 
     call(
         kernel("synapse_scatter"), ctypes.byref(geometry), kind, pointer("events", source, SOURCES[kind]),
         pointer("gradient", grad, *VALUES), grad.dtype == torch.float16,
-        pointer("parts", partial.view(-1), torch.float32), int64(chunks), tasks=tasks,
+        pointer("parts", partial.view(-1), torch.float32), chunks, tasks=tasks,
     )  # fmt: skip
     return sum_partial_gradients(partial, weight_shape)
 

@@ -11,7 +11,7 @@ import torch
 from torch import Tensor
 
 from neuro_engine.kernels import buffers
-from neuro_engine.kernels.native.binding import address, call, int64, kernel, pointer
+from neuro_engine.kernels.native.binding import address, call, kernel, pointer
 from neuro_engine.kernels.native.chain import StageKind
 from neuro_engine.kernels.native.checks import check_map, check_shape
 from neuro_engine.kernels.native.layer import LayerStruct, Steps
@@ -79,7 +79,7 @@ class TrainingChain:
         outputs = [max(1, s.layer.repeats) * g.n * g.oh * g.ow * g.oc for s, g in zip(stages, geometries, strict=True)]
         if inputs[1:] != outputs[:-1] or (kinds[0], kinds[-1]) != (StageKind.LAYER, StageKind.READOUT):
             raise ValueError(f"stages: expected a chain from a layer to a readout, got maps of {inputs} and {outputs}")
-        self._stages, self._count = (TrainingStage * len(stages))(*stages), int64(len(stages))
+        self._stages, self._count = (TrainingStage * len(stages))(*stages), len(stages)
         self._shapes, self._dtype, self._first = list(shapes), dtype, self._stages[0].layer.forward
         self._learned = sum(place >= 0 for stage in stages for place in stage.places[:LEARNED])
         self._strides = [torch.empty(shape, device="meta").stride() for shape in shapes[: self._learned]]

@@ -10,7 +10,7 @@ import torch
 from torch import Tensor
 
 from neuro_engine.kernels import buffers
-from neuro_engine.kernels.native.binding import VALUES, call, flat_pointer, int64, kernel, pointer
+from neuro_engine.kernels.native.binding import VALUES, call, flat_pointer, kernel, pointer
 from neuro_engine.kernels.native.checks import check_per_channel
 
 UNIT = 16
@@ -38,7 +38,7 @@ def to_half(x: Tensor) -> tuple[Tensor, bool]:
     out = buffers.empty_strided(x.shape, x.stride(), torch.float16)
     overflow = ctypes.c_int32(0)
     call(
-        kernel("to_half"), flat_pointer("weights", x, torch.float32), int64(x.numel()),
+        kernel("to_half"), flat_pointer("weights", x, torch.float32), x.numel(),
         flat_pointer("result", out, torch.float16), ctypes.byref(overflow),
         tasks=-(-x.numel() // _STRIP),
     )  # fmt: skip
@@ -79,7 +79,7 @@ def unscale(gradients: Sequence[Tensor], factor: float) -> bool:
     sizes = (ctypes.c_int64 * len(gradients))(*[x.numel() for x in gradients])
     overflow = ctypes.c_int32(0)
     call(
-        kernel("unscale"), addresses, sizes, int64(len(gradients)), ctypes.c_float(factor), ctypes.byref(overflow),
+        kernel("unscale"), addresses, sizes, len(gradients), factor, ctypes.byref(overflow),
         tasks=sum(sizes) // (8 * _STRIP),
     )  # fmt: skip
     return not overflow.value
@@ -103,7 +103,7 @@ def standardise(rows: Tensor, gain: Tensor, epsilon: float) -> tuple[Tensor, Ten
     mean, inverse = torch.empty(outputs), torch.empty(outputs)
     call(
         kernel("standardise"), flat_pointer("weights", rows, torch.float32), pointer("gain", factor, torch.float32),
-        int64(outputs), int64(fan_in), ctypes.c_float(epsilon), flat_pointer("result", out, torch.float32),
+        outputs, fan_in, epsilon, flat_pointer("result", out, torch.float32),
         pointer("mean", mean, torch.float32), pointer("inverse", inverse, torch.float32), tasks=outputs,
     )  # fmt: skip
     return out, mean, inverse
@@ -124,7 +124,7 @@ def standardise_backward(
     call(
         kernel("standardise_backward"), flat_pointer("gradient", grad, torch.float32),
         flat_pointer("weights", rows, torch.float32), *(pointer("factors", x, torch.float32) for x in factors),
-        int64(outputs), int64(fan_in), flat_pointer("result", rows_grad, torch.float32),
+        outputs, fan_in, flat_pointer("result", rows_grad, torch.float32),
         pointer("result", gain_grad, torch.float32), tasks=outputs,
     )  # fmt: skip
     return rows_grad, gain_grad
@@ -146,7 +146,7 @@ def arrange_weights(weight: Tensor, *, transposed: bool) -> Tensor:
     listed, length = (a, b) if transposed else (b, a)
     out = buffers.empty((taps * listed, row_length(length)), weight.dtype)
     call(
-        kernel("arrange"), source, weight.dtype == torch.float16, int64(a), int64(b), int64(taps), transposed,
+        kernel("arrange"), source, weight.dtype == torch.float16, a, b, taps, transposed,
         pointer("rows", out, *VALUES), tasks=-(-length // BLOCK),
     )  # fmt: skip
     return out
@@ -163,8 +163,8 @@ def sum_partial_gradients(partial: Tensor, weight_shape: Sequence[int]) -> Tenso
     outputs = weight_shape[0]
     out = buffers.empty((outputs, inputs * taps), torch.float32)
     call(
-        kernel("collect"), pointer("parts", partial.view(-1), torch.float32), int64(chunks), int64(outputs),
-        int64(inputs), int64(taps), pointer("result", out, torch.float32), tasks=-(-outputs // BLOCK),
+        kernel("collect"), pointer("parts", partial.view(-1), torch.float32), chunks, outputs,
+        inputs, taps, pointer("result", out, torch.float32), tasks=-(-outputs // BLOCK),
     )  # fmt: skip
     return out.view(tuple(weight_shape))
 

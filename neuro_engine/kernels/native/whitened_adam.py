@@ -10,7 +10,7 @@ from typing import NamedTuple
 import torch
 from torch import Tensor
 
-from neuro_engine.kernels.native.binding import call, flat_pointer, int64, kernel
+from neuro_engine.kernels.native.binding import call, flat_pointer, kernel
 from neuro_engine.kernels.native.weights import UNIT, outputs_last_pointer
 
 _MAX_INPUTS = 1 << 15  # their square is an offset of 32 bits
@@ -61,7 +61,7 @@ def can_update(weight: Tensor) -> bool:
 def update_convs(updates: Sequence[ConvUpdate], betas: tuple[float, float], epsilon: float) -> None:
     """Change weights, biases and moments in place."""
     structs = (_ConvStruct * len(updates))(*[_describe(update, betas, epsilon) for update in updates])
-    call(kernel("whitened_adam"), structs, int64(len(updates)), tasks=sum(struct.sizes[0] for struct in structs))
+    call(kernel("whitened_adam"), structs, len(updates), tasks=sum(struct.sizes[0] for struct in structs))
     torch.autograd.graph.increment_version([x for update in updates for x in (update.weight, update.bias)])
 
 
