@@ -207,6 +207,14 @@ TABLES: Final[Mapping[str, Sequence[Table]]] = {
         Table("Whole runs", "measured", ("variant", "code"), {"run_cpu_s": "CPU s", "upload_mb": "uploads, MB"}),
         Table("CPU s for one image", "measured", ("variant",), {"ours_s": "NeuroFed", "onnx_s": "ONNX Runtime"}),
     ),
+    "installation": (
+        Table(
+            "CPU seconds",
+            "measured",
+            ("code",),
+            {f"{step}_cpu_s": step for step in ("packages", "import", "kernels", "total")},
+        ),
+    ),
     "pictures.camera_noise": (
         Table("LPIPS; lower is better", "measured", ("variant",), {"lpips": ""}, "set"),
         Table("Y-PSNR, dB", "measured", ("variant",), {"psnr_db": ""}, "set"),

@@ -268,11 +268,11 @@ make_environment() {
   fi
 }
 
-# Only uv knows where the torch without CUDA is, which is a tenth in size, and which one fits the driver of a GPU
-install_torch_with_uv() { # BACKEND
-  $pip --quiet --force-reinstall uv &&
-    "$environment/bin/uv" pip install --python "$environment/bin/python" --constraint "$PIP_CONSTRAINT" \
-      --torch-backend "$1" ${new_device:+--reinstall-package torch} torch
+run_installer() { "$environment/bin/python" "$here/install_packages.py" "$@"; }
+
+# The torch without CUDA is a tenth in size, and a GPU needs the one that fits its driver
+install_torch() { # BACKEND
+  run_installer -c "$constraints" --torch-backend "$1" ${new_device:+--reinstall-package torch} torch
 }
 
 has_own_index() {
@@ -281,23 +281,26 @@ has_own_index() {
 
 # The pinned dependencies come from the board's package index, and its compiler builds the kernels
 install_source() (
-  export PIP_CONSTRAINT="$environment/constraints.txt"
-  cp "$source/constraints.txt" "$PIP_CONSTRAINT"
+  constraints="$environment/constraints.txt"
+  cp "$source/constraints.txt" "$constraints"
   case $device,$(uname -m) in
-    cuda*) install_torch_with_uv auto || return 1 ;;
-    *,x86_64) has_own_index || install_torch_with_uv cpu || echo "install.sh: pip installs its own torch, which may have CUDA" >&2 ;;
-    *) sed -i 's/^torch==.*/torch==2.9.1/' "$PIP_CONSTRAINT" ;; # the last one for ARM without CUDA in the usual index
+    cuda*) install_torch auto || return 1 ;;
+    *,x86_64) has_own_index || install_torch cpu || echo "install.sh: installing the usual torch instead, which may have CUDA" >&2 ;;
+    *) sed -i 's/^torch==.*/torch==2.9.1/' "$constraints" ;; # the last one for ARM without CUDA in the usual index
   esac
-  $pip --quiet hatchling && $pip --no-build-isolation "$source${extras:+[$extras]}"
+  run_installer -c "$constraints" hatchling &&
+    run_installer -c "$constraints" --no-build-isolation "$source${extras:+[$extras]}"
 )
 
 install_packages() (
   export TMPDIR="$environment/tmp" # /tmp is often in memory, and too small for torch
   mkdir -p "$TMPDIR"
   trap 'rm -rf "$TMPDIR"' EXIT
-  pip="$environment/bin/python -m pip install"
+  export UV_NO_CACHE=1         # the cache would stay on the board's small disk
+  export UV_COMPILE_BYTECODE=1 # the worker cannot write to its environment
   if [ -n "$wheels" ]; then
-    $pip --quiet --upgrade --pre --no-index --find-links "$wheels" "neurofed${extras:+[$extras]}" ${new_device:+torch} ||
+    run_installer --wheels "$wheels" --pre --upgrade-package neurofed ${new_device:+--upgrade-package torch} \
+      "neurofed${extras:+[$extras]}" ${new_device:+torch} ||
       fail "expected that the wheels in $wheels install, got the error above. If one is missing, make the folder again:
   deploy/release.sh${extras:+ --extras $extras}"
   else

@@ -230,8 +230,7 @@ for folder; do :; done
 site=$($PYTHON -c 'import sys; print("lib/python%d.%d/site-packages" % sys.version_info[:2])')
 mkdir -p "$folder/bin" "$folder/$site"
 printf '#!/bin/sh\\necho "$@" >>$ROOT/calls\\n[ "$3" != doctor ] || [ ! -e $ROOT/unfit ]\\n' >"$folder/bin/python"
-cp "$folder/bin/python" "$folder/bin/uv"
-chmod +x "$folder/bin/python" "$folder/bin/uv"
+chmod +x "$folder/bin/python"
 """
 
 

@@ -30,29 +30,28 @@ def write_program(path: Path, text: str) -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    ("pip_setting", "gpu", "uv_status", "installers"),
+    ("pip_setting", "gpu", "asks_for_cpu_torch"),
     [
-        ({}, False, 1, ["pip", "uv", "pip"]),
-        ({}, True, 0, ["pip"]),
-        ({"PIP_FIND_LINKS": "wheels"}, False, 0, ["pip"]),
-        ({"PIP_INDEX_URL": "file:///index"}, False, 0, ["pip"]),
-        ({"PIP_EXTRA_INDEX_URL": "file:///index"}, False, 0, ["pip"]),
-        ({"PIP_NO_INDEX": "1"}, False, 0, ["pip"]),
-        ({"PIP_NO_INDEX": "0", "PIP_TIMEOUT": "9"}, False, 0, ["pip", "uv", "pip"]),
+        ({}, False, True),
+        ({}, True, False),
+        ({"PIP_FIND_LINKS": "wheels"}, False, False),
+        ({"PIP_INDEX_URL": "file:///index"}, False, False),
+        ({"PIP_EXTRA_INDEX_URL": "file:///index"}, False, False),
+        ({"PIP_NO_INDEX": "1"}, False, False),
+        ({"PIP_NO_INDEX": "0", "PIP_TIMEOUT": "9"}, False, True),
     ],
 )
-def test_make_avoids_cuda_unless_there_is_a_gpu_or_pip_is_configured(tmp_path, pip_setting, gpu, uv_status, installers):
-    """The real pip reads the configuration. Programs that only write down their arguments stand for the installers."""
+def test_make_avoids_cuda_unless_there_is_a_gpu_or_pip_is_configured(tmp_path, pip_setting, gpu, asks_for_cpu_torch):
+    """The real pip reads the configuration. The installer only notes its arguments, and cannot get the CPU's torch."""
     for name in ("Makefile", "deploy", "pyproject.toml", "constraints.txt"):
         (tmp_path / name).symlink_to(ROOT / name)
     real_config = f'[ "$3" != config ] || exec {shlex.quote(sys.executable)} "$@"'
-    write_program(tmp_path / ".venv/bin/python", f'{real_config}\nshift; echo "$@" >>calls')
-    write_program(tmp_path / ".venv/bin/uv", f'echo uv "$@" >>calls; exit {uv_status}')
+    write_program(tmp_path / ".venv/bin/python", f'{real_config}\necho "$@" >>calls; [ "$4" != --torch-backend ]')
     write_program(tmp_path / "bin/nvidia-smi", "echo 'GPU 0: any'" if gpu else "echo 'No devices found.'; exit 6")
     environment = {"PATH": f"{tmp_path}/bin:{os.environ['PATH']}", "PIP_CONFIG_FILE": os.devnull, **pip_setting}
     subprocess.run(["make", "-s", ".venv/run", "PYTHON=true"], cwd=tmp_path, env=environment, check=True)
     calls = (tmp_path / "calls").read_text().splitlines()
-    assert [call.split()[0] for call in calls] == installers
+    assert ("--torch-backend cpu" in calls[0]) == asks_for_cpu_torch
     assert all("-c constraints.txt" in call for call in calls)
     assert calls[-1].endswith(".[images]")
 
