@@ -21,6 +21,7 @@ LONGEST_FILES = (
     "e2e/test_keep_learning.py",
     "e2e/test_round_of_sums.py",
     "e2e/test_package.py",
+    "e2e/test_flower_engines.py",
     "unit/docs/test_examples.py",
 )
 LONGEST_TEST = "test_each_option_meets_each_other"

@@ -52,6 +52,15 @@ def test_the_app_can_be_told_all_that_a_run_can() -> None:
     assert app["config"] == spec.to_run_config(spec.default_spec())
 
 
+def test_a_node_trains_a_round_on_the_superlink(tmp_path: Path) -> None:
+    with start_flower(tmp_path, 1, PATIENCE_S) as deployment:
+        deployment.submit('preset="tiny" workers=1 num-server-rounds=1 local-steps=2')
+        report = deployment.report()
+    assert len(_digests(report)) == 1
+    assert report["rounds"][0]["updates"] == 1
+    assert report["final"]["energy_j"] > 0
+
+
 @pytest.mark.drill
 @pytest.mark.slow
 def test_a_stock_deployment_with_tls_and_known_nodes_trains_the_same_bits_and_can_be_watched(

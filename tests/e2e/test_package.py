@@ -17,6 +17,7 @@ from support.common import need_program
 
 import neuro_engine.moved
 import neurofed.moved
+from neuro_engine.kernels import build
 
 ROOT = Path(__file__).resolve().parents[2]
 PACKAGES = ("neurofed", "neuro_engine", "workloads", "server", "worker")
@@ -30,7 +31,11 @@ def dist(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """A folder with the source archive, made of the checkout, and the wheel, made of the archive."""
     folder = tmp_path_factory.mktemp("dist")
     command = [sys.executable, "-m", "build", "--no-isolation", "--outdir", str(folder), str(ROOT)]
-    done = subprocess.run(command, capture_output=True, text=True, check=False)
+    # Full optimisation would take a minute. The images and the board of the other tests have it
+    compiler = tmp_path_factory.mktemp("compiler") / "cc"
+    compiler.write_text(f'#!/bin/sh\nexec {build.compiler()} "$@" -Og\n')
+    compiler.chmod(0o755)
+    done = subprocess.run(command, env=os.environ | {"CC": str(compiler)}, capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stdout + done.stderr
     return folder
 
@@ -41,7 +46,6 @@ def wheel(dist: Path) -> Path:
     return found
 
 
-@pytest.mark.drill
 def test_the_wheel_is_small_and_has_all_that_lies_beside_the_code(wheel: Path) -> None:
     assert wheel.stat().st_size <= MOST_WHEEL_BYTES
     with zipfile.ZipFile(wheel) as opened:
@@ -57,7 +61,6 @@ def test_the_wheel_is_small_and_has_all_that_lies_beside_the_code(wheel: Path) -
     assert sorted(ours - packed) == []
 
 
-@pytest.mark.drill
 def test_the_source_archive_has_nothing_that_merely_lies_in_the_checkout(dist: Path) -> None:
     (archive,) = dist.glob("*.tar.gz")
     with tarfile.open(archive) as opened:
@@ -122,7 +125,6 @@ def test_mypy_resolves_each_old_import_path(place: Path, tmp_path: Path) -> None
     assert "-> neurofed.events.log.EventLog" in done.stdout
 
 
-@pytest.mark.drill
 def test_the_wheel_alone_does_the_main_job(wheel: Path, place: Path, tmp_path: Path) -> None:
     python = place / "bin" / "python"
     (site,) = place.glob("lib/python*/site-packages")
@@ -140,7 +142,8 @@ def test_the_wheel_alone_does_the_main_job(wheel: Path, place: Path, tmp_path: P
     kernels = "from neuro_engine.kernels import build as b; print(b.level(), b.find()[1], b.find(b.AGGREGATION)[1])"
     found = output(str(python), "-c", kernels)
     assert found.startswith("None") or found.count("built with the package") == 2
-    report = json.loads(output(str(place / "bin" / "neurofed"), "run", "--preset", "tiny", "--http", "off", "--json"))
+    options = ("--preset", "tiny", "--rounds", "1", "--http", "off", "--json")
+    report = json.loads(output(str(place / "bin" / "neurofed"), "run", *options))
     assert report["workers"] == 5
     assert len(report["rounds"]) == report["spec"]["rounds"]
     assert report["final"]["energy_j"] > 0

@@ -1,7 +1,8 @@
 """The README's three uses together: Compose starts, a board joins by its line, and a browser asks the trained model.
 
-Each test builds on the one before. The videos are real if NEUROFED_DATA names them, and else generated. The board is a
-container with systemd, and without a compiler. Its package index is the mirror of deploy/ci/engine.sh.
+CI runs each use once. The drills then manage the same boards, and each builds on the one before. The videos are real if
+NEUROFED_DATA names them, and else generated. The board is a container with systemd, and without a compiler. Its package
+index is the mirror of deploy/ci/engine.sh.
 """
 
 import contextlib
@@ -22,7 +23,7 @@ from support.docker import ROOT, choose_oldest_compose, copy_compose_files, forw
 from support.folders import CLASSES, write_video
 from support.testbed.processes import free_port
 
-pytestmark = [pytest.mark.e2e, pytest.mark.drill, pytest.mark.timeout(1800)]
+pytestmark = [pytest.mark.e2e, pytest.mark.timeout(1800)]
 
 HOST = "172.17.0.1"
 """The engine's own address, in the network of deploy/ci/engine.sh."""
@@ -76,7 +77,7 @@ def videos(tmp_path_factory):
 
 @pytest.fixture(scope="module")
 def shell(videos, tmp_path_factory):
-    """Runs commands in a clone. Returns their output."""
+    """Runs commands in a clone whose containers are up. Returns their output."""
     clone = copy_compose_files(tmp_path_factory.mktemp("clone"))
     (clone / "deploy/.env").write_text(f"NEUROFED_WORKER_DATA={videos[0]}/parts\n")
     environment = os.environ | {"COMPOSE_PROJECT_NAME": "neurofed-uses", "NEUROFED_PAGE": f"127.0.0.1:{free_port()}"}
@@ -90,8 +91,12 @@ def shell(videos, tmp_path_factory):
         return done.stdout
 
     run(REMOVE_ALL)
-    yield run
-    run(REMOVE_ALL)
+    try:
+        start, _ = read_commands("compose").strip().splitlines()
+        run(start)
+        yield run
+    finally:
+        run(REMOVE_ALL)
 
 
 @contextlib.contextmanager
@@ -119,9 +124,30 @@ def start_board(name, videos):
 
 
 @pytest.fixture(scope="module")
-def board(videos):
+def line(shell):
+    return shell(read_commands("boards").replace("agg.example", HOST))
+
+
+@pytest.fixture(scope="module")
+def board(videos, line):
+    """It has refused a changed installer, and then joined by its line."""
     with start_board("neurofed-uses-board", videos) as board:
+        code, told = board.try_command("sh", "-c", line.replace(" && echo", ' && echo >>"$f" && echo', 1))
+        assert (code, "FAILED" in told) == (1, True)
+        assert board.try_command("test", "-e", "/opt/neurofed")[0] == 1
+
+        board("sh", "-c", "useradd pi && echo 'pi ALL=(ALL) NOPASSWD: ALL' >/etc/sudoers.d/pi")
+        told = board("runuser", "-u", "pi", "--", "sh", "-c", line)
+        assert "the worker has joined" in told
+        assert re.search("kernels .*built with the package", told)
         yield board
+
+
+@pytest.fixture(scope="module")
+def run_options(shell, videos):
+    folder, _, options = videos
+    shell(f"docker compose cp {folder}/resnet.safetensors aggregator:/cache/")
+    return f"{options} --data own --set workload.backbone=/cache/resnet.safetensors"
 
 
 @pytest.fixture(scope="module")
@@ -147,11 +173,23 @@ def page(shell):
 
 
 def test_compose_starts_five_workers(shell):
-    start, _ = read_commands("compose").strip().splitlines()
-    shell(start)
     assert len(json.loads(shell("docker compose run --rm cli workers --json"))) == 5
 
 
+def test_the_workers_reach_neither_the_host_nor_the_outside(shell):
+    def list_networks(service):
+        (container,) = json.loads(shell(f"docker inspect neurofed-uses-{service}-1"))
+        return list(container["NetworkSettings"]["Networks"])
+
+    workers, front = json.loads(shell("docker network inspect neurofed-uses_workers neurofed-uses_front"))
+    assert (workers["Internal"], front["Internal"]) == (True, False)
+    assert list_networks("worker") == [workers["Name"]]
+    assert front["Name"] in list_networks("aggregator")
+    on_the_host = "docker run --rm --network host --entrypoint ip neurofed-worker"
+    assert shell(f"{on_the_host} -4 address show br-{workers['Id'][:12]}") == ""
+
+
+@pytest.mark.drill
 def test_the_dialog_says_what_to_change_until_the_host_has_a_name(page):
     page.get_by_role("button", name="Add a board").click()
     page.get_by_role("button", name="Make the line").click()
@@ -159,17 +197,8 @@ def test_the_dialog_says_what_to_change_until_the_host_has_a_name(page):
     assert page.locator("#invite-steps li").count() == 0
 
 
-def test_a_board_joins_by_its_line_and_only_once(shell, board):
-    line = shell(read_commands("boards").replace("agg.example", HOST))
-
-    code, told = board.try_command("sh", "-c", line.replace(" && echo", ' && echo >>"$f" && echo', 1))
-    assert (code, "FAILED" in told) == (1, True), "a changed installer"
-    assert board.try_command("test", "-e", "/opt/neurofed")[0] == 1
-
-    board("sh", "-c", "useradd pi && echo 'pi ALL=(ALL) NOPASSWD: ALL' >/etc/sudoers.d/pi")
-    told = board("runuser", "-u", "pi", "--", "sh", "-c", line)
-    assert "the worker has joined" in told
-    assert re.search("kernels .*built with the package", told)
+def test_a_board_joins_by_its_line_and_only_once(shell, board, line):
+    assert board("sh", "-c", "cat /opt/neurofed/a/lib/*/site-packages/torch-*/INSTALLER").strip() == "uv"
     assert board(NEUROFED, "--version") == shell("docker compose run --rm cli --version")
     assert shell("docker compose exec aggregator find /tls /runs /pki -name ca.key") == ""
 
@@ -177,13 +206,10 @@ def test_a_board_joins_by_its_line_and_only_once(shell, board):
     assert (code, "already used" in told) == (8, True)
 
 
-def test_all_six_train_a_round(shell, videos):
-    folder, _, options = videos
+def test_all_six_train_a_round(shell, board, run_options):
     _, submit = read_commands("compose").strip().splitlines()
     _, monitor = read_commands("monitor").strip().splitlines()
-    shell(f"docker compose cp {folder}/resnet.safetensors aggregator:/cache/")
-    options += " --data own --run-id six --set workload.backbone=/cache/resnet.safetensors"
-    shell(f"{submit.replace('--rounds 3', '--rounds 1')} {options}")
+    shell(f"{submit.replace('--rounds 3', '--rounds 1')} {run_options} --run-id six")
     shell(monitor)
     report = json.loads(shell("docker compose exec aggregator cat /runs/six/report.json"))
     trained = {worker["name"] for worker in report["rounds"][-1]["workers"] if worker["state"] == "done"}
@@ -196,6 +222,7 @@ def test_a_browser_uploads_a_clip_and_gets_its_class(page, videos):
     assert upload(page, clip).startswith(label)
 
 
+@pytest.mark.drill
 def test_the_dialog_gives_the_line_for_an_upgrade_which_keeps_a_changed_option(page, board):
     board("/opt/neurofed/install.sh", "--memory", "900M")
     code, told = board.try_command("/opt/neurofed/install.sh", "--memory", "2G", "--chip", "/etc/hostname")
@@ -208,6 +235,7 @@ def test_the_dialog_gives_the_line_for_an_upgrade_which_keeps_a_changed_option(p
     assert board.unit("MemoryMax") == str(900 << 20)
 
 
+@pytest.mark.drill
 def test_the_board_can_be_revoked(shell, board):
     assert "board-1" in shell("docker compose run --rm provision provision revoke board-1")
     code, told = board.try_command("/opt/neurofed/install.sh")
@@ -219,6 +247,7 @@ def list_conditions(shell, *options):
     return {row["name"]: row["condition"] for row in listed if not row["name"].startswith("worker-")}
 
 
+@pytest.mark.drill
 def test_two_boards_join_by_one_line_and_a_third_is_refused(shell, board, second_board, videos):
     assert list_conditions(shell) == {"board-1": "removed"}
     line = shell("docker compose run --rm cli invite hall --uses 2 --data own=/srv/videos")
@@ -231,9 +260,9 @@ def test_two_boards_join_by_one_line_and_a_third_is_refused(shell, board, second
     assert list_conditions(shell) == {"neurofed-uses-board": "idle", "neurofed-uses-board-2": "idle"}
 
 
-def test_a_run_finishes_without_a_board_that_is_removed_during_it(shell, second_board, videos):
-    options = f"{videos[2]} --data own --run-id seven --rounds 3 --set workload.backbone=/cache/resnet.safetensors"
-    shell(f"docker compose run --rm cli submit {options}")
+@pytest.mark.drill
+def test_a_run_finishes_without_a_board_that_is_removed_during_it(shell, second_board, run_options):
+    shell(f"docker compose run --rm cli submit {run_options} --run-id seven --rounds 3")
     events = "docker compose exec aggregator cat /runs/seven/events.jsonl"
     wait_until(lambda: re.search(r'"task_sent".*board-2", ?"round": ?1', shell(events)), "the first round")
     assert "neurofed-uses-board-2" not in list_conditions(shell, "--remove", "neurofed-uses-board-2")
@@ -243,6 +272,7 @@ def test_a_run_finishes_without_a_board_that_is_removed_during_it(shell, second_
     wait_until(lambda: second_board.unit("ExecMainStatus") == "53", "the end of its tries")
 
 
+@pytest.mark.drill
 def test_after_uninstalling_a_board_has_no_key_and_no_cached_example(second_board):
     def search():
         places = "/etc /home /opt /root /run /tmp /var"
@@ -258,6 +288,7 @@ def test_after_uninstalling_a_board_has_no_key_and_no_cached_example(second_boar
     assert second_board("find", "/srv/videos") == videos
 
 
+@pytest.mark.drill
 def test_fewer_workers_keep_the_lowest_names(shell):
     shell("echo 'NEUROFED_WORKERS=2\nNEUROFED_WORKER_THREADS=1' >>deploy/.env && docker compose up --detach --wait")
 

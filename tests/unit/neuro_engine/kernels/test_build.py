@@ -18,21 +18,14 @@ from neuro_engine.trace import Trace
 needs_compiler = pytest.mark.skipif(build.level() is None or build.compiler() is None, reason="no C compiler")
 
 
-@pytest.fixture(scope="module")
-def folder(tmp_path_factory):
-    """A cache of these tests' own, so that the kernels are compiled once for all of them."""
-    return tmp_path_factory.mktemp("kernels")
-
-
 @pytest.fixture
-def ask_again(monkeypatch, folder):
+def ask_again(monkeypatch):
     """Forgets what this process has found out about the machine, as a new process would begin."""
 
     def forget():
         for found in (build.find, native.library):
             found.cache_clear()
 
-    monkeypatch.setenv("NEUROFED_CACHE", str(folder))
     monkeypatch.delenv("NEUROFED_CROSSOVER", raising=False)
     forget()
     yield forget
@@ -122,14 +115,14 @@ def test_a_slow_compiler_is_awaited_and_not_in_silence(tmp_path, monkeypatch, ca
 @pytest.mark.drill
 @pytest.mark.slow
 @needs_compiler
-def test_every_level_of_this_processor_gives_the_same_bits(folder, monkeypatch, ask_again):
+def test_every_level_of_this_processor_gives_the_same_bits(tmp_path, monkeypatch, ask_again):
     monkeypatch.setenv("NEUROFED_CROSSOVER", "1.1")
     levels = list(build.LEVELS)
     usable = levels[levels.index(build.level()) :] if build.level() in levels else [build.level()]
     found = []
     for level in usable:
-        path = folder / build.library_name(level)
-        library = ctypes.CDLL(str(path if path.exists() else build.compile_library(folder, level)))
+        path = build.cache_folder() / build.library_name(level)
+        library = ctypes.CDLL(str(path if path.exists() else build.compile_library(tmp_path, level)))
         monkeypatch.setattr(native.binding, "library", lambda library=library: library)
         found.append(_step())
     assert all(result == found[0] for result in found)
