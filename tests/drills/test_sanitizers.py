@@ -11,8 +11,8 @@ from support.common import need_program
 from neuro_engine.kernels import build
 
 ROOT = Path(__file__).parents[2]
-# These come after the build's own options. With -O3, the instrumented code would compile for many minutes
-OPTIONS = "-O2 -g1 -fsanitize=address,undefined -fno-sanitize-recover=all"
+# These come after the build's own options. With more optimisation, the instrumented code compiles for minutes
+OPTIONS = "-O1 -g1 -fsanitize=address,undefined"
 TEST_FILES = (
     "tests/property/test_integer_kernel.py",
     "tests/property/test_kernel_input.py",
@@ -82,6 +82,7 @@ def test_a_read_past_the_end_of_an_array_is_found(run_sanitized):
 
 
 def test_the_kernels_have_no_memory_error_and_no_undefined_behaviour(run_sanitized):
-    # A sanitizer ends the process, so pytest must not hold its report back
+    # The sanitizers write to the process's stderr, which pytest must not capture
     done = run_sanitized("-m", "pytest", "--capture=sys", "-m", "not drill", *TEST_FILES)
     assert done.returncode == 0, done.stdout[-3000:] + done.stderr[:5000]
+    assert "runtime error" not in done.stderr, done.stderr  # UBSan lists all faults, and ends no process

@@ -197,7 +197,7 @@ int pool_backward(const void *grad, const uint8_t *from, int is_half, int64_t n,
         int64_t image = task / rows, y = task % rows;
         int64_t first = (image * h + y * k) * w * c, at = (image * oh + y) * ow * c;
         int64_t high = h - y * k < k ? h - y * k : k;
-        if (y == oh || ow * k < w) memset((char *)out + first * size, 0, high * w * c * size); /* not in a window */
+        if (y == oh || ow * k < w) clear_bytes((char *)out + first * size, high * w * c * size); /* not in a window */
         if (y == oh) continue;
         if (is_half && k == 2 && c % LANES == 0) unpool_row(grad, from, 1, 1, at, w, c, 2, ow, out, first); /* faster */
         else unpool_row(grad, from, is_half, 0, at, w, c, k, ow, out, first);

@@ -115,7 +115,7 @@ int narrow_scatter(const geometry *g, const void *x, int x_is_half, const void *
             int64_t chunk = task / blocks, column = task % blocks * BLOCK, width = block_units(g->oc - column) * UNIT;
             int64_t begin = g->n * area * chunk / chunks, end = g->n * area * (chunk + 1) / chunks;
             float *out = partial + (chunk * padded(g->oc) + column) * k.rows;
-            memset(out, 0, k.rows * width * sizeof(float));
+            clear_bytes(out, k.rows * width * sizeof(float));
             for (int64_t count; begin < end; begin += count) {
                 int64_t pixel = begin % area, skipped = pixel % band;
                 count = minimum(minimum(band - skipped, area - pixel), end - begin);

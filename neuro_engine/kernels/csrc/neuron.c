@@ -215,8 +215,8 @@ int neuron_backward(const neuron *n, const void *grad, const void *membrane, voi
                 backward(&k, grad, membrane, grad_current, is_half, constant, current, uses, sum, nonzeros, steps, pixels,
                          c, begin, end, state, state + size);
             }
-            memcpy(sums + task * 2 * c, sum, c * sizeof(float));
-            memcpy(sums + (task * 2 + 1) * c, sum + c + LANES, c * sizeof(float));
+            copy_bytes(sums + task * 2 * c, sum, c * sizeof(float));
+            copy_bytes(sums + (task * 2 + 1) * c, sum + c + LANES, c * sizeof(float));
         }
         free(state);
         free(sum);

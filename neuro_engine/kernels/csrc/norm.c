@@ -9,7 +9,7 @@ int channel_sums(const void *y, int is_half, int64_t pixels, int64_t c, float *s
     TEAM for (int64_t task; (task = take(&counter)) * ROWS < pixels;) {
         float *sum = sums + task * 2 * c, *square = sum + c;
         int64_t end = (task + 1) * ROWS < pixels ? (task + 1) * ROWS : pixels;
-        memset(sum, 0, 2 * c * sizeof(float));
+        clear_bytes(sum, 2 * c * sizeof(float));
         for (int64_t start = task * ROWS; start < end; start += TOGETHER)
             for (int64_t i = 0; i < c; i += LANES) {
                 int64_t left = c - i;

@@ -226,8 +226,8 @@ int sequence_backward(const sequence *given, const void *grad, const float *grad
                 for (int64_t i = 0; i < c; i += LANES)
                     store(grad_spikes_before, (begin + p) * c + i, is_half, c - i, ERROR(p, i));
             write_state(s, state, begin, count, grad_before);
-            memcpy(sums + task * 2 * c, sum, c * sizeof(float));
-            memcpy(sums + (task * 2 + 1) * c, sum + row, c * sizeof(float));
+            copy_bytes(sums + task * 2 * c, sum, c * sizeof(float));
+            copy_bytes(sums + (task * 2 + 1) * c, sum + row, c * sizeof(float));
         }
         free(starts);
         free(state);

@@ -286,4 +286,12 @@ INLINE int64_t take(int64_t *counter) { return __atomic_fetch_add(counter, 1, __
 
 INLINE void *scratch(size_t bytes) { return aligned_alloc(64, (bytes + 63) / 64 * 64 + 64); }
 
+/* For tensors that may be empty. Their address is NULL, which memset and memcpy must not get, even for 0 bytes. */
+INLINE void clear_bytes(void *to, size_t count) {
+    if (count) memset(to, 0, count);
+}
+INLINE void copy_bytes(void *to, const void *from, size_t count) {
+    if (count) memcpy(to, from, count);
+}
+
 #endif

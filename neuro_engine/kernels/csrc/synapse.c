@@ -368,7 +368,7 @@ int synapse_scatter(const geometry *g, int kind, const void *source, const void 
             int64_t units = block_units(g->oc - column), width = units * UNIT;
             int64_t begin = pixels * chunk / chunks, end = pixels * (chunk + 1) / chunks;
             float *out = partial + (chunk * padded(g->oc) + column) * rows;
-            memset(out, 0, rows * width * sizeof(float));
+            clear_bytes(out, rows * width * sizeof(float));
             memset(gradient + 64 * width, 0, width * sizeof(float));
             for (; begin < end; begin += 64) {
                 int64_t count = minimum(end - begin, 64);

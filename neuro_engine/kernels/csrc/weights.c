@@ -135,7 +135,7 @@ int arrange(const void *weight, int is_half, int64_t a, int64_t b, int64_t taps,
         for (int64_t first; !failed && (first = take(&counter) * BLOCK) < channels;) {
             int64_t count = minimum(channels - first, BLOCK), width = padded(count);
             char *block = (char *)out + first * listed * taps * size;
-            if (count < width) memset(block, 0, listed * taps * width * size);
+            if (count < width) clear_bytes(block, listed * taps * width * size);
             find_places(listed, taps, width, places);
             if (!transposed)
                 transpose((const char *)weight + first * b * taps * size, NULL, count, b * taps, block, places, size);
