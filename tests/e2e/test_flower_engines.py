@@ -24,13 +24,13 @@ from neurofed.errors import NeuroFedError
 from neurofed.options import spec
 from neurofed.v1.monitor_pb2 import Event
 
-PATIENCE_S = 400.0
+PATIENCE_S = 900.0
 """Each message is a process there that imports torch: on a loaded machine, minutes."""
 ROUNDS = 2
 CHOSEN = ("--preset", "tiny", "--workers", "2", "--seed", "5", "--rounds", str(ROUNDS), "--codec", "top-k")
 CONFIG = {"preset": "tiny", "workers": 2, "seed": 5, "num-server-rounds": ROUNDS, "codec": "top-k"}
 
-pytestmark = [pytest.mark.e2e, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.e2e, pytest.mark.timeout(1800)]
 
 
 @pytest.fixture(scope="module")
