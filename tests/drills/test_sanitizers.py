@@ -27,6 +27,7 @@ TEST_FILES = (
     "tests/unit/neuro_engine/models/test_trained_stages.py",
     "tests/unit/neuro_engine/test_precision.py",
     "tests/unit/server/aggregation/test_exact.py",
+    "tests/unit/server/aggregation/test_robust.py",
     "tests/unit/workloads/pretrained/test_whitened_adam.py",
     "tests/unit/workloads/super_resolution/test_trained_graph.py",
 )

@@ -389,15 +389,17 @@ static void transform_weights(const shorts *w, int64_t size, shorts *out) {
  * map ends there. The outputs that they would affect are not used then. */
 INLINE void transform_inputs(const int16_t *x, int64_t row, int64_t down, int64_t c, int64_t right, int64_t size,
                              shorts *out) {
+    /* Unsigned, because the unused lanes after the last channel have any value, and may overflow */
+    typedef uint16_t lanes __attribute__((vector_size(4 * LANES), aligned(2), may_alias));
     for (int64_t k = 0; k < size; k++, x += 2 * LANES) {
-        shorts t[4][4];
+        lanes t[4][4];
         UNROLLED for (int j = 0; j < 4; j++) {
             const int16_t *at = x + (j < 3 ? j * c : right);
-            shorts a = *(shorts *)at, b = *(shorts *)(at + row), d = *(shorts *)(at + 2 * row), e = *(shorts *)(at + down);
+            lanes a = *(lanes *)at, b = *(lanes *)(at + row), d = *(lanes *)(at + 2 * row), e = *(lanes *)(at + down);
             t[0][j] = a - d, t[1][j] = b + d, t[2][j] = d - b, t[3][j] = b - e;
         }
         UNROLLED for (int i = 0; i < 4; i++) {
-            shorts *to = out + 4 * i * size + k, *u = t[i];
+            lanes *to = (lanes *)out + 4 * i * size + k, *u = t[i];
             to[0] = u[0] - u[2], to[size] = u[1] + u[2], to[2 * size] = u[2] - u[1], to[3 * size] = u[1] - u[3];
         }
     }
