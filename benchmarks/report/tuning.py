@@ -20,7 +20,8 @@ _NO_VALIDATION_CLIPS: Final = (
 _WASTE: Final = "The design of the preset `pretrained` was tuned on the test photos of waste."
 _SET5: Final = "`shipped:x4` was tuned on Set5."
 _WITHOUT_SCORES: Final = (
-    "aggregation caption_reading chip_model first_runs inference installation interoperability meter preset_step simulate train_step"
+    "aggregation caption_reading chip_model first_runs inference installation interoperability meter preset_step "
+    "simulate train_step"
 )
 """Benchmarks of speed, cost or correctness."""
 

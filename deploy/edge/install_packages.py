@@ -111,7 +111,9 @@ def install(sources: list[str], arguments: list[str], upgraded: list[str]) -> in
         if untranslated := sorted(settings.keys() - TRANSLATED_SETTINGS - IRRELEVANT_SETTINGS):
             raise UvError(f"uv would ignore pip's setting {', '.join(untranslated)}")
         # uv's own --upgrade would also replace all dependencies
-        run_uv(settings, sources, [*(f"--upgrade-package={name}" for name in upgraded), *arguments])
+        upgrade = [f"--upgrade-package={name}" for name in upgraded]
+        # A uv.toml in the working folder or above it must not change where packages come from
+        run_uv(settings, sources, ["--no-config", *upgrade, *arguments])
     except UvError as error:
         sys.stderr.write(f"{error}: pip installs the packages, which takes longer\n")
         upgrade = ["--upgrade"] if upgraded else []

@@ -31,10 +31,12 @@ def install(tmp_path):
     for version in ("2", "3"):
         write_wheel(tmp_path / "new/bird", version)
     (tmp_path / "limits.txt").write_text("bird<3\n")
+    write_wheel(tmp_path / "unwanted", "9")
+    (tmp_path / "uv.toml").write_text('find-links = ["unwanted"]\n')
     (tmp_path / "ours.txt").write_text("bird>0\n")
 
     def run(*arguments, **variables):
-        environment = {"HOME": str(tmp_path), "PIP_CONFIG_FILE": os.devnull, "UV_OFFLINE": "1", "UV_NO_CONFIG": "1"}
+        environment = {"HOME": str(tmp_path), "PIP_CONFIG_FILE": os.devnull, "UV_OFFLINE": "1"}
         environment |= {"PIP_INDEX_URL": f"file://{tmp_path}/old"}
         environment |= {name: value.format(tmp_path) for name, value in variables.items()}
         command = [sys.executable, SCRIPT, "-c", "ours.txt", "--target", "site", *arguments, "bird"]
