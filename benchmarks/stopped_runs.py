@@ -99,10 +99,12 @@ def _score_stops(spec: RunSpec, parts: Path) -> Row:
 
 def main() -> None:
     """Run the benchmark."""
-    options = make_parser(__doc__).parse_args()
+    parser = make_parser(__doc__)
+    parser.add_argument("--only-images", action="store_true", help="leave out the gestures, which take longest")
+    options = parser.parse_args()
     seeds = (0,) if options.quick else (0, 1, 2)
     jobs = {"skewed blood cells": partial(measure_cells, quick=options.quick)}
-    if not options.quick:
+    if not (options.quick or options.only_images):
         jobs["loose gestures"] = partial(measure_gestures)
     ledger = Ledger.open(options.keep)
     rows, musts = [], []

@@ -348,6 +348,20 @@ TABLES: Final[Mapping[str, Sequence[Table]]] = {
             derive=average("variant"),
         ),
     ),
+    "stopped_runs": (
+        Table(
+            "Test accuracy in runs of three rounds, with five workers",
+            "measured",
+            ("variant", "seed"),
+            {
+                "round_0": "round 0",
+                "lowest_unfinished": "worst unfinished round",
+                "lowest_stopped": "worst model after a stop",
+                "completed": "after the last sums",
+            },
+            show=units.percent,
+        ),
+    ),
     "non_iid": (
         Table(
             "Accuracy by how the data are divided, means of three seeds (least–most)",

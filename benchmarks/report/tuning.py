@@ -89,6 +89,7 @@ TUNING: Final[Mapping[str, Tuning]] = {
         "The presets are unchanged, and their prototypes were compared on test data. Validation data of one seed chose "
         "FedProx's mu, and the presets that end with sums. The central worker's rate and epochs are untuned.",
     ),
+    "stopped_runs": Tuning("nothing to choose"),
     "non_iid": Tuning(
         "test data", f"The `lr` of `fedadam` is the best of three. The other rules are untuned. {_NO_VALIDATION_CLIPS}"
     ),

@@ -26,7 +26,13 @@ from server.sums.absence import list_lost_classes
 
 TUNED, COUNTS = "image-classification fine-tuned", "image-classification resnet18-counts"
 FAMILIES = [TUNED, COUNTS, "image-classification pretrained", "video-captioning pretrained", "video-captioning clip"]
-FAMILIES += ["tclsta pretrained", "tclsta fine-tuned", "tclsta fused", "tclsta loose"]
+FAMILIES += [
+    "tclsta pretrained",
+    "tclsta fine-tuned",
+    "tclsta fused",
+    "tclsta loose",
+    "image-classification from-scratch",
+]
 BOARDS, LAST_NODE = 4, 5
 TRAINING, LAST_SUMS = (2, "train"), (2, "query")
 
