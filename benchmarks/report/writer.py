@@ -53,7 +53,9 @@ SUBJECTS: Final[Mapping[str, str]] = {
     "Images": "paper_federation binary_resnet pretrained clip fine_tuning backbone_conversion evaluation",
     "Videos and captions": "real_video",
     "Super-resolution and interpolation": "pictures tad_sr interpolation",
-    "Federated learning": "skew stopped_runs batch_norms non_iid continual adaptation codecs aggregation simulate published",
+    "Federated learning": (
+        "skew stopped_runs batch_norms non_iid continual adaptation codecs aggregation simulate published"
+    ),
     "Privacy and attacks": "private_accuracy private_workers byzantine",
     "The chip": "paper_chip chip_model",
     "Speed": "train_step preset_step installation first_runs inference caption_reading",
