@@ -60,6 +60,7 @@ def _rows(*arguments: str) -> dict[str, dict[str, Any]]:
     return {row["container"]: row for row in json.loads(done.stdout)}
 
 
+@pytest.mark.drill
 def test_a_federation_comes_up_trains_grows_shrinks_and_goes(engine: Any, tmp_path: Path) -> None:
     (tmp_path / "my parts" / "worker-3").mkdir(parents=True)
     data = ("--data", f"camera={tmp_path / 'my parts'}")

@@ -187,6 +187,7 @@ def test_a_run_gives_the_weights_of_a_run_on_this_machine(
     assert compose.read("/runs/same/report.html").startswith("<!doctype html>")
 
 
+@pytest.mark.drill
 def test_workers_train_on_the_folders_that_the_host_has_for_them(
     compose: Compose, federation: ContainerFederation, parts: Path
 ) -> None:
