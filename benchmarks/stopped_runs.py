@@ -14,11 +14,10 @@ from functools import partial
 from pathlib import Path
 
 import numpy as np
-from support.backbones import write_tiny_resnet
 from support.results import finish, must
 
 import neurofed
-from benchmarks.pretrained.federation import describe_run
+from benchmarks.pretrained.federation import describe_run, write_tiny_backbone
 from benchmarks.pretrained.photos import PhotoSet
 from benchmarks.real_video import clip_sets, loose_sets
 from benchmarks.support.ledger import Ledger, Row, make_parser
@@ -53,7 +52,7 @@ def measure_cells(work: Path, seed: int, *, quick: bool) -> Row:
         files = sorted(source.glob(f"{split}/*/*"))
         chosen += _draw(files, count, seed)
     parts = PhotoSet(_link_subset(chosen, source, work / f"cells-{seed}")).split(seed, "two classes a worker")
-    tiny = {"backbone": str(write_tiny_resnet(work / "tiny.safetensors")), "size": "16"} if quick else {}
+    tiny = {"backbone": write_tiny_backbone(work), "size": "16"} if quick else {}
     return _score_stops(describe_run("fine-tuned", seed, tiny), parts)
 
 
