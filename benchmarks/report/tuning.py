@@ -87,7 +87,7 @@ TUNING: Final[Mapping[str, Tuning]] = {
     "skew": Tuning(
         "test data",
         "The presets are unchanged, and their prototypes were compared on test data. Validation data of one seed chose "
-        "FedProx's mu, and the presets that end with sums. The central worker's rate and epochs are untuned.",
+        "the presets that end with sums.",
     ),
     "stopped_runs": Tuning("nothing to choose"),
     "non_iid": Tuning(

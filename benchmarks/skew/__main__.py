@@ -43,10 +43,12 @@ class SkewStudy:
     work: Path
     subset: Subset
 
-    def compare_methods(self, seeds: Sequence[int]) -> Iterator[Row]:
+    def compare_methods(self, seeds: Sequence[int], *, only_default: bool) -> Iterator[Row]:
         """The default, the trials of mu, FedProx and the central worker."""
         cases = [(split, seed) for seed in seeds for split in (FEW_CLASSES, DIRICHLET, EVEN)]
         yield from (self._measure("default", split, seed, "test") for split, seed in cases)
+        if only_default:
+            return
         trials = [self._measure("trial of FedProx", FEW_CLASSES, seeds[0], "validation", mu) for mu in _MUS]
         yield from trials
         mu = max(trials, key=lambda row: row["accuracy"] + row["accuracy_before_sums"])["mu"]
@@ -95,7 +97,9 @@ def list_targets(rows: Sequence[Row], name: str) -> list[Row]:
 
 def main() -> None:
     """Measure what the ledger does not have yet."""
-    options = make_parser(__doc__).parse_args()
+    parser = make_parser(__doc__)
+    parser.add_argument("--only-aims", action="store_true", help="only the trials, and the default on CIFAR-10")
+    options = parser.parse_args()
     seeds = (0,) if options.quick else (0, 1, 2)
     subsets = (_QUICK,) if options.quick else _SUBSETS
     torch.set_num_threads(1)
@@ -108,8 +112,8 @@ def main() -> None:
         rows = study(subsets[0]).try_sgd()
         if not options.quick:
             rows += [*study(_SIGNS).try_last_sums(), *study(_EVENTS).try_last_sums()]
-        for subset in subsets:
-            rows += study(subset).compare_methods(seeds)
+        for subset in subsets[:1] if options.only_aims else subsets:
+            rows += study(subset).compare_methods(seeds, only_default=options.only_aims)
     finish("skew", options, seeds, rows, list_targets(rows, subsets[0].name))
 
 

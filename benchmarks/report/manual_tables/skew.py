@@ -14,6 +14,8 @@ def tabulate_skew(benchmarks: Benchmarks) -> ResultTable:
     lines = {}
     for name, label in _SET_LABELS.items():
         rows = benchmarks["skew"].select(set=name)
+        if not rows.rows:
+            continue
         for split in ("even", "Dirichlet 0.1", "two classes each"):
             default = rows.select(split=split, variant="default")
             fedprox = rows.select(split=split, variant="FedProx")
