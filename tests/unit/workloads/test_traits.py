@@ -3,14 +3,16 @@
 from dataclasses import dataclass, fields
 
 from workloads import registry
+from workloads.torch_module.settings import ModuleSettings
 from workloads.traits import WorkloadTraits, describe_settings
 
 
-def test_the_settings_of_images_or_of_super_resolution_have_every_trait():
+def test_some_settings_have_each_trait():
     images = registry.load("image-classification").presets["fedsnn-cifar10"]
     photos = registry.load("super-resolution").presets["photos"]
+    owners = {"has_trained_start": photos, "enlarges_images": photos, "is_users_module": ModuleSettings()}
     for field in fields(WorkloadTraits):
-        settings = photos if field.name in ("has_trained_start", "enlarges_images") else images
+        settings = owners.get(field.name, images)
         assert getattr(describe_settings(settings), field.name) == getattr(settings, field.name)
 
 
