@@ -22,9 +22,12 @@ from workloads import registry
 pytestmark = [pytest.mark.e2e, pytest.mark.slow]
 
 ROOT = Path(__file__).resolve().parents[2]
-COMMITS = {"0.5.0": "4d13a6c4", "0.6.0": "98202758"}
+COMMITS = {"0.5.0": "4d13a6c4", "0.6.0": "98202758", "0.7.0": "5526de31"}
 CHANGED_PRESETS = {
     ("image-classification", "fine-tuned"),
+    ("image-classification", "resnet18"),
+    ("image-classification", "resnet18-counts"),
+    ("image-classification", "traffic-signs"),
     ("video-captioning", "pretrained"),
     ("video-captioning", "clip"),
 }
@@ -110,7 +113,7 @@ def read_board(federation):
 def train(federation, data, run_id, *options, task=IMAGES):
     """Returns the digest of the trained model."""
     run = (*task, "--workers", "1", "--rounds", "1")
-    settings = ("--set", f"workload.backbone={data}/tiny.safetensors")
+    settings = ("--set", f"workload.backbone={data}/tiny.safetensors") if task in (IMAGES, CAPTIONS) else ()
     done = federation.command("submit", "--address", federation.address, "--run-id", run_id, *run, *settings, *options)
     assert done.returncode == 0, done.stderr
     report = federation.runs / run_id / "report.json"
@@ -160,6 +163,20 @@ def test_either_role_of_a_released_version_gives_what_it_gives_alone(federation,
     assert captioners[1:] == [captioners[0]] * 2
     report = (federation.runs / f"today-{version}-captions/report.json").read_text()
     assert "which reads the columns split and group of captions differently" in report
+
+
+@pytest.mark.drill
+def test_a_worker_of_0_7_trains_a_preset_without_its_new_settings(federation, sources, data):
+    federation.start_server("--out", "runs")
+    task = ("--preset=resnet18-counts", "--data=own", "--set=workload.weights=random", "--set=workload.width=0.0625")
+    earlier = ("--set=workload.last_sums=false", "--set=workload.measure_norms=false")
+    digests = []
+    for worker, stated in (("0.7.0", ()), ("today", earlier)):
+        board, _ = start_board(federation, data, sources[worker])
+        digests.append(train(federation, data, worker, *stated, task=task))
+        board.terminate()
+        board.wait()
+    assert digests[0] == digests[1]
 
 
 def test_a_board_that_is_too_old_keeps_its_model_and_is_named(federation, sources, data):
