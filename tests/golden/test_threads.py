@@ -17,7 +17,7 @@ BACKBONE = {"backbone": None, "size": 32}
 RUNS = {
     "changing-world tiny": (None, {}),
     "image-classification small": (write_image, {}),
-    "image-classification traffic-signs": (write_image, {"partition": "iid"}),
+    "image-classification traffic-signs": (write_image, {}),
     "image-classification pretrained": (write_image, BACKBONE),
     "image-classification fine-tuned": (write_image, {**BACKBONE, "size": 64}),
     "interpolation tiny": (write_image, {"size": 32}),
