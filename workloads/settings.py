@@ -102,7 +102,7 @@ class DatasetSettings(TrainSettings):
     """How generated or shared data are divided among the workers. A subclass lists the choices."""
     alpha: Annotated[float, Range(1e-3)] = 0.3
     """Concentration of the partition `dirichlet`. With a small value, each worker has few classes."""
-    min_partition_size: Annotated[int, Range(0)] = 0
+    min_partition_size: Annotated[int, Range(0, 1_000_000)] = 0
     """Least number of examples of a worker in the partition `dirichlet`. A new run replaces 0 with 2."""
     classes_per_worker: Annotated[int, Range(1, 10_000)] = 2
     """Approximate number of classes of each worker in the partition `classes`."""
