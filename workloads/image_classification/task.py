@@ -54,6 +54,11 @@ class ImageClassification(ClassificationTask[Settings, Classifier]):
         s = self.settings
         return BuildOptions(width=choose_width(s.model, s.channels, s.width), norm=s.norm, leak=s.leak)
 
+    @property
+    def max_spikes(self) -> int:
+        """Most spikes of a neuron in one time step."""
+        return 1
+
     def datasets(self, own: OwnData | None) -> Splits[Labelled]:
         """A worker's private images, those in the setting `folder`, or handwritten digits."""
         return load_images(self.settings, own, self.classes if own else ())
@@ -95,7 +100,7 @@ class ImageClassification(ClassificationTask[Settings, Classifier]):
         """The last sums, with the setting `last_sums`."""
         if not self.settings.last_sums:
             return super().sums()
-        return create_readout_sums(self, self.settings.steps, _MAX_SHORTCUTS * self.settings.max_spikes)
+        return create_readout_sums(self, self.settings.steps, _MAX_SHORTCUTS * self.max_spikes)
 
     def samples(self, model: Classifier) -> list[Sample]:
         """A few test images, with the predicted class and the true one."""

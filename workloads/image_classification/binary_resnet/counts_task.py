@@ -40,6 +40,10 @@ class CountsResNetClassification(BinaryResNetClassification):
         s = self.settings
         return BuildOptions(width=s.width, norm="batch", surrogate=rectangle(), max_spikes=s.max_spikes)
 
+    @property
+    def max_spikes(self) -> int:
+        return self.settings.max_spikes
+
     def calibrate(self, model: Classifier) -> None:
         """Set the first weights, and the statistics of the batch norms on photos that are nobody's data."""
         s = self.settings
