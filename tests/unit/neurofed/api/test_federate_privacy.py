@@ -24,7 +24,8 @@ def wrap(side, kind, noise):
     inner = strategies.FedAvg(fraction_evaluate=0.0)
     if kind == "Fixed":
         return wrapper(inner, noise, NORM, 5)
-    return wrapper(inner, noise, 5, NORM, clipped_count_stddev=5 * noise)
+    # A noisier count could shrink the norm, and so the noise, tenfold in one round
+    return wrapper(inner, noise, 5, NORM, clipped_count_stddev=noise)
 
 
 def read_weights(run):
