@@ -66,6 +66,7 @@ def test_from_snntorch_says_what_it_needs(tmp_path: Path) -> None:
         printed("from_snntorch.py", packages=tmp_path)
 
 
+@pytest.mark.drill
 @pytest.mark.slow
 def test_the_notebook_runs_in_a_kernel_and_shows_table_and_curves(tmp_path: Path) -> None:
     nbclient, nbformat = need("nbclient", "ci-tools"), need("nbformat", "ci-tools")
