@@ -15,6 +15,7 @@ from neurofed.errors import CheckpointError, ConfigError
 from neurofed.events.log import fold_log, read_events
 from neurofed.events.summary import one_line
 from neurofed.options.model_choice import parse_model_choice
+from neurofed.options.plan import has_finished_model
 from neurofed.report.data import report_data
 from neurofed.report.notebook import render_run
 from neurofed.report.tables import get_metric_formatter
@@ -92,13 +93,17 @@ class Run:
     def metrics(self) -> dict[str, float]:
         """The scores of the run's model by name; `report["headline"]` is the name of the main one."""
         metrics: dict[str, float] = self.report["final"]["metrics"]
-        return metrics
+        return {} if self._awaits_first_model else metrics
 
     @property
     def accuracy(self) -> float | None:
-        """The accuracy of the run's model, from 0 to 1; None for workloads that have other scores."""
+        """The accuracy of the run's model, from 0 to 1; None for other scores, or while no model is finished."""
         accuracy: float | None = self.report["final"]["accuracy"]
-        return accuracy
+        return None if self._awaits_first_model else accuracy
+
+    @property
+    def _awaits_first_model(self) -> bool:
+        return bool(self._snapshot.unfinished_round) and not has_finished_model(self._snapshot)
 
     @property
     def gain(self) -> float | None:

@@ -11,6 +11,7 @@ from support.families import TINY_RUNS, describe_run
 from support.folders import write_parts
 from support.standing import create_grid, reopen, start_cameras
 
+from neurofed import open_run
 from neurofed.errors import CheckpointError, StoppedError
 from neurofed.local_fleet import LocalData
 from neurofed.report.data import report_data
@@ -120,6 +121,8 @@ def assert_model_is_finished(fleet, fault):
             assert (snapshot.plan.start, fault != "stop") == ("random", True)
             assert fault == "crash" or "has no model to use yet" in find_warning(fleet.run)
             assert fleet.load(newest.round_number).model
+            opened = open_run(fleet.run.folder)
+            assert (opened.accuracy, opened.metrics) == (None, {})
         return
     if kept.model_round and snapshot.plan.sums_after_training:
         assert (snapshot.sums.round, snapshot.sums.obstacle) == (kept.model_round, "")
