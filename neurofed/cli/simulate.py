@@ -99,6 +99,7 @@ def simulate(
     resumed, counts_workers = out / resume if resume else None, is_default("workers") and not clients
     options, chips, data_folder = split_options(options, run_file, resumed, counts_workers=counts_workers)
     warn_of_options(*TIMEOUTS, reason="on simulated clients: --deadline-s limits their time")
+    warn_of_options("join_timeout_s", reason="on simulated clients, unless last sums wait for one")
     if clients and clients != options["workers"]:
         warn_of_options("workers", reason="with --clients")
     replaced = _find_replaced_settings(options, per_round, counts_workers=counts_workers)

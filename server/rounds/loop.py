@@ -179,6 +179,8 @@ class RoundLoop:
                 model = self._renewal.end_training(replace(self._in_use, round_number=round_number), may_wait=False)
                 if not model.is_finished:
                     return
+                if self._run.trace and self._plan.start != "sums":
+                    self._hooks.emit(RunNoted(text="the modelled energy may lack the passes of the sums at a stop"))
                 asks_workers = self._strategy.workers_evaluate
                 by_node = self.score_at_workers(round_number, model, CANDIDATE) if asks_workers else {}
                 scores = merge_scores(combine_scores(by_node.values()), self._evaluator.score(model))
