@@ -10,9 +10,10 @@ length of a video. A long video can be read window by window:
 
 from __future__ import annotations
 
+import contextlib
 import math
-from collections.abc import Callable, Iterator
-from functools import cached_property
+from collections.abc import Iterator
+from functools import cached_property, partial
 from pathlib import Path
 from typing import Any, NamedTuple, Self
 
@@ -20,20 +21,10 @@ import numpy as np
 from numpy.typing import NDArray
 
 from neurofed.errors import DataError
-from workloads.data.clip_paths import ClipPath, find_source
+from workloads.data.clip_paths import find_source
 from workloads.data.fit import Fit, find_content_size, pad_to_square
-from workloads.data.frame_folders import FrameFolderStream
-from workloads.data.video_range import RangeStream
-from workloads.data.video_stream import (
-    ROUNDING_S,
-    FrameIndex,
-    SeekError,
-    VideoStream,
-    convert_video_errors,
-    create_video_error,
-    import_av,
-)
-from workloads.notices import warn_once
+from workloads.data.video_decoder import FrameConsumer, Selection, VideoDecoder, open_decoder
+from workloads.data.video_stream import ROUNDING_S, convert_video_errors, import_av
 
 Indices = NDArray[np.int64]
 Bytes = NDArray[np.uint8]
@@ -43,12 +34,6 @@ ENDINGS = (
     *(".m2v", ".mjpeg", ".mjpg", ".mxf", ".nut", ".ogv", ".qt", ".rm", ".rmvb", ".ts", ".vob", ".y4m"),
 )
 """Endings of video files, in lower case."""
-_KEPT_BYTES = 32 << 20
-"""A video without an index is decoded once to count its frames. They are kept if they take no more than this."""
-_SLOW_SCAN_PIXELS = 2 * 10**9
-"""Decoding so many pixels takes some seconds: 80 s of 720p."""
-_REORDERED_FRAMES = 16
-"""A decoder changes the order of at most so many frames."""
 
 
 class Video:
@@ -59,6 +44,7 @@ class Video:
         size: rows and columns S of the frames that are returned.
         colour: whether frames are RGB, (S, S, 3), or grey, (S, S).
         fit: how a frame becomes square.
+        decoder: an open decoder of this file to share; see `open_in_format`.
 
     Attributes:
         delay_s: the time at which a player shows the first frame of a whole file. All other times count from there.
@@ -68,24 +54,21 @@ class Video:
         DataError: from any method, if the file cannot be read.
     """
 
-    def __init__(self, path: Path, size: int, *, colour: bool = False, fit: Fit = "stretch") -> None:
+    def __init__(
+        self, path: Path, size: int, *, colour: bool = False, fit: Fit = "stretch", decoder: VideoDecoder | None = None
+    ) -> None:
         self._path = path
-        self._frames: Iterator[Any] = iter(())
-        self._position: int | None = None  # the number of the next of `_frames`
+        self._format = FrameFormat(size, colour, fit)
         self._other_formats: dict[FrameFormat, Video] = {}
-        self._kept: list[Bytes] = []
-        self._last_read: dict[int, Bytes] = {}  # the next window may need them, and going back needs a key frame
-        with convert_video_errors(path):
-            self._stream = _open_stream(path)
-            try:
-                if (first := self._stream.decode_first()) is None:
-                    raise create_video_error(path, "it has no frames")
-            except BaseException:
-                self.close()
-                raise
-            self._first_stamp = first.pts
-            self.delay_s = self._stream.measure_delay_s(first)
-            self.scaler = FrameScaler(first, self._stream.pixel_aspect, size, colour=colour, fit=fit)
+        with contextlib.ExitStack() as resources, convert_video_errors(path):
+            self._decoder = decoder or resources.enter_context(open_decoder(path))
+            stream, first = self._decoder.stream, self._decoder.first_frame
+            self.delay_s = stream.measure_delay_s(first)
+            self.scaler = FrameScaler(first, stream.pixel_aspect, size, colour=colour, fit=fit)
+            self._consumer = FrameConsumer(self.scaler.scale)
+            self._decoder.consumers.append(self._consumer)
+            resources.callback(self._decoder.consumers.remove, self._consumer)
+            self._resources = resources.pop_all()
 
     def __enter__(self) -> Self:
         return self
@@ -95,22 +78,33 @@ class Video:
 
     def close(self) -> None:
         """Close the file."""
-        self._frames = iter(())
-        self._stream.close()
-        for other in self._other_formats.values():
-            other.close()
+        self._resources.close()
 
     def open_in_format(self, frames: FrameFormat) -> Video:
-        """The same file with other frames. It stays open as long as this video."""
+        """The same file with other frames, from the same decoder. It stays open as long as this video."""
+        if frames == self._format:
+            return self
         if frames not in self._other_formats:
-            self._other_formats[frames] = frames.open(self._path)
+            other = Video(self._path, frames.size, colour=frames.colour, fit=frames.fit, decoder=self._decoder)
+            self._other_formats[frames] = self._resources.enter_context(other)
         return self._other_formats[frames]
 
-    @cached_property
+    def announce(self, select: Selection) -> None:
+        """Name the frames of the next read. Reads in other formats then collect them, so one pass serves all."""
+        self._consumer.announced = select
+
+    def hold_from(self, time_s: float) -> None:
+        """Keep what is decoded from this time on for all open formats, in bounded memory, and free earlier frames."""
+        self._decoder.hold_from(self._count_before(time_s) - 1)  # the frame before may still be shown
+
+    def stop_holding(self) -> None:
+        """Free all frames of `hold_from`."""
+        self._decoder.stop_holding()
+
+    @property
     def times_s(self) -> NDArray[np.float64]:
         """(N,): the time at which each frame is shown. N is at least 1."""
-        with convert_video_errors(self._path):
-            return self._scan() if self._index is None else self._stream.to_seconds(self._index.frames)
+        return self._decoder.times_s
 
     @property
     def duration_s(self) -> float:
@@ -181,22 +175,28 @@ class Video:
 
     def sample_pairs(self, count: int, gap: int, *, start_s: float = 0.0, end_s: float = math.inf) -> Bytes:
         """(2, T, S, S): `sample_frames` with `gap` following frames, without those between the first and the last."""
+        return self._read_selected(partial(self.select_pairs, count, gap, start_s, end_s))[[0, -1]]
+
+    def select_pairs(self, count: int, gap: int, start_s: float, end_s: float) -> Indices:
+        """The numbers of the frames that `sample_pairs` reads. It returns the first row and the last."""
+        offsets = np.array([0, gap])
         if self._count_before(end_s) - self._count_before(start_s) <= gap:  # the next windows need those between
-            return self.sample_frames(count, gap, start_s=start_s, end_s=end_s)[:, [0, -1]].swapaxes(0, 1)
-        return self._read_selected(lambda: np.add.outer((0, gap), self.select_indices(count, gap, start_s, end_s)))
+            offsets = np.arange(gap + 1)
+        indices: Indices = np.add.outer(offsets, self.select_indices(count, gap, start_s, end_s))
+        return indices
 
     def read_spaced(self, step_s: float, start_s: float = 0.0, end_s: float = math.inf) -> DecodedVideo:
         """The frames of a window that are at least `step_s` apart, with their times from the video's first frame."""
-
-        def select() -> Indices:
-            numbers = [min(self._count_before(start_s), len(self.times_s) - 1)]
-            for number in range(numbers[0] + 1, self._count_before(end_s)):
-                if self.times_s[number] - self.times_s[numbers[-1]] >= step_s:
-                    numbers.append(number)
-            return np.array(numbers)
-
+        select = partial(self._select_spaced, step_s, start_s, end_s)
         frames = self._read_selected(select)
         return DecodedVideo(frames, self.times_s[select()] - self.times_s[0])
+
+    def iter_spaced(self, step_s: float, start_s: float, end_s: float) -> Iterator[tuple[Bytes, float]]:
+        """`read_spaced` frame by frame, without black bars. It decodes no further than the frame that it yields."""
+        for time_s in self.times_s[self._select_spaced(step_s, start_s, end_s)].tolist():
+            select = partial(self._select_next, time_s)
+            frames = self.scaler.remove_bars(self._read_selected(select))
+            yield frames[0], float(self.times_s[select()[0]] - self.times_s[0])
 
     def read_all(self) -> Bytes:
         """All frames, (N, S, S). This is for short videos."""
@@ -206,71 +206,25 @@ class Video:
     def frame_s(self) -> float:
         """The usual time between two frames."""
         gaps_s = np.diff(self.times_s)
-        return float(np.median(gaps_s[gaps_s > 0])) if gaps_s.any() else 1 / self._stream.frame_rate
+        return float(np.median(gaps_s[gaps_s > 0])) if gaps_s.any() else 1 / self._decoder.stream.frame_rate
 
     def _count_before(self, time_s: float) -> int:
         return int(np.searchsorted(self.times_s, self.times_s[0] + time_s - ROUNDING_S))
 
-    @cached_property
-    def _index(self) -> FrameIndex | None:
-        return self._stream.read_index(self._first_stamp)
+    def _select_next(self, time_s: float) -> Indices:
+        """The first frame from one of `times_s` on. The frame of that time may have turned out to be damaged."""
+        return np.array([min(int(np.searchsorted(self.times_s, time_s)), len(self.times_s) - 1)])
 
-    def _read_selected(self, select: Callable[[], Indices]) -> Bytes:
-        with convert_video_errors(self._path):
-            try:
-                return self._read(select())
-            except SeekError:  # the frames have other numbers than the index says
-                self._index, self._position, self._last_read = None, None, {}
-                del self.times_s
-                return self._read(select())
+    def _select_spaced(self, step_s: float, start_s: float, end_s: float) -> Indices:
+        times_s = self.times_s
+        numbers = [min(self._count_before(start_s), len(times_s) - 1)]
+        for number in range(numbers[0] + 1, self._count_before(end_s)):
+            if times_s[number] - times_s[numbers[-1]] >= step_s:
+                numbers.append(number)
+        return np.array(numbers)
 
-    def _read(self, indices: Indices) -> Bytes:
-        numbers = indices.ravel().tolist()
-        self._last_read = {number: self._read_frame(number) for number in sorted(set(numbers))}
-        frames: Bytes = np.array([self._last_read[number] for number in numbers])
-        return frames.reshape(*indices.shape, *frames.shape[1:])
-
-    def _read_frame(self, number: int) -> Bytes:
-        if self._kept:
-            return self._kept[number]
-        return self._last_read[number] if number in self._last_read else self.scaler.scale(self._decode(number))
-
-    def _decode(self, number: int) -> Any:
-        """Decode up to a frame: from the last one, or from the key frame before it if that is nearer."""
-        index, key, start = self._index, 0, 0
-        if index is not None:
-            key = int(np.searchsorted(index.keys, index.frames[number], side="right")) - 1
-            start = int(np.searchsorted(index.frames, index.keys[key]))
-        if self._position is None or not start <= self._position <= number:
-            self._frames = self._stream.decode_all() if index is None else self._stream.decode_from(index, key)
-            self._position = start
-        for frame in self._frames:
-            self._position += 1
-            if self._position > number:
-                return frame
-        raise create_video_error(self._path, "it has changed while it was read")
-
-    def _scan(self) -> NDArray[np.float64]:
-        """Decode all frames for their times."""
-        times_s: list[float | None] = []
-        try:
-            with convert_video_errors(self._path):
-                for frame in self._stream.decode_all():
-                    if len(self._kept) == len(times_s):
-                        self._kept.append(self.scaler.scale(frame))
-                        if len(self._kept) * self._kept[0].nbytes > _KEPT_BYTES:
-                            self._kept.clear()
-                    times_s.append(frame.time)
-                    if len(times_s) == _SLOW_SCAN_PIXELS // (frame.width * frame.height):
-                        warn_once(f"{self._path}: counting its frames first, because it is damaged or has no index")
-        except DataError as error:
-            if not times_s:
-                raise
-            warn_once(f"{self._path}: only the first {len(times_s)} frames are used, the rest cannot be read: {error}")
-        if None in times_s:
-            return np.arange(len(times_s)) / self._stream.frame_rate
-        # Frames come in the order in which they are shown, but old AVI files have times in the order of decoding.
-        return np.sort(_remove_restarts(np.array(times_s, np.float64)))
+    def _read_selected(self, select: Selection) -> Bytes:
+        return self._decoder.read(self._consumer, select)
 
 
 class FrameFormat(NamedTuple):
@@ -291,6 +245,10 @@ class VideoWindow(NamedTuple):
     video: Video
     start_s: float
     end_s: float
+
+    def open_in_format(self, frames: FrameFormat) -> VideoWindow:
+        """The same part of `Video.open_in_format`."""
+        return self._replace(video=self.video.open_in_format(frames))
 
     def sample_frames(self, count: int, following: int = 0) -> Bytes:
         """`Video.sample_frames` of this part. Call it once for a window: another call may decode the frames again."""
@@ -389,24 +347,6 @@ def check_video(path: Path) -> None:
         DataError: if the frame cannot be decoded. The message has the reason.
     """
     Video(path, 1).close()
-
-
-def _open_stream(path: Path) -> VideoStream | FrameFolderStream:
-    clip = ClipPath.parse(path)
-    if clip.frame_rate:
-        return FrameFolderStream(path)
-    if clip.time_range:
-        return RangeStream(path, clip.time_range, clip.delay_s)
-    return VideoStream(path)
-
-
-def _remove_restarts(times_s: NDArray[np.float64]) -> NDArray[np.float64]:
-    """Let the times go on where the clock starts again, as it does in recordings that were joined."""
-    gaps_s = np.diff(times_s)
-    if gaps_s.any():
-        usual_s = np.median(np.abs(gaps_s[gaps_s != 0]))
-        times_s[1:] += np.cumsum(np.where(gaps_s < -_REORDERED_FRAMES * usual_s, usual_s - gaps_s, 0.0))
-    return times_s
 
 
 def _select_evenly(times_s: NDArray[np.float64], count: int) -> NDArray[np.int64]:

@@ -57,11 +57,13 @@ class WindowInput:
         frames: the format in which the video is opened.
         read: as `FileInput.read`, with the same result if the window is the whole video.
         finds_actions: whether a long video or a camera is cut at its pauses, and not into windows of equal length.
+        other_frames: the formats that `read` also opens. One pass over the video then serves them too.
     """
 
     frames: FrameFormat
     read: Callable[[VideoWindow], torch.Tensor]
     finds_actions: bool = False
+    other_frames: tuple[FrameFormat, ...] = ()
 
     def read_file(self, path: Path) -> torch.Tensor:
         """Read a whole video, for `FileInput.read`."""

@@ -10,13 +10,20 @@ from PIL import Image
 from workloads.data.videos import FrameFormat, VideoWindow
 from workloads.samples import png
 
-_FRAME_FORMAT = FrameFormat(384, colour=True, fit="pad")
+PICTURE_FORMAT = FrameFormat(384, colour=True, fit="pad")
+_SAMPLED_FRAMES = 3
+
+
+def announce_frame(window: VideoWindow) -> None:
+    """`Video.announce` for `add_frame`."""
+    large = window.open_in_format(PICTURE_FORMAT)
+    large.video.announce(lambda: large.select_indices(_SAMPLED_FRAMES))
 
 
 def add_frame(picture: bytes, window: VideoWindow) -> bytes:
     """A PNG file with the window's middle frame on the left, and the PNG file `picture` on the right."""
-    video = window.video.open_in_format(_FRAME_FORMAT)
-    frames = video.scaler.remove_bars(window._replace(video=video).sample_frames(3))
+    large = window.open_in_format(PICTURE_FORMAT)
+    frames = large.video.scaler.remove_bars(large.sample_frames(_SAMPLED_FRAMES))
     frame = Image.fromarray(frames[1])
     with Image.open(io.BytesIO(picture)) as view:
         size = max(1, round(frame.width * view.height / frame.height)), view.height

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Iterable, Iterator, Mapping
+from contextlib import contextmanager
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -25,7 +26,7 @@ from workloads.own_data import KINDS, describe_read_error
 from workloads.prediction import FileAnswer, FileInput, Prediction, WindowInput
 from workloads.prediction.cost_table import CostTable
 from workloads.prediction.counted_network import CountedNetwork
-from workloads.prediction.frame_picture import add_frame
+from workloads.prediction.frame_picture import PICTURE_FORMAT, add_frame, announce_frame
 from workloads.prediction.timeline import ASSUMED_CLIP_S, LONG_CLIPS, check_window, is_long
 from workloads.training.parameters import load_state
 
@@ -137,9 +138,8 @@ class Predictor:
 
     def predict_actions(self, file: Path) -> Iterator[Prediction]:
         """The timeline of a model that `finds_actions`, also for a short video."""
-        assert self.input_spec.windows
         try:
-            with self.input_spec.windows.frames.open(file) as video:
+            with self._open_video(file, draw=False) as video:
                 yield from self._predict_windows(file, self._iter_actions(file, video), False, None)
         except (ConfigError, DataError, OSError) as error:
             yield Prediction(file, (), describe_read_error(file, error))
@@ -165,7 +165,7 @@ class Predictor:
                 advice = "only videos have windows: this answer is for the whole file"
                 yield whole if window_s in (None, math.inf) else _add_warning(whole, advice)
                 return
-            with windows.frames.open(file) as video:
+            with self._open_video(file, draw=draw) as video:
                 assumed_s = ASSUMED_ACTION_S if self.finds_actions else ASSUMED_CLIP_S
                 too_long = window_s is None and is_long(video.length_s, self.clip_s or assumed_s)
                 if too_long and divide and self.finds_actions:
@@ -187,8 +187,20 @@ class Predictor:
         except (ConfigError, DataError, OSError) as error:
             yield Prediction(file, (), describe_read_error(file, error))
 
+    @contextmanager
+    def _open_video(self, file: Path, *, draw: bool) -> Iterator[Video]:
+        """Context manager: opens all formats first, because the decoder keeps frames only for those that are open."""
+        windows = self.input_spec.windows
+        assert windows
+        with windows.frames.open(file) as video:
+            if isinstance(windows, WindowInput):
+                for frames in windows.other_frames:
+                    video.open_in_format(frames)
+            if draw and self.finds_actions:
+                video.open_in_format(PICTURE_FORMAT)
+            yield video
+
     def _iter_actions(self, file: Path, video: Video) -> Iterator[VideoWindow]:
-        # The finder reads ahead, so it has a decoder of its own
         is_still = True
         for action in find_actions(video.open_in_format(FRAME_FORMAT), self.clip_s):
             is_still = False
@@ -234,6 +246,8 @@ class Predictor:
         input_spec = self.input_spec
         if isinstance(input_spec, FileInput):
             assert input_spec.windows
+            if draw and self.finds_actions:
+                announce_frame(window)
             prediction, trace = self._classify(file, input_spec, input_spec.windows.read(window), draw)
             if prediction.png and self.finds_actions:  # such a model draws only the movement that it sees
                 prediction = replace(prediction, png=add_frame(prediction.png, window))

@@ -122,11 +122,13 @@ def _scan_video(video: Video, finder: ActionFinder, step_s: float) -> Iterator[T
     """A video with a variable frame rate may store no frames during a pause."""
     usual_s = max(video.frame_s, step_s)
     previous_s = 0.0
+    video.hold_from(0.0)  # the caller reads an action once it is over
     for window in video.iter_windows(_READ_S * finder.clear.slowness):
-        frames, times_s = video.read_spaced(step_s, window.start_s, window.end_s)
-        for frame, time_s in zip(video.scaler.remove_bars(frames), times_s.tolist(), strict=True):
+        for frame, time_s in video.iter_spaced(step_s, window.start_s, window.end_s):
             if time_s - previous_s > max(finder.clear.pause_s, _HELD_FRAMES * usual_s):
                 yield from finder.hold(time_s - usual_s - ROUNDING_S)
             yield from finder.add(frame, time_s)
+            video.hold_from(finder.needed_from_s)
             previous_s = time_s
     yield from finder.finish()
+    video.stop_holding()

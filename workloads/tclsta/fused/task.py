@@ -170,7 +170,8 @@ class FusedTask(MotionTask):
     # -- a trained model
 
     def file_input(self) -> FileInput:
-        windows = WindowInput(FRAME_FORMAT, self._read_window, finds_actions=True)
+        in_colour = self._extractor.reader.frame_format
+        windows = WindowInput(FRAME_FORMAT, self._read_window, finds_actions=True, other_frames=(in_colour,))
         return replace(
             super().file_input(),
             read=windows.read_file,
@@ -184,9 +185,8 @@ class FusedTask(MotionTask):
         )
 
     def _read_window(self, window: VideoWindow) -> Tensor:
-        reader = self._extractor.reader
-        frames = reader.read_window(window._replace(video=window.video.open_in_format(reader.frame_format)))
-        return torch.cat([self.encode_views(self.reader.read_window(window)), torch.from_numpy(frames)[None, None]], 2)
+        frames, views = create_reader(self.settings).read_window(window)
+        return torch.cat([self.encode_views(views), torch.from_numpy(frames)[None, None]], 2)
 
 
 def _as_fused(model: MotionClassifier) -> FusedClassifier:

@@ -12,7 +12,7 @@ import numpy as np
 
 from neurofed.errors import DataError
 from workloads.data.fit import Fit
-from workloads.data.videos import Bytes, FrameFormat, VideoWindow
+from workloads.data.videos import Bytes, FrameFormat, Video, VideoWindow
 from workloads.own_data import KINDS
 from workloads.tclsta.data.decoding import Motion, compute_flow, import_opencv
 from workloads.tclsta.pretrained import motion
@@ -83,6 +83,11 @@ class ViewReader:
         with self.frame_format.open(path) as video:
             return self.read_window(video.as_window())
 
+    def announce_window(self, window: VideoWindow) -> None:
+        """`Video.announce` for `read_window`."""
+        video, start_s, end_s = window
+        video.announce(lambda: video.select_pairs(self.frames, _choose_gap_frames(video), start_s, end_s))
+
     def read_window(self, window: VideoWindow) -> Bytes:
         """Read a part of a video that is open in `frame_format`."""
         pairs, intervals_s = self._sample_pairs(window)
@@ -131,7 +136,7 @@ class ViewReader:
     def _sample_pairs(self, window: VideoWindow) -> tuple[Bytes, list[float]]:
         """Frames and later ones (2, T, S, S, 3), and the time between them."""
         video = window.video
-        gap = min(round(_FLOW_INTERVAL_S / video.frame_s), _MAX_FLOW_FRAMES, (len(video.times_s) - 1) // 2) or 1
+        gap = _choose_gap_frames(video)
         pairs = video.sample_pairs(self.frames, gap, start_s=window.start_s, end_s=window.end_s)
         indices = window.select_indices(self.frames, gap)
         return pairs, np.maximum(video.times_s[indices + gap] - video.times_s[indices], video.frame_s / 2).tolist()
@@ -144,6 +149,10 @@ class FramesReader(ViewReader):
         self, before: Bytes, after: Bytes, views: list[list[SquareRegion]], intervals_s: list[float]
     ) -> Bytes:
         return np.zeros(self._list_shapes()[-1], np.uint8).ravel()
+
+
+def _choose_gap_frames(video: Video) -> int:
+    return min(round(_FLOW_INTERVAL_S / video.frame_s), _MAX_FLOW_FRAMES, (len(video.times_s) - 1) // 2) or 1
 
 
 def _resize(image: Bytes, side: int) -> Bytes:

@@ -10,7 +10,7 @@ import pytest
 from support.common import need
 
 from neurofed.errors import DataError
-from workloads.data import video_stream, videos
+from workloads.data import video_decoder, video_stream, videos
 from workloads.data.video_stream import VideoStream
 from workloads.data.videos import Video, check_video, read_frames, read_video
 from workloads.tclsta.data.decoding import DECODED_SIDE, read_pairs
@@ -203,7 +203,7 @@ def test_real_clips_give_the_frames_of_the_released_versions(name):
 @pytest.mark.slow
 @pytest.mark.parametrize("ending", ["mp4", "h264"])
 def test_a_long_video_is_read_window_by_window(tmp_path, decoded, monkeypatch, ending):
-    monkeypatch.setattr(videos, "_KEPT_BYTES", 1000)
+    monkeypatch.setattr(video_decoder, "_KEPT_BYTES", 1000)
     path = encode(tmp_path / f"a.{ending}", "libx264", 200)
     everything = decode_everything(path, 16)
     with Video(path, 16) as video:
@@ -220,7 +220,7 @@ def test_a_long_video_is_read_window_by_window(tmp_path, decoded, monkeypatch, e
 @pytest.mark.slow
 @pytest.mark.parametrize("ending", ["mp4", "mkv", "h264"])
 def test_windows_cover_a_video_and_are_read_like_clips_of_their_own(tmp_path, decoded, monkeypatch, ending):
-    monkeypatch.setattr(videos, "_KEPT_BYTES", 1000)
+    monkeypatch.setattr(video_decoder, "_KEPT_BYTES", 1000)
     path = encode(tmp_path / f"a.{ending}", "libx264", 100)
     everything, in_clip = decode_everything(path, 16), np.array([[0, 1], [11, 12], [22, 23]])
     with Video(path, 16) as video:
