@@ -28,6 +28,7 @@ CHANGED_PRESETS = {
     ("image-classification", "resnet18"),
     ("image-classification", "resnet18-counts"),
     ("image-classification", "traffic-signs"),
+    ("tclsta", "loose"),
     ("video-captioning", "pretrained"),
     ("video-captioning", "clip"),
 }

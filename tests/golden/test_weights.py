@@ -95,6 +95,8 @@ def digest_run(case, folder):
 def digest_family(case, folder):
     """Of the weights after the sums and one round of a model family."""
     stored = {"measure_norms": "false"} if "resnet18" in case else {}  # a stored run must get its earlier bits
+    if case == "tclsta loose":
+        stored["span_s"] = "0"
     return digest_weights(train_one_round(create_trainer(case, folder, **stored)))
 
 

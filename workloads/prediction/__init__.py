@@ -18,6 +18,8 @@ if TYPE_CHECKING:
 
 UNKNOWN_ABOVE: Final = 1.0
 """An example is unknown if its `Prediction.unknown_score` is higher."""
+STILL_WARNING: Final = "nothing moves, so the model has no action to classify"
+"""A `Prediction.warning` begins with this if the video or window is still."""
 
 
 def put_time_first(examples: torch.Tensor) -> torch.Tensor:
@@ -55,15 +57,18 @@ class WindowInput:
 
     Attributes:
         frames: the format in which the video is opened.
-        read: as `FileInput.read`, with the same result if the window is the whole video.
+        read: as `FileInput.read`, with the same result if the window is the whole video. A model that sees only
+            movement may return an empty tensor if nothing moves.
         finds_actions: whether a long video or a camera is cut at its pauses, and not into windows of equal length.
         other_frames: the formats that `read` also opens. One pass over the video then serves them too.
+        span_s: if given, a timeline has windows only where something moves, and of at most about this length.
     """
 
     frames: FrameFormat
     read: Callable[[VideoWindow], torch.Tensor]
     finds_actions: bool = False
     other_frames: tuple[FrameFormat, ...] = ()
+    span_s: float | None = None
 
     def read_file(self, path: Path) -> torch.Tensor:
         """Read a whole video, for `FileInput.read`."""
@@ -209,6 +214,11 @@ class Prediction:
     def unknown(self) -> bool | None:
         """Whether the file is unlike the training data, so that `label` says little. None if the model cannot tell."""
         return None if self.unknown_score is None else self.unknown_score > UNKNOWN_ABOVE
+
+    @property
+    def is_still(self) -> bool:
+        """Whether a model that looks for movement has found none."""
+        return self.warning.startswith(STILL_WARNING)
 
     @property
     def label(self) -> str:

@@ -19,18 +19,20 @@ from neurofed.errors import CheckpointError, ConfigError, DataError
 from workloads.base import FederatedTask
 from workloads.data.motion.actions import ASSUMED_ACTION_S, find_actions
 from workloads.data.motion.change import FRAME_FORMAT
+from workloads.data.motion.pauses import find_spans, is_still
 from workloads.data.private.listing import is_archive
 from workloads.data.videos import Video, VideoWindow
 from workloads.notices import warn_once
 from workloads.own_data import KINDS, describe_read_error
-from workloads.prediction import FileAnswer, FileInput, Prediction, WindowInput
+from workloads.prediction import STILL_WARNING, UNKNOWN_ABOVE, FileAnswer, FileInput, Prediction, WindowInput
 from workloads.prediction.cost_table import CostTable
 from workloads.prediction.counted_network import CountedNetwork
 from workloads.prediction.frame_picture import PICTURE_FORMAT, add_frame, announce_frame
 from workloads.prediction.timeline import ASSUMED_CLIP_S, LONG_CLIPS, check_window, is_long
 from workloads.training.parameters import load_state
 
-_Counted = tuple[Prediction, Trace]
+_Counted = tuple[Prediction, Trace | None]
+_STILL_UNKNOWN_SCORE = 2 * UNKNOWN_ABOVE
 _LOOSE_CLIPS = 2
 """A video that is so many times as long as the model's clips has probably more than one action."""
 
@@ -171,17 +173,14 @@ class Predictor:
                 if too_long and divide and self.finds_actions:
                     yield from self._predict_windows(file, self._iter_actions(file, video), draw, boxes)
                     return
+                if too_long and divide and isinstance(windows, WindowInput) and windows.span_s:
+                    yield from self._predict_windows(file, self._iter_spans(file, video, windows.span_s), draw, boxes)
+                    return
                 if too_long and divide:
                     window_s = self._choose_window_s()
                 if window_s is None or window_s == math.inf:
                     whole = self._add_cost(partial(self._run_on_window, file, video.as_window(), draw, boxes))
-                    if too_long:
-                        whole = _add_warning(
-                            whole, _describe_long_video(video.length_s, finds_actions=self.finds_actions)
-                        )
-                    elif window_s is None and whole.unknown:
-                        whole = _add_warning(whole, self.advise_on_length(video.length_s))
-                    yield whole
+                    yield whole if window_s else self._warn_of_length(whole, video.length_s, too_long=too_long)
                     return
                 yield from self._predict_windows(file, video.iter_windows(window_s), draw, boxes)
         except (ConfigError, DataError, OSError) as error:
@@ -200,13 +199,19 @@ class Predictor:
                 video.open_in_format(PICTURE_FORMAT)
             yield video
 
+    def _warn_of_length(self, whole: Prediction, video_s: float, *, too_long: bool) -> Prediction:
+        if whole.is_still:
+            return whole
+        if too_long:
+            return _add_warning(whole, _describe_long_video(video_s, finds_actions=self.finds_actions))
+        return _add_warning(whole, self.advise_on_length(video_s)) if whole.unknown else whole
+
+    def _iter_spans(self, file: Path, video: Video, span_s: float) -> Iterator[VideoWindow]:
+        spans = find_spans(video.open_in_format(FRAME_FORMAT), min(span_s, self._choose_window_s()))
+        return _iter_found(file, video, spans)
+
     def _iter_actions(self, file: Path, video: Video) -> Iterator[VideoWindow]:
-        is_still = True
-        for action in find_actions(video.open_in_format(FRAME_FORMAT), self.clip_s):
-            is_still = False
-            yield VideoWindow(video, *action)
-        if is_still:
-            warn_once(f"{file}: found no action, because too little moves; --window SECONDS answers for each window")
+        return _iter_found(file, video, find_actions(video.open_in_format(FRAME_FORMAT), self.clip_s))
 
     def _predict_windows(
         self, file: Path, windows: Iterable[VideoWindow], draw: bool, boxes: Path | None
@@ -230,6 +235,8 @@ class Predictor:
     def _add_cost(self, run_model: Callable[[], _Counted]) -> Prediction:
         with torch.no_grad():
             prediction, trace = run_model()
+        if trace is None:
+            return prediction
         cost = self._costs.look_up(trace)
         return replace(prediction, chip_s=cost.chip_s, energy_j=cost.energy_j)
 
@@ -248,7 +255,13 @@ class Predictor:
             assert input_spec.windows
             if draw and self.finds_actions:
                 announce_frame(window)
-            prediction, trace = self._classify(file, input_spec, input_spec.windows.read(window), draw)
+            inputs = input_spec.windows.read(window)
+            if not inputs.numel():
+                scores = tuple((name, 1 / len(input_spec.classes)) for name in input_spec.classes)
+                return Prediction(file, scores, warning=STILL_WARNING, unknown_score=_STILL_UNKNOWN_SCORE), None
+            prediction, trace = self._classify(file, input_spec, inputs, draw)
+            if self.finds_actions and prediction.unknown and window.end_s == math.inf and is_still(window):
+                prediction = _add_warning(prediction, STILL_WARNING)
             if prediction.png and self.finds_actions:  # such a model draws only the movement that it sees
                 prediction = replace(prediction, png=add_frame(prediction.png, window))
             return prediction, trace
@@ -276,6 +289,15 @@ class Predictor:
         if ending not in endings and any(ending in kind_endings for kind_endings in KINDS.values()):
             verb = "reads" if isinstance(self.input_spec, FileAnswer) else "classifies"
             raise DataError(f"this model {verb} {kinds}, got a file that ends with {ending}")
+
+
+def _iter_found(file: Path, video: Video, ranges: Iterable[tuple[float, float]]) -> Iterator[VideoWindow]:
+    has_found = False
+    for start_s, end_s in ranges:
+        has_found = True
+        yield VideoWindow(video, start_s, end_s)
+    if not has_found:
+        warn_once(f"{file}: found no action, because too little moves; --window SECONDS answers for each window")
 
 
 def _add_warning(prediction: Prediction, warning: str) -> Prediction:

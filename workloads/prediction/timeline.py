@@ -46,7 +46,7 @@ def join_windows(first: Prediction, second: Prediction) -> Prediction | None:
     """
     if first.start_s is None or second.start_s is None or second.end_s is None or first.unknown != second.unknown:
         return None
-    if first.end_s != second.start_s:
+    if first.end_s != second.start_s or first.is_still != second.is_still:
         return None
     if first.caption != second.caption or (first.label != second.label and not first.unknown):
         return None

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Final
 from neuro_engine.models.pretrained import DEFAULT_SPIKES
 from neuro_engine.models.topology import output_shape
 from neurofed.options.earlier_presets import EarlierPreset
-from neurofed.transport.protocol import LATER_SUMS, LOOSE_CLIPS, VALIDATED_SUMS
+from neurofed.transport.protocol import LATER_SUMS, LOOSE_CLIPS, LOOSE_SPANS, VALIDATED_SUMS
 from workloads.backbone_constants import COLOURS, HOG
 from workloads.backbones import choose_width
 from workloads.data.videos import is_video
@@ -267,11 +267,20 @@ LOOSE: ModelFamily[Settings] = ModelFamily(
     applies=lambda settings: settings.backbone and settings.loose,
     task="workloads.tclsta.loose.task:LooseTask",
     reader="workloads.tclsta.loose.clips:WindowReader.from_settings",
-    reads=(*_CLIPS, *_BACKBONE, "loose"),
+    reads=(*_CLIPS, *_BACKBONE, "loose", "span_s"),
     estimate_footprint=_estimate_on_backbone,
     check=_check_motion_stream,
     takes=_VIDEOS_AND_RECORDINGS,
-    worker_needs=(WorkerNeed(LOOSE_CLIPS, lambda _run, _: True, "does not know workload.loose", refused=True),),
+    worker_needs=(
+        WorkerNeed(LOOSE_CLIPS, lambda _run, _: True, "does not know workload.loose", refused=True),
+        WorkerNeed(
+            LOOSE_SPANS,
+            lambda _, settings: settings.span_s,
+            "does not know workload.span_s, and trains on pauses",
+            refused=True,
+            fallback={"span_s": "0"},
+        ),
+    ),
 )
 
 FAMILIES: Final = (LOOSE, FUSED, FINE_TUNED, PRETRAINED, EVENTS, MOTION_ONLY, TWO_STREAMS)
@@ -301,4 +310,5 @@ EARLIER_PRESETS = (
         },
         implied=("features",),
     ),
+    EarlierPreset("loose", (0, 7), {"span_s": "0"}, added=("span_s",)),
 )

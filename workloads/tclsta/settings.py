@@ -145,6 +145,9 @@ class Settings(FamilySettings, ClassificationSettings):
     """With `fine_tune`: adds the frozen streams of the preset `pretrained`, on this backbone. They see appearance."""
     loose: bool = False
     """Whether two stages of the `backbone` train on windows of each clip, between which attention chooses."""
+    span_s: Annotated[int, Range(0, 3600)] = 0
+    """With `loose`: about the seconds of movement in the longest window. The shortest has a sixth. With 0, windows
+    stretch with their clip, and training keeps its pauses, as in version 0.7."""
 
     @property
     def frozen_streams(self) -> Settings:
@@ -232,7 +235,7 @@ PRESETS: Mapping[str, Settings] = MappingProxyType(
         "clip": replace(_PRETRAINED, backbone=CLIP_BACKBONE, size=224),
         "fine-tuned": _FINE_TUNED,
         "fused": replace(_FINE_TUNED, frozen_backbone=VIDEO_BACKBONE),
-        "loose": replace(_FINE_TUNED, rounds=4, fine_tune=False, loose=True),
+        "loose": replace(_FINE_TUNED, rounds=4, fine_tune=False, loose=True, span_s=10),
         "events": Settings(
             rounds=30,
             data="own",

@@ -6,19 +6,13 @@ import math
 from collections.abc import Callable, Iterator
 from typing import Final
 
-import numpy as np
-
 from workloads.data.clip_paths import TimeRange
-from workloads.data.motion.change import ChangeMeter
+from workloads.data.motion.change import ChangeMeter, measure_moving_shares
 from workloads.data.motion.stretches import ASSUMED_ACTION_S as ASSUMED_ACTION_S  # noqa: PLC0414 (a released path)
 from workloads.data.motion.stretches import StretchCutter
-from workloads.data.opencv import import_opencv
 from workloads.data.video_stream import ROUNDING_S
 from workloads.data.videos import Bytes, Video
 
-_MOVING_LEVELS: Final = 4
-_FAINT_LEVELS: Final = 1
-_BLUR_PIXELS: Final = 5
 _READ_S: Final = 4.0
 _HELD_FRAMES: Final = 3
 """A frame that is shown for longer than this number of usual frames stands for a still scene."""
@@ -62,14 +56,8 @@ class ActionFinder:
         if not self.takes(time_s):
             return []
         self._time_s = time_s
-        cv2 = import_opencv()
-        change = cv2.blur(cv2.medianBlur(self._meter.measure(frame, time_s), 3), (_BLUR_PIXELS, _BLUR_PIXELS))
-
-        def add_share(cutter: StretchCutter) -> list[TimeRange]:
-            levels = _MOVING_LEVELS if cutter is self.clear else _FAINT_LEVELS
-            return cutter.add(np.count_nonzero(change > levels) / change.size, time_s)
-
-        return self._advance(add_share)
+        clear, faint = measure_moving_shares(self._meter.measure(frame, time_s))
+        return self._advance(lambda cutter: cutter.add(clear if cutter is self.clear else faint, time_s))
 
     def hold(self, until_s: float) -> list[TimeRange]:
         """Take the scene as still from the last frame to this time. Returns the action that this pause completes."""

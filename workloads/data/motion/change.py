@@ -32,6 +32,9 @@ _LIGHT_RIDGE: Final = 0.02
 _BORDER_PIXELS: Final = 2
 _MIN_PICTURE_SHARE: Final = 0.6
 """Wider bars are cut off, because they would hide the noise. Others matter only if the camera moves."""
+_CLEAR_LEVELS: Final = 4
+_FAINT_LEVELS: Final = 1
+_SPECK_PIXELS: Final = 5
 _WHOLE: Final[Box] = slice(None), slice(None)
 
 
@@ -95,6 +98,14 @@ class ChangeMeter:
         if visible is not None:
             levels[box] *= visible
         return levels
+
+
+def measure_moving_shares(change: Bytes) -> tuple[float, float]:
+    """The shares of a map of change that move clearly, and at least faintly. Specks do not count."""
+    cv2 = import_opencv()
+    smooth = cv2.blur(cv2.medianBlur(change, 3), (_SPECK_PIXELS, _SPECK_PIXELS))
+    clear, faint = (int(np.count_nonzero(smooth > levels)) for levels in (_CLEAR_LEVELS, _FAINT_LEVELS))
+    return clear / change.size, faint / change.size
 
 
 def _blur(frame: Bytes) -> Floats:

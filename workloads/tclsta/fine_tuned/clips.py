@@ -76,7 +76,7 @@ class ChangeReader:
         video = window.video
         window.select_indices(1, following=1)  # refuses a video of one frame
         length_s = min(window.end_s, video.length_s) - window.start_s
-        step_s = min(max(MIN_STEP_S, length_s / _MAX_FRAMES), length_s / _MIN_FRAMES)
+        step_s = choose_step_s(length_s)
         padded, times_s = video.read_spaced(step_s, window.start_s, window.end_s)
         frames = video.scaler.remove_bars(padded)
         return frames, ChangeMeter().measure_clip(frames, times_s.tolist())
@@ -101,6 +101,11 @@ class ChangeReader:
             square = cv2.copyMakeBorder(change, *borders, cv2.BORDER_CONSTANT)
             squares.append(cv2.resize(square, (self.side, self.side), interpolation=cv2.INTER_AREA))
         return np.tensordot(_divide_time(strong.sum((1, 2)), self.steps), np.array(squares), 1)
+
+
+def choose_step_s(length_s: float) -> float:
+    """The least time between the frames that are compared in a clip of this length."""
+    return min(max(MIN_STEP_S, length_s / _MAX_FRAMES), length_s / _MIN_FRAMES)
 
 
 def saturate(changes: Bytes) -> Floats:

@@ -16,7 +16,7 @@ from neuro_engine.built_in import mark_workload_module
 from neuro_engine.layers import Readout
 from workloads.pretrained.classifier import SummedClassifier
 from workloads.pretrained.statistics import FeatureStatistics, RidgeHead
-from workloads.tclsta.loose.windows import compute_attention, create_smoothing
+from workloads.tclsta.loose.windows import PREDICTION_WINDOWS, compute_attention, create_smoothing
 
 HEADS: Final = 4
 """Sums fit the mean head first. Each later head is fitted to the windows that the one before it prefers."""
@@ -82,7 +82,9 @@ class WindowClassifier(SummedClassifier):
 
     def pool(self, scores: Tensor) -> Tensor:
         """(B, classes) from the scores of the attention head (B, W, classes)."""
-        smoothing = create_smoothing(int(scores.shape[1]))
+        windows = int(scores.shape[1])
+        spans = max(1, windows // PREDICTION_WINDOWS)
+        smoothing = create_smoothing(windows // spans, spans)
         return (smoothing.to(scores.device) @ scores.float()).amax(1)
 
     def classify(self, x: Tensor) -> tuple[Tensor, Tensor | None]:
@@ -94,7 +96,7 @@ class WindowClassifier(SummedClassifier):
     def attend(self, features: Tensor) -> Tensor:
         """The attention (W,) for the predicted class of one clip, from its features (1, W, F)."""
         scores = self._score(self.statistics(features))
-        return compute_attention(scores[0, :, self.compute_logits(features).argmax()].float().cpu())
+        return compute_attention(scores[0, :, self.compute_logits(features).argmax()].float().cpu(), PREDICTION_WINDOWS)
 
     def scale_logits(self, factor: float) -> None:
         self.head_factors.mul_(factor)

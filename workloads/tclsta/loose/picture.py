@@ -10,7 +10,7 @@ from torch import Tensor
 
 from workloads.data.videos import Bytes
 from workloads.tclsta.fine_tuned.images import draw_images
-from workloads.tclsta.loose.windows import PARTS, spread_over_parts
+from workloads.tclsta.loose.windows import spread_over_parts
 from workloads.tclsta.settings import COLOURS
 
 _BAR_ROWS, _TEXT_ROWS = 32, 14
@@ -25,7 +25,8 @@ def draw_attention(weights: Tensor, images: Tensor) -> Bytes:
     draw = ImageDraw.Draw(chart)
     shares = spread_over_parts(weights)
     for part, height in enumerate((shares / shares.max()).tolist()):
-        left, right = part * columns // PARTS, (part + 1) * columns // PARTS - 2
+        left = part * columns // len(shares)
+        right = max(left, (part + 1) * columns // len(shares) - 2)
         draw.rectangle((left, round(_BAR_ROWS - height * (_BAR_ROWS - 2)), right, _BAR_ROWS), _BAR_COLOUR)
-    draw.text((2, _BAR_ROWS + 1), "attention, from start to end")
+    draw.text((2, _BAR_ROWS + 1), "attention, without pauses")
     return np.vstack([movement, np.asarray(chart)])

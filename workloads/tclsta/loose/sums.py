@@ -20,7 +20,7 @@ from workloads.pretrained.confidence import CONFIDENCE_SIZE, fit_logit_factor, s
 from workloads.pretrained.statistics import Sums
 from workloads.tclsta.fused.stream_weights import LOSS_SUMS_SIZE, OCTAVES, fit_stream_weights, sum_losses
 from workloads.tclsta.loose.model import HEADS, WindowClassifier, standardise
-from workloads.tclsta.loose.windows import PREDICTION_WINDOWS, WINDOWS, compute_attention
+from workloads.tclsta.loose.windows import WINDOWS, compute_attention, count_prediction_windows
 
 FIRST_WEIGHTED_STEP: Final = 2
 _MEAN_FACTORS: Final = (OCTAVES[:, 1] - OCTAVES[:, 0]).mul(3).round().unique().div(3).exp2()
@@ -54,8 +54,10 @@ def compute_sums(model: WindowClassifier, step: int, groups: Groups) -> Sums:
     if step == 1:
         histogram = torch.zeros(statistics.sum_sizes[1], dtype=torch.int64)
         for part in _divide_for_validation(model, groups):
-            _, distances = _leave_out(model, part, torch.empty(len(part), len(WINDOWS), 0))
-            histogram += statistics.count_distances(distances.mean(1))
+            _, distances = _leave_out(model, part, torch.empty(sum(len(x) for x, _ in part), 0))
+            histogram += statistics.count_distances(
+                torch.stack([one.mean() for one in _split_by_clip(distances, part)])
+            )
         return histogram.numpy()
     head = step - FIRST_WEIGHTED_STEP
     return statistics.sum_weighted((*clip, weigh_windows(model, clip, head)) for clip in clips)
@@ -81,10 +83,10 @@ def _compute_centred_scores(model: WindowClassifier, features: Tensor, head: int
 
 
 def _divide_for_validation(model: WindowClassifier, groups: Groups) -> Iterator[Sequence[Clip]]:
-    """A group that has most clips of a class is left out clip by clip, because the others hardly teach that class."""
+    """A group that has most windows of a class is left out clip by clip, because the others hardly teach it."""
     totals = (model.ridge_biases[:, 0] * model.statistics.examples / len(WINDOWS)).round().cpu()
     for group in groups:
-        counts = torch.tensor([clip.label for clip in group]).bincount(minlength=len(totals))
+        counts = _label_windows(group).bincount(minlength=len(totals)) // len(WINDOWS)
         if (2 * counts > totals).any():
             yield from ([clip] for clip in group)
         else:
@@ -92,10 +94,18 @@ def _divide_for_validation(model: WindowClassifier, groups: Groups) -> Iterator[
 
 
 def _leave_out(model: WindowClassifier, clips: Sequence[Clip], residuals: Tensor) -> tuple[Tensor, Tensor]:
-    """`FeatureStatistics.leave_groups_out` for one group, by clip and by window of a prediction."""
+    """`FeatureStatistics.leave_groups_out` for one group."""
     features = torch.cat([clip.features for clip in clips]).to(model.deviations.device)
-    errors, distances = model.statistics.leave_groups_out([features], [residuals.flatten(0, 1)])
-    return errors.view_as(residuals)[:, :PREDICTION_WINDOWS], distances.view(len(clips), -1)[:, :PREDICTION_WINDOWS]
+    return model.statistics.leave_groups_out([features], [residuals])
+
+
+def _label_windows(clips: Sequence[Clip]) -> Tensor:
+    return torch.cat([torch.full((len(x),), label) for x, label in clips])
+
+
+def _split_by_clip(rows: Tensor, clips: Sequence[Clip]) -> list[Tensor]:
+    """From a row for each window of these clips, each clip's rows for the windows of a prediction."""
+    return [own[: count_prediction_windows(len(own))] for own in torch.split(rows, [len(x) for x, _ in clips])]
 
 
 @torch.no_grad()
@@ -113,15 +123,16 @@ def _predict_left_out(model: WindowClassifier, clips: Sequence[Clip]) -> tuple[T
     """The logits of both heads, had they been fitted without these clips, and the clips' classes."""
     heads = (HEADS - 1, 0)
     labels = torch.tensor([clip.label for clip in clips])
-    attention = torch.stack([weigh_windows(model, clip, HEADS - 2) for clip in clips])
-    weights = torch.stack([attention, torch.ones_like(attention)], 2)
-    classes = F.one_hot(labels, model.statistics.classes)
-    targets = weights[..., None] * classes[:, None, None] - model.ridge_biases[:, heads].T.cpu()
+    attention = torch.cat([weigh_windows(model, clip, HEADS - 2) for clip in clips])
+    weights = torch.stack([attention, torch.ones_like(attention)], 1)
+    classes = F.one_hot(_label_windows(clips), model.statistics.classes)
+    targets = weights[..., None] * classes[:, None] - model.ridge_biases[:, heads].T.cpu()
     fitted = [torch.stack([_compute_centred_scores(model, x, head) for head in heads], 1) for x, _ in clips]
-    errors, _ = _leave_out(model, clips, (targets - torch.stack(fitted)).flatten(2))
-    scores = targets[:, :PREDICTION_WINDOWS] - errors.unflatten(2, (len(heads), -1))
-    scores = standardise(scores, model.deviations[:, heads].T.cpu())
-    return model.pool(scores[:, :, 0]), scores[:, :, 1].mean(1), labels
+    errors, _ = _leave_out(model, clips, (targets - torch.cat(fitted)).flatten(1))
+    scores = standardise(targets - errors.view_as(targets), model.deviations[:, heads].T.cpu())
+    by_clip = _split_by_clip(scores, clips)
+    attended = torch.cat([model.pool(own[None, :, 0]) for own in by_clip])
+    return attended, torch.stack([own[:, 1].mean(0) for own in by_clip]), labels
 
 
 @torch.no_grad()

@@ -17,6 +17,7 @@ from workloads.base import Batch
 from workloads.data.dataset import Labelled, Splits
 from workloads.data.motion.change import FRAME_FORMAT
 from workloads.data.private.duplicates import group_by
+from workloads.data.videos import VideoWindow
 from workloads.own_data import KINDS, Array, OwnData, format_class_names
 from workloads.prediction import FileInput, TensorInput, WindowInput
 from workloads.pretrained.features import FeatureDataset
@@ -36,14 +37,14 @@ from workloads.tclsta.loose.sums import Clip
 from workloads.tclsta.loose.windows import PREDICTION_WINDOWS, WINDOWS, compute_attention
 from workloads.tclsta.settings import Settings
 
-_MAX_GROUP_CLIPS: Final = 48
+_MAX_GROUP_WINDOWS: Final = 48 * len(WINDOWS)
 """A larger group is left out in parts, because the work grows with the cube of their size."""
 
 
 class LooseTask(MotionStreamTask[WindowClassifier]):
     """An example has the maps of each window. In a training clip, the pretrained stages' features follow each map."""
 
-    test_batch_size = 2
+    test_batch_size = 1  # clips differ in their number of windows
 
     def __init__(self, settings: Settings, seed: int) -> None:
         self._training_reader = WindowReader.from_settings(settings)
@@ -64,11 +65,20 @@ class LooseTask(MotionStreamTask[WindowClassifier]):
 
     @torch.no_grad()
     def _append_features(self, clips: Array) -> Array:
-        features = self._pretrained_stages(self.encode_windows(clips)).half().numpy().view(np.uint8)
-        return np.concatenate([part.reshape(len(clips), len(WINDOWS), -1) for part in (clips, features)], 2)
+        parts = np.split(clips, clips.shape[1] // len(WINDOWS), 1)  # limits the memory
+        features = [self._pretrained_stages(self.encode_windows(part)).reshape(*part.shape[:2], -1) for part in parts]
+        feature_bytes = torch.cat(features, 1).half().numpy().view(np.uint8)
+        return np.concatenate([clips.reshape(*clips.shape[:2], -1), feature_bytes], 2)
 
     def _select_maps(self, clip: Array) -> Array:
         return clip.reshape(len(clip), -1)[:, : self._map_bytes].reshape(-1, *self.reader.shape)
+
+    def _select_prediction_maps(self, clip: Array) -> Array:
+        """A test clip whole. A training clip gives only its first span, by which a replay buffer recognises it."""
+        if clip[0].size == self._map_bytes:
+            return clip
+        spans = len(clip) // len(WINDOWS)
+        return self._select_maps(clip[::spans][:PREDICTION_WINDOWS])
 
     def _select_features(self, clip: Array) -> Tensor:
         return torch.tensor(clip[:, self._map_bytes :]).view(torch.float16).float()
@@ -85,7 +95,7 @@ class LooseTask(MotionStreamTask[WindowClassifier]):
     def collate(self, examples: Sequence[Labelled], rng: np.random.Generator | None = None) -> Batch:
         labels = torch.tensor([label for _, label in examples])
         if rng is None:
-            clips = [self._select_maps(clip[:PREDICTION_WINDOWS]) for clip, _ in examples]
+            clips = [self._select_prediction_maps(clip) for clip, _ in examples]
             return Batch(self.encode_windows(np.stack(clips)), labels)
         windows = [self._select_maps(clip)[self._choose_window(clip, label, rng)] for clip, label in examples]
         return Batch(self.encode(np.stack(windows), rng), labels)
@@ -172,14 +182,16 @@ class LooseTask(MotionStreamTask[WindowClassifier]):
         find = self.create_feature_finder(model)
         done = 0
         for members in group_by(indices, lambda index: groups[index]).values():
-            for start in range(0, len(members), _MAX_GROUP_CLIPS):
-                clips = []
-                for index in members[start : start + _MAX_GROUP_CLIPS]:
-                    clips += [Clip(find(clip), label) for clip, label in self.data.train.read([index])]
-                    done += 1
-                    report(done, len(indices))
-                if clips:
+            clips: list[Clip] = []
+            for index in members:
+                clips += [Clip(find(clip), label) for clip, label in self.data.train.read([index])]
+                done += 1
+                report(done, len(indices))
+                if sum(len(clip.features) for clip in clips) >= _MAX_GROUP_WINDOWS:
                     yield clips
+                    clips = []
+            if clips:
+                yield clips
 
     def create_feature_finder(self, model: WindowClassifier) -> Callable[[Array], Tensor]:
         """A function from a training clip to the model's features (W, F)."""
@@ -188,7 +200,8 @@ class LooseTask(MotionStreamTask[WindowClassifier]):
         self._features.use_weights(model.layers["stages"])
 
         def compute(clip: Array) -> Tensor:
-            return model.compute_features(self.encode(self._select_maps(clip))).half().cpu()
+            parts = np.split(self._select_maps(clip), len(clip) // len(WINDOWS))
+            return torch.cat([model.compute_features(self.encode(part)) for part in parts]).half().cpu()
 
         return lambda clip: self._features.find(clip, compute).float()
 
@@ -210,9 +223,15 @@ class LooseTask(MotionStreamTask[WindowClassifier]):
         return draw_attention(weights, inputs.view(len(weights), -1, self.settings.size, self.settings.size).cpu())
 
     def file_input(self) -> FileInput:
-        reader = self._prediction_reader
+        reader = replace(self._prediction_reader, cuts_pauses=True)
+
+        def read_window(window: VideoWindow) -> Tensor:
+            maps = reader.read_window(window)
+            return self.encode_windows(maps[None]) if len(maps) else torch.empty(0)
+
+        exported = replace(reader, max_spans=1)
         description = (
-            f"(N, windows, steps, rows, columns): maps of change, as {WindowReader.__module__}.{reader!r} reads"
+            f"(N, windows, steps, rows, columns): maps of change, as {WindowReader.__module__}.{exported!r} reads"
         )
         return FileInput(
             self.classes,
@@ -222,5 +241,5 @@ class LooseTask(MotionStreamTask[WindowClassifier]):
             attention=lambda model, inputs: png(self._draw_attention(model, inputs)),
             classify=WindowClassifier.classify,
             tensor=TensorInput("changes", (reader.windows, *reader.shape), description, "uint8", self.encode_windows),
-            windows=WindowInput(FRAME_FORMAT, lambda window: self.encode_windows(reader.read_window(window)[None])),
+            windows=WindowInput(FRAME_FORMAT, read_window, span_s=self.settings.span_s or math.inf),
         )

@@ -36,7 +36,7 @@ def test_a_workload_is_explained_with_the_values_of_a_preset():
     entry = json.loads(_print("video-classification", "--preset", "full", "--json"))["video-classification"]
     assert entry["presets"]["full"].keys() == entry["settings"].keys()
     assert entry["settings"].keys() - entry["read_settings"] == {
-        *("backbone", "spikes", "start", "features", "fine_tune", "frozen_backbone", "loose")
+        *("backbone", "spikes", "start", "features", "fine_tune", "frozen_backbone", "loose", "span_s")
     }
     assert entry["presets"]["small"].keys() < entry["settings"].keys()
 

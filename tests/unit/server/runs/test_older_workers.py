@@ -64,14 +64,21 @@ def test_a_worker_with_other_reading_rules_is_named_and_refused_if_it_lacks_labe
 
 
 SEVEN = create_worker(
-    "0.7.0", protocol.CAPABILITIES - {protocol.LAST_SUMS, protocol.MEASURED_NORMS, protocol.LOCAL_TEXTS}
+    "0.7.0",
+    protocol.CAPABILITIES - {protocol.LAST_SUMS, protocol.MEASURED_NORMS, protocol.LOCAL_TEXTS, protocol.LOOSE_SPANS},
 )
 
 
-def test_a_worker_of_0_7_gets_resnet18_counts_as_it_was():
-    run = neurofed.run_spec("image-classification", preset="resnet18-counts")
-    earlier = {"last_sums": "false", "measure_norms": "false"}
-    assert "last_sums" in find_refusal(run, SEVEN)
+@pytest.mark.parametrize(
+    ("workload", "preset", "earlier"),
+    [
+        ("image-classification", "resnet18-counts", {"last_sums": "false", "measure_norms": "false"}),
+        ("tclsta", "loose", {"span_s": "0"}),
+    ],
+)
+def test_a_worker_of_0_7_gets_a_preset_as_it_was(workload, preset, earlier):
+    run = neurofed.run_spec(workload, preset=preset, data="own")
+    assert min(earlier) in find_refusal(run, SEVEN)
     assert find_fallback(run, SEVEN) == earlier
     assert add_earlier_values(run.workload, run.preset, "0.7.0", {}) == earlier
     run.settings.update(earlier)

@@ -15,10 +15,11 @@ import neurofed
 from neurofed import metrics
 from neurofed.api.trained_model import load_from_run
 from neurofed.cli import cli
-from neurofed.errors import ConfigError, UpdateError
+from neurofed.errors import ConfigError, DataError, UpdateError
 from neurofed.local_fleet import LocalData
 from neurofed.simulation import run as simulation
 from workloads.own_data import OwnData, list_examples
+from workloads.prediction import STILL_WARNING
 from workloads.prediction.onnx_file import write_onnx
 from workloads.tclsta import WORKLOAD
 from workloads.tclsta.advice import advise_after_poor_run
@@ -66,6 +67,23 @@ def test_the_classes_of_whole_clips_teach_the_attention_where_to_look():
     features = model.extract_windows(to_input(clips))
     attended = np.array([spread_over_parts(model.attend(clip[None])).argmax() for clip in features])
     assert np.mean(abs(attended - places - 0.5) <= 1.5) > 0.85
+
+
+@torch.no_grad()
+def test_clips_of_several_spans_train_and_get_attention_in_the_span_of_their_action():
+    def add_filler_before(clip):
+        return clip._replace(features=torch.stack([filler, clip.features], 1).flatten(0, 1))
+
+    clips, _ = make_clips(60, 1)
+    filler = torch.stack([clip.features for clip in clips]).mean(0)
+    mixed = [*clips[:20], *map(add_filler_before, clips[20:])]
+    model = fit(mixed)
+    attended, _, labels = sums._predict_left_out(model, mixed[12:28])
+    assert (attended.argmax(1) == labels).float().mean() > 0.8
+    new, places = make_clips(20, 2)
+    features = [add_filler_before(clip).features[None, : 2 * PREDICTION_WINDOWS] for clip in new]
+    parts = np.array([spread_over_parts(model.attend(clip)).argmax() for clip in features])
+    assert np.mean(abs(parts - PARTS - places - 0.5) <= 1.5) > 0.8
 
 
 def test_the_partition_does_not_change_the_model():
@@ -165,6 +183,39 @@ def draw_loose(label, place):
     return np.concatenate(pieces)[:, ::2, ::2]
 
 
+def add_pauses(frames, seconds):
+    """Still frames with sensor noise at both ends."""
+    noise = np.random.default_rng(0).normal(0, 3, (15 * seconds, *frames.shape[1:]))
+    return np.concatenate([frames[0] + noise, frames, frames[-1] + noise])
+
+
+def assert_similar(maps, expected):
+    assert maps.shape == expected.shape
+    assert np.corrcoef(maps.ravel(), expected.ravel())[0, 1] > 0.9
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("span_s", [0, 10])
+def test_pauses_do_not_change_the_windows(tmp_path, span_s):
+    reader = WindowReader(4, 12, PREDICTION_WINDOWS, cuts_pauses=True, span_s=span_s)
+    gesture = draw_gesture("up")
+    plain = write(tmp_path / "plain.mp4", gesture)
+    expected = WindowReader(4, 12, PREDICTION_WINDOWS)(plain)
+    np.testing.assert_equal(reader(plain), expected)
+    halted = np.concatenate([gesture[:8], add_pauses(gesture[8:9], 1), gesture[9:]])
+    assert_similar(reader(write(tmp_path / "paused.mp4", add_pauses(halted, 1))), expected)
+    with pytest.raises(DataError, match="nothing moves"):
+        reader(write(tmp_path / "still.mp4", add_pauses(gesture[:1], 1)))
+
+
+@pytest.mark.slow
+def test_more_movement_gives_more_windows_of_the_same_length(tmp_path):
+    reader = WindowReader(4, 12, PREDICTION_WINDOWS, cuts_pauses=True, span_s=1)
+    maps = reader(write(tmp_path / "both.mp4", [*draw_gesture("down"), *draw_gesture("up")[1:]]))
+    for span, label in enumerate(CLASSES):
+        assert_similar(maps[span::2], reader(write(tmp_path / f"{label}.mp4", draw_gesture(label))))
+
+
 @pytest.fixture(scope="module")
 def run(tmp_path_factory):
     folder = tmp_path_factory.mktemp("loose")
@@ -191,6 +242,35 @@ def test_a_run_gives_a_model_that_predicts_and_draws_its_attention(run, tmp_path
     with Image.open(next(tmp_path.glob("*.png"))) as picture:
         bars = (np.asarray(picture)[-46:-14] == (255, 190, 60)).all(2).sum(0)
     assert bars.argmax() > len(bars) / 2
+
+
+@pytest.mark.slow
+def test_a_timeline_leaves_out_pauses_and_a_still_video_is_named(run, tmp_path):
+    scenes = np.concatenate([add_pauses(draw_loose(label, 1), 2) for label in CLASSES])
+    timeline = list(neurofed.predict_timeline(write(tmp_path / "long.mp4", scenes), run=run))
+    assert tuple(one.label for one in timeline) == CLASSES
+    np.testing.assert_allclose([(one.start_s, one.end_s) for one in timeline], [(2, 6.3), (10.3, 14.5)], atol=0.2)
+    still = write(tmp_path / "still.mp4", scenes[:30])
+    (answer,) = neurofed.predict([still], run=run)
+    assert (answer.unknown, answer.confidence, answer.warning) == (True, 0.5, STILL_WARNING)
+    assert "unknown (nothing moves)" in CliRunner().invoke(cli, ["predict", str(still), f"--run={run}"]).stdout
+
+
+@pytest.mark.slow
+def test_a_batch_may_have_clips_of_different_lengths(run):
+    trained = load_from_run(run.name, run.parent)
+    task = WORKLOAD.prepare(replace(trained.settings, span_s=2), 0)
+    folder = run.with_name("lengths")
+    write(folder / "down/short.mp4", draw_gesture("down"))
+    write(folder / "up/long.mp4", draw_loose("up", 3))
+    examples = list_examples(folder, trained.settings.takes)
+    task.use_own_data(OwnData(folder, [one._replace(held_out=False) for one in examples]))
+    clips = task.data.train.read([0, 1])
+    assert [len(clip) for clip, _ in clips] == [len(WINDOWS), 2 * len(WINDOWS)]
+    load_state(model := task.build_model(), trained.weights)
+    assert next(iter(task.start_round(model, 0, 1, 1).batches)).inputs.shape[1] == 2
+    first_span = WindowReader.from_settings(task.settings)(folder / "up/long.mp4")[::2][:PREDICTION_WINDOWS]
+    torch.testing.assert_close(task.collate(clips).inputs[:, 1:], task.encode_windows(first_span[None]))
 
 
 @pytest.mark.slow
