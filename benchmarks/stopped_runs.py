@@ -7,8 +7,8 @@ a stop or a crash leaves of such a run. `neurofed.evaluate` then scores each cop
 
 from __future__ import annotations
 
+import os
 import shutil
-import tempfile
 from collections.abc import Iterable
 from functools import partial
 from pathlib import Path
@@ -17,7 +17,7 @@ import numpy as np
 from support.results import finish, must
 
 import neurofed
-from benchmarks.pretrained.federation import describe_run, write_tiny_backbone
+from benchmarks.pretrained.federation import describe_run, open_work_folder, write_tiny_backbone
 from benchmarks.pretrained.photos import PhotoSet
 from benchmarks.real_video import clip_sets, loose_sets
 from benchmarks.support.ledger import Ledger, Row, make_parser
@@ -28,7 +28,7 @@ from neurofed.v1.control_pb2 import RunSpec
 from neurofed.v1.monitor_pb2 import Event
 from server.stored_run import StoredRun
 
-_ROUNDS, _GESTURES = 3, 4
+ROUNDS, _GESTURES = 3, 4
 _IMAGES = {"train": 500, "test": 200}
 
 
@@ -56,22 +56,39 @@ def measure_cells(work: Path, seed: int, *, quick: bool) -> Row:
     return _score_stops(describe_run("fine-tuned", seed, tiny), parts)
 
 
-def measure_gestures(work: Path, seed: int) -> Row:
-    """The preset `loose`. The seed chooses the gestures."""
+def choose_gestures(work: Path, seed: int) -> Path:
+    """Four of six loose gestures that each person has. Training clips get pauses of up to four seconds at each end."""
+    subset = work / f"gestures-{seed}"
+    shutil.rmtree(subset, ignore_errors=True)
     source = loose_sets.splice(clip_sets.GESTURES, work, 0) / loose_sets.LOOSE
-    classes = [path.name for path in _draw(sorted(source.glob("train/*")), _GESTURES, seed)]
-    files = [file for name in classes for file in source.glob(f"*/{name}/*/*")]
-    subset = _link_subset(files, source, work / f"gestures-{seed}")
-    parts = clip_sets.give_each_person_a_worker(subset, work / f"people-{seed}")
+    for folder in _draw(sorted(source.glob("train/*"))[1::2], _GESTURES, seed):
+        for file in folder.glob("*/*"):
+            loose_sets.link_with_pauses(file, subset / file.relative_to(source), (0, 4))
+        shutil.copytree(source / "test" / folder.name, subset / "test" / folder.name, copy_function=os.symlink)
+    return subset
+
+
+def score(folder: Path, run: Path) -> float:
+    """The accuracy of a run's default model on all files."""
+    found = neurofed.evaluate(folder, run=run)
+    if found.left_out or found.scores is None:
+        raise RuntimeError(f"some files have no answer: {found.left_out}")
+    return found.scores.accuracy
+
+
+def measure_gestures(work: Path, seed: int) -> Row:
+    """The preset `loose`."""
+    parts = clip_sets.give_each_person_a_worker(choose_gestures(work, seed), work / f"people-{seed}")
     return _score_stops(describe_run("loose", seed, {}, "tclsta"), parts)
 
 
 def _score_stops(spec: RunSpec, parts: Path) -> Row:
-    spec.rounds = _ROUNDS
+    spec.rounds = ROUNDS
     runs = parts.with_name(f"runs of {parts.name}")
+    shutil.rmtree(runs, ignore_errors=True)
     data = LocalData(spec.data, parts)
     options = simulation.SimulationOptions(spec.workers, (spec.chip,))
-    run = simulation.begin(runs / f"after-{_ROUNDS}", spec, options, data)
+    run = simulation.begin(runs / f"after-{ROUNDS}", spec, options, data)
 
     def copy_folder(event: Event) -> None:
         if event.HasField("round_started"):
@@ -81,12 +98,10 @@ def _score_stops(spec: RunSpec, parts: Path) -> Row:
     simulation.train(run, options, data=data, own_process=False)
     by_digest = {}
     accuracies = []
-    for folder in (runs / f"after-{number}" for number in range(_ROUNDS + 1)):
+    for folder in (runs / f"after-{number}" for number in range(ROUNDS + 1)):
         digest = model_digest(StoredRun(folder).load_checkpoint().model)
         if digest not in by_digest:
-            scores = neurofed.evaluate(parts / "test", run=folder).scores
-            assert scores is not None
-            by_digest[digest] = scores.accuracy
+            by_digest[digest] = score(parts / "test", folder)
         accuracies.append(by_digest[digest])
     return {
         "round_0": accuracies[0],
@@ -98,18 +113,16 @@ def _score_stops(spec: RunSpec, parts: Path) -> Row:
 
 def main() -> None:
     """Run the benchmark."""
-    parser = make_parser(__doc__)
-    parser.add_argument("--only-images", action="store_true", help="leave out the gestures, which take longest")
-    options = parser.parse_args()
+    options = make_parser(__doc__).parse_args()
     seeds = (0,) if options.quick else (0, 1, 2)
     jobs = {"skewed blood cells": partial(measure_cells, quick=options.quick)}
-    if not (options.quick or options.only_images):
+    if not options.quick:
         jobs["loose gestures"] = partial(measure_gestures)
     ledger = Ledger.open(options.keep)
     rows, musts = [], []
-    with tempfile.TemporaryDirectory() as work:
+    with open_work_folder(options.keep) as work:
         for name, job in jobs.items():
-            found = [ledger.once({"variant": name, "seed": seed}, partial(job, Path(work), seed)) for seed in seeds]
+            found = [ledger.once({"variant": name, "seed": seed}, partial(job, work, seed)) for seed in seeds]
             loss = max(row["round_0"] - row["lowest_stopped"] for row in found)
             musts.append(must(f"{name}, stopped after any round: points below round 0", 100 * loss, "<=", 2))
             rows += found

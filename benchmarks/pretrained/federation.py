@@ -7,7 +7,7 @@ import os
 import shutil
 import tempfile
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
 
 from safetensors.torch import save_file
@@ -32,6 +32,16 @@ _FROZEN_VARIABLE = "NEUROFED_FROZEN_CACHE"
 def share_caches(folder: Path) -> None:
     """Keep this process's features and converted backbones in `folder`, not in the user's cache."""
     os.environ[FOLDER_VARIABLE] = os.environ[_FROZEN_VARIABLE] = str(folder)
+
+
+@contextlib.contextmanager
+def open_work_folder(keep: Path | None) -> Iterator[Path]:
+    """Context manager: a folder for data and caches. It stays beside the file of `--keep`, if there is one."""
+    with tempfile.TemporaryDirectory() as temporary:
+        work = keep.absolute().with_suffix(".work") if keep else Path(temporary)
+        (work / "cache").mkdir(0o700, parents=True, exist_ok=True)
+        share_caches(work / "cache")
+        yield work
 
 
 def write_tiny_backbone(work: Path) -> str:

@@ -8,13 +8,11 @@ from __future__ import annotations
 
 import importlib
 import json
-import tempfile
-from pathlib import Path
 
 import torch
 from support.results import finish
 
-from benchmarks.pretrained.federation import share_caches
+from benchmarks.pretrained.federation import open_work_folder
 from benchmarks.support.ledger import Ledger, Row, make_parser
 
 PARTS = (
@@ -42,10 +40,7 @@ def main() -> None:
     torch.set_num_threads(1)
     parts, seeds = options.part or PARTS, SEEDS[: 1 if options.quick else options.seeds]
     measured: dict[str, list[Row]] = {"rows": [], "must": []}
-    with tempfile.TemporaryDirectory() as temporary:
-        work = options.keep.absolute().with_suffix(".work") if options.keep else Path(temporary)
-        (work / "cache").mkdir(0o700, parents=True, exist_ok=True)
-        share_caches(work / "cache")
+    with open_work_folder(options.keep) as work:
         ledger = Ledger.open(options.keep)
         for part in parts:
             results = importlib.import_module(f"{__package__}.{part}").measure(ledger, work, seeds, options.quick)
