@@ -6,6 +6,8 @@ that an aggregator needs to hand its own source to a board. For releases:
 
     NEUROFED_REQUIRE_KERNELS=1    a wheel without kernels is an error
     NEUROFED_MACHINE=aarch64      the processor that the wheel is for, with a compiler for it in CC
+
+A board builds a wheel for itself alone. It sets NEUROFED_MACHINE=native, and compiles only the level that it uses.
 """
 
 from __future__ import annotations
@@ -128,12 +130,15 @@ class FilesHook(BuildHookInterface[Any]):
         self._add_kernels(_load_module(root / "neuro_engine/kernels/build.py"), folder, build_data)
 
     def _add_kernels(self, build: ModuleType, folder: Path, build_data: dict[str, Any]) -> None:
-        """Add the libraries of all levels of this kind of processor, and set the wheel's platform."""
-        machine = os.environ.get("NEUROFED_MACHINE") or platform.machine()
+        """Add the libraries for the levels of the wheel's processor, and set the wheel's platform."""
+        target = os.environ.get("NEUROFED_MACHINE") or platform.machine()
+        machine = platform.machine() if target == "native" else target
         if sys.platform != "linux" or machine not in ("aarch64", "x86_64"):
             return
+        levels = [build.ARM] if machine == "aarch64" else list(build.LEVELS)
+        if target == "native":
+            levels = [level for level in levels if level == build.level()]
         try:
-            levels = (build.ARM,) if machine == "aarch64" else build.LEVELS
             kinds = (build.ENGINES, build.AGGREGATION)
             libraries = [build.compile_library(folder, level, kind, strip=True) for level in levels for kind in kinds]
         except (OSError, subprocess.SubprocessError) as error:

@@ -288,6 +288,7 @@ install_source() (
     *,x86_64) has_own_index || install_torch cpu || echo "install.sh: installing the usual torch instead, which may have CUDA" >&2 ;;
     *) sed -i 's/^torch==.*/torch==2.9.1/' "$constraints" ;; # the last one for ARM without CUDA in the usual index
   esac
+  export NEUROFED_MACHINE=native
   run_installer -c "$constraints" hatchling &&
     run_installer -c "$constraints" --no-build-isolation "$source${extras:+[$extras]}"
 )

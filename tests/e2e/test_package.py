@@ -35,7 +35,8 @@ def dist(tmp_path_factory: pytest.TempPathFactory) -> Path:
     compiler = tmp_path_factory.mktemp("compiler") / "cc"
     compiler.write_text(f'#!/bin/sh\nexec {build.compiler()} "$@" -Og\n')
     compiler.chmod(0o755)
-    done = subprocess.run(command, env=os.environ | {"CC": str(compiler)}, capture_output=True, text=True, check=False)
+    variables = {"CC": str(compiler), "NEUROFED_MACHINE": "native"}
+    done = subprocess.run(command, env=os.environ | variables, capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stdout + done.stderr
     return folder
 
@@ -59,6 +60,7 @@ def test_the_wheel_is_small_and_has_all_that_lies_beside_the_code(wheel: Path) -
     }
     assert {"workloads/super_resolution/teacher.safetensors", "neuro_engine/chips/core20_28nm.toml"} <= ours
     assert sorted(ours - packed) == []
+    assert sum(name.endswith(".so") for name in packed) <= 2, "only the level of this processor"
 
 
 def test_the_source_archive_has_nothing_that_merely_lies_in_the_checkout(dist: Path) -> None:
@@ -86,6 +88,7 @@ def test_a_wheel_without_kernels_is_not_built_in_silence(tmp_path: Path) -> None
     assert "cannot compile the kernels, which this wheel must have" in refused.stdout + refused.stderr
 
 
+@pytest.mark.drill
 def test_a_wheel_for_arm_is_built_on_another_machine(tmp_path: Path) -> None:
     need_program("aarch64-linux-gnu-gcc")
     done = _build(tmp_path, CC="aarch64-linux-gnu-gcc", NEUROFED_MACHINE="aarch64", NEUROFED_REQUIRE_KERNELS="1")
