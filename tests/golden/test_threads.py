@@ -32,7 +32,7 @@ RUNS = {
     "video-classification small": (None, CLIPS),
 }
 """By workload and preset: what writes the private examples, and settings."""
-LONG_RUNS = ("tclsta fused", "tclsta pretrained", "video-captioning pretrained")
+CI_RUNS = ("image-classification pretrained", "super-resolution tiny", "tclsta events", "video-classification small")
 
 
 @pytest.fixture(autouse=True)
@@ -44,7 +44,9 @@ def restore_threads():
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("case", [pytest.param(case, marks=[pytest.mark.drill] * (case in LONG_RUNS)) for case in RUNS])
+@pytest.mark.parametrize(
+    "case", [pytest.param(case, marks=[pytest.mark.drill] * (case not in CI_RUNS)) for case in RUNS]
+)
 def test_one_and_three_threads_give_the_same_model(case, tmp_path, monkeypatch):
     workload, preset = case.split()
     write, settings = RUNS[case]

@@ -93,6 +93,8 @@ from workloads.training.late_layers import find_frozen_names
 from workloads.training.parameters import load_state, state_arrays
 
 ROW_GROUPS, VIDEO_GROUPS, NEW_CLASS_GROUPS = 10, 2, 2
+CI_GROUPS = 4
+"""The first rows have most of the pairs. The other groups are drills."""
 REFUSED_ROUND = 2
 """With --max-drop, this round's model counts as worse whatever its scores are."""
 _BY_EXAMPLES = (*MEAN_RULES, "scaffold", "tree")
@@ -561,10 +563,13 @@ def check_noted_row(row, index, tmp_path, spy, sources):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("group", range(ROW_GROUPS))
+@pytest.mark.parametrize(
+    "group", [pytest.param(group, marks=[pytest.mark.drill] * (group >= CI_GROUPS)) for group in range(ROW_GROUPS)]
+)
 def test_each_option_meets_each_other(group, tmp_path, spy, sources):
-    for index, row in list(enumerate(covering_array().rows))[group::ROW_GROUPS]:
-        check_noted_row(row, index, tmp_path, spy, sources)
+    rows = covering_array().rows
+    for index in np.array_split(range(len(rows)), ROW_GROUPS)[group].tolist():
+        check_noted_row(rows[index], index, tmp_path, spy, sources)
 
 
 @pytest.mark.drill
@@ -614,6 +619,7 @@ def test_last_sums_and_measured_norms_meet_each_option(tmp_path, spy, sources):
         check_noted_row(row, index, tmp_path, spy, sources)
 
 
+@pytest.mark.drill
 @pytest.mark.slow
 def test_the_preset_events_meets_each_option(tmp_path, spy, sources):
     for index, row in enumerate(list_event_rows()):
@@ -711,7 +717,7 @@ def check_new_class(row, folder, spy, sources):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("network", ["backbone", "clip"])
+@pytest.mark.parametrize("network", ["backbone", pytest.param("clip", marks=pytest.mark.drill)])
 def test_a_pretrained_head_with_replay_takes_a_new_class(network, tmp_path, spy, sources):
     check_new_class({**list_new_class_rows()[0], "image network": network}, tmp_path, spy, sources)
 

@@ -155,6 +155,7 @@ def test_a_fault_in_the_last_round_leaves_a_finished_model(family, tmp_path):
 
 
 @pytest.mark.drill
+@pytest.mark.timeout(1800)
 @pytest.mark.parametrize("family", FAMILIES)
 def test_a_fault_in_any_phase_leaves_a_finished_model(family, tmp_path):
     def choose_cases(phases, rng):
