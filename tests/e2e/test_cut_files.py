@@ -217,7 +217,7 @@ def test_each_cut_file_is_made_again_or_named(federation, monkeypatch, caplog):
     assert [path for path, kind in kinds.items() if not kind] == [], "add their readers"
     faults = []
     for path, kind in kinds.items():
-        if read := READERS[kind]:
+        if (read := READERS[kind]) and ORIGINALS[path]:  # an empty file cannot be cut
             _restore()
             expected = read(path)
             for size in (0, len(ORIGINALS[path]) // 2):

@@ -25,10 +25,15 @@ def measure_median_length_s(files: Iterable[Path]) -> float | None:
     lengths_s, cache = [], DiskCache.from_environment()
     for video in videos[:: math.ceil(len(videos) / _MAX_VIDEOS)]:
         with contextlib.suppress(ConfigError, DataError, OSError):  # the evaluation names such files
-            lengths_s.append(cache.read(video, "length_s", _read_length_s).item())
+            lengths_s.append(read_length_s(cache, video))
     return float(np.median(lengths_s)) if lengths_s else None
 
 
-def _read_length_s(path: Path) -> NDArray[np.float64]:
+def read_length_s(cache: DiskCache, path: Path) -> float:
+    """The length of a video, from the cache if it is there. Errors are those of `Video`."""
+    return float(cache.read(path, "length_s", _measure_length_s).item())
+
+
+def _measure_length_s(path: Path) -> NDArray[np.float64]:
     with Video(path, 1) as video:
         return np.array([video.length_s])

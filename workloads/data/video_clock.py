@@ -11,7 +11,8 @@ import numpy as np
 from numpy.typing import NDArray
 
 from neurofed.errors import ConfigError, DataError
-from workloads.data.private.disk_cache import DiskCache, read_file_version
+from workloads.data.private.disk_cache import DiskCache
+from workloads.data.private.file_digest import read_file_version
 from workloads.data.video_stream import VideoStream, convert_video_errors
 from workloads.data.videos import Video
 
@@ -45,7 +46,7 @@ def read_frame_times_s(path: Path) -> Times | None:
 
 @functools.lru_cache(maxsize=1 << 16)
 def _read_clock(path: Path, _version: tuple[int, ...]) -> Times | None:
-    return _read_cached(path, "clock", _measure_clock)
+    return _read_cached(path, "clock", _measure_clock, from_header=True)
 
 
 @functools.lru_cache(maxsize=32)
@@ -53,9 +54,9 @@ def _read_frame_times_s(path: Path, _version: tuple[int, ...]) -> Times | None:
     return _read_cached(path, "frame times", _measure_frame_times_s)
 
 
-def _read_cached(path: Path, key: str, measure: Callable[[Path], Times]) -> Times | None:
+def _read_cached(path: Path, key: str, measure: Callable[[Path], Times], *, from_header: bool = False) -> Times | None:
     try:
-        return DiskCache.from_environment().read(path, key, measure)
+        return DiskCache.from_environment().read(path, key, measure, from_header=from_header)
     except (ConfigError, DataError, OSError):
         return None
 

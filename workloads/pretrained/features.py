@@ -7,10 +7,14 @@ from collections.abc import Callable, Sequence
 
 import numpy as np
 
+from neuro_engine.trace import Trace
 from neurofed.errors import DataError
 from workloads.data.dataset import Dataset, FileDataset, Labelled
+from workloads.data.private.cached_reading import read_feature_input
+from workloads.data.private.disk_cache import DiskCache
 from workloads.data.private.examples import Array, BatchDecode
 from workloads.pretrained.progress import FeatureCounter
+from workloads.pretrained.stored_counts import read_counts
 
 
 class FeatureDataset(Dataset[Labelled]):
@@ -44,16 +48,28 @@ class FeatureDataset(Dataset[Labelled]):
         return [self._in_memory[index] for index in indices]
 
     def read_source_batch(self, indices: Sequence[int]) -> list[Array]:
-        """A batch for `extract`: the first of these examples that can be read. The caches do not change."""
+        """A batch for `extract`: the first of these examples that can be read."""
         if not isinstance(self._source, FileDataset):
             return [array for array, _ in self._source.read(indices[: self._batch_size])]
         arrays: list[Array] = []
+        cache = DiskCache.from_environment()
         for index in indices:
             with contextlib.suppress(DataError, OSError):
-                arrays.append(self._source.decode(self._source.find_path(index)))
+                arrays.append(read_feature_input(cache, self._source.find_path(index), self._source.decode))
             if len(arrays) == self._batch_size:
                 break
         return arrays
+
+    def read_counts(self, index: int, trace: Callable[[Callable[[], object], int], Trace]) -> Trace | None:
+        """The counts of `FrozenBackbone.trace` for one file, whose reader has a key. None if it cannot be read."""
+        assert self._files is not None
+        read = self._files.decode
+        assert isinstance(read, BatchDecode)
+
+        def count(array: Array) -> Trace:
+            return trace(lambda: self._extract(array[None]), 1)
+
+        return read_counts(self._files.find_path(index), read.cache_key, read.decode, count)
 
     def _compute(self, arrays: Array) -> Array:
         with self._counter.count(len(arrays)):

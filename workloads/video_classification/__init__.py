@@ -17,5 +17,6 @@ WORKLOAD: Workload[Settings | TclstaSettings] = BackbonePlugin(
         "tiny": "For a quick test. It takes seconds, and learns little.",
         "full": "The two streams of the workload tclsta.",
     },
+    file_reader="workloads.video_classification.task:create_reader",
 )
 """The object that the entry point names."""

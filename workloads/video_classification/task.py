@@ -17,8 +17,9 @@ from workloads.data.synthetic.moving_actions import CLASSES, MovingActions, Spli
 from workloads.data.transforms import as_tensor
 from workloads.data.videos import ENDINGS, FrameFormat, VideoWindow
 from workloads.dataset_task import ClassificationTask
+from workloads.family import create_reader as create_tclsta_reader
 from workloads.family import create_task as create_tclsta
-from workloads.own_data import Array, OwnData
+from workloads.own_data import Array, Decode, OwnData
 from workloads.prediction import FileInput, TensorInput, WindowInput, put_time_first
 from workloads.samples import Sample
 from workloads.task import AnyTask
@@ -32,6 +33,11 @@ _SAMPLES = 6
 def create_task(settings: Settings | TclstaSettings, seed: int) -> AnyTask:
     """The task of a preset: one network, or the two streams of `workloads.tclsta`."""
     return VideoClassification(settings, seed) if isinstance(settings, Settings) else create_tclsta(settings, seed)
+
+
+def create_reader(settings: Settings | TclstaSettings) -> Decode | None:
+    """The reader of private files. Only the two streams take such files."""
+    return None if isinstance(settings, Settings) else create_tclsta_reader(settings)
 
 
 class MovingDigits(Dataset[Labelled]):

@@ -70,6 +70,7 @@ def check(
 ) -> None:
     """Check that a workload can train on FOLDER. Opens every file and lists the problems.
 
+    Small copies of the examples stay in the cache for the run; NEUROFED_EXAMPLE_CACHE_MIB=0 prevents that.
     The exit code is 0 if the workload can train on the folder, else 10.
     """
     from neurofed.cli.data.choice import choose_for_check

@@ -15,9 +15,11 @@ import numpy as np
 import numpy.typing as npt
 
 from neurofed.errors import DataError
+from workloads.data.private.cached_reading import decode_file, read_feature_input
 from workloads.data.private.caption_table import CaptionTable
 from workloads.data.private.class_names import create_class_matcher
-from workloads.data.private.disk_cache import CacheEntry, DiskCache, read_file_version
+from workloads.data.private.disk_cache import CacheEntry, DiskCache
+from workloads.data.private.file_digest import read_file_version
 from workloads.data.private.listing import Example
 from workloads.data.private.renames import apply_renames
 
@@ -31,12 +33,12 @@ Decode = Callable[[Path], Array]
 """A function that reads a file. It raises `DataError` or `OSError` if the file cannot be read.
 
 If it has an attribute `cache_key`, its results are also kept on the disk for later runs. That text must name everything
-but the file that the result depends on."""
+but the file's content and ending that the result depends on."""
 
 
 @dataclass(frozen=True, slots=True)
 class BatchDecode:
-    """A `Decode` with a second step that is faster in batches, such as a network. Only its result is cached.
+    """A `Decode` with a second step that is faster in batches, such as a network.
 
     Attributes:
         decode: the first step. Without a `cache_key`, nothing is kept on the disk.
@@ -197,7 +199,7 @@ class DecodeCache:
                 missing.append(_MissingFile(path, version, entry))
         size = decode.batch_size if isinstance(decode, BatchDecode) else 1
         for batch in (missing[start : start + size] for start in range(0, len(missing), size)):
-            decoded = _decode_batch([file.path for file in batch], decode)
+            decoded = _decode_batch(self._disk, [file.path for file in batch], decode)
             for path, version, entry in batch:
                 if entry and path in decoded:
                     self._disk.store(entry, decoded[path])
@@ -239,12 +241,15 @@ class DecodeCache:
         return packed
 
 
-def _decode_batch(paths: Sequence[Path], decode: Decode) -> dict[Path, Array]:
+def _decode_batch(cache: DiskCache, paths: Sequence[Path], decode: Decode) -> dict[Path, Array]:
     """The content of the files that can be read."""
-    decoded, read = {}, decode.decode if isinstance(decode, BatchDecode) else decode
+    decoded = {}
     for path in paths:
         try:
-            decoded[path] = read(path)
+            if isinstance(decode, BatchDecode):
+                decoded[path] = read_feature_input(cache, path, decode.decode)
+            else:
+                decoded[path] = decode_file(cache, path, decode)
         except (DataError, OSError) as error:
             _LOG.warning("%s is left out: %s", path, describe_read_error(path, error))
     if decoded and isinstance(decode, BatchDecode):

@@ -1,4 +1,4 @@
-"""Opens every file of a folder in the same way as a run does."""
+"""Opens every file of a folder in the same way as a run does, and leaves the results in the cache for that run."""
 
 from __future__ import annotations
 
@@ -11,11 +11,14 @@ from typing import Final, NamedTuple
 from neurofed.errors import DataError
 from neurofed.system.processors import count_cores
 from workloads.data.events import Sensor, read_recording
+from workloads.data.private.cached_reading import decode_file
+from workloads.data.private.disk_cache import DiskCache
 from workloads.data.private.duplicates import THUMBNAIL_SIDE, create_thumbnail
-from workloads.data.private.examples import Decode, describe_read_error
+from workloads.data.private.examples import Array, Decode, describe_read_error
 from workloads.data.private.listing import KINDS, Example
 from workloads.data.private.pair_scenes import show_one_scene
 from workloads.data.transforms import SquareReader, read_reduced
+from workloads.data.video_decoder import share_decoders
 from workloads.data.videos import Video, is_video
 from workloads.notices import collect_warnings
 
@@ -60,10 +63,11 @@ def inspect_files(
         ConfigError: if a library for files of this kind is not installed.
     """
     inspections = []
+    inspect = partial(_inspect_example, DiskCache.from_environment(), read, folder)
     pool = ThreadPoolExecutor(count_cores())  # decoders release the GIL
     try:
         for start in range(0, len(examples), _BATCH_FILES):
-            for inspection in pool.map(partial(_inspect_example, read, folder), examples[start : start + _BATCH_FILES]):
+            for inspection in pool.map(inspect, examples[start : start + _BATCH_FILES]):
                 inspections.append(inspection)
                 on_file()
     finally:
@@ -71,39 +75,51 @@ def inspect_files(
     return inspections
 
 
-def _inspect_example(read: Decode | None, folder: Path, example: Example) -> Inspection:
-    if example.partner and (error := inspect_file(None, folder / example.partner).error):
+def _inspect_example(cache: DiskCache, read: Decode | None, folder: Path, example: Example) -> Inspection:
+    if example.partner and (error := inspect_file(None, folder / example.partner, cache).error):
         return Inspection(f"its partner {example.partner}: {error}")
-    found = inspect_file(read, folder / example.path)
+    found = inspect_file(read, folder / example.path, cache)
     if found.error or not example.partner:
         return found
     images = (read_reduced(folder / path, _COMPARED_SIDE) for path in (example.partner, example.path))
     return found._replace(has_other_scene=not show_one_scene(*images))
 
 
-def inspect_file(read: Decode | None, path: Path) -> Inspection:
+def inspect_file(read: Decode | None, path: Path, cache: DiskCache | None = None) -> Inspection:
     """Open one file. Arguments and errors are those of `inspect_files`."""
+    cache = cache or DiskCache.from_environment()
+    # A `SquareReader` fails exactly where `read_reduced` does, so one decoding is enough.
+    decode = None if isinstance(read, SquareReader) else read
+    key = getattr(decode, "cache_key", "")
+    entry = cache.locate(path, key)._replace(is_spare=True) if key else None
     with collect_warnings() as warnings:
         try:
-            thumbnail, sides = _read_thumbnail(read, path)
+            content, thumbnail, sides = _read_with_thumbnail(cache, decode, path)
         except (DataError, OSError) as error:
             return Inspection(describe_read_error(path, error))
+    if entry and content is not None and not warnings:  # a run decodes a damaged file itself, and so names it too
+        cache.store(entry, content)
     texts = tuple(dict.fromkeys(text.removeprefix(f"{path}: ") for text in warnings))
     cropped_percent = round(100 * (1 - min(sides) / max(sides))) if getattr(read, "fit", "") == "crop" else 0
     return Inspection("", texts, thumbnail, cropped_percent)
 
 
-def _read_thumbnail(read: Decode | None, path: Path) -> tuple[bytes, tuple[int, ...]]:
-    """The thumbnail, and two sides in the proportion of the frame."""
-    # A `SquareReader` fails exactly where `read_reduced` does, so one decoding is enough.
-    content, ending = read(path) if read and not isinstance(read, SquareReader) else None, path.suffix.lower()
-    if ending in KINDS["images"]:
-        if content is None or content.dtype != "uint8" or content.shape[2:] != (3,):
-            content = read_reduced(path, 4 * THUMBNAIL_SIDE)
-        return create_thumbnail(content), content.shape[:2]
-    if is_video(path):
-        with Video(path, 4 * THUMBNAIL_SIDE) as video:
-            return create_thumbnail(*video.sample_frames(_THUMBNAIL_FRAMES)), video.scaler.upright_size
+def _read_with_thumbnail(
+    cache: DiskCache, read: Decode | None, path: Path
+) -> tuple[Array | None, bytes, tuple[int, ...]]:
+    """The reader's result, the thumbnail, and two sides in the proportion of the frame."""
+    is_image = path.suffix.lower() in KINDS["images"]
+    if is_video(path) and not is_image:
+        with share_decoders(), Video(path, 4 * THUMBNAIL_SIDE) as video:
+            video.announce(partial(video.select_indices, _THUMBNAIL_FRAMES))
+            content = decode_file(cache, path, read) if read else None
+            return content, create_thumbnail(*video.sample_frames(_THUMBNAIL_FRAMES)), video.scaler.upright_size
+    content = read(path) if read else None
+    if is_image:
+        pixels = content
+        if pixels is None or pixels.dtype != "uint8" or pixels.shape[2:] != (3,):
+            pixels = read_reduced(path, 4 * THUMBNAIL_SIDE)
+        return content, create_thumbnail(pixels), pixels.shape[:2]
     if not read:
         read_recording(path, _ANY_SENSOR)
-    return b"", (1, 1)
+    return content, b"", (1, 1)

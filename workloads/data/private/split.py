@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import os
 import shutil
 from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
@@ -352,5 +353,8 @@ def _link_or_copy(source: Path, target: Path) -> bool:
     except OSError:
         with source.open("rb") as file, convert_write_errors(target), target.open("xb") as copy:
             shutil.copyfileobj(file, copy)
+        with contextlib.suppress(OSError):  # with the same time, the copy shares the original's entries in the cache
+            status = source.stat()
+            os.utime(target, ns=(status.st_atime_ns, status.st_mtime_ns))
         return False
     return True

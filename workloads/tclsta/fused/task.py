@@ -30,7 +30,7 @@ from workloads.tclsta.fine_tuned.task import MotionTask
 from workloads.tclsta.fused.clips import create_reader
 from workloads.tclsta.fused.model import FusedClassifier, FusedNetwork
 from workloads.tclsta.fused.stream_weights import LOSS_SUMS_SIZE, fit_stream_weights, sum_losses
-from workloads.tclsta.pretrained.clips import LEVELS, FramesReader
+from workloads.tclsta.pretrained.clips import LEVELS
 from workloads.tclsta.pretrained.extractor import FeatureExtractor
 from workloads.tclsta.pretrained.fusion import Session, fit_fusion
 from workloads.tclsta.settings import Settings
@@ -48,7 +48,6 @@ class FusedTask(MotionTask):
         return self._extractor.layout.summary_sizes
 
     def datasets(self, own: OwnData | None) -> Splits[Labelled]:
-        self._own = own
         clips = load_video_files(self.settings, own, create_reader(self.settings))
         self._train = FeatureDataset(clips.train, self._summarise, self._extractor.key, batch_size=1)
         test = FeatureDataset(clips.test, self._summarise, self._extractor.key, batch_size=1)
@@ -80,12 +79,10 @@ class FusedTask(MotionTask):
         """Each clip also passes the frozen backbone once."""
         trace = super().trace_clips(indices)
         if trace is not None and (backbone := self._extractor.backbone):
-            clips = load_video_files(self.settings, self._own, FramesReader.from_settings(self.settings.frozen_streams))
-            frames = FeatureDataset(clips.train, self._extractor.extract, self._extractor.key, batch_size=1)
-            with backbone.network.recording(trace):
-                for index in indices:
-                    for clip in frames.read_source_batch([index]):
-                        self._extractor.extract(clip[None])
+            for index in indices:
+                if counts := self._train.read_counts(index, backbone.trace):
+                    counts.steps = counts.samples = 0  # the motion stream has counted the clip
+                    trace += counts
         return trace
 
     # -- the rounds of sums: those of the motion stream, followed by those of the linear heads

@@ -142,15 +142,6 @@ class ViewReader:
         return pairs, np.maximum(video.times_s[indices + gap] - video.times_s[indices], video.frame_s / 2).tolist()
 
 
-class FramesReader(ViewReader):
-    """Leaves out the optical flow, which takes most of the time. The backbone sees only the frames."""
-
-    def _compute_histograms(
-        self, before: Bytes, after: Bytes, views: list[list[SquareRegion]], intervals_s: list[float]
-    ) -> Bytes:
-        return np.zeros(self._list_shapes()[-1], np.uint8).ravel()
-
-
 def _choose_gap_frames(video: Video) -> int:
     return min(round(_FLOW_INTERVAL_S / video.frame_s), _MAX_FLOW_FRAMES, (len(video.times_s) - 1) // 2) or 1
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 import math
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
-from functools import partial
 from typing import Any, cast
 
 import numpy as np
@@ -119,8 +118,10 @@ class PretrainedTclsta(StreamsTask[FeatureStreams]):
     def trace_backbone(self, partition: int, partitions: int) -> Trace | None:
         if not self._backbone:
             return None
-        clips = self._train.read_source_batch(self.partition_indices(partitions)[partition].tolist())
-        return self._backbone.trace(partial(self.extract_features, np.stack(clips)), len(clips)) if clips else None
+        for index in self.partition_indices(partitions)[partition].tolist():
+            if trace := self._train.read_counts(index, self._backbone.trace):
+                return trace
+        return None
 
     def sum_sizes(self, model: FeatureStreams) -> Sequence[int]:
         return model.linear.sum_sizes if self.settings.start == "ridge" else ()

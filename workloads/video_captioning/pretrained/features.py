@@ -16,6 +16,8 @@ import torch
 from numpy.typing import NDArray
 from torch import Tensor
 
+from workloads.data.private.cached_reading import read_feature_input
+from workloads.data.private.disk_cache import DiskCache
 from workloads.data.videos import Bytes
 from workloads.video_captioning.clips.regions import Regions, describe_geometry, find_map_regions, pool_boxes
 from workloads.video_captioning.datasets import FrameSampler
@@ -120,6 +122,7 @@ class FeatureReader:
     digest: str
     compute_maps: Callable[[Bytes], Floats] = field(compare=False)
     embed: Embed | None = field(default=None, compare=False)
+    _cache: DiskCache = field(default_factory=DiskCache.from_environment, init=False, compare=False)
 
     @property
     def cache_key(self) -> str:
@@ -128,7 +131,11 @@ class FeatureReader:
         kind = "caption features and embeddings" if s.text_tower else "caption features"
         return f"{FrameSampler.from_settings(s).cache_key} {kind} {_FEATURES_VERSION} {self.digest} {graph}"
 
+    def read_frames(self, path: Path) -> Bytes:
+        """The frames that the backbone sees. Errors are those of `Video`."""
+        return read_feature_input(self._cache, path, FrameSampler.from_settings(self.settings))
+
     def __call__(self, path: Path) -> Features:
         """Errors are those of `Video`."""
-        maps = self.compute_maps(FrameSampler.from_settings(self.settings)(path))
+        maps = self.compute_maps(self.read_frames(path))
         return describe_maps(maps, None, self.settings, self.embed)

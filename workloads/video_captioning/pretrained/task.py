@@ -26,10 +26,11 @@ from torch import Tensor
 
 from neuro_engine.trace import Trace
 from neurofed import metrics
-from neurofed.errors import DataError, UpdateError
+from neurofed.errors import UpdateError
 from neurofed.scoring.evaluation import Comparison
 from workloads.base import Batch
 from workloads.data.captions import Words, join_words
+from workloads.data.transforms import fit_image
 from workloads.data.videos import Bytes, FrameFormat, VideoWindow
 from workloads.own_data import KINDS, OwnData
 from workloads.prediction import FileAnswer, WindowAnswer, WindowCaption
@@ -39,6 +40,7 @@ from workloads.pretrained.backbone import FrozenBackbone
 from workloads.pretrained.calibration import calibrate_statistics
 from workloads.pretrained.progress import FeatureCounter
 from workloads.pretrained.statistics import Sums
+from workloads.pretrained.stored_counts import read_counts
 from workloads.samples import Sample, png
 from workloads.settings import require
 from workloads.task import RoundContext, evaluation_mode
@@ -95,8 +97,8 @@ class PretrainedCaptioning(CaptioningTask[FeatureCaptioner]):
         )
 
     def datasets(self, own: OwnData | None) -> CaptionSplits:
-        reader = FeatureReader(self.settings, self.backbone.digest, self._compute_and_report, self._embed)
-        return open_source(self.settings, self.seed, own, reader)
+        self._reader = FeatureReader(self.settings, self.backbone.digest, self._compute_and_report, self._embed)
+        return open_source(self.settings, self.seed, own, self._reader)
 
     def collate(self, examples: Sequence[CaptionedClip], rng: np.random.Generator | None = None) -> Batch:
         """See `FeatureCaptioner`. The targets are random captions of each clip, or without `rng` its first."""
@@ -141,12 +143,12 @@ class PretrainedCaptioning(CaptioningTask[FeatureCaptioner]):
         return super().write_captions(model, dataset)
 
     def trace_backbone(self, partition: int, partitions: int) -> Trace | None:
-        for index in self.partition_indices(partitions)[partition].tolist():
-            try:
-                frames = self._sampler(self.data.train.find_path(index))
-            except (DataError, OSError):  # training names such files
-                continue
+        def count(frames: Bytes) -> Trace:
             return self.backbone.trace(partial(self._compute_maps, frames), 1)
+
+        for index in self.partition_indices(partitions)[partition].tolist():
+            if trace := read_counts(self.data.train.find_path(index), self._reader.cache_key, self._sampler, count):
+                return trace
         return None
 
     # -- the round of sums
@@ -215,12 +217,14 @@ class PretrainedCaptioning(CaptioningTask[FeatureCaptioner]):
 
     def samples(self, model: FeatureCaptioner) -> list[Sample]:
         """A few test clips with trajectories and attention, each with its caption and a reference."""
-        samples, test, small = [], self.data.test, replace(self._sampler, size=_SAMPLE_PIXELS)
+        samples, test = [], self.data.test
         with evaluation_mode(model):
             for index, clip in enumerate(test.read(range(min(SAMPLES, len(test))))):
                 described = describe_features(model, model.weights, clip.frames)
                 text = f"{join_words(described.words)} | {join_words(clip.captions[0])}"
-                samples.append(Sample(text, described.draw(small(test.find_path(index)))))
+                frames = self._reader.read_frames(test.find_path(index))
+                small = np.stack([fit_image(frame, _SAMPLE_PIXELS) for frame in frames])
+                samples.append(Sample(text, described.draw(small)))
         return samples
 
     def caption(

@@ -81,7 +81,7 @@ def test_another_key_file_or_version_is_computed_again(tmp_path, files, monkeypa
     assert count_computed(tmp_path, files, "a") == 1
     monkeypatch.setattr(disk_cache, "_read_decoder_versions", lambda: "later")
     assert count_computed(tmp_path, files, "a") == 20
-    assert len(entries(tmp_path)) == 40
+    assert len(entries(tmp_path)) == 41  # the arrays of the edited file wait for their expiry
 
 
 def test_damaged_entries_are_computed_again(tmp_path, files):
@@ -115,10 +115,48 @@ def test_entries_of_deleted_files_go_and_unused_ones_expire(tmp_path, files, mon
     count_computed(tmp_path, files)
     files.pop().unlink()
     pass_time(monkeypatch, 700)
+    assert (count_computed(tmp_path, files[:1]), len(entries(tmp_path))) == (0, 20)  # it may have been moved
+    pass_time(monkeypatch, 3700)
     assert (count_computed(tmp_path, files[:1]), len(entries(tmp_path))) == (0, 19)
     pass_time(monkeypatch, 31 * 86400)
     DiskCache(tmp_path / "cache", MIB * 10).sweep()
-    assert [path.name for path in (tmp_path / "cache").iterdir()] == ["usage"]
+    assert not entries(tmp_path)
+    pass_time(monkeypatch, 700)
+    DiskCache(tmp_path / "cache", MIB * 10).sweep()
+    assert {path.name for path in (tmp_path / "cache").rglob("*")} == {"usage", "arrays"}
+
+
+@pytest.mark.parametrize("file_bytes", [10, MIB])
+def test_a_link_or_a_move_keeps_an_entry_and_an_edit_never_does(tmp_path, files, monkeypatch, file_bytes):
+    original, link, moved = files[0], tmp_path / "data/link", tmp_path / "moved/link"
+    original.write_bytes(bytes(file_bytes))
+    assert count_computed(tmp_path, [original]) == 1
+    link.hardlink_to(original)
+    assert count_computed(tmp_path, [original, link]) == 0
+    link.parent.rename(moved.parent)
+    for seconds in (700, 7200):
+        pass_time(monkeypatch, seconds)
+        assert count_computed(tmp_path, [moved]) == 0
+    before = moved.stat()
+    time.sleep(0.02)  # the clock of file systems is coarse
+    moved.write_bytes(b"x".center(file_bytes, b"\0"))
+    os.utime(moved, ns=(before.st_atime_ns, before.st_mtime_ns))
+    assert count_computed(tmp_path, [moved]) == 1
+
+
+def test_a_file_that_changes_while_it_is_decoded_is_not_stored(tmp_path, files):
+    DiskCache(tmp_path / "cache", MIB).read(files[0], "key", lambda path: np.array(path.write_bytes(b"new")))
+    assert not entries(tmp_path)
+
+
+def test_spare_entries_make_room_for_needed_ones_and_take_none_from_them(tmp_path, files, caplog):
+    for computed in (9, 0):
+        cache = DiskCache(tmp_path / "cache", MIB)
+        for file in files:
+            cache.store(cache.locate(file, "frames")._replace(is_spare=True), Counting()(file))
+        assert len(entries(tmp_path)) >= 8
+        assert count_computed(tmp_path, files[:9], "features", MIB) == computed
+    assert not caplog.text
 
 
 @pytest.mark.parametrize("fault", ["nearly full", "full", "read-only", "a file", "another user", "locked", "off"])

@@ -12,7 +12,7 @@ from support.common import need
 from neurofed.errors import DataError
 from workloads.data import video_decoder, video_stream, videos
 from workloads.data.video_stream import VideoStream
-from workloads.data.videos import Video, check_video, read_frames, read_video
+from workloads.data.videos import FrameFormat, Video, check_video, read_frames, read_video
 from workloads.tclsta.data.decoding import DECODED_SIDE, read_pairs
 from workloads.video_captioning.datasets import read_clip
 
@@ -241,6 +241,18 @@ def test_the_time_goes_on_in_recordings_that_were_joined(tmp_path):
         first, second = (window.sample_frames(4) for window in video.iter_windows(2.0))
         assert video.length_s == pytest.approx(4)
     assert np.array_equal(first, second)
+
+
+@pytest.mark.parametrize("ending", ["mp4", "h264"])
+def test_one_pass_gives_the_frames_that_another_format_has_announced(tmp_path, decoded, ending):
+    path = encode(tmp_path / f"a.{ending}", "libx264", 40)
+    with Video(path, 16) as grey:
+        colour = grey.open_in_format(FrameFormat(24, colour=True))
+        colour.announce(lambda: colour.select_indices(4))
+        decoded.clear()
+        assert np.array_equal(grey.read_spaced(0.07).frames, decode_everything(path, 16)[::2])
+        assert np.array_equal(colour.sample_frames(4), decode_everything(path, 24, "rgb24")[::13])
+    assert len(decoded) <= 42
 
 
 def test_windows_of_one_frame_decode_no_frame_twice(tmp_path, decoded):

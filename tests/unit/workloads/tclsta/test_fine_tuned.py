@@ -11,6 +11,7 @@ import torch
 from PIL import Image
 from support.backbones import write_tiny_resnet
 from support.common import need
+from support.decoding import record_decoding
 from support.gestures import CLASSES, add_walker, draw_gesture, draw_scene, draw_wall, to_bytes
 
 import neurofed
@@ -144,7 +145,9 @@ def test_a_long_video_gets_a_line_for_each_action(preset, request, tmp_path):
     run = request.getfixturevalue(preset)
     frames, ranges = draw_scene(["up", "up", "down"])
     video = write(tmp_path / "long.mp4", frames)
-    actions = list(neurofed.predict_timeline(video, run=run))
+    with record_decoding() as stamps:
+        actions = list(neurofed.predict_timeline(video, run=run))
+    assert len(stamps) == 1 + len(frames)  # opening a file decodes its first frame
     assert [action.label for action in actions] == ["up", "up", "down"]
     np.testing.assert_allclose([(action.start_s, action.end_s) for action in actions], ranges, atol=0.15)
     assert join_windows(*actions[:2]) is None
