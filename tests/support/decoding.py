@@ -34,7 +34,9 @@ def record_decoding() -> Iterator[list[int]]:
 
         return watched
 
-    methods: dict[str, Any] = {name: watch(getattr(VideoStream, name)) for name in ("decode_from", "_decode_packets")}
+    methods: dict[str, Any] = {
+        name: watch(getattr(VideoStream, name)) for name in ("_decode_strictly", "_decode_packets")
+    }
     with mock.patch.multiple(VideoStream, **methods):
         yield stamps
 

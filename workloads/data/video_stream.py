@@ -55,10 +55,12 @@ class VideoStream:
 
     def __init__(self, path: Path) -> None:
         self.path, self._av = path, import_av()
+        self._begun: Iterator[Any] | None = None  # all frames, while the decoder is where `decode_first` left it
         self._open()
 
     def close(self) -> None:
         """Close the file."""
+        self._begun = None
         self._container.close()
 
     @property
@@ -79,7 +81,20 @@ class VideoStream:
 
     def decode_first(self) -> Any:
         """The first frame; None if there is none."""
-        return next(self.decode_all(), None)
+        frames = self._decode_strictly(self._demux_from_start())
+        try:
+            first = next(frames, None)
+        except self._av.error.FFmpegError:
+            return next(self.decode_all(), None)
+        if first is not None and first.key_frame:
+            self._begun = itertools.chain([first], frames)
+        return first
+
+    def _decode_strictly(self, packets: Iterator[Any]) -> Iterator[Any]:
+        for packet in packets:
+            for frame in packet.decode():
+                self._check_size(frame.width, frame.height)
+                yield frame
 
     def measure_delay_s(self, first: Any) -> float:
         """The time at which a player shows the first frame. Its clock may have started with the sound."""
@@ -132,7 +147,8 @@ class VideoStream:
         """
         self._check_length(self._stream.frames if "mp4" in self._container.format.name else 0)
         try:
-            index, reliable, last_packet = self._index_packets(self._demux_from_start())
+            with contextlib.closing(VideoStream(self.path)) as other:  # this one keeps its decoder's state
+                index, reliable, last_packet = other._index_packets(other._demux_from_start())
         except self._av.error.FFmpegError:
             return None
         if len(index.frames):
@@ -178,17 +194,18 @@ class VideoStream:
         key_stamp = int(index.keys[key])
         first_stamp = max(key_stamp, int(index.frames[0]))
         expected = iter(index.frames[np.searchsorted(index.frames, key_stamp) :])
+        frames, self._begun = self._begun, None
         try:
-            for packet in self._demux_from_key(key_stamp, int(index.seeks[key])):
-                for frame in packet.decode():
-                    if key and frame.pts == key_stamp and not frame.key_frame:
-                        raise SeekError
-                    if frame.pts is not None and frame.pts < first_stamp:  # it is before the key frame, or the clip
-                        continue
-                    if frame.pts != next(expected, -1):
-                        raise SeekError
-                    self._check_size(frame.width, frame.height)
-                    yield frame
+            if key or frames is None:
+                frames = self._decode_strictly(self._demux_from_key(key_stamp, int(index.seeks[key])))
+            for frame in frames:
+                if key and frame.pts == key_stamp and not frame.key_frame:
+                    raise SeekError
+                if frame.pts is not None and frame.pts < first_stamp:  # it is before the key frame, or the clip
+                    continue
+                if frame.pts != next(expected, -1):
+                    raise SeekError
+                yield frame
         except self._av.error.FFmpegError:
             raise SeekError from None
         raise SeekError  # the caller expects another frame

@@ -28,7 +28,7 @@ need("av", "video")
 )
 def test_only_the_first_command_decodes_the_clips(tmp_path, preset, checks):
     frames, first, *later = count_decoded_frames(tmp_path, preset, checks=checks).values()
-    assert 0 < first < 1.1 * frames  # opening a file decodes its first frame
+    assert 0 < first <= frames
     assert not any(later)
 
 
@@ -45,11 +45,11 @@ def test_actions_are_read_from_held_frames_or_else_in_one_more_pass(
     frames, _ = draw_scene(["up", "down", "up"])
     write_grey(path := tmp_path / f"long.{ending}", frames)
     small = FrameFormat(24, colour=True)
-    with FRAME_FORMAT.open(path) as video, record_decoding() as stamps:
+    with record_decoding() as stamps, FRAME_FORMAT.open(path) as video:
         shared = video.open_in_format(small)
         found = {action: shared.read_spaced(0, *action).frames for action in find_actions(video, 1.0)}
     assert len(found) == 3
-    assert len(stamps) <= passes * len(frames)
+    assert len(frames) <= len(stamps) <= passes * len(frames)
     with small.open(path) as alone:
         assert all(np.array_equal(alone.read_spaced(0, *action).frames, found[action]) for action in found)
 

@@ -147,7 +147,7 @@ def test_a_long_video_gets_a_line_for_each_action(preset, request, tmp_path):
     video = write(tmp_path / "long.mp4", frames)
     with record_decoding() as stamps:
         actions = list(neurofed.predict_timeline(video, run=run))
-    assert len(stamps) == 1 + len(frames)  # opening a file decodes its first frame
+    assert len(stamps) == len(frames)
     assert [action.label for action in actions] == ["up", "up", "down"]
     np.testing.assert_allclose([(action.start_s, action.end_s) for action in actions], ranges, atol=0.15)
     assert join_windows(*actions[:2]) is None
