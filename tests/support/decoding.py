@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -18,7 +19,7 @@ from support.backbones import write_tiny_resnet
 from support.gestures import CLASSES, FRAMES, draw_gesture
 from workloads.data.video_stream import VideoStream
 
-_TAKES = 4
+_TAKES = 5
 
 
 @contextmanager
@@ -48,11 +49,8 @@ def count_decoded_frames(work: Path, preset: str, *, checks: bool) -> dict[str, 
     clips = work / "clips"
     for label in CLASSES:
         for take in range(_TAKES):
-            write_grey(clips / label / f"{take}.mp4", draw_gesture(label, 40 + 20 * take))
-    write_tiny_resnet(backbone := work / "tiny.safetensors")
-    settings = {"workload.backbone": str(backbone), "workload.size": "32"}
-    if preset == "fused":
-        settings["workload.frozen_backbone"] = str(backbone)
+            write_grey(clips / "train" / label / f"{take}.mp4", draw_gesture(label, 40 + 20 * take))
+    settings = write_tiny_settings(work, preset)
     counts = {"frames": len(CLASSES) * _TAKES * FRAMES}
     if checks:
         changes = [f"--set={name}={value}" for name, value in settings.items()]
@@ -60,14 +58,29 @@ def count_decoded_frames(work: Path, preset: str, *, checks: bool) -> dict[str, 
             _invoke(check, clips, "--workload=tclsta", f"--preset={preset}", *changes)
         counts["check"] = len(stamps)
     for seed, name in enumerate(("first_run", "second_run")):
-        run = neurofed.run_spec("tclsta", preset=preset, workers=2, rounds=1, data="own", settings=settings)
-        options = simulation.SimulationOptions(2, (run.chip,))
+        for label in CLASSES:  # each run has new test clips
+            os.renames(clips / "train" / label / f"{seed}.mp4", clips / "test" / label / f"{seed}.mp4")
         with record_decoding() as stamps:
             _invoke(split, clips, work / f"parts-{seed}", "--workers=2", f"--seed={seed}")
-            data = LocalData("own", work / f"parts-{seed}")
-            simulation.train(simulation.begin(work / name, run, options, data), options, data=data)
+            simulate_round(work / name, work / f"parts-{seed}", preset, settings)
         counts[name] = len(stamps)
     return counts
+
+
+def write_tiny_settings(work: Path, preset: str) -> dict[str, str]:
+    """Write a tiny backbone, and return the settings with which a video preset uses it."""
+    write_tiny_resnet(backbone := work / "tiny.safetensors")
+    settings = {"workload.backbone": str(backbone), "workload.size": "32"}
+    if preset == "fused":
+        settings["workload.frozen_backbone"] = str(backbone)
+    return settings
+
+
+def simulate_round(folder: Path, parts: Path, preset: str, settings: dict[str, str]) -> None:
+    """Train two workers in this process."""
+    run = neurofed.run_spec("tclsta", preset=preset, workers=2, rounds=1, data="own", settings=settings)
+    data, options = LocalData("own", parts), simulation.SimulationOptions(2, (run.chip,))
+    simulation.train(simulation.begin(folder, run, options, data), options, data=data)
 
 
 def _invoke(command: Any, *arguments: object) -> None:

@@ -34,7 +34,7 @@ from workloads.tclsta.loose.clips import WindowReader
 from workloads.tclsta.loose.model import CLASS_BUFFERS, WindowClassifier
 from workloads.tclsta.loose.picture import draw_attention
 from workloads.tclsta.loose.sums import Clip
-from workloads.tclsta.loose.windows import PREDICTION_WINDOWS, WINDOWS, compute_attention
+from workloads.tclsta.loose.windows import PREDICTION_WINDOWS, WINDOWS, compute_attention, count_prediction_windows
 from workloads.tclsta.settings import Settings
 
 _MAX_GROUP_WINDOWS: Final = 48 * len(WINDOWS)
@@ -61,7 +61,12 @@ class LooseTask(MotionStreamTask[WindowClassifier]):
         clips = load_video_files(self.settings, own, self._training_reader)
         key = f"and the motion stream of {find_digest(self.settings, 'backbone')} at {self.settings.size} pixels"
         train = FeatureDataset(clips.train, self._append_features, key, batch_size=1)
-        return replace(clips, train=train, test=load_video_files(self.settings, own, self._prediction_reader).test)
+        # With the same reader, a held-out clip is found in the cache after a check or another split
+        test = FeatureDataset(clips.test, self._keep_prediction_windows, "for a prediction", batch_size=1)
+        return replace(clips, train=train, test=test)
+
+    def _keep_prediction_windows(self, clips: Array) -> Array:
+        return clips[:, : count_prediction_windows(clips.shape[1])]
 
     @torch.no_grad()
     def _append_features(self, clips: Array) -> Array:
