@@ -2,9 +2,9 @@
 
 A run is `neurofed run` with five workers. Its CPU time is that of all its processes, with imports and conversions. The
 caches of features and of converted networks are empty. Those of the hub and of compiled kernels are not. The videos are
-six of each class of the exercises, with 20 test clips. Super-resolution has 100 photos of BSD200, and the preset
-`pretrained`. The versions take turns, once. A small image classifier also answers one file from a cold start,
-beside its export in ONNX Runtime. It takes 9 CPU minutes. With --quick, only this version runs, on tiny data.
+six of each class of the exercises, with 20 test clips. Two classes are also enlarged to 1080p. Super-resolution has 100
+photos of BSD200, and the preset `pretrained`. The versions take turns, once. A small image classifier also answers one
+file from a cold start, beside its export in ONNX Runtime. With --quick, only this version runs, on tiny data.
 """
 
 from __future__ import annotations
@@ -30,7 +30,8 @@ from workloads.super_resolution.photos.images import Image, generate_leaves
 
 RELEASE, TODAY = "4d13a6c4", "today"
 VIDEOS, PHOTOS = "fused on 60 clips", "super-resolution, one round"
-_LEAST_SPEEDS = {VIDEOS: 1.2, PHOTOS: 1.4}
+LARGE_VIDEOS = "fused on 12 clips in 1080p"
+_LEAST_SPEEDS = {VIDEOS: 1.2, LARGE_VIDEOS: 1.2, PHOTOS: 1.4}
 _CLIPS_OF_A_CLASS = {"train": 6, "test": 2}
 _ONNX_SCRIPT = """
 import sys, numpy, onnxruntime, PIL.Image
@@ -40,18 +41,21 @@ print(session.run(None, {"images": numpy.asarray(image)[None]})[0].argmax())
 """
 
 
-def prepare_videos(work: Path) -> list[str]:
+def prepare_videos(work: Path, *, large: bool = False) -> list[str]:
     """Write the workers' folders, and return the options of the run."""
+    from support.large_videos import FULL_HD
+
     from benchmarks.real_video import clip_sets  # needs the extra video
 
-    whole, chosen = clip_sets.unpack(clip_sets.EXERCISES, work), work / "clips"
+    whole, chosen = clip_sets.unpack(clip_sets.EXERCISES, work), work / ("large clips" if large else "clips")
+    copy = FULL_HD.enlarge if large else shutil.copyfile
     for part, count in _CLIPS_OF_A_CLASS.items():
-        for label in (whole / part).iterdir():
+        for label in sorted((whole / part).iterdir())[: 2 if large else None]:
             files = sorted(label.rglob("*.mp4"))
             (chosen / part / label.name).mkdir(parents=True, exist_ok=True)
             for file in files[:: len(files) // count][:count]:
-                shutil.copyfile(file, chosen / part / label.name / f"{file.parent.name}-{file.name}")
-    parts = split_with_links(chosen, work / "clip parts", f"--workers={WORKERS}", "--seed=0")
+                copy(file, chosen / part / label.name / f"{file.parent.name}-{file.name}")
+    parts = split_with_links(chosen, work / f"{chosen.name}, parts", f"--workers={WORKERS}", "--seed=0")
     return ["--workload=tclsta", "--preset=fused", f"--data=files={parts}"]
 
 
@@ -111,6 +115,7 @@ def main() -> None:
             for source in sources.values():
                 measure(source, tiny, work)  # it compiles the kernels and the modules
             runs = {VIDEOS: prepare_videos(work), PHOTOS: prepare_photos(work, read_photos()[:100], quick=False)}
+            runs[LARGE_VIDEOS] = prepare_videos(work, large=True)
             for name, run in runs.items():
                 for code, source in sources.items():
                     ledger.once({"variant": name, "code": code}, partial(measure, source, run, work))

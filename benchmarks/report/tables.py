@@ -203,6 +203,10 @@ TABLES: Final[Mapping[str, Sequence[Table]]] = {
         ),
     ),
     "caption_reading": (Table("CPU s", "measured", ("reading",), {"cpu_s": "this version", "earlier_cpu_s": "0.6"}),),
+    "video_reading": (
+        Table("CPU s", "measured", ("clip",), {"ours_s": "NeuroFed", "pyav_s": "PyAV", "ratio": "median ratio"}),
+        Table("Decoded frames", "counted", ("preset",), {"first_run": "first run", "second_run": "second run"}),
+    ),
     "first_runs": (
         Table("Whole runs", "measured", ("variant", "code"), {"run_cpu_s": "CPU s", "upload_mb": "uploads, MB"}),
         Table("CPU s for one image", "measured", ("variant",), {"ours_s": "NeuroFed", "onnx_s": "ONNX Runtime"}),
