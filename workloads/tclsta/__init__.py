@@ -44,7 +44,7 @@ WORKLOAD: Workload[Settings] = BackbonePlugin(
         "fed-dvs-gesture": "Repeats the federation of Abad et al. on DVS Gesture. It needs that data set on each "
         "worker.",
     },
-    codecs={"fine-tuned": "int8", "fused": "int8"},
+    codecs={"fine-tuned": "int8", "fused": "int8", "loose": "int8"},
     chips={"events": "core32_28nm"},
     suggested={"clips": "fused", "recordings": "events"},
     conflicts=CONFLICTS,
