@@ -13,12 +13,17 @@ uint64_t *find_events(const geometry *g, const void *x, int is_half, int threads
 int events_open(events *e, const geometry *g, int kind, const void *source, int threads) {
     int64_t area = g->oh * g->ow;
     *e = (events){g, kind, kind == BITS ? NULL : source, kind == BITS ? source : NULL, NULL, NULL};
-    int32_t *met = e->meetings = scratch(g->kh * g->kw * area * sizeof(int32_t));
+    int32_t *met = e->meetings = scratch((g->kh * g->kw * area + g->ow) * sizeof(int32_t));
     if (!met) return 0;
+    int32_t *columns = met + g->kh * g->kw * area; /* of one tap; all rows share them */
     for (int64_t ky = 0; ky < g->kh; ky++)
-        for (int64_t kx = 0; kx < g->kw; kx++)
-            for (int64_t y = 0; y < g->oh; y++)
-                for (int64_t x = 0; x < g->ow; x++) *met++ = (int32_t)meet(g, y, x, ky, kx);
+        for (int64_t kx = 0; kx < g->kw; kx++) {
+            for (int64_t x = 0; x < g->ow; x++) columns[x] = (int32_t)meet_column(g, x, kx);
+            for (int64_t y = 0; y < g->oh; y++, met += g->ow) {
+                const int32_t first = (int32_t)(meet_row(g, y, ky) * g->w);
+                for (int64_t x = 0; x < g->ow; x++) met[x] = (first | columns[x]) < 0 ? -1 : first + columns[x];
+            }
+        }
     return kind == BITS || (e->bits = e->own_bits = find_events(g, source, kind == HALVES, threads));
 }
 

@@ -15,23 +15,27 @@ typedef struct {
     int64_t n, h, w, c, oh, ow, oc, kh, kw, stride, padding, transposed, more_above;
 } geometry;
 
+/* Where a place of the target meets an axis of the source through a tap, or -1. */
+INLINE int64_t meet_axis(const geometry *g, int64_t place, int64_t tap, int64_t padding, int64_t length) {
+    int64_t met = g->transposed ? place + padding - tap : place * g->stride + tap - padding;
+    if (met < 0) return -1;
+    if (g->transposed && g->stride > 1) {
+        if (met % g->stride) return -1;
+        met /= g->stride;
+    }
+    return met < length ? met : -1;
+}
+
+INLINE int64_t meet_row(const geometry *g, int64_t y, int64_t ky) {
+    return meet_axis(g, y, ky, g->padding + g->more_above, g->h);
+}
+
+INLINE int64_t meet_column(const geometry *g, int64_t x, int64_t kx) { return meet_axis(g, x, kx, g->padding, g->w); }
+
 /* Where target pixel (y, x) meets the source through tap (ky, kx): pixel inside its image, or -1. */
 INLINE int64_t meet(const geometry *g, int64_t y, int64_t x, int64_t ky, int64_t kx) {
-    int64_t sy, sx;
-    if (g->transposed) {
-        sy = y + g->padding + g->more_above - ky;
-        sx = x + g->padding - kx;
-        if (sy < 0 || sx < 0) return -1;
-        if (g->stride > 1) {
-            if (sy % g->stride || sx % g->stride) return -1;
-            sy /= g->stride;
-            sx /= g->stride;
-        }
-    } else {
-        sy = y * g->stride + ky - g->padding - g->more_above;
-        sx = x * g->stride + kx - g->padding;
-    }
-    return sy < 0 || sy >= g->h || sx < 0 || sx >= g->w ? -1 : sy * g->w + sx;
+    const int64_t row = meet_row(g, y, ky), column = meet_column(g, x, kx);
+    return row < 0 || column < 0 ? -1 : row * g->w + column;
 }
 
 INLINE int64_t words(int64_t channels) { return (channels + 63) / 64; }

@@ -27,7 +27,8 @@ typedef struct {
 
 INLINE partial add_products(partial sum, mask x, mask w, int mode) {
     if (mode == NARROW_DOT) {
-        __asm__(".arch armv8.2-a+dotprod\n\tsdot %0.4s, %1.16b, %2.16b" : "+w"(sum.low) : "w"(x), "w"(w));
+        const float word = ((vec)x)[0]; /* all lanes have it, and the indexed form saves spreading it */
+        __asm__(".arch armv8.2-a+dotprod\n\tsdot %0.4s, %1.16b, %2.4b[0]" : "+w"(sum.low) : "w"(w), "w"(word));
     } else if (mode == NARROW) {
         sum.low = (int32x4_t)vmlal_s8((int16x8_t)sum.low, vget_low_s8((int8x16_t)x), vget_low_s8((int8x16_t)w));
         sum.high = (int32x4_t)vmlal_high_s8((int16x8_t)sum.high, (int8x16_t)x, (int8x16_t)w);

@@ -132,14 +132,15 @@ int tally(const int32_t *counts, int64_t steps, int64_t rows, int64_t h, int64_t
           const int32_t *by_column, int64_t *events, int64_t *ops) {
     for (int64_t step = 0; step < steps; step++) {
         events[step] = ops[step] = 0;
-        for (int64_t row = 0; row < rows; row++, counts += w) {
+        for (int64_t row = 0, y = 0; row < rows; row++, counts += w) {
             int64_t sum = 0, weighed = 0;
             for (int64_t x = 0; x < w; x++) {
                 sum += counts[x];
                 weighed += (int64_t)counts[x] * by_column[x];
             }
             events[step] += sum;
-            ops[step] += weighed * by_row[row % h];
+            ops[step] += weighed * by_row[y];
+            if (++y == h) y = 0; /* a division would take longer than a short row */
         }
     }
     return 0;

@@ -25,6 +25,7 @@ INLINE void multiply_tile(int64_t vectors, const float *const *from, const int32
 
 /* out [sums][width] = the sum over k < count of x[starts[sum] + terms[k]] times rows[k][width]. With `add`, it begins at
  * what is there. */
+UNSCHEDULED
 void multiply(const float *x, const int32_t *starts, int64_t sums, const int32_t *terms, int64_t count,
               const float *rows, int64_t width, int add, float *out) {
     for (int64_t first = 0; first < sums; first += GROUP) {

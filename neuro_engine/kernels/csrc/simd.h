@@ -24,6 +24,14 @@
 #define SEPARATE static __attribute__((noinline)) /* an inner loop that needs all registers */
 #define UNROLLED _Pragma("GCC unroll 8")          /* a loop over sums that must stay in registers */
 
+/* For a tile that fills ARM's registers. GCC would move all its loads to the start, and spill sums. The loops over events
+ * gain by that order, so this is no option of the whole build. */
+#if defined(__aarch64__) && !defined(__clang__)
+#define UNSCHEDULED __attribute__((optimize("no-schedule-insns")))
+#else
+#define UNSCHEDULED
+#endif
+
 typedef float vec __attribute__((vector_size(4 * LANES)));
 typedef int32_t mask __attribute__((vector_size(4 * LANES)));
 typedef vec unaligned_vec __attribute__((aligned(4)));
@@ -125,7 +133,8 @@ INLINE uint32_t set_bits(mask m) {
 #elif LANES == 8
     return (uint32_t)_mm256_movemask_ps((__m256)m);
 #else
-    return nonzero_bits(blend(m, splat(1.f), splat(0.f)));
+    const mask lane_bits = {1, 2, 4, 8};
+    return vaddvq_u32((uint32x4_t)(m & lane_bits));
 #endif
 }
 
@@ -233,7 +242,8 @@ INLINE mask load_bytes(const uint8_t *p, int64_t n) {
 #if LANES == 8 /* GCC would convert lane by lane */
     return (mask)_mm256_cvtepu8_epi32(_mm_cvtsi64_si128((int64_t)x));
 #else
-    return __builtin_convertvector(x, mask);
+    const uint16x8_t shorts = vmovl_u8((uint8x8_t)vdup_n_u32((uint32_t)x));
+    return (mask)vmovl_u16(vget_low_u16(shorts));
 #endif
 }
 
@@ -242,7 +252,8 @@ INLINE void store_bytes(uint8_t *p, int64_t n, mask value) {
     __m128i shorts = _mm_packs_epi32(_mm256_castsi256_si128((__m256i)value), _mm256_extracti128_si256((__m256i)value, 1));
     byte_lanes x = (byte_lanes)_mm_cvtsi128_si64(_mm_packus_epi16(shorts, shorts));
 #else
-    byte_lanes x = __builtin_convertvector(value, byte_lanes);
+    const uint8x8_t low_bytes = vqtbl1_u8((uint8x16_t)value, (uint8x8_t){0, 4, 8, 12});
+    byte_lanes x = (byte_lanes)vget_lane_u32((uint32x2_t)low_bytes, 0);
 #endif
     if (n >= LANES) memcpy(p, &x, LANES);
     else memcpy(p, &x, n);

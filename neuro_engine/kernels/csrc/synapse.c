@@ -55,48 +55,62 @@ INLINE void add_pixel(int64_t units, int kind, int is_scatter, uint64_t bits, co
     add_values(units, kind, bits, rows, x, is_scatter ? PANEL : 1, out + p * units * UNIT);
 }
 
-/* A tile that fills the registers: its sums, and the vectors of each. A sum with so many events joins one. With 16 lanes,
- * a sum alone has too few vectors to hide the latency of an addition, so a tile pays sooner. */
+/* A tile that fills the registers: its sums, and the vectors of each. A sum with so many events of 64 joins one. With 16
+ * lanes, a sum alone has too few vectors to hide the latency of an addition, so a tile pays sooner. */
 enum { TILE_SUMS = 6, TILE_VECTORS = LANES == 8 ? 2 : 4, TILE_EVENTS = LANES == 16 ? 26 : 40 };
 
-/* `add_values` for the whole blocks of a tile's sums, which share each load of a row. `bits` are the rows that any of
+/* `add_values` for a tile's sums, which share each load of a row. `bits` are the rows that any of
  * them selects. The others multiply such a row by 0, so each sum is the same as alone. */
-INLINE void add_tile(uint64_t bits, const float *rows, const float *const *x, int64_t stride, const int64_t *sums,
-                     float *out) {
-    for (int column = 0; column < BLOCK; column += TILE_VECTORS * LANES) {
+INLINE void add_tile(int width, uint64_t bits, const float *rows, const float *const *x, int64_t stride,
+                     const int64_t *sums, float *out) {
+    const int vectors = (int)minimum(TILE_VECTORS, width / LANES);
+    for (int column = 0; column < width; column += vectors * LANES) {
         vec sum[TILE_SUMS][TILE_VECTORS];
         UNROLLED for (int q = 0; q < TILE_SUMS; q++)
-            for (int v = 0; v < TILE_VECTORS; v++) sum[q][v] = load_float(out + sums[q] * BLOCK + column + v * LANES);
+            for (int v = 0; v < vectors; v++) sum[q][v] = load_float(out + sums[q] * width + column + v * LANES);
         uint64_t left = bits;
         do {
             const int64_t j = lowest(left);
             UNROLLED for (int q = 0; q < TILE_SUMS; q++)
-                for (int v = 0; v < TILE_VECTORS; v++)
-                    sum[q][v] += splat(x[q][j * stride]) * load_float(rows + j * BLOCK + column + v * LANES);
+                for (int v = 0; v < vectors; v++)
+                    sum[q][v] += splat(x[q][j * stride]) * load_float(rows + j * width + column + v * LANES);
         } while (left &= left - 1);
         UNROLLED for (int q = 0; q < TILE_SUMS; q++)
-            for (int v = 0; v < TILE_VECTORS; v++) store_float(out + sums[q] * BLOCK + column + v * LANES, sum[q][v]);
+            for (int v = 0; v < vectors; v++) store_float(out + sums[q] * width + column + v * LANES, sum[q][v]);
     }
 }
 
-SEPARATE void gather_tile(int is_half, uint64_t bits, const float *rows, values of, const int64_t *pixels, float *out) {
+/* The sums stay in registers only if the width is a constant. */
+INLINE void add_any_tile(int64_t units, uint64_t bits, const float *rows, const float *const *x, int64_t stride,
+                         const int64_t *sums, float *out) {
+    if (units == 4) add_tile(4 * UNIT, bits, rows, x, stride, sums, out);
+    else if (units == 3) add_tile(3 * UNIT, bits, rows, x, stride, sums, out);
+    else if (units == 2) add_tile(2 * UNIT, bits, rows, x, stride, sums, out);
+    else add_tile(UNIT, bits, rows, x, stride, sums, out);
+}
+
+UNSCHEDULED
+SEPARATE void gather_tile(int64_t units, int is_half, uint64_t bits, const float *rows, values of, const int64_t *pixels,
+                          float *out) {
     _Alignas(64) float wide[TILE_SUMS][PANEL];
     const float *x[TILE_SUMS];
     for (int q = 0; q < TILE_SUMS; q++) {
         widen(of.x, is_half, of.first + of.met[pixels[q]] * of.c, PANEL - __builtin_clzll(bits), wide[q]);
         x[q] = wide[q];
     }
-    add_tile(bits, rows, x, 1, pixels, out);
+    add_any_tile(units, bits, rows, x, 1, pixels, out);
 }
 
-SEPARATE void scatter_tile(uint64_t bits, const float *gradients, values of, const int64_t *channels, float *out) {
+UNSCHEDULED
+SEPARATE void scatter_tile(int64_t units, uint64_t bits, const float *gradients, values of, const int64_t *channels,
+                           float *out) {
     const float *x[TILE_SUMS];
     for (int q = 0; q < TILE_SUMS; q++) x[q] = (const float *)of.x + channels[q];
-    add_tile(bits, gradients, x, PANEL, channels, out);
+    add_any_tile(units, bits, gradients, x, PANEL, channels, out);
 }
 
 /* FP and BP: adds a panel of weights to the sums of `count` pixels, out [count][width]. `bits` are the rows that each
- * pixel selects.
+ * pixel selects, and `live` those that any does.
  * WG: adds the gradients of 64 pixels to the sums of a panel of `count` rows, out [count][width]. `bits` are the pixels
  * that select each row; only the pixels `live` have a gradient. */
 typedef void kernel(const uint64_t *bits, uint64_t live, int64_t count, const float *rows, values of, float *out);
@@ -110,19 +124,21 @@ INLINE void add_panel(int64_t units, int kind, int is_scatter, const uint64_t *b
         for (; p < count; p++) add_spikes(units, 1, bits + p, live, rows, out + p * width);
         return;
     }
+    /* A tile's time grows with the live rows, but loading its sums takes as long with few */
+    const int least_events = TILE_EVENTS * (int)maximum(__builtin_popcountll(live), PANEL / 2) / PANEL;
     int64_t tile[TILE_SUMS], waiting = 0;
     uint64_t tile_bits = 0;
     for (; p < count; p++) {
         if (!(bits[p] & live)) continue;
-        if (width < BLOCK || __builtin_popcountll(bits[p] & live) < TILE_EVENTS) {
+        if (__builtin_popcountll(bits[p] & live) < least_events) {
             add_pixel(units, kind, is_scatter, bits[p] & live, rows, of, p, out);
             continue;
         }
         tile_bits |= bits[p] & live; /* dense values, such as the gradient after a batch norm */
         tile[waiting++] = p;
         if (waiting < TILE_SUMS) continue;
-        if (is_scatter) scatter_tile(tile_bits, rows, of, tile, out);
-        else gather_tile(kind == HALVES, tile_bits, rows, of, tile, out);
+        if (is_scatter) scatter_tile(units, tile_bits, rows, of, tile, out);
+        else gather_tile(units, kind == HALVES, tile_bits, rows, of, tile, out);
         tile_bits = waiting = 0;
     }
     for (int64_t q = 0; q < waiting; q++) add_pixel(units, kind, is_scatter, bits[tile[q]] & live, rows, of, tile[q], out);
@@ -175,8 +191,9 @@ static void sum_block(const events *e, const fields *f, int64_t pixels, weights 
         if (width == BLOCK) read_panel(BLOCK, w, block + at.row * width, used, rows); /* faster for the common case */
         else read_panel(width, w, block + at.row * width, used, rows);
         values of = {e->values, at.channel, c, f->met + at.tap * f->capacity};
+        const uint64_t live = used;
         if (k + 1 < f->panels) used = find_rows(f, k + 1, pixels, first + (at.row + at.rows) * width * size, width * size);
-        gathers[e->kind][units - 1](f->bits + k * f->capacity, ~0ull, pixels, rows, of, acc);
+        gathers[e->kind][units - 1](f->bits + k * f->capacity, live, pixels, rows, of, acc);
     }
 }
 

@@ -10,7 +10,9 @@ from neuro_engine.synapse import ConvSynapse
 
 
 @pytest.mark.parametrize("dtype", [torch.float16, torch.float32])
-@pytest.mark.parametrize(("inputs", "outputs", "density"), [(64, 64, 1.0), (130, 110, 0.65), (64, 45, 0.95)])
+@pytest.mark.parametrize(
+    ("inputs", "outputs", "density"), [(64, 64, 1.0), (130, 110, 0.65), (64, 45, 0.95), (48, 64, 0.9), (88, 30, 0.9)]
+)
 def test_an_image_has_the_same_error_alone_and_in_a_batch(dtype, inputs, outputs, density):
     if kernels_of(torch.zeros(1)) is not native:
         pytest.skip("the kernels are not compiled")
