@@ -6,6 +6,14 @@ import torch
 from torch import nn
 from torch.nn.parameter import is_lazy
 
+from neuro_engine.layers.base import EngineLayer
+
+
+def _has_changing_buffers(module: nn.Module) -> bool:
+    if isinstance(module, EngineLayer) and module._has_constant_buffers:
+        return False
+    return bool(module._buffers)
+
 
 class StepState:
     """Saves and restores a network's buffers, such as the statistics of batch norms, and its random generators.
@@ -15,7 +23,7 @@ class StepState:
 
     def __init__(self, network: nn.Module) -> None:
         modules = list(network.modules())
-        self._modules = [module for module in modules if module._buffers]
+        self._modules = [module for module in modules if _has_changing_buffers(module)]
         own = {id(v): v for module in modules for v in vars(module).values() if isinstance(v, torch.Generator)}
         self._generators = [torch.default_generator, *torch.cuda.default_generators, *own.values()]
         self.save()

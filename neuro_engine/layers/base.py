@@ -79,6 +79,7 @@ class EngineLayer(TemporalLayer):
 
     precision: Precision = FP32
     input_spikes: int = 1
+    _has_constant_buffers: bool = False
 
     def __init__(self, synapse: Synapse, neuron: LIF, surrogate: Surrogate | None, analog_input: bool) -> None:
         super().__init__()

@@ -1,5 +1,6 @@
 /* All of FP, or all of BP and WG, of a network with integer spikes in one call, in binary16. Its neurons round their current
- * in one time step. Weights and their gradients are [taps][inputs][outputs], which FP and WG need not transpose. */
+ * in one time step. Weights and their gradients are [taps][inputs][outputs], which FP and WG need not transpose.
+ * Without a ROW_SCALE, they have torch's order, [outputs][inputs][taps]. */
 #include "training.h"
 
 enum { WEIGHT, ROW_SCALE, BIAS, FACTORS, WEIGHT_GRAD, BIAS_GRAD, TENSORS };
@@ -98,6 +99,13 @@ static int store_rows(const operands *o, int threads) {
         failed |= any(other);
     }
     return failed;
+}
+
+/* `store_rows` for weights in torch's order. Returns 1 where memory ran out. */
+static int arrange_rows(const operands *o, half *rounded, int32_t *invalid, int threads) {
+    const geometry *g = &o->s->l.forward;
+    to_half(o->tensors[WEIGHT], g->oc * g->c * g->kh * g->kw, rounded, invalid, threads);
+    return arranged(&o->s->l, rounded, 0, o->own->rows, threads);
 }
 
 INLINE mask sign_of(vec x) { return (mask)x & INT32_MIN; }
@@ -247,7 +255,9 @@ int residual_forward(const step *steps, int64_t count, float *const *tensors, vo
         if (o.s->kind == POOL) run_pool(&o, 0, threads);
         if (o.s->kind == JOIN) run_join(steps, k, records, 0);
         if (o.s->kind != CONVOLUTION) continue;
-        if ((*invalid = store_rows(&o, threads))) return 0;
+        if (o.tensors[ROW_SCALE]) *invalid = store_rows(&o, threads);
+        else if (arrange_rows(&o, space, invalid, threads)) return 1;
+        if (*invalid) return 0;
         int32_t graded;
         pack(o.source->values, 1, count_inputs(g), g->c, space, o.own->counts, &graded, threads);
         tallied(o.own->counts, 1, g, l->input_rows, l->input_columns, l->input_factor, numbers + EVENTS, numbers + FP_OPS);
@@ -372,7 +382,8 @@ static int run_conv_backward(const operands *o, const float *feature_grad, int64
         o->tensors[BIAS_GRAD][i] = (float)sum * o->s->bias_unit;
     }
     if (synapse_scatter(g, HALVES, o->source->values, o->own->grad, 1, space, l->chunks, threads)) return 1;
-    collect_rows(o, space, threads);
+    if (o->tensors[ROW_SCALE]) collect_rows(o, space, threads);
+    else if (collect(space, l->chunks, g->oc, g->c, g->kh * g->kw, o->tensors[WEIGHT_GRAD], threads)) return 1;
     if (!o->source->grad) return 0;
     transpose_rows(g, o->own->rows, space, threads);
     const target to = {NULL, NULL, 1, 1, o->source->grad, NULL, 1, NULL, o->source->has_grad ? finish_backward : NULL, NULL};

@@ -41,13 +41,14 @@ class ResidualStep(ctypes.Structure):
 
 
 class ConvTensors(NamedTuple):
-    """Weights after `put_outputs_last`; and for each output their scale, the bias, and a factor.
+    """Weights; and for each output their scale, the bias, and a factor.
 
-    That multiplies the spikes of the skip, or a negative current of signed neurons.
+    Weights with a scale come from `put_outputs_last`. Those without one are contiguous. The factor multiplies the
+    spikes of the skip, or a negative current of signed neurons.
     """
 
     weight: Tensor
-    row_scale: Tensor
+    row_scale: Tensor | None
     bias: Tensor
     factors: Tensor | None
 
@@ -138,14 +139,23 @@ class ResidualNetwork:
         addresses = (ctypes.c_void_p * (len(self._steps) * _TENSORS))()
         for (n, step), conv in zip(self._list_convs(), convs, strict=True):
             g = step.layer.forward
-            addresses[n * _TENSORS] = outputs_last_pointer("weights", conv.weight, (g.oc, g.c, g.kh, g.kw))
+            addresses[n * _TENSORS] = _point_at_weights(conv, (g.oc, g.c, g.kh, g.kw))
             skips_spikes = step.skip > 0 and not self._steps[step.skip - 1].is_current
-            vectors = conv[1:] if skips_spikes or step.is_signed else conv[1:-1]
-            for slot, x in enumerate(vectors, 1):
+            first = 2 if conv.row_scale is None else 1
+            vectors = conv[first:] if skips_spikes or step.is_signed else conv[first:-1]
+            for slot, x in enumerate(vectors, first):
                 if x is None or x.numel() != g.oc:
                     raise ValueError(f"{conv._fields[slot]}: expected one value for each of {g.oc} channels")
                 addresses[n * _TENSORS + slot] = flat_pointer(conv._fields[slot], x, torch.float32)
         return addresses
+
+
+def _point_at_weights(conv: ConvTensors, shape: tuple[int, ...]) -> ctypes.c_void_p:
+    if conv.row_scale is not None:
+        return outputs_last_pointer("weights", conv.weight, shape)
+    if conv.weight.shape != shape:
+        raise ValueError(f"weights: expected the shape {shape}, got {tuple(conv.weight.shape)}")
+    return flat_pointer("weights", conv.weight, torch.float32)
 
 
 def _check_steps(steps: Sequence[ResidualStep]) -> None:

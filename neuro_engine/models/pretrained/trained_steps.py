@@ -30,9 +30,10 @@ from neuro_engine.kernels.native.weights import put_outputs_last
 from neuro_engine.layers import SpikingConv2d
 from neuro_engine.layers.current import count_current
 from neuro_engine.models.pretrained.stages import NeedsLayersError
-from neuro_engine.precision import FP16
+from neuro_engine.neuron import LIF
+from neuro_engine.precision import FP16, Precision
 from neuro_engine.spike_units import rounding_neuron
-from neuro_engine.surrogate import rectangle
+from neuro_engine.surrogate import Surrogate, rectangle
 from neuro_engine.synapse import ConvSynapse
 from neuro_engine.trace import Trace
 from neuro_engine.trained_chain import count_learning
@@ -42,6 +43,12 @@ class _ConvSettings(NamedTuple):
     spec: LayerSpec
     bias_unit: float
     learns: bool
+
+
+@lru_cache
+def _describe_rounding(max_spikes: int) -> tuple[Precision, LIF, Surrogate]:
+    """The only settings that the kernels compute."""
+    return FP16, rounding_neuron(max_spikes), rectangle()
 
 
 class TrainedConvs:
@@ -58,12 +65,12 @@ class TrainedConvs:
         weight, bias, spec = tensors.weight, tensors.bias, layer.describe()
         if layer._watched or layer._mask is not None or bias.requires_grad != weight.requires_grad:
             raise NeedsLayersError
-        expected = FP16, rounding_neuron(spec.neuron.max_spikes), rectangle()
-        if (spec.precision, spec.neuron, spec.surrogate) != expected:
+        if (spec.precision, spec.neuron, spec.surrogate) != _describe_rounding(spec.neuron.max_spikes):
             raise NeedsLayersError
         forget_weights(layer)
         self._settings.append(_ConvSettings(spec, bias_unit, weight.requires_grad))
-        self._tensors.append(tensors._replace(weight=put_outputs_last(weight)))
+        ordered = weight.contiguous() if tensors.row_scale is None else put_outputs_last(weight)
+        self._tensors.append(tensors._replace(weight=ordered))
         self._traces.add(layer.trace)
         if weight.requires_grad:
             self._learned += [weight, bias]

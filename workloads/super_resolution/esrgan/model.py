@@ -30,7 +30,7 @@ class _ChangedWeights(GraphConv):
 
     base_weight: Tensor
     base_bias: Tensor
-    input_units: Tensor
+    tap_gains: Tensor
     output_units: Tensor
 
     def hold_source(self, tensors: Mapping[str, Tensor], name: str, input_units: Tensor) -> None:
@@ -39,13 +39,12 @@ class _ChangedWeights(GraphConv):
         self.register_buffer("base_weight", _take(tensors, f"{name}.weight", self.weight.shape), persistent=False)
         self.register_buffer("base_bias", _take(tensors, f"{name}.bias", self.bias.shape), persistent=False)
         self.register_buffer("output_units", _take(tensors, f"{name}.units", self.bias.shape), persistent=False)
-        self.register_buffer("input_units", input_units.view(-1, 1, 1), persistent=False)
         if not (self.output_units > 0).all():
             raise ValueError(f"{name}.units: expected positive values")
+        self.hold_for_each_tap("tap_gains", input_units.view(-1, 1, 1) / self.output_units.view(-1, 1, 1, 1))
 
     def synapse_weights(self) -> tuple[Tensor, Tensor]:
-        gains = self.input_units / self.output_units.view(-1, 1, 1, 1)
-        return (self.base_weight + self.weight) * gains, (self.base_bias + self.bias) / self.output_units
+        return (self.base_weight + self.weight) * self.tap_gains, (self.base_bias + self.bias) / self.output_units
 
 
 @mark_workload_module

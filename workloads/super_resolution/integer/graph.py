@@ -8,7 +8,7 @@ import torch
 from torch import Tensor, nn
 
 from neuro_engine.built_in import mark_workload_module
-from neuro_engine.kernels.native.integer import SIGNED_LIMIT
+from neuro_engine.kernels.native.integer import SIGNED_LIMIT, Step
 from neuro_engine.layers import SpikingConv2d
 from neuro_engine.layers.current import count_current
 from neuro_engine.layers.stepping import run_lif
@@ -67,6 +67,7 @@ class GraphConv(SpikingConv2d):
 
     bias: nn.Parameter
     input_mean: Tensor
+    _has_constant_buffers = True
 
     def __init__(self, node: ConvNode) -> None:
         super().__init__(
@@ -76,6 +77,11 @@ class GraphConv(SpikingConv2d):
         self.node = node
         self.bias = nn.Parameter(torch.zeros(node.outputs))
         self.register_buffer("input_mean", torch.zeros(node.inputs, 1, 1), persistent=False)
+
+    def hold_for_each_tap(self, name: str, factors: Tensor) -> None:
+        """Keep factors (..., 1, 1) of the weights as a buffer (..., K, K). Torch broadcasts slowly over so few taps."""
+        repeated = factors.expand(*factors.shape[:-2], self.node.side, self.node.side)
+        self.register_buffer(name, repeated.contiguous(), persistent=False)
 
     def synapse_weights(self) -> tuple[Tensor, Tensor]:
         return self.weight, self.bias
@@ -120,6 +126,8 @@ class ConvGraph(nn.Module):
 
     Attributes:
         limits: the same for each map; 0 for a current.
+        steps: the kernels' steps. Step n makes map n + 1.
+        map_numbers: the number of each map, by its name.
     """
 
     def __init__(self, convs: dict[str, GraphConv], input_limit: int) -> None:
@@ -135,6 +143,22 @@ class ConvGraph(nn.Module):
         for name, conv in convs.items():
             for read in (conv.node.skip, *(source.map for source in conv.node.sources)):
                 self._last_readers[read] = name
+        self.steps, self.map_numbers = self._list_steps()
+
+    def _list_steps(self) -> tuple[tuple[Step, ...], dict[str, int]]:
+        steps: list[Step] = []
+        maps = {INPUT: 0}
+        for name, conv in self.convs.items():
+            node = conv.node
+            source = maps[node.sources[0].map]
+            if not self.reads_whole_map(conv):
+                steps.append(Step.gather([(maps[x], start, stop) for x, start, stop in node.sources]))
+                source = len(steps)
+            skip = maps[node.skip] if node.skip else None
+            step = Step(source, node.side, 1, node.side // 2, node.outputs, True, node.max_spikes, skip)
+            steps.append(step._replace(is_signed=node.is_signed))
+            maps[name] = len(steps)
+        return tuple(steps), maps
 
     def find_input_limit(self, conv: GraphConv) -> int:
         """The largest magnitude of a layer's inputs."""

@@ -11,7 +11,7 @@ from torch import Tensor
 
 from neuro_engine.engines.prepared import hash_memory, view_memory
 from neuro_engine.kernels.integer_check import choose_instructions
-from neuro_engine.kernels.native.integer import IntegerNetwork, IntegerWeights, MapFormat, Operands, Step
+from neuro_engine.kernels.native.integer import IntegerNetwork, IntegerWeights, MapFormat, Operands
 from neuro_engine.kernels.native.residual import ConvTensors
 from neuro_engine.models.pretrained.stages import NeedsLayersError, StepRecorder
 from neuro_engine.models.pretrained.trained_steps import TrainedConvs
@@ -50,23 +50,6 @@ def round_conv(conv: GraphConv, input_limit: int) -> RoundedConv:
     return RoundedConv(whole, step, (bias / step.flatten()).round() * step.flatten())
 
 
-def list_steps(graph: ConvGraph) -> tuple[list[Step], dict[str, int]]:
-    """The kernels' steps, and the number of each map. Step n makes map n + 1."""
-    steps: list[Step] = []
-    maps = {INPUT: 0}
-    for name, conv in graph.convs.items():
-        node = conv.node
-        source = maps[node.sources[0].map]
-        if not graph.reads_whole_map(conv):
-            steps.append(Step.gather([(maps[x], start, stop) for x, start, stop in node.sources]))
-            source = len(steps)
-        skip = maps[node.skip] if node.skip else None
-        step = Step(source, node.side, 1, node.side // 2, node.outputs, True, node.max_spikes, skip)
-        steps.append(step._replace(is_signed=node.is_signed))
-        maps[name] = len(steps)
-    return steps, maps
-
-
 def _find_factors(graph: ConvGraph, conv: GraphConv) -> Tensor | None:
     """Those of a negative current, or of a skip's spikes."""
     if isinstance(conv, SignedConv):
@@ -75,17 +58,16 @@ def _find_factors(graph: ConvGraph, conv: GraphConv) -> Tensor | None:
 
 
 class _CompiledGraph:
-    """The integer kernel's steps for the weights that have the hashes `version`."""
+    """The integer kernel's operands for the weights that have the hashes `version`."""
 
     def __init__(self, graph: ConvGraph, version: list[int]) -> None:
         self.version = version
-        self.steps, self.maps = list_steps(graph)
-        self.operands: list[Operands | None] = [None] * len(self.steps)
+        self.operands: list[Operands | None] = [None] * len(graph.steps)
         for name, conv in graph.convs.items():
             limit = graph.find_input_limit(conv)
             whole, step, bias = round_conv(conv, limit)
             weights = IntegerWeights(whole.short().contiguous(), step.flatten(), limit, choose_instructions() == "dot")
-            self.operands[self.maps[name] - 1] = Operands(weights, bias, _find_factors(graph, conv))
+            self.operands[graph.map_numbers[name] - 1] = Operands(weights, bias, _find_factors(graph, conv))
 
 
 _compiled: weakref.WeakKeyDictionary[ConvGraph, _CompiledGraph] = weakref.WeakKeyDictionary()
@@ -98,12 +80,12 @@ def run_in_kernel(graph: ConvGraph, x: Tensor) -> Tensor:
         _compiled[graph] = _CompiledGraph(graph, version)
     compiled = _compiled[graph]
     images, channels, rows, columns = x.shape
-    network = _plan_network(tuple(compiled.steps), MapFormat((images, channels, rows, columns), graph.limits[INPUT]))
+    network = _plan_network(graph.steps, MapFormat((images, channels, rows, columns), graph.limits[INPUT]))
     is_counted = any(conv.trace is not None for conv in graph.convs.values())
     result = network.run(x, compiled.operands, torch.float32, (), counts=is_counted)
     for name, conv in graph.convs.items():
         if conv.trace is not None:
-            step = compiled.maps[name] - 1
+            step = graph.map_numbers[name] - 1
             layer = step, conv.name, conv.analog_input, conv.input_spikes, conv.neuron.max_spikes
             StepRecorder(network, (layer,))(conv.trace, result.counts[step])
     assert result.current is not None
@@ -118,7 +100,7 @@ def train_in_kernel(graph: ConvGraph, x: Tensor) -> Tensor | None:
     for conv in graph.convs.values():
         weight, bias = conv.synapse_weights()
         try:
-            convs.add(conv, ConvTensors(weight, torch.ones_like(bias), bias, _find_factors(graph, conv)))
+            convs.add(conv, ConvTensors(weight, None, bias, _find_factors(graph, conv)))
         except NeedsLayersError:
             return None
-    return convs.run(list_steps(graph)[0], x)
+    return convs.run(graph.steps, x)

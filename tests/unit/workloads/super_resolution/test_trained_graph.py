@@ -8,6 +8,8 @@ from neuro_engine.kernels import native
 from neuro_engine.threads import use_threads
 from neuro_engine.trace import Engine, Trace
 from workloads.super_resolution.common.muon import Muon
+from workloads.super_resolution.integer.graph import Channels, ConvNode
+from workloads.super_resolution.integer.imdn import ConvertedConv
 from workloads.super_resolution.integer.kernel import train_in_kernel
 
 pytestmark = pytest.mark.skipif(native.library() is None, reason="needs the compiled kernels")
@@ -63,6 +65,16 @@ def test_the_layers_get_what_the_kernel_cannot_run(change):
     network, x = draw_graph(0)
     change(network)
     assert train_in_kernel(network.layers["graph"], x) is None
+
+
+@pytest.mark.parametrize("source", ["entry", "block1a"], ids=["with a resting channel", "without"])
+def test_the_gradient_of_converted_weights_is_the_numerical_one(source):
+    torch.manual_seed(0)
+    shapes = {"base_weight": (2, 3, 3, 3), "base_bias": (2,), "output_gain": (2,)}
+    shapes |= {"input_mean": (3, 1, 1), "input_gain": (3, 1, 1)}
+    tensors = {f"conv.{name}": torch.randn(shape) for name, shape in shapes.items()}
+    conv = ConvertedConv("conv", ConvNode((Channels(source, 0, 3),), 2, 3, 127), tensors).double()
+    assert torch.autograd.gradcheck(lambda *_: conv.synapse_weights(), (conv.weight, conv.bias))
 
 
 def test_muon_changes_each_weight_as_if_it_were_alone():
