@@ -22,6 +22,7 @@ import time
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
+from unittest.mock import patch
 
 os.environ.setdefault("OMP_WAIT_POLICY", "passive")  # before torch loads, as in a worker
 
@@ -42,6 +43,8 @@ from benchmarks.support.snn.cases import SpeedCase, build_case
 from neuro_engine import layers
 from neuro_engine.chip import Chip
 from neuro_engine.core_group import CoreGroup
+from neuro_engine.kernels.native.binding import call
+from neuro_engine.precision import LossScaler
 from neuro_engine.threads import use_threads
 from neuro_engine.trace import Trace
 from neurofed.revision import commit
@@ -61,15 +64,17 @@ TARGETS = {
     "fine-tuned": 1.5,
     "super-resolution, pretrained": 1.0,
     "super-resolution, perceptual": 0.8,
+    "events": 0.8,
     "gestures": 1.1,
     "traffic-signs": 1.3,
     "depthwise": 1.2,
     "resnet18-counts": 1.4,
 }
-"""`events` and `resnet18` have none: they compute several time steps, and their peers one."""
+"""`resnet18` has none. It computes several time steps, as `events` does, and their peers one."""
 TWO_THREADS_TARGET = 0.8
 _CONTROL_PRODUCTS, _CONTROL_SIDE = 16, 512
 _ROUNDS = 15
+_PROFILED = "super-resolution, pretrained", "events"
 _PARTITIONS = 10
 _LR = 1e-5
 """So low that the firing rates stay as they are."""
@@ -172,19 +177,27 @@ def prepare_deep(work: Path, preset: str) -> Contestants:
     task = as_task(workload.prepare(settings, 0))
     step, batches = _prepare_worker_step(task, 1)  # a worker with fewer images would not take the preset's batch
     peer = ReluClassifier(workload.settings("fine-tuned", {"stages": "4"}), len(task.classes))
-    _trim_kernels(peer.stages.get_submodule("layer4"))
+    for name, layer in list(peer.named_modules()):
+        if isinstance(layer, nn.Conv2d | nn.BatchNorm2d | nn.Linear):
+            layer.reset_parameters()  # the preset also starts from random weights
+        if isinstance(layer, nn.Conv2d) and name.startswith("stages.layer4."):
+            peer.set_submodule(name, OnePixelConv(layer))
     pixels = [(batch.inputs[0] * 58 + 115, batch.targets) for batch in batches]
     return {OURS: step, RIVAL: make_torch_step(peer, pixels)}
 
 
-def _trim_kernels(stage: nn.Module) -> None:
-    """Drop the weights that see only padding, as the preset does. The stage's maps must have one pixel."""
-    for conv in stage.modules():
-        if isinstance(conv, nn.Conv2d) and conv.kernel_size == (3, 3):
-            end = 1 + conv.stride[0]
-            weight = conv.weight.detach()[..., 1:end, 1:end]
-            conv.weight = nn.Parameter(weight.contiguous(memory_format=torch.channels_last))
-            conv.padding = (0, 0)
+class OnePixelConv(nn.Module):
+    """A convolution with one output pixel, as a matrix product. As in the preset, no weight sees only padding."""
+
+    def __init__(self, conv: nn.Conv2d) -> None:
+        super().__init__()
+        self.side = min(conv.kernel_size[0], conv.stride[0])
+        self.linear = nn.Linear(conv.in_channels * self.side**2, conv.out_channels, bias=False)
+
+    def forward(self, x: Tensor) -> Tensor:
+        """Maps (B, C, stride, stride) to (B, O, 1, 1)."""
+        output: Tensor = self.linear(x[..., : self.side, : self.side].movedim(1, 3).flatten(1))
+        return output[..., None, None]
 
 
 def _prepare_worker_step(task: AnyTask, partitions: int) -> tuple[StepFunction, list[Batch]]:
@@ -216,7 +229,33 @@ def measure(name: str, contestants: Contestants, rounds: int) -> list[Row]:
         {"net": name, "contestant": who, **timed.row(), "our_speed": timing.ratio(timed, timings[OURS])}
         for who, timed in timings.items()
     ]
+    if name in _PROFILED:
+        rows[0] |= profile_step(contestants[OURS], rounds)
     return rows
+
+
+def profile_step(step: StepFunction, rounds: int) -> Row:
+    """The shares of a step's CPU time: the C kernels of both passes, the update of the weights, and the rest."""
+    spent_s = {"kernels": 0.0, "update": 0.0, "all": 0.0}
+
+    def time_calls(part: str, function: Callable[..., object]) -> Callable[..., object]:
+        def run(*arguments: object, **options: object) -> object:
+            began_s = time.process_time()
+            result = function(*arguments, **options)
+            spent_s[part] += time.process_time() - began_s
+            return result
+
+        return run
+
+    with (
+        patch("neuro_engine.kernels.native.training.call", time_calls("kernels", call)),
+        patch("neuro_engine.kernels.native.residual.call", time_calls("kernels", call)),
+        patch.object(LossScaler, "step", time_calls("update", LossScaler.step)),
+    ):
+        for _ in range(rounds):
+            time_calls("all", step)()
+    shares = {f"{part}_share": spent_s[part] / spent_s["all"] for part in ("kernels", "update")}
+    return {**shares, "other_share": 1 - sum(shares.values())}
 
 
 def measure_two_threads(step: StepFunction, rounds: int) -> Row:
@@ -276,9 +315,9 @@ def main() -> None:
         rows[0] |= measure_two_threads(images[OURS], rounds)
         for preset in ("pretrained", "perceptual"):
             steps = dict(zip((OURS, RIVAL), prepare_steps(preset, work, quick=options.quick), strict=True))
-            rows += measure(f"super-resolution, {preset}", steps, rounds)
+            rows += measure(f"super-resolution, {preset}", steps, 2 * rounds)
         rows += measure("traffic-signs", prepare_signs(), rounds)
-        rows += measure("events", prepare_events(), rounds)
+        rows += measure("events", prepare_events(), 5 * rounds)
         if not options.quick:
             rows += measure("gestures", prepare_gestures(work), rounds)
             for preset in ("resnet18", "resnet18-counts"):

@@ -235,6 +235,13 @@ TABLES: Final[Mapping[str, Sequence[Table]]] = {
         ),
         Table("CPU time of a step, ms: median", "measured", ("processor", "net"), {"cpu_ms": ""}, "contestant"),
         Table(
+            "Shares of our step's CPU time",
+            "measured",
+            ("processor", "net"),
+            {"kernels_share": "kernels", "update_share": "optimizer", "other_share": "loss, autograd and Python"},
+            show=_hundredths,
+        ),
+        Table(
             "Speed of two threads over one",
             "measured",
             ("processor", "net"),
