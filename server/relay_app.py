@@ -49,7 +49,7 @@ from server.rounds.evaluation import MIN_WAIT_S, combine_scores
 from server.rounds.grid import FleetGrid
 from server.rounds.strategy import RoundPolicy, RuleStrategy
 from server.runs.joining import await_workers
-from server.runs.outdated import describe_outdated, is_refused
+from server.runs.outdated import describe_earlier_costs, describe_outdated, is_refused
 from server.sums.collection import SumsCollector
 from workloads.own_data import parse_class_names
 from workloads.training.constants import restore_early_layers
@@ -226,9 +226,12 @@ class Relay:
         task_metrics = {**dict(means), **_combine_metrics(self._reported)}
         if missing := self._strategy.count_missing_workers(round_number):
             task_metrics[metrics.MISSING_WORKERS] = task_metrics.get(metrics.MISSING_WORKERS, 0) + missing
-        if outdated := [
-            text for worker in self._fleet.workers() if (text := describe_outdated(run, worker, rules=rules))
-        ]:
+        cost_rule = spec.get_cost_rule(config)
+        lines = (
+            describe_outdated(run, worker, rules=rules) or describe_earlier_costs(run, worker, cost_rule)
+            for worker in self._fleet.workers()
+        )
+        if outdated := list(filter(None, lines)):
             _LOG.warning("%s", "; ".join(outdated))
             task_metrics[metrics.OUTDATED_WORKERS] = task_metrics.get(metrics.OUTDATED_WORKERS, 0) + len(outdated)
         return RecordDict({_SUM_RECORD: total, METRICS: MetricRecord(task_metrics)})

@@ -240,6 +240,7 @@ def _create_task_config(inputs: PlanInputs, origin: Lineage, services: AppServic
     config = {**origin.task_config(inputs.run, services.begun_unix_s), "num-server-rounds": inputs.rounds}
     if needs_held_out(inputs):
         config[HOLD_OUT] = True
+    config |= spec.format_cost_rule(services.read_snapshot().version)
     if inputs.run.data:
         config[spec.READING_RULES_KEY] = int(ReadingRules.from_version(services.read_snapshot().version))
     return config

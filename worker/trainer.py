@@ -33,6 +33,7 @@ from neurofed import metrics
 from neurofed.errors import ConfigError, DataError, UnknownChipError
 from neurofed.options import spec
 from neurofed.options.compatibility import find_last_sums_obstacle
+from neurofed.options.cost_rule import apply_cost_rule
 from neurofed.scoring.scores import Evaluation
 from neurofed.transport.record_names import QUERY_PREFIX, VALIDATION_STEP
 from neurofed.transport.tensors import select_prefixed
@@ -145,7 +146,7 @@ class Trainer:
             self.task.calibrate(network)
             self.initial_personal = {name: array for name, array in state_arrays(network).items() if name in names}
         device.place(network)
-        self.chip = load_chip(run.chip or chip_name)
+        self.chip = apply_cost_rule(load_chip(run.chip or chip_name), spec.get_cost_rule(config))
         self._network = network
         self._group = CoreGroup(network, self.chip, tracing=run.trace, precision=self.task.precision)
         self._group.micro_batch = self.task.micro_batch
@@ -479,4 +480,4 @@ def run_key(config: Mapping[str, Any]) -> str:
     return json.dumps({key: config[key] for key in _RUN_KEYS if key in config})
 
 
-_RUN_KEYS = (*spec.to_run_config(spec.default_spec()), *spec.TASK_SETTINGS_KEYS)
+_RUN_KEYS = (*spec.to_run_config(spec.default_spec()), *spec.TASK_SETTINGS_KEYS, spec.COST_RULE_KEY)

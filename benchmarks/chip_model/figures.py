@@ -7,7 +7,7 @@ from collections.abc import Callable
 from dataclasses import asdict, replace
 from typing import Any
 
-from neuro_engine.chip import Chip
+from neuro_engine.chip import Chip, stream_activations
 from neuro_engine.chip.schema import MembranePolicy
 from neuro_engine.cost import list_loads
 from neuro_engine.cost.cycles import describe_step
@@ -24,7 +24,7 @@ from neuro_engine.studies.sweep import SweepAxis, grid, sweep
 
 Row = dict[str, Any]
 
-CHIP = Chip.load("core20_28nm")
+CHIP = stream_activations(Chip.load("core20_28nm"))  # as in `claims`; pipelines do not plan their buffers
 CASES = (*NETWORKS, "sr", "nmnist")
 """The catalogue without the networks of `benchmarks.paper_chip`."""
 SCALED_NETWORKS = {"vgg16": 15.0, "sew_resnet18": 12.0}
@@ -45,7 +45,7 @@ _UNBOUNDED = 1e18
 def profile_cpu_s() -> float:
     """CPU time of the report of SEW-ResNet-18 with ImageNet's shapes on 20 cores, with nothing cached."""
     began_s = time.process_time()
-    profile(network("sew_resnet18"), CHIP, NETWORKS["sew_resnet18"])
+    profile(network("sew_resnet18"), Chip.load(CHIP.name), NETWORKS["sew_resnet18"])
     return time.process_time() - began_s
 
 
@@ -53,7 +53,7 @@ def sweep_cpu_s(points: int | None) -> float:
     """CPU time of the costs of SEW-ResNet-18 on all chips of `AXES`, or on this number of them."""
     trace = synthetic_trace(network("sew_resnet18"), batch=NETWORKS["sew_resnet18"])
     began_s = time.process_time()
-    sweep(trace, CHIP, grid(AXES, points))
+    sweep(trace, Chip.load(CHIP.name), grid(AXES, points))
     return time.process_time() - began_s
 
 

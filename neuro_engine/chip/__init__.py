@@ -12,7 +12,7 @@ differ.
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import lru_cache
 from os import PathLike
 from pathlib import Path
@@ -31,6 +31,7 @@ from neuro_engine.chip.file import (
     suggest_names,
 )
 from neuro_engine.chip.schema import (
+    ActivationPolicy,
     Clock,
     Cores,
     Dataflows,
@@ -144,6 +145,11 @@ class Chip:
 def available() -> tuple[str, ...]:
     """The names of the chips that come with the package, sorted."""
     return tuple(sorted(path.stem for path in _CHIPS_FOLDER.glob("*.toml")))
+
+
+def stream_activations(chip: Chip) -> Chip:
+    """A copy of a chip that moves all activations through DRAM."""
+    return replace(chip, policy=replace(chip.policy, activations=ActivationPolicy.STREAM))
 
 
 @lru_cache

@@ -110,6 +110,15 @@ class WeightPolicy(StrEnum):
     """In the buffers of the cores if those of the whole network fit there, else as with `stream`."""
 
 
+class ActivationPolicy(StrEnum):
+    """Where inputs, spikes, membranes, currents and their gradients are stored while a batch runs."""
+
+    STREAM = "stream"
+    """In DRAM. Only the feature maps of a prediction stay on the chip, each if it alone fits the input buffers."""
+    RESIDENT = "resident"
+    """In the state buffers, for as many layers as fit (`neuro_engine.cost.activations`)."""
+
+
 @dataclass(frozen=True, slots=True)
 class Technology:
     """The chip's technology. All energies, except that of DRAM, are for this node and voltage."""
@@ -266,6 +275,7 @@ class Policy:
 
     membrane: MembranePolicy
     weights: WeightPolicy
+    activations: ActivationPolicy = ActivationPolicy.STREAM
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,18 +1,19 @@
 """The cost of a trace on a chip: cycles, joules and DRAM bytes.
 
 `cost(trace, chip)` is a pure function of integers and a chip, and does not need torch. The modules `dataflow`,
-`arrays`, `bit_planes`, `cycles`, `energy` and `dram` document how each part is computed.
+`arrays`, `bit_planes`, `cycles`, `energy`, `activations` and `dram` document how each part is computed.
 """
 
 from __future__ import annotations
 
 import math
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from itertools import zip_longest
 from typing import TypeVar
 
 from neuro_engine.chip import Chip
+from neuro_engine.cost.activations import BufferPlan, plan_buffers
 from neuro_engine.cost.arrays import IDLE, array_work
 from neuro_engine.cost.bit_planes import split_into_planes
 from neuro_engine.cost.cycles import EngineLoad, describe_step, neuron_cycles, plan_trace
@@ -197,7 +198,26 @@ def cost(
     Raises:
         ValueError: if the trace has work but no steps, or fewer samples than steps, or a fraction is outside 0..1.
     """
-    prices, moved = EnergyTable(chip), dram_traffic(trace, chip)
+    buffers = plan_buffers(trace, chip)
+    total = cost_layers(trace, chip, buffers, byte_hops=byte_hops, needed=needed)
+    if not total.layers:
+        return total
+    work = describe_step(list_loads(total.layers), trace, chip, buffers)
+    plan = plan_trace(work, trace, chip)
+    core_cycles = tuple(trace.steps * cycles for cycles in compute_core_cycles(work, plan))
+    return replace(total, cycles=math.ceil(trace.steps * plan.cycles), core_cycles=core_cycles)
+
+
+def cost_layers(
+    trace: Trace,
+    chip: Chip,
+    buffers: BufferPlan,
+    *,
+    byte_hops: Mapping[tuple[str, Engine], float] | None = None,
+    needed: Mapping[str, float] | None = None,
+) -> Cost:
+    """As `cost`, for a given use of the buffers, and without `cycles` and `core_cycles`, which need a mapping."""
+    prices, moved = EnergyTable(chip), dram_traffic(trace, chip, buffers)
     layers: dict[tuple[str, Engine], LayerCost] = {}
     for layer, engine, _ in trace:
         hops, part = (byte_hops or {}).get((layer, engine), 0.0), (needed or {}).get(layer, 1.0)
@@ -213,12 +233,7 @@ def cost(
         _add_into(energy_pj, {(engine, component): pj for component, pj in layer_cost.energy_pj.items()})
         _add_into(reads, layer_cost.dram_reads)
         _add_into(writes, layer_cost.dram_writes)
-    if not layers:
-        return Cost()
-    work = describe_step(list_loads(layers), trace, chip)
-    plan = plan_trace(work, trace, chip)
-    core_cycles = tuple(trace.steps * cycles for cycles in compute_core_cycles(work, plan))
-    return Cost(math.ceil(trace.steps * plan.cycles), engine_cycles, energy_pj, reads, writes, layers, core_cycles)
+    return Cost(0, engine_cycles, energy_pj, reads, writes, layers)
 
 
 def list_loads(layers: Mapping[tuple[str, Engine], LayerCost]) -> dict[tuple[str, Engine], EngineLoad]:
@@ -249,6 +264,8 @@ def _layer_cost(
         multiplies, runs = is_mac(engine, count.multiplies), fp_runs(trace, layer, chip) if engine is Engine.FP else 1
         dynamic = prices.array_pj(engine, multiplies, work)
         dynamic[Component.NEURON] = count.neuron_updates * prices.neuron_pj(engine)
+    dynamic = {part: runs * pj for part, pj in dynamic.items()}
+    _add_into(dynamic, {Component.SRAM: prices.buffer_pj(moved.buffered_bytes)})
     return LayerCost(
         runs * max(work.cycles, neuron_unit_cycles),
         runs * max(work.balanced, neuron_unit_cycles),
@@ -256,7 +273,7 @@ def _layer_cost(
         dense_ops,
         round(count.executed_ops * (needed if engine is Engine.BP else 1.0)),
         multiplies,
-        prices.total_pj({part: runs * pj for part, pj in dynamic.items()}, moved.bytes, byte_hops),
+        prices.total_pj(dynamic, moved.bytes, byte_hops),
         moved.reads,
         moved.writes,
     )

@@ -6,6 +6,7 @@ shapes, never on measured sparsity, because a compiler would have to decide befo
 a summed trace are the sums of the bytes.
 
 - Weights and their gradients stay on the chip if those of the whole network fit (`policy.weights`).
+- The activations of the layers that fit stay on the chip (`policy.activations`, `neuro_engine.cost.activations`).
 - If the weights of a layer do not fit into their buffer, the layer is computed in parts. Either the weights are split
   into slices, and for each slice FP reads its input again, BP its gradient, and WG both. Or input and gradient are
   split into chunks, and for each chunk the weights are read again, or the weight gradients summed up again. The layer
@@ -15,7 +16,7 @@ a summed trace are the sums of the bytes.
 - The tensor of each sample begins at a new DRAM burst. If its size varies with sparsity, the last burst is half full on
   average.
 
-Tensors without a known shape go through DRAM once.
+Tensors without a known shape go through DRAM at most once.
 """
 
 from __future__ import annotations
@@ -24,6 +25,7 @@ from typing import NamedTuple
 
 from neuro_engine.chip import Chip
 from neuro_engine.chip.schema import MembranePolicy, WeightPolicy
+from neuro_engine.cost.activations import BufferPlan, BufferUse, plan_buffers
 from neuro_engine.cost.arrays import input_steps
 from neuro_engine.cost.bit_planes import count_planes
 from neuro_engine.cost.dataflow import count_pieces
@@ -47,6 +49,8 @@ class DramTraffic(NamedTuple):
 
     reads: Bytes
     writes: Bytes
+    buffered_bytes: int = 0
+    """Bytes of activations that are read from or written to the state buffers instead."""
 
     @property
     def bytes(self) -> int:
@@ -54,12 +58,15 @@ class DramTraffic(NamedTuple):
         return sum(self.reads.values()) + sum(self.writes.values())
 
 
-def dram_traffic(trace: Trace, chip: Chip) -> dict[tuple[str, Engine], DramTraffic]:
-    """The DRAM traffic of each layer and engine."""
+def dram_traffic(trace: Trace, chip: Chip, buffers: BufferPlan | None = None) -> dict[tuple[str, Engine], DramTraffic]:
+    """The DRAM traffic of each layer and engine. The default of `buffers` is the result of `plan_buffers`."""
+    if buffers is None:
+        buffers = plan_buffers(trace, chip)
     resident = list_resident_tensors(trace, chip)
     result = {}
     for layer in trace.layers:
-        moves = _LayerTraffic(layer, trace, chip, resident if layer in trace.geometry else frozenset())
+        use = buffers.get(layer, BufferUse())
+        moves = _LayerTraffic(layer, trace, chip, resident if layer in trace.geometry else frozenset(), use)
         for engine in Engine:
             result[layer, engine] = moves.for_engine(engine)
     return result
@@ -112,9 +119,10 @@ def _choose_loop_order(streamed: float, chunks: int, weights: float, slices: int
 
 
 class _LayerTraffic:
-    """The DRAM traffic of one layer. The tensor classes `kept` stay on the chip."""
+    """The DRAM traffic of one layer. The tensor classes `kept`, and the activations of `use`, stay on the chip."""
 
-    def __init__(self, layer: str, trace: Trace, chip: Chip, kept: frozenset[TensorClass]) -> None:
+    def __init__(self, layer: str, trace: Trace, chip: Chip, kept: frozenset[TensorClass], use: BufferUse) -> None:
+        self._use = use
         self._chip, self._kept, self._shape = chip, kept, trace.geometry.get(layer)
         self._counts = {engine: trace.count(layer, engine) for engine in Engine}
         self._spiking, self._fp_runs = _is_spiking(trace, layer), fp_runs(trace, layer, chip)
@@ -145,7 +153,13 @@ class _LayerTraffic:
             reads[TensorClass.GRADIENT] = self._gradient_reads() * self._gradient_bytes()
             reads[TensorClass.WEIGHT_GRADIENT] = (chunks - 1) * sums
             writes[TensorClass.WEIGHT_GRADIENT] = chunks * sums
-        return DramTraffic(*({tensor: size for tensor, size in side.items() if size} for side in (reads, writes)))
+        use = self._use
+        backward = use.bp if engine is Engine.BP else use.wg
+        kept_reads, kept_writes = (use.fp_reads, use.fp_writes) if engine is Engine.FP else (backward, backward)
+        buffered = sum(map(reads.pop, kept_reads.intersection(reads)))
+        buffered += sum(map(writes.pop, kept_writes.intersection(writes)))
+        reads, writes = ({tensor: size for tensor, size in side.items() if size} for side in (reads, writes))
+        return DramTraffic(reads, writes, buffered)
 
     def _read_count(self, engine: Engine, tensor: TensorClass) -> int:
         """How often an engine reads a tensor."""
@@ -167,8 +181,11 @@ class _LayerTraffic:
         weights, sums = shape.weights * memory.word_bits / 8, shape.weights * memory.accumulator_bits / 8
         slices = count_pieces(weights, cores * memory.weight_buffer_bytes)
         of_sums = count_pieces(sums, cores * memory.weight_gradient_buffer_bytes)
+        fp_inputs = 0.0 if TensorClass.SPIKES in self._use.fp_reads else inputs
+        if TensorClass.GRADIENT in self._use.bp:  # reading them again takes nothing from DRAM
+            inputs = gradient = 0.0
         return {
-            Engine.FP: _choose_loop_order(inputs, of_inputs, weights, slices),
+            Engine.FP: _choose_loop_order(fp_inputs, of_inputs, weights, slices),
             Engine.BP: _choose_loop_order(gradient, of_gradient, weights, slices),
             Engine.WG: _choose_loop_order(inputs + gradient, max(of_inputs, of_gradient), sums, of_sums, moves=2),
         }

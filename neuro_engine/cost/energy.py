@@ -29,7 +29,7 @@ class Component(StrEnum):
     REGISTER = "register"
     """Operand and accumulator registers of the arrays."""
     SRAM = "sram"
-    """Operands and partial sums of the arrays, to and from the buffers."""
+    """Operands and partial sums of the arrays, and kept activations, to and from the buffers."""
     NEURON = "neuron"
     """Neuron dynamics: arithmetic and state."""
     CONTROL = "control"
@@ -132,6 +132,10 @@ class EnergyTable:
             Engine.BP: (work.bp_multiplies, work.bp_adds, work.bp_state_bits),
         }.get(engine, (0, 0, 0))
         return multiplies * energy.fp16_multiply_pj + adds * energy.fp16_add_pj + bits * self._state
+
+    def buffer_pj(self, size_bytes: int) -> float:
+        """Dynamic energy of writing bytes to a state buffer, or of reading them, in pJ."""
+        return 8 * size_bytes * self._state
 
     def update_pj(self, weights: int) -> EnergyParts:
         """Dynamic energy of an optimizer step on `weights` weights, in pJ: FP32 arithmetic."""

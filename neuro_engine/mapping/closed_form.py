@@ -38,6 +38,7 @@ class MappingSetup:
         dram_bytes_per_cycle: bytes that the DRAM moves in one cycle for all cores.
         buffer_bytes: size of a core's buffers for weights and weight gradients.
         shared_engines: True if FP, BP and WG of a core take turns on one array, BP and WG layer by layer.
+        state_buffer_bytes: size of a core's buffer for activations.
 
     Raises:
         ValueError: if a number is not positive.
@@ -50,6 +51,7 @@ class MappingSetup:
     dram_bytes_per_cycle: float = math.inf
     buffer_bytes: float = math.inf
     shared_engines: bool = False
+    state_buffer_bytes: float = math.inf
 
     def __post_init__(self) -> None:
         counts = {"core": self.cores, "micro-batch": self.micro_batches, "tile": self.tiles}
@@ -71,6 +73,7 @@ class MappingSetup:
             chip.dram.bandwidth_bytes_per_s * chip.dram.efficiency / chip.clock.frequency_hz,
             chip.memory.weight_buffer_bytes + chip.memory.weight_gradient_buffer_bytes,
             chip.cores.engines is Engines.SHARED,
+            chip.memory.state_buffer_bytes,
         )
 
 

@@ -32,17 +32,26 @@ class LayerTimes(NamedTuple):
 _NO_LAYER = LayerTimes()
 
 
-def time_step(layers: Sequence[LayerTimes], turns: int, setup: MappingSetup) -> float:
+def time_step(layers: Sequence[LayerTimes], turns: int, setup: MappingSetup, in_flight: int | None = None) -> float:
     """Cycles of a step in which each replica has `turns` micro-batches.
 
     One micro-batch goes forwards and backwards. Each further one adds the time of the busiest engine, mesh or DRAM.
+    If layers keep their activations, only `in_flight` micro-batches have room, and the next waits until one has left.
     """
-    trip = time_forward(layers, setup.tiles) + _time_backward(layers, setup)
+    forward = time_forward(layers, setup.tiles)
+    trip = forward + _time_backward(layers, setup)
     total = LayerTimes(*map(sum, zip(*layers, strict=True)))
     engines = total.fp, total.bp + total.gradients / setup.tiles, total.wg
     busiest = sum(engines) if setup.shared_engines else max(engines)
     pace = max(busiest, total.spikes + total.gradients, total.fp_dram + total.bp_dram + total.wg_dram)
-    return trip + (turns - 1) * pace
+    if in_flight is not None:  # few layers use the DRAM, and it works only one tile ahead, so FP's waits repeat
+        pace = max(pace, forward - min(layers[0].fp_dram, layers[-1].fp) / setup.tiles)
+    if in_flight is None or in_flight >= turns:
+        return trip + (turns - 1) * pace
+    without_update = [layer._replace(ring=0.0, update=0.0, update_dram=0.0) for layer in layers]
+    stay = forward + _time_backward(without_update, setup)
+    waves, rest = divmod(turns - 1, in_flight)
+    return trip + waves * max(stay, in_flight * pace) + rest * pace
 
 
 def time_forward(layers: Sequence[LayerTimes], tiles: int) -> float:

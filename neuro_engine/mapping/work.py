@@ -60,6 +60,40 @@ class ResidentWeights(NamedTuple):
         weights = float(geometry.weights)
         return cls(6 * weights, PerEngine(2 * weights, 2 * weights, 8 * weights))
 
+    @classmethod
+    def of_frozen(cls, geometry: Geometry) -> ResidentWeights:
+        """16-bit weights, which only FP reads."""
+        return cls(2.0 * geometry.weights, PerEngine(2.0 * geometry.weights))
+
+
+class Activations(NamedTuple):
+    """What a layer holds in the state buffers of its cores.
+
+    Attributes:
+        inputs: bytes of one sample's input.
+        state: bytes of one sample's membranes, currents and gradient.
+        streamed: bytes of the gradient that needs room while the layer works, if its activations go through DRAM.
+            They are spread over all cores of a replica.
+        samples: number of samples in a micro-batch. Room is needed for whole ones.
+        is_saved: True if the bytes stay until WG ends, False if only until FP ends.
+        lead: how many layers earlier its first source is. The room is taken when FP of that layer starts.
+    """
+
+    inputs: float = 0.0
+    state: float = 0.0
+    streamed: float = 0.0
+    samples: float = 1.0
+    is_saved: bool = False
+    lead: int = 0
+
+    @property
+    def is_kept(self) -> bool:
+        """Whether the layer keeps anything."""
+        return bool(self.inputs or self.state)
+
+
+_NO_ACTIVATIONS = Activations()
+
 
 @dataclass(frozen=True, slots=True)
 class LayerWork:
@@ -74,6 +108,7 @@ class LayerWork:
         dram_bytes: other bytes that each engine reads from and writes to DRAM.
         inputs: positions in the network of the layers that it reads; its own position if it is recurrent.
         grain: number of output channels that a core computes at the same time. A layer is split in groups of this size.
+        activations: what it holds in the state buffers.
     """
 
     name: str
@@ -84,6 +119,7 @@ class LayerWork:
     dram_bytes: PerEngine
     inputs: tuple[int, ...] = ()
     grain: int = 1
+    activations: Activations = _NO_ACTIVATIONS
 
     @property
     def load(self) -> float:

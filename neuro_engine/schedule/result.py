@@ -97,6 +97,7 @@ class Schedule:
         link_busy: cycles in which each link of the mesh is busy.
         byte_hops: bytes times the links that they pass, by the layer and engine that computed them.
         nodes: the node of the mesh for each core in use; empty without a mesh.
+        buffer_peaks: the most bytes in the state buffer of each core in use; empty if no activations are kept.
     """
 
     cycles: float
@@ -108,6 +109,7 @@ class Schedule:
     link_busy: Mapping[Link, float] = field(default_factory=dict)
     byte_hops: Mapping[tuple[str, Engine], float] = field(default_factory=dict)
     nodes: tuple[int, ...] = ()
+    buffer_peaks: tuple[int, ...] = ()
 
     @property
     def utilisation(self) -> dict[int, dict[Engine, float]]:

@@ -22,6 +22,7 @@ from neuro_engine.cost.noc import NocParameters
 from neuro_engine.mapping import CoreMapping, LayerWork, MappingSetup
 from neuro_engine.mapping.placement import first_cores
 from neuro_engine.schedule.graph import LaneKey, Task, TaskGraph
+from neuro_engine.schedule.occupancy import find_buffer_peaks
 from neuro_engine.schedule.result import Lane, Schedule, Stall, TaskEvent, Wait
 from neuro_engine.schedule.transfers import TransferLoad
 from neuro_engine.trace import Engine
@@ -121,6 +122,7 @@ class _Simulation:
             {link: float(self.link_busy[task_index]) for link, task_index in graph.transfers.links.items()},
             dict(self.byte_hops),
             graph.transfers.nodes,
+            find_buffer_peaks(graph, self.starts, self.ends),
         )
 
     def _describe(self, task_index: int) -> TaskEvent:

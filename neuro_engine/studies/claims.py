@@ -11,7 +11,7 @@ from dataclasses import dataclass, replace
 from types import MappingProxyType
 from typing import Final
 
-from neuro_engine.chip import Chip
+from neuro_engine.chip import Chip, stream_activations
 from neuro_engine.chip.schema import MembranePolicy
 from neuro_engine.cost import Efficiencies, cost
 from neuro_engine.cost.networks import NetworkShape, network
@@ -168,7 +168,7 @@ class Claims:
 
 
 def compute_claims(chip: Chip, cases: Iterable[NetworkCase]) -> Claims:
-    """Compute our figures for every claim.
+    """Compute our figures for every claim. Activations go through DRAM, as on the chips that model the paper.
 
     Args:
         chip: the chip.
@@ -177,6 +177,7 @@ def compute_claims(chip: Chip, cases: Iterable[NetworkCase]) -> Claims:
     Raises:
         ValueError: if there is no network, or a layer fits no core.
     """
+    chip = stream_activations(chip)
     efficiencies: list[EfficiencyPoint] = []
     dram: list[DramPoint] = []
     scaling: list[ScalingPoint] = []
@@ -202,6 +203,7 @@ def dram_points(chip: Chip, case: NetworkCase) -> tuple[DramPoint, ...]:
     """The DRAM traffic of a case, for each membrane policy and GPU variant. Weights are read once per batch."""
     shape, sparsity = case.shape, case.sparsity or Sparsity.assumed(case.shape)
     check_fits(shape, chip)
+    chip = stream_activations(chip)
     trace, gpu_costs = synthetic_trace(shape, sparsity, case.batch), reference_costs(shape, case.batch)
     moved = {
         policy: cost(trace, chip.override({"policy.membrane": policy.value})).dram_total_bytes

@@ -17,7 +17,7 @@ from enum import StrEnum
 from pathlib import Path
 from typing import Final
 
-from neuro_engine.chip import Chip
+from neuro_engine.chip import Chip, stream_activations
 from neuro_engine.chip.schema import Engines
 from neuro_engine.cost import cost
 from neuro_engine.cost.energy import EnergyTable
@@ -162,11 +162,12 @@ class PaperComparison:
 
 
 def compare_with_paper(chip: Chip) -> PaperComparison:
-    """Compute our figures on a chip.
+    """Compute our figures on a chip. Activations go through DRAM, as on the chips that model the paper.
 
     Raises:
         ValueError: if a layer fits no core.
     """
+    chip = stream_activations(chip)
     cases = {name: NetworkCase(network(name), BATCH, load_densities(name)) for name in _IMAGES_PER_S}
     steps = [profile(case.shape, chip, BATCH, case.sparsity) for case in cases.values()]
     few, many = scale_cores(chip, cases[_SCALED_NETWORK], waits_for_dram=True, cores=SCALED_CORES)

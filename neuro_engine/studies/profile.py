@@ -10,7 +10,8 @@ import math
 from dataclasses import dataclass, replace
 
 from neuro_engine.chip import Chip
-from neuro_engine.cost import Cost, LayerCost, cost, list_loads
+from neuro_engine.cost import Cost, LayerCost, cost_layers, list_loads
+from neuro_engine.cost.activations import plan_buffers
 from neuro_engine.cost.cycles import describe_step, plan_trace
 from neuro_engine.cost.energy import EnergyTable
 from neuro_engine.cost.networks.shape import NetworkShape
@@ -23,6 +24,7 @@ from neuro_engine.mapping import (
     MappingSetup,
     PerEngine,
     StepPlan,
+    compute_core_cycles,
     plan_micro_batches,
     refetch_fraction,
 )
@@ -45,6 +47,7 @@ class Profile:
         mapping: the cores of each layer.
         schedule: when each task runs.
         optimizer_moments: numbers that the optimizer keeps for each weight.
+        kept_layers: the layers whose activations stay in the state buffers.
     """
 
     shape: NetworkShape
@@ -57,6 +60,7 @@ class Profile:
     mapping: CoreMapping
     schedule: Schedule
     optimizer_moments: int = 1
+    kept_layers: tuple[str, ...] = ()
 
     @property
     def seconds(self) -> float:
@@ -91,21 +95,24 @@ def profile(
     sparsity = sparsity or Sparsity.assumed(shape)
     trace = synthetic_trace(shape, sparsity, batch, optimizer_moments)
     needed = needed_fractions(shape, sparsity)
-    step_cost = cost(trace, chip, needed=needed)
     if samples is not None and (samples < 1 or batch % samples):
         raise ValueError(f"expected a micro-batch size that divides the batch of {batch}, got {samples}")
-    work = describe_step(list_loads(step_cost.layers), trace, chip)
+    buffers = plan_buffers(trace, chip, batch // samples if samples else None)
+    work = describe_step(list_loads(cost_layers(trace, chip, buffers, needed=needed).layers), trace, chip, buffers)
     if samples is None:
         plan = plan_trace(work, trace, chip)
     else:
         setup = MappingSetup.of(chip, batch // samples)
         plan = plan_micro_batches(work, setup, waits_for_batch=trace.waits_for_batch)
+    core_cycles = compute_core_cycles(work, plan)
     work = divide_batch(work, plan.setup.micro_batches)
-    run = schedule(work, plan.mapping, plan.setup, NocParameters.of(chip))
-    step_cost = cost(trace, chip, byte_hops=run.byte_hops, needed=needed) + _cost_rereading(work, plan, chip)
-    step_cost = replace(step_cost, cycles=math.ceil(run.cycles))
+    run = schedule(work, plan.mapping, plan.setup, NocParameters.of(chip), plan.in_flight)
+    step_cost = cost_layers(trace, chip, buffers, byte_hops=run.byte_hops, needed=needed)
+    step_cost += _cost_rereading(work, plan, chip)
+    step_cost = replace(step_cost, cycles=math.ceil(run.cycles), core_cycles=core_cycles)
     samples = math.ceil(batch / plan.setup.micro_batches)
-    return Profile(shape, chip, batch, sparsity, trace, step_cost, samples, plan.mapping, run, optimizer_moments)
+    kept = tuple(layer.name for layer in work if layer.activations.is_kept)
+    return Profile(shape, chip, batch, sparsity, trace, step_cost, samples, plan.mapping, run, optimizer_moments, kept)
 
 
 def divide_batch(work: tuple[LayerWork, ...], micro_batches: int) -> tuple[LayerWork, ...]:
@@ -126,6 +133,7 @@ def divide_batch(work: tuple[LayerWork, ...], micro_batches: int) -> tuple[Layer
             dram_bytes=divide(layer.dram_bytes),
             exchanged=layer.exchanged._replace(spikes=spikes / micro_batches, gradients=gradients / micro_batches),
             resident=layer.resident._replace(refetched=refetched),
+            activations=layer.activations._replace(samples=layer.activations.samples / micro_batches),
         )
 
     return tuple(map(divide_layer, work))

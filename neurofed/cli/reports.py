@@ -120,6 +120,8 @@ def _print_comparison(data: JsonObject) -> None:
         click.echo(GROUP_CAPTION)
     elif "seed" in data["different"] and "name" in data["groups"][0]["settings"]:
         click.echo("No means: some runs have the same settings and seed. Leave these out, or name runs VARIANT-SEED.")
+    if data["cost_warning"]:
+        click.echo(data["cost_warning"])
 
 
 def _render_group_table(data: JsonObject) -> RenderableType:

@@ -11,6 +11,7 @@ from typing import Any, Final
 from neurofed import metrics
 from neurofed.events.preparation import describe_sums, parse_earlier_sums
 from neurofed.events.summary import EVALUATED_BY_WORKERS, find_evaluator, is_over, one_line
+from neurofed.options.cost_rule import CostRule
 from neurofed.options.earlier_presets import add_earlier_values
 from neurofed.options.plan import has_finished_model, read_plan
 from neurofed.options.standing import format_wait_condition
@@ -226,6 +227,10 @@ def _on_result_received(snapshot: Snapshot, event: monitor_pb2.ResultReceived) -
     worker_round.examples = event.examples
     worker_round.ClearField("reason")
     _set_metrics(worker_round.metrics, event.metrics)
+    for worker in snapshot.workers:
+        if worker.name == event.worker:  # its version can change during a run
+            worker.cost_rules[:] = sorted({*worker.cost_rules, CostRule.from_version(worker.version).value})
+            break
 
 
 def _on_result_rejected(snapshot: Snapshot, event: monitor_pb2.ResultRejected) -> None:

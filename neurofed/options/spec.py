@@ -23,6 +23,7 @@ from neurofed.options.compatibility import (
     is_strategy_object,
     require_compatible,
 )
+from neurofed.options.cost_rule import CostRule
 from neurofed.options.earlier_presets import add_earlier_values, find_implied_values, find_reset_settings
 from neurofed.options.model_choice import split_model_choice
 from neurofed.options.own_data import require_data_name
@@ -423,6 +424,8 @@ AGGREGATOR_VERSION_KEY = "aggregator-version"
 """Aggregators up to 0.6 state no values, and up to 0.7 no reading rules. A worker or relay adds their version."""
 READING_RULES_KEY = "reading-rules"
 """In a task on private data, the key of the run's `ReadingRules`."""
+COST_RULE_KEY = "cost-rule"
+"""The key of the run's `CostRule`, in the tasks of a run that an earlier version began."""
 TASK_SETTINGS_KEYS = (_IMPLIED_KEY, PRESET_VALUES_KEY, AGGREGATOR_VERSION_KEY)
 """The keys that `from_run_config` reads beside those of `to_run_config`."""
 
@@ -498,6 +501,18 @@ def get_reading_rules(config: Mapping[str, Any]) -> int:
     """The number of a task's `ReadingRules`. Aggregators up to 0.7 state none, so their version decides."""
     version = str(config.get(AGGREGATOR_VERSION_KEY, ""))
     return int(config.get(READING_RULES_KEY, ReadingRules.from_version(version)))
+
+
+def format_cost_rule(run_version: str) -> dict[str, str]:
+    """The entry of a task's configuration with which a run keeps the `CostRule` of an earlier version."""
+    rule = CostRule.from_version(run_version)
+    return {COST_RULE_KEY: rule.value} if rule is CostRule.V0_7 else {}
+
+
+def get_cost_rule(config: Mapping[str, Any]) -> str:
+    """The value of a task's `CostRule`. If the task states none, the aggregator's version decides."""
+    version = str(config.get(AGGREGATOR_VERSION_KEY, ""))
+    return str(config.get(COST_RULE_KEY, CostRule.from_version(version)))
 
 
 def _follow_aggregators_preset(spec: RunSpec, config: Mapping[str, object]) -> None:

@@ -13,6 +13,7 @@ from typing import Any, Final
 from neurofed import metrics
 from neurofed.errors import DataError
 from neurofed.events.summary import EVALUATED_BY_WORKERS
+from neurofed.report.cost_rules import describe_different_rules
 from neurofed.report.data import PROVENANCE, JsonObject
 from neurofed.report.own_data import score_range
 from neurofed.report.seed_groups import group_runs
@@ -64,6 +65,9 @@ def compare_runs(reports: Sequence[JsonObject], simulations: Sequence[JsonObject
     lacks_sums = [any(warning["kind"] == UNFINISHED for warning in report["warnings"]) for report in reports]
     if any(lacks_sums):
         options[UNFINISHED] = lacks_sums
+    rules = {name: report.get("cost_rules", []) for name, report in zip(names, reports, strict=True)}
+    if cost_warning := describe_different_rules(rules):
+        options["cost_rules"] = list(rules.values())
     runs = [_summarize_run(name, report, headline) for name, report in zip(names, reports, strict=True)]
     different = {name: values for name, values in options.items() if not _all_equal(values)}
     return {
@@ -73,6 +77,7 @@ def compare_runs(reports: Sequence[JsonObject], simulations: Sequence[JsonObject
         "target": _find_common_target(runs, headline),
         "runs": runs,
         "groups": group_runs(runs, different),
+        "cost_warning": cost_warning,
         "target_rule": TARGET_RULE,
         "provenance": {**{name: PROVENANCE[name] for name in COMPARED_TOTALS}, "value": "measured"},
     }

@@ -47,8 +47,10 @@ def render_comparison(data: JsonObject) -> str:
         f"<p>{' · '.join(map(escape, names))}</p></header>"
     )
     about = "Settings that are not listed here were the same in all runs."
+    warning = data.get("cost_warning")
     parts = (
         head,
+        f"<p><strong>{escape(warning)}</strong></p>" if warning else "",
         render_section("Means over seeds", GROUP_CAPTION, [], _render_groups(data)),
         render_section("Different settings", about, [], _render_settings(data["different"], names)),
         render_section("Quality and cost", "", _render_charts(data)),

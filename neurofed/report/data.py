@@ -22,6 +22,7 @@ from neurofed.options.spec import CHOICES
 from neurofed.report.baselines import summarize_baselines
 from neurofed.report.best import summarize_best_round
 from neurofed.report.cost_remark import describe_cost
+from neurofed.report.cost_rules import list_cost_rules
 from neurofed.report.gain import summarize_bursts, summarize_gain
 from neurofed.report.own_data import count_trained_examples, summarize_private_data, summarize_standing_run
 from neurofed.report.privacy import summarize_guarantee
@@ -308,6 +309,7 @@ def _describe_run(snapshot: Snapshot) -> JsonObject:
         "strategy": spec.strategy,
         "codec": spec.codec,
         "chips": sorted({w.chip for w in snapshot.workers if w.chip} or {spec.chip}),
+        "cost_rules": list_cost_rules(snapshot),
         "spec": _options_to_dict(spec),
         "settings": _settings_to_dict(spec),
         "parameters": snapshot.parameters,

@@ -8,6 +8,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from neurofed import metrics
+from neurofed.options.cost_rule import CostRule, apply_cost_rule
 from neurofed.v1.monitor_pb2 import RoundView, Snapshot
 
 if TYPE_CHECKING:
@@ -45,6 +46,7 @@ def summarize_step(snapshot: Snapshot) -> dict[str, Any] | None:
     return {
         "round": view.round,
         "chip": snapshot.spec.chip or _find_shipped_chip(snapshot),
+        "cost_rule": CostRule.from_version(snapshot.version).value,
         "counts": {name: value for name, value in sorted(counts.items()) if math.isfinite(value)},
         "core_busy": _list_core_loads(view),
     }
@@ -89,7 +91,7 @@ def _draw_schedule(step: Mapping[str, Any]) -> DrawnStep:
     from neuro_engine.pictures.timeline import draw_timeline
     from neuro_engine.studies.bottleneck import describe_bottleneck
 
-    chip = Chip.load(step["chip"])
+    chip = apply_cost_rule(Chip.load(step["chip"]), step.get("cost_rule", CostRule.V0_7))
     profile, is_long = read_step(step, "run").profile(chip), chip.noc.columns > _MOST_COLUMNS
     timeline = partial(draw_timeline, profile.schedule, frequency_hz=chip.clock.frequency_hz)
     about = (

@@ -3214,6 +3214,7 @@ class WorkerView(_message.Message):
     DRIFT_FIELD_NUMBER: _builtins.int
     BURST_START_FIELD_NUMBER: _builtins.int
     FEATURES_FIELD_NUMBER: _builtins.int
+    COST_RULES_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     """name identifies the worker."""
     chip: _builtins.str
@@ -3250,6 +3251,10 @@ class WorkerView(_message.Message):
     def features(self) -> Global___FeatureView:
         """features is set while the worker computes the features of its examples."""
 
+    @_builtins.property
+    def cost_rules(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """cost_rules has the cost rule of each version with which the worker has sent a result."""
+
     def __init__(
         self,
         *,
@@ -3267,10 +3272,11 @@ class WorkerView(_message.Message):
         drift: _abc.Mapping[_builtins.str, _builtins.float] | None = ...,
         burst_start: _abc.Mapping[_builtins.str, Global___GroupScore] | None = ...,
         features: Global___FeatureView | None = ...,
+        cost_rules: _abc.Iterable[_builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["features", b"features"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["burst_start", b"burst_start", "chip", b"chip", "cores", b"cores", "device", b"device", "drained", b"drained", "drift", b"drift", "features", b"features", "lacks_data", b"lacks_data", "name", b"name", "present", b"present", "quarantined", b"quarantined", "refused", b"refused", "scores", b"scores", "version", b"version"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["burst_start", b"burst_start", "chip", b"chip", "cores", b"cores", "cost_rules", b"cost_rules", "device", b"device", "drained", b"drained", "drift", b"drift", "features", b"features", "lacks_data", b"lacks_data", "name", b"name", "present", b"present", "quarantined", b"quarantined", "refused", b"refused", "scores", b"scores", "version", b"version"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

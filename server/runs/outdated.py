@@ -6,6 +6,7 @@ from typing import Any, Final
 
 from neurofed.metrics import BALANCED_ACCURACY
 from neurofed.options.compatibility import is_masked, protects_examples
+from neurofed.options.cost_rule import CostRule, find_cost_rule
 from neurofed.options.earlier_presets import find_misread_values
 from neurofed.options.plan import RunPlan
 from neurofed.options.preset_values import list_changed_texts
@@ -103,6 +104,18 @@ def describe_outdated(run: RunSpec, worker: Worker, plan: RunPlan | None = None,
         if plan.sums_after_training:
             faults.append("can neither take part in the sums after training nor use their result")
     return f"{subject}, which {' and '.join(faults)}: update it" if faults else ""
+
+
+def describe_earlier_costs(run: RunSpec, worker: Worker, run_rule: str) -> str:
+    """A line for the user if a worker models its costs by an earlier rule than the run; otherwise empty."""
+    if not run.trace or CostRule.from_version(worker.version) is CostRule.V0_8:
+        return ""
+    if find_cost_rule(run_rule, CostRule.V0_8, run.chip or worker.chip) is CostRule.V0_7:
+        return ""
+    return (
+        f"{worker.name} has neurofed {worker.version}, which models all activations in DRAM, so its energy and chip "
+        "time can be too high for this run: update it"
+    )
 
 
 def _list_unmet_needs(run: RunSpec, worker: Worker) -> list[WorkerNeed[Any]]:

@@ -9,6 +9,7 @@ from google.protobuf.message import Message as Payload
 from neurofed import metrics
 from neurofed.events.log import EventLog
 from neurofed.events.summary import one_line
+from neurofed.options.cost_rule import CostRule
 from neurofed.options.data_faults import list_data_faults
 from neurofed.options.plan import RunPlan
 from neurofed.options.reading_rules import ReadingRules
@@ -25,7 +26,7 @@ from server.own_data import (
     find_new_classes,
     select_addable_classes,
 )
-from server.runs.outdated import describe_outdated, find_fallback, is_refused
+from server.runs.outdated import describe_earlier_costs, describe_outdated, find_fallback, is_refused
 from server.runs.waiting import list_eligible_workers
 from workloads.own_data import format_class_names
 
@@ -47,6 +48,7 @@ class RunDataTracker:
         self.participants = Participants.from_run(snapshot.spec)
         self._run, self._notes = snapshot.spec, set(snapshot.notes)
         self._rules = ReadingRules.from_version(snapshot.version)
+        self._cost_rule = CostRule.from_version(snapshot.version)
         self._noted_faults: set[tuple[str, str]] = set()
         self._may_fall_back = not snapshot.model_bytes  # the run has no model yet
         self._file_digests = _read_file_digests(snapshot)
@@ -101,6 +103,8 @@ class RunDataTracker:
         """Tell the user which workers are too old for a part of the plan."""
         for worker in filter(self.participants.include, self._fleet.workers()):
             self._note_once(describe_outdated(self._run, worker, plan, self._rules))
+            if not self._is_refused(worker):
+                self._note_once(describe_earlier_costs(self._run, worker, self._cost_rule))
 
     def agree_on_data(self) -> None:
         """Agree on the run's data and classes, once for all rounds.
@@ -135,6 +139,8 @@ class RunDataTracker:
             payload.lacks_data = worker is not None and not self.participants.include(worker)
             if worker and not payload.lacks_data:
                 self._note_once(describe_outdated(self._adapt_run(worker), worker, rules=self._rules))
+            if worker and self.takes_part(worker):
+                self._note_once(describe_earlier_costs(self._run, worker, self._cost_rule))
         if isinstance(payload, monitor_pb2.ResultReceived) and self._run.data:
             self.note_data_faults(worker for worker in self._fleet.roster() if worker.name == payload.worker)
         if isinstance(payload, monitor_pb2.ResultReceived) and payload.metrics.get(metrics.OUTDATED_WORKERS):

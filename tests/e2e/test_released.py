@@ -22,6 +22,7 @@ from support.processes import as_installed, run
 from torch.utils.data import TensorDataset
 
 import neurofed
+from neuro_engine.chip import Chip, stream_activations
 from neuro_engine.layers import Readout, SpikingLinear
 from neurofed.cli import cli
 from neurofed.events.log import fold_log
@@ -99,6 +100,7 @@ def test_a_stored_run_goes_on_to_its_end(stored: Any, arguments: list[str], roun
     log = events.read_text()
     assert log.count("run_planned") == plans, "it keeps the plan of its version"
     assert ("model_chosen" in log) == (arguments[0] == "cut-tuned")
+    assert report["cost_rules"] == ["0.7"]
 
 
 @pytest.mark.parametrize(("commit", "name", "last"), [("4d13a6c4", "cut-motion", 8), ("5526de31", "cut-loose", 12)])
@@ -111,6 +113,8 @@ def test_a_stored_run_with_a_plan_goes_on_and_keeps_its_held_out_set(stored: Any
     assert report["gain"]["chosen_on"] == "workers"
     rounds = fold_log(stored.runs / name / "events.jsonl").rounds
     assert len({frozenset((one.name, one.held_out) for one in view.workers) for view in rounds}) == 1
+    moved = [row["dram_bytes"] for row in report["rounds"]]
+    assert moved[-2] == pytest.approx(moved[1], rel=0.1), "it keeps the cost rule of its version"
 
 
 @pytest.mark.parametrize("commit", ["4d13a6c4", "98202758"])
@@ -202,6 +206,8 @@ def test_a_stored_model_predicts_as_it_did(stored: Any, commit: str, files: str,
         assert now["modelled"]["time_s"] > 0
     with pytest.MonkeyPatch.context() as patch:
         patch.chdir(stored.folder)
+        load = Chip.load
+        patch.setattr(Chip, "load", lambda name: stream_activations(load(name)))  # the rule up to 0.7
         if commit not in ("4d13a6c4", "98202758", "5526de31"):  # since then, they stay on the chip
             patch.setattr("workloads.prediction.chip_cost._keep_maps_on_chip", lambda trace, _chip: trace)
         with_maps_in_dram = CliRunner().invoke(cli, ["predict", files, source, "--json"]).stdout.splitlines()

@@ -4,7 +4,7 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from neuro_engine.chip import Chip, available
+from neuro_engine.chip import Chip, available, stream_activations
 from neuro_engine.cost import Component, cost
 from neuro_engine.cost.networks import available as networks
 from neuro_engine.cost.networks import network
@@ -110,7 +110,7 @@ def test_bills_of_batches_add_up(chip, shape, a, b):
 @given(shapes, densities, densities)
 def test_what_is_read_first_was_written(shape, rate, density):
     # Buffers in which all fits, and bursts of a byte: what is read is read once, by every engine that needs it.
-    chip = CHIPS["core20_28nm"]
+    chip = stream_activations(CHIPS["core20_28nm"])
     room = {key: 2**40 for key in chip.values if key.startswith("memory.") and key.endswith("_buffer_bytes")}
     bill = cost(trace_of(shape, rate, density), chip.override({**room, "policy.weights": "stream"}))
     shape, tensors = SHAPES[shape], TensorClass

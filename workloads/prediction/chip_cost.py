@@ -8,7 +8,7 @@ from itertools import pairwise
 from typing import Final
 
 from neuro_engine.chip import Chip
-from neuro_engine.chip.schema import MembranePolicy
+from neuro_engine.chip.schema import ActivationPolicy, MembranePolicy
 from neuro_engine.cost import Cost, cost
 from neuro_engine.cost.arrays import input_steps
 from neuro_engine.cost.bit_planes import count_planes
@@ -26,13 +26,25 @@ def prediction_cost(trace: Trace, chip: Chip) -> Cost:
         trace: the forward pass, as the engines counted it.
         chip: the chip.
     """
-    return compute_forward_cost(_keep_maps_on_chip(drop_membrane_writes(trace, trace.layers), chip), chip)
+    return compute_forward_cost(trim_to_prediction(trace, chip), chip)
+
+
+def trim_to_prediction(trace: Trace, chip: Chip) -> Trace:
+    """A forward pass without the bytes that only training moves."""
+    forward = drop_membrane_writes(trace, trace.layers)
+    if chip.policy.activations is ActivationPolicy.RESIDENT:  # the plan of the buffers decides, as in training
+        return forward
+    return _keep_maps_on_chip(forward, chip)
 
 
 def compute_forward_cost(forward: Trace, chip: Chip) -> Cost:
-    """The cost of a trace that has only forward passes, with all the bytes that it lists."""
-    policy = replace(chip.policy, membrane=MembranePolicy.STORE16)  # with `recompute`, FP would run twice
-    return cost(forward, replace(chip, policy=policy))
+    """The cost of a trace that has only forward passes."""
+    return cost(forward, disable_recomputing(chip))
+
+
+def disable_recomputing(chip: Chip) -> Chip:
+    """The chip for passes without BP. With the membrane policy `recompute`, FP would run twice."""
+    return replace(chip, policy=replace(chip.policy, membrane=MembranePolicy.STORE16))
 
 
 def drop_membrane_writes(trace: Trace, layers: Container[str]) -> Trace:

@@ -7,13 +7,16 @@ from dataclasses import replace
 from typing import Final, NamedTuple
 
 from neuro_engine.chip import Chip
-from neuro_engine.cost import cost, list_loads
+from neuro_engine.cost import Component, cost_layers
+from neuro_engine.cost.activations import plan_buffers
 from neuro_engine.cost.cycles import EngineLoad, describe_step
+from neuro_engine.cost.dram import dram_traffic
+from neuro_engine.cost.energy import EnergyTable
 from neuro_engine.geometry import Geometry
 from neuro_engine.mapping import MappingSetup
 from neuro_engine.mapping.plan import PredictionTimer
 from neuro_engine.trace import Engine, EngineCount, Trace
-from workloads.prediction.chip_cost import prediction_cost
+from workloads.prediction.chip_cost import disable_recomputing, trim_to_prediction
 
 _GRID_BITS: Final = 5
 """A table has the numbers of operations with this many significant bits. Neighbours differ by 3 to 6 %."""
@@ -53,7 +56,7 @@ class _LayerTable:
             trace.record("layer", Engine.FP, replace(self._count, executed_ops=ops))
             if self._shape:
                 trace.describe("layer", self._shape)
-            modelled = cost(trace, self._chip)
+            modelled = cost_layers(trace, self._chip, {})
             self._entries[ops] = modelled.engine_cycles.get(Engine.FP, 0), modelled.energy_j
         return self._entries[ops]
 
@@ -66,10 +69,10 @@ class CostTable:
     """
 
     def __init__(self, chip: Chip) -> None:
-        self._chip = chip
+        self._chip = disable_recomputing(chip)
         self._shapes: object = None
         self._layers: list[_LayerTable] = []
-        self._dram_bytes = 0
+        self._memory_j = 0.0
         self._timer: PredictionTimer | None = None
 
     def look_up(self, trace: Trace) -> PredictionCost:
@@ -80,13 +83,9 @@ class CostTable:
         shapes = [(layer, geometry.get(layer), count.dense_ops, count.neuron_updates) for layer, _, count in counts]
         if shapes != self._shapes:
             self._layers = [_LayerTable(count, geometry.get(layer), chip) for layer, _, count in counts]
-            whole = prediction_cost(trace, chip)
-            self._dram_bytes = whole.dram_total_bytes
-            loads = {(layer, engine): EngineLoad(0, 0) for layer, engine, _ in counts} | list_loads(whole.layers)
-            work, setup = describe_step(loads, trace, chip), MappingSetup.of(chip, 1)
-            self._timer = PredictionTimer(work, setup, waits_for_batch=trace.waits_for_batch) if work else None
+            self._plan(trim_to_prediction(trace, chip))
             self._shapes = shapes
-        energy_j = 8e-12 * self._dram_bytes * chip.energy.dram_pj_per_bit
+        energy_j = self._memory_j
         busy: dict[str, float] = {}
         for table, (layer, _, count) in zip(self._layers, counts, strict=True):
             layer_cycles, layer_j = table.interpolate(count.executed_ops)
@@ -94,3 +93,16 @@ class CostTable:
             energy_j += layer_j
         cycles = math.ceil(trace.steps * self._timer.time(list(busy.values()))) if self._timer else 0
         return PredictionCost(cycles / chip.clock.frequency_hz, energy_j)
+
+    def _plan(self, forward: Trace) -> None:
+        """Compute what all examples of this shape share: the energy of storing tensors, and the possible splits."""
+        chip = self._chip
+        buffers = plan_buffers(forward, chip)
+        moved = dram_traffic(forward, chip, buffers)
+        prices = EnergyTable(chip)
+        buffer_pj = prices.buffer_pj(sum(traffic.buffered_bytes for traffic in moved.values()))
+        dram_bytes = sum(traffic.bytes for traffic in moved.values())
+        self._memory_j = 1e-12 * sum(prices.total_pj({Component.SRAM: buffer_pj}, dram_bytes, 0.0).values())
+        loads = {(layer, engine): EngineLoad(0, moved[layer, engine].bytes) for layer, engine, _ in forward}
+        work, setup = describe_step(loads, forward, chip, buffers), MappingSetup.of(chip, 1)
+        self._timer = PredictionTimer(work, setup, waits_for_batch=forward.waits_for_batch) if work else None

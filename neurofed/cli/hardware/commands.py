@@ -212,9 +212,9 @@ def _compute_definitions(chip: Chip, networks: str, preset: str) -> Claims:
 
 def _compute_profiles(target: str, chips: Sequence[str], settings: tuple[str, ...], **options: Any) -> list[Profile]:
     from neuro_engine.studies.profile import profile as compute
-    from neurofed.cli.hardware.target import find_default_chip, load_chip, translate_errors
+    from neurofed.cli.hardware.target import load_chip, load_default_chip, translate_errors
 
-    loaded_chips = [load_chip(name, settings) for name in chips or [find_default_chip(target)]]
+    loaded_chips = [load_chip(name, settings) for name in chips] or [load_default_chip(target, settings)]
     network = _load_network(target, **options)
     with translate_errors(target):
         return [
@@ -236,9 +236,9 @@ def _compute_sweep(
     from neuro_engine.cost.synthetic import synthetic_trace
     from neuro_engine.studies import sweep as engine
     from neuro_engine.studies.profile import needed_fractions
-    from neurofed.cli.hardware.target import find_default_chip, load_chip, translate_errors
+    from neurofed.cli.hardware.target import load_chip, load_default_chip, translate_errors
 
-    base = load_chip(find_default_chip(target) if chip is None else chip, settings)
+    base = load_default_chip(target, settings) if chip is None else load_chip(chip, settings)
     with translate_errors("--vary"):
         axes = tuple(engine.parse_axis(base, text) for text in vary)
         combinations = engine.grid(axes, points, seed)

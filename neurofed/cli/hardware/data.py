@@ -19,12 +19,15 @@ JsonObject = dict[str, Any]
 
 def serialize_profile(profile: Profile) -> JsonObject:
     """One training step on one chip: seconds, joules and bytes of the whole step. All values are modelled."""
+    from neuro_engine.chip import stream_activations
     from neuro_engine.cost.bit_planes import describe_adders
+    from neuro_engine.cost.dram import dram_traffic
     from neuro_engine.studies.bottleneck import describe_bottleneck
     from neuro_engine.studies.comparison import compare, reference_costs
 
     step_cost, shape = profile.cost, profile.shape
     efficiencies = step_cost.efficiencies(profile.chip)
+    streamed_bytes = sum(part.bytes for part in dram_traffic(profile.trace, stream_activations(profile.chip)).values())
     return {
         "network": shape.name,
         "description": shape.description,
@@ -45,6 +48,7 @@ def serialize_profile(profile: Profile) -> JsonObject:
         },
         "energy_by_engine_and_component_j": _group_energy_by_engine(profile),
         "dram_bytes": step_cost.dram_total_bytes,
+        "streamed_dram_bytes": streamed_bytes,
         "dram_by_class": {tensor.value: size for tensor, size in sorted(step_cost.dram_bytes.items())},
         "cycles": profile.schedule.cycles,
         "seconds": profile.seconds,
@@ -54,7 +58,7 @@ def serialize_profile(profile: Profile) -> JsonObject:
         "roofline": _serialize_roofline(profile),
         "gpu": [
             _serialize_comparison(comparison)
-            for comparison in compare(reference_costs(shape, profile.batch), step_cost.dram_total_bytes)
+            for comparison in compare(reference_costs(shape, profile.batch), streamed_bytes)
         ],
     }
 
@@ -94,11 +98,14 @@ def serialize_sweep(
     axes: tuple[SweepAxis, ...], points: tuple[SweepPoint, ...], front: tuple[SweepPoint, ...]
 ) -> JsonObject:
     """All points, and the Pareto front."""
+    provenance = "modelled: the plan of `profile`, its time by a formula, no energy of the mesh, no area"
+    if any(axis.key.endswith("_buffer_bytes") for axis in axes):
+        provenance += ". Area and idle leakage are not modelled, so more memory looks free"
     return {
         "axes": {axis.key: list(axis.values) for axis in axes},
         "points": [point.row() for point in points],
         "pareto": [point.row() for point in front],
-        "provenance": "modelled: the plan of `profile`, its time by a formula, no energy of the mesh, no area",
+        "provenance": provenance,
     }
 
 
@@ -204,6 +211,8 @@ def _serialize_schedule(profile: Profile) -> JsonObject:
     schedule = profile.schedule
     return {
         "micro_batch_samples": profile.samples,
+        "kept_layers": list(profile.kept_layers),
+        "buffer_peak_bytes": max(schedule.buffer_peaks, default=0),
         "bubble": schedule.bubble,
         "balance": schedule.balance,
         "stall_engine_cycles": {cause.value: cycles for cause, cycles in schedule.stalls.items()},

@@ -37,7 +37,8 @@ def show_profile(data: JsonObject, console: TextConsole) -> None:
     console.print(_tabulate_efficiencies(data))
     console.print(_tabulate_mapping(data["schedule"]["stages"]))
     console.print(_tabulate_schedule(data))
-    console.print(_tabulate_gpu(data["gpu"], data["dram_bytes"]))
+    console.print(Text(_describe_buffers(data)))
+    console.print(_tabulate_gpu(data["gpu"], data["streamed_dram_bytes"]))
     console.print(Text(data["bottleneck"], "bold"))
     console.print(Text(_describe_costliest_layer(data["layers"]), "bold"))
 
@@ -219,8 +220,19 @@ def _tabulate_schedule(data: JsonObject) -> Table:
     return table
 
 
+def _describe_buffers(data: JsonObject) -> str:
+    row = data["schedule"]
+    if not row["kept_layers"]:
+        return "All activations go through DRAM."
+    layers = {layer["layer"] for layer in data["layers"]}
+    return (
+        f"The activations of {len(row['kept_layers'])} of {len(layers)} layers stay on the chip. "
+        f"The fullest state buffer holds {units.data(row['buffer_peak_bytes'])}."
+    )
+
+
 def _tabulate_gpu(rows: Sequence[Mapping[str, Any]], chip_bytes: float) -> Table:
-    table = _make_table(f"DRAM beside an {rows[0]['gpu']}: chip {units.data(chip_bytes)}")
+    table = _make_table(f"DRAM beside an {rows[0]['gpu']}: chip {units.data(chip_bytes)} if it keeps no activations")
     table.add_column("kernels")
     table.add_column("time steps")
     _add_columns(table, "DRAM", "error band", "time", "chip moves less", "within the band")

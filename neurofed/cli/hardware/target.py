@@ -8,9 +8,12 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
+import click
+
 from neuro_engine.extras import install_command
 from neurofed import units
 from neurofed.errors import ConfigError, RunNotFoundError, UnknownChipError, UnknownNameError
+from neurofed.options.cost_rule import apply_cost_rule
 from neurofed.options.spec import DEFAULT_CHIP
 from neurofed.storage.text_files import read_json
 
@@ -72,8 +75,8 @@ def load_chip(name: str, settings: tuple[str, ...] = (), option: str = "--chip")
         return chip.override(dict(parse_setting(chip, text) for text in settings), "given: --set") if settings else chip
 
 
-def find_default_chip(target: str) -> str:
-    """The chip of a run, and the usual one for other targets.
+def load_default_chip(target: str, settings: tuple[str, ...]) -> Chip:
+    """The chip of a run under the run's cost rule, and the usual one for other targets. `settings` are of `--set`.
 
     Raises:
         ConfigError: if the run's workers had chips of their own.
@@ -81,10 +84,16 @@ def find_default_chip(target: str) -> str:
     events = _find_run(target)
     stored = _read_run(events)[1] if events else None
     if not (stored and stored["counts"]):
-        return DEFAULT_CHIP
+        return load_chip(DEFAULT_CHIP, settings)
     if not stored["chip"]:
         raise ConfigError(f"the workers of the run {target!r} had chip files of their own; name one with --chip FILE")
-    return str(stored["chip"])
+    chip = load_chip(stored["chip"], settings)
+    as_in_run = apply_cost_rule(chip, stored["cost_rule"])
+    if as_in_run == chip or any("policy.activations" in text for text in settings):
+        return chip
+    advice = "--set policy.activations=resident keeps those that fit on the chip"
+    click.echo(f"As in this run of an earlier version, all activations go through DRAM; {advice}.", err=True)
+    return as_in_run
 
 
 def load_target(text: str, preset: str, steps: int | None = None, norm: str = "") -> ProfileTarget:

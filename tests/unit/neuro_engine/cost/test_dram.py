@@ -14,12 +14,13 @@ SAMPLES, DENSITY = 4, 0.25
 FIRST = Geometry(8, 16, (16, 16), (8, 8), (3, 3), steps=4)
 # 16 x 64 inputs and 32 x 64 neurons; 16 x 32 x 9 = 4608 weights.
 SECOND = Geometry(16, 32, (8, 8), (8, 8), (3, 3), steps=4, sources=("first",))
-# A byte is a burst, weights stream, and everything fits.
+# A byte is a burst, weights and activations stream, and everything fits.
 CHIP = Chip.load("core20_28nm").override(
     {
         "cores.count": 1,
         "dram.burst_bytes": 1,
         "policy.weights": "stream",
+        "policy.activations": "stream",
         "memory.weight_buffer_bytes": 10**6,
         "memory.weight_gradient_buffer_bytes": 10**6,
         "memory.spike_in_buffer_bytes": 10**6,

@@ -3,7 +3,7 @@
 import pytest
 import torch
 
-from neuro_engine.chip import Chip
+from neuro_engine.chip import Chip, stream_activations
 from neuro_engine.cost import cost
 from neuro_engine.layers import (
     Complement,
@@ -85,7 +85,8 @@ def test_the_current_between_the_halves_is_counted() -> None:
             assert read.reads[TensorClass.CURRENT] == written.writes[TensorClass.CURRENT] == moved[TensorClass.CURRENT]
     assert one.spike_rate("whole") == two.spike_rate("neurons")
     chip = Chip.load("core20_28nm")
-    a, b = cost(one, chip), cost(two, chip)
+    assert TensorClass.CURRENT not in cost(two, chip).dram_bytes
+    a, b = cost(one, stream_activations(chip)), cost(two, stream_activations(chip))
     assert b.dram_bytes[TensorClass.CURRENT] == 4 * 6 * 3 * 7 * 2
     assert b.energy_j > a.energy_j
 

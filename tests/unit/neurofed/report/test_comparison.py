@@ -311,3 +311,27 @@ def test_a_run_without_its_last_sums_is_not_averaged_with_finished_ones() -> Non
     reports = [report_data(fold_all(a_run(name, [0.5], seed=seed))) for seed, name in enumerate("abc")]
     reports[1]["warnings"].append({"kind": "unfinished", "text": ""})
     assert [group["runs"] for group in compare_runs(reports)["groups"]] == [["a", "c"], ["b"]]
+
+
+@pytest.mark.parametrize(
+    ("version", "worker_versions", "chip", "named"),
+    [
+        ("0.8.0", ("0.8.0", "0.8.0"), "", ""),
+        ("0.7.0", ("0.7.0", "0.8.0"), "", "In other, "),
+        ("0.8.0", ("0.7.0", "0.7.0"), "", "In other, "),
+        ("0.8.0", ("0.7.0", "0.8.0"), "", "In other (in part), "),
+        ("0.7.0", ("0.7.0", "0.7.0"), "vcu128", ""),
+    ],
+)
+def test_energies_from_different_rules_are_named(version, worker_versions, chip, named) -> None:
+    payloads = [m.RunSubmitted(run_id="other", spec=a_spec(workers=1, rounds=2), version=version)]
+    payloads[0].spec.chip, payloads[0].spec.trace = chip, True
+    for number, worker_version in enumerate(worker_versions, start=1):
+        payloads += [
+            m.WorkerJoined(name="a", chip="core20_28nm", version=worker_version),
+            m.RoundStarted(round=number, workers=["a"]),
+            m.ResultReceived(worker="a", round=number, examples=5, metrics={"energy-j": 1.0}),
+        ]
+    data = compared(a_run("new", [0.5], chip=chip, trace=True), numbered(*payloads))
+    assert named in data["cost_warning"]
+    assert ("different rules" in render_comparison(data)) == ("cost_rules" in data["different"]) == bool(named)

@@ -9,10 +9,12 @@ import neurofed
 from neurofed.options import spec
 from neurofed.options.earlier_presets import add_earlier_values
 from neurofed.transport import protocol
+from neurofed.v1.control_pb2 import RunSpec
 from neurofed.v1.fleet_pb2 import DataOffer
 from server.flower_runtime.app import new_run
-from server.runs.outdated import describe_outdated, find_fallback, find_refusal, is_refused
+from server.runs.outdated import describe_earlier_costs, describe_outdated, find_fallback, find_refusal, is_refused
 from server.runs.run_data import RunDataTracker
+from worker.trainer import Trainer
 from workloads import registry
 
 
@@ -118,3 +120,30 @@ def test_a_worker_that_may_reset_a_plug_ins_optimizer_is_refused(plug_in_run):
     assert not find_refusal(plug_in_run, NEW)
     plug_in_run.settings["optimizer"] = "sgd"
     assert not find_refusal(plug_in_run, SEVEN)
+
+
+@pytest.mark.parametrize(
+    ("version", "chip", "run_rule", "is_named"),
+    [
+        ("0.7.0", "core20_28nm", "0.8", True),
+        ("0.8.0", "core20_28nm", "0.8", False),
+        ("0.7.0", "core20_28nm", "0.7", False),
+        ("0.7.0", "vcu128", "0.8", False),
+    ],
+)
+def test_a_worker_is_named_if_its_costs_follow_another_rule(version, chip, run_rule, is_named):
+    worker = SimpleNamespace(name="door", version=version, chip=chip)
+    assert bool(describe_earlier_costs(RunSpec(trace=True), worker, run_rule)) == is_named
+
+
+@pytest.mark.parametrize(
+    ("entries", "policy"),
+    [
+        (spec.format_cost_rule("0.8.0"), "resident"),
+        (spec.format_cost_rule("0.7.0"), "stream"),
+        ({spec.AGGREGATOR_VERSION_KEY: "0.7.0"}, "stream"),
+    ],
+)
+def test_a_worker_follows_the_cost_rule_of_an_earlier_run_or_aggregator(entries, policy):
+    config = spec.to_task_config(neurofed.run_spec("image-classification", preset="tiny"))
+    assert Trainer(config | entries, "core20_28nm").chip.policy.activations == policy

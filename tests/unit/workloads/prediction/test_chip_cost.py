@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 import torch
 
-from neuro_engine.chip import Chip
+from neuro_engine.chip import Chip, stream_activations
 from neuro_engine.chip.schema import WeightPolicy
 from neuro_engine.cost import cost
 from neuro_engine.models import BuildOptions, build_classifier
@@ -14,6 +14,7 @@ from workloads.prediction.chip_cost import prediction_cost
 from workloads.prediction.cost_table import CostTable
 
 CHIP = Chip.load("core20_28nm")
+STREAMING = stream_activations(CHIP)
 IMAGE_BYTES = 2 * 3 * 32 * 32
 
 
@@ -30,36 +31,39 @@ def count(neuron, *, batch=1, scale=1.0, steps=1, backward=False):
 
 
 @pytest.mark.parametrize("neuron", ["lif", "relu"])
-def test_only_the_image_and_the_answer_of_a_small_network_go_through_dram(neuron):
-    bill = prediction_cost(count(neuron), CHIP)
+@pytest.mark.parametrize("chip", [CHIP, STREAMING])
+def test_only_the_image_and_the_answer_of_a_small_network_go_through_dram(neuron, chip):
+    bill = prediction_cost(count(neuron), chip)
     assert bill.dram_reads == {TensorClass.INPUT: IMAGE_BYTES}
     assert bill.dram_writes == {TensorClass.MEMBRANE: CHIP.dram.burst_bytes}
 
 
 @pytest.mark.parametrize(("neuron", "bits"), [("lif", 1), ("relu", 16)])
-def test_a_map_that_does_not_fit_is_written_and_read(neuron, bits):
+@pytest.mark.parametrize(("chip", "buffer"), [(CHIP, "state"), (STREAMING, "spike_in")])
+def test_a_map_that_does_not_fit_is_written_and_read(neuron, bits, chip, buffer):
     trace = count(neuron)
-    layers = prediction_cost(trace, replace(CHIP, memory=replace(CHIP.memory, spike_in_buffer_bytes=64))).layers
+    layers = prediction_cost(trace, chip.override({f"memory.{buffer}_buffer_bytes": 64})).layers
     assert sum(layers["conv1", Engine.FP].dram_writes.values()) == trace.geometry["conv1"].neurons * bits // 8
     assert sum(layers["conv2", Engine.FP].dram_reads.values()) == trace.geometry["conv2"].inputs * bits // 8
 
 
 def test_with_weights_from_dram_the_maps_of_the_whole_batch_must_fit():
-    streaming = replace(CHIP, policy=replace(CHIP.policy, weights=WeightPolicy.STREAM))
+    streaming = replace(CHIP, policy=replace(STREAMING.policy, weights=WeightPolicy.STREAM))
     batch = count("relu", batch=32)
-    assert TensorClass.INPUT not in prediction_cost(batch, CHIP).dram_writes
+    assert TensorClass.INPUT not in prediction_cost(batch, STREAMING).dram_writes
     assert TensorClass.INPUT not in prediction_cost(count("relu"), streaming).dram_writes
     assert TensorClass.INPUT in prediction_cost(batch, streaming).dram_writes
 
 
 def test_in_training_relus_write_their_maps_and_bp_reads_them():
     trace = count("relu", backward=True)
-    layers = cost(trace, CHIP).layers
+    assert cost(trace, CHIP).dram_bytes[TensorClass.INPUT] == IMAGE_BYTES
+    layers = cost(trace, STREAMING).layers
     map_bytes = 2 * trace.geometry["conv2"].neurons
     assert layers["conv2", Engine.FP].dram_writes == {TensorClass.INPUT: map_bytes}
     assert layers["conv2", Engine.BP].dram_reads[TensorClass.INPUT] == map_bytes
     trace += count("relu")  # a prediction has no BP
-    assert cost(trace, CHIP).layers["conv2", Engine.BP].dram_reads[TensorClass.INPUT] == map_bytes
+    assert cost(trace, STREAMING).layers["conv2", Engine.BP].dram_reads[TensorClass.INPUT] == map_bytes
 
 
 @pytest.mark.slow
