@@ -302,7 +302,9 @@ class ProductCounter:
     def count_forward(self) -> EngineCount:
         """What FP does."""
         assert self._spec.trace is not None
-        return replace(self._spec.trace.count("", Engine.FP), step_ops=())
+        outputs = sum(a.elements // plan.inner * plan.columns for plan, a, *_ in self._calls)
+        written = {TensorClass.CURRENT: TensorCount.values(outputs, outputs)}
+        return replace(self._spec.trace.count("", Engine.FP), writes=written, step_ops=())
 
     def take_backward(self, *, shares_gradient: bool) -> tuple[int, dict[Engine, EngineCount]]:
         """As for a `SynapseCounter`."""
