@@ -204,6 +204,8 @@ def _group_energy_by_engine(profile: Profile) -> dict[str, dict[str, float]]:
     table: dict[str, dict[str, float]] = {}
     for (engine, component), pj in profile.cost.energy_pj.items():
         table.setdefault(engine.value, {})[component.value] = pj * 1e-12
+    for parts in table.values():
+        parts.setdefault("dram", 0.0)  # also for an engine whose tensors all stay on the chip
     return table
 
 

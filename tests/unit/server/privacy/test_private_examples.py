@@ -114,7 +114,7 @@ def test_a_run_learns_names_its_unit_and_reports_the_same_of_any_folder(tmp_path
     assert done.rounds[-1].metrics[metrics.ACCURACY] >= 0.9
     for view in done.rounds:
         assert [worker.metrics for worker in view.workers] == [view.workers[0].metrics] * 5
-        assert min(view.workers[0].metrics[f"{metrics.ENERGY_J}/{engine}/dram"] for engine in ("fp", "wg")) > 0
+        assert min(view.workers[0].metrics[f"{metrics.ENERGY_J}/{part}"] for part in ("fp/dram", "wg/add")) > 0
         assert (metrics.BACKBONE_J in view.workers[0].metrics) == (view.round == 1)
     assert {kind for kind, _, _ in boards.seen} == {SUM, "query.prepare"} | {
         f"query.secagg_{step}" for step in ("keys", "letters", "shares")

@@ -41,7 +41,8 @@ def trainer_of(workload, settings=None, **options):
     ],
 )
 def test_only_late_layers_change_after_the_warm_up_and_cost_less(workload, settings, late):
-    trainer, first = trainer_of(workload, settings, late_layers=1, warm_up=1, local_steps=4)
+    # This chip stores all membranes in DRAM
+    trainer, first = trainer_of(workload, settings, late_layers=1, warm_up=1, local_steps=4, chip="core32_28nm")
     memory = ReplayMemory(5, {}, FIRST)
     full = trainer.train(first, 0, 2, 1, lambda *_: None, options=LocalOptions(replay=memory))
     part = trainer.train(
