@@ -18,6 +18,7 @@ from neuro_engine.chip import Chip
 from neuro_engine.cost import Cost, cost
 from neuro_engine.layers import engine_layers
 from neuro_engine.meter.coverage import Coverage
+from neuro_engine.meter.forward_pass import BatchSize
 from neuro_engine.meter.recorder import record_module
 from neuro_engine.network import SpikingNetwork
 from neuro_engine.norm_statistics import measure_norms
@@ -154,18 +155,25 @@ class CoreGroup:
             trace.samples = sum(size for _, size in parts)
         return trace
 
-    def run_own_step(self, step: Callable[[], Mapping[str, float]], optimizer: Optimizer, examples: int) -> Step:
+    def run_own_step(
+        self, step: Callable[[], Mapping[str, float]], optimizer: Optimizer, examples: int, time_steps: int = 0
+    ) -> Step:
         """Count a step that does its own passes and updates. It has no loss scale, so it needs a format of 32 bits.
 
         Args:
             step: trains the network on one batch. It returns `loss`, and any other numbers.
             optimizer: each of its steps is counted as an update. Without any, all trained weights count once.
             examples: size of the batch.
+            time_steps: of each example, for a network that the meter counts. With 0 it guesses them.
         """
         trace, updates = Trace() if self.tracing else None, list[set[Tensor]]()
         trained: set[Tensor] = {p for p in self.network.parameters() if p.requires_grad}
         hook = optimizer.register_step_post_hook(lambda *_: updates.append({p for p in trained if p.grad is not None}))
-        with hook, self._record(trace):
+        recording = self._record(trace)
+        if time_steps and self.coverage is not None:
+            size = BatchSize(examples, time_steps)
+            recording = record_module(self.network, trace, self.coverage, self.precision, size)
+        with hook, recording:
             numbers = dict(step())
         if trace is not None:
             trace.steps, trace.samples = 1, examples

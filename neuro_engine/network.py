@@ -53,7 +53,7 @@ class SpikingNetwork(nn.Module):
 
     def uncounted_layers(self) -> list[str]:
         """The names of the layers whose work is missing from a trace, see `neuro_engine.uncounted`."""
-        if self.coverage is not None and self.coverage.counted_share is not None:
+        if self.coverage is not None and self.coverage.audited_modes:
             return self.coverage.list_missing()
         return [name.removeprefix("layers.") for name in find_uncounted_layers(self)]
 

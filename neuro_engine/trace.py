@@ -146,7 +146,10 @@ class Trace:
     Attributes:
         steps: number of batches counted.
         samples: number of examples counted, over all batches.
+        is_prediction: whether its cost leaves out what FP stores for a backward pass. Adding a trace does not set it.
     """
+
+    is_prediction = False
 
     def __init__(self) -> None:
         self.steps = 0
@@ -210,6 +213,14 @@ class Trace:
         """The shape of each layer's synapses."""
         self._catch_up()
         return MappingProxyType(self._geometry)
+
+    def copy_shapes(self) -> Trace:
+        """A new trace with the same batches, examples and shapes, and no counts."""
+        empty = Trace()
+        empty.steps, empty.samples = self.steps, self.samples
+        for layer, shape in self.geometry.items():
+            empty.describe(layer, shape)
+        return empty
 
     def record(self, layer: str, engine: Engine, count: EngineCount) -> None:
         """Add a count of what `engine` did for `layer`."""

@@ -20,6 +20,7 @@ from neurofed.version import __version__
 
 __all__ = [
     "Meter",
+    "MeteredCost",
     "Profile",
     "Run",
     "__version__",
@@ -40,6 +41,7 @@ __all__ = [
 
 _LAZY_NAMES = {
     "Meter": "neurofed.api.metering",
+    "MeteredCost": "neurofed.api.metered_cost",
     "Profile": "neurofed.api.profiling",
     "Run": "neurofed.api.stored",
     "connect": "neurofed.client",
@@ -61,6 +63,7 @@ if TYPE_CHECKING:
     from neurofed import errors
     from neurofed.api.evaluating import evaluate
     from neurofed.api.federating import define_workload, federate
+    from neurofed.api.metered_cost import MeteredCost
     from neurofed.api.metering import Meter, meter
     from neurofed.api.options import run_spec
     from neurofed.api.predicting import predict, predict_timeline

@@ -24,6 +24,7 @@ from torch.optim import Optimizer
 from neuro_engine.chip import Chip, ChipError
 from neuro_engine.core_group import CoreGroup, Step
 from neuro_engine.cost import Cost
+from neuro_engine.interop.adapted_module import OwnForwardNetwork
 from neuro_engine.kernels import buffers
 from neuro_engine.network import SpikingNetwork
 from neuro_engine.norm_statistics import are_norms_stale
@@ -342,7 +343,9 @@ def _release_memory() -> None:
 def train_batch(group: CoreGroup, training: LocalTraining, batch: Batch) -> Step:
     """Do one step: the task's own, or else forward pass, backward pass and update."""
     if training.own_step is not None:
-        return group.run_own_step(partial(training.own_step, batch), training.optimizer, batch.size)
+        network = group.network
+        steps = network.call.measure_batch(batch.inputs)[1] if isinstance(network, OwnForwardNetwork) else 0
+        return group.run_own_step(partial(training.own_step, batch), training.optimizer, batch.size, steps)
     return group.train_step(batch.inputs, batch.targets, training.loss, training.optimizer)
 
 

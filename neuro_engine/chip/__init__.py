@@ -94,6 +94,22 @@ class Chip:
             path = _shipped_path(str(name_or_path))
         return _build_chip(_read_tables(path), path.name)
 
+    @staticmethod
+    def from_table(table: Mapping[str, Any], where: str) -> Chip:
+        """Read what `to_table` returns. Raises `ChipError` as `load` does, with `where` as the file's name."""
+        return _build_chip(table, where)
+
+    def to_table(self) -> dict[str, Any]:
+        """The tables of a file that describes the whole chip."""
+        table: dict[str, Any] = {"chip": {"name": self.name, "description": self.description}}
+        for key, value in self.values.items():
+            group, _, name = key.partition(".")
+            table.setdefault(group, {})[name] = {"value": value, "source": self.sources[key]}
+        return table
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return _build_chip, (self.to_table(), self.name)  # Python cannot copy the proxy of `sources`
+
     @property
     def values(self) -> Mapping[str, Value]:
         """All values by their dotted keys, without the optional keys that the chip's file leaves out."""
@@ -118,11 +134,10 @@ class Chip:
         Raises:
             ChipError: if a key is unknown or a value is wrong.
         """
-        table: dict[str, Any] = {"chip": {"name": self.name, "description": self.description}}
-        for key, value in {**self.values, **values}.items():
+        table = self.to_table()
+        for key, value in values.items():
             group, _, name = key.partition(".")
-            entry = {"value": value, "source": source if key in values else self.sources[key]}
-            table.setdefault(group, {})[name] = entry
+            table.setdefault(group, {})[name] = {"value": value, "source": source}
         chip = _build_chip(table, f"{self.name} with overrides")
         old, new = self.technology, chip.technology
         if (old.node_nm, old.voltage_v) == (new.node_nm, new.voltage_v):

@@ -19,6 +19,7 @@ from neuro_engine.cost.bit_planes import split_into_planes
 from neuro_engine.cost.cycles import EngineLoad, describe_step, neuron_cycles, plan_trace
 from neuro_engine.cost.dram import DramTraffic, dram_traffic, fp_runs
 from neuro_engine.cost.energy import Component, Efficiencies, EnergyTable, is_mac, peak_dense_tflops_per_w
+from neuro_engine.cost.prediction import resolve_prediction
 from neuro_engine.mapping import compute_core_cycles
 from neuro_engine.trace import Engine, TensorClass, Trace
 
@@ -198,6 +199,7 @@ def cost(
     Raises:
         ValueError: if the trace has work but no steps, or fewer samples than steps, or a fraction is outside 0..1.
     """
+    trace, chip = resolve_prediction(trace, chip)
     buffers = plan_buffers(trace, chip)
     total = cost_layers(trace, chip, buffers, byte_hops=byte_hops, needed=needed)
     if not total.layers:

@@ -42,6 +42,7 @@ class ModuleCall(nn.Module):
 
     Attributes:
         fixed_batch: the only batch size that the module takes; 0 if it takes any.
+        steps: the time steps of an example in the layout `batch-first`; 0 if only the module knows them.
         last_outputs: what `output` chose in the newest call, if that was several tensors.
         unused_arguments: in the layout `step`, optional arguments that may or may not be meant for the returned state.
     """
@@ -59,6 +60,7 @@ class ModuleCall(nn.Module):
         self.module, self.layout, self.output = module, layout, output
         self.original = original or OriginalModule()
         self.fixed_batch = 0
+        self.steps = 0
         self.last_outputs: Any = None
         self.unused_arguments: list[str] = []
         self._has_engine_layers = any(isinstance(part, EngineLayer) for part in module.modules())
@@ -73,6 +75,13 @@ class ModuleCall(nn.Module):
             outputs = self._run(batch) if fits else self._run_in_fixed_batches(batch)
         self.last_outputs = None if isinstance(outputs, Tensor) else outputs
         return _find_first(outputs)
+
+    def measure_batch(self, x: Inputs) -> tuple[int, int]:
+        """The examples and time steps that `forward` computes, to declare them to the meter. 0 means unknown."""
+        batch = to_arguments(restore_batch(x, self.layout))
+        padding = -batch.examples % self.fixed_batch if self.fixed_batch else 0
+        has_time = self.layout != "batch-first" and isinstance(batch.first, Tensor) and batch.first.dim() > 1
+        return batch.examples + padding, batch.first.shape[1] if has_time else self.steps
 
     def reset(self) -> None:
         """Set the state of all neurons to 0."""

@@ -18,9 +18,10 @@ from torch import Tensor
 from neuro_engine.engines import product
 from neuro_engine.engines.forward import LayerSpec
 from neuro_engine.geometry import Geometry
-from neuro_engine.meter.nonzeros import count_nonzeros, hide_operations, is_binary, is_whole
+from neuro_engine.meter.nonzeros import MAX_KEPT, count_nonzeros, hide_operations, is_binary
 from neuro_engine.meter.origins import Origin
 from neuro_engine.meter.products import Axes, Contraction, MatrixPlan, SynapseCall, Wiring
+from neuro_engine.meter.spike_values import ObservedSpikes, SpikeValues
 from neuro_engine.neuron import LIF
 from neuro_engine.precision import Precision
 from neuro_engine.synapse import LinearSynapse
@@ -28,8 +29,6 @@ from neuro_engine.trace import Engine, EngineCount, TensorClass, TensorCount, Tr
 
 _ZERO_IN_HALF = 2.0**-25
 """The largest magnitude that binary16 rounds to zero."""
-_MAX_KEPT = 1 << 18
-"""Number of values that a counter keeps before it reduces them to counts. They fit into a CPU's cache."""
 
 
 class Zeros(NamedTuple):
@@ -62,8 +61,8 @@ class SynapseCounter:
         inputs: the origins of its inputs.
         rows: examples times time steps of all calls.
         nonzeros: non-zero inputs.
-        is_analog: whether an input has other values than spikes.
-        is_whole: whether the inputs that come from neurons are numbers of spikes.
+        is_analog: whether an input has other values than spikes. `finish_forward` sets it.
+        values: of the inputs that are not just 0 and 1.
         repeats: time steps with the same input, which is counted once. It is 1 unless all steps are the same.
     """
 
@@ -71,7 +70,8 @@ class SynapseCounter:
         self.wiring, self._zeros = wiring, zeros
         self.inputs: set[Origin] = set()
         self.rows = self.nonzeros = self._executed_ops = 0
-        self.is_analog, self.is_whole = False, True
+        self.is_analog = False
+        self.values = SpikeValues()
         self.repeats = 1
         self.shape = wiring.describe()
         self._kinds: list[_CallKind] = []
@@ -102,7 +102,7 @@ class SynapseCounter:
         self.inputs.add(origin)
         self._kinds.append(kind)
         self.rows += kind.rows
-        if size * (len(self._kept) + 1) < _MAX_KEPT:
+        if size * (len(self._kept) + 1) < MAX_KEPT:
             self._kept.append(x.clone(memory_format=torch.contiguous_format))  # the module may change it in place
         else:
             self._kept.append(x)
@@ -133,18 +133,26 @@ class SynapseCounter:
             self._windows += windows.chunk(len(kept)) if is_needed else [windows.new_empty(0)] * len(kept)
 
     def _inspect_values(self, inputs: list[Tensor]) -> None:
-        """Dropout scales all spikes by one factor, which the weights can take."""
-        if not all(origin.spikes or not origin.is_signal for origin in self.inputs):
-            self.is_analog, self.is_whole = True, False
-        elif self.is_whole or not self.is_analog:
-            values = torch.stack(inputs)
-            if not is_binary(values / values.amax()):
-                self.is_analog = True
-                self.is_whole = self.is_whole and is_whole(values)
+        if any(origin.currents and not origin.spikes for origin in self.inputs):
+            self.values.reject()
+        if any(origin.is_input and not origin.spikes for origin in self.inputs):
+            self.values.is_whole = False  # such as pixels from 0 to 255
+        if self.values.may_be_spikes:
+            self.values.add(torch.stack(inputs).reshape(-1, self.shape.in_channels, self.shape.in_pixels))
+
+    def observe_inputs(self) -> ObservedSpikes:
+        """Its inputs, after `finish_forward`."""
+        return ObservedSpikes(self.inputs, self.values, self.rows * self.shape.inputs, self.nonzeros)
 
     def finish_forward(self, steps: int, examples: int) -> None:
         """Count what is kept, when the pass has all its calls. An input that never changes is then counted once."""
         self._count_inputs()
+        self._count_constant(steps, examples)
+        is_gated = any(origin.find_unfired_currents() for origin in self.inputs)  # the weights cannot take a gate
+        with hide_operations():
+            self.is_analog = not self.values.are_single_spikes(by_channel=not is_gated)
+
+    def _count_constant(self, steps: int, examples: int) -> None:
         constant, self._constant = self._constant, None
         if constant is None:
             return
@@ -163,6 +171,7 @@ class SynapseCounter:
         self.rows //= repeats
         self.nonzeros = self._executed_ops = 0
         self._kept, self._windows = [x], []
+        self.values = SpikeValues()
         self._count_inputs()
 
     def add_gradient(self, call: int, gradient: Tensor) -> None:
@@ -176,7 +185,7 @@ class SynapseCounter:
         if self._gradients and self._kinds[self._gradients[0][0]] != self._kinds[call]:
             self._count_gradients()
         self._gradients.append((call, gradient))
-        if gradient.numel() * len(self._gradients) >= _MAX_KEPT:
+        if gradient.numel() * len(self._gradients) >= MAX_KEPT:
             self._count_gradients()
 
     def _count_gradients(self) -> None:

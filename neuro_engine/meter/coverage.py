@@ -11,6 +11,7 @@ import torch
 from torch import nn
 from torch.utils._python_dispatch import TorchDispatchMode
 
+from neuro_engine.meter.listing import list_parameters
 from neuro_engine.meter.module_calls import shorten_name
 
 _aten = torch.ops.aten
@@ -27,26 +28,27 @@ class Coverage:
         audited_modes: the values of `training` in which one call was checked for products that the meter cannot see.
         counted_ops: the dense operations that the meter counted in these calls.
         hidden_ops: those that it did not see, by module.
-        gaps: other things that are missing.
+        gaps: other things that are missing, and whether they may have synapses.
         idle_modules: the layers with parameters that have run, and whether nothing was counted in them.
+        weighted_modules: those of them whose parameters may be the weights of synapses.
         plain_neurons: the neurons of a library that contain no product, so that they can run unwatched.
         owners: for a parameter or a module, the layer of the trace that updates it.
-        time_steps: the most that its neurons have done in a pass.
     """
 
     audited_modes: set[bool] = field(default_factory=set)
     counted_ops: int = 0
     hidden_ops: Counter[str] = field(default_factory=Counter)
-    gaps: dict[str, None] = field(default_factory=dict)
+    gaps: dict[str, bool] = field(default_factory=dict)
     idle_modules: dict[str, bool] = field(default_factory=dict)
+    weighted_modules: set[str] = field(default_factory=set)
     plain_neurons: set[str] = field(default_factory=set)
     owners: dict[str, str] = field(default_factory=dict)
-    time_steps: int = 1
 
     @property
     def counted_share(self) -> float | None:
-        """The fraction of the synaptic operations that is counted. None before the module has run."""
-        if not self.audited_modes:
+        """The fraction of the synaptic operations that is counted. None before a call, or if it is unknown."""
+        has_idle_weights = any(self.idle_modules[name] for name in self.weighted_modules.difference(self.hidden_ops))
+        if not self.audited_modes or has_idle_weights or any(self.gaps.values()):
             return None
         return self.counted_ops / (self.counted_ops + self.hidden_ops.total()) if self.hidden_ops else 1.0
 
@@ -58,7 +60,7 @@ class Coverage:
     def group_parameters(self, module: nn.Module) -> dict[str, list[nn.Parameter]]:
         """The module's parameters by the layer that updates them. Those that belong to no layer go to the first."""
         layers: dict[str, list[nn.Parameter]] = {}
-        for name, parameter in module.named_parameters() if self.owners else ():
+        for name, parameter in list_parameters(module).items() if self.owners else ():
             path = shorten_name(module, name)
             while path and path not in self.owners:
                 path = path.rpartition(".")[0]

@@ -6,16 +6,29 @@ layer with it. Any other current goes through memory. A synapse that only makes 
 
 from __future__ import annotations
 
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Container, Iterator
 from dataclasses import dataclass, field, replace
+from typing import NamedTuple
 
 from neuro_engine.geometry import Geometry
 from neuro_engine.meter.counters import ProductCounter, SynapseCounter
 from neuro_engine.meter.coverage import Coverage
 from neuro_engine.meter.neurons import Population
+from neuro_engine.meter.nonzeros import hide_operations
 from neuro_engine.meter.origins import NeuronsId, Origin
+from neuro_engine.meter.spike_values import ObservedSpikes
 from neuro_engine.trace import Engine, EngineCount, TensorClass, TensorCount, Trace, batch_norm_passes
+
+
+class BatchSize(NamedTuple):
+    """The examples of a batch, and the time steps of each. 0 means unknown."""
+
+    examples: int = 0
+    steps: int = 0
+
+
+UNDECLARED = BatchSize()
 
 
 @dataclass(slots=True)
@@ -44,7 +57,7 @@ class ForwardPass:
     Attributes:
         trace: gets the counts.
         coverage: gets what is missing from them.
-        examples: size of the batch; 0 while it is not known.
+        declared: the size of its batch, as far as it is known.
         is_repeat: whether a backward pass computes this part of an earlier pass again.
         synapses: the products, by layer.
         populations: the neurons, and the thresholds that may be neurons.
@@ -53,11 +66,16 @@ class ForwardPass:
         input_shape: of the first tensor that it got.
         output_shape: of the first tensor that it returned.
         is_closed: whether the forward pass has ended.
+        returned_modules: the modules whose first call has ended.
+        signed_modules: the modules whose thresholds may also make negative spikes.
+        signed_outputs: what these have returned, by module and position.
+        found: the size that its tensors suggest, once it has ended.
+        dense_ops: of each layer in FP, once it has ended.
     """
 
     trace: Trace
     coverage: Coverage
-    examples: int = 0
+    declared: BatchSize = UNDECLARED
     is_repeat: bool = False
     synapses: dict[str, SynapseCounter | ProductCounter] = field(default_factory=dict)
     populations: dict[NeuronsId, Population] = field(default_factory=dict)
@@ -66,8 +84,19 @@ class ForwardPass:
     input_shape: tuple[int, ...] = ()
     output_shape: tuple[int, ...] = ()
     is_closed: bool = False
+    returned_modules: set[str] = field(default_factory=set)
+    signed_modules: set[str] = field(default_factory=set)
+    signed_outputs: dict[tuple[str, int], ObservedSpikes] = field(default_factory=lambda: defaultdict(ObservedSpikes))
+    found: BatchSize = UNDECLARED
+    dense_ops: Counter[str] = field(default_factory=Counter)
     _places: dict[object, int] = field(default_factory=dict)
     _layers: dict[str, _Layer] = field(default_factory=dict)
+    _chosen: dict[NeuronsId, Population] = field(default_factory=dict)
+
+    @property
+    def size(self) -> BatchSize:
+        """The declared size, and the found one for what is not declared."""
+        return BatchSize(self.declared.examples or self.found.examples, self.declared.steps or self.found.steps)
 
     def note_start(self, part: str | NeuronsId) -> None:
         """Keep the order in which synapses, norms and neurons first run."""
@@ -81,6 +110,13 @@ class ForwardPass:
             self.populations[name] = counts
             self.note_start(name)
 
+    def note_threshold(self, name: NeuronsId) -> None:
+        """A second threshold on one current, in a module's first call, may make negative spikes."""
+        if name in self.populations or name.module in self.returned_modules:
+            return
+        if any(other.module == name.module and other.sources == name.sources for other in self.populations):
+            self.signed_modules.add(name.module)
+
     def note_quantisers(self, earlier: frozenset[NeuronsId], name: NeuronsId) -> None:
         """A threshold has got a current that another module has rounded. That module has no neurons."""
         for other in earlier:
@@ -93,27 +129,29 @@ class ForwardPass:
                 self.populations[other].rejected_steps += 1
 
     def close(self) -> None:
-        """End the forward pass, and record it."""
+        """End the forward pass, and record its counts."""
         if self.is_closed:
             return
         self.is_closed = True
         self._find_layers()
         populations = [layer.neurons for layer in self._layers.values() if layer.neurons]
-        self.examples = self.examples or self._find_examples(populations)
         steps = max((neurons.steps for neurons in populations), default=1)
-        self.coverage.time_steps = max(self.coverage.time_steps, steps)
+        self.found = BatchSize(self._find_examples(populations), steps)
         for synapse in self.synapses.values():
-            synapse.finish_forward(steps, self.examples)
+            synapse.finish_forward(steps if steps > 1 else self.size.steps, self.size.examples)
+        if self.signed_modules:
+            self._count_negative_spikes()
         self._add_readouts()
         for name, layer in self._layers.items():
-            if layer.synapse is not None:
-                self.trace.describe(name, self._describe(layer, layer.synapse, steps))
             for count in self._count_forward(name, layer):
                 self.trace.record(name, Engine.FP, count)
+                self.dense_ops[name] += count.dense_ops
         if not self.is_repeat:
-            self.trace.steps += 1
-            self.trace.samples += self.examples
             self._name_unknown_neurons()
+
+    def describe_layers(self, size: BatchSize) -> dict[str, Geometry]:
+        """The shapes of the layers with synapses, after `close`."""
+        return {name: self._describe(x, x.synapse, size) for name, x in self._layers.items() if x.synapse is not None}
 
     def record_backward(self) -> None:
         """Record the backward passes since the last call."""
@@ -140,6 +178,7 @@ class ForwardPass:
         takers = Counter(source for neurons in populations for source in neurons.sources)
         takers.update(self._find_currents_of_products(recurrent))
         for neurons, (place, population) in populations.items():
+            self._chosen[neurons] = population
             source = min(neurons.sources, default="")
             is_alone = len(neurons.sources) == 1 and takers[source] == 1
             if is_alone and isinstance(self.synapses.get(source), SynapseCounter):
@@ -169,6 +208,18 @@ class ForwardPass:
         by_steps = sorted(accepted.items(), key=lambda item: item[1][1].updates)  # a reset may skip the first step
         return {key._replace(site=()): found for key, found in by_steps}
 
+    def _count_negative_spikes(self) -> None:
+        """A threshold has counted one sign. A module's output counts last, because no dropout has thinned it."""
+        inputs = [x.observe_inputs() for x in self.synapses.values() if isinstance(x, SynapseCounter)]
+        with hide_operations():
+            signed = [spikes for spikes in (*inputs, *self.signed_outputs.values()) if spikes.are_signed()]
+        for spikes in signed:
+            senders = {neurons for origin in spikes.origins for neurons in origin.spikes}
+            for neurons, population in self._chosen.items():
+                is_only_sender = all(x.module == neurons.module and x.sources >= neurons.sources for x in senders)
+                if senders and is_only_sender and population.updates == spikes.elements:
+                    population.fired = spikes.nonzeros
+
     def _find_currents_of_products(self, recurrent: set[str]) -> set[str]:
         """The layers whose current a product takes without neurons between them."""
         origins = {x for name, synapse in self.synapses.items() if name not in recurrent for x in synapse.inputs}
@@ -193,17 +244,19 @@ class ForwardPass:
         sizes = [size for size in (*stepped, *self.input_shape[:1]) if size in self.input_shape[:2]]
         return max(1, sizes[0]) if sizes else 1
 
-    def _describe(self, layer: _Layer, synapse: SynapseCounter | ProductCounter, steps: int) -> Geometry:
-        shape = synapse.describe(steps, self.examples)
+    def _describe(self, layer: _Layer, synapse: SynapseCounter | ProductCounter, size: BatchSize) -> Geometry:
+        shape = synapse.describe(size.steps, size.examples)
         if isinstance(synapse, ProductCounter):
             return shape
-        if synapse.is_analog and synapse.is_whole:
+        if synapse.is_analog and synapse.values.is_whole:
             senders = [self.populations.get(neurons) for origin in synapse.inputs for neurons in origin.spikes]
             shape = replace(shape, input_spikes=max((x.max_spikes for x in senders if x), default=1))
         if layer.neurons is None:
             return shape
-        if shape.steps == 1 < layer.neurons.steps and layer.neurons.updates > synapse.count_outputs():
-            shape = replace(shape, steps=layer.neurons.steps, static=True)  # the module computes the current once
+        has_all_steps = layer.neurons.updates == size.steps * synapse.count_outputs()
+        steps = size.steps if has_all_steps else layer.neurons.steps
+        if shape.steps == 1 < steps and layer.neurons.updates > synapse.count_outputs():
+            shape = replace(shape, steps=steps, static=True)  # the module computes the current once
         return replace(shape, output_spikes=layer.neurons.max_spikes)
 
     def _name_unknown_neurons(self) -> None:
@@ -212,7 +265,7 @@ class ForwardPass:
             is_explained = any(x.spikes or (x.is_input and not x.currents) for x in synapse.inputs)
             is_within_neurons = any(name in neurons.sources and not neurons.site for neurons in self.populations)
             if has_spikes and not is_explained and not (self._layers[name].is_recurrent and is_within_neurons):
-                self.coverage.gaps[f"the neurons before {name}"] = None
+                self.coverage.gaps[f"the neurons before {name}"] = False
 
     # Their counts, apart from the products
 

@@ -18,6 +18,7 @@ from torch import nn
 from neuro_engine.built_in import is_engine_module
 from neuro_engine.interop.module_call import ModuleCall
 from neuro_engine.layers import Chain, EngineLayer
+from neuro_engine.meter.listing import list_children
 from neuro_engine.meter.neurons import NeuronLayer, is_neuron_layer
 
 _MOVING = (nn.Identity, nn.Dropout)
@@ -85,7 +86,7 @@ def list_parts(module: nn.Module) -> list[Part]:
             parts.setdefault(part, Part(name, part, Role.NEURONS, NeuronLayer.of(part)))
         elif part not in parts:
             parts[part] = Part(name, part, Role.WATCHED)
-            for key, child in part.named_children():
+            for key, child in list_children(part).items():
                 visit(f"{path}.{key}", child)
 
     visit("", module)

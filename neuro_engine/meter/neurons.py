@@ -9,11 +9,12 @@ import torch
 from torch import Tensor, nn
 
 from neuro_engine.meter.functions import list_functions
+from neuro_engine.meter.listing import list_modules
 
 ABOVE = list_functions("gt ge greater greater_equal")
 BELOW = list_functions("lt le less less_equal")
 STEPS = list_functions("heaviside sign sgn bernoulli")
-"""Their positive results are spikes."""
+"""Their positive results are spikes, and the negative ones too if they reach a synapse or an output."""
 ROUNDINGS = list_functions("round floor ceil trunc floor_divide floordiv")
 """Their results are numbers of spikes, unless these exceed `MAX_SPIKES`."""
 MAX_SPIKES = 16
@@ -42,7 +43,7 @@ def is_neuron_layer(module: nn.Module) -> bool:
     """Whether a module is one layer of a library's neurons, or of a subclass, and its first output is theirs."""
     if not _derives_from(module, _LIBRARY_NEURONS) or _derives_from(module, _WITH_OWN_READOUT):
         return False
-    return not any(map(is_neuron_layer, list(module.modules())[1:]))
+    return not any(map(is_neuron_layer, list(list_modules(module).values())[1:]))
 
 
 def is_named_like_neurons(module: nn.Module) -> bool:

@@ -12,6 +12,8 @@ from torch.utils._python_dispatch import _disable_current_modes
 from neuro_engine.kernels import native, reference
 
 _ROUNDING = 1e-6
+MAX_KEPT = 1 << 18
+"""Number of values that a counter keeps before it reduces them to counts. They fit into a CPU's cache."""
 
 
 @contextmanager

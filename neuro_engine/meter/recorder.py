@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, nullcontext
 from dataclasses import replace
 from functools import partial
 from typing import Any
@@ -16,17 +16,21 @@ from torch.overrides import _get_current_function_mode
 from neuro_engine.built_in import is_engine_module
 from neuro_engine.engines.deferred import DeferredReads
 from neuro_engine.interop.arguments import Arguments
+from neuro_engine.interop.module_call import ModuleCall
 from neuro_engine.interop.module_copy import find_tensors
 from neuro_engine.interop.rounding import round_products
-from neuro_engine.layers import engine_layers
+from neuro_engine.layers import EngineLayer, engine_layers
 from neuro_engine.layers.base import counting_into, follow
+from neuro_engine.meter.batch import Batch
 from neuro_engine.meter.counters import ProductCounter, SynapseCounter, Zeros
 from neuro_engine.meter.coverage import Audit, Coverage
-from neuro_engine.meter.forward_pass import ForwardPass
+from neuro_engine.meter.forward_pass import BatchSize, ForwardPass
+from neuro_engine.meter.listing import list_modules, list_parameters
 from neuro_engine.meter.module_calls import Part, Role, intercept_calls, list_parts, shorten_name
 from neuro_engine.meter.neurons import NeuronLayer, Population
 from neuro_engine.meter.nonzeros import hide_operations, is_binary
 from neuro_engine.meter.origins import INPUT, UNKNOWN, NeuronsId, Origin, OriginTable, WeightId, make_origin
+from neuro_engine.meter.tally import Tally
 from neuro_engine.meter.time_steps import StepFollower
 from neuro_engine.meter.watcher import Watcher
 from neuro_engine.precision import Precision
@@ -35,28 +39,33 @@ from neuro_engine.uncounted import find_uncounted_layers
 
 
 class Recorder:
-    """Counts a module while `watch` lasts. Each forward pass adds a step and its examples to a trace.
+    """Counts a module while `watch` lasts. Each batch adds a step and its examples to a trace.
 
     Args:
         module: any module.
-        training: gets the passes that have gradients.
+        training: gets the batches that have gradients, and the declared ones with an update.
         prediction: gets the others.
         coverage: of this module. It gets what is missing from the traces.
         zeros: what counts as zero.
-        examples: size of each batch; 0 finds it out.
+        examples: size of each batch that is not declared; 0 guesses it.
+
+    Attributes:
+        is_declared: whether a declared batch is open.
     """
 
     def __init__(
-        self, module: nn.Module, training: Trace, prediction: Trace, coverage: Coverage, zeros: Zeros, examples: int = 0
+        self, module: nn.Module, training: Tally, prediction: Tally, coverage: Coverage, zeros: Zeros, examples: int = 0
     ) -> None:
         self._module, self._coverage, self._examples = module, coverage, examples
-        self._traces = {True: training, False: prediction}
+        self._training, self._prediction = training, prediction
+        self._batch = Batch(training, BatchSize())
+        self.is_declared = False
         self._parts = list_parts(module)
         self._modules = {part.name: part.module for part in self._parts}
-        self._engine_layers = list(engine_layers(module))
+        self._engine_layers = [(name, x) for name, x in list_modules(module).items() if isinstance(x, EngineLayer)]
         self._origins = OriginTable()
         self._watcher = Watcher(
-            ForwardPass(training, coverage, is_closed=True), self._origins, zeros, self._add_gradient
+            ForwardPass(training.trace, coverage, is_closed=True), self._origins, zeros, self._add_gradient, globals()
         )
         self._watcher.keeps_order = bool(self._engine_layers)
         self._steps: StepFollower | None = None
@@ -74,7 +83,9 @@ class Recorder:
                 stack.callback(vars(layer).update, name=layer.name, analog_input=layer.analog_input)
                 path = shorten_name(self._module, name)
                 layer.name = self._coverage.owners.setdefault(path, path or "layer")
-            if any(map(_is_compiled, self._module.modules())):  # compiled code calls no functions that a mode sees
+            if any(
+                map(_is_compiled, list_modules(self._module).values())
+            ):  # compiled code calls no functions that a mode sees
                 stack.enter_context(torch.compiler.set_stance("force_eager"))
             stack.enter_context(intercept_calls(self._parts, self._handle_call))
             stack.callback(setattr, self, "_is_watching", False)
@@ -82,8 +93,38 @@ class Recorder:
             self._is_watching = True
             yield
 
+    @contextmanager
+    def declare(self, size: BatchSize) -> Iterator[None]:
+        """Context manager: all calls are one batch of this size."""
+        self.flush()
+        self._batch = Batch(Tally(), size)
+        self._steps = None
+        self.is_declared = True
+        try:
+            yield
+        finally:
+            self._end_pass()
+            if self._batch.tally is not self._training:
+                self._batch.move_to(self._prediction)
+            self.is_declared = False
+            self.flush()
+
+    def begin_update(self) -> int:
+        """An update makes a declared batch one of training. Returns the number of such batches so far."""
+        self.flush()
+        if not self._batch.passes:
+            return self._training.trace.steps
+        self._batch.move_to(self._training)
+        return self._training.trace.steps + 1
+
     def flush(self) -> None:
-        """End the current pass, and put all counts into the traces."""
+        """End the current pass, and its batch unless that is declared. Put their counts into the traces."""
+        self._end_pass()
+        if not self.is_declared:
+            self._batch.record()
+            self._batch = Batch(self._training, BatchSize())
+
+    def _end_pass(self) -> None:
         self._watcher.forward.close()
         while self._with_gradients:
             self._with_gradients.popitem()[0].record_backward()
@@ -105,7 +146,7 @@ class Recorder:
         if not self._watcher.running:
             return self._run_outermost(part, forward, args, kwargs)
         if self._thread != threading.get_ident():
-            self._coverage.gaps["calls from a second thread"] = None
+            self._coverage.gaps["calls from a second thread"] = True
             return forward(*args, **kwargs)
         return self._run_part(part, forward, args, kwargs)
 
@@ -121,7 +162,7 @@ class Recorder:
                 self._origins.set(x, INPUT)
         is_whole = not part.name or watcher.forward.is_repeat
         if not is_whole:
-            coverage.gaps["the code between the calls of the layers"] = None
+            coverage.gaps["the code between the calls of the layers"] = True
         watcher.has_gradients = torch.is_grad_enabled()
         watcher.is_audited = part.module.training not in coverage.audited_modes
         with ExitStack() as stack:
@@ -150,22 +191,37 @@ class Recorder:
         last = self._watcher.forward
         if torch._C._current_graph_task_id() != -1:  # a checkpoint computes a part again
             last.close()
-            self._watcher.forward = ForwardPass(self._traces[True], self._coverage, last.examples, is_repeat=True)
+            size = BatchSize(last.size.examples)
+            self._watcher.forward = ForwardPass(self._training.trace, self._coverage, size, is_repeat=True)
+            self._batch.repeats.append(self._watcher.forward)
             self._steps = None
-            return
-        if self._steps is not None and self._steps.continues(part.module, inputs, self._origins):
-            return
+        elif not self._continues_pass(part, inputs):
+            self._begin_pass(part, inputs)
+
+    def _continues_pass(self, part: Part, inputs: Sequence[Tensor]) -> bool:
+        if not self.is_declared:
+            return self._steps is not None and self._steps.continues(part.module, inputs, self._origins)
+        last = self._watcher.forward
+        return not (last.is_closed or last.is_repeat) and self._watcher.has_gradients == torch.is_grad_enabled()
+
+    def _begin_pass(self, part: Part, inputs: Sequence[Tensor]) -> None:
         self.flush()
-        forward = ForwardPass(self._traces[torch.is_grad_enabled()], self._coverage, self._examples)
+        if not self.is_declared:
+            tally = self._training if torch.is_grad_enabled() else self._prediction
+            self._batch = Batch(tally, BatchSize(self._examples))
+        elif torch.is_grad_enabled():
+            self._batch.move_to(self._training)
+        forward = ForwardPass(self._batch.tally.trace, self._coverage, self._batch.declared)
         forward.input_shape = inputs[0].shape if inputs else ()
+        self._batch.passes.append(forward)
         self._watcher.forward = forward
-        has_all_steps = is_engine_module(part.module)
+        has_all_steps = self.is_declared or is_engine_module(part.module)
         self._steps = None if has_all_steps else StepFollower(forward, part.module, self._modules)
         self._mark_parameters()
 
     def _mark_parameters(self) -> None:
         counted = {parameter for _, layer in self._engine_layers for parameter in layer.parameters()}
-        for name, parameter in self._module.named_parameters():
+        for name, parameter in list_parameters(self._module).items():
             if parameter not in counted:
                 size = 0 if nn.parameter.is_lazy(parameter) else parameter.numel()
                 self._origins.set(parameter, make_origin(weight=WeightId(size, shorten_name(self._module, name))))
@@ -177,6 +233,8 @@ class Recorder:
         is_first_call = part not in self._seen
         if is_first_call:
             self._begin_part(part, args)
+        if isinstance(part.module, ModuleCall) and args and not self.is_declared:
+            self._batch.declared = self._watcher.forward.declared = BatchSize(*part.module.measure_batch(args[0]))
         running.append(part)
         try:
             if part.neurons is not None:
@@ -190,7 +248,16 @@ class Recorder:
             self._mark_our_output(part, args, output)
         elif args and isinstance(output, Tensor) and self._origins.get(output) is UNKNOWN:
             self._inspect_opaque(part, args[0], output)
+        self._watcher.forward.returned_modules.add(part.name)
+        if part.name in self._watcher.forward.signed_modules:
+            self._observe_outputs(part, output)
         return output
+
+    def _observe_outputs(self, part: Part, output: Any) -> None:
+        with hide_operations():
+            for position, x in enumerate(find_tensors(output)):
+                if (origin := self._origins.get(x)).spikes:
+                    self._watcher.forward.signed_outputs[part.name, position].add(x, origin)
 
     def _begin_part(self, part: Part, args: tuple[Any, ...]) -> None:
         self._seen.add(part)
@@ -201,9 +268,11 @@ class Recorder:
                     follow(dict(module.named_children()).get("layers", module), True)  # a network asks its chain
             for name in find_uncounted_layers(module):
                 path = f"{part.name}.{shorten_name(module, name)}" if module._modules else part.name
-                self._coverage.gaps[path.removeprefix(".")] = None
+                self._coverage.gaps[path.removeprefix(".")] = True
         elif part.role is Role.WATCHED and part.name and _has_own_work(module):
             self._coverage.idle_modules.setdefault(part.title, True)
+            if _has_matrix(module) and not isinstance(module, nn.Embedding | nn.LayerNorm | nn.RMSNorm):
+                self._coverage.weighted_modules.add(part.title)
 
     def _run_neurons(self, part: Part, layer: NeuronLayer, run: Callable[[], Any], arguments: tuple[Any, ...]) -> Any:
         watcher, coverage = self._watcher, self._coverage
@@ -218,7 +287,7 @@ class Recorder:
                 watcher.__enter__()
         else:
             output = run()
-            if not watcher.recent_layers and all(parameter.dim() < 2 for parameter in part.module.parameters()):
+            if not watcher.recent_layers and not _has_matrix(part.module):
                 coverage.plain_neurons.add(part.name)
         sources = given.currents.union(watcher.recent_layers)
         if any(watcher.forward.synapses[name].inputs == {given} for name in watcher.recent_layers):
@@ -259,23 +328,33 @@ class Recorder:
 
 
 @contextmanager
-def record_module(module: nn.Module, trace: Trace | None, coverage: Coverage, precision: Precision) -> Iterator[None]:
+def record_module(
+    module: nn.Module, trace: Trace | None, coverage: Coverage, precision: Precision, size: BatchSize | None = None
+) -> Iterator[None]:
     """Context manager: count all passes of a module into one trace, as `SpikingNetwork.recording` does.
 
-    The caller sets the trace's steps and samples, and scales the loss as the precision needs it.
+    The caller sets the trace's steps and samples, and scales the loss as the precision needs it. With a `size`, all
+    passes are one batch.
     """
     with round_products(precision):
         if trace is None:
             yield
             return
         steps, samples = trace.steps, trace.samples
-        with Recorder(module, trace, trace, coverage, Zeros.of(precision)).watch():
+        tally = Tally(trace)
+        recorder = Recorder(module, tally, tally, coverage, Zeros.of(precision))
+        with recorder.watch(), nullcontext() if size is None else recorder.declare(size):
             yield
         trace.steps, trace.samples = steps, samples
 
 
 def _is_compiled(module: nn.Module) -> bool:
     return "_orig_mod" in module._modules or module._compiled_call_impl is not None
+
+
+def _has_matrix(module: nn.Module) -> bool:
+    with hide_operations():
+        return any(nn.parameter.is_lazy(x) or x.dim() > 1 for x in list_parameters(module).values())
 
 
 def _has_own_work(module: nn.Module) -> bool:

@@ -3,12 +3,10 @@
 from __future__ import annotations
 
 import re
-import sys
 import weakref
 from collections.abc import Callable, Hashable, Mapping
 from contextlib import AbstractContextManager, nullcontext
 from functools import partial
-from types import FrameType
 from typing import Any, TypeAlias
 
 import torch
@@ -19,6 +17,7 @@ from torch.utils._pytree import tree_map_only
 
 from neuro_engine.interop.module_copy import find_tensors
 from neuro_engine.meter import neurons
+from neuro_engine.meter.call_sites import find_site
 from neuro_engine.meter.composites import REWRITTEN
 from neuro_engine.meter.counters import ProductCounter, SynapseCounter, Zeros
 from neuro_engine.meter.forward_pass import ForwardPass, choose_free_name
@@ -47,6 +46,7 @@ class Watcher(TorchFunctionMode):
         origins: has those of the parameters and the inputs, and gets all others.
         zeros: what counts as zero.
         on_gradient: called in backward passes.
+        caller_globals: the globals of the code that calls the forward methods.
 
     Attributes:
         running: the parts whose forward methods run, the innermost last.
@@ -57,8 +57,16 @@ class Watcher(TorchFunctionMode):
         keeps_order: whether other layers count into the same trace, so that each layer must take its place at once.
     """
 
-    def __init__(self, forward: ForwardPass, origins: OriginTable, zeros: Zeros, on_gradient: GradientHandler) -> None:
+    def __init__(
+        self,
+        forward: ForwardPass,
+        origins: OriginTable,
+        zeros: Zeros,
+        on_gradient: GradientHandler,
+        caller_globals: object,
+    ) -> None:
         super().__init__()
+        self._caller_globals = caller_globals
         self.forward, self._origins, self._zeros, self._on_gradient = forward, origins, zeros, on_gradient
         self.running: list[Part] = []
         self.recent_layers: list[str] = []
@@ -132,7 +140,7 @@ class Watcher(TorchFunctionMode):
         if call is None or not call[0].numel():
             return None
         if {call[0].layout, call[1].layout} != {torch.strided}:
-            self.forward.coverage.gaps[f"a sparse product in {self.running[-1].title}"] = None
+            self._name_sparse_product()
             return None
         if isinstance(call, Contraction):
             left, right = self._origins.get(call.left), self._origins.get(call.right)
@@ -142,13 +150,32 @@ class Watcher(TorchFunctionMode):
             call = (call.swap() if is_left_weight else call).to_synapse()
         return self._count_synapse(call, output)
 
+    def _multiply_sparse(self, func: Function, args: _Arguments, kwargs: _Keywords) -> Any:
+        self._name_sparse_product()
+        with self._pause_audit():
+            return self._run_plainly(func, args, kwargs)
+
+    def _name_sparse_product(self) -> None:
+        self.forward.coverage.gaps[f"a sparse product in {self.running[-1].title}"] = True
+
+    def _multiply_elements(self, func: Function, args: _Arguments, kwargs: _Keywords) -> Any:
+        """In `(x[:, None] * weight).sum(-1)`, each input meets many weights. These are synapses, but not counted."""
+        output = self._gate(func, args, kwargs)
+        part = self.running[-1]
+        if self.is_audited and part.role is Role.WATCHED and len(args) == 2:
+            for x, weight in (args, args[::-1]):
+                is_matrix = self._origins.get(weight).weight and sum(size > 1 for size in weight.shape) > 1
+                if is_matrix and self._origins.get(x).is_signal and output.numel() > x.numel():
+                    self.forward.coverage.hidden_ops[part.title] += output.numel()
+        return output
+
     def _count_synapse(self, call: SynapseCall, output: Tensor) -> Origin | None:
         source, weight = self._origins.get(call.input), self._origins.get(call.weight).weight
         if weight is not None:
             title = self._title_weights(weight.name, call.weight) + (".weights" if source.weight else "")
             name = self._name_layer(title, (title, call.wiring, call.weight.storage_offset()))
             self.forward.coverage.owners.setdefault(weight.name, name)
-        elif (site := _find_site()) is not None:
+        elif (site := find_site(self._caller_globals)) is not None:
             name = self._name_layer(self._title_product(), (self.running[-1], site, call.wiring))
         else:
             return None
@@ -162,7 +189,7 @@ class Watcher(TorchFunctionMode):
         return make_origin(frozenset([name]))
 
     def _count_pair(self, call: Contraction, origins: tuple[Origin, Origin], output: Tensor) -> Origin | None:
-        if (site := _find_site()) is None:
+        if (site := find_site(self._caller_globals)) is None:
             return None
         name = self._name_layer(self._title_product(), (self.running[-1], site))
         counter = self.forward.synapses.get(name) or self._add_counter(name, ProductCounter())
@@ -269,6 +296,8 @@ class Watcher(TorchFunctionMode):
         membrane, threshold = operands[:2] if func in neurons.ABOVE else operands[1::-1]
         origin = self._origins.get(membrane)
         output = self._run_plainly(func, args, kwargs)
+        if func in neurons.BELOW:
+            self._allow_signs()
         name = self._count_spikes(origin, output, output)
         if name and isinstance(threshold, int | float) and threshold == 0 and not origin.spikes:
             self._compared = weakref.ref(membrane), name
@@ -278,6 +307,7 @@ class Watcher(TorchFunctionMode):
         origin = self._origins.get(args[0] if args else kwargs.get("input"))
         output = self._run_plainly(func, args, kwargs)
         if origin.is_signal:
+            self._allow_signs()
             self._count_spikes(origin, output, output > 0)
         return output
 
@@ -286,10 +316,14 @@ class Watcher(TorchFunctionMode):
         origin = self._origins.get(args[0] if args else kwargs.get("input"))
         output = self._run_plainly(func, args, kwargs)
         if origin.is_signal and isinstance(output, Tensor) and output.numel():
+            self._allow_signs()
             most = float(output.detach().amax())
             if most <= neurons.MAX_SPIKES and self._count_spikes(origin, output, output > 0, int(most)):
                 self._origins.set(output, join_origins(self._origins.get(output), origin))
         return output
+
+    def _allow_signs(self) -> None:
+        self.forward.signed_modules.add(self.running[-1].name)
 
     def _gate(self, func: Function, args: _Arguments, kwargs: _Keywords) -> Any:
         """`x * (x > 0)` is a ReLU."""
@@ -312,29 +346,18 @@ class Watcher(TorchFunctionMode):
             return None
         if not (origin.currents or (origin.is_signal and neurons.is_named_like_neurons(part.module))):
             return None
-        if (site := _find_site()) is None:
+        if (site := find_site(self._caller_globals)) is None:
             return None
         name = NeuronsId(part.name, site, origin.currents)
         with hide_operations():
             count = int(torch.count_nonzero(fired))
         counts = Population(output.shape, True, 0, 1, output.numel(), count, max(1, max_spikes))
+        self.forward.note_threshold(name)
         self.forward.add_neurons(name, counts)
         self.forward.note_quantisers(origin.spikes, name)
         self._credit_running()
         self._origins.set(output, make_origin(spikes=frozenset([name])))
         return name
-
-
-def _find_site() -> tuple[int, ...] | None:
-    """The place of the running call within the innermost module. None if NeuroFed's layers have made the call."""
-    frame: FrameType | None = sys._getframe(2)
-    site: list[int] = []
-    while frame is not None and (source := frame.f_globals.get("__name__", "")) != "neuro_engine.meter.recorder":
-        if source.startswith("neuro_engine.engines."):
-            return None
-        site += id(frame.f_code), frame.f_lasti
-        frame = frame.f_back
-    return tuple(site)
 
 
 def _hook_gradient(output: Tensor, handle: Callable[[Tensor], None]) -> None:
@@ -362,6 +385,7 @@ def _pass_on_gradients(outputs: tuple[Tensor, ...], gradients: Any) -> None:
 
 
 _ADDING = list_functions("addmm baddbmm addmv")
+_SPARSE = list_functions("smm hspmm sspaddmm") | {torch.sparse.mm, torch.sparse.addmm}
 _CREATING = "zeros_like ones_like empty_like full_like rand_like randn_like new_zeros new_ones new_empty new_full"
 _HANDLERS: Mapping[Function, _Handler] = {
     **dict.fromkeys(list_functions(f"{_CREATING} size dim numel"), Watcher._create),
@@ -374,5 +398,7 @@ _HANDLERS: Mapping[Function, _Handler] = {
     **dict.fromkeys(neurons.ABOVE | neurons.BELOW, Watcher._compare),
     **dict.fromkeys(neurons.STEPS, Watcher._step),
     **dict.fromkeys(neurons.ROUNDINGS, Watcher._round),
-    **dict.fromkeys(list_functions("mul where"), Watcher._gate),
+    **dict.fromkeys(list_functions("where"), Watcher._gate),
+    **dict.fromkeys(list_functions("mul"), Watcher._multiply_elements),
+    **dict.fromkeys(_SPARSE, Watcher._multiply_sparse),
 }

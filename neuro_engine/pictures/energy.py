@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections import defaultdict
+from dataclasses import replace
 from typing import Final
 
 from neuro_engine.cost import Component, Cost, cost
@@ -22,6 +23,7 @@ from neuro_engine.pictures.canvas import (
     shorten,
 )
 from neuro_engine.studies.profile import Profile
+from neuro_engine.trace import Trace
 
 _PARTS: Final = {**{NAMES[engine]: colour for engine, colour in COLOURS.items()}, "DRAM": DRAM}
 _SAVED: Final = "saved by zeros"
@@ -33,12 +35,20 @@ _ROWS_HEIGHT: Final = 300
 
 def split_energy(step: Profile) -> dict[str, dict[str, float]]:
     """Joules of each layer: on the chip by engine, in the DRAM, and how many more a step without zeros would take."""
-    dense_trace = synthetic_trace(step.shape, Sparsity(1.0, 1.0, 1.0, 1.0), step.batch, step.optimizer_moments)
-    dense = _sum_by_layer(cost(dense_trace, step.chip, byte_hops=step.schedule.byte_hops))
+    dense = _sum_by_layer(cost(_make_dense_trace(step), step.chip, byte_hops=step.schedule.byte_hops))
     return {
         layer: {**parts, _SAVED: max(0.0, sum(dense[layer].values()) - sum(parts.values()))}
         for layer, parts in _sum_by_layer(step.cost).items()
     }
+
+
+def _make_dense_trace(step: Profile) -> Trace:
+    if step.counted is None:
+        return synthetic_trace(step.shape, Sparsity(1.0, 1.0, 1.0, 1.0), step.batch, step.optimizer_moments)
+    dense = step.trace.copy_shapes()
+    for layer, engine, count in step.trace:
+        dense.record(layer, engine, replace(count, executed_ops=count.dense_ops))
+    return dense
 
 
 def draw_energy(layers: dict[str, dict[str, float]], width: int) -> str:

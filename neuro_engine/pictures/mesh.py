@@ -35,6 +35,7 @@ def draw_mesh(step: Profile, width: int) -> str:
     shares = {
         layer: core_shares(step.shape.layers[layer], split, chip.lanes.fp_rows)
         for layer, split in zip(stage.layers, stage.splits, strict=True)
+        if layer in step.shape.layers  # a counted step also has neurons without synapses
     }
     cores = [_Core(0.0)] * min(chip.cores.count, MAX_CORES)
     for number, engines in run.utilisation.items():

@@ -16,6 +16,7 @@ from neuro_engine.cost.cycles import describe_step, plan_trace
 from neuro_engine.cost.energy import EnergyTable
 from neuro_engine.cost.networks.shape import NetworkShape
 from neuro_engine.cost.noc import NocParameters
+from neuro_engine.cost.prediction import resolve_prediction
 from neuro_engine.cost.sparsity import Sparsity
 from neuro_engine.cost.synthetic import synthetic_trace
 from neuro_engine.mapping import (
@@ -48,6 +49,7 @@ class Profile:
         schedule: when each task runs.
         optimizer_moments: numbers that the optimizer keeps for each weight.
         kept_layers: the layers whose activations stay in the state buffers.
+        counted: the trace that the step is from; None if it is modelled from shape and sparsity.
     """
 
     shape: NetworkShape
@@ -61,6 +63,12 @@ class Profile:
     schedule: Schedule
     optimizer_moments: int = 1
     kept_layers: tuple[str, ...] = ()
+    counted: Trace | None = None
+
+    @property
+    def is_prediction(self) -> bool:
+        """Whether the step is a batch of predictions, and not one of training."""
+        return self.counted is not None and self.counted.is_prediction
 
     @property
     def seconds(self) -> float:
@@ -76,6 +84,7 @@ def profile(
     *,
     optimizer_moments: int = 1,
     samples: int | None = None,
+    counted: Trace | None = None,
 ) -> Profile:
     """Profile one training step.
 
@@ -87,14 +96,19 @@ def profile(
         optimizer_moments: as in `synthetic_trace`.
         samples: number of samples in a micro-batch; None for the plan of runs and sweeps. With a number, weights that
             do not fit the cores are read again for each micro-batch, and a batch norm sees only one.
+        counted: the trace of one batch of this network, which replaces the modelled one. It may be a prediction.
 
     Raises:
         ValueError: if the batch is not a multiple of `samples`, or as in `check_fits` and `synthetic_trace`.
     """
     check_fits(shape, chip)
     sparsity = sparsity or Sparsity.assumed(shape)
-    trace = synthetic_trace(shape, sparsity, batch, optimizer_moments)
-    needed = needed_fractions(shape, sparsity)
+    if counted is None:
+        trace = synthetic_trace(shape, sparsity, batch, optimizer_moments)
+        needed = needed_fractions(shape, sparsity)
+    else:
+        trace, chip = resolve_prediction(counted, chip)
+        needed = {}
     if samples is not None and (samples < 1 or batch % samples):
         raise ValueError(f"expected a micro-batch size that divides the batch of {batch}, got {samples}")
     buffers = plan_buffers(trace, chip, batch // samples if samples else None)
@@ -112,7 +126,9 @@ def profile(
     step_cost = replace(step_cost, cycles=math.ceil(run.cycles), core_cycles=core_cycles)
     samples = math.ceil(batch / plan.setup.micro_batches)
     kept = tuple(layer.name for layer in work if layer.activations.is_kept)
-    return Profile(shape, chip, batch, sparsity, trace, step_cost, samples, plan.mapping, run, optimizer_moments, kept)
+    return Profile(
+        shape, chip, batch, sparsity, trace, step_cost, samples, plan.mapping, run, optimizer_moments, kept, counted
+    )
 
 
 def divide_batch(work: tuple[LayerWork, ...], micro_batches: int) -> tuple[LayerWork, ...]:

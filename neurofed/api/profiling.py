@@ -37,7 +37,7 @@ class Profile:
             `executed_ops`, `energy_j` and `dram_bytes`.
         uncounted_layers: the layers that the host computes, which are missing from the cost.
         notes: what to know about these numbers.
-        counted_share: fraction of the synaptic operations that the cost includes.
+        counted_share: fraction of the synaptic operations that the cost includes; None if it is unknown.
     """
 
     chip: str
@@ -49,7 +49,7 @@ class Profile:
     layers: list[dict[str, Any]]
     uncounted_layers: list[str]
     notes: list[str]
-    counted_share: float = 1.0
+    counted_share: float | None = 1.0
 
     def __repr__(self) -> str:
         return "\n".join([self._summarize(), *format_layer_costs(self.layers), *self.notes])
@@ -122,7 +122,6 @@ def profile(
     cost, uncounted = group.compute_cost(step.last_trace), network.uncounted_layers()
     totals = cost.energy_j, cost.seconds(emulated), cost.cycles, cost.dram_total_bytes
     share = network.coverage.counted_share if network.coverage else 1.0
-    assert share is not None
     notes = [*task.list_notes(), describe_counted_share(share), *([describe_uncounted(uncounted)] if uncounted else [])]
     notes += filter(None, [*describe_slow_layers(network), describe_adders(emulated)])
     layers = list_layer_costs(step.last_trace, cost)

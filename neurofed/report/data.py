@@ -27,7 +27,7 @@ from neurofed.report.gain import summarize_bursts, summarize_gain
 from neurofed.report.own_data import count_trained_examples, summarize_private_data, summarize_standing_run
 from neurofed.report.privacy import summarize_guarantee
 from neurofed.report.quality import assess_model, compute_interval, find_warnings
-from neurofed.report.step import summarize_step
+from neurofed.report.step import summarize_operation_energy, summarize_step
 from neurofed.scoring.best import MAIN_SCORES, PSNR
 from neurofed.v1.control_pb2 import RunSpec
 from neurofed.v1.monitor_pb2 import RoundView, Snapshot, WorkerRound
@@ -56,6 +56,7 @@ PROVENANCE: Final[Mapping[str, str]] = {
     "ops": "counted",
     "energy_j": "modelled",
     "backbone_j": "modelled",
+    "operation_energy": "modelled",
     "energy_by_part": "modelled",
     "dram_bytes": "modelled",
     "dram_by_class": "modelled",
@@ -113,6 +114,7 @@ def report_data(snapshot: Snapshot) -> JsonObject:
     if snapshot.hand_over.automatic and not snapshot.hand_over.model_round:
         initial["model_sha256"] = snapshot.hand_over.model_sha256
     quality = assess_model(snapshot)
+    step = summarize_step(snapshot)
     return {
         **_describe_run(snapshot),
         "headline": headline(snapshot),
@@ -129,7 +131,8 @@ def report_data(snapshot: Snapshot) -> JsonObject:
             **_break_down_costs(snapshot),
             "workers": _total_by_worker(rounds),
         },
-        "step": summarize_step(snapshot),
+        "step": step,
+        "operation_energy": summarize_operation_energy(step),
         "fleet": [
             {
                 "name": w.name,

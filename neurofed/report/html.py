@@ -21,6 +21,7 @@ from neurofed.report.charts import ChartLine, bar_chart, filter_drawable, legend
 from neurofed.report.classes import list_score_cards, render_classes, render_warnings
 from neurofed.report.data import JsonObject
 from neurofed.report.gain import list_gain_lines
+from neurofed.report.operation_energy import CHIP_DIFFERENCE, render_operation_energy
 from neurofed.report.own_data import score_range
 from neurofed.report.page import (
     PROVENANCE_LEGEND,
@@ -62,6 +63,7 @@ def render_html(report: JsonObject, images: Mapping[str, bytes] = MappingProxyTy
         _render_samples(report, images),
         _render_step(report),
         _render_chip_costs(report),
+        _render_example_energy(report),
         _render_firing_rates(report),
         *_render_tables(report),
         _render_footer(report),
@@ -302,6 +304,18 @@ def _render_chip_costs(report: JsonObject) -> str:
     )
     remark = f'<div class="sheet"><p>{escape(text)}</p></div>' if (text := final.get("cost_remark")) else ""
     return render_section("Cost on the chips", about, filter(None, figures), remark)
+
+
+def _render_example_energy(report: JsonObject) -> str:
+    figures, step = report.get("operation_energy"), report.get("step")
+    if not (figures and step):
+        return ""
+    layers = "The layers of a training step"
+    if report["final"]["backbone_j"]:
+        layers += ", without the frozen backbone"
+    about = f"{layers}, with the densities of round {step['round']}. In the last row, {CHIP_DIFFERENCE}."
+    table = render_operation_energy(figures, step["chip"] or "the workers' chip", "modelled")
+    return render_section("Energy of one example", about, [], table)
 
 
 def _render_firing_rates(report: JsonObject) -> str:

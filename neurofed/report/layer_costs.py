@@ -47,7 +47,11 @@ def list_layer_costs(trace: Trace, cost: Cost) -> list[dict[str, Any]]:
 
 def format_layer_costs(layers: Sequence[Mapping[str, Any]]) -> list[str]:
     """The lines of the table."""
-    rows = [[title for title, _, _ in _COLUMNS.values()], *_format_cells(layers)]
+    return align_columns([[title for title, _, _ in _COLUMNS.values()], *_format_cells(layers)])
+
+
+def align_columns(rows: Sequence[Sequence[str]]) -> list[str]:
+    """The lines of a table whose first column has names, and the others numbers."""
     first, *widths = (max(map(len, column)) for column in zip(*rows, strict=True))
     return ["  ".join([name.ljust(first), *map(str.rjust, cells, widths)]) for name, *cells in rows]
 

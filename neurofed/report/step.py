@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Mapping
+from contextlib import suppress
+from dataclasses import asdict
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
@@ -12,6 +14,7 @@ from neurofed.options.cost_rule import CostRule, apply_cost_rule
 from neurofed.v1.monitor_pb2 import RoundView, Snapshot
 
 if TYPE_CHECKING:
+    from neuro_engine.chip import Chip
     from neuro_engine.studies.measured_step import MeasuredStep
 
 _WIDTHS: Final = {"small-screen": 330, "medium-screen": 570, "large-screen": 1170}
@@ -65,6 +68,31 @@ def read_step(step: Mapping[str, Any], run_id: str) -> MeasuredStep:
     return MeasuredStep.read(step["counts"], run_id, f"measured: round {step['round']} of the run {run_id}")
 
 
+def summarize_operation_energy(step: Mapping[str, Any] | None) -> dict[str, float | None] | None:
+    """`operation_energy` of a report: the fields of an `OperationEnergy`. None without valid counts of a step."""
+    if not (step and step["counts"]):
+        return None
+    from neuro_engine.cost.operation_energy import compute_operation_energy
+    from neuro_engine.cost.synthetic import synthetic_trace
+    from neuro_engine.meter.tally import Tally
+
+    chip = None
+    with suppress(ValueError):  # the workers have a chip's file of their own, or the run's file is gone
+        chip = _load_chip(step)
+    try:
+        measured = read_step(step, "run")
+        trace = synthetic_trace(measured.shape, measured.sparsity, measured.batch)
+        return asdict(compute_operation_energy(Tally(trace), chip))
+    except (ValueError, ArithmeticError):
+        return None
+
+
+def _load_chip(step: Mapping[str, Any]) -> Chip:
+    from neuro_engine.chip import Chip
+
+    return apply_cost_rule(Chip.load(step["chip"]), step.get("cost_rule", CostRule.V0_7))
+
+
 def draw_step(step: Mapping[str, Any] | None) -> DrawnStep:
     """The pictures of `summarize_step`. Wrong counts never cost a run its report."""
     if not step:
@@ -85,13 +113,12 @@ def draw_step(step: Mapping[str, Any] | None) -> DrawnStep:
 
 
 def _draw_schedule(step: Mapping[str, Any]) -> DrawnStep:
-    from neuro_engine.chip import Chip
     from neuro_engine.pictures.energy import draw_energy, split_energy
     from neuro_engine.pictures.mesh import draw_mesh
     from neuro_engine.pictures.timeline import draw_timeline
     from neuro_engine.studies.bottleneck import describe_bottleneck
 
-    chip = apply_cost_rule(Chip.load(step["chip"]), step.get("cost_rule", CostRule.V0_7))
+    chip = _load_chip(step)
     profile, is_long = read_step(step, "run").profile(chip), chip.noc.columns > _MOST_COLUMNS
     timeline = partial(draw_timeline, profile.schedule, frequency_hz=chip.clock.frequency_hz)
     about = (

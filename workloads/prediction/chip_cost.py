@@ -2,21 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Container, Mapping
-from dataclasses import replace
-from itertools import pairwise
-from typing import Final
-
 from neuro_engine.chip import Chip
-from neuro_engine.chip.schema import ActivationPolicy, MembranePolicy
 from neuro_engine.cost import Cost, cost
-from neuro_engine.cost.arrays import input_steps
-from neuro_engine.cost.bit_planes import count_planes
-from neuro_engine.cost.dram import list_resident_tensors
-from neuro_engine.trace import Engine, TensorClass, TensorCount, Trace
+from neuro_engine.cost.prediction import disable_recomputing, drop_membrane_writes, trim_to_prediction
+from neuro_engine.trace import Trace
 
-_MAPS: Final = (TensorClass.INPUT, TensorClass.SPIKES, TensorClass.CURRENT)
-_Tensors = Mapping[TensorClass, TensorCount]
+__all__ = ["compute_forward_cost", "drop_membrane_writes", "prediction_cost"]
 
 
 def prediction_cost(trace: Trace, chip: Chip) -> Cost:
@@ -29,83 +20,6 @@ def prediction_cost(trace: Trace, chip: Chip) -> Cost:
     return compute_forward_cost(trim_to_prediction(trace, chip), chip)
 
 
-def trim_to_prediction(trace: Trace, chip: Chip) -> Trace:
-    """A forward pass without the bytes that only training moves."""
-    forward = drop_membrane_writes(trace, trace.layers)
-    if chip.policy.activations is ActivationPolicy.RESIDENT:  # the plan of the buffers decides, as in training
-        return forward
-    return _keep_maps_on_chip(forward, chip)
-
-
 def compute_forward_cost(forward: Trace, chip: Chip) -> Cost:
     """The cost of a trace that has only forward passes."""
     return cost(forward, disable_recomputing(chip))
-
-
-def disable_recomputing(chip: Chip) -> Chip:
-    """The chip for passes without BP. With the membrane policy `recompute`, FP would run twice."""
-    return replace(chip, policy=replace(chip.policy, membrane=MembranePolicy.STORE16))
-
-
-def drop_membrane_writes(trace: Trace, layers: Container[str]) -> Trace:
-    """A trace in which these layers do not store their membranes, because no BP will read them."""
-    changed = _copy_shapes(trace)
-    for layer, engine, count in trace:
-        writes = dict(count.writes)
-        if layer in layers and TensorClass.SPIKES in writes:  # the membrane of a readout is its output
-            writes.pop(TensorClass.MEMBRANE, None)
-        changed.record(layer, engine, replace(count, writes=writes))
-    return changed
-
-
-def _keep_maps_on_chip(trace: Trace, chip: Chip) -> Trace:
-    """A trace without the bytes of the maps that fit the input buffers. No WG needs them later.
-
-    A trace has no edges, so a layer is taken to read the one before it. The output of a readout leaves the chip.
-    """
-    buffer_bits = 8 * chip.memory.spike_in_buffer_bytes * chip.cores.count
-    has_resident_weights = TensorClass.WEIGHTS in list_resident_tensors(trace, chip)
-
-    def fits(tensors: _Tensors, layer: str, *, is_input: bool) -> bool:
-        count = sum((tensors[kind] for kind in _MAPS if kind in tensors), TensorCount())
-        if not count.elements:
-            return True
-        shape = trace.geometry.get(layer)
-        if shape is None:
-            elements, max_spikes = count.elements // max(1, trace.samples), 1
-        elif is_input:
-            elements, max_spikes = shape.inputs * input_steps(shape), shape.input_spikes
-        else:
-            elements, max_spikes = shape.neurons * shape.steps, shape.output_spikes
-        if not has_resident_weights:  # they are read once for a batch, so the maps of all its samples wait for them
-            elements = count.elements // max(1, trace.steps)
-        bits = count_planes(max_spikes, Engine.FP, chip) or 8 * count.bytes / count.elements
-        return elements * bits <= buffer_bits
-
-    writers = set()
-    readers = set()
-    for writer, reader in pairwise(trace.layers):
-        writes = trace.count(writer, Engine.FP).writes
-        reads = trace.count(reader, Engine.FP).reads
-        is_readout = TensorClass.MEMBRANE in writes
-        if not is_readout and fits(writes, writer, is_input=False) and fits(reads, reader, is_input=True):
-            writers.add(writer)
-            readers.add(reader)
-    changed = _copy_shapes(trace)
-    for layer, engine, count in trace:
-        reads = _drop_map_bytes(count.reads) if layer in readers else count.reads
-        writes = _drop_map_bytes(count.writes) if layer in writers else count.writes
-        changed.record(layer, engine, replace(count, reads=reads, writes=writes))
-    return changed
-
-
-def _drop_map_bytes(tensors: _Tensors) -> _Tensors:
-    return {kind: replace(count, bytes=0) if kind in _MAPS else count for kind, count in tensors.items()}
-
-
-def _copy_shapes(trace: Trace) -> Trace:
-    empty = Trace()
-    empty.steps, empty.samples = trace.steps, trace.samples
-    for layer, shape in trace.geometry.items():
-        empty.describe(layer, shape)
-    return empty

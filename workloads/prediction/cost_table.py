@@ -12,11 +12,11 @@ from neuro_engine.cost.activations import plan_buffers
 from neuro_engine.cost.cycles import EngineLoad, describe_step
 from neuro_engine.cost.dram import dram_traffic
 from neuro_engine.cost.energy import EnergyTable
+from neuro_engine.cost.prediction import disable_recomputing, trim_to_prediction
 from neuro_engine.geometry import Geometry
 from neuro_engine.mapping import MappingSetup
 from neuro_engine.mapping.plan import PredictionTimer
 from neuro_engine.trace import Engine, EngineCount, Trace
-from workloads.prediction.chip_cost import disable_recomputing, trim_to_prediction
 
 _GRID_BITS: Final = 5
 """A table has the numbers of operations with this many significant bits. Neighbours differ by 3 to 6 %."""

@@ -166,6 +166,7 @@ def prepare_module(
             keep_forward=keep_forward,
             check_training=workload.check_training,
         )
+        adapted.call.steps = settings.steps
         return PreparedModule(workload, adapted, collator, sample, tuple(_describe_changes(module, adapted)))
 
     for collator in list_collators(module, sample, workload.collate, settings.steps):

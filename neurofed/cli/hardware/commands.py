@@ -88,6 +88,7 @@ def profile(target: str, chip: str | None, out: Path | None, as_json: bool, **op
     """Model the time, energy and DRAM traffic of one training step of TARGET on a chip.
 
     TARGET is the name of a network, workload:NAME, a .nir file, or a run: its name in runs/, or its folder.
+    It can also be a .json file of `meter.save`, which has its own chip.
     """
     from neurofed.cli.hardware.data import serialize_profile
     from neurofed.cli.hardware.tables import make_console, show_profile
@@ -212,13 +213,16 @@ def _compute_definitions(chip: Chip, networks: str, preset: str) -> Claims:
 
 def _compute_profiles(target: str, chips: Sequence[str], settings: tuple[str, ...], **options: Any) -> list[Profile]:
     from neuro_engine.studies.profile import profile as compute
+    from neuro_engine.trace_scaling import average_steps
     from neurofed.cli.hardware.target import load_chip, load_default_chip, translate_errors
 
     loaded_chips = [load_chip(name, settings) for name in chips] or [load_default_chip(target, settings)]
     network = _load_network(target, **options)
+    counted = None if network.counted is None else average_steps(network.counted)
+    moments = network.optimizer_moments
     with translate_errors(target):
         return [
-            compute(network.shape, chip, network.batch, network.sparsity, optimizer_moments=network.optimizer_moments)
+            compute(network.shape, chip, network.batch, network.sparsity, optimizer_moments=moments, counted=counted)
             for chip in loaded_chips
         ]
 
@@ -231,8 +235,8 @@ def _compute_sweep(
     chip: str | None,
     settings: tuple[str, ...],
     **options: Any,
-) -> tuple[Any, Any, Any]:
-    """Axes, points and Pareto front."""
+) -> tuple[Any, Any, Any, bool]:
+    """Axes, points, Pareto front, and whether they are those of predictions."""
     from neuro_engine.cost.synthetic import synthetic_trace
     from neuro_engine.studies import sweep as engine
     from neuro_engine.studies.profile import needed_fractions
@@ -247,22 +251,33 @@ def _compute_sweep(
         if keys[index] in keys[max(index + 1, len(settings)) :]:
             warn_of_no_effect(text, f"beside another --vary of {keys[index]}")
     network = _load_network(target, **options)
-    trace = synthetic_trace(network.shape, network.sparsity, network.batch, network.optimizer_moments)
+    if network.counted is None:
+        trace = synthetic_trace(network.shape, network.sparsity, network.batch, network.optimizer_moments)
+        needed = needed_fractions(network.shape, network.sparsity)
+    else:
+        click.echo(f"{target}: {network.shape.description}", err=True)
+        trace, needed = network.counted, {}
     with translate_errors("--vary"):
-        swept = engine.sweep(trace, base, combinations, needed_fractions(network.shape, network.sparsity))
-    return axes, swept, engine.pareto_front(swept)
+        swept = engine.sweep(trace, base, combinations, needed)
+    return axes, swept, engine.pareto_front(swept), trace.is_prediction
 
 
 def _load_network(
     target: str, preset: str, batch: int | None, norm: str, steps: int | None, **sparsity_options: Any
 ) -> ProfileTarget:
     """The network, with the batch size and the sparsity of the options."""
-    from neurofed.cli.hardware.target import WORKLOAD_PREFIX, load_sparsity, load_target
+    from neurofed.cli.hardware.target import WORKLOAD_PREFIX, is_meter_file, load_meter_file, load_sparsity, load_target
 
     if batch is not None and not 1 <= batch <= _MAX_BATCH:
         raise ConfigError(f"--batch: expected at least 1 and at most {_MAX_BATCH}, got {batch}")
     if not target.startswith(WORKLOAD_PREFIX):
         warn_of_options("preset", reason=f"on {target}: it is for a TARGET {WORKLOAD_PREFIX}NAME")
+    if is_meter_file(target):
+        for name, value in {"batch": batch, "norm": norm or None, "steps": steps, **sparsity_options}.items():
+            if value is not None:
+                option = name.removesuffix("_file").replace("_", "-")
+                raise ConfigError(f"--{option} cannot change {target!r}, whose work is counted; leave the option out")
+        return load_meter_file(Path(target))
     network = load_target(target, preset, steps, norm)
     return replace(network, batch=batch or network.batch, sparsity=load_sparsity(network, **sparsity_options))
 

@@ -30,6 +30,7 @@ def serialize_profile(profile: Profile) -> JsonObject:
     streamed_bytes = sum(part.bytes for part in dram_traffic(profile.trace, stream_activations(profile.chip)).values())
     return {
         "network": shape.name,
+        "work": _name_work(profile.is_prediction),
         "description": shape.description,
         "shapes_from": shape.source,
         "norm": shape.norm,
@@ -59,8 +60,13 @@ def serialize_profile(profile: Profile) -> JsonObject:
         "gpu": [
             _serialize_comparison(comparison)
             for comparison in compare(reference_costs(shape, profile.batch), streamed_bytes)
+            if not profile.is_prediction  # the GPU's model is one of training
         ],
     }
+
+
+def _name_work(is_prediction: bool) -> str:
+    return "prediction" if is_prediction else "training step"
 
 
 def _list_fitted_or_given(chip: Chip) -> JsonObject:
@@ -95,13 +101,17 @@ def _serialize_roofline(profile: Profile) -> JsonObject:
 
 
 def serialize_sweep(
-    axes: tuple[SweepAxis, ...], points: tuple[SweepPoint, ...], front: tuple[SweepPoint, ...]
+    axes: tuple[SweepAxis, ...],
+    points: tuple[SweepPoint, ...],
+    front: tuple[SweepPoint, ...],
+    is_prediction: bool = False,
 ) -> JsonObject:
     """All points, and the Pareto front."""
     provenance = "modelled: the plan of `profile`, its time by a formula, no energy of the mesh, no area"
     if any(axis.key.endswith("_buffer_bytes") for axis in axes):
         provenance += ". Area and idle leakage are not modelled, so more memory looks free"
     return {
+        "work": _name_work(is_prediction),
         "axes": {axis.key: list(axis.values) for axis in axes},
         "points": [point.row() for point in points],
         "pareto": [point.row() for point in front],

@@ -27,7 +27,7 @@ def make_console() -> TextConsole:
 
 def show_profile(data: JsonObject, console: TextConsole) -> None:
     """Print one training step on one chip: the layers, then the totals with their definitions."""
-    console.print(Text(f"{data['network']} on {data['chip']}, one training step of {data['batch']} samples", "bold"))
+    console.print(Text(f"{data['network']} on {data['chip']}, one {data['work']} of {data['batch']} samples", "bold"))
     console.print(Text(f"{data['description']}; norm {data['norm']}; {units.count(data['parameters'])} parameters"))
     console.print(Text(f"sparsity {data['sparsity']['origin']}; all values below are modelled"))
     if data["chip_remark"]:
@@ -38,7 +38,8 @@ def show_profile(data: JsonObject, console: TextConsole) -> None:
     console.print(_tabulate_mapping(data["schedule"]["stages"]))
     console.print(_tabulate_schedule(data))
     console.print(Text(_describe_buffers(data)))
-    console.print(_tabulate_gpu(data["gpu"], data["streamed_dram_bytes"]))
+    if data["gpu"]:
+        console.print(_tabulate_gpu(data["gpu"], data["streamed_dram_bytes"]))
     console.print(Text(data["bottleneck"], "bold"))
     console.print(Text(_describe_costliest_layer(data["layers"]), "bold"))
 
@@ -46,7 +47,7 @@ def show_profile(data: JsonObject, console: TextConsole) -> None:
 def show_sweep(data: JsonObject, console: TextConsole) -> None:
     """Print the number of points and the Pareto front."""
     front, keys = data["pareto"], list(data["axes"])
-    table = _make_table(f"Pareto front: {len(front)} of {len(data['points'])} points, a sample of a training step")
+    table = _make_table(f"Pareto front: {len(front)} of {len(data['points'])} points, a sample of a {data['work']}")
     for key in keys:
         table.add_column(key.replace(".", ".\n").replace("_", "_\n"), justify="right", no_wrap=True, vertical="bottom")
     _add_columns(table, "time", "energy", "DRAM", "TFLOPS/W\npeak\ndense", "dense\nequiv.", "executed", "system")

@@ -1,4 +1,4 @@
-"""The TARGET of the hardware commands: a named network, a workload's network, a run's, or a NIR file."""
+"""The TARGET of the hardware commands: a named network, a workload, a run, a NIR file, or a meter's result."""
 
 from __future__ import annotations
 
@@ -21,6 +21,7 @@ if TYPE_CHECKING:
     from neuro_engine.chip import Chip
     from neuro_engine.cost.networks import NetworkShape
     from neuro_engine.cost.sparsity import Sparsity
+    from neuro_engine.trace import Trace
     from neurofed.v1.monitor_pb2 import Snapshot
     from workloads.base import FederatedTask
 
@@ -39,12 +40,14 @@ class ProfileTarget:
         batch: default number of samples per training step.
         sparsity: its sparsity: measured if possible, else assumed.
         optimizer_moments: numbers that the optimizer keeps for each weight.
+        counted: all batches that a meter has counted; None for other targets.
     """
 
     shape: NetworkShape
     batch: int
     sparsity: Sparsity
     optimizer_moments: int = 1
+    counted: Trace | None = None
 
 
 @contextmanager
@@ -67,20 +70,57 @@ def load_chip(name: str, settings: tuple[str, ...] = (), option: str = "--chip")
         UnknownChipError: if the chip, the parameter or the value does not exist.
     """
     from neuro_engine.chip import Chip
-    from neuro_engine.studies.sweep import parse_setting
 
     with translate_errors(option):
         chip = Chip.load(name)
+    return _apply_settings(chip, settings)
+
+
+def _apply_settings(chip: Chip, settings: tuple[str, ...]) -> Chip:
+    from neuro_engine.studies.sweep import parse_setting
+
     with translate_errors("--set"):
         return chip.override(dict(parse_setting(chip, text) for text in settings), "given: --set") if settings else chip
 
 
+def is_meter_file(target: str) -> bool:
+    """Whether TARGET names a file of `meter.save`."""
+    return target.lower().endswith(".json") and not _find_run(target)
+
+
+def load_meter_file(path: Path) -> ProfileTarget:
+    """The training that a meter has saved, or else its predictions. Raises `ConfigError` if it has neither."""
+    from neuro_engine.cost.bit_planes import describe_adders
+    from neuro_engine.studies.measured_step import MeasuredStep
+    from neurofed.api.metered_cost import MeteredCost, read_counts
+
+    counts, chip = read_counts(path)
+    trace = (counts.training if counts.training.has_work else counts.prediction).trace
+    if not (trace.geometry and trace.steps):
+        raise ConfigError(f"{path}: the meter has counted no synapses: save it after the network has run")
+    with translate_errors(str(path)):
+        step = MeasuredStep.of_trace(trace, {})
+    notes = MeteredCost(chip, counts).notes
+    if counts.training.has_work and counts.prediction.has_work:
+        notes.append("the file's predictions are left out: save `meter.prediction` for them")
+    notes = [note for note in notes if note != describe_adders(chip)]  # the command may use another chip
+    norm = "batch" if trace.waits_for_batch else "none"
+    shape = replace(
+        step.shape, name=counts.network, norm=norm, description="; ".join(notes), source="counted: by a meter"
+    )
+    return ProfileTarget(shape, step.batch, step.sparsity, step.optimizer_moments, trace)
+
+
 def load_default_chip(target: str, settings: tuple[str, ...]) -> Chip:
-    """The chip of a run under the run's cost rule, and the usual one for other targets. `settings` are of `--set`.
+    """The chip of a meter, that of a run under its cost rule, or else the usual one. `settings` are of `--set`.
 
     Raises:
         ConfigError: if the run's workers had chips of their own.
     """
+    if is_meter_file(target):
+        from neurofed.api.metered_cost import read_counts
+
+        return _apply_settings(read_counts(Path(target))[1], settings)
     events = _find_run(target)
     stored = _read_run(events)[1] if events else None
     if not (stored and stored["counts"]):

@@ -64,7 +64,7 @@ def sum_operations(trace):
 @pytest.mark.parametrize(("precision", "kept", "analog"), [(FP16, 1 << 18, False), (FP32, 400, True)])
 @pytest.mark.parametrize("name", LAYERS)
 def test_calls_count_as_the_time_steps_of_the_engines(name, precision, kept, analog, monkeypatch) -> None:
-    monkeypatch.setattr(counters, "_MAX_KEPT", kept)
+    monkeypatch.setattr(counters, "MAX_KEPT", kept)
     torch.manual_seed(0)
     build, shape = LAYERS[name]
     layer = build()

@@ -4,6 +4,7 @@ import copy
 import pickle
 import sys
 import warnings
+from types import FunctionType
 from xml.etree import ElementTree
 
 import pytest
@@ -299,3 +300,99 @@ def test_a_notebook_gets_the_table_and_the_pictures() -> None:
 def test_wrong_arguments_are_refused(arguments, message) -> None:
     with pytest.raises(ConfigError, match=message):
         neurofed.meter(**{"module": build_network(), **arguments})
+
+
+def fire_by_mask(x):
+    spikes = x.sign()
+    spikes[x.abs() <= 0.5] = 0
+    return spikes
+
+
+TERNARY = {
+    "two comparisons": lambda x: (x > 0.5).float() - (x < -0.5).float(),
+    "two thresholds": lambda x: fire(x - 0.5) - fire(-x - 0.5),
+    "sign": lambda x: (x.abs() > 0.5) * x.sign(),
+    "mask": fire_by_mask,
+    "scaled rounding": lambda x: 0.3 * x.clamp(-1, 1).round(),
+}
+
+
+@pytest.mark.parametrize("is_inline", [False, True])
+@pytest.mark.parametrize("name", TERNARY)
+def test_negative_spikes_fire_and_only_add(name, is_inline) -> None:
+    network = build_network(lambda: Function(TERNARY[name]))
+    if is_inline:
+        network.forward = lambda x: network[2](TERNARY[name](network[0](x)))
+    with neurofed.meter(network) as meter, torch.no_grad():
+        network(INPUTS)
+    fired = network[0](INPUTS).abs() > 0.5
+    assert meter.spike_rates == {"0": pytest.approx(float(fired.float().mean()))}
+    assert meter.additions == int(fired.sum()) * CLASSES
+
+
+@pytest.mark.parametrize("x", [INPUTS[0, :1], INPUTS[0, :1].expand(STEPS, -1), INPUTS.round()])
+def test_values_are_not_taken_for_scaled_spikes(x) -> None:
+    layer = nn.Linear(12, 3)
+    with neurofed.meter(layer) as meter, torch.no_grad():
+        layer(x)
+    assert (meter.additions, meter.multiplications) == (0, 3 * int(x.count_nonzero()))
+
+
+def test_an_update_without_autograd_is_counted_or_named() -> None:
+    network = build_network()
+    network[0].weight.grad = torch.ones(16, 12)
+    optimizer = torch.optim.Adam(network.parameters())
+    with neurofed.meter(network) as declared, torch.no_grad(), declared.batch(examples=4, steps=STEPS):
+        network(INPUTS)
+        optimizer.step()
+    with neurofed.meter(network) as guessed, torch.no_grad():
+        network(INPUTS)
+        optimizer.step()
+    with neurofed.meter(network) as manual, torch.no_grad():
+        network(INPUTS)
+        network[0].weight.data += 0.01
+    assert (declared.prediction, declared.trace.count("0", "update").dense_ops) == (None, 16 * 12)
+    assert "neither autograd" in declared.uncounted_layers[0]
+    assert "meter.batch" in guessed.uncounted_layers[0]
+    assert "no optimizer" in manual.uncounted_layers[0]
+
+
+def test_a_modules_own_listing_methods_are_not_used() -> None:
+    methods = ("modules", "named_modules", "parameters", "named_parameters", "children", "named_children")
+    listing = type("Listing", (nn.Sequential,), dict.fromkeys(methods, lambda self: {"name": 0}))
+    energies = []
+    for kind in (nn.Sequential, listing):
+        layers = build_network()
+        network = kind(*layers)
+        with neurofed.meter(network) as meter:
+            train(network, torch.optim.Adam(layers.parameters()))
+        energies.append(meter.energy_j)
+    assert energies[0] == energies[1]
+
+
+@pytest.mark.parametrize(
+    ("multiply", "share"),
+    [
+        (lambda x, weight: (x[:, None] * weight).sum(-1), CLASSES / (12 + CLASSES)),
+        (lambda x, weight: torch.mm(weight.to_sparse(), x.T).T, None),
+        (lambda x, weight: torch.sparse.mm(weight.to_sparse(), x.T).T, None),
+        (lambda x, weight: torch.cdist(x, weight, p=1), None),
+    ],
+)
+def test_unseen_synapses_lower_the_share_or_make_it_unknown(multiply, share) -> None:
+    network = build_network(nn.ReLU)
+    network[0].forward = lambda x: multiply(x, network[0].weight)
+    for _ in range(2):  # the second meter does not repeat the audit
+        with neurofed.meter(network) as meter, torch.no_grad():
+            network(INPUTS[0])
+        assert meter.counted_share == share
+        assert "100 %" not in str(meter)
+
+
+@pytest.mark.parametrize("home", ["neuro_engine.engines.mine", None])
+def test_a_threshold_is_found_whatever_its_python_module_is_called(home) -> None:
+    function = FunctionType((lambda x: (x > 0.5).float()).__code__, {"__name__": home})
+    network = build_network(lambda: Function(lambda x: function(x) + 0 * x))
+    with neurofed.meter(network) as meter:
+        network(INPUTS)
+    assert list(meter.spike_rates) == ["0"]
