@@ -346,8 +346,12 @@ def _create_first_checkpoint(
     notes += describe_last_sums(run, task, network)
     if task.measures_norms:
         _require_batch_norms(network)
+    if run.trace:
+        from neuro_engine.interop.adapted_module import describe_guessed_steps  # it imports torch
+
+        notes += describe_guessed_steps(network)
     if run.trace and (share := _find_counted_share(network)) is not None:
-        notes.append(describe_counted_share(share))
+        notes.append(describe_counted_share(share, network.uncounted_layers()))
     if run.trace and (uncounted := network.uncounted_layers()):
         notes.append(describe_uncounted(uncounted, _UNCOUNTED_IN_NOTE, run.workload))
     if run.trace and (adders := describe_adders(run.chip)):

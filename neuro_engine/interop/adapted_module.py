@@ -91,6 +91,18 @@ class OwnForwardNetwork(ScoreNetwork):
             yield shorten_name(self.call.module, name) or "layer", layer
 
 
+def describe_guessed_steps(network: SpikingNetwork) -> list[str]:
+    """A note if the meter guesses the time steps of an adapted module."""
+    if not isinstance(network, OwnForwardNetwork) or network.call.layout != "batch-first":
+        return []
+    if network.coverage is None or not network.coverage.guessed_steps:
+        return []
+    return [
+        f"the modelled cost guesses the time steps of {type(network.call.module).__name__} "
+        f"({network.coverage.guessed_steps} in a trial call): declare their number with module_steps="
+    ]
+
+
 class FirstCall(NamedTuple):
     """A call in which a module gives shapes to its tensors, as SLAYER's delays get theirs.
 

@@ -44,6 +44,7 @@ def adapt_module(
     original: OriginalModule | None = None,
     keep_forward: str = "",
     check_training: bool = True,
+    steps: int = 0,
 ) -> AdaptedModule:
     """Make a network of a module. Neither the module nor torch's random generator changes.
 
@@ -56,6 +57,7 @@ def adapt_module(
         original: the module that the user's functions name, if `module` is a copy of it.
         keep_forward: a reason why the module must train with its own forward method.
         check_training: with False, a conversion needs only the same outputs.
+        steps: the time steps of a batch-first module, for the meter. With 0 it guesses them.
 
     Raises:
         ValueError: if the module does not run on the examples, or has nothing to train.
@@ -72,6 +74,7 @@ def adapt_module(
     with torch.random.fork_rng(devices=[]):
         torch.manual_seed(0)  # a random forward method must lead to the same choices on all machines
         call = ModuleCall(module, "batch-first", output, original)
+        call.steps = steps
         probe = draw(range(_fit_layout(call, draw, layout, batch_size)))
         call, states = _run_first_batch(call, probe)
         if call.last_outputs is not None:

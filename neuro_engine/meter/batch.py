@@ -69,6 +69,9 @@ class Batch:
         has_examples = divides_examples or self._fits_examples()
         if not (has_steps and has_examples):
             tally.misdeclared_batches += 1
+        first = self.passes[0]
+        first.coverage.guessed_steps = max([first.found.steps, *shape_steps]) if first.are_steps_guessed() else 0
+        first.coverage.fits_steps = has_steps
 
     def _fits_steps(self, shape_steps: set[int]) -> bool:
         steps = self.declared.steps

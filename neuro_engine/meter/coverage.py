@@ -33,6 +33,8 @@ class Coverage:
         weighted_modules: those of them whose parameters may be the weights of synapses.
         plain_neurons: the neurons of a library that contain no product, so that they can run unwatched.
         owners: for a parameter or a module, the layer of the trace that updates it.
+        guessed_steps: the time steps of the newest batch if they were guessed, or else 0.
+        fits_steps: False if the tensors of that batch contradict its declared time steps.
     """
 
     audited_modes: set[bool] = field(default_factory=set)
@@ -43,6 +45,8 @@ class Coverage:
     weighted_modules: set[str] = field(default_factory=set)
     plain_neurons: set[str] = field(default_factory=set)
     owners: dict[str, str] = field(default_factory=dict)
+    guessed_steps: int = 0
+    fits_steps: bool = True
 
     @property
     def counted_share(self) -> float | None:

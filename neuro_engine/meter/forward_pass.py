@@ -7,9 +7,11 @@ layer with it. Any other current goes through memory. A synapse that only makes 
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from collections.abc import Container, Iterator
+from collections.abc import Container, Hashable, Iterator
 from dataclasses import dataclass, field, replace
 from typing import NamedTuple
+
+from torch import Tensor
 
 from neuro_engine.geometry import Geometry
 from neuro_engine.meter.counters import ProductCounter, SynapseCounter
@@ -17,7 +19,7 @@ from neuro_engine.meter.coverage import Coverage
 from neuro_engine.meter.neurons import Population
 from neuro_engine.meter.nonzeros import hide_operations
 from neuro_engine.meter.origins import NeuronsId, Origin
-from neuro_engine.meter.spike_values import ObservedSpikes
+from neuro_engine.meter.spike_values import ObservedSpikes, count_spikes
 from neuro_engine.trace import Engine, EngineCount, TensorClass, TensorCount, Trace, batch_norm_passes
 
 
@@ -68,7 +70,6 @@ class ForwardPass:
         is_closed: whether the forward pass has ended.
         returned_modules: the modules whose first call has ended.
         signed_modules: the modules whose thresholds may also make negative spikes.
-        signed_outputs: what these have returned, by module and position.
         found: the size that its tensors suggest, once it has ended.
         dense_ops: of each layer in FP, once it has ended.
     """
@@ -86,9 +87,9 @@ class ForwardPass:
     is_closed: bool = False
     returned_modules: set[str] = field(default_factory=set)
     signed_modules: set[str] = field(default_factory=set)
-    signed_outputs: dict[tuple[str, int], ObservedSpikes] = field(default_factory=lambda: defaultdict(ObservedSpikes))
     found: BatchSize = UNDECLARED
     dense_ops: Counter[str] = field(default_factory=Counter)
+    _observed: dict[tuple[Hashable, Origin], ObservedSpikes] = field(default_factory=dict)
     _places: dict[object, int] = field(default_factory=dict)
     _layers: dict[str, _Layer] = field(default_factory=dict)
     _chosen: dict[NeuronsId, Population] = field(default_factory=dict)
@@ -97,6 +98,14 @@ class ForwardPass:
     def size(self) -> BatchSize:
         """The declared size, and the found one for what is not declared."""
         return BatchSize(self.declared.examples or self.found.examples, self.declared.steps or self.found.steps)
+
+    def are_steps_guessed(self) -> bool:
+        """Whether its time steps are only the calls of neurons or synapses, after `close`."""
+        if self.declared.steps:
+            return False
+        if self._chosen:  # a library's neurons for whole sequences have a known time axis
+            return not all(neurons.examples for neurons in self._chosen.values())
+        return any(isinstance(x, SynapseCounter) and x.calls > 1 for x in self.synapses.values())
 
     def note_start(self, part: str | NeuronsId) -> None:
         """Keep the order in which synapses, norms and neurons first run."""
@@ -116,6 +125,12 @@ class ForwardPass:
             return
         if any(other.module == name.module and other.sources == name.sources for other in self.populations):
             self.signed_modules.add(name.module)
+
+    def observe_spikes(self, place: Hashable, x: Tensor, origin: Origin) -> None:
+        """Look at a tensor that passes a place in the code, if it may have negative spikes."""
+        if any(neurons.module in self.signed_modules for neurons in origin.spikes):
+            with hide_operations():
+                self._observed.setdefault((place, origin), ObservedSpikes()).add(x, origin)
 
     def note_quantisers(self, earlier: frozenset[NeuronsId], name: NeuronsId) -> None:
         """A threshold has got a current that another module has rounded. That module has no neurons."""
@@ -209,16 +224,32 @@ class ForwardPass:
         return {key._replace(site=()): found for key, found in by_steps}
 
     def _count_negative_spikes(self) -> None:
-        """A threshold has counted one sign. A module's output counts last, because no dropout has thinned it."""
-        inputs = [x.observe_inputs() for x in self.synapses.values() if isinstance(x, SynapseCounter)]
-        with hide_operations():
-            signed = [spikes for spikes in (*inputs, *self.signed_outputs.values()) if spikes.are_signed()]
-        for spikes in signed:
-            senders = {neurons for origin in spikes.origins for neurons in origin.spikes}
-            for neurons, population in self._chosen.items():
-                is_only_sender = all(x.module == neurons.module and x.sources >= neurons.sources for x in senders)
-                if senders and is_only_sender and population.updates == spikes.elements:
-                    population.fired = spikes.nonzeros
+        """A threshold has counted only one sign, so the tensors behind it correct the count."""
+        observed = [(place, spikes) for (place, _), spikes in self._observed.items()]
+        observed += [(name, x.observe_inputs()) for name, x in self.synapses.items() if isinstance(x, SynapseCounter)]
+        self._observed.clear()
+        for neurons, population in self._chosen.items():
+            by_place: dict[Hashable, list[ObservedSpikes]] = defaultdict(list)
+            for place, spikes in observed:
+                if spikes.come_from(neurons):
+                    by_place[place].append(spikes)
+            with hide_operations():
+                population.fired = self._count_fired(population, list(by_place.values()))
+
+    def _count_fired(self, population: Population, places: list[list[ObservedSpikes]]) -> int:
+        """The first place with negative spikes counts, because no pool or dropout has changed them there."""
+        positive = []
+        for parts in places:
+            count = count_spikes(parts, population.updates)
+            if count is None:
+                continue
+            if any(x.values.is_signed for x in parts):
+                return count
+            # A batch may have no negative spikes. Then one of the thresholds has made all spikes
+            senders = [self.populations.get(name) for x in parts for origin in x.origins for name in origin.spikes]
+            if any(sender and sender.fired == count for sender in senders):
+                positive.append(count)
+        return positive[0] if positive and population.fired not in positive else population.fired
 
     def _find_currents_of_products(self, recurrent: set[str]) -> set[str]:
         """The layers whose current a product takes without neurons between them."""

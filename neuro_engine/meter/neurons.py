@@ -14,7 +14,7 @@ from neuro_engine.meter.listing import list_modules
 ABOVE = list_functions("gt ge greater greater_equal")
 BELOW = list_functions("lt le less less_equal")
 STEPS = list_functions("heaviside sign sgn bernoulli")
-"""Their positive results are spikes, and the negative ones too if they reach a synapse or an output."""
+"""Their positive results are spikes, and the negative ones too if they reach a synapse, a pool or an output."""
 ROUNDINGS = list_functions("round floor ceil trunc floor_divide floordiv")
 """Their results are numbers of spikes, unless these exceed `MAX_SPIKES`."""
 MAX_SPIKES = 16

@@ -235,6 +235,8 @@ class Recorder:
             self._begin_part(part, args)
         if isinstance(part.module, ModuleCall) and args and not self.is_declared:
             self._batch.declared = self._watcher.forward.declared = BatchSize(*part.module.measure_batch(args[0]))
+        if part.role is Role.OURS and args and isinstance(args[0], Tensor):  # its kernels call no function of torch
+            self._watcher.forward.observe_spikes(part, args[0], self._origins.get(args[0]))
         running.append(part)
         try:
             if part.neurons is not None:
@@ -254,10 +256,8 @@ class Recorder:
         return output
 
     def _observe_outputs(self, part: Part, output: Any) -> None:
-        with hide_operations():
-            for position, x in enumerate(find_tensors(output)):
-                if (origin := self._origins.get(x)).spikes:
-                    self._watcher.forward.signed_outputs[part.name, position].add(x, origin)
+        for position, x in enumerate(find_tensors(output)):
+            self._watcher.forward.observe_spikes((part, position), x, self._origins.get(x))
 
     def _begin_part(self, part: Part, args: tuple[Any, ...]) -> None:
         self._seen.add(part)

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import dataclass, field
 
 import torch
 from torch import Tensor
 
 from neuro_engine.meter.nonzeros import MAX_KEPT, count_nonzeros, is_whole
-from neuro_engine.meter.origins import Origin
+from neuro_engine.meter.origins import NeuronsId, Origin
 
 _ZERO = 1e-6
 """Relative to the largest magnitude. A hand-written surrogate gradient leaves rounding errors in its spikes."""
@@ -74,7 +75,7 @@ class SpikeValues:
 
 @dataclass(slots=True)
 class ObservedSpikes:
-    """What a module returns or a synapse takes. Only there do the thresholds of signed neurons form one tensor."""
+    """What a module returns, or a pool or synapse takes. There the thresholds of signed neurons form one tensor."""
 
     origins: set[Origin] = field(default_factory=set)
     values: SpikeValues = field(default_factory=SpikeValues)
@@ -101,9 +102,20 @@ class ObservedSpikes:
         if is_graded:
             self.values.add(values.view(1, 1, -1))
 
-    def are_signed(self) -> bool:
-        """Whether they are spikes of both signs. Without any zero, -1 stands for no spike."""
+    def come_from(self, neurons: NeuronsId) -> bool:
+        """Whether these neurons have sent them, and no others."""
+        senders = {x for origin in self.origins for x in origin.spikes}
+        return bool(senders) and all(x.module == neurons.module and x.sources >= neurons.sources for x in senders)
+
+    def are_spikes(self) -> bool:
+        """Whether they are whole numbers or scaled spikes. It completes `values` and `nonzeros`."""
         self._count_kept()
-        if not self.values.is_signed or self.nonzeros == self.elements:
-            return False
         return self.values.is_whole or self.values.are_single_spikes(by_channel=True)
+
+
+def count_spikes(parts: Sequence[ObservedSpikes], updates: int) -> int | None:
+    """The non-zeros of the parts, if they are the spikes of so many updates. Without any zero, -1 means no spike."""
+    if sum(x.elements for x in parts) != updates or not all(x.are_spikes() for x in parts):
+        return None
+    nonzeros = sum(x.nonzeros for x in parts)
+    return nonzeros if nonzeros < updates else None

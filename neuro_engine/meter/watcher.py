@@ -117,6 +117,16 @@ class Watcher(TorchFunctionMode):
             self._origins.set(base, join_origins(self._origins.get(base), origin))
         return output
 
+    def _pool(self, func: Function, args: _Arguments, kwargs: _Keywords) -> Any:
+        """The result of a pool or a dropout no longer shows which neurons have fired."""
+        if self.forward.signed_modules:
+            tensors = [x for x in (*args, *kwargs.values()) if isinstance(x, Tensor)]
+            if len(tensors) == 1:  # the maximum of two tensors is no pool
+                x = tensors[0]
+                place = self.running[-1], find_site(self._caller_globals), x.shape
+                self.forward.observe_spikes(place, x, self._origins.get(x))
+        return self._run_plainly(func, args, kwargs)
+
     # Products
 
     def _multiply(self, func: Function, args: _Arguments, kwargs: _Keywords) -> Any:
@@ -387,7 +397,14 @@ def _pass_on_gradients(outputs: tuple[Tensor, ...], gradients: Any) -> None:
 _ADDING = list_functions("addmm baddbmm addmv")
 _SPARSE = list_functions("smm hspmm sspaddmm") | {torch.sparse.mm, torch.sparse.addmm}
 _CREATING = "zeros_like ones_like empty_like full_like rand_like randn_like new_zeros new_ones new_empty new_full"
+_POOLS = " ".join(
+    f"{kind}_pool{axes}d {kind}_pool{axes}d_with_indices"
+    for kind in ("avg", "max", "lp", "adaptive_avg", "adaptive_max", "fractional_max")
+    for axes in (1, 2, 3)
+)
+_LIKE_POOLS = "sum mean max amax min amin interpolate dropout dropout1d dropout2d dropout3d"
 _HANDLERS: Mapping[Function, _Handler] = {
+    **dict.fromkeys(list_functions(f"{_POOLS} {_LIKE_POOLS}"), Watcher._pool),
     **dict.fromkeys(list_functions(f"{_CREATING} size dim numel"), Watcher._create),
     **dict.fromkeys(list_functions("to type_as view_as reshape_as expand_as"), Watcher._convert),
     **dict.fromkeys(list_functions("setitem copy"), Watcher._assign),

@@ -191,7 +191,7 @@ class MeteredCost:
 
     @property
     def counted_share(self) -> float | None:
-        """Fraction of the synaptic operations that the figures include. None if a gap has an unknown size."""
+        """Fraction of the forward pass's synaptic operations that is counted. None if a gap has an unknown size."""
         return self._read_counts().counted_share
 
     @property
@@ -206,7 +206,8 @@ class MeteredCost:
         missing = [describe_uncounted(counts.uncounted_layers)] if counts.uncounted_layers else []
         if not self._list_tallies():
             return missing or [f"call this {counts.network} within the `with` block, and not a copy of it"]
-        notes = [describe_counted_share(counts.counted_share), *missing, *_describe_batches(counts)]
+        share = describe_counted_share(counts.counted_share, counts.uncounted_layers)
+        notes = [share, *missing, *_describe_batches(counts)]
         if constant := [name for name, shape in self.trace.geometry.items() if shape.static]:
             notes.append(
                 f"the chip computes {', '.join(constant)} once, because the input is the same in all time steps"

@@ -72,6 +72,7 @@ def profile(
     steps: int = 0,
     loss: Callable[[Tensor, Tensor], Tensor] | None = None,
     layout: InputLayout | None = None,
+    module_steps: int = 0,
     output: Callable[[Any], Any] | None = None,
 ) -> Profile:
     """Train a copy of a module for one step with Adam, and model the cost of this step.
@@ -85,6 +86,7 @@ def profile(
         steps: as for `define_workload`.
         loss: as for `define_workload`.
         layout: as for `define_workload`.
+        module_steps: as for `define_workload`.
         output: as for `define_workload`.
 
     Raises:
@@ -95,6 +97,7 @@ def profile(
 
     from neuro_engine.core_group import CoreGroup
     from neuro_engine.cost.bit_planes import describe_adders
+    from neuro_engine.interop.adapted_module import describe_guessed_steps
     from neuro_engine.slow_layers import describe_slow_layers
     from worker.trainer import load_chip
     from workloads.task import RoundContext
@@ -107,7 +110,15 @@ def profile(
     with preserve_random_state():
         examples, layout = _read_examples(model, batch, steps, layout, output)
         workload = define_workload(
-            model, [examples], examples, steps=steps, loss=loss, layout=layout, output=output, batch_size=len(examples)
+            model,
+            [examples],
+            examples,
+            steps=steps,
+            loss=loss,
+            layout=layout,
+            module_steps=module_steps,
+            output=output,
+            batch_size=len(examples),
         )
         task = workload.create_task(workload.presets["small"], 0)
         network, context = task.build_model(), RoundContext(0)
@@ -122,7 +133,9 @@ def profile(
     cost, uncounted = group.compute_cost(step.last_trace), network.uncounted_layers()
     totals = cost.energy_j, cost.seconds(emulated), cost.cycles, cost.dram_total_bytes
     share = network.coverage.counted_share if network.coverage else 1.0
-    notes = [*task.list_notes(), describe_counted_share(share), *([describe_uncounted(uncounted)] if uncounted else [])]
+    notes = [*task.list_notes(), *describe_guessed_steps(network), describe_counted_share(share, uncounted)]
+    if uncounted:
+        notes.append(describe_uncounted(uncounted))
     notes += filter(None, [*describe_slow_layers(network), describe_adders(emulated)])
     layers = list_layer_costs(step.last_trace, cost)
     return Profile(emulated.name, len(examples), *totals, layers, uncounted, notes, share)

@@ -92,7 +92,7 @@ def _render_gain(report: JsonObject) -> str:
 
 def _render_uncounted(report: JsonObject) -> str:
     layers, share = report.get("uncounted_layers"), report.get("counted_share")
-    sentences = [] if share is None else [describe_counted_share(share).capitalize()]
+    sentences = [] if share is None else [describe_counted_share(share, layers or ()).capitalize()]
     if layers:
         sentences.append(f"Layers {describe_uncounted(layers, workload=report['workload'])}")
     return "".join(f'<p class="key">{escape(sentence)}.</p>' for sentence in sentences)

@@ -46,7 +46,7 @@ def render_run(title: str, report: JsonObject) -> str:
     notes = [report["reason"]] if report["reason"] else []
     notes += [*list_gain_lines(report["gain"]), *(burst["text"] for burst in report["bursts"][-1:])]
     if (share := report["counted_share"]) is not None:
-        notes.append(describe_counted_share(share))
+        notes.append(describe_counted_share(share, report["uncounted_layers"]))
     if layers := report["uncounted_layers"]:
         notes.append(describe_uncounted(layers, workload=report["workload"]))
     parts = [

@@ -18,9 +18,11 @@ def describe_uncounted(layers: Sequence[str], most: int = MAX_UNCOUNTED_LAYERS, 
     return f"not counted in the modelled cost, because the host computes them: {parts}"
 
 
-def describe_counted_share(share: float | None) -> str:
-    """A sentence with the fraction of a module's synaptic operations that a cost includes."""
+def describe_counted_share(share: float | None, uncounted: Sequence[str]) -> str:
+    """A sentence with the fraction of a module's synaptic operations that a cost includes, given what it lacks."""
     if share is None:
         return "the cost leaves out an unknown share of the module's synaptic operations"
+    if share == 1 and uncounted:  # "100 %" would read as a complete cost
+        return "the modelled cost is incomplete, although it includes the synaptic operations of the forward pass"
     percent = 100 if share == 1 else math.floor(1000 * share) / 10  # never rounded up to all
     return f"the cost includes {percent:g} % of the module's synaptic operations (counted)"

@@ -60,6 +60,7 @@ def define_workload(
     loss: Callable[[Tensor, Tensor], Tensor] | None = None,
     optimizer: str | Callable[..., Optimizer] = "adam",
     layout: InputLayout | None = None,
+    module_steps: int = 0,
     output: Callable[[Any], Any] | None = None,
     collate: Callable[[list[Any]], Any] | None = None,
     step: Callable[..., Any] | None = None,
@@ -99,6 +100,8 @@ def define_workload(
         optimizer: `adam`, `sgd`, or a function that makes an optimizer from a list of parameters.
         layout: what the forward method takes: `time-first` (T, B, ...), `batch-first` (B, ...), or one `step` in each
             call. By default it is found by trial.
+        module_steps: the time steps that a batch-first module computes for each example. Only the modelled cost uses
+            it; the inputs stay as they are. With 0 it is `steps`, or else the meter guesses it, and a note says so.
         output: chooses the output from what the forward method returns. By default it is the first. If it chooses a
             tuple, `loss` gets all of it.
         collate: makes a batch (inputs, targets) of a list of examples, as the `collate_fn` of a DataLoader does.
@@ -119,6 +122,10 @@ def define_workload(
     functions = {"loss": loss, "output": output, "read": read, "collate": collate, "step": step, "metrics": metrics}
     for key, function in functions.items():
         require(function is None or callable(function), f"{key}: expected a function, got {function!r:.60}")
+    require(
+        type(module_steps) is int and module_steps >= 0,
+        f"module_steps: expected a whole number of at least 0, got {module_steps!r}",
+    )
     require(files in KINDS, f"files: expected one of {', '.join(KINDS)}, got {files!r}")
     if isinstance(optimizer, str):
         settings["optimizer"] = optimizer
@@ -147,5 +154,6 @@ def define_workload(
         collate=collate,
         step=step,
         metrics=metrics,
+        module_steps=module_steps,
         original=original,
     )

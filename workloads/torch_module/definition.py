@@ -37,6 +37,7 @@ class ModuleDefinition:
     collate: Callable[[list[Any]], Any] | None = field(default=None, kw_only=True)
     step: Callable[..., Any] | None = field(default=None, kw_only=True)
     metrics: Callable[[Any, Any], Mapping[str, Any]] | None = field(default=None, kw_only=True)
+    module_steps: int = field(default=0, kw_only=True)
     original: OriginalModule | None = field(default=None, kw_only=True)
     check_training: bool = field(default=True, kw_only=True)
 

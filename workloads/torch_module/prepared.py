@@ -165,9 +165,10 @@ def prepare_module(
             original=original,
             keep_forward=keep_forward,
             check_training=workload.check_training,
+            steps=workload.module_steps or settings.steps,
         )
-        adapted.call.steps = settings.steps
-        return PreparedModule(workload, adapted, collator, sample, tuple(_describe_changes(module, adapted)))
+        notes = (*_describe_changes(module, adapted), *_describe_module_steps(workload, adapted))
+        return PreparedModule(workload, adapted, collator, sample, notes)
 
     for collator in list_collators(module, sample, workload.collate, settings.steps):
         try:
@@ -180,6 +181,17 @@ def prepare_module(
         return adapt(collator, reason) if reason else prepared
     cause = next((error for error in errors if isinstance(error, AmbiguousLayoutError)), errors[0])
     raise ConfigError(f"model: {cause}")
+
+
+def _describe_module_steps(workload: ModuleDefinition, adapted: AdaptedModule) -> Iterator[str]:
+    """A note if the declared time steps are not used, or seem wrong. A user's step may call the module many times."""
+    if not workload.module_steps:
+        return
+    network, name = adapted.network, type(adapted.call.module).__name__
+    if adapted.layout != "batch-first" or not isinstance(network, OwnForwardNetwork):
+        yield f"module_steps has no effect, because the time steps of {name} are known: remove it"
+    elif workload.step is None and network.coverage is not None and not network.coverage.fits_steps:
+        yield f"the tensors of {name} do not fit module_steps={workload.module_steps}: check this number"
 
 
 def _describe_changes(module: nn.Module, adapted: AdaptedModule) -> Iterator[str]:

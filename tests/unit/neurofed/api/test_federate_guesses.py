@@ -7,11 +7,13 @@ import torch
 import torch.nn.functional as F
 from flwr.app import ArrayRecord, ConfigRecord, Context, Message, RecordDict
 from support.common import need
-from support.own_networks import Integer, Sequence
+from support.own_networks import Integer, Sequence, fire
 from torch import nn
 
 import neurofed
+from neuro_engine.interop.adapted_module import describe_guessed_steps
 from neuro_engine.interop.convert_layers import convert_batch_norm
+from neuro_engine.trace import Trace
 from neurofed import flower
 from neurofed.errors import CheckpointError, ConfigError
 from worker.client_app import app
@@ -87,6 +89,64 @@ def test_neurons_for_whole_sequences_find_their_layout() -> None:
     neuron = need("spikingjelly.activation_based.neuron", "interop")
     module = nn.Sequential(nn.Linear(12, 16), neuron.ILIFNode(step_mode="m"), nn.Linear(16, 3))
     assert neurofed.profile(module, (INPUTS[:, 0], TARGETS), steps=1).layers[0]["spike_rate"] > 0
+
+
+def build_batch_first(neurons=Sequence):
+    swap, add = Function(lambda x: x.transpose(0, 1)), Function(lambda x: x.sum(0))
+    return nn.Sequential(swap, nn.Linear(12, 16), neurons(), nn.Linear(16, 3), add)
+
+
+def prepare(module, data=DATA, layout="batch-first", **options):
+    workload = neurofed.define_workload(module, [data], data, layout=layout, **options)
+    return workload.create_task(workload.presets["small"], 0).prepared
+
+
+@pytest.mark.slow
+def test_a_run_and_a_profile_name_guessed_time_steps() -> None:
+    module = build_batch_first().append(nn.LayerNorm(3))
+    note = "guesses the time steps of Sequential (6 in a trial call): declare their number with module_steps="
+    run = federate(module)
+    for text in (
+        str(run.report["notes"]),
+        (run.folder / "report.html").read_text(),
+        str(neurofed.profile(module, DATA)),
+    ):
+        assert note in text
+        assert "cost is incomplete" in text
+        assert "100 % of the module" not in text
+    declared = federate(module, module_steps=6)
+    assert "module_steps" not in f"{declared.report['notes']} {neurofed.profile(module, DATA, module_steps=6)}"
+    assert declared.report["final"]["energy_j"] == run.report["final"]["energy_j"]
+
+
+@pytest.mark.parametrize(
+    ("build", "options"),
+    [
+        (lambda: build_batch_first(nn.ReLU), {}),
+        (lambda: build_batch_first()[1:], {"layout": "time-first"}),
+        (build_batch_first, {"steps": 6, "data": (INPUTS[:, 0], TARGETS)}),
+    ],
+)
+def test_known_time_steps_are_not_called_a_guess(build, options) -> None:
+    assert not describe_guessed_steps(prepare(build(), **options).adapted.network)
+
+
+@pytest.mark.parametrize(("declared", "steps"), [(0, 1), (6, 6)])
+def test_module_steps_replaces_a_wrong_guess(declared, steps) -> None:
+    prepared = prepare(build_batch_first(lambda: Function(lambda x: fire(x.cumsum(0)))), module_steps=declared)
+    network = prepared.adapted.build_network()
+    assert ("(1 in a trial call)" in str(describe_guessed_steps(network))) == (not declared)
+    with network.recording(trace := Trace()):
+        network(prepared.draw_batch(8).inputs)
+    assert [shape.steps for shape in trace.geometry.values()] == [steps, steps]
+
+
+def test_wrong_or_needless_module_steps_are_named() -> None:
+    assert "do not fit module_steps=3" in str(prepare(build_batch_first(), module_steps=3).notes)
+    assert "has no effect" in str(prepare(build_batch_first()[1:], layout="time-first", module_steps=6).notes)
+    for value in (-1, 2.0, True):
+        with pytest.raises(ConfigError, match=f"module_steps: .* got {value}"):
+            prepare(build_batch_first(), module_steps=value)
 
 
 def test_a_refused_layout_names_the_argument() -> None:

@@ -330,6 +330,71 @@ def test_negative_spikes_fire_and_only_add(name, is_inline) -> None:
     assert meter.additions == int(fired.sum()) * CLASSES
 
 
+POOLS = {
+    "average": lambda x: F.avg_pool1d(x, 2),
+    "maximum of the same size": lambda x: F.max_pool1d(x, 3, 1, 1),
+    "adaptive": nn.AdaptiveMaxPool1d(2),
+    "mean over time": lambda x: x.mean(0),
+    "after a dropout": lambda x: torch.sum(input=F.dropout(x), dim=0),
+}
+
+
+@pytest.mark.parametrize("pool", POOLS)
+@pytest.mark.parametrize("name", TERNARY)
+def test_negative_spikes_fire_before_a_pool(name, pool) -> None:
+    network = build_network()
+    network.forward = lambda x: POOLS[pool](TERNARY[name](network[0](x)))
+    with neurofed.meter(network) as meter:
+        network(INPUTS)
+    fired = network[0](INPUTS).abs() > 0.5
+    assert meter.spike_rates == {"0": pytest.approx(float(fired.float().mean()))}
+
+
+def test_ternary_layers_that_share_a_pool_have_their_own_rates() -> None:
+    torch.manual_seed(0)
+    network = nn.Sequential(nn.Linear(12, 16), nn.Linear(8, 16), nn.AvgPool1d(2))
+    history = {0: [], 1: []}
+
+    def forward(frames):
+        membranes = [0, 0]
+        for frame in frames:
+            x = frame
+            for layer in (0, 1):
+                membrane = membranes[layer] / 2 + network[layer](x)
+                spikes = TERNARY["two thresholds"](membrane)
+                membranes[layer] = membrane - spikes / 2
+                history[layer].append(spikes)
+                x = network[2](spikes)
+        return x
+
+    network.forward = forward
+    with neurofed.meter(network) as meter, torch.no_grad():
+        network(INPUTS)
+    assert meter.spike_rates == pytest.approx({str(n): float(torch.stack(x).abs().mean()) for n, x in history.items()})
+
+
+@pytest.mark.parametrize("name", [name for name in TERNARY if name != "mask"])  # the manual names this limit
+def test_ternary_neurons_may_fire_only_positive_spikes(name) -> None:
+    network = build_network(lambda: Function(lambda x: TERNARY[name](x.abs()).mean(0)))
+    with neurofed.meter(network) as meter:
+        network(INPUTS)
+    fired = network[0](INPUTS).abs() > 0.5
+    assert meter.spike_rates == {"0": pytest.approx(float(fired.float().mean()))}
+
+
+@pytest.mark.parametrize("missing", ["update", "layer norm"])
+def test_a_cost_with_all_synapses_and_a_gap_is_called_incomplete(missing) -> None:
+    network = build_network(Sequence if missing == "update" else lambda: nn.LayerNorm(16))
+    with neurofed.meter(network) as meter:
+        scores = network(INPUTS)
+        if missing == "update":
+            scores.sum().backward()
+    assert (meter.counted_share, len(meter.uncounted_layers)) == (1, 1)
+    for text in (str(meter), meter._repr_html_()):
+        assert "cost is incomplete" in text
+        assert "100 % of" not in text
+
+
 @pytest.mark.parametrize("x", [INPUTS[0, :1], INPUTS[0, :1].expand(STEPS, -1), INPUTS.round()])
 def test_values_are_not_taken_for_scaled_spikes(x) -> None:
     layer = nn.Linear(12, 3)
