@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from pathlib import Path
+from typing import Literal
 
 import torch
 from matplotlib.figure import Figure
@@ -18,7 +19,7 @@ CHIP, BATCH = Chip.load("core20_28nm"), 32
 SIZES_KIB = [2 ** (step / 8) for step in range(16, 81)]
 
 
-def count_step(neuron: str, steps: int) -> Trace:
+def count_step(neuron: Literal["lif", "relu"], steps: int) -> Trace:
     """One step of Adam for the untrained network `conv3`, on random images."""
     torch.manual_seed(0)
     network = build_classifier("conv3", 10, options=BuildOptions(neuron=neuron))
