@@ -87,7 +87,7 @@ TUNING: Final[Mapping[str, Tuning]] = {
     "skew": Tuning(
         "test data",
         "The presets are unchanged, and their prototypes were compared on test data. Validation data of one seed chose "
-        "the presets that end with sums.",
+        "the presets that end with sums, and FedProx's mu. The central worker has the same settings, and is not tuned.",
     ),
     "stopped_runs": Tuning("nothing to choose"),
     "non_iid": Tuning(
