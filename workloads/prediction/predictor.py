@@ -260,7 +260,9 @@ class Predictor:
                 scores = tuple((name, 1 / len(input_spec.classes)) for name in input_spec.classes)
                 return Prediction(file, scores, warning=STILL_WARNING, unknown_score=_STILL_UNKNOWN_SCORE), None
             prediction, trace = self._classify(file, input_spec, inputs, draw)
-            if self.finds_actions and prediction.unknown and window.end_s == math.inf and is_still(window):
+            # Noise can pass for a gesture. The answer stays, because a model may have a class for still scenes
+            is_known_by_appearance = bool(input_spec.windows.other_frames) and not prediction.unknown
+            if self.finds_actions and not is_known_by_appearance and window.end_s == math.inf and is_still(window):
                 prediction = _add_warning(prediction, STILL_WARNING)
             if prediction.png and self.finds_actions:  # such a model draws only the movement that it sees
                 prediction = replace(prediction, png=add_frame(prediction.png, window))

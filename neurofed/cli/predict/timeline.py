@@ -65,7 +65,7 @@ def print_timeline(
 
 def format_answer(prediction: Prediction, top: int) -> str:
     """The `top` best classes with their confidence, or the caption."""
-    if prediction.is_still:
+    if prediction.is_still and prediction.unknown:
         return "unknown (nothing moves)"
     best = ", ".join(f"{label} {units.percent(confidence)}" for label, confidence in prediction.scores[:top])
     return f"unknown (unlike the training data); nearest: {best}" if prediction.unknown else best or prediction.caption

@@ -48,7 +48,6 @@ class LooseTask(MotionStreamTask[WindowClassifier]):
 
     def __init__(self, settings: Settings, seed: int) -> None:
         self._training_reader = WindowReader.from_settings(settings)
-        self._prediction_reader = replace(self._training_reader, windows=PREDICTION_WINDOWS)
         self._map_bytes = math.prod(self._training_reader.shape)
         self._choice_weights: Tensor | None = None
         super().__init__(settings, seed)
@@ -228,7 +227,7 @@ class LooseTask(MotionStreamTask[WindowClassifier]):
         return draw_attention(weights, inputs.view(len(weights), -1, self.settings.size, self.settings.size).cpu())
 
     def file_input(self) -> FileInput:
-        reader = replace(self._prediction_reader, cuts_pauses=True)
+        reader = replace(self._training_reader, windows=PREDICTION_WINDOWS, cuts_pauses=True)
 
         def read_window(window: VideoWindow) -> Tensor:
             maps = reader.read_window(window)

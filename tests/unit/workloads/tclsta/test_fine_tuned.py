@@ -181,6 +181,7 @@ def test_the_model_looks_past_a_passer_by_and_does_not_know_a_still_clip(motion,
     *gestures, still = neurofed.predict(files, run=motion)
     assert [(gesture.label, gesture.unknown) for gesture in gestures] == [(label, False) for label in CLASSES]
     assert still.unknown
+    assert [one.is_still for one in (*gestures, still)] == [False, False, True]
 
 
 @pytest.mark.slow
