@@ -359,6 +359,16 @@ TABLES: Final[Mapping[str, Sequence[Table]]] = {
             derive=average("variant"),
         ),
     ),
+    "pauses": (
+        Table(
+            "Test accuracy on four gestures, with pauses in training",
+            "measured",
+            ("seed",),
+            {"plain": "without pauses", "paused": "with pauses"},
+            show=units.percent,
+        ),
+        Table("Validation accuracy", "measured", ("seed",), {"dense": "dense", "int8": "int8"}, show=units.percent),
+    ),
     "stopped_runs": (
         Table(
             "Test accuracy in runs of three rounds, with five workers",

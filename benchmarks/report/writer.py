@@ -51,7 +51,7 @@ _REPEAT: Final = Path(__file__).with_name("repeat.md.in")
 SUBJECTS: Final[Mapping[str, str]] = {
     "The main job and the presets": "main_job suite",
     "Images": "paper_federation binary_resnet pretrained clip fine_tuning backbone_conversion evaluation",
-    "Videos and captions": "real_video",
+    "Videos and captions": "real_video pauses",
     "Super-resolution and interpolation": "pictures tad_sr interpolation",
     "Federated learning": (
         "skew stopped_runs batch_norms non_iid continual adaptation codecs aggregation simulate published"
