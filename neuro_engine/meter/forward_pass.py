@@ -70,6 +70,7 @@ class ForwardPass:
         is_closed: whether the forward pass has ended.
         returned_modules: the modules whose first call has ended.
         signed_modules: the modules whose thresholds may also make negative spikes.
+        masking_modules: those of them that may remove the spikes of small membranes.
         found: the size that its tensors suggest, once it has ended.
         dense_ops: of each layer in FP, once it has ended.
     """
@@ -87,9 +88,11 @@ class ForwardPass:
     is_closed: bool = False
     returned_modules: set[str] = field(default_factory=set)
     signed_modules: set[str] = field(default_factory=set)
+    masking_modules: set[str] = field(default_factory=set)
     found: BatchSize = UNDECLARED
     dense_ops: Counter[str] = field(default_factory=Counter)
     _observed: dict[tuple[Hashable, Origin], ObservedSpikes] = field(default_factory=dict)
+    _operands: dict[tuple[Hashable, Origin], ObservedSpikes] = field(default_factory=dict)
     _places: dict[object, int] = field(default_factory=dict)
     _layers: dict[str, _Layer] = field(default_factory=dict)
     _chosen: dict[NeuronsId, Population] = field(default_factory=dict)
@@ -126,11 +129,12 @@ class ForwardPass:
         if any(other.module == name.module and other.sources == name.sources for other in self.populations):
             self.signed_modules.add(name.module)
 
-    def observe_spikes(self, place: Hashable, x: Tensor, origin: Origin) -> None:
+    def observe_spikes(self, place: Hashable, x: Tensor, origin: Origin, *, is_operand: bool = False) -> None:
         """Look at a tensor that passes a place in the code, if it may have negative spikes."""
         if any(neurons.module in self.signed_modules for neurons in origin.spikes):
+            observed = self._operands if is_operand else self._observed
             with hide_operations():
-                self._observed.setdefault((place, origin), ObservedSpikes()).add(x, origin)
+                observed.setdefault((place, origin), ObservedSpikes()).add(x, origin)
 
     def note_quantisers(self, earlier: frozenset[NeuronsId], name: NeuronsId) -> None:
         """A threshold has got a current that another module has rounded. That module has no neurons."""
@@ -227,29 +231,42 @@ class ForwardPass:
         """A threshold has counted only one sign, so the tensors behind it correct the count."""
         observed = [(place, spikes) for (place, _), spikes in self._observed.items()]
         observed += [(name, x.observe_inputs()) for name, x in self.synapses.items() if isinstance(x, SynapseCounter)]
+        operands = [(place, len(origin.spikes), spikes) for (place, origin), spikes in self._operands.items()]
         self._observed.clear()
+        self._operands.clear()
         for neurons, population in self._chosen.items():
-            by_place: dict[Hashable, list[ObservedSpikes]] = defaultdict(list)
-            for place, spikes in observed:
-                if spikes.come_from(neurons):
-                    by_place[place].append(spikes)
-            with hide_operations():
-                population.fired = self._count_fired(population, list(by_place.values()))
+            count = self._count_fired(neurons, population, observed)
+            if count is None:  # an operand may lack the spikes of a threshold, so only the most complete ones count
+                most = max((thresholds for _, thresholds, x in operands if x.come_from(neurons)), default=0)
+                complete = [(place, x) for place, thresholds, x in operands if thresholds == most]
+                count = self._count_fired(neurons, population, complete)
+            if count is not None:
+                population.fired = count
 
-    def _count_fired(self, population: Population, places: list[list[ObservedSpikes]]) -> int:
+    def _count_fired(
+        self, neurons: NeuronsId, population: Population, observed: list[tuple[Hashable, ObservedSpikes]]
+    ) -> int | None:
         """The first place with negative spikes counts, because no pool or dropout has changed them there."""
+        by_place: dict[Hashable, list[ObservedSpikes]] = defaultdict(list)
+        for place, spikes in observed:
+            if spikes.come_from(neurons):
+                by_place[place].append(spikes)
         positive = []
-        for parts in places:
-            count = count_spikes(parts, population.updates)
+        for parts in by_place.values():
+            with hide_operations():
+                count = count_spikes(parts, population.updates)
             if count is None:
                 continue
             if any(x.values.is_signed for x in parts):
                 return count
             # A batch may have no negative spikes. Then one of the thresholds has made all spikes
             senders = [self.populations.get(name) for x in parts for origin in x.origins for name in origin.spikes]
-            if any(sender and sender.fired == count for sender in senders):
+            is_masked = neurons.module in self.masking_modules and count < population.fired
+            if is_masked or any(sender and sender.fired == count for sender in senders):
                 positive.append(count)
-        return positive[0] if positive and population.fired not in positive else population.fired
+        if population.fired in positive:
+            return population.fired
+        return positive[0] if positive else None
 
     def _find_currents_of_products(self, recurrent: set[str]) -> set[str]:
         """The layers whose current a product takes without neurons between them."""

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 import weakref
-from collections.abc import Callable, Hashable, Mapping
+from collections.abc import Callable, Hashable, Mapping, MutableMapping
 from contextlib import AbstractContextManager, nullcontext
 from functools import partial
 from typing import Any, TypeAlias
@@ -14,6 +14,7 @@ from torch import Tensor
 from torch.overrides import TorchFunctionMode
 from torch.utils._python_dispatch import _disable_current_modes
 from torch.utils._pytree import tree_map_only
+from torch.utils.weak import WeakIdKeyDictionary
 
 from neuro_engine.interop.module_copy import find_tensors
 from neuro_engine.meter import neurons
@@ -74,11 +75,14 @@ class Watcher(TorchFunctionMode):
         self.has_gradients = self.is_audited = self.keeps_order = False
         self._layer_names: dict[Hashable, str] = {}
         self._without_node: list[tuple[Tensor, Callable[[Tensor], None]]] = []
+        self._mixed_at: MutableMapping[Tensor, Hashable] = WeakIdKeyDictionary()
         self._compared: tuple[weakref.ref[Tensor], NeuronsId] | None = None
 
     def __torch_function__(self, func: Function, types: Any, args: _Arguments = (), kwargs: Any = None) -> Any:
         if (handle := _HANDLERS.get(func)) is not None:
             return handle(self, func, args, kwargs or {})
+        if self.forward.signed_modules and func in _MIXING:
+            return self._mix(func, args, kwargs or {})
         output = func(*args, **kwargs) if kwargs else func(*args)
         if isinstance(output, Tensor) or (isinstance(output, tuple | list) and type(output) is not torch.Size):
             origin = self._origins.join((*args, *kwargs.values()) if kwargs else args)
@@ -126,6 +130,20 @@ class Watcher(TorchFunctionMode):
                 place = self.running[-1], find_site(self._caller_globals), x.shape
                 self.forward.observe_spikes(place, x, self._origins.get(x))
         return self._run_plainly(func, args, kwargs)
+
+    def _mix(self, func: Function, args: _Arguments, kwargs: _Keywords) -> Any:
+        """A sum, a slice or a norm may be all that takes some spikes. A loop's running total has no new ones."""
+        operands = [x for x in args if isinstance(x, Tensor) and self._origins.get(x).spikes]
+        if not (operands and self.forward.signed_modules):
+            return self._run_plainly(func, args, kwargs)
+        place = self.running[-1], find_site(self._caller_globals)
+        for x in operands:
+            if self._mixed_at.get(x) != place:
+                self.forward.observe_spikes((place, x.shape), x, self._origins.get(x), is_operand=True)
+        output = self._run_plainly(func, args, kwargs)
+        if isinstance(output, Tensor):
+            self._mixed_at[output] = place
+        return output
 
     # Products
 
@@ -277,7 +295,7 @@ class Watcher(TorchFunctionMode):
     def _normalise(self, func: Function, args: _Arguments, kwargs: _Keywords) -> Any:
         given = bind_arguments("input running_mean running_var weight bias training", args, kwargs)
         self._count_norm(given["input"], is_training=given.get("training", False))
-        return self._run_plainly(func, args, kwargs)
+        return self._mix(func, args, kwargs)
 
     def _take_variance(self, func: Function, args: _Arguments, kwargs: _Keywords) -> Any:
         """A variance over the first axis is that of a hand-written batch norm."""
@@ -308,6 +326,8 @@ class Watcher(TorchFunctionMode):
         output = self._run_plainly(func, args, kwargs)
         if func in neurons.BELOW:
             self._allow_signs()
+            if self._origins.get(threshold).is_signal:
+                self.forward.masking_modules.add(self.running[-1].name)
         name = self._count_spikes(origin, output, output)
         if name and isinstance(threshold, int | float) and threshold == 0 and not origin.spikes:
             self._compared = weakref.ref(membrane), name
@@ -403,6 +423,7 @@ _POOLS = " ".join(
     for axes in (1, 2, 3)
 )
 _LIKE_POOLS = "sum mean max amax min amin interpolate dropout dropout1d dropout2d dropout3d"
+_MIXING = list_functions("add iadd radd getitem narrow select index_select split chunk unbind layer_norm group_norm")
 _HANDLERS: Mapping[Function, _Handler] = {
     **dict.fromkeys(list_functions(f"{_POOLS} {_LIKE_POOLS}"), Watcher._pool),
     **dict.fromkeys(list_functions(f"{_CREATING} size dim numel"), Watcher._create),

@@ -311,6 +311,7 @@ def fire_by_mask(x):
 TERNARY = {
     "two comparisons": lambda x: (x > 0.5).float() - (x < -0.5).float(),
     "two thresholds": lambda x: fire(x - 0.5) - fire(-x - 0.5),
+    "sum of two thresholds": lambda x: -fire(-x - 0.5) + fire(x - 0.5),
     "sign": lambda x: (x.abs() > 0.5) * x.sign(),
     "mask": fire_by_mask,
     "scaled rounding": lambda x: 0.3 * x.clamp(-1, 1).round(),
@@ -336,6 +337,10 @@ POOLS = {
     "adaptive": nn.AdaptiveMaxPool1d(2),
     "mean over time": lambda x: x.mean(0),
     "after a dropout": lambda x: torch.sum(input=F.dropout(x), dim=0),
+    "slice": lambda x: x[..., :4],
+    "sum in place": lambda x: torch.ones_like(x).add_(x),
+    "layer norm": lambda x: F.layer_norm(x, x.shape[-1:]),
+    "batch norm": lambda x: F.batch_norm(x, None, None, training=True),
 }
 
 
@@ -344,6 +349,23 @@ POOLS = {
 def test_negative_spikes_fire_before_a_pool(name, pool) -> None:
     network = build_network()
     network.forward = lambda x: POOLS[pool](TERNARY[name](network[0](x)))
+    with neurofed.meter(network) as meter:
+        network(INPUTS)
+    fired = network[0](INPUTS).abs() > 0.5
+    assert meter.spike_rates == {"0": pytest.approx(float(fired.float().mean()))}
+
+
+@pytest.mark.parametrize("name", TERNARY)
+def test_negative_spikes_fire_if_a_loop_adds_them_up(name) -> None:
+    network = build_network()
+
+    def forward(frames):
+        total = 0
+        for frame in frames:
+            total += TERNARY[name](network[0](frame))
+        return total
+
+    network.forward = forward
     with neurofed.meter(network) as meter:
         network(INPUTS)
     fired = network[0](INPUTS).abs() > 0.5
@@ -373,7 +395,7 @@ def test_ternary_layers_that_share_a_pool_have_their_own_rates() -> None:
     assert meter.spike_rates == pytest.approx({str(n): float(torch.stack(x).abs().mean()) for n, x in history.items()})
 
 
-@pytest.mark.parametrize("name", [name for name in TERNARY if name != "mask"])  # the manual names this limit
+@pytest.mark.parametrize("name", TERNARY)
 def test_ternary_neurons_may_fire_only_positive_spikes(name) -> None:
     network = build_network(lambda: Function(lambda x: TERNARY[name](x.abs()).mean(0)))
     with neurofed.meter(network) as meter:
