@@ -398,7 +398,9 @@ def test_the_setup_of_a_chip():
             "memory.weight_gradient_buffer_bytes": 3000,
         }
     )
-    assert MappingSetup.of(chip, 8, 2) == MappingSetup(4, 8, 2, 4.0, 4.0, 4000.0, shared_engines=True)
+    assert MappingSetup.of(chip, 8, 2) == MappingSetup(
+        4, 8, 2, 4.0, 4.0, 4000.0, shared_engines=True, state_buffer_bytes=262144
+    )
 
 
 @pytest.mark.parametrize(

@@ -153,6 +153,8 @@ def test_a_folder_alone_is_enough(ending, classes, workload, preset):
     ],
 )
 def test_the_folder_decides_only_what_is_open(line, expected):
+    if "clips" in line:
+        need("av", "video")
     write_files("parts", range(6))
     write_files("clips", range(6), "mp4")
     Path("run.toml").write_text("preset = 'tiny'\nworkers = 4")
