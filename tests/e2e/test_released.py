@@ -209,7 +209,7 @@ def test_a_stored_model_predicts_as_it_did(stored: Any, commit: str, files: str,
         load = Chip.load
         patch.setattr(Chip, "load", lambda name: stream_activations(load(name)))  # the rule up to 0.7
         if commit not in ("4d13a6c4", "98202758", "5526de31"):  # since then, they stay on the chip
-            patch.setattr("workloads.prediction.chip_cost._keep_maps_on_chip", lambda trace, _chip: trace)
+            patch.setattr("neuro_engine.cost.prediction._keep_maps_on_chip", lambda trace, _chip: trace)
         with_maps_in_dram = CliRunner().invoke(cli, ["predict", files, source, "--json"]).stdout.splitlines()
     for now, then in zip(map(json.loads, with_maps_in_dram), map(json.loads, answers), strict=True):
         assert now["modelled"]["energy_j"] == pytest.approx(then["modelled"]["energy_j"], rel=0.02)

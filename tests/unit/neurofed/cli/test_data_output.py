@@ -59,10 +59,18 @@ def test_check_without_a_workload_chooses_as_a_run_does(write, arguments, chosen
 
 def test_check_opens_videos_of_classes_for_all_streams_of_fused(monkeypatch):
     write_folder(Path("clips"), write_video, 2, 2)
+    from workloads.tclsta.fine_tuned.clips import ChangeReader
+    from workloads.tclsta.pretrained.clips import ViewReader
+
     Path("clips/captions.csv").unlink()
     opened = []
-    for reader in ("fine_tuned.clips.ChangeReader", "pretrained.clips.ViewReader"):
-        monkeypatch.setattr(f"workloads.tclsta.{reader}.__call__", lambda self, _: opened.append(type(self).__name__))
+    for reader in (ChangeReader, ViewReader):
+
+        def note_and_read(self, window, read=reader.read_window):
+            opened.append(type(self).__name__)
+            return read(self, window)
+
+        monkeypatch.setattr(reader, "read_window", note_and_read)
     result = CliRunner().invoke(cli, ["data", "check", "clips"], catch_exceptions=False)
     assert "the folder has 4 clips of 2 classes: using --workload tclsta --preset fused\n" in result.stderr
     assert sorted(opened) == 4 * ["ChangeReader"] + 4 * ["ViewReader"]
