@@ -268,7 +268,7 @@ class Trainer:
         prepare(network, training.optimizer)
         stats, inputs = _TrainingStats(), None
         last_batches = deque[Batch](maxlen=_NORM_BATCHES if task.measures_norms else 0)
-        with freeze_early_layers(network, self.run.late_layers if round_number > self.run.warm_up else 0) as frozen:
+        with freeze_early_layers(network, self.run.late_layers if round_number > self.run.warm_up else 0):
             for fresh in (batch for batch in training.batches if batch.size):
                 batch = options.replay.mix(fresh) if options.replay else fresh
                 if not self._has_checked_batch and device.is_cpu():
@@ -285,7 +285,7 @@ class Trainer:
         if not stats.steps:
             raise ConfigError(f"no training examples in partition {partition} (of {partitions}): use fewer workers")
         sizes = task.partition_sizes(partitions)
-        task_metrics = stats.compute_metrics(self._group, sizes[partition], frozen)
+        task_metrics = stats.compute_metrics(self._group, sizes[partition])
         add_metrics(task_metrics, norm_metrics)
         if options.describes_step and stats.trace is not None:
             task_metrics.update(compute_step_metrics(stats.trace, self._group, inputs))
@@ -406,7 +406,7 @@ class _TrainingStats:
                 task_metrics[metrics.SPIKE_RATE] = self._spike_rate
         return task_metrics
 
-    def compute_metrics(self, group: CoreGroup, partition_size: int, frozen: frozenset[str]) -> dict[str, float | int]:
+    def compute_metrics(self, group: CoreGroup, partition_size: int) -> dict[str, float | int]:
         """The metrics of the update. Its weight, `num-examples`, counts each example of the partition once."""
         examples = min(self._examples, partition_size)
         own = {name: statistics.fmean(*zip(*values, strict=True)) for name, values in self._own_metrics.items()}
@@ -414,8 +414,7 @@ class _TrainingStats:
         task_metrics.update(self._overflows)
         if self.trace is not None:
             task_metrics.update(compute_trace_metrics(self.trace))
-            costed_trace = drop_membrane_writes(self.trace, frozen) if frozen else self.trace
-            task_metrics.update(compute_cost_metrics(group.compute_cost(costed_trace), group.chip))
+            task_metrics.update(compute_cost_metrics(group.compute_cost(self.trace), group.chip))
         return task_metrics
 
 

@@ -77,6 +77,12 @@ def plan_buffers(trace: Trace, chip: Chip, micro_batches: int | None = None) -> 
     return plan
 
 
+def has_backward(trace: Trace, layer: str) -> bool:
+    """Whether a gradient passes a layer, so that BP needs what FP has computed."""
+    count = trace.count(layer, Engine.BP)
+    return bool(count.reads or count.writes)
+
+
 def measure_weights(trace: Trace, layer: str, chip: Chip) -> ResidentWeights:
     """The room of a layer's weights and gradients. A chip that streams activations reserves both for any layer."""
     shape = trace.geometry.get(layer)
@@ -98,7 +104,7 @@ class _Layer:
         self.neurons: _Layer | None = None
         self._shares_room = False
         self._fp, self._bp, self._wg = (trace.count(name, engine) for engine in (Engine.FP, Engine.BP, Engine.WG))
-        self._has_backward = bool(self._bp.reads or self._bp.writes)
+        self._has_backward = has_backward(trace, name)
         self._output = next((tensor for tensor in _OUTPUTS if tensor in self._fp.writes), None)
         # A batch norm writes and reads its current. Any other current is the layer's input or output.
         read, written = (_get_bytes(side, TensorClass.CURRENT) for side in (self._fp.reads, self._fp.writes))

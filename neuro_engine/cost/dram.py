@@ -12,6 +12,7 @@ a summed trace are the sums of the bytes.
   split into chunks, and for each chunk the weights are read again, or the weight gradients summed up again. The layer
   uses the way that moves fewer bytes if nothing is skipped.
 - FP stores the membranes of a spiking layer for BP as `policy.membrane` says. For a ReLU, BP reads its outputs.
+  A frozen layer, which no gradient passes, stores and recomputes none.
 - BP and WG share one read of the gradient if the gradient of one sample, with nothing skipped, fits the state buffers.
 - The tensor of each sample begins at a new DRAM burst. If its size varies with sparsity, the last burst is half full on
   average.
@@ -25,7 +26,7 @@ from typing import NamedTuple
 
 from neuro_engine.chip import Chip
 from neuro_engine.chip.schema import MembranePolicy, WeightPolicy
-from neuro_engine.cost.activations import BufferPlan, BufferUse, plan_buffers
+from neuro_engine.cost.activations import BufferPlan, BufferUse, has_backward, plan_buffers
 from neuro_engine.cost.arrays import input_steps
 from neuro_engine.cost.bit_planes import count_planes
 from neuro_engine.cost.dataflow import count_pieces
@@ -74,7 +75,8 @@ def dram_traffic(trace: Trace, chip: Chip, buffers: BufferPlan | None = None) ->
 
 def fp_runs(trace: Trace, layer: str, chip: Chip) -> int:
     """How often FP runs on a layer: twice if it recomputes the membranes for BP."""
-    return 2 if chip.policy.membrane is MembranePolicy.RECOMPUTE and _is_spiking(trace, layer) else 1
+    needs_membranes = _is_spiking(trace, layer) and has_backward(trace, layer)
+    return 2 if needs_membranes and chip.policy.membrane is MembranePolicy.RECOMPUTE else 1
 
 
 def _is_spiking(trace: Trace, layer: str) -> bool:
@@ -126,6 +128,7 @@ class _LayerTraffic:
         self._chip, self._kept, self._shape = chip, kept, trace.geometry.get(layer)
         self._counts = {engine: trace.count(layer, engine) for engine in Engine}
         self._spiking, self._fp_runs = _is_spiking(trace, layer), fp_runs(trace, layer, chip)
+        self._has_backward = has_backward(trace, layer)
         self._gradient = self._counts[Engine.BP].writes.get(TensorClass.GRADIENT, TensorCount())
         self._orders = self._loop_orders(max(1, trace.steps))
 
@@ -140,7 +143,7 @@ class _LayerTraffic:
             tensor: self._size_bytes(tensor, tensor_count, written=True)
             for tensor, tensor_count in count.writes.items()
         }
-        if engine is Engine.BP:
+        if engine is Engine.BP and self._has_backward:
             if self._gradient_reads() and not writes.get(TensorClass.GRADIENT, 1):
                 writes[TensorClass.GRADIENT] = self._gradient_bytes()
             if self._spiking and self._chip.policy.membrane is MembranePolicy.MASK1:
@@ -196,7 +199,8 @@ class _LayerTraffic:
             return 0
         shape, size = self._shape, count.bytes
         if tensor is TensorClass.MEMBRANE and self._spiking:
-            size = -(-size * _MEMBRANE_BITS[self._chip.policy.membrane] // 16)  # the trace counts 16 bits per value
+            bits = _MEMBRANE_BITS[self._chip.policy.membrane] if self._has_backward else 0
+            size = -(-size * bits // 16)  # the trace counts 16 bits per value
         if shape is None or not size or not count.elements or tensor in _BY_WEIGHT or tensor is TensorClass.CURRENT:
             return size
         burst = self._chip.dram.burst_bytes

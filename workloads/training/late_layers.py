@@ -7,20 +7,17 @@ from contextlib import contextmanager
 
 from torch import nn
 
-from neuro_engine.layers import Chain, EngineLayer, engine_layers
+from neuro_engine.layers import Chain, EngineLayer
 from neuro_engine.network import SpikingNetwork
 
 
 @contextmanager
-def freeze_early_layers(network: SpikingNetwork, count: int) -> Iterator[frozenset[str]]:
+def freeze_early_layers(network: SpikingNetwork, count: int) -> Iterator[None]:
     """Context manager: freezes all but the last layers. Heads that the host computes are always trained.
 
     Args:
         network: a network in training mode.
         count: number of layers with parameters that are still trained; 0 means all.
-
-    Yields:
-        The names that the frozen layers have in a trace.
     """
     early = _find_early_layers(network, count)
     parameters = [parameter for layer in early for parameter in layer.parameters() if parameter.requires_grad]
@@ -30,7 +27,7 @@ def freeze_early_layers(network: SpikingNetwork, count: int) -> Iterator[frozens
     for layer in early:
         layer.eval()  # else a batch norm would still change its statistics
     try:
-        yield frozenset(part.name for layer in early for _, part in engine_layers(layer))
+        yield
     finally:
         for parameter in parameters:
             parameter.requires_grad_(True)

@@ -111,6 +111,19 @@ def test_what_is_kept_of_the_membranes(policy, bits):
     assert fp.writes[TensorClass.SPIKES] == SPIKES_OUT
 
 
+@pytest.mark.parametrize("activations", ["resident", "stream"])
+@pytest.mark.parametrize("policy", ["store16", "mask8", "mask1", "recompute"])
+def test_a_frozen_layer_keeps_nothing_for_bp(policy, activations):
+    trace = Trace()
+    trace.steps, trace.samples = 1, SAMPLES
+    trace.describe("second", SECOND)
+    trace.record("second", Engine.FP, batch().count("second", Engine.FP))
+    fp, bp, *_ = moved(trace=trace, policy__membrane=policy, policy__activations=activations)
+    assert fp.reads == {TensorClass.SPIKES: SPIKES_IN, TensorClass.WEIGHTS: WEIGHTS}
+    assert fp.writes == {TensorClass.SPIKES: SPIKES_OUT}
+    assert bp.bytes == 0
+
+
 def test_a_readout_has_no_surrogate_to_keep():
     trace = Trace()
     trace.steps, trace.samples = 1, SAMPLES
