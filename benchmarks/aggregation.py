@@ -23,12 +23,11 @@ import numpy as np
 import torch
 from flwr.app import Array, ArrayRecord, MetricRecord, RecordDict
 from flwr.serverapp.strategy.strategy_utils import aggregate_arrayrecords
-from support.results import finish, must, parse_arguments
+from support.results import Row, finish, must, parse_arguments
 
 from server.aggregation import BUILT_IN, native, rule
 from server.aggregation.base import Memory, Model, Rule, Update
 
-Row = dict[str, Any]
 Contestant = Callable[[Sequence[Update]], object]
 
 _SEED = 0

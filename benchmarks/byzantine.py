@@ -28,7 +28,7 @@ import numpy as np
 import numpy.typing as npt
 import torch
 from sklearn.datasets import load_digits
-from support.results import finish, must
+from support.results import Row, finish, must
 from torch import Tensor
 from torch.nn.functional import cross_entropy
 
@@ -255,8 +255,6 @@ def _apply_delta(model: Model, delta: npt.NDArray[np.float64]) -> dict[str, npt.
         start += array.size
     return result
 
-
-Row = dict[str, Any]
 
 DEFAULT_RULE = "norm-clipping"
 TARGET_ATTACKS = ("ipm", "ipm-10", "alie", "min-max", "nan")

@@ -8,7 +8,6 @@ is tiny and random.
 
 from __future__ import annotations
 
-import tempfile
 import time
 from functools import partial
 from pathlib import Path
@@ -18,7 +17,7 @@ from support.results import finish, must
 from support.tiny_clip import write_tiny_clip
 
 from benchmarks.backbone_conversion import BATCH, correlate, read_images
-from benchmarks.pretrained.federation import describe_run, run_in_processes, share_caches, simulate
+from benchmarks.pretrained.federation import describe_run, open_work_folder, run_in_processes, simulate
 from benchmarks.pretrained.photos import PhotoSet
 from benchmarks.support.ledger import Ledger, Row, make_parser, mean_of
 from neuro_engine.models import prepare_input, pretrained
@@ -59,10 +58,7 @@ def main() -> None:
     """Run the benchmark."""
     options = make_parser(__doc__).parse_args()
     torch.set_num_threads(1)
-    with tempfile.TemporaryDirectory() as temporary:
-        work = options.keep.absolute().with_suffix(".work") if options.keep else Path(temporary)
-        (work / "cache").mkdir(0o700, parents=True, exist_ok=True)
-        share_caches(work / "cache")
+    with open_work_folder(options.keep) as work:
         data, seeds, sizes = ("digits", [0], [32]) if options.quick else ("trashnet", [0, 1, 2], [128, 224])
         name = str(write_tiny_clip(work)) if options.quick else pretrained.CLIP_BACKBONE
         photos, ledger = PhotoSet.unpack(data, work), Ledger.open(options.keep)

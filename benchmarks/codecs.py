@@ -26,7 +26,7 @@ from flwr.app import ConfigRecord, Context, Message, MetricRecord, RecordDict
 from flwr.proto.node_pb2 import NodeInfo
 from flwr.serverapp import Grid
 from google.protobuf.message import Message as Payload
-from support.results import finish, must
+from support.results import Row, finish, must
 
 from benchmarks.support.ledger import in_parallel, make_parser
 from neurofed import codecs, flower, metrics
@@ -199,9 +199,6 @@ def _set_tracing(records: RecordDict, wanted: bool) -> RecordDict:
 def _chunk_bytes(kind: Any, blob: Any) -> int:
     """Bytes of the frames that carry the chunks of a blob."""
     return sum(len(serialize_chunk_frame(kind, blob, offset)) for offset in range(0, len(blob), CHUNK_BYTES))
-
-
-Row = dict[str, Any]
 
 
 @dataclass(frozen=True, slots=True)

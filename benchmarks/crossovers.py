@@ -10,7 +10,6 @@ from collections.abc import Callable
 import torch
 from support.results import finish, parse_arguments
 
-from benchmarks.support.snn.timing import use_threads
 from neuro_engine.kernels import native
 from neuro_engine.kernels.crossover import CROSSOVERS, INPUTS, OUTPUTS, SCATTER, VALUED, crossover
 from neuro_engine.neuron import LIF
@@ -97,16 +96,16 @@ def main() -> None:
     options = parse_arguments(__doc__)
     repeats = 1 if options.quick else 5
     rows = []
-    with use_threads(1):
-        for inputs, outputs in itertools.product(INPUTS, OUTPUTS):
-            sparse = _ConvBenchmark(inputs, outputs, _SPARSE)
-            dense = _ConvBenchmark(inputs, outputs, _DENSE)
-            for kernel in CROSSOVERS:
-                measured = statistics.median(_measure_crossover(kernel, sparse, dense) for _ in range(repeats))
-                shipped = crossover(kernel, inputs, outputs)
-                rows.append(
-                    {"kernel": kernel, "inputs": inputs, "outputs": outputs, "measured": measured, "shipped": shipped}
-                )
+    torch.set_num_threads(1)
+    for inputs, outputs in itertools.product(INPUTS, OUTPUTS):
+        sparse = _ConvBenchmark(inputs, outputs, _SPARSE)
+        dense = _ConvBenchmark(inputs, outputs, _DENSE)
+        for kernel in CROSSOVERS:
+            measured = statistics.median(_measure_crossover(kernel, sparse, dense) for _ in range(repeats))
+            shipped = crossover(kernel, inputs, outputs)
+            rows.append(
+                {"kernel": kernel, "inputs": inputs, "outputs": outputs, "measured": measured, "shipped": shipped}
+            )
     finish("crossovers", options, [0], rows, [])
 
 

@@ -22,15 +22,15 @@ from typing import Any
 
 import torch
 import torch.nn.functional as F
-from support.results import finish, must, parse_arguments
+from support.results import Row, finish, must, parse_arguments
 from torch import Tensor, nn
 from torch.utils._python_dispatch import TorchDispatchMode
 from torch.utils._pytree import tree_leaves
 
+from benchmarks.support.snn.peers import PlainSpike
 from neuro_engine.cost.gpu import ERROR_BAND, GPUS, gpu_cost
 from neuro_engine.cost.networks import NetworkShape, Window, network
 
-Row = dict[str, Any]
 Neurons = Callable[[Tensor], Tensor]
 
 STEPS, NEURONS = 4, 4096
@@ -43,27 +43,12 @@ _FILLS = "zeros", "zeros_like", "ones", "ones_like", "full", "full_like", "fill_
 """Operations that do not read memory."""
 
 
-class _ATan(torch.autograd.Function):
-    """A spike, with the derivative of the arc tangent as surrogate gradient."""
-
-    @staticmethod
-    def forward(ctx: Any, x: Tensor) -> Tensor:
-        ctx.save_for_backward(x)
-        return (x >= 0).to(x.dtype)
-
-    @staticmethod
-    def backward(ctx: Any, grad: Tensor) -> Tensor:
-        (x,) = ctx.saved_tensors
-        derivative: Tensor = grad / (1 + (torch.pi * x) ** 2)
-        return derivative
-
-
 def plain_neurons(current: Tensor) -> Tensor:
     """LIF neurons (T, ...) with hard, detached reset, in as few torch operations as possible."""
     v, spikes = torch.zeros_like(current[0]), []
     for fed in current:
         h = 0.5 * v + fed
-        s: Tensor = _ATan.apply(h - 1.0)  # type: ignore[no-untyped-call]
+        s: Tensor = PlainSpike.apply(h - 1.0)  # type: ignore[no-untyped-call]
         v = h * (1 - s.detach())
         spikes.append(s)
     return torch.stack(spikes)

@@ -8,7 +8,6 @@ agree with autograd (`test_engines_vs_autograd.py`), and the order of arrival do
 from __future__ import annotations
 
 import json
-import resource
 import statistics
 import subprocess
 import sys
@@ -18,6 +17,8 @@ from pathlib import Path
 from typing import Any
 
 from support.results import finish, must, parse_arguments
+
+from benchmarks.support.versions import time_command
 
 SEEDS = (0, 1, 2)
 
@@ -51,13 +52,7 @@ def make_row(name: str, report: dict[str, Any]) -> dict[str, Any]:
 
 def help_cpu_s() -> float:
     """CPU time of `neurofed --help`: the smallest of five measurements."""
-    times = []
-    for _ in range(5):
-        before = resource.getrusage(resource.RUSAGE_CHILDREN)
-        subprocess.run([sys.executable, "-m", "neurofed", "--help"], capture_output=True, check=True)
-        after = resource.getrusage(resource.RUSAGE_CHILDREN)
-        times.append(after.ru_utime + after.ru_stime - before.ru_utime - before.ru_stime)
-    return min(times)
+    return min(time_command([sys.executable, "-m", "neurofed", "--help"]) for _ in range(5))
 
 
 def main() -> None:

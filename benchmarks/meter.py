@@ -10,17 +10,15 @@ import sys
 import time
 import warnings
 from collections.abc import Callable
-from typing import Any
 
 import torch
 from support import own_networks
 from support.places import PEERS
-from support.results import finish, must, parse_arguments
+from support.results import Row, finish, must, parse_arguments
 from torch import nn
 
 import neurofed
 
-Row = dict[str, Any]
 _CHIPS = ("core20_28nm", "core32_28nm")
 
 

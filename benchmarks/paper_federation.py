@@ -36,7 +36,7 @@ from support.places import data_folder
 from support.results import finish, must
 
 from benchmarks.report.baseline_names import find_best_alone
-from benchmarks.support.figures import write_figure
+from benchmarks.support.figures import write_charts
 from benchmarks.support.ledger import Ledger, Row, make_parser
 from neurofed import units
 from neurofed.cli import cli
@@ -229,7 +229,7 @@ def draw_curves(path: Path, baselines: Row) -> None:
     ]
     title = "Accuracy on the test images by round (measured)"
     chart = line_chart(lines, title, units.percent, lambda share: f"{100 * share:.0f} %", ceiling=1)
-    write_figure(path, chart, title, {**colours, "each worker alone": alone})
+    write_charts(path, {title: chart}, {**colours, "each worker alone": alone})
 
 
 def measure_all(ledger: Ledger, experiment: Experiment) -> list[Row]:

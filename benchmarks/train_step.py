@@ -20,7 +20,7 @@ os.environ.setdefault("OMP_WAIT_POLICY", "passive")  # before torch loads: waiti
 
 import torch
 import torch.nn.functional as F
-from support.results import finish, must, parse_arguments
+from support.results import Row, finish, must, parse_arguments
 from torch import Tensor, nn
 
 from benchmarks.support.snn import timing
@@ -33,7 +33,6 @@ from neuro_engine.core_group import CoreGroup, Step
 from neuro_engine.trace import Engine, Trace
 from worker.memory import reuse_heap
 
-Row = dict[str, Any]
 OURS, TWIN = "NeuroFed", "twin"
 EAGER, COMPILED_NEURONS, COMPILED = "eager", "compiled neurons", "compiled"
 TARGETS = {

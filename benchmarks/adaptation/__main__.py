@@ -29,15 +29,15 @@ from support.results import finish, must
 
 from benchmarks.adaptation import scenes
 from benchmarks.adaptation.alerts import measure_alerts
-from benchmarks.adaptation.boards import start_boards
 from benchmarks.adaptation.night_videos import measure_night_videos
 from benchmarks.adaptation.one_board import measure_one_board
 from benchmarks.adaptation.still_scene import measure_still_scene
 from benchmarks.pretrained.features import read_features
-from benchmarks.pretrained.federation import describe_run, share_caches, simulate, write_tiny_backbone
+from benchmarks.pretrained.federation import describe_run, open_work_folder, simulate, write_tiny_backbone
 from benchmarks.pretrained.photos import Photos, PhotoSet
 from benchmarks.pretrained.relu import score_ridge
 from benchmarks.real_video import clip_sets
+from benchmarks.support.boards import start_boards
 from benchmarks.support.ledger import Ledger, Row, make_parser, mean_of, subtract, summarise
 from workloads.image_classification.model import FeatureClassifier
 
@@ -56,14 +56,14 @@ def measure_change(change: scenes.Change, seed: int, settings: Mapping[str, str]
     with tempfile.TemporaryDirectory() as temporary:
         folder = Path(temporary)
         scenes.copy_photos(change.first, folder / "parts", "old-")
-        with start_boards(folder, standing.data) as boards:
+        with start_boards(folder, {standing.data: folder / "parts"}) as boards:
             models = {"before": boards.train(standing, "standing").model()}
             scenes.copy_photos(change.added, folder / "parts", "new-")
             models["burst"] = boards.await_rest("standing", 2).model()
             models["new_run"] = boards.train(new_run, "new").model()
     given = [(change.old, sorted(chain(*change.first))), (change.new, sorted(chain(*change.added)))]
-    features = torch.cat([read_features(photos, _label(photos, files), settings) for photos, files in given])
-    labels, row = torch.cat([_label(photos, files).labels for photos, files in given]), {}
+    features = torch.cat([read_features(photos, photos.label(files), settings) for photos, files in given])
+    labels, row = torch.cat([photos.label(files).labels for photos, files in given]), {}
     for scene, photos in (("old", change.old), ("new", change.new)):
         test = photos.list_test()
         test_features = read_features(photos, test, settings)
@@ -82,11 +82,6 @@ def measure_tracks(signs: PhotoSet, seed: int) -> Row:
         unseen = scenes.write_tracks(signs, parts, seed)
         model = simulate(describe_run(_PRESET, seed, {}), parts, Path(temporary, "run")).model()
     return {"unknown": _measure_unknown(model, read_features(signs, Photos(unseen, torch.empty(0)), {}))}
-
-
-def _label(photos: PhotoSet, files: list[Path]) -> Photos:
-    classes = photos.classes
-    return Photos(files, torch.tensor([classes.index(file.parent.name) for file in files]))
 
 
 def _measure_unknown(model: torch.nn.Module, features: torch.Tensor) -> float:
@@ -139,10 +134,7 @@ def main() -> None:
     options = make_parser(__doc__).parse_args()
     torch.set_num_threads(1)
     ledger, seeds = Ledger.open(options.keep), (0,) if options.quick else (0, 1, 2)
-    with tempfile.TemporaryDirectory() as temporary:
-        work = options.keep.absolute().with_suffix(".work") if options.keep else Path(temporary)
-        (work / "cache").mkdir(0o700, parents=True, exist_ok=True)
-        share_caches(work / "cache")
+    with open_work_folder(options.keep) as work:
         settings = {"backbone": write_tiny_backbone(work), "size": "32"} if options.quick else {}
         day = PhotoSet.unpack("digits" if options.quick else "trashnet", work)
         for seed in seeds:

@@ -13,9 +13,9 @@ import numpy as np
 from PIL import Image
 
 import neurofed
-from benchmarks.adaptation.boards import start_boards
 from benchmarks.adaptation.scenes import darken_frame, shuffle
 from benchmarks.pretrained.federation import describe_run
+from benchmarks.support.boards import start_boards
 from benchmarks.support.ledger import Row
 from worker.page.labels import Labeller
 from workloads.data.camera.crop import WHOLE_FRAME
@@ -46,7 +46,7 @@ def measure_night_videos(actions: Path, preset: str, seed: int) -> Row:
         folder = Path(temporary)
         for board in range(_BOARDS):
             _collect([own[:_DAY_CLIPS] for own in clips[board::_BOARDS]], folder / f"parts/worker-{board}", None)
-        with start_boards(folder, run.data, _BOARDS) as boards:
+        with start_boards(folder, {run.data: folder / "parts"}, _BOARDS) as boards:
             boards.train(run, "standing")
             _collect([own[-_NIGHT_CLIPS:] for own in clips[::_BOARDS]], folder / "parts/worker-0", rng)
             boards.await_rest("standing", 2)

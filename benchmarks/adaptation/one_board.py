@@ -9,9 +9,9 @@ from pathlib import Path
 import torch
 
 from benchmarks.adaptation import scenes
-from benchmarks.adaptation.boards import start_boards
 from benchmarks.pretrained.features import read_features
 from benchmarks.pretrained.federation import describe_run
+from benchmarks.support.boards import start_boards
 from benchmarks.support.ledger import Row
 
 
@@ -26,7 +26,7 @@ def measure_one_board(change: scenes.Change, folder: Path, seed: int) -> Row:
         run.workers, run.rounds, run.new_examples = count, 10_000, len(added)
         parts = folder / str(count) / "parts"
         scenes.copy_photos([first[n::count] for n in range(count)], parts, "old-")
-        with start_boards(parts.parent, run.data, count, options) as boards:
+        with start_boards(parts.parent, {run.data: parts}, count, options) as boards:
             boards.train(run, "standing")
             scenes.copy_photos([added[n::count] for n in range(count)], parts, "new-")
             model = boards.await_rest("standing", 2).model()

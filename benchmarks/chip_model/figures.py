@@ -5,7 +5,8 @@ from __future__ import annotations
 import time
 from collections.abc import Callable
 from dataclasses import asdict, replace
-from typing import Any
+
+from support.results import Row
 
 from neuro_engine.chip import Chip, stream_activations
 from neuro_engine.chip.schema import MembranePolicy
@@ -21,8 +22,6 @@ from neuro_engine.schedule import Schedule, schedule
 from neuro_engine.studies.claims import NETWORKS, NetworkCase, dram_points, efficiency_point, scaling_points
 from neuro_engine.studies.profile import Profile, divide_batch, profile
 from neuro_engine.studies.sweep import SweepAxis, grid, sweep
-
-Row = dict[str, Any]
 
 CHIP = stream_activations(Chip.load("core20_28nm"))  # as in `claims`; pipelines do not plan their buffers
 CASES = (*NETWORKS, "sr", "nmnist")

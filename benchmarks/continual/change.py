@@ -12,14 +12,12 @@ import json
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 from statistics import mean
-from typing import Any
 
-from support.results import must
+from support.results import Row, must
 
 from neurofed.cli import cli
 from neurofed.storage.run_folder import REPORT_FILE
 
-Row = dict[str, Any]
 CHANGES = ("camera", "light", "classes")
 _SCRATCH, _NEVER, _REPLAY, _LATE = "from scratch", "never again", "replay", "replay, late layers"
 _METHODS = {

@@ -13,11 +13,10 @@ import urllib.request
 from collections import defaultdict
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
-from typing import Any
 
 import numpy as np
 from support.datasets import write_digits
-from support.results import must
+from support.results import Row, must
 from support.testbed.processes import ChildProcess, Fleet
 
 from benchmarks.continual.boards import start_board
@@ -27,7 +26,6 @@ from neurofed.link import channels
 from neurofed.v1.predict_pb2 import PredictRequest
 from neurofed.v1.predict_pb2_grpc import PredictServiceStub
 
-Row = dict[str, Any]
 PredictionClients = Mapping[str, Callable[[], object]]
 _MAX_REQUEST_GAP_S = 0.08
 """Longest random pause between two requests."""

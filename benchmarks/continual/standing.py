@@ -9,18 +9,16 @@ from __future__ import annotations
 import time
 from collections.abc import Sequence
 from pathlib import Path
-from typing import Any
 
 import numpy as np
 from support.datasets import split_folder, write_digits
-from support.results import must
+from support.results import Row, must
 from support.testbed import probe
 from support.testbed.processes import Fleet
 
 from benchmarks.continual.boards import start_board
 from neurofed.api.options import run_spec
 
-Row = dict[str, Any]
 _MIB = 1 << 20
 _NOISE_MIB = 1.0
 """Growth up to this counts as none: the resident memory of a process is never quite constant."""

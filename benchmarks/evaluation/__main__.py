@@ -30,10 +30,11 @@ from rich.progress import track
 from support.results import finish, must
 
 from benchmarks.evaluation.chance import measure_claims, record_answers
-from benchmarks.evaluation.confidence import measure_confidence, split_set, unpack_sets
+from benchmarks.evaluation.confidence import measure_confidence, unpack_sets
 from benchmarks.evaluation.drawn_answers import SITUATIONS, measure_situation
 from benchmarks.evaluation.error_rates import CELLS, list_targets, measure_cell
 from benchmarks.evaluation.rare_classes import SEEDS, measure_balancing
+from benchmarks.fine_tuning.runs import split
 from benchmarks.pretrained.federation import share_caches, write_tiny_backbone
 from benchmarks.pretrained.photos import PhotoSet
 from benchmarks.support.ledger import Ledger, Row, make_parser
@@ -48,7 +49,8 @@ def _measure_confidences(
     rows = []
     targets = []
     for data in unpack_sets(work, quick=quick):
-        parts = {seed: split_set(data, seed) for seed in seeds}  # first, because new hard links outdate cached features
+        # Split first, because new hard links outdate cached features.
+        parts = {seed: split(PhotoSet(data.folder), seed) for seed in seeds}
         runs = [
             ledger.once(
                 {"data": data.name, "seed": seed}, partial(measure_confidence, data, parts[seed], seed), needed=True

@@ -2,18 +2,16 @@
 
 from __future__ import annotations
 
-import shutil
 import tempfile
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any, NamedTuple
 
 import torch
-from support.datasets import split_with_links
 
 from benchmarks.fine_tuning.runs import unpack_signs
 from benchmarks.pretrained.federation import WORKLOAD, describe_run, simulate, write_tiny_backbone
-from benchmarks.pretrained.photos import WORKERS, PhotoSet
+from benchmarks.pretrained.photos import PhotoSet
 from benchmarks.real_video import clip_sets
 from benchmarks.support.ledger import Row
 from neurofed.local_fleet import TEST_FOLDER
@@ -51,16 +49,8 @@ def unpack_sets(work: Path, *, quick: bool) -> list[LabelledSet]:
     ]
 
 
-def split_set(data: LabelledSet, seed: int) -> Path:
-    """The workers' folders, without the test files."""
-    parts = data.folder.with_name(f"{data.folder.name}, {seed}, without test")
-    split_with_links(data.folder, parts, f"--workers={WORKERS}", f"--seed={seed}")
-    shutil.rmtree(parts / TEST_FOLDER, ignore_errors=True)
-    return parts
-
-
 def measure_confidence(data: LabelledSet, parts: Path, seed: int) -> Row:
-    """Simulate a default run on the folders of `split_set`, and apply its model to the test files."""
+    """Simulate a default run on the workers' folders, and apply its model to the test files."""
     with tempfile.TemporaryDirectory() as runs:
         run = simulate(describe_run("pretrained", seed, data.settings, data.workload), parts, Path(runs) / "run")
         scores = _score(run.task(), run.model(), data.folder / TEST_FOLDER)

@@ -11,7 +11,6 @@ from __future__ import annotations
 
 import os
 import statistics
-import tempfile
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import partial
@@ -23,7 +22,7 @@ from support.results import finish, must
 from benchmarks.fine_tuning.from_scratch import FROM_SCRATCH
 from benchmarks.fine_tuning.relu_peer import RECIPES, measure_peer
 from benchmarks.fine_tuning.runs import SKEWED, measure_pooled, measure_run, split, unpack_signs
-from benchmarks.pretrained.federation import describe_run, run_in_processes, share_caches, write_tiny_backbone
+from benchmarks.pretrained.federation import describe_run, open_work_folder, run_in_processes, write_tiny_backbone
 from benchmarks.pretrained.photos import PhotoSet
 from benchmarks.support.ledger import Ledger, Row, make_parser, subtract
 from worker.memory import reuse_heap
@@ -179,10 +178,7 @@ def main() -> None:
     options = parser.parse_args()
     torch.set_num_threads(1)
     reuse_heap()  # as in a worker, and for all contestants
-    with tempfile.TemporaryDirectory() as temporary:
-        work = options.keep.absolute().with_suffix(".work") if options.keep else Path(temporary)
-        (work / "cache").mkdir(0o700, parents=True, exist_ok=True)
-        share_caches(work / "cache")
+    with open_work_folder(options.keep) as work:
         plan, ledger = make_plan(work, quick=options.quick), Ledger.open(options.keep)
         for key, measure in list(list_jobs(plan, work / f"run-{os.getpid()}", ledger)):
             wanted = {"variant": options.only, "seed": options.seeds, "set": options.sets}

@@ -28,7 +28,7 @@ import neurofed
 from benchmarks.fine_tuning.relu_peer import PeerRecipe, measure_peer
 from benchmarks.fine_tuning.runs import SIGNS, fit_head, pool_training_images, score_model, split, unpack_signs
 from benchmarks.fine_tuning.varied_preset import VARIED
-from benchmarks.pretrained.federation import describe_run, share_caches, simulate, write_tiny_backbone
+from benchmarks.pretrained.federation import describe_run, open_work_folder, simulate, write_tiny_backbone
 from benchmarks.pretrained.photos import PhotoSet
 from benchmarks.support.ledger import Ledger, Row, make_parser, mean_of, subtract
 from worker.memory import reuse_heap
@@ -171,10 +171,7 @@ def main() -> None:
     torch.set_num_threads(1)
     reuse_heap()
     ledger = Ledger.open(options.keep)
-    with tempfile.TemporaryDirectory() as temporary:
-        work = options.keep.absolute().with_suffix(".work") if options.keep else Path(temporary)
-        (work / "cache").mkdir(0o700, parents=True, exist_ok=True)
-        share_caches(work / "cache")
+    with open_work_folder(options.keep) as work:
         name, seeds, settings = options.set, options.seeds, {}
         if options.quick:
             name, seeds = "digits", seeds[:1]

@@ -17,8 +17,7 @@ from support.results import must
 
 from benchmarks.gpu.parts import PartResult
 from benchmarks.support.snn import ours
-from benchmarks.support.snn.nets import NETS, batch
-from benchmarks.support.snn.trainers import sgd
+from benchmarks.support.snn.nets import NETS, batch, sgd
 from neuro_engine.chip import Chip
 from neuro_engine.core_group import CoreGroup
 from neuro_engine.device import choose_device, make_deterministic

@@ -11,7 +11,6 @@ from typing import Any
 os.environ.setdefault("SJ_LIF_CUDA_IMPLEMENTATION", "triton")  # SpikingJelly reads it when it is imported
 
 import torch
-import torch.nn.functional as F
 from support.results import must
 from torch import Tensor
 
@@ -19,29 +18,11 @@ from benchmarks.gpu.parts import PartResult, time_call, wait
 from benchmarks.support.snn import peers, timing
 from benchmarks.support.snn.nets import NETS, Net, batch
 from benchmarks.support.snn.ours import OurTrainer, Variant
-from benchmarks.support.snn.trainers import Trainer
 
+Trainer = OurTrainer | peers.PeerTrainer
 OURS, WEIGHT, UNCOUNTED = Variant("batch", "fp16"), Variant("weight", "fp16"), Variant("batch", "fp16", counting=False)
 COMPILED = "compiled plain torch"
 _SAMPLES = 4  # to calibrate our networks with, on the CPU
-
-
-class MixedTrainer(peers.PeerTrainer):
-    """Trains a network in another library, with torch's mixed precision."""
-
-    def __init__(self, library: str, net: Net, device: torch.device, *, compiled: bool = False) -> None:
-        super().__init__(library, net)
-        self.model.to(device, memory_format=torch.channels_last)  # type: ignore[call-overload]
-        self._forward = torch.compile(super().forward) if compiled else super().forward
-        self._device, self._scaler = device, torch.amp.GradScaler(device.type)
-
-    def step(self, inputs: Tensor, targets: Tensor) -> None:
-        self._optimizer.zero_grad(set_to_none=True)
-        with torch.autocast(self._device.type, torch.float16):
-            loss = F.cross_entropy(self._forward(inputs), targets)
-        self._scaler.scale(loss).backward()
-        self._scaler.step(self._optimizer)
-        self._scaler.update()
 
 
 def _ours(variant: Variant, net: Net, device: torch.device) -> OurTrainer:
@@ -54,11 +35,10 @@ def contestants(net: Net, device: torch.device, *, compiled: bool) -> dict[str, 
     """Our variants, and the libraries that are installed."""
     torch.manual_seed(0)
     found: dict[str, Trainer] = {str(variant): _ours(variant, net, device) for variant in (OURS, WEIGHT, UNCOUNTED)}
-    for library in ("SpikingJelly", "snnTorch"):
-        if library in peers.installed_libraries():
-            found[library] = MixedTrainer(library, net, device)
+    for library in peers.installed_libraries():
+        found[library] = peers.PeerTrainer(library, net, device)
     if compiled:
-        found[COMPILED] = MixedTrainer(peers.PLAIN, net, device, compiled=True)
+        found[COMPILED] = peers.PeerTrainer(peers.PLAIN, net, device, compiled=True)
     return found
 
 

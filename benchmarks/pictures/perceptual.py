@@ -14,10 +14,8 @@ python -m benchmarks.pictures.perceptual --judges FOLDER [--json FILE] [--keep F
 
 from __future__ import annotations
 
-import os
 import shutil
 import statistics
-import subprocess
 import sys
 import tempfile
 from collections.abc import Mapping, Sequence
@@ -38,6 +36,7 @@ from benchmarks.pictures.perceptual_twins import train_twin
 from benchmarks.pictures.shipped import read_photos, run_upscale, write_mosaic
 from benchmarks.support.ledger import Ledger, Row, make_parser, mean_of, summarise
 from benchmarks.support.snn import timing
+from benchmarks.support.versions import time_command
 from workloads.data.images import read_image
 from workloads.super_resolution.esrgan.losses import measure_texture_db
 from workloads.super_resolution.integer.model import IntegerUpscaler
@@ -105,10 +104,7 @@ def federate(judges: Judges, work: Path, weights: Path, seed: int) -> Row:
     shutil.rmtree(run, ignore_errors=True)
     command = [sys.executable, "-m", "neurofed", "run", "--workload=super-resolution", "--preset=perceptual"]
     command += [f"--data={work / 'parts'}", f"--seed={seed}", f"--set=workload.backbone={weights}"]
-    before = os.times()
-    subprocess.run([*command, f"--out={run.parent}", f"--run-id={run.name}"], check=True)
-    after = os.times()
-    cpu_s = after.children_user + after.children_system - before.children_user - before.children_system
+    cpu_s = time_command([*command, f"--out={run.parent}", f"--run-id={run.name}"])
     return {**score(judges, _open_enlarger(run), read_camera_pairs("test")), "run_cpu_s": cpu_s}
 
 

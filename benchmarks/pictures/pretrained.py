@@ -16,9 +16,7 @@ python -m benchmarks.pictures.pretrained [--quick] [--json FILE] [--keep FILE] [
 from __future__ import annotations
 
 import json
-import os
 import statistics
-import subprocess
 import sys
 import tempfile
 from collections.abc import Mapping, Sequence
@@ -35,6 +33,7 @@ import neurofed
 from benchmarks.pictures import domains
 from benchmarks.pictures.options import parse_options
 from benchmarks.support.ledger import Ledger, Row, mean_of, subtract, summarise
+from benchmarks.support.versions import time_command
 from neuro_engine.chip import Chip
 from neuro_engine.core_group import CoreGroup
 from neurofed.options.spec import DEFAULT_CHIP
@@ -95,11 +94,8 @@ class PairDomain:
         command += ["--data", str(self.parts), "--seed", str(seed)]
         command += [f"--set=workload.{key}={value}" for key, value in self.settings.items()]
         with tempfile.TemporaryDirectory() as runs:
-            before = os.times()
-            subprocess.run([*command, "--out", runs, "--run-id", "run"], check=True, stdout=subprocess.DEVNULL)
-            after = os.times()
+            cpu_s = time_command([*command, "--out", runs, "--run-id", "run"])
             model = neurofed.open_run(Path(runs, "run")).model()
-            cpu_s = after.children_user + after.children_system - before.children_user - before.children_system
             assert isinstance(model, IntegerUpscaler)
             return {**self.score(model.build_enlarger()), "run_cpu_s": cpu_s}
 

@@ -11,7 +11,6 @@ from __future__ import annotations
 
 import itertools
 import statistics
-import tempfile
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import partial
@@ -21,7 +20,13 @@ import torch
 from support.results import finish, must
 
 from benchmarks.pretrained import features
-from benchmarks.pretrained.federation import describe_run, run_in_processes, share_caches, simulate, write_tiny_backbone
+from benchmarks.pretrained.federation import (
+    describe_run,
+    open_work_folder,
+    run_in_processes,
+    simulate,
+    write_tiny_backbone,
+)
 from benchmarks.pretrained.flower_peer import FlowerPeer
 from benchmarks.pretrained.photos import PARTITIONS, PhotoSet
 from benchmarks.pretrained.relu import measure_frozen_relu
@@ -198,10 +203,7 @@ def main() -> None:
     """Run the benchmark."""
     options = make_parser(__doc__).parse_args()
     torch.set_num_threads(1)
-    with tempfile.TemporaryDirectory() as temporary:
-        work = options.keep.absolute().with_suffix(".work") if options.keep else Path(temporary)
-        (work / "cache").mkdir(0o700, parents=True, exist_ok=True)
-        share_caches(work / "cache")
+    with open_work_folder(options.keep) as work:
         plan, ledger = plan_quickly(work) if options.quick else Plan(), Ledger.open(options.keep)
         benchmark = Benchmark(plan, ledger, work)
         benchmark.measure()

@@ -6,32 +6,28 @@ import contextlib
 import os
 import shutil
 import tempfile
-import time
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from pathlib import Path
 
 from safetensors.torch import save_file
-from support.testbed.processes import ChildProcess
 
 import neurofed
 from benchmarks.pretrained.photos import WORKERS
+from benchmarks.support.boards import CACHE_VARIABLES, start_boards
 from benchmarks.support.ledger import Row
 from neuro_engine.models.pretrained.layout import ResNetLayout
 from neuro_engine.models.pretrained.relu_resnet import ReluResNet
-from neurofed.client import AggregatorClient
-from neurofed.events.summary import is_over
-from neurofed.local_fleet import TEST_FOLDER, LocalData
+from neurofed.local_fleet import LocalData
 from neurofed.simulation import run as simulation
 from neurofed.v1.control_pb2 import RunSpec
 from workloads.data.private.disk_cache import FOLDER_VARIABLE
 
 WORKLOAD, _DATA = "image-classification", "files"
-_FROZEN_VARIABLE = "NEUROFED_FROZEN_CACHE"
 
 
 def share_caches(folder: Path) -> None:
     """Keep this process's features and converted backbones in `folder`, not in the user's cache."""
-    os.environ[FOLDER_VARIABLE] = os.environ[_FROZEN_VARIABLE] = str(folder)
+    os.environ.update(dict.fromkeys(CACHE_VARIABLES, str(folder)))
 
 
 @contextlib.contextmanager
@@ -64,41 +60,18 @@ def run_in_processes(run: RunSpec, parts: Path, keep: Path | None = None) -> Row
     The CPU time is that of all six processes from their start: with imports, the conversion and all evaluations.
     Afterwards, the caches of `share_caches` have the features and the backbone, and `keep` is the run's folder.
     """
-    with tempfile.TemporaryDirectory() as temporary, contextlib.ExitStack() as stack:
-        folder, processes = Path(temporary), list[ChildProcess]()
-
-        def start(name: str, *arguments: str) -> None:
-            home = str(folder / name)
-            environment = {**os.environ, FOLDER_VARIABLE: home, _FROZEN_VARIABLE: home, "XDG_STATE_HOME": home}
-            command = ["neurofed", *arguments, "--data", f"{_DATA}={parts / name}"]
-            processes.append(ChildProcess(command, folder / f"{name}.log", environment))
-            stack.callback(processes[-1].kill)
-
-        def wait_until(holds: Callable[[], bool]) -> None:
-            while not holds():
-                for ended in (process for process in processes if not process.is_alive):
-                    raise RuntimeError(f"a process has ended: {ended.last_words()}")
-                time.sleep(1.0)
-
-        address, workers = folder / "address", [f"worker-{number}" for number in range(WORKERS)]
-        start(
-            TEST_FOLDER, "server", "--listen", "127.0.0.1:0", "--out", f"{folder}/runs", "--address-file", str(address)
-        )
-        wait_until(address.exists)
-        host = address.read_text().split()[0]
-        for worker in workers:
-            start(worker, "worker", "join", host, "--name", worker)
-        wait_until(lambda: all(process.has_said("joined the aggregator") for process in processes[1:]))
-        with AggregatorClient(host) as client:
-            run_id = client.submit(run)
-            wait_until(lambda: is_over(client.runs()[0].state))
-        cpu_s, peaks_mib = zip(*(read_usage(process.pid) for process in processes), strict=True)
-        for name in (TEST_FOLDER, *workers):
-            shutil.copytree(folder / name, os.environ[FOLDER_VARIABLE], dirs_exist_ok=True)
-        report = _open_completed(folder / "runs" / run_id).report
+    with (
+        tempfile.TemporaryDirectory() as folder,
+        start_boards(Path(folder), {_DATA: parts}, has_test_data=True, empty_caches=True) as boards,
+    ):
+        done = boards.train(run)
+        cpu_s, peaks_mib = zip(*(read_usage(process.pid) for process in boards.processes), strict=True)
+        for home in Path(folder, "homes").iterdir():
+            shutil.copytree(home, os.environ[FOLDER_VARIABLE], dirs_exist_ok=True)
+        report = _open_completed(done.folder).report
         if keep:
             shutil.rmtree(keep, ignore_errors=True)
-            shutil.copytree(folder / "runs" / run_id, keep)
+            shutil.copytree(done.folder, keep)
     final = report["final"]
     backbone_bytes = sum(file["size_bytes"] for file in report["frozen_files"])  # a worker gets it once for all runs
     return {

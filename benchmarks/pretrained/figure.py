@@ -7,7 +7,7 @@ import math
 from collections.abc import Sequence
 from pathlib import Path
 
-from benchmarks.support.figures import write_figure
+from benchmarks.support.figures import write_charts
 from benchmarks.support.ledger import Row
 from neurofed import units
 from neurofed.report.charts import ChartLine, line_chart
@@ -23,7 +23,7 @@ def draw(rows: Sequence[Row], path: Path) -> None:
         points.setdefault(row["network"], []).append((math.log10(row["image_j_modelled"]), row["accuracy"]))
     lines = [ChartLine(name, line) for name, line in points.items()]
     chart = line_chart(lines, _TITLE, units.percent, lambda y: f"{100 * y:.0f} %", lambda x: units.energy(10**x))
-    write_figure(path, chart, _TITLE, {name: colour for colour, name in enumerate(points)})
+    write_charts(path, {_TITLE: chart}, {name: colour for colour, name in enumerate(points)})
 
 
 if __name__ == "__main__":

@@ -71,17 +71,18 @@ class PhotoSet:
         shares = []
         for worker in sorted(self.split(seed).glob("worker-*")):
             examples = [one for one in list_examples(worker, Layout(("images",))) if one.held_out == held_out]
-            shares.append(self._label([(worker / one.path).readlink() for one in examples]))
+            shares.append(self.label([(worker / one.path).readlink() for one in examples]))
         return shares
 
     def list_training(self, *, held_out: bool = False) -> Photos:
         """The images of all workers. A file's name decides whether it is held out, so the seed does not matter."""
-        return self._label(sorted(file for share in self.list_shares(0, held_out=held_out) for file in share.files))
+        return self.label(sorted(file for share in self.list_shares(0, held_out=held_out) for file in share.files))
 
     def list_test(self) -> Photos:
         """The test images."""
-        return self._label(sorted(self.folder.glob("test/*/*")))
+        return self.label(sorted(self.folder.glob("test/*/*")))
 
-    def _label(self, files: list[Path]) -> Photos:
+    def label(self, files: list[Path]) -> Photos:
+        """Files of this set with their classes."""
         classes = self.classes
         return Photos(files, torch.tensor([classes.index(file.parent.name) for file in files]))

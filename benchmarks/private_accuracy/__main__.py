@@ -26,8 +26,8 @@ from support.results import finish, must
 import neurofed
 from benchmarks.pretrained.federation import WORKLOAD, run_in_processes, share_caches, write_tiny_backbone
 from benchmarks.pretrained.photos import WORKERS, PhotoSet
-from benchmarks.private_accuracy.fleet import SharedFleet
 from benchmarks.private_accuracy.membership import audit
+from benchmarks.support.boards import Boards, start_boards
 from benchmarks.support.ledger import Ledger, Row, make_parser, mean_of, subtract, summarise
 from neurofed.options.compatibility import EXAMPLE_PRIVACY
 from neurofed.v1.control_pb2 import RunSpec
@@ -48,12 +48,6 @@ VARIANTS = {
 _AUDITED_MODELS = 12
 
 
-def unpack(name: str, work: Path) -> PhotoSet:
-    """A set of photos. Some archives have a folder around `train` and `test`."""
-    photos = PhotoSet.unpack(name, work)
-    return PhotoSet(inner) if (inner := photos.folder / name).is_dir() else photos
-
-
 def describe_run(photos: PhotoSet, variant: str, seed: int, data: str, workload: Mapping[str, str]) -> RunSpec:
     """The run of a variant."""
     named = {**workload, "classes": format_class_names(photos.classes)}
@@ -62,6 +56,11 @@ def describe_run(photos: PhotoSet, variant: str, seed: int, data: str, workload:
     return neurofed.run_spec(
         WORKLOAD, preset="pretrained", workers=WORKERS, seed=seed, data=data, privacy=privacy, settings=settings
     )
+
+
+def train(boards: Boards, run: RunSpec) -> Row:
+    """The accuracy of a run on processes that stay for many runs."""
+    return {"accuracy": boards.train(run).report["final"]["accuracy"]}
 
 
 def train_cold(run: RunSpec, parts: Path) -> Row:
@@ -102,16 +101,17 @@ def main() -> None:
         share_caches(work / "caches")
         variants = {"digits": ("epsilon 3",)} if options.quick else VARIANTS
         settings = {"backbone": write_tiny_backbone(work), "size": "16", "rounds": "3"} if options.quick else {}
-        sets = [unpack(name, work) for name in variants]
+        sets = [PhotoSet.unpack(name, work) for name in variants]
         for seed, variant in () if options.quick else product(seeds, ("epsilon 3", PLAIN)):
             run, key = describe_run(sets[0], variant, seed, "files", settings), f"{sets[0].name}, {variant}"
             ledger.once({"variant": key, "seed": seed}, partial(train_cold, run, sets[0].split(seed)))
         parts = {f"{photos.name}-{seed}": photos.split(seed) for photos in sets for seed in seeds}
-        with SharedFleet(parts) as fleet:
+        folder = Path(stack.enter_context(tempfile.TemporaryDirectory()))
+        with start_boards(folder, parts, options=["--data-tells=name"], has_test_data=True) as boards:
             for photos, seed in product(sets, seeds):
                 for variant in variants[photos.name]:
                     run = describe_run(photos, variant, seed, f"{photos.name}-{seed}", settings)
-                    ledger.once({"variant": f"{photos.name}, {variant}", "seed": seed}, partial(fleet.train, run))
+                    ledger.once({"variant": f"{photos.name}, {variant}", "seed": seed}, partial(train, boards, run))
         for variant in ("epsilon 3", PLAIN):
             run = describe_run(sets[0], variant, 0, "files", settings)
             models = 3 if options.quick else _AUDITED_MODELS

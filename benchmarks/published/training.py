@@ -17,14 +17,14 @@ from typing import Any
 
 from support.datasets import cifar10_archive, write_cifar10
 
+from benchmarks.pretrained.federation import read_usage
 from benchmarks.published import spikingjelly_loop
+from benchmarks.support.boards import start_boards
 from benchmarks.support.ledger import Row
-from benchmarks.support.usage import worker_usage
 from neuro_engine.chip import Chip
 from neuro_engine.core_group import CoreGroup
 from neurofed.cli.simulate import simulate
 from neurofed.options.spec import default_spec
-from neurofed.storage.run_folder import REPORT_FILE
 from workloads import registry
 from workloads.base import FederatedTask
 
@@ -151,7 +151,7 @@ def measure_worker(training: Training, local_steps: int = 0, scores: Sequence[st
     run.workload, run.preset, run.workers, run.rounds = training.workload, training.preset, 1, 1
     run.local_steps, run.round_timeout_s = local_steps, _DAY_S
     run.settings.update({name: str(value) for name, value in training.settings.items()})
-    with tempfile.TemporaryDirectory() as folder:
-        peak_mib, worker_s = worker_usage(Path(folder), run)
-        report = json.loads(next(Path(folder).glob(f"runs/*/{REPORT_FILE}")).read_text())
+    with tempfile.TemporaryDirectory() as folder, start_boards(Path(folder), {}, 1) as boards:
+        report = boards.train(run).report
+        worker_s, peak_mib = read_usage(boards.processes[1].pid)
     return {"peak_mib": peak_mib, "worker_s": worker_s, **{name: report["final"][name] for name in scores}}

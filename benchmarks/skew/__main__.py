@@ -8,7 +8,6 @@ same epochs. Further trials on validation data try SGD, and last sums for `traff
 from __future__ import annotations
 
 import statistics
-import tempfile
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
@@ -17,7 +16,7 @@ from pathlib import Path
 import torch
 from support.results import finish, must
 
-from benchmarks.pretrained.federation import share_caches
+from benchmarks.pretrained.federation import open_work_folder
 from benchmarks.real_video import clip_sets
 from benchmarks.skew.runs import train
 from benchmarks.skew.subsets import CENTRAL, DIRICHLET, EVEN, FEW_CLASSES, Subset
@@ -104,10 +103,7 @@ def main() -> None:
     subsets = (_QUICK,) if options.quick else _SUBSETS
     torch.set_num_threads(1)
     reuse_heap()
-    with tempfile.TemporaryDirectory() as temporary:
-        work = options.keep.absolute().with_suffix(".work") if options.keep else Path(temporary)
-        (work / "cache").mkdir(0o700, parents=True, exist_ok=True)
-        share_caches(work / "cache")
+    with open_work_folder(options.keep) as work:
         study = partial(SkewStudy, Ledger.open(options.keep), work)
         rows = study(subsets[0]).try_sgd()
         if not options.quick:

@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-import tempfile
 from collections.abc import Callable, Sequence
 from pathlib import Path
 
 import torch
 from support.results import finish
 
-from benchmarks.pretrained.federation import share_caches
+from benchmarks.pretrained.federation import open_work_folder
 from benchmarks.support.ledger import Ledger, Row, make_parser
 from worker.memory import reuse_heap
 
@@ -23,9 +22,6 @@ def repeat_rows(name: str, doc: str | None, record: str, measure: Measure, seeds
     seeds = seeds[:1] if options.quick else seeds
     torch.set_num_threads(1)
     reuse_heap()  # as in a worker
-    with tempfile.TemporaryDirectory() as temporary:
-        work = options.keep.absolute().with_suffix(".work") if options.keep else Path(temporary)
-        (work / "cache").mkdir(0o700, parents=True, exist_ok=True)
-        share_caches(work / "cache")
+    with open_work_folder(options.keep) as work:
         rows, targets = measure(Ledger.open(options.keep), work, seeds, options.quick)
     finish(f"suite.{name}", options, seeds, [{"record": record, **row} for row in rows], targets)

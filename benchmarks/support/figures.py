@@ -19,13 +19,8 @@ _WIDTH, _CHART_HEIGHT, _LINE_HEIGHT, _MARGIN = 400, 210, 18, 12
 _LEGEND_COLUMNS: Final = 3
 
 
-def write_figure(path: Path, chart: str, title: str, legend: Mapping[str, int]) -> None:
-    """Write a result of `neurofed.report.charts.line_chart`. `legend` has the number of a colour for each name."""
-    write_charts(path, {title: chart}, legend)
-
-
 def write_charts(path: Path, charts: Mapping[str, str], legend: Mapping[str, int]) -> None:
-    """`write_figure` with several charts by their titles, one below the other."""
+    """Write results of `line_chart` below each other, by their titles. `legend` has a colour's number for each name."""
     parts, legend_top = [], _MARGIN
     for title, chart in charts.items():
         chart_top = legend_top + _LINE_HEIGHT

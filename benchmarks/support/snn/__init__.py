@@ -1,1 +1,1 @@
-"""Spiking networks in NeuroFed, in plain torch and in four other libraries."""
+"""Spiking networks in NeuroFed, in plain torch and in two other libraries."""

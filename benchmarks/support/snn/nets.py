@@ -1,8 +1,8 @@
-"""The networks on which libraries are compared, as data, and a batch for each."""
+"""The networks on which libraries are compared, as data, with their batches and their optimizer."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 
 import torch
@@ -47,14 +47,17 @@ class Net:
 _VGG = (Conv(64), Conv(64), Pool(), Conv(128), Conv(128), Pool(), Flatten(), Linear(256), Readout(10))
 _DVS = (*(Conv(64), Pool()) * 5, Flatten(), Readout(11))
 _SEW = (*MODELS["sew_resnet18"].layers, Readout(10))
-_SMALL = (Conv(16), Pool(), Conv(32), Pool(), Flatten(), Readout(10))
 
 NETS = (
     Net("a: VGG-like 32x32", channels=3, side=32, steps=4, batch=32, constant=True, layers=_VGG),
     Net("b: DVS-like 64x64", channels=2, side=64, steps=16, batch=8, constant=False, layers=_DVS),
     Net("c: SEW-ResNet-18", channels=3, side=32, steps=4, batch=8, constant=True, layers=_SEW),
 )
-DIGITS = Net("digits 28x28", channels=1, side=28, steps=4, batch=64, constant=True, layers=_SMALL)
+
+
+def sgd(parameters: Iterable[Tensor]) -> torch.optim.Optimizer:
+    """The optimizer of all measured steps."""
+    return torch.optim.SGD(parameters, lr=1e-3, momentum=0.9)
 
 
 def batch(net: Net, seed: int = 0) -> tuple[Tensor, Tensor]:

@@ -2,18 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from typing import Literal
 
 import torch.nn.functional as F
 from torch import Tensor
 
-from benchmarks.support.snn.nets import Net
-from benchmarks.support.snn.trainers import Activity, MakeOptimizer, sgd
+from benchmarks.support.snn.nets import Net, sgd
 from neuro_engine.calibration import calibrate
 from neuro_engine.chip import Chip
-from neuro_engine.core_group import CoreGroup
+from neuro_engine.core_group import CoreGroup, Step
 from neuro_engine.models import Norm, assemble
 from neuro_engine.network import SpikingNetwork
 from neuro_engine.surrogate import triangle
@@ -36,9 +34,6 @@ class Variant:
         return f"NeuroFed {self.precision} {self.norm}{'' if self.counting else ', not counting'}"
 
 
-VARIANTS = tuple(Variant(norm, precision) for precision in ("fp16", "fp32") for norm in ("weight", "batch"))
-
-
 def build(net: Net, norm: Norm) -> SpikingNetwork:
     """Build the network from our layers. With "batch", fully connected layers have no norm, as in other libraries."""
     return assemble(
@@ -52,42 +47,17 @@ def build(net: Net, norm: Norm) -> SpikingNetwork:
 
 
 class OurTrainer:
-    """Trains a network in NeuroFed and counts operations. Has the methods of `trainers.Trainer`.
+    """Trains a network in NeuroFed and counts operations. The batch `sample` calibrates its gains."""
 
-    Args:
-        variant: norm and precision.
-        net: the topology.
-        sample: a batch to calibrate the gains, or the parameters of a calibrated network.
-        make_optimizer: function that makes the optimizer.
-    """
-
-    def __init__(
-        self, variant: Variant, net: Net, sample: Tensor | Mapping[str, Tensor], make_optimizer: MakeOptimizer = sgd
-    ) -> None:
+    def __init__(self, variant: Variant, net: Net, sample: Tensor) -> None:
         self.model = build(net, variant.norm)
         self.model.set_precision(variant.precision)
-        if isinstance(sample, Tensor):
-            calibrate(self.model, sample, RATE)
-        else:
-            self.model.load_state_dict(sample)
+        calibrate(self.model, sample, RATE)
         self._group = CoreGroup(
             self.model, Chip.load("core20_28nm"), precision=variant.precision, tracing=variant.counting
         )
-        self._optimizer = make_optimizer(self.model.parameters())
-        self._loss: Callable[[Tensor, Tensor], Tensor] = F.cross_entropy
+        self._optimizer = sgd(self.model.parameters())
 
-    def forward(self, inputs: Tensor) -> Tensor:
-        return self.model(inputs)  # type: ignore[no-any-return]
-
-    def step(self, inputs: Tensor, targets: Tensor) -> None:
-        self._group.train_step(inputs, targets, self._loss, self._optimizer)
-
-    def observe(self, inputs: Tensor, targets: Tensor) -> Activity:
-        group = CoreGroup(self.model, self._group.chip, precision=self._group.precision.name)
-        trace = group.train_step(inputs, targets, self._loss, self._optimizer).trace
-        assert trace is not None
-        spiking = [name for name, layer in self.model.engine_layers() if layer.surrogate is not None]
-        return Activity(
-            {name: trace.spike_rate(name) for name in spiking},
-            {name: trace.gradient_density(name) for name in trace.layers},
-        )
+    def step(self, inputs: Tensor, targets: Tensor) -> Step:
+        """Make a training step with the mean cross-entropy."""
+        return self._group.train_step(inputs, targets, F.cross_entropy, self._optimizer)

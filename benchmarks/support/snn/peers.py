@@ -1,4 +1,4 @@
-"""The other libraries: the same topology with their own layers, used on a CPU as their documentation says.
+"""The other libraries: the same topology with their own layers, used as their documentation says.
 
 All have LIF neurons with leak 1/2, threshold 1 and hard reset, the library's own surrogate gradient, and batch
 normalisation after each convolution. No library is required. One that is not installed is left out.
@@ -7,9 +7,7 @@ normalisation after each convolution. No library is required. One that is not in
 from __future__ import annotations
 
 import math
-from collections import defaultdict
-from collections.abc import Callable, Mapping
-from contextlib import ExitStack
+from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial
 from importlib.util import find_spec
@@ -19,8 +17,7 @@ import torch
 import torch.nn.functional as F
 from torch import Tensor, nn
 
-from benchmarks.support.snn.nets import Net
-from benchmarks.support.snn.trainers import Activity, MakeOptimizer, sgd
+from benchmarks.support.snn.nets import Net, sgd
 from neuro_engine.models import topology
 
 Run = Callable[[nn.Sequential, Tensor], Tensor]
@@ -87,11 +84,6 @@ def build(net: Net, adapter: LibraryAdapter) -> nn.Sequential:
     return nn.Sequential(*modules)
 
 
-def _stepwise(model: nn.Sequential, x: Tensor) -> Tensor:
-    """Run the whole network at each time step."""
-    return torch.stack([model(frame) for frame in x]).mean(0)
-
-
 def _spikingjelly() -> LibraryAdapter:
     """SpikingJelly in multi-step mode with torch backend. Layers get (T, B, ...)."""
     from spikingjelly.activation_based import functional, layer, neuron, surrogate
@@ -118,7 +110,7 @@ def _snntorch() -> LibraryAdapter:
 
     def run(model: nn.Sequential, x: Tensor) -> Tensor:
         utils.reset(model)
-        return _stepwise(model, x)
+        return torch.stack([model(frame) for frame in x]).mean(0)
 
     def lif() -> nn.Module:
         return snntorch.Leaky(0.5, spike_grad=surrogate.atan(), init_hidden=True, reset_mechanism="zero")  # type: ignore[no-any-return]
@@ -126,59 +118,7 @@ def _snntorch() -> LibraryAdapter:
     return LibraryAdapter(nn, lif, run)
 
 
-class _Stateful(nn.Module):
-    """A Norse cell with its state, so that blocks can contain cells. Norse's own container does the same."""
-
-    def __init__(self, cell: nn.Module) -> None:
-        super().__init__()
-        self.cell, self.state = cell, None
-
-    def forward(self, x: Tensor) -> Tensor:
-        """One time step."""
-        spikes, self.state = self.cell(x, self.state)
-        return spikes  # type: ignore[no-any-return]
-
-
-def _norse() -> LibraryAdapter:
-    """Norse with its box neuron, which is a LIF without a synaptic current."""
-    import norse.torch as norse
-
-    parameters = norse.LIFBoxParameters(tau_mem_inv=torch.tensor(500.0))  # times dt = 1 ms: leak 1/2
-
-    def run(model: nn.Sequential, x: Tensor) -> Tensor:
-        for module in model.modules():
-            if isinstance(module, _Stateful):
-                module.state = None
-        return _stepwise(model, x)
-
-    return LibraryAdapter(nn, lambda: _Stateful(norse.LIFBoxCell(parameters)), run)
-
-
-def _sinabs() -> LibraryAdapter:
-    """Sinabs with its layers that put batch and time on one axis, batch first."""
-    from sinabs import activation, layers
-
-    def lif() -> nn.Module:
-        made = layers.LIFSqueeze(
-            tau_mem=1 / math.log(2),
-            num_timesteps=1,
-            spike_fn=activation.SingleSpike,
-            reset_fn=activation.MembraneReset(),
-        )
-        return made.requires_grad_(False)  # type: ignore[no-any-return]  # leak and threshold are fixed in the others
-
-    def run(model: nn.Sequential, x: Tensor) -> Tensor:
-        for module in model.modules():
-            if isinstance(module, layers.LIFSqueeze):
-                module.reset_states()
-                module.num_timesteps = len(x)
-        logits = model(x.transpose(0, 1).flatten(0, 1))
-        return logits.unflatten(0, (-1, len(x))).mean(1)  # type: ignore[no-any-return]
-
-    return LibraryAdapter(nn, lif, run)
-
-
-class _PlainSpike(torch.autograd.Function):
+class PlainSpike(torch.autograd.Function):
     """A step function whose derivative is that of an arcus tangent."""
 
     @staticmethod
@@ -202,7 +142,7 @@ class _PlainNeurons(nn.Module):
         spikes, v = [], torch.zeros(())
         for now in current.unflatten(0, (self.steps, -1)):
             h = 0.5 * v + now
-            spikes.append(_PlainSpike.apply(h - 1))  # type: ignore[no-untyped-call]
+            spikes.append(PlainSpike.apply(h - 1))  # type: ignore[no-untyped-call]
             v = h * (1 - spikes[-1].detach())
         return torch.cat(spikes)
 
@@ -219,84 +159,32 @@ def _plain() -> LibraryAdapter:
     return LibraryAdapter(nn, _PlainNeurons, run)
 
 
-def _ann() -> LibraryAdapter:
-    """A network without spikes, for comparison: ReLU instead of neurons, and time as part of the batch."""
-
-    def run(model: nn.Sequential, x: Tensor) -> Tensor:
-        return model(x.flatten(0, 1)).unflatten(0, (len(x), -1)).mean(0)  # type: ignore[no-any-return]
-
-    return LibraryAdapter(nn, nn.ReLU, run)
-
-
-_ADAPTERS: Mapping[str, tuple[str, Callable[[], LibraryAdapter]]] = {
-    "SpikingJelly": ("spikingjelly", _spikingjelly),
-    "snnTorch": ("snntorch", _snntorch),
-    "Norse": ("norse", _norse),
-    "Sinabs": ("sinabs", _sinabs),
-}
-LIBRARIES = tuple(_ADAPTERS)
-ANN, PLAIN = "ANN twin", "plain torch"
-_OWN: Mapping[str, Callable[[], LibraryAdapter]] = {ANN: _ann, PLAIN: _plain}
-"""Contestants without a library."""
+PLAIN = "plain torch"
+ADAPTERS = {"SpikingJelly": _spikingjelly, "snnTorch": _snntorch, PLAIN: _plain}
+_PACKAGES = {"SpikingJelly": "spikingjelly", "snnTorch": "snntorch"}
 
 
 def installed_libraries() -> dict[str, str]:
     """The package of each installed library, by the library's name."""
-    return {name: package for name, (package, _) in _ADAPTERS.items() if find_spec(package)}
+    return {name: package for name, package in _PACKAGES.items() if find_spec(package)}
 
 
 class PeerTrainer:
-    """Trains a network in another library. Has the methods of `trainers.Trainer`."""
+    """Trains a network in another library, with torch's mixed precision."""
 
-    def __init__(self, library: str, net: Net, make_optimizer: MakeOptimizer = sgd) -> None:
-        self._kit = (_OWN[library] if library in _OWN else _ADAPTERS[library][1])()
-        self.model = build(net, self._kit)
-        self._optimizer = make_optimizer(self.model.parameters())
-
-    def forward(self, inputs: Tensor) -> Tensor:
-        return self._kit.run(self.model, inputs)
+    def __init__(self, library: str, net: Net, device: torch.device, *, compiled: bool = False) -> None:
+        adapter = ADAPTERS[library]()
+        self.model = build(net, adapter)
+        self.model.to(device, memory_format=torch.channels_last)  # type: ignore[call-overload]
+        self._run: Run = torch.compile(adapter.run) if compiled else adapter.run
+        self._optimizer = sgd(self.model.parameters())
+        self._device, self._scaler = device, torch.amp.GradScaler(device.type)
 
     def step(self, inputs: Tensor, targets: Tensor) -> None:
+        """Make a training step with the mean cross-entropy."""
         self._optimizer.zero_grad(set_to_none=True)
-        F.cross_entropy(self.forward(inputs), targets).backward()
-        self._optimizer.step()
-
-    def observe(self, inputs: Tensor, targets: Tensor) -> Activity:
-        """See `Trainer`. Uses hooks, which the timed steps do not have."""
-        spikes, gradients = _NonzeroCounter(), _NonzeroCounter()
-        neuron = type(self._kit.neuron())
-        with ExitStack() as hooks:
-            for name, module in self.model.named_modules():
-                if isinstance(module, neuron):
-                    hook = module.register_forward_hook(partial(_record_output, spikes, name))
-                elif isinstance(module, nn.Conv2d | nn.Linear):
-                    hook = module.register_forward_hook(partial(_record_gradient, gradients, name))
-                else:
-                    continue
-                hooks.callback(hook.remove)
-            self.step(inputs, targets)
-        return Activity(spikes.by_layer(), gradients.by_layer())
-
-
-class _NonzeroCounter:
-    """Fraction of values that are not zero, by layer."""
-
-    def __init__(self) -> None:
-        self._seen: defaultdict[str, list[int]] = defaultdict(lambda: [0, 0])
-
-    def add(self, name: str, values: Tensor) -> None:
-        """Add values of a layer."""
-        self._seen[name][0] += int(torch.count_nonzero(values))
-        self._seen[name][1] += values.numel()
-
-    def by_layer(self) -> dict[str, float]:
-        """The fractions."""
-        return {name: nonzero / total for name, (nonzero, total) in self._seen.items()}
-
-
-def _record_output(share: _NonzeroCounter, name: str, _module: nn.Module, _inputs: object, output: Tensor) -> None:
-    share.add(name, output)
-
-
-def _record_gradient(share: _NonzeroCounter, name: str, _module: nn.Module, _inputs: object, output: Tensor) -> None:
-    output.register_hook(lambda gradient: share.add(name, gradient))
+        with torch.autocast(self._device.type, torch.float16):
+            loss = F.cross_entropy(self._run(self.model, inputs), targets)
+        self._scaler.scale(loss).backward()
+        self._scaler.step(self._optimizer)
+        self._scaler.update()

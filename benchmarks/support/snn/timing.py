@@ -5,8 +5,7 @@ from __future__ import annotations
 import gc
 import statistics
 import time
-from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 
 import torch
@@ -86,14 +85,3 @@ def measure_peak() -> float:
     a, b, out = (torch.rand(side, side) for _ in range(3))
     (timed,) = time_in_turns({"product": lambda: torch.mm(a, b, out=out)}, rounds=5, passes=1).values()
     return side**3 / min(timed.cpu_s)
-
-
-@contextmanager
-def use_threads(count: int) -> Iterator[None]:
-    """Run torch and the native kernels with this number of threads."""
-    before = torch.get_num_threads()
-    torch.set_num_threads(count)
-    try:
-        yield
-    finally:
-        torch.set_num_threads(before)

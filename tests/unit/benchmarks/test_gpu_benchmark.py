@@ -4,7 +4,6 @@ import argparse
 import json
 import subprocess
 import sys
-from dataclasses import replace
 from functools import partial
 
 import pytest
@@ -13,12 +12,14 @@ import torch
 from benchmarks.gpu import __main__ as main
 from benchmarks.gpu import checks, speed, steps
 from benchmarks.gpu.parts import PartResult
-from benchmarks.support.snn.nets import DIGITS
+from benchmarks.support.snn.nets import Net
 from neuro_engine.kernels import choice
+from neuro_engine.models.topology import Conv, Flatten, Pool, Readout
 from neurofed.revision import commit
 
 CPU = torch.device("cpu")
-TINY = replace(DIGITS, side=8, steps=2, batch=2)
+LAYERS = (Conv(16), Pool(), Conv(32), Pool(), Flatten(), Readout(10))
+TINY = Net("tiny", channels=1, side=8, steps=2, batch=2, constant=True, layers=LAYERS)
 
 
 @pytest.mark.slow

@@ -6,9 +6,9 @@ import pytest
 import torch
 
 from benchmarks.support.snn import ours, peers
-from benchmarks.support.snn.nets import DIGITS, NETS, Linear, Readout, batch
-from benchmarks.support.snn.ours import VARIANTS, OurTrainer
-from benchmarks.support.snn.peers import ANN, LIBRARIES, PeerTrainer, installed_libraries
+from benchmarks.support.snn.nets import NETS, Linear, Readout, batch
+from benchmarks.support.snn.ours import OurTrainer, Variant
+from benchmarks.support.snn.peers import ADAPTERS, PLAIN, installed_libraries
 
 SMALL = [replace(net, batch=2, steps=2, side=net.side // 2) for net in NETS]
 IDS = [net.name for net in NETS]
@@ -19,7 +19,7 @@ def test_full_connections_get_all_features_of_the_map():
     assert widths == [[128 * 8 * 8, 256], [64 * 2 * 2], [512]]
 
 
-@pytest.mark.parametrize("net", [*NETS, DIGITS], ids=[*IDS, "digits"])
+@pytest.mark.parametrize("net", NETS, ids=IDS)
 def test_constant_inputs_are_expanded_and_others_are_events(net):
     inputs, targets = batch(net)
     assert inputs.shape == (net.steps, net.batch, net.channels, net.side, net.side)
@@ -38,37 +38,35 @@ def test_our_nets_have_the_weights_of_the_others(net):
 
 @pytest.mark.slow
 @pytest.mark.filterwarnings("ignore::DeprecationWarning")
-@pytest.mark.parametrize("library", [*LIBRARIES, ANN])
+@pytest.mark.parametrize("library", ADAPTERS)
 @pytest.mark.parametrize("net", SMALL, ids=IDS)
 def test_each_library_trains_each_net(net, library):
-    if library not in (*installed_libraries(), ANN):
+    if library not in (*installed_libraries(), PLAIN):
         pytest.skip(f"{library} is not installed")
-    trainer = PeerTrainer(library, net)
+    adapter = ADAPTERS[library]()
+    model = peers.build(net, adapter)
     inputs, targets = batch(net)
-    assert trainer.forward(inputs).shape == (net.batch, net.classes)
-    before = next(trainer.model.parameters()).clone()
-    activity = trainer.observe(inputs, targets)
-    assert not torch.equal(before, next(trainer.model.parameters()))
-    assert len(activity.densities) == len(activity.rates) + 1, "the readout does not fire"
-    assert all(0 <= share <= 1 for share in (*activity.rates.values(), *activity.densities.values()))
-    assert next(iter(activity.rates.values())) > 0
+    logits = adapter.run(model, inputs)
+    assert logits.shape == (net.batch, net.classes)
+    torch.nn.functional.cross_entropy(logits, targets).backward()
+    assert next(model.parameters()).grad.any()
 
 
 @pytest.mark.slow
 def test_neurons_of_a_library_start_afresh_in_each_pass():
     for library in installed_libraries():
-        trainer = PeerTrainer(library, SMALL[0])
-        trainer.model.eval()
+        adapter = ADAPTERS[library]()
+        model = peers.build(SMALL[0], adapter).eval()
         inputs, _ = batch(SMALL[0])
         with torch.no_grad():
-            torch.testing.assert_close(trainer.forward(inputs), trainer.forward(inputs))
+            torch.testing.assert_close(adapter.run(model, inputs), adapter.run(model, inputs))
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("variant", VARIANTS, ids=str)
-def test_ours_fire_as_calibrated_and_count(variant):
-    net = SMALL[0]
-    inputs, targets = batch(net)
-    activity = OurTrainer(variant, net, inputs).observe(inputs, targets)
-    assert len(activity.densities) == len(activity.rates) + 1
-    assert list(activity.rates.values()) == pytest.approx([ours.RATE] * len(activity.rates), abs=0.02)
+@pytest.mark.parametrize("precision", ["fp16", "fp32"])
+@pytest.mark.parametrize("norm", ["weight", "batch"])
+def test_ours_fire_as_calibrated_and_count(norm, precision):
+    inputs, targets = batch(SMALL[0])
+    trace = OurTrainer(Variant(norm, precision), SMALL[0], inputs).step(inputs, targets).trace
+    *spiking, _readout = trace.layers
+    assert [trace.spike_rate(name) for name in spiking] == pytest.approx([ours.RATE] * 5, abs=0.02)
