@@ -51,7 +51,8 @@ class _MovedModuleFinder(MetaPathFinder, Loader):
 
     def exec_module(self, module: ModuleType) -> None:
         old, new = module.__name__, self.new_paths[module.__name__]
-        warnings.warn(f"{old} has moved: import {new} instead", DeprecationWarning, stacklevel=2)
+        message = f"{old} has moved: import {new} instead. Only public names are kept: see docs/python.md"
+        warnings.warn(message, DeprecationWarning, stacklevel=2)
         sys.modules[old] = importlib.import_module(new)
 
 

@@ -1,6 +1,7 @@
 """Programs and plug-ins import modules by the paths that they had when they were written."""
 
 import importlib.util
+import pkgutil
 import subprocess
 import sys
 from pathlib import Path
@@ -22,6 +23,12 @@ def test_every_released_module_can_be_imported():
             assert importlib.util.find_spec(module)
         else:
             importlib.import_module(module)
+
+
+@pytest.mark.slow
+def test_every_name_of_a_released_manual_example_or_template_exists():
+    for name in Path(__file__).with_name("documented_names.txt").read_text().splitlines():
+        assert pkgutil.resolve_name(name) is not None, name
 
 
 @pytest.mark.parametrize("moved", [neuro_engine.moved.MOVED, neurofed.moved.MOVED], ids=["neuro_engine", "neurofed"])
