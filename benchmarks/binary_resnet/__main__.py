@@ -18,7 +18,6 @@ from __future__ import annotations
 
 import itertools
 import os
-import statistics
 import tempfile
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
@@ -35,7 +34,7 @@ from benchmarks.binary_resnet.runs import BINARY, COUNTS, RELU, SEED, Federation
 from benchmarks.binary_resnet.step import measure_step
 from benchmarks.pretrained.federation import share_caches
 from benchmarks.pretrained.photos import PhotoSet
-from benchmarks.support.ledger import Ledger, Row, in_parallel, make_parser
+from benchmarks.support.ledger import Ledger, Row, in_parallel, make_parser, mean_of
 from worker.memory import reuse_heap
 
 VARIANTS = ("step", "preset", "counts", "default", "long", "trials", "large", "boards")
@@ -118,38 +117,39 @@ def list_targets(ledger: Ledger) -> list[Row]:
     step, default, long = (ledger.find(_make_key(variant, BINARY)) or {} for variant in (STEP, PRESET, LONG))
     return [
         must("speed of a training step over SpikingJelly's", step.get("speed_over_spikingjelly"), ">=", 1.3),
-        *list_preset_targets(default),
-        *_list_counts_targets(ledger),
+        must("the preset as it is, test accuracy", default.get("accuracy"), ">=", 0.62),
+        must("the preset as it is, CPU s", default.get("run_cpu_s"), "<=", _DEFAULT_CPU_S),
+        *list_counts_targets(ledger.rows),
+        *_list_study_targets(ledger),
         must("the long run, test accuracy", long.get("accuracy"), ">=", 0.8),
         must("the long run, CPU s", long.get("run_cpu_s"), "<=", _LONG_CPU_S),
     ]
 
 
-def _list_counts_targets(ledger: Ledger) -> list[Row]:
-    def average(network: str, key: str) -> float | None:
-        rows = [row for row in ledger.rows if (row["variant"], row["network"]) == (WITH_COUNTS, network)]
-        return statistics.fmean(row[key] for row in rows) if rows else None
+def _average(rows: Sequence[Row], network: str, figure: str = "accuracy") -> float | None:
+    return mean_of([row for row in rows if row["network"] == network], WITH_COUNTS, figure)
 
-    ours = average(COUNTS, "accuracy")
-    twin = average(RELU, "accuracy")
+
+def _list_study_targets(ledger: Ledger) -> list[Row]:
+    ours = _average(ledger.rows, COUNTS)
+    twin = _average(ledger.rows, RELU)
     large = ledger.find(_make_key(LARGE, COUNTS)) or {}
     boards = ledger.find(_make_key(BOARDS, COUNTS)) or {}
     gap = None if ours is None or twin is None else 100 * (twin - ours)
     return [
-        must("resnet18-counts, test accuracy", ours, ">=", 0.78),
         must("resnet18-counts, points behind its ReLU twin", gap, "<=", 1.5),
-        must("resnet18-counts, modelled energy of the run, J", average(COUNTS, "training_j_modelled"), "<=", 650),
         must("resnet18-counts on enlarged images, test accuracy", large.get("accuracy"), ">=", _PAPER_ACCURACY),
         must("resnet18-counts on enlarged images, CPU s", large.get("run_cpu_s"), "<=", _LONG_CPU_S),
         must("resnet18-counts, a worker's peak memory, MiB", boards.get("worker_peak_mib"), "<=", _BOARD_MIB),
     ]
 
 
-def list_preset_targets(row: Row) -> list[Row]:
-    """Those of the preset's row."""
+def list_counts_targets(rows: Sequence[Row]) -> list[Row]:
+    """Those of the preset `resnet18-counts` as it is."""
+    energy_j = _average(rows, COUNTS, "training_j_modelled")
     return [
-        must("the preset as it is, test accuracy", row.get("accuracy"), ">=", 0.62),
-        must("the preset as it is, CPU s", row.get("run_cpu_s"), "<=", _DEFAULT_CPU_S),
+        must("resnet18-counts, test accuracy", _average(rows, COUNTS), ">=", 0.78),
+        must("resnet18-counts, modelled energy of the run, J", energy_j, "<=", 650),
     ]
 
 

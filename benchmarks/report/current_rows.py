@@ -6,7 +6,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
 Result = Mapping[str, Any]
-_EXPERIMENT_KEYS: Final = ("part", "variant", "set", "network")
+_EXPERIMENT_KEYS: Final = ("part", "variant", "set", "network", "split")
 
 
 def merge_results(found: Sequence[Result]) -> dict[str, Result]:

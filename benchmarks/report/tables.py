@@ -25,6 +25,7 @@ TABLES: Final[Mapping[str, Sequence[Table]]] = {
     "suite.video": (_ACCURACIES,),
     "suite.images": (_ACCURACIES,),
     "suite.resnet18": (_ACCURACIES,),
+    "suite.skew": (_ACCURACIES,),
     "suite.captions": (Table("Test clips", "measured", ("variant",), {"cider": "CIDEr-D"}),),
     "suite.upscaling": (Table("Test pairs", "measured", ("variant",), {"psnr_db": "PSNR, dB", "lpips": "LPIPS"}),),
     "main_job": (
@@ -941,6 +942,17 @@ TABLES: Final[Mapping[str, Sequence[Table]]] = {
             "modelled",
             ("variant", "network"),
             {"training_j_modelled": "training", "prediction_j_modelled": "a prediction"},
+            show=units.energy,
+            derive=average("variant", "network"),
+        ),
+        Table(
+            "Energy of one image on core32_28nm",
+            "modelled",
+            ("variant", "network"),
+            {
+                "core32_28nm_training_j_per_image_modelled": "training",
+                "core32_28nm_prediction_j_modelled": "prediction",
+            },
             show=units.energy,
             derive=average("variant", "network"),
         ),

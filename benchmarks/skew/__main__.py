@@ -25,13 +25,15 @@ from worker.memory import reuse_heap
 from workloads.training.last_sums import create_readout_sums
 
 _SUMS = {"last_sums": "true"}
-_CIFAR = Subset("cifar10", 1600, "resnet18-counts")
-_SUBSETS = (_CIFAR, Subset("blood", 400, "fine-tuned"), Subset(clip_sets.GESTURES, 100, "fine-tuned", "tclsta"))
+CIFAR = Subset("cifar10", 1600, "resnet18-counts")
+_SUBSETS = (CIFAR, Subset("blood", 400, "fine-tuned"), Subset(clip_sets.GESTURES, 100, "fine-tuned", "tclsta"))
 _SIGNS = Subset("gtsrb32", 1000, "traffic-signs", settings={**_SUMS, "partition": "iid"})
 _EVENTS = Subset(clip_sets.SIGNS, 200, "events", "tclsta", {"sensor": "128x128", "rounds": "10"})
-_QUICK = Subset("digits", 200, "tiny", settings=_SUMS)
+QUICK = Subset("digits", 200, "tiny", settings=_SUMS)
 _SGD = {"optimizer": "sgd", "lr": "0.02"}
 _MUS = (0.01, 0.1, 1.0)
+LEAST_ACCURACY = 0.52
+"""On CIFAR-10, with two classes a worker."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,27 +47,28 @@ class SkewStudy:
     def compare_methods(self, seeds: Sequence[int], *, only_default: bool) -> Iterator[Row]:
         """The default, the trials of mu, FedProx and the central worker."""
         cases = [(split, seed) for seed in seeds for split in (FEW_CLASSES, DIRICHLET, EVEN)]
-        yield from (self._measure("default", split, seed, "test") for split, seed in cases)
+        yield from (self.measure("default", split, seed, "test") for split, seed in cases)
         if only_default:
             return
-        trials = [self._measure("trial of FedProx", FEW_CLASSES, seeds[0], "validation", mu) for mu in _MUS]
+        trials = [self.measure("trial of FedProx", FEW_CLASSES, seeds[0], "validation", mu) for mu in _MUS]
         yield from trials
         mu = max(trials, key=lambda row: row["accuracy"] + row["accuracy_before_sums"])["mu"]
-        yield from (self._measure("FedProx", split, seed, "test", mu) for split, seed in cases)
-        yield from (self._measure("default", CENTRAL, seed, "test") for seed in seeds)
+        yield from (self.measure("FedProx", split, seed, "test", mu) for split, seed in cases)
+        yield from (self.measure("default", CENTRAL, seed, "test") for seed in seeds)
 
     def try_last_sums(self) -> list[Row]:
         """With even and with skewed classes."""
-        return [self._measure("trial of last sums", split, 0, "validation") for split in (EVEN, FEW_CLASSES)]
+        return [self.measure("trial of last sums", split, 0, "validation") for split in (EVEN, FEW_CLASSES)]
 
     def try_sgd(self) -> list[Row]:
         """Both optimizers, with two classes a worker."""
-        adam = self._measure("trial of Adam", FEW_CLASSES, 0, "validation")
-        return [adam, self._measure("trial of SGD", FEW_CLASSES, 0, "validation", settings=_SGD)]
+        adam = self.measure("trial of Adam", FEW_CLASSES, 0, "validation")
+        return [adam, self.measure("trial of SGD", FEW_CLASSES, 0, "validation", settings=_SGD)]
 
-    def _measure(
+    def measure(
         self, variant: str, split: str, seed: int, part: str, mu: float = 0.0, settings: Mapping[str, str] | None = None
     ) -> Row:
+        """The row of one run, scored on this part of the data."""
         key = {"variant": variant, "set": self.subset.name, "split": split, "seed": seed, "scored_on": part, "mu": mu}
         return self.ledger.once(key, partial(self._train, split, seed, part, mu, settings or {}), needed=True)
 
@@ -88,7 +91,7 @@ def list_targets(rows: Sequence[Row], name: str) -> list[Row]:
         return statistics.fmean(row[figure] for row in chosen)
 
     return [
-        must(f"{name}, {FEW_CLASSES}, accuracy", average(FEW_CLASSES), ">=", 0.52),
+        must(f"{name}, {FEW_CLASSES}, accuracy", average(FEW_CLASSES), ">=", LEAST_ACCURACY),
         must(f"{name}, {DIRICHLET}, accuracy", average(DIRICHLET), ">=", 0.48),
         must(f"{name}, {EVEN}, gain of the last sums", average(EVEN) - average(EVEN, "accuracy_before_sums"), ">=", 0),
     ]
@@ -100,7 +103,7 @@ def main() -> None:
     parser.add_argument("--only-aims", action="store_true", help="only the trials, and the default on CIFAR-10")
     options = parser.parse_args()
     seeds = (0,) if options.quick else (0, 1, 2)
-    subsets = (_QUICK,) if options.quick else _SUBSETS
+    subsets = (QUICK,) if options.quick else _SUBSETS
     torch.set_num_threads(1)
     reuse_heap()
     with open_work_folder(options.keep) as work:

@@ -1,4 +1,4 @@
-"""Five workers train `fine-tuned` on blood cells, traffic signs and photos of waste."""
+"""Five workers train `fine-tuned` on images. From version 0.8 on, only the traffic signs are repeated."""
 
 from __future__ import annotations
 
@@ -14,13 +14,11 @@ from benchmarks.support.ledger import Ledger, Row, mean_of
 
 def measure(ledger: Ledger, work: Path, seeds: Sequence[int], quick: bool) -> tuple[list[Row], list[Row]]:
     """The rows and the targets."""
-    jobs = list(list_jobs(make_plan(work, quick=quick), work / "run", ledger))
-    rows = [ledger.once(key, job, needed=True) for key, job in jobs if key["variant"] == TUNED and key["seed"] in seeds]
-    targets = []
-    for name, least in LEAST_ACCURACY.items():
-        accuracy = mean_of([row for row in rows if row["set"] == name], TUNED)
-        targets.append(must(f"{name}, accuracy", accuracy, ">=", least))
-    return rows, targets
+    plan = make_plan(work, quick=quick)
+    signs = plan.sets[0].name
+    jobs = [(key, job) for key, job in list_jobs(plan, work / "run", ledger) if key["variant"] == TUNED]
+    rows = [ledger.once(key, job, needed=True) for key, job in jobs if key["set"] == signs and key["seed"] in seeds]
+    return rows, [must("signs, accuracy", mean_of(rows, TUNED), ">=", LEAST_ACCURACY["signs"])]
 
 
 if __name__ == "__main__":

@@ -16,10 +16,10 @@ Measure = Callable[[Ledger, Path, Sequence[int], bool], tuple[list[Row], list[Ro
 """From the ledger, a folder, the seeds and --quick, to the rows and the targets."""
 
 
-def repeat_rows(name: str, doc: str | None, record: str, measure: Measure, seeds: Sequence[int] = (0, 1, 2)) -> None:
+def repeat_rows(name: str, doc: str | None, record: str, measure: Measure) -> None:
     """Run one of these benchmarks, with the options of the command line."""
     options = make_parser(doc).parse_args()
-    seeds = seeds[:1] if options.quick else seeds
+    seeds = (0,) if options.quick else (0, 1, 2)
     torch.set_num_threads(1)
     reuse_heap()  # as in a worker
     with open_work_folder(options.keep) as work:
