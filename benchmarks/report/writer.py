@@ -1,6 +1,6 @@
 """Makes one report of all saved results: their tables, and the aims that were missed or not measured.
 
-`make report` writes `report.md` for the suite, `records.md` for all other benchmarks, and the README's tables. These
+`make report` writes `report.md` for the suite, `records.md` for all other benchmarks, and the README's table. These
 are committed; a page with charts is not. It does not measure anything.
 """
 
@@ -8,6 +8,8 @@ from __future__ import annotations
 
 import ast
 import json
+import re
+import tomllib
 from collections.abc import Iterator, Mapping, Sequence
 from html import escape
 from itertools import groupby
@@ -17,8 +19,9 @@ from typing import Final
 from support.results import format_value, list_commits
 
 from benchmarks.report.current_rows import Result, merge_results
-from benchmarks.report.highlights import list_costs, list_quality, list_readme_costs, list_readme_quality
+from benchmarks.report.highlights import list_highlights
 from benchmarks.report.origins import NEXT_RELEASE, RELEASES, list_result_files, load_origins
+from benchmarks.report.readme import render_results
 from benchmarks.report.result_table import Table
 from benchmarks.report.tables import TABLES
 from benchmarks.report.tuning import TUNING, Tuning
@@ -47,6 +50,9 @@ _NOT_MEASURED: Final = "not measured"
 _AIM_COLUMNS: Final = ("aim", "limit", "result", "verdict")
 _REPEAT: Final = Path(__file__).with_name("repeat.md.in")
 """The report's last sections. Their links are relative to the report."""
+_NOTES: Final = Path(__file__).with_name("notes.md.in")
+_REASONS: Final = Path(__file__).with_name("reasons.toml")
+_UNKNOWN_REASON: Final = "The cause is not known."
 
 SUBJECTS: Final[Mapping[str, str]] = {
     "The main job and the presets": "main_job suite",
@@ -92,7 +98,15 @@ def render_markdown(found: Sequence[Result]) -> str:
         "",
         "## Results beside peers",
         "",
+        "[The README](../README.md#results) has the main results. These are further ones.",
+        "",
         *_render_summary(found),
+        "",
+        "## Missed aims",
+        "",
+        _count_aims(found),
+        "",
+        *_render_open_aims(found),
         "",
         "## The suite",
         "",
@@ -109,7 +123,7 @@ def render_records(found: Sequence[Result]) -> str:
 
 
 def _render_chapters(found: Sequence[Result]) -> list[str]:
-    lines = [_ABOUT, "", _count_aims(found), "", _ABOUT_TUNING, ""]
+    lines = [_ABOUT, "", _ABOUT_TUNING, ""]
     chapters = [(subject, list(results)) for subject, results in groupby(found, _find_subject)]
     rows = []
     for subject, results in chapters:
@@ -139,6 +153,28 @@ def _count_aims(found: Sequence[Result]) -> str:
     )
 
 
+def load_reasons() -> dict[str, dict[str, str]]:
+    """Why aims were missed: by benchmark, and then by a part of the aim's name."""
+    return tomllib.loads(_REASONS.read_text(encoding="utf-8"))
+
+
+def load_notes() -> dict[str, str]:
+    """The text below a benchmark's tables, by its name."""
+    _, *parts = re.split(r"^## (\S+)$", _NOTES.read_text(encoding="utf-8"), flags=re.MULTILINE)
+    return dict(zip(parts[::2], map(str.strip, parts[1::2]), strict=True))
+
+
+def _render_open_aims(found: Sequence[Result]) -> list[str]:
+    reasons = load_reasons()
+    rows = []
+    for result in found:
+        known = reasons.get(result["name"], {})
+        for aim, *figures in _list_open_aims(result):
+            reason = next((text for part, text in known.items() if part in aim), _UNKNOWN_REASON)
+            rows.append([_link_section(result["name"]), aim, *figures, reason])
+    return _table(["benchmark", *_AIM_COLUMNS, "reason"], rows)
+
+
 def _render_result(result: Result) -> list[str]:
     name = result["name"]
     command = f"PYTHONPATH=tests python -m drills.{name}" if _is_drill(name) else f"python -m benchmarks.{name}"
@@ -149,8 +185,10 @@ def _render_result(result: Result) -> list[str]:
     for table in TABLES[name]:
         columns, cells = _grid(table, result)
         lines += ["", f"**{table.title}** ({table.source})", "", *_table(["", *map(_name_releases, columns)], cells)]
+    if note := load_notes().get(name):
+        lines += ["", note]
     if aims := _list_open_aims(result):
-        lines += ["", *_table(_AIM_COLUMNS, aims)]
+        lines += ["", f"It has [not met](report.md#missed-aims) {len(aims)} of its {len(result['must'])} aims."]
     return lines
 
 
@@ -167,25 +205,15 @@ def _describe_tuning(result: Result) -> str:
 def _render_summary(found: Sequence[Result]) -> list[str]:
     by_name = merge_results(found)
     rows = []
-    for one in (*list_quality(by_name), *list_costs(by_name)):
+    for one in list_highlights(by_name):
         version = _describe_span(by_name[one.benchmark], "version")
         rows.append([one.subject, one.ours, one.peer, one.theirs, _link_section(one.benchmark), version])
     return _table(["", "NeuroFed", "peer", "its result", "benchmark", "version"], rows)
 
 
 def render_highlights(found: Sequence[Result]) -> str:
-    """The README's tables: quality on real data, then energy and speed."""
-    by_name = merge_results(found)
-    quality = [
-        [f"[{one.subject}]({one.page})", one.ours, one.peer, one.theirs, one.seeds]
-        for one in list_readme_quality(by_name)
-    ]
-    costs = [
-        [f"[{one.subject}](benchmarks/{_find_section(one.benchmark)})", one.ours, one.peer, one.theirs]
-        for one in list_readme_costs(by_name)
-    ]
-    lines = _table(["task", "NeuroFed", "baseline", "its result", "seeds"], quality)
-    return "\n".join([*lines, "", *_table(["cost", "NeuroFed", "baseline", "its result"], costs)])
+    """The README's results."""
+    return render_results(merge_results(found))
 
 
 def render_html(found: Sequence[Result]) -> str:

@@ -20,15 +20,10 @@ TABLES: Final[Mapping[str, Callable[[Benchmarks], ResultTable]]] = {
     "loose-clips": videos.tabulate_loose_clips,
     "fusion": videos.tabulate_fusion,
     "captions": videos.tabulate_captions,
-    "frozen-backbones": images.tabulate_frozen_backbones,
     "fine-tuning": images.tabulate_fine_tuning,
     "binary-resnet": images.tabulate_binary_resnet,
-    "counts-energy": images.tabulate_counts_energy,
     "skew": skew.tabulate_skew,
-    "dp-examples": images.tabulate_privacy,
-    "upscalers": super_resolution.tabulate_networks,
     "perceptual": super_resolution.tabulate_perceptual,
-    "upscaler-fine-tuning": super_resolution.tabulate_fine_tuning,
 }
 """The function of each table, by the name in its marker."""
 

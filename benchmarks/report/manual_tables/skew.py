@@ -2,29 +2,22 @@
 
 from __future__ import annotations
 
-from typing import Final
-
 from benchmarks.report.manual_tables.grid import Benchmarks, ResultTable
-
-_SET_LABELS: Final = {"cifar10": "CIFAR-10", "blood": "blood cells", "msr-action3d": "gestures"}
 
 
 def tabulate_skew(benchmarks: Benchmarks) -> ResultTable:
-    """The default beside FedAvg, FedProx and a central worker, for three partitions of three sets."""
+    """The default beside FedAvg, FedProx and a central worker, for three partitions of CIFAR-10."""
     lines = {}
-    for name, label in _SET_LABELS.items():
-        rows = benchmarks["skew"].select(set=name)
-        if not rows.rows:
-            continue
-        for split in ("even", "Dirichlet 0.1", "two classes each"):
-            default = rows.select(split=split, variant="default")
-            fedprox = rows.select(split=split, variant="FedProx")
-            lines[f"{label}, {split}"] = [
-                default.average(),
-                default.average("accuracy_before_sums"),
-                fedprox.average("accuracy_before_sums"),
-                fedprox.average(),
-                rows.select(split="central").average(),
-            ]
+    rows = benchmarks["skew"].select(set="cifar10")
+    for split in ("even", "Dirichlet 0.1", "two classes each"):
+        default = rows.select(split=split, variant="default")
+        fedprox = rows.select(split=split, variant="FedProx")
+        lines[split] = [
+            default.average(),
+            default.average("accuracy_before_sums"),
+            fedprox.average("accuracy_before_sums"),
+            fedprox.average(),
+            rows.select(split="central").average(),
+        ]
     methods = ["**default**", "plain FedAvg", "FedProx", "FedProx with last sums", "one central worker"]
     return ResultTable(["test accuracy (measured)", *methods], lines)

@@ -53,7 +53,7 @@ def test_every_missed_aim_is_in_the_report_and_on_the_page() -> None:
     found = writer.load_results()
     missed = sum(not entry["met"] and entry["value"] is not None for result in found for entry in result["must"])
     assert missed > 0
-    assert len(re.findall(r"\| MISSED \|$", render_both(found), re.MULTILINE)) == missed
+    assert writer.render_markdown(found).count("| MISSED |") == missed
     assert writer.render_html(found).count(">MISSED</span>") == missed
 
 
@@ -66,7 +66,8 @@ def test_met_aims_are_left_out_and_missed_ones_differ_from_unmeasured_ones() -> 
         [must("a met aim", 5, ">=", 5), must("boards", 4, ">=", 5), must("rounds", None, "==", 400)]
     )
     text, page = render_both(found), writer.render_html(found)
-    assert "| boards | >= 5 | 4 | MISSED |\n| rounds | == 400 |  | not measured |\n" in text
+    assert "| boards | >= 5 | 4 | MISSED | The cause is not known. |\n" in text
+    assert "| rounds | == 400 |  | not measured |" in text
     assert page.count(">MISSED</span>") == page.count(">not measured</span>") == 1
     for report in (text, page):
         assert "a met aim" not in report
@@ -156,6 +157,14 @@ def test_rows_that_are_kept_from_another_machine_keep_its_processor(tmp_path: Pa
     first, *others = writer.load_results()
     mixed = {**first, "other_processors": {"aaa": "Z80"}, "origins": {"aaa": {"date": "2026-01-02"}}}
     assert "Commit: aaa (2026-01-02, on Z80); seeds " in render_both([mixed, *others])
+
+
+def test_each_note_has_a_benchmark_and_each_reason_an_aim() -> None:
+    assert {*writer.load_notes(), *writer.load_reasons()} <= set(TABLES)
+    reasons = writer.load_reasons()
+    for record in (result for result in writer.load_results() if result["name"] not in SUITE):
+        for part in reasons.get(record["name"], {}):
+            assert any(part in aim["name"] for aim in record["must"]), (record["name"], part)
 
 
 def test_contestants_stand_side_by_side_with_their_spread() -> None:

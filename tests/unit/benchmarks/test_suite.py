@@ -42,6 +42,15 @@ def test_only_what_has_not_finished_runs_again(tmp_path, monkeypatch):
         suite.store_results(["a", "b"], work, tree)
 
 
+def test_a_repeated_partition_leaves_the_others_of_its_record():
+    first, *others = (result for result in writer.load_results() if result["name"] != "suite.skew")
+    row = {"record": "skew", "variant": "default", "set": "cifar10", "split": "two classes each", "accuracy": 0.123}
+    merged = merge_results([first, {**first, "name": "suite.skew", "rows": [row]}, *others])
+    rows = ResultRows(merged["skew"]["rows"]).select(variant="default", set="cifar10")
+    assert rows.select(split="two classes each").average().text == "12.3 %"
+    assert rows.select(split="central").average().seeds == 3
+
+
 def test_a_repeated_row_stands_beside_the_recorded_baseline():
     first, *others = (result for result in writer.load_results() if result["name"] != "suite.video")
     key = {"record": "real_video", "part": "gestures", "variant": "fine-tuned", "set": "msr-action3d", "commit": "new"}
@@ -50,7 +59,7 @@ def test_a_repeated_row_stands_beside_the_recorded_baseline():
     highlights = writer.render_highlights(found)
     (record,) = (result for result in found if result["name"] == "real_video")
     (alone,) = (row["accuracy"] for row in record["rows"] if row.get("gestures") == "best worker alone")
-    assert f"| 12.3 % | best worker alone; before backpropagation | {100 * alone:.1f} %; 10.0 % |" in highlights
+    assert f"| **12.3 %** | {100 * alone:.1f} % | 10.0 % |" in highlights
     assert "| fine-tuned, msr-action3d | 12.3 % | 12.3 % | 12.3 % |" in writer.render_markdown(found)
     table = tabulate_gestures({"real_video": ResultRows(merge_results(found)["real_video"]["rows"])}).render()
     assert "| **`fine-tuned`** | 12.3 % | 3 | 9.9 |" in table
