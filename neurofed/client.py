@@ -97,6 +97,10 @@ class AggregatorClient:
         Raises:
             VersionMismatchError: if the run has an option for which the aggregator is too old.
         """
+        return self.queue_run(run_spec, run_id).run_id
+
+    def queue_run(self, run_spec: control_pb2.RunSpec, run_id: str = "") -> control_pb2.SubmitRunResponse:
+        """As `submit`, but the answer also announces if the run will have no score or no round of sums."""
         newer = [option for name, option in OPTIONS.items() if option.feature and getattr(run_spec, name)]
         features = self._workers().features if newer or not run_spec.round_timeout_s else ()
         if unknown := [option for option in newer if option.feature not in features]:
@@ -109,7 +113,7 @@ class AggregatorClient:
             request.spec.round_timeout_s = get_round_timeout_s(run_spec)
         if content := read_initial_file(run_spec):
             request.spec.initial = self._upload_model(Path(run_spec.initial).name, content)
-        return self._call_slow(self._control.SubmitRun, request).run_id
+        return self._call_slow(self._control.SubmitRun, request)
 
     def _upload_model(self, file_name: str, content: bytes) -> str:
         chunks = (content[start : start + CHUNK_BYTES] for start in range(0, len(content), CHUNK_BYTES))

@@ -15,7 +15,7 @@ from neurofed.options.compatibility import find_last_sums_obstacle, is_masked, p
 from neurofed.options.own_data import MAX_CLASSES
 from neurofed.options.settings import key_to_field
 from neurofed.v1.control_pb2 import RunSpec
-from neurofed.v1.fleet_pb2 import DataOffer, LabelKind
+from neurofed.v1.fleet_pb2 import DataOffer, HeldOut, LabelKind
 from neurofed.v1.monitor_pb2 import DataAgreed
 from workloads import registry
 from workloads.data.private.class_names import create_class_matcher
@@ -140,11 +140,28 @@ def _merge_kind(name: str, kind: str, all_offers: Iterable[DataOffer]) -> DataOf
         examples=sum(offer.examples for offer in offers),
         deleted=sum(offer.deleted for offer in offers),
         classes=sorted({label for offer in offers for label in offer.classes}),
+        held_out=combine_held_out(offers, len(offers)),
     )
     labels = {offer.labels for offer in offers}
     if len(labels) == 1:
         merged.labels = labels.pop()
     return merged
+
+
+def combine_held_out(offers: Iterable[DataOffer], workers: int) -> HeldOut.ValueType:
+    """The best that any of so many workers offers. That none has a held-out set is known only if all say so."""
+    stated = [offer.held_out for offer in offers]
+    for best in (HeldOut.HELD_OUT_ALWAYS, HeldOut.HELD_OUT_ON_REQUEST):
+        if best in stated:
+            return best
+    if len(stated) >= workers and set(stated) == {HeldOut.HELD_OUT_NONE}:
+        return HeldOut.HELD_OUT_NONE
+    return HeldOut.HELD_OUT_UNSPECIFIED
+
+
+def expects_no_score(run: RunSpec, held_out: HeldOut.ValueType) -> bool:
+    """Whether the workers are known to give a run no score. `held_out` is the result of `combine_held_out`."""
+    return bool(run.data) and (protects_examples(run) or held_out == HeldOut.HELD_OUT_NONE)
 
 
 def takes_classes(run: RunSpec) -> bool:
@@ -168,6 +185,7 @@ def agree_on_data(run: RunSpec, workers: Iterable[DataOwner]) -> DataAgreed:
     workers = [] if protects_examples(run) else list(workers)  # what they have told stays out of the report
     participants = Participants.from_run(run)
     agreed = DataAgreed(name=run.data, offers=participants.count_examples(workers))
+    agreed.held_out = combine_held_out(participants.select_offers(workers).values(), run.workers)
     if run.new_classes and _may_balance(run):  # else the workers without a new class would unlearn it in each round
         agreed.settings[_BALANCE_SETTING] = "true"
     if not lacks_classes(run):

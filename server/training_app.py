@@ -29,14 +29,16 @@ from neurofed.options.reading_rules import ReadingRules
 from neurofed.options.standing import ends_burst
 from neurofed.report.uncounted import MAX_UNCOUNTED_LAYERS, describe_counted_share, describe_uncounted
 from neurofed.scoring.best import find_best_round
-from neurofed.transport.record_names import HOLD_OUT
+from neurofed.transport.record_names import HOLD_OUT, NEEDS_SCORE
 from neurofed.transport.tensors import require_aggregable
 from neurofed.v1 import monitor_pb2
 from neurofed.v1.control_pb2 import RunSpec
+from neurofed.v1.fleet_pb2 import HeldOut
 from server.aggregation import rule
 from server.aggregation.base import Model
 from server.aggregation.tree import TREE
 from server.fleet.quarantine import Quarantine
+from server.own_data import expects_no_score
 from server.privacy import SecAggSettings, protect_rule, resolve_protection
 from server.privacy.central import DPSettings
 from server.rounds.admission import StepPlan
@@ -201,11 +203,11 @@ def _create_loop(grid: Grid, run: RunSpec, task: AnyTask, services: AppServices)
     # The workers
     origin = Lineage.read(run, start)
     shared = parts.select_shared(start.model)
-    frozen = find_frozen_names(network, run.late_layers).intersection(shared)
-    policy = _create_policy(run, task, services, frozen)
+    policy = _create_policy(run, task, services, find_frozen_names(network, run.late_layers).intersection(shared))
     strategy = _create_strategy(grid, run, task, policy, inputs.rounds, origin, services)
     config = _create_task_config(inputs, origin, services)
     started = _create_started_event(grid, shared, start.round_number + 1, task, data.unknown_classes)
+    started.expects_no_score = not data.has_test_data and expects_no_score(run, services.read_snapshot().data.held_out)
     _emit_start(started, network, services)
     runner = None
     if inputs.sums:
@@ -225,6 +227,7 @@ def _create_loop(grid: Grid, run: RunSpec, task: AnyTask, services: AppServices)
         _require_planned_data(plan, inputs)
         if start is not stored:
             strategy.start_from(shared)
+    _release_unused_examples(config, plan)
 
     release(network)
     device.place(network)
@@ -240,10 +243,18 @@ def _create_task_config(inputs: PlanInputs, origin: Lineage, services: AppServic
     config = {**origin.task_config(inputs.run, services.begun_unix_s), "num-server-rounds": inputs.rounds}
     if needs_held_out(inputs):
         config[HOLD_OUT] = True
+    if not inputs.has_test_data and services.read_snapshot().data.held_out == HeldOut.HELD_OUT_ON_REQUEST:
+        config[NEEDS_SCORE] = True
     config |= spec.format_cost_rule(services.read_snapshot().version)
     if inputs.run.data:
         config[spec.READING_RULES_KEY] = int(ReadingRules.from_version(services.read_snapshot().version))
     return config
+
+
+def _release_unused_examples(config: dict[str, Any], plan: RunPlan) -> None:
+    """If the first sums have failed, the run compares no models. Workers then hold out no examples for that."""
+    if plan.choice == "last" and config.get(spec.READING_RULES_KEY, 0) >= ReadingRules.V0_8:
+        config.pop(HOLD_OUT, None)
 
 
 def _load_newest_checkpoint(services: AppServices) -> Checkpoint | None:

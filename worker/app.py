@@ -139,7 +139,13 @@ def main(options: WorkerOptions) -> None:
         serves_data=tuple(options.data),
     )
     cooling = Cooling(options.max_temperature_c)
-    watch = FolderWatch(options.data, options.data_tells, state_dir, may_be_empty=options.serves)
+    watch = FolderWatch(
+        options.data,
+        options.data_tells,
+        state_dir,
+        may_be_empty=options.serves,
+        trusts_aggregator=options.trust_aggregator,
+    )
     watch.start()
     closing = contextlib.ExitStack()
     take, rest, describe_serving = _start_serving(options, state_dir, cooling, watch, closing)

@@ -399,6 +399,7 @@ class _TrainerCache:
             round_number,
             initial,
             holds_out=task.holds_out,
+            needs_score=task.needs_score,
             rules=task.reading_rules,
         )
         trainer.use_own_data(own_data)

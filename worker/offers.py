@@ -45,6 +45,7 @@ class FolderWatch:
         disclosure: what the aggregator learns about the data.
         state: folder in which the number of deleted examples survives a restart.
         may_be_empty: whether a folder that has never had examples is in order, as on a board that only predicts.
+        trusts_aggregator: whether the worker has `--trust-aggregator`. With None, the offers do not say.
 
     Attributes:
         offers: the current offers, sorted by name.
@@ -59,8 +60,10 @@ class FolderWatch:
         state: Path | None = None,
         *,
         may_be_empty: bool = False,
+        trusts_aggregator: bool | None = None,
     ) -> None:
         self._may_be_empty = may_be_empty
+        self._trusts_aggregator = trusts_aggregator
         self._turnover = {name: DeletionCounter(state and state / f"files-{name}.safetensors") for name in folders}
         self._folders, self._disclosure = folders, disclosure
         self._state = state
@@ -173,7 +176,14 @@ class FolderWatch:
         """The part of a full offer that the aggregator may learn."""
         if self._disclosure == "name":
             return DataOffer(name=found.name)
-        offer = DataOffer(name=found.name, kind=found.kind, examples=found.examples, deleted=deleted)
+        offer = DataOffer(
+            name=found.name,
+            kind=found.kind,
+            examples=found.examples,
+            deleted=deleted,
+            held_out=found.held_out,
+            trusts_aggregator=self._trusts_aggregator,
+        )
         if self._disclosure in ("classes", "counts"):
             offer.labels = found.labels
             offer.classes.extend(label for label in found.classes if is_class_name(label))

@@ -40,7 +40,7 @@ from worker.split_history import (
 from worker.state import State, StateStore
 from workloads.data.frame_folders import list_source_files
 from workloads.data.private.groups import find_private_group
-from workloads.data.private.held_out import describe_imbalance, is_held_out, set_sides, shares_groups
+from workloads.data.private.held_out import describe_imbalance, is_held_out, set_sides, shares_groups, spare_units
 from workloads.data.private.listing import Listing
 from workloads.data.private.reading_options import advise_option
 from workloads.notices import warn_once
@@ -83,20 +83,29 @@ class OwnFolder:
         initial: str = "",
         *,
         holds_out: bool = False,
+        needs_score: bool = False,
         rules: int = NEWEST_RULES,
     ) -> OwnData:
         """The examples of a round, in a run that starts from the model `initial` if there is one.
 
         The first time, these are all examples in the folder, and their list is stored. If the round is repeated, files
-        that are not in the list are left out. For `holds_out`, see `SplitHistory.choose_sides`, and for the run's
-        `rules`, see `read_run_listing`.
+        that are not in the list are left out. For `holds_out` and `needs_score`, see `SplitHistory.choose_sides`, and
+        for the run's `rules`, see `read_run_listing`.
         """
         states = store.folder / run_id / f"{STATE_PREFIX}{self._name}"
         listing = self._read_listing(layout, states, rules)
         state = store.load(run_id, f"{STATE_PREFIX}{self._name}", round_number + 1)
         if state is None or state.round_number != round_number:
             examples, history = choose_examples(
-                self._folder, listing, store, run_id, self._name, initial, is_late=round_number > 1, holds_out=holds_out
+                self._folder,
+                listing,
+                store,
+                run_id,
+                self._name,
+                initial,
+                is_late=round_number > 1,
+                holds_out=holds_out,
+                needs_score=needs_score,
             )
             held_out = [example for example in examples if example.held_out]
             state = State(round_number, {FILE_LIST: pack_paths(examples), HELD_OUT_LIST: pack_paths(held_out)})
@@ -167,6 +176,7 @@ def choose_examples(
     *,
     is_late: bool,
     holds_out: bool = False,
+    needs_score: bool = False,
 ) -> tuple[list[Example], SplitHistory | None]:
     """The examples of a run's next round with their sides, and the history after it. Nothing is stored.
 
@@ -179,6 +189,7 @@ def choose_examples(
         initial: the model that the run starts from, or "".
         is_late: whether the run has trained already. A worker without a state of it may then have lost the state.
         holds_out: see `SplitHistory.choose_sides`.
+        needs_score: likewise.
     """
     states = store.folder / run_id / f"{STATE_PREFIX}{name}"
     if has_state := any(states.glob("round-*")):
@@ -192,7 +203,9 @@ def choose_examples(
     history = replace(history, rules=listing.options.rules)
     listing = _select_test_split(listing)
     contents = {} if listing.divided else hash_contents(folder, listing.examples)
-    examples = history.choose_sides(listing, contents, may_add=has_state or not is_late, holds_out=holds_out)
+    examples = history.choose_sides(
+        listing, contents, may_add=has_state or not is_late, holds_out=holds_out, needs_score=needs_score
+    )
     return examples, history.record(examples, contents)
 
 
@@ -214,7 +227,8 @@ def describe_poor_split(listing: Listing, examples: Sequence[Example]) -> str:
     """A warning if a model's history gives classes a worse held-out set than a new run would have; else empty."""
     if listing.divided or not (found := describe_imbalance(examples)):
         return ""
-    unavoidable = set(describe_imbalance(listing.balance().examples))
+    balanced = listing.balance().examples
+    unavoidable = {*describe_imbalance(balanced), *describe_imbalance(spare_units(balanced))}
     if not (classes := [line for line in found if line not in unavoidable]):
         return ""
     names = ", ".join(classes[:5])

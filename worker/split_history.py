@@ -24,7 +24,15 @@ from neurofed.options.reading_rules import NEWEST_RULES, ReadingRules
 from neurofed.storage import state_file
 from worker.state import State
 from workloads.data.private.class_names import normalize_name
-from workloads.data.private.held_out import Example, GroupName, balance_sides, is_held_out, set_sides, spare_examples
+from workloads.data.private.held_out import (
+    Example,
+    GroupName,
+    balance_sides,
+    is_held_out,
+    set_sides,
+    spare_examples,
+    spare_units,
+)
 from workloads.data.private.listing import Listing
 
 Digests = npt.NDArray[np.uint64]
@@ -78,7 +86,13 @@ class SplitHistory:
         return State(state.round_number, arrays, facts)
 
     def choose_sides(
-        self, listing: Listing, contents: Contents = _NO_CONTENTS, *, may_add: bool = True, holds_out: bool = False
+        self,
+        listing: Listing,
+        contents: Contents = _NO_CONTENTS,
+        *,
+        may_add: bool = True,
+        holds_out: bool = False,
+        needs_score: bool = False,
     ) -> list[Example]:
         """The examples of a folder, with the best held-out set that this history allows.
 
@@ -87,6 +101,7 @@ class SplitHistory:
             contents: those of its examples.
             may_add: False if the model may have been trained without a record.
             holds_out: whether single examples are held out if no unit is, so that the run can choose its model.
+            needs_score: whether a unit is held out even of few, because the run has no other score.
         """
         if listing.divided:
             return listing.examples
@@ -109,6 +124,8 @@ class SplitHistory:
             [e for e in examples if e.unit not in loose], {*trained, *listing.settled}, may_add=may_add
         )
         examples = sorted([*balanced, *(example for example in examples if example.unit in loose)])
+        if needs_score and may_add:
+            examples = spare_units(examples, trained)
         if not holds_out or any(example.held_out for example in examples):
             return examples
         ranks = {path: digest for path, digest in contents.items() if may_add and path not in seen}

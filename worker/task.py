@@ -27,6 +27,7 @@ from neurofed.transport.record_names import (
     HOLD_OUT,
     LEARNING_RATE,
     MODEL_ROUND,
+    NEEDS_SCORE,
     POLL_WAITING,
     PROXIMAL_MU,
     PURPOSE,
@@ -121,6 +122,11 @@ class TaskConfig:
     def holds_out(self) -> bool:
         """Whether the run needs held-out examples of each worker, to choose its model."""
         return HOLD_OUT in self.record
+
+    @property
+    def needs_score(self) -> bool:
+        """Whether the run has no score unless workers with few groups hold one out."""
+        return NEEDS_SCORE in self.record
 
     @property
     def reading_rules(self) -> int:

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from neurofed.v1.fleet_pb2 import DataOffer, LabelKind
+from neurofed.v1.fleet_pb2 import DataOffer, HeldOut, LabelKind
 from workloads.data.private.caption_table import has_caption_table
-from workloads.data.private.listing import FolderContent
+from workloads.data.private.held_out import spare_units
+from workloads.data.private.listing import FolderContent, Listing
 from workloads.own_data import FolderSummary
 
 
@@ -18,7 +19,18 @@ def create_offer_of_all_kinds(data_name: str, folder: Path, content: FolderConte
         is_stray = len(other.classes) == 1 and len(main.classes) > 1 and other.classes[0] not in main.classes
         if other.examples and not is_stray:
             offer.others.append(create_offer(data_name, folder, other))
+    for part in (offer, *offer.others):
+        part.held_out = _find_held_out(content.listings[part.kind])
     return offer
+
+
+def _find_held_out(listing: Listing) -> HeldOut.ValueType:
+    examples = listing.hold_out_validation().balance().examples
+    if any(example.held_out for example in examples):
+        return HeldOut.HELD_OUT_ALWAYS
+    if not listing.divided and any(example.held_out for example in spare_units(examples)):
+        return HeldOut.HELD_OUT_ON_REQUEST
+    return HeldOut.HELD_OUT_NONE
 
 
 def create_offer(data_name: str, folder: Path, summary: FolderSummary) -> DataOffer:

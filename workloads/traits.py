@@ -59,6 +59,8 @@ class WorkloadTraits:
     """Why `--privacy dp-examples` cannot train with these settings, as the rest of a sentence; empty if it can."""
     has_trained_start: bool = False
     """Whether the task's `calibrate` loads a whole, trained network. A run keeps that unless training is better."""
+    starts_with_sums: bool = False
+    """Whether round 0 has sums. It serves only to warn of their lack before the task exists."""
     trusts_training: bool = True
     """Whether a run keeps its last model, and not a trained round 0, if its examples are too few to compare them."""
     enlarges_images: bool = False

@@ -345,7 +345,7 @@ def _follow(client: AggregatorClient, local_run: LocalRun, progress: Progress) -
 def _report_progress(changes: SnapshotChanges, snapshot: Snapshot, progress: Progress) -> None:
     notes, rounds = changes.notes(snapshot), changes.rounds(snapshot)
     if progress is True:
-        lines = [*notes, *changes.preparation(snapshot), *changes.start(snapshot)]
+        lines = [*notes, *changes.preparation(snapshot), *changes.start(snapshot), *changes.announcements(snapshot)]
         for line in (*lines, *(format_round(snapshot, view) for view in rounds)):
             _print_line(line)
     elif progress:

@@ -90,8 +90,11 @@ def submit(
     require_portable_chip(run_spec.chip)
     warn_of_settings(run_spec)
     with AggregatorClient(address, security) as client:
-        name = client.submit(run_spec, run_id)
+        queued = client.queue_run(run_spec, run_id)
+        name = queued.run_id
         click.echo(json.dumps({"run_id": name}) if as_json else name)
+        for announcement in queued.announcements:
+            click.echo(f"warning: {one_line(announcement.text)}", err=True)
         if run_spec.data:
             _warn_of_missing_data(run_spec.data, client.workers())
     if not as_json:

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import json
 import shlex
+import shutil
 import sys
 from collections.abc import Mapping, Sequence
 from pathlib import Path
-from typing import Any, Final, NoReturn
+from typing import Any, NoReturn
 
 import click
 
@@ -21,23 +22,11 @@ from neurofed.cli.run_file import merge_settings
 from neurofed.errors import NeuroFedError, StoppedError, StorageError
 from neurofed.events.log import fold_beginning
 from neurofed.options.own_data import derive_data_name
+from neurofed.report.summary import MODEL_COMMANDS, PREDICT, UPSCALE
 from neurofed.storage.run_folder import EVENTS_FILE, REPORT_FILE, REPORT_PAGE
 from neurofed.units import format_quantity
 from neurofed.v1.control_pb2 import RunSpec
 from neurofed.v1.monitor_pb2 import Snapshot
-
-_PREDICT: Final = "predict FILE_OR_FOLDER"
-_UPSCALE: Final = "upscale IMAGE_OR_FOLDER"
-_MODEL_COMMANDS: Final = {
-    "changing-world": _PREDICT,
-    "image-classification": _PREDICT,
-    "interpolation": "predict IMAGE_OR_FOLDER",  # `interpolate` takes no run, so it would not use the dictionaries
-    "super-resolution": _UPSCALE,
-    "tclsta": _PREDICT,
-    "video-captioning": "caption VIDEO",
-    "video-classification": _PREDICT,
-}
-"""The command for the model of each built-in workload. To ask its task would import torch, and might read its data."""
 
 
 def split_options(
@@ -78,18 +67,49 @@ def describe_training(run: RunSpec) -> str:
 
 def _list_next_steps(local_run: LocalRun) -> list[str]:
     """The last one uses the model, if any command can."""
+    program = _name_program()
     steps = []
     if not local_run.data:
-        steps.append("to train on your own files: neurofed data split FOLDER parts && neurofed run --data parts")
-    if command := _MODEL_COMMANDS.get(local_run.spec.workload) or _find_plugin_command(local_run.folder):
-        steps.append(f"to use the model: neurofed {command} --run {local_run.run_id}{_format_out(local_run)}")
+        steps.append(f"to train on your own files: {program} data split FOLDER parts && {program} run --data parts")
+    if sample := _write_demo_clip(local_run):
+        command = f"predict {shlex.quote(str(sample))}"
+    else:
+        command = MODEL_COMMANDS.get(local_run.spec.workload) or _find_plugin_command(local_run.folder)
+    if command:
+        steps.append(f"to use the model: {program} {command} --run {local_run.run_id}{_format_out(local_run)}")
     return steps
+
+
+def _name_program() -> str:
+    """The command as the user's shell finds it. After `make run`, it is not on the PATH."""
+    program = Path(sys.argv[0])
+    if program.name != "neurofed" or shutil.which("neurofed"):
+        return "neurofed"
+    return shlex.quote(sys.argv[0])
+
+
+def _write_demo_clip(local_run: LocalRun) -> Path | None:
+    """A file to try the demo's model on, because no user has videos of its digits. None for other models."""
+    if local_run.spec.workload != "video-classification":
+        return None
+    from workloads import registry
+    from workloads.video_classification.sample_clip import write_sample_clip
+    from workloads.video_classification.settings import Settings
+
+    settings = registry.resolve_settings(local_run.spec)
+    if not isinstance(settings, Settings):
+        return None
+    try:
+        return write_sample_clip(local_run.folder, settings, local_run.spec.seed)
+    except StorageError as error:  # the run itself is complete
+        click.echo(f"warning: there is no sample clip: {error}", err=True)
+        return None
 
 
 def _format_resume_command(local_run: LocalRun) -> str:
     command = click.get_current_context().info_name
     data = f" --data {shlex.quote(f'{local_run.data.name}={local_run.data.folder}')}" if local_run.data else ""
-    return f"neurofed {command} --resume {local_run.run_id}{data}{_format_out(local_run)}"
+    return f"{_name_program()} {command} --resume {local_run.run_id}{data}{_format_out(local_run)}"
 
 
 def _format_out(local_run: LocalRun) -> str:
@@ -104,11 +124,11 @@ def _find_plugin_command(folder: Path) -> str:
         model = open_stored_run(folder).load_model()
         with model.prepare_task() as task:
             if as_task(task).upscaler():
-                return _UPSCALE
+                return UPSCALE
             model.reading(task)
     except NeuroFedError:
         return ""
-    return _PREDICT
+    return PREDICT
 
 
 def finish_and_exit(

@@ -1,8 +1,6 @@
-"""A classifier's scores in the terminal: by class, and as a confusion matrix."""
+"""Scores in the terminal: a run's summary, a classifier's scores by class, and its confusion matrix."""
 
 from __future__ import annotations
-
-from typing import Final
 
 from rich import box
 from rich.console import Group, RenderableType
@@ -13,31 +11,35 @@ from neurofed import units
 from neurofed.cli.console import TextConsole
 from neurofed.events.summary import one_line
 from neurofed.report.classes import MAX_NUMBERED, MISTAKES_SHOWN, sort_by_recall
+from neurofed.report.data import report_data
 from neurofed.report.lines import format_scores, format_warning
 from neurofed.report.quality import assess_model, find_warnings
+from neurofed.report.summary import list_summary_lines
 from neurofed.scoring.scores import Confusion, Scores
 from neurofed.v1.monitor_pb2 import Snapshot
 
-_RUN_ROWS: Final = 10
 _NAME_CHARS, _HEAD_CHARS = 30, 56
 
 
-def print_quality(snapshot: Snapshot, console: TextConsole | None = None) -> None:
-    """Print the scores of a run's current model, and last the warnings about it. In a pipe, each is one line."""
+def print_summary(snapshot: Snapshot, console: TextConsole | None = None) -> None:
+    """Print the summary of a run, without its notes. In a pipe, each part is one line."""
     console = console or TextConsole()
-    for part in (*render_scores(snapshot, _RUN_ROWS), *render_warnings(snapshot)):
-        console.print(part, soft_wrap=isinstance(part, Text) and not console.is_terminal)
+    summary = report_data(snapshot)["summary"]
+    headline, *lines = list_summary_lines(summary)
+    warnings = [Text(f"warning: {warning['text']}", "yellow") for warning in summary["warnings"]]
+    for part in (Text(headline, "bold"), *map(Text, lines), *warnings, *map(Text, summary["advice"])):
+        console.print(part, soft_wrap=not console.is_terminal)
 
 
-def render_scores(snapshot: Snapshot, max_rows: int | None = None) -> list[RenderableType]:
-    """The scores of a run's current model; empty if it is no classifier. `max_rows` is as for `render_classes`."""
+def render_scores(snapshot: Snapshot) -> list[RenderableType]:
+    """The scores of a run's current model; empty if it is no classifier."""
     quality = assess_model(snapshot)
     if quality is None:
         return []
     return [
         Text(f"{quality.describe_source()}, measured:", "dim"),
         Text(format_scores(quality), "bold"),
-        *([render_classes(quality.scores, max_rows)] if quality.scores else []),
+        *([render_classes(quality.scores)] if quality.scores else []),
         *([Text(quality.remark, "dim")] if quality.remark else []),
     ]
 

@@ -29,11 +29,7 @@ from neurofed.errors import ConfigError, StorageError
 from neurofed.events.fold import fold
 from neurofed.local_fleet import find_devices
 from neurofed.options import spec
-from neurofed.report.best import advise_best_round
-from neurofed.report.data import headline
 from neurofed.report.lines import SnapshotChanges, format_round
-from neurofed.report.tables import format_references, get_metric_formatter
-from neurofed.scoring.best import get_score_title
 from neurofed.v1.monitor_pb2 import Event, Snapshot
 
 if TYPE_CHECKING:
@@ -194,6 +190,9 @@ def _print_progress(run: Run, *, resumed: bool) -> None:
         fold(snapshot, event)
         if event.HasField("run_noted"):
             click.echo(f"neurofed: {event.run_noted.text}", err=True)
+        if event.WhichOneof("payload") in ("run_started", "sums_finished", "model_evaluated"):
+            for line in changes.announcements(snapshot):
+                click.echo(line, err=True)
         if event.HasField("model_evaluated"):
             for line in changes.start(snapshot):
                 click.echo(line)
@@ -204,22 +203,11 @@ def _print_progress(run: Run, *, resumed: bool) -> None:
 
 
 def _print_summary(snapshot: Snapshot, outcome: Mapping[str, Any]) -> None:
-    from neurofed.cli.score_tables import print_quality
+    from neurofed.cli.score_tables import print_summary
 
-    kept = next((view for view in snapshot.rounds if view.round == snapshot.scored_round), None)
-    scores = kept.metrics if kept else snapshot.initial_metrics
-    if (name := headline(snapshot)) in scores:
-        parts = (
-            f"{get_score_title(name)} {get_metric_formatter(name)(scores[name])}",
-            format_references(scores, name),
-            "measured",
-        )
-        click.echo(", ".join(filter(None, parts)))
-    print_quality(snapshot)
+    print_summary(snapshot)
     click.echo(
         f"simulated time {outcome['now_s_modelled']:.4g} s, including {outcome['waited_s_modelled']:.4g} s without "
         f"enough clients (modelled); {outcome['dropped']} dropped out, {outcome['left']} left, "
         f"{outcome['late']} were late"
     )
-    if advice := advise_best_round(snapshot):
-        click.echo(advice)

@@ -121,6 +121,7 @@ def _on_run_started(snapshot: Snapshot, event: monitor_pb2.RunStarted) -> None:
     _mark_active(snapshot, control_pb2.RUN_STATE_RUNNING)
     snapshot.model_bytes = event.model_bytes
     snapshot.parameters = event.parameters
+    snapshot.expects_no_score = event.expects_no_score
     snapshot.classes[:] = event.classes
     snapshot.uncounted_layers[:] = event.uncounted_layers
     if event.HasField("counted_share"):
@@ -294,7 +295,7 @@ def _on_model_evaluated(snapshot: Snapshot, event: monitor_pb2.ModelEvaluated) -
         record_best_round(snapshot, event)
         view.sums[:] = event.sums
         if snapshot.HasField("baseline") and by_workers:
-            snapshot.examples_differ |= _count_held_out(view) != _count_held_out(snapshot.sums_round)
+            snapshot.examples_differ |= count_held_out(view) != count_held_out(snapshot.sums_round)
         if event.unfinished and has_finished_model(snapshot):
             return
         snapshot.scored_round = snapshot.scored_round if event.refused else event.round
@@ -302,7 +303,8 @@ def _on_model_evaluated(snapshot: Snapshot, event: monitor_pb2.ModelEvaluated) -
             snapshot.confusion[:], snapshot.confusion_round = event.confusion, event.round
 
 
-def _count_held_out(view: RoundView) -> dict[str, int]:
+def count_held_out(view: RoundView) -> dict[str, int]:
+    """The number of examples on which each worker has scored the model of a round."""
     return {worker.name: worker.held_out for worker in view.workers if worker.held_out}
 
 

@@ -23,7 +23,8 @@ class ReadingRules(IntEnum):
     V0_7 = 7
     """Captions have splits, groups and lists. Corrects transcripts, THUMOS, ELAN's ids and Label Studio's boxes."""
     V0_8 = 8
-    """Captions have stated columns and nested cells. Corrects ELAN's other time formats and unfinished files."""
+    """Captions have stated columns and nested cells. Corrects ELAN's other time formats and unfinished files.
+    A run that compares no models holds out no single examples."""
 
     @classmethod
     def from_version(cls, version: str) -> ReadingRules:

@@ -23,17 +23,16 @@ def summarize_best_round(snapshot: Snapshot) -> dict[str, Any] | None:
     choice_data = read_plan(snapshot).choice_data
     if best.reported and has_test_data:
         choice_data = "test"
-        score += " on the test data"
-    elif choice_data == "validation":
-        score += " on the validation data"
-    elif choice_data == "workers":
-        score += " on the workers"
-    text = f"Best model: round {best.round}, {score}, {SELECTED}"
     scored_by_workers = (run.data and not has_test_data) or choice_data == "workers"
+    if choice_data == "validation":
+        examples = "validation examples"
+    else:
+        examples = "held-out examples" if scored_by_workers else "test examples"
     if scored_by_workers and not snapshot.HasField("hand_over") and run.selection not in ("", "all"):
-        text += ", which differ from round to round"
+        examples += ", which differ from round to round"
     elif scored_by_workers and is_standing(run):
-        text += " of the newest burst"
+        examples += " of the newest burst"
+    text = f"Best model: round {best.round}, {score} on the {examples}, {SELECTED}"
     if scored_by_workers and run.privacy in ("dp", "dp-adaptive"):
         text += " (epsilon does not cover this choice)"
     return {"round": best.round, "score": best.score, "value": best.value, "selected_on": "held-out", "text": text}

@@ -28,6 +28,7 @@ from neurofed.report.own_data import count_trained_examples, summarize_private_d
 from neurofed.report.privacy import summarize_guarantee
 from neurofed.report.quality import assess_model, compute_interval, find_warnings
 from neurofed.report.step import summarize_operation_energy, summarize_step
+from neurofed.report.summary import summarize_run
 from neurofed.scoring.best import MAIN_SCORES, PSNR
 from neurofed.v1.control_pb2 import RunSpec
 from neurofed.v1.monitor_pb2 import RoundView, Snapshot, WorkerRound
@@ -96,6 +97,7 @@ def report_data(snapshot: Snapshot) -> JsonObject:
     in `initial`. In `final`, `link_j` covers all bytes, but `emulated_s` only the rounds.
 
     `neurofed.report.gain` describes `gain` and `bursts`, and `neurofed.report.quality` describes `quality`.
+    `neurofed.report.summary` describes `summary`.
 
     Args:
         snapshot: the folded events.
@@ -115,7 +117,7 @@ def report_data(snapshot: Snapshot) -> JsonObject:
         initial["model_sha256"] = snapshot.hand_over.model_sha256
     quality = assess_model(snapshot)
     step = summarize_step(snapshot)
-    return {
+    report: JsonObject = {
         **_describe_run(snapshot),
         "headline": headline(snapshot),
         "best": summarize_best_round(snapshot),
@@ -161,6 +163,7 @@ def report_data(snapshot: Snapshot) -> JsonObject:
         "cycles_rule": CYCLES_RULE,
         "emulated_rule": EMULATED_RULE,
     }
+    return {**report, "summary": summarize_run(snapshot, report, report["final"])}
 
 
 def round_data(view: RoundView) -> JsonObject:

@@ -30,6 +30,11 @@ _MIN_COMPARED: Final = 10
 """Two accuracies on fewer examples are not shown as a change."""
 
 
+def name_scored_examples(scores: Mapping[str, float]) -> str:
+    """`test` if the aggregator has measured a model's scores, and `held-out` if the workers have."""
+    return "test" if find_evaluator(scores) == EVALUATED_BY_AGGREGATOR else "held-out"
+
+
 def summarize_gain(snapshot: Snapshot) -> dict[str, Any] | None:
     """The main score of round 0 and of a trained model. None if round 0 has random weights or no score.
 
@@ -54,9 +59,10 @@ def summarize_gain(snapshot: Snapshot) -> dict[str, Any] | None:
         return None
     kept = end.model_round if end.automatic else None
     title = get_score_title(name)
+    kind = name_scored_examples(earlier)
     text = f"Round 0 has {title} {format_score(name, before)}."
     if round_number and before is not None and after is not None:
-        text = f"Training: {title} {format_change(name, before, after)} from round 0 to round {round_number}."
+        text = f"{kind.capitalize()} {title} {format_change(name, before, after)} from round 0 to round {round_number}."
     if is_compared and (before is None or after is None):
         name, before, after = one_line(snapshot.comparison.score) or name, None, None
         text = describe_comparison(snapshot.comparison, plan)

@@ -32,10 +32,11 @@ from neurofed.report.page import (
     render_section,
 )
 from neurofed.report.step import draw_step
+from neurofed.report.summary import list_summary_lines
 from neurofed.report.tables import render_tag
 from neurofed.report.uncounted import describe_counted_share, describe_uncounted
 from neurofed.report.unfinished import UNFINISHED
-from neurofed.scoring.best import DECIBEL_SCORES, get_score_title
+from neurofed.scoring.best import DECIBEL_SCORES, format_references, get_score_title
 from neurofed.scoring.scores import Scores, format_interval
 
 _T = TypeVar("_T")
@@ -76,18 +77,41 @@ def _render_header(report: JsonObject) -> str:
     title = f'{escape(report["run_id"] or "run")} <span class="soft">{subject}</span>'
     state = escape(str(report.get("condition", report["state"])))
     reason = f'<p class="reason">{escape(report["reason"])}</p>' if report["reason"] else ""
-    warnings = render_warnings(warning["text"] for warning in report.get("warnings", ()))
     return (
         f'<header>\n<div class="top"><h1>{title}</h1><span class="state {state}">{state}</span></div>\n'
-        f"{render_facts(_list_run_facts(report))}\n{reason}{warnings}\n"
-        f'<dl class="numbers">{_render_summary_cards(report)}</dl>{_render_gain(report)}'
+        f"{render_facts(_list_run_facts(report))}\n{reason}{_render_summary(report)}\n"
+        f'<dl class="numbers">{_render_summary_cards(report)}</dl>{_render_earlier_bursts(report)}'
         f"{_render_uncounted(report)}\n</header>"
     )
 
 
-def _render_gain(report: JsonObject) -> str:
-    lines = [*list_gain_lines(report.get("gain")), *(burst["text"] for burst in reversed(report.get("bursts", ())))]
-    return "".join(f"<p>{escape(line)}</p>" for line in lines)
+def _render_summary(report: JsonObject) -> str:
+    """The summary of a run, with its notes folded. A `report.json` up to version 0.7 has only some of its parts."""
+    summary = report.get("summary")
+    warnings = render_warnings(warning["text"] for warning in (summary or report).get("warnings", ()))
+    if not summary:
+        bursts = [burst["text"] for burst in report.get("bursts", [])[-1:]]
+        return warnings + _render_paragraphs([*list_gain_lines(report.get("gain")), *bursts])
+    headline, *lines = list_summary_lines(summary)
+    parts = [f'<p class="headline">{escape(headline)}</p>', _render_paragraphs([*lines, summary["task"]])]
+    if step := summary["next_step"]:
+        command = f": <code>{escape(step['command'])}</code>" if step["command"] else "."
+        parts.append(f"<p>{escape(step['text'])}{command}</p>")
+    notes = [_render_folded(note["title"], [note["text"]]) for note in summary["notes"]]
+    return "".join([*parts, warnings, *notes])
+
+
+def _render_earlier_bursts(report: JsonObject) -> str:
+    texts = [burst["text"] for burst in reversed(report.get("bursts", [])[:-1])]
+    return _render_folded("Earlier bursts", texts) if texts else ""
+
+
+def _render_folded(title: str, texts: Iterable[str]) -> str:
+    return f"<details><summary>{escape(title)}</summary>{_render_paragraphs(texts)}</details>"
+
+
+def _render_paragraphs(texts: Iterable[str]) -> str:
+    return "".join(f"<p>{escape(text)}</p>" for text in texts if text)
 
 
 def _render_uncounted(report: JsonObject) -> str:
@@ -139,7 +163,7 @@ def _render_summary_cards(report: JsonObject) -> str:
     by_workers = final.get("evaluated_by") == EVALUATED_BY_WORKERS
     if spread := score_range(final["metrics"], headline):
         done = f"workers: {' to '.join(map(tables.get_metric_formatter(headline), spread))}, {done}"
-    if references := tables.format_references(final["metrics"], headline):
+    if references := format_references(final["metrics"], headline):
         done = f"{references}, {done}"
     if interval := final.get("accuracy_interval"):
         done = f"{format_interval(interval)} (95 %), {rounds}"

@@ -5,16 +5,17 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from neurofed import metrics, units
-from neurofed.events.preparation import describe_preparation
+from neurofed.events.preparation import describe_preparation, find_sums_warnings
 from neurofed.events.summary import is_finished, one_line
 from neurofed.options.plan import read_plan
 from neurofed.options.standing import format_utc, is_standing
 from neurofed.report.data import headline, round_data
 from neurofed.report.own_data import score_range
 from neurofed.report.quality import WARNING_TITLES, ModelQuality, find_warnings
-from neurofed.report.tables import format_references, get_metric_formatter
+from neurofed.report.tables import get_metric_formatter
 from neurofed.report.unfinished import UNFINISHED
-from neurofed.scoring.best import DECIBEL_SCORES, choose_score, format_score, get_score_title
+from neurofed.report.unscored import NO_SCORE, describe_unscored_run
+from neurofed.scoring.best import DECIBEL_SCORES, choose_score, format_references, format_score, get_score_title
 from neurofed.scoring.scores import ScoreWarning, format_interval
 from neurofed.v1.monitor_pb2 import RoundView, Snapshot
 
@@ -66,6 +67,16 @@ class SnapshotChanges:
         new = [view for view in finished if view.round > min(self._round, newest)]
         self._round = newest
         return new
+
+    def announcements(self, snapshot: Snapshot) -> list[str]:
+        """A warning as soon as it is known that the run gets no score, or starts without its sums."""
+        texts = {
+            NO_SCORE: describe_unscored_run(snapshot),
+            "random-start": find_sums_warnings(snapshot).get("random-start", ""),
+        }
+        new = [ScoreWarning(kind, one_line(text)) for kind, text in texts.items() if text and kind not in self._warned]
+        self._warned.update(warning.kind for warning in new)
+        return list(map(format_warning, new))
 
     def warnings(self, snapshot: Snapshot) -> list[str]:
         """A line for each warning that is new since the last call, and for each one that no longer holds."""

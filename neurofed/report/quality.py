@@ -10,7 +10,7 @@ import math
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from statistics import fmean
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from neurofed import metrics, units
 from neurofed.events.preparation import find_sums_warnings
@@ -22,6 +22,7 @@ from neurofed.report.best import is_selected
 from neurofed.report.gain import describe_worse_result
 from neurofed.report.lost_work import find_lost_work
 from neurofed.report.unfinished import UNFINISHED, describe_unfinished_run
+from neurofed.report.unscored import NO_SCORE, describe_unscored_run
 from neurofed.scoring.best import PSNR, SELECTED, balances_classes, format_score, get_score_title
 from neurofed.scoring.score_counts import unpack_counts
 from neurofed.scoring.scores import Scores, ScoreWarning, find_warnings_without_counts
@@ -40,18 +41,20 @@ WARNING_TITLES: Final[Mapping[str, str]] = {
     "baseline": "No better than a method without a model",
     "never-predicted": "A class is never predicted",
     "rare-classes": "Rare classes are often missed",
+    NO_SCORE: "The run has no score",
     "random-start": "Started from random weights, without a round of sums",
     "partial-sums": "The round of sums lacks workers",
     "pending-sums": "Some changes are not in the model yet",
     "unknown-classes": "The test data have classes that no worker has",
     "few-captions": "Too few captions",
     "simulated-inputs": "The small test images are simulated",
-    "few-examples": "Too few held-out examples",
+    "few-examples": "Too few scored examples",
     "still-rising": "Accuracy was still rising at the end",
 }
 """Each kind of warning in a few words, the gravest first."""
 _MIN_GAIN, _MIN_GAINED_EXAMPLES = 0.01, 3
 """A smaller gain of accuracy is no rise."""
+_STANDARD_ERRORS_IN_MARGIN: Final = 1.96
 _NAMES_SHOWN: Final = 5
 _ENOUGH_CAPTIONED_CLIPS, _MAX_UNKNOWN_WORDS = 300, 0.2
 _UNTRAINED_REMEDIES: Final = "on more examples, or from a pretrained model"
@@ -152,6 +155,7 @@ def find_warnings(snapshot: Snapshot) -> list[ScoreWarning]:
     texts |= find_sums_warnings(snapshot)
     texts[UNFINISHED] = describe_unfinished_run(snapshot)
     texts["worse-than-start"] = describe_worse_result(snapshot)
+    texts[NO_SCORE] = describe_unscored_run(snapshot)
     texts["baseline"] = _describe_baseline(snapshot)
     texts["few-captions"] = _describe_few_captions(snapshot)
     texts["simulated-inputs"] = _describe_simulated_inputs(snapshot)
@@ -272,23 +276,51 @@ def _describe_unknown_classes(examples: Mapping[str, int]) -> str:
     )
 
 
+class _Rise(NamedTuple):
+    """The accuracy before and after the last rounds of a run, and whether they differ by more than chance."""
+
+    before: float
+    after: float
+    rounds: int
+    is_clear: bool
+
+    def describe(self) -> str:
+        rounds = f"{self.rounds} rounds" if self.rounds > 1 else "round"
+        return f"from {units.percent(self.before)} to {units.percent(self.after)} in the last {rounds}"
+
+
 def _describe_rise(snapshot: Snapshot, examples: int) -> str:
+    rise = _find_rise(snapshot, examples)
+    if rise is None or not rise.is_clear:
+        return ""
+    return (
+        f"The accuracy was still rising at the end, {rise.describe()}. More --rounds will probably give a better model."
+    )
+
+
+def describe_slight_rise(snapshot: Snapshot, examples: int) -> str:
+    """A hint if the accuracy has risen at the end, but too little for a warning; else empty."""
+    rise = _find_rise(snapshot, examples)
+    if rise is None or rise.is_clear:
+        return ""
+    return f"The rise {rise.describe()} is within the margin of error. More --rounds may still help."
+
+
+def _find_rise(snapshot: Snapshot, examples: int) -> _Rise | None:
     """Compares the last fifth of the rounds with the fifth before. `examples` is 0 if their number is not known."""
     if snapshot.state not in (RunState.RUN_STATE_COMPLETED, RunState.RUN_STATE_STOPPED) or is_standing(snapshot.spec):
-        return ""
+        return None
     if any(view.unfinished for view in snapshot.rounds):  # their curve says little about the finished model
-        return ""
+        return None
     curve = [view.metrics[metrics.ACCURACY] for view in snapshot.rounds if metrics.ACCURACY in view.metrics]
     if read_plan(snapshot).sums_after_training and len(curve) == snapshot.spec.rounds:
         curve.pop()  # its jump comes from the new head, not from the training
     if not _is_rising(curve, max(_MIN_GAIN, _MIN_GAINED_EXAMPLES / examples if examples else 0.0)):
-        return ""
+        return None
     window = _count_last_rounds(curve)
-    return (
-        f"The accuracy was still rising at the end, from {units.percent(curve[-window - 1])} to "
-        f"{units.percent(curve[-1])} in the last {f'{window} rounds' if window > 1 else 'round'}. More --rounds will "
-        "probably give a better model."
-    )
+    before, after = curve[-window - 1], curve[-1]
+    variance = (before * (1 - before) + after * (1 - after)) / examples if examples else 0.0
+    return _Rise(before, after, window, after - before > _STANDARD_ERRORS_IN_MARGIN * math.sqrt(variance))
 
 
 def _count_last_rounds(curve: Sequence[float]) -> int:

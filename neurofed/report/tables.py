@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 import math
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Sequence
 from functools import partial
 from html import escape
 from typing import Final
@@ -42,13 +42,6 @@ def format_heading(name: str, *, unit: bool = True) -> str:
     """A metric at the start of a sentence, or with its unit above a chart."""
     title = get_score_title(name)
     return title[:1].upper() + title[1:] + (" in dB" if unit and name in DECIBEL_SCORES else "")
-
-
-def format_references(scores: Mapping[str, float | None], name: str) -> str:
-    """The score `name` of the methods that need no run, such as `bicubic 16.48 dB`. Empty if there are none."""
-    found = {reference: scores.get(f"{name}/{reference}") for reference in metrics.REFERENCES}
-    show = get_metric_formatter(name)
-    return ", ".join(f"{reference} {show(score)}" for reference, score in found.items() if score is not None)
 
 
 def get_axis_formatter(name: str) -> Callable[[float], str]:

@@ -15,7 +15,7 @@ from neurofed.scoring.score_counts import unpack_counts
 from neurofed.v1.control_pb2 import ModelEntry, RunSpec
 from neurofed.v1.monitor_pb2 import BestRound, ModelEvaluated, Snapshot
 
-SELECTED: Final = "selected on the held-out data"
+SELECTED: Final = "selected by its score"
 """Marks the score of the best round. As the highest of many, it is likely to be lower on new data."""
 
 PSNR: Final = "psnr-db"
@@ -64,6 +64,12 @@ def format_score(name: str, value: float | None) -> str:
     if name in _FORMATS and value is not None and math.isfinite(value):
         return _FORMATS[name].format(value)
     return units.percent(value) if is_fraction(name) else units.number(value)
+
+
+def format_references(scores: Mapping[str, float | None], name: str) -> str:
+    """The score `name` of the methods that need no run, such as `bicubic 16.48 dB`. Empty if there are none."""
+    found = {reference: scores.get(f"{name}/{reference}") for reference in metrics.REFERENCES}
+    return ", ".join(f"{title} {format_score(name, score)}" for title, score in found.items() if score is not None)
 
 
 def get_score_title(name: str) -> str:

@@ -17,9 +17,9 @@ from neurofed import metrics, units
 from neurofed.units import format_quantity
 
 MIN_CLASS_EXAMPLES: Final = 10
-"""With fewer held-out examples, the recall of a class is hardly known."""
+"""With fewer scored examples, the recall of a class is hardly known."""
 MAX_INTERVAL_WIDTH: Final = 0.15
-"""A wider interval of the accuracy means too few held-out examples."""
+"""A wider interval of the accuracy means too few scored examples."""
 MAX_BALANCED_GAP: Final = 0.15
 """If the balanced accuracy is further below the accuracy, the rare classes are not learnt."""
 _RARE_SHARE = 0.8
@@ -447,7 +447,7 @@ def _describe_baseline(scores: Scores) -> str:
         verdict, reason = "no better", ""
     elif confusion.examples == scores.examples and scores.interval[0] <= confusion.baseline:
         verdict = "not clearly better"
-        reason = f" With so little test data, the true accuracy may be as low as {units.percent(scores.interval[0])}."
+        reason = f" With so few examples, the true accuracy may be as low as {units.percent(scores.interval[0])}."
     else:
         return ""
     return (
@@ -494,7 +494,7 @@ def _describe_few_examples(scores: Scores) -> str:
         if few := [row for row in rows if row.examples < MIN_CLASS_EXAMPLES]:
             subject = "One class has" if len(few) == 1 else f"{len(few)} classes have"
             reasons.append(f"{subject} fewer than {MIN_CLASS_EXAMPLES}: {_list_classes(few)}.")
-    return " ".join(["There are too few held-out examples.", *reasons]) if reasons else ""
+    return " ".join(["The score rests on too few examples.", *reasons]) if reasons else ""
 
 
 def _list_classes(rows: Sequence[ClassScore]) -> str:

@@ -15,6 +15,8 @@ PURPOSE, IN_USE, CANDIDATE, HAND_OUT = "purpose", "in-use", "candidate", "hand-o
 """
 COMPARED = "compared-model"
 """Entry of a CANDIDATE: its number in a comparison, which begins with 0. It asks for paired sums."""
+NEEDS_SCORE = "needs-score"
+"""Entry of a task: the run has no score unless workers with few groups hold one out. Those up to 0.7 ignore it."""
 HOLD_OUT = "hold-out"
 """Entry: true if the workers' examples choose the run's model. Each worker then holds some out."""
 BURST_ROUND = "burst-round"

@@ -20,6 +20,34 @@ else:
 
 DESCRIPTOR: _descriptor.FileDescriptor
 
+class _HeldOut:
+    ValueType = _typing.NewType("ValueType", _builtins.int)
+    V: _TypeAlias = ValueType  # noqa: Y015
+
+class _HeldOutEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_HeldOut.ValueType], _builtins.type):
+    DESCRIPTOR: _descriptor.EnumDescriptor
+    HELD_OUT_UNSPECIFIED: _HeldOut.ValueType  # 0
+    """HELD_OUT_UNSPECIFIED means that it is not known."""
+    HELD_OUT_NONE: _HeldOut.ValueType  # 1
+    """HELD_OUT_NONE means that the data have too few groups or files."""
+    HELD_OUT_ON_REQUEST: _HeldOut.ValueType  # 2
+    """HELD_OUT_ON_REQUEST means that the data can spare a group or a file, if the run has no other score."""
+    HELD_OUT_ALWAYS: _HeldOut.ValueType  # 3
+    """HELD_OUT_ALWAYS means that each run has held-out examples."""
+
+class HeldOut(_HeldOut, metaclass=_HeldOutEnumTypeWrapper):
+    """HeldOut says whether private data have a held-out set."""
+
+HELD_OUT_UNSPECIFIED: HeldOut.ValueType  # 0
+"""HELD_OUT_UNSPECIFIED means that it is not known."""
+HELD_OUT_NONE: HeldOut.ValueType  # 1
+"""HELD_OUT_NONE means that the data have too few groups or files."""
+HELD_OUT_ON_REQUEST: HeldOut.ValueType  # 2
+"""HELD_OUT_ON_REQUEST means that the data can spare a group or a file, if the run has no other score."""
+HELD_OUT_ALWAYS: HeldOut.ValueType  # 3
+"""HELD_OUT_ALWAYS means that each run has held-out examples."""
+Global___HeldOut: _TypeAlias = HeldOut  # noqa: Y015
+
 class _LabelKind:
     ValueType = _typing.NewType("ValueType", _builtins.int)
     V: _TypeAlias = ValueType  # noqa: Y015
@@ -250,6 +278,8 @@ class DataOffer(_message.Message):
     DELETED_FIELD_NUMBER: _builtins.int
     LABELS_FIELD_NUMBER: _builtins.int
     OTHERS_FIELD_NUMBER: _builtins.int
+    HELD_OUT_FIELD_NUMBER: _builtins.int
+    TRUSTS_AGGREGATOR_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     """name is the name by which runs select the data."""
     kind: _builtins.str
@@ -260,6 +290,10 @@ class DataOffer(_message.Message):
     """deleted is the number of examples that the folder once had. With it, new examples count even if old ones make room."""
     labels: Global___LabelKind.ValueType
     """labels is the kind of the examples' labels. A worker reports it if it may report the names of its classes."""
+    held_out: Global___HeldOut.ValueType
+    """held_out says whether a new run gets a score from these data. A worker reports it with its number of examples."""
+    trusts_aggregator: _builtins.bool
+    """trusts_aggregator is true if the worker sends sums of these data without other workers. Older ones do not report it."""
     @_builtins.property
     def classes(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """classes are the names of the classes, sorted; empty if the worker does not report them."""
@@ -278,12 +312,16 @@ class DataOffer(_message.Message):
         deleted: _builtins.int = ...,
         labels: Global___LabelKind.ValueType = ...,
         others: _abc.Iterable[Global___DataOffer] | None = ...,
+        held_out: Global___HeldOut.ValueType = ...,
+        trusts_aggregator: _builtins.bool | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_trusts_aggregator", b"_trusts_aggregator", "trusts_aggregator", b"trusts_aggregator"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["classes", b"classes", "deleted", b"deleted", "examples", b"examples", "kind", b"kind", "labels", b"labels", "name", b"name", "others", b"others"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_trusts_aggregator", b"_trusts_aggregator", "classes", b"classes", "deleted", b"deleted", "examples", b"examples", "held_out", b"held_out", "kind", b"kind", "labels", b"labels", "name", b"name", "others", b"others", "trusts_aggregator", b"trusts_aggregator"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    def WhichOneof(self, oneof_group: _Never) -> None: ...
+    _WhichOneofReturnType__trusts_aggregator: _TypeAlias = _typing.Literal["trusts_aggregator"]  # noqa: Y015
+    _WhichOneofArgType__trusts_aggregator: _TypeAlias = _typing.Literal["_trusts_aggregator", b"_trusts_aggregator"]  # noqa: Y015
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__trusts_aggregator) -> _WhichOneofReturnType__trusts_aggregator | None: ...
 
 Global___DataOffer: _TypeAlias = DataOffer  # noqa: Y015
 

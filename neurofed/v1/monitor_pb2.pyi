@@ -766,6 +766,7 @@ class RunStarted(_message.Message):
     UNKNOWN_TEST_CLASSES_FIELD_NUMBER: _builtins.int
     UNCOUNTED_LAYERS_FIELD_NUMBER: _builtins.int
     COUNTED_SHARE_FIELD_NUMBER: _builtins.int
+    EXPECTS_NO_SCORE_FIELD_NUMBER: _builtins.int
     first_round: _builtins.int
     """first_round is the next round: 1, or the round after the checkpoint from which the run continues."""
     model_bytes: _builtins.int
@@ -776,6 +777,8 @@ class RunStarted(_message.Message):
     """counted_share is the fraction of the synaptic operations that the modelled cost includes. Only a network that the
     meter counts has it.
     """
+    expects_no_score: _builtins.bool
+    """expects_no_score is true if neither the aggregator nor a worker has examples for a score."""
     @_builtins.property
     def workers(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """workers lists the names of the workers."""
@@ -805,10 +808,11 @@ class RunStarted(_message.Message):
         unknown_test_classes: _abc.Mapping[_builtins.str, _builtins.int] | None = ...,
         uncounted_layers: _abc.Iterable[_builtins.str] | None = ...,
         counted_share: _builtins.float | None = ...,
+        expects_no_score: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_counted_share", b"_counted_share", "counted_share", b"counted_share"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_counted_share", b"_counted_share", "classes", b"classes", "counted_share", b"counted_share", "first_round", b"first_round", "model_bytes", b"model_bytes", "parameters", b"parameters", "uncounted_layers", b"uncounted_layers", "unknown_test_classes", b"unknown_test_classes", "workers", b"workers"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_counted_share", b"_counted_share", "classes", b"classes", "counted_share", b"counted_share", "expects_no_score", b"expects_no_score", "first_round", b"first_round", "model_bytes", b"model_bytes", "parameters", b"parameters", "uncounted_layers", b"uncounted_layers", "unknown_test_classes", b"unknown_test_classes", "workers", b"workers"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__counted_share: _TypeAlias = _typing.Literal["counted_share"]  # noqa: Y015
     _WhichOneofArgType__counted_share: _TypeAlias = _typing.Literal["_counted_share", b"_counted_share"]  # noqa: Y015
@@ -2385,8 +2389,11 @@ class DataAgreed(_message.Message):
     OFFERS_FIELD_NUMBER: _builtins.int
     SETTINGS_FIELD_NUMBER: _builtins.int
     EXCLUDED_CLASSES_FIELD_NUMBER: _builtins.int
+    HELD_OUT_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     """name is the name of the data on all workers."""
+    held_out: _fleet_pb2.HeldOut.ValueType
+    """held_out is the best that any worker offered at the start."""
     @_builtins.property
     def classes(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """classes are the names of the classes. With `new_classes`, the event is repeated with more names at the end."""
@@ -2411,10 +2418,11 @@ class DataAgreed(_message.Message):
         offers: _abc.Mapping[_builtins.str, _builtins.int] | None = ...,
         settings: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
         excluded_classes: _abc.Iterable[_builtins.str] | None = ...,
+        held_out: _fleet_pb2.HeldOut.ValueType = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["classes", b"classes", "excluded_classes", b"excluded_classes", "name", b"name", "offers", b"offers", "settings", b"settings"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["classes", b"classes", "excluded_classes", b"excluded_classes", "held_out", b"held_out", "name", b"name", "offers", b"offers", "settings", b"settings"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -2599,6 +2607,7 @@ class Snapshot(_message.Message):
     COMPARISON_FIELD_NUMBER: _builtins.int
     RENEWAL_FIELD_NUMBER: _builtins.int
     UNFINISHED_ROUND_FIELD_NUMBER: _builtins.int
+    EXPECTS_NO_SCORE_FIELD_NUMBER: _builtins.int
     run_id: _builtins.str
     """run_id names the run."""
     version: _builtins.str
@@ -2655,6 +2664,8 @@ class Snapshot(_message.Message):
     """examples_differ is true if the workers have scored a round of such a run on other examples than round 0."""
     unfinished_round: _builtins.int
     """unfinished_round is the newest saved round if its model still awaits its last sums, and else 0."""
+    expects_no_score: _builtins.bool
+    """expects_no_score is that of the newest RunStarted."""
     @_builtins.property
     def spec(self) -> _control_pb2.RunSpec:
         """spec describes the run."""
@@ -2823,10 +2834,11 @@ class Snapshot(_message.Message):
         comparison: Global___ModelsCompared | None = ...,
         renewal: Global___SumsFinished | None = ...,
         unfinished_round: _builtins.int = ...,
+        expects_no_score: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_counted_share", b"_counted_share", "baseline", b"baseline", "baselines", b"baselines", "burst", b"burst", "comparison", b"comparison", "counted_share", b"counted_share", "data", b"data", "hand_over", b"hand_over", "hand_over_plan", b"hand_over_plan", "plan", b"plan", "renewal", b"renewal", "samples", b"samples", "spec", b"spec", "sums", b"sums", "sums_round", b"sums_round"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_counted_share", b"_counted_share", "baseline", b"baseline", "baseline_scores", b"baseline_scores", "baselines", b"baselines", "best_rounds", b"best_rounds", "burst", b"burst", "bursts", b"bursts", "classes", b"classes", "commit", b"commit", "comparison", b"comparison", "confusion", b"confusion", "confusion_round", b"confusion_round", "counted_share", b"counted_share", "data", b"data", "default_rounds", b"default_rounds", "examples_differ", b"examples_differ", "exit_code", b"exit_code", "failed_attempts", b"failed_attempts", "fault", b"fault", "frozen_bytes_down", b"frozen_bytes_down", "frozen_files", b"frozen_files", "hand_over", b"hand_over", "hand_over_plan", b"hand_over_plan", "initial_metrics", b"initial_metrics", "initial_sums", b"initial_sums", "model_bytes", b"model_bytes", "model_round", b"model_round", "model_since_unix_s", b"model_since_unix_s", "models_refused", b"models_refused", "notes", b"notes", "parameters", b"parameters", "plan", b"plan", "preparing_file", b"preparing_file", "reason", b"reason", "renewal", b"renewal", "rounds", b"rounds", "run_id", b"run_id", "samples", b"samples", "scored_round", b"scored_round", "seq", b"seq", "spec", b"spec", "started_unix_s", b"started_unix_s", "state", b"state", "sums", b"sums", "sums_note", b"sums_note", "sums_round", b"sums_round", "uncounted_layers", b"uncounted_layers", "undone", b"undone", "unfinished_round", b"unfinished_round", "unknown_test_classes", b"unknown_test_classes", "until_examples", b"until_examples", "until_unix_s", b"until_unix_s", "until_workers", b"until_workers", "updated_unix_s", b"updated_unix_s", "version", b"version", "workers", b"workers"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_counted_share", b"_counted_share", "baseline", b"baseline", "baseline_scores", b"baseline_scores", "baselines", b"baselines", "best_rounds", b"best_rounds", "burst", b"burst", "bursts", b"bursts", "classes", b"classes", "commit", b"commit", "comparison", b"comparison", "confusion", b"confusion", "confusion_round", b"confusion_round", "counted_share", b"counted_share", "data", b"data", "default_rounds", b"default_rounds", "examples_differ", b"examples_differ", "exit_code", b"exit_code", "expects_no_score", b"expects_no_score", "failed_attempts", b"failed_attempts", "fault", b"fault", "frozen_bytes_down", b"frozen_bytes_down", "frozen_files", b"frozen_files", "hand_over", b"hand_over", "hand_over_plan", b"hand_over_plan", "initial_metrics", b"initial_metrics", "initial_sums", b"initial_sums", "model_bytes", b"model_bytes", "model_round", b"model_round", "model_since_unix_s", b"model_since_unix_s", "models_refused", b"models_refused", "notes", b"notes", "parameters", b"parameters", "plan", b"plan", "preparing_file", b"preparing_file", "reason", b"reason", "renewal", b"renewal", "rounds", b"rounds", "run_id", b"run_id", "samples", b"samples", "scored_round", b"scored_round", "seq", b"seq", "spec", b"spec", "started_unix_s", b"started_unix_s", "state", b"state", "sums", b"sums", "sums_note", b"sums_note", "sums_round", b"sums_round", "uncounted_layers", b"uncounted_layers", "undone", b"undone", "unfinished_round", b"unfinished_round", "unknown_test_classes", b"unknown_test_classes", "until_examples", b"until_examples", "until_unix_s", b"until_unix_s", "until_workers", b"until_workers", "updated_unix_s", b"updated_unix_s", "version", b"version", "workers", b"workers"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__counted_share: _TypeAlias = _typing.Literal["counted_share"]  # noqa: Y015
     _WhichOneofArgType__counted_share: _TypeAlias = _typing.Literal["_counted_share", b"_counted_share"]  # noqa: Y015

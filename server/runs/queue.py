@@ -33,11 +33,12 @@ from neurofed.revision import commit, version
 from neurofed.storage.folders import reserve_run_id
 from neurofed.storage.run_folder import EVENTS_FILE
 from neurofed.v1 import monitor_pb2
-from neurofed.v1.control_pb2 import ModelInUse, RunEntry, RunSpec, RunState
+from neurofed.v1.control_pb2 import Announcement, ModelInUse, RunEntry, RunSpec, RunState
 from server.fleet.service import FleetService
 from server.rounds.initial import check_initial, store_model_file
 from server.rounds.versions import choose_version
 from server.runs import validation
+from server.runs.announcements import list_announcements
 from server.runs.health import StandingRunHealth
 from server.runs.index import RunStore, make_entry
 from server.runs.model_distribution import ModelDistributor
@@ -131,6 +132,10 @@ class RunManager:
                 raise
             self._changed.notify_all()
         return run
+
+    def list_announcements(self, run_spec: RunSpec) -> list[Announcement]:
+        """What a run would lack with the present workers. Raises `ConfigError` for a wrong setting."""
+        return list_announcements(run_spec, self._fleet.workers(), has_test_data=run_spec.data in self._test_folders)
 
     def store_model(self, file_name: str, content: bytes) -> str:
         """Keep a model file for runs that start from it, see `store_model_file`."""

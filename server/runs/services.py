@@ -110,7 +110,8 @@ class ControlService(ControlServiceServicer):
     ) -> control_pb2.SubmitRunResponse:
         """Queue a run."""
         run = await _run_in_thread(context, self._runs.submit, request.spec, request.run_id)
-        return control_pb2.SubmitRunResponse(run_id=run.run_id)
+        announcements = await _run_in_thread(context, self._runs.list_announcements, request.spec)
+        return control_pb2.SubmitRunResponse(run_id=run.run_id, announcements=announcements)
 
     async def UploadModel(  # noqa: N802
         self, request_iterator: AsyncIterator[control_pb2.UploadModelRequest], context: Context

@@ -74,6 +74,7 @@ def build_app(
         Route("/api/runs", handlers.list_runs),
         Route("/api/runs", handlers.submit, methods=["POST"]),
         Route("/api/workloads", handlers.list_workloads),
+        Route("/api/announcements", handlers.list_announcements, methods=["POST"]),
         Route("/api/estimate", handlers.estimate, methods=["POST"]),
         Route("/api/runs/{run_id}/snapshot", handlers.snapshot),
         Route("/api/runs/{run_id}/events", handlers.events),
@@ -167,6 +168,14 @@ class _Handlers:
         run = read_spec(await read_body(request, _MAX_SPEC_BYTES), list_offers(boards), boards)
         before = await asyncio.to_thread(find_similar_run, run, self._runs.entries(), self._folder)
         return JSONResponse({**await self._estimator.estimate(run), "earlier": before})
+
+    async def list_announcements(self, request: Request) -> Response:
+        """What a run would lack, before it is submitted."""
+        boards = self._fleet.entries()
+        run = read_spec(await read_body(request, _MAX_SPEC_BYTES), list_offers(boards), boards)
+        found = await asyncio.to_thread(self._runs.list_announcements, run)
+        announcements = [{"kind": one.kind, "title": one.title, "text": one.text} for one in found]
+        return JSONResponse({"announcements": announcements})
 
     async def submit(self, request: Request) -> Response:
         """Queue a run, as `neurofed submit` does."""

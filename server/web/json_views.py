@@ -29,6 +29,7 @@ from neurofed.report.own_data import summarize_private_data
 from neurofed.report.privacy import summarize_guarantee
 from neurofed.report.quality import assess_model, find_warnings
 from neurofed.report.step import draw_step, find_step_round
+from neurofed.report.summary import summarize_run
 from neurofed.scoring.unknown_answers import has_many_unknown
 from neurofed.v1.fleet_pb2 import BoardActivity
 from neurofed.v1.monitor_pb2 import Event, RoundView, Snapshot, WorkerEntry, WorkerState
@@ -62,7 +63,7 @@ def run_view(snapshot: Snapshot, rounds: Mapping[int, JsonObject]) -> JsonObject
         identity.pop(name, None)
     identity["workers_wanted"] = identity.pop("workers")
     quality = assess_model(snapshot)
-    return {
+    view: JsonObject = {
         **identity,
         "figures": summarize_rounds(
             identity["initial"],
@@ -83,6 +84,7 @@ def run_view(snapshot: Snapshot, rounds: Mapping[int, JsonObject]) -> JsonObject
         "samples_round": snapshot.samples.round,
         "samples": [{"file": sample.file, "caption": sample.caption} for sample in snapshot.samples.samples],
     }
+    return {**view, "summary": summarize_run(snapshot, view, view["figures"])}
 
 
 def classes_view(snapshot: Snapshot) -> JsonObject:

@@ -227,7 +227,7 @@ def _classifier_metrics(run: JsonObject, classes: JsonObject) -> Iterator[Metric
         ("balanced_accuracy_ratio", "balanced_accuracy", "Mean recall of the classes, measured."),
         ("majority_baseline_ratio", "majority_baseline", "Accuracy of always predicting the majority class, counted."),
         ("evaluated_examples", "examples", "Examples behind these scores, counted."),
-        ("scores_selected", "selected", "1 if these scores were selected on the held-out data, as the best round's."),
+        ("scores_selected", "selected", "1 if these scores have helped to choose the model, as the best round's."),
     ):
         yield gauge(name, description, quality.get(key))
     rows = classes["by_class"]

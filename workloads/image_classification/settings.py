@@ -93,6 +93,11 @@ class Settings(FamilySettings, ClassificationSettings):
     """The backbone's first head. `ridge`: a linear classifier of the workers' summed statistics. `random`: no sums."""
 
     @property
+    def starts_with_sums(self) -> bool:
+        """See `WorkloadTraits`."""
+        return bool(self.backbone) and self.start == "ridge"
+
+    @property
     def trained_stages(self) -> int:
         """Number of the backbone's stages that train, by `train_stages` or by `fine_tune`."""
         return self.stages if self.fine_tune else self.train_stages

@@ -156,13 +156,20 @@ class Predictor:
         ):
             raise ConfigError("--window: this model does not read windows of videos; remove the option")
 
+    def _is_video(self, file: Path) -> bool:
+        """A file with an unknown ending is a video, unless the model reads another kind of data too."""
+        endings, ending = self.input_spec.endings, file.suffix.lower()
+        if ending in endings or ending in KINDS["clips"]:
+            return ending in KINDS["clips"]
+        return [kind for kind in KINDS if not KINDS[kind].isdisjoint(endings)] == ["clips"]
+
     def _predict_parts(
         self, file: Path, window_s: float | None, draw: bool, boxes: Path | None, *, divide: bool
     ) -> Iterator[Prediction]:
-        windows, clips = self.input_spec.windows, KINDS["clips"]
+        windows = self.input_spec.windows
         try:
             self._check_file_kind(file)
-            if not windows or not (file.suffix.lower() in clips or clips.issuperset(self.input_spec.endings)):
+            if not windows or not self._is_video(file):
                 whole = self._add_cost(partial(self._run_on_file, file, draw))
                 advice = "only videos have windows: this answer is for the whole file"
                 yield whole if window_s in (None, math.inf) else _add_warning(whole, advice)

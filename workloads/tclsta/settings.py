@@ -150,6 +150,11 @@ class Settings(FamilySettings, ClassificationSettings):
     stretch with their clip, and training keeps its pauses, as in version 0.7."""
 
     @property
+    def starts_with_sums(self) -> bool:
+        """See `WorkloadTraits`."""
+        return bool(self.backbone) and self.start == "ridge"
+
+    @property
     def frozen_streams(self) -> Settings:
         """The settings of the streams that `frozen_backbone` adds."""
         preset = PRESETS["clip" if split_pin(self.frozen_backbone)[0] == CLIP_BACKBONE else "pretrained"]

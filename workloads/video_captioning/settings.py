@@ -152,6 +152,11 @@ class Settings(FamilySettings, DatasetSettings):
     learn from those of its captions, which must be English. Only training needs the text tower."""
 
     @property
+    def starts_with_sums(self) -> bool:
+        """See `WorkloadTraits`."""
+        return bool(self.backbone)
+
+    @property
     def trained_frames(self) -> int:
         """With a `backbone`: the frames of a clip in a training step. They are every second one, if there are many."""
         many = _MIN_THINNED_EMBEDDED_FRAMES if self.text_tower else _MIN_THINNED_FRAMES

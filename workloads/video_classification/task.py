@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from pathlib import Path
 
 import numpy as np
 import torch
@@ -24,6 +25,7 @@ from workloads.prediction import FileInput, TensorInput, WindowInput, put_time_f
 from workloads.samples import Sample
 from workloads.task import AnyTask
 from workloads.tclsta.settings import Settings as TclstaSettings
+from workloads.video_classification.sample_clip import SAMPLE_ENDING, read_sample_clip
 from workloads.video_classification.settings import Settings
 
 _CALIBRATION_CLIPS = 4 * len(CLASSES)
@@ -93,7 +95,13 @@ class VideoClassification(ClassificationTask[Settings, SpikingNetwork]):
         description, encoded = f"(N, frames, rows, columns): {frames}", f"one frame at each step: {frames}"
         tensor = TensorInput("clips", (s.frames, s.size, s.size), description, encode=self.encode, encoded=encoded)
         windows = WindowInput(FrameFormat(s.size, fit=s.fit), self._read_window)
-        return FileInput(CLASSES, ENDINGS, windows.read_file, tensor=tensor, windows=windows)
+
+        def read_file(path: Path) -> torch.Tensor:
+            if path.suffix.lower() == SAMPLE_ENDING:
+                return self.encode(read_sample_clip(path, s)[None].astype(np.float32) / 255)
+            return windows.read_file(path)
+
+        return FileInput(CLASSES, (*ENDINGS, SAMPLE_ENDING), read_file, tensor=tensor, windows=windows)
 
     def _read_window(self, window: VideoWindow) -> torch.Tensor:
         return self.encode(window.sample_frames(self.settings.frames)[None].astype(np.float32) / 255)

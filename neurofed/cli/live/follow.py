@@ -10,7 +10,6 @@ from neurofed.cli.live.reconnect import ReconnectingEvents
 from neurofed.client import AggregatorClient
 from neurofed.errors import UnreachableError
 from neurofed.events.fold import fold
-from neurofed.report.best import advise_best_round
 from neurofed.report.gain import summarize_bursts
 from neurofed.v1.monitor_pb2 import Event, Snapshot
 
@@ -69,7 +68,7 @@ def show_events(events: Iterable[Event], snapshot: Snapshot) -> Snapshot:
     """Fold events into a snapshot and show it: a live table on a terminal, plain lines elsewhere."""
     from neurofed.cli.console import TextConsole
     from neurofed.cli.live.run_tables import LiveView, render_final_table
-    from neurofed.cli.score_tables import print_quality
+    from neurofed.cli.score_tables import print_summary
 
     console = TextConsole()
     with LiveView(console) as view:
@@ -80,10 +79,9 @@ def show_events(events: Iterable[Event], snapshot: Snapshot) -> Snapshot:
         for line in (*snapshot.notes, *(burst["text"] for burst in summarize_bursts(snapshot)[-1:])):
             click.echo(line)
     if snapshot.rounds or snapshot.initial_metrics or snapshot.HasField("hand_over"):
-        console.print(render_final_table(snapshot, rounds=not view.prints_rounds))
-    print_quality(snapshot, console)
-    if advice := advise_best_round(snapshot):
-        click.echo(advice)
+        if not view.prints_rounds:
+            console.print(render_final_table(snapshot))
+        print_summary(snapshot, console)
     return snapshot
 
 

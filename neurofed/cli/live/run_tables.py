@@ -29,8 +29,8 @@ from neurofed.report.gain import summarize_bursts, summarize_gain
 from neurofed.report.lines import SnapshotChanges, format_round, format_score_range, format_standing_run
 from neurofed.report.own_data import get_worker_scores
 from neurofed.report.quality import WARNING_TITLES, assess_model, find_warnings
-from neurofed.report.tables import format_references, get_metric_formatter
-from neurofed.scoring.best import get_score_title
+from neurofed.report.tables import get_metric_formatter
+from neurofed.scoring.best import format_references, get_score_title
 from neurofed.scoring.scores import format_interval
 from neurofed.v1.monitor_pb2 import Snapshot, WorkerRound
 
@@ -93,6 +93,8 @@ class LiveView:
             self._live.update(render_live_table(snapshot))
         else:
             self._print_changes(snapshot)
+        for line in self._changes.announcements(snapshot):
+            self._print(line)
 
     def _print_changes(self, snapshot: Snapshot) -> None:
         changes = self._changes
@@ -144,12 +146,11 @@ def render_live_table(snapshot: Snapshot) -> RenderableType:
     return Group(*parts)
 
 
-def render_final_table(snapshot: Snapshot, *, rounds: bool = True) -> RenderableType:
+def render_final_table(snapshot: Snapshot) -> RenderableType:
     """A row for each round and the totals. Figures are marked as measured or modelled.
 
     Args:
         snapshot: the run at its end.
-        rounds: whether the rounds from 1 get rows.
 
     Returns:
         Something for `rich` to print.
@@ -180,16 +181,13 @@ def render_final_table(snapshot: Snapshot, *, rounds: bool = True) -> Renderable
         table.add_column(Text(head), Text(foot), justify="right", vertical="bottom", no_wrap=True)
     if snapshot.sums_round.workers:
         table.add_row("sums" if read_sums(snapshot) else "0", *format_cells(dict.fromkeys(final) | report["initial"]))
-    if rounds:
-        for row in report["rounds"]:
-            table.add_row(f"*{row['round']}" if row["unfinished"] else str(row["round"]), *format_cells(row))
-    remarks = [Text(final["cost_remark"], "dim")] if final["cost_remark"] else []
-    if rounds and any(view.unfinished for view in snapshot.rounds):
+    for row in report["rounds"]:
+        table.add_row(f"*{row['round']}" if row["unfinished"] else str(row["round"]), *format_cells(row))
+    remarks = []
+    if any(view.unfinished for view in snapshot.rounds):
         remarks.append(Text("* unfinished: scored before the last sums", "dim"))
     if report["rounds"] and snapshot.sums_round.workers and read_sums(snapshot):
         remarks.append(Text("The wall time leaves out the first sums. Their energy is in round 1.", "dim"))
-    if references := format_references(final["metrics"], name):
-        remarks.insert(0, Text(f"{title} {show(final['metrics'].get(name))}, {references}, measured"))
     return Group(table, *remarks) if remarks else table
 
 

@@ -269,7 +269,15 @@ class BaselineTrainer:
         listing = read_run_listing(path, self._trainer.layout, states, rules)
         initial, _ = split_model_choice(self._run.initial)
         examples, _ = choose_examples(
-            path, listing, store, self._beginning.run_id, self._run.data, initial, is_late=True, holds_out=True
+            path,
+            listing,
+            store,
+            self._beginning.run_id,
+            self._run.data,
+            initial,
+            is_late=True,
+            holds_out=True,
+            needs_score=True,
         )
         own = OwnData(path, examples, self._cache)
         own.only_chooses = not listing.divided and shares_groups(examples)

@@ -23,6 +23,8 @@ _MAX_SHARE: Final = 1 / 3
 """Most of a class with sessions that is held out."""
 _MIN_UNITS, _MIN_EXAMPLES = 5, 10
 """A class of this size can spare a unit."""
+_MIN_UNITS_ON_REQUEST, _MAX_SHARE_ON_REQUEST = 3, 1 / 2
+"""The limits for a run that would otherwise have no score."""
 
 
 class GroupName(str):
@@ -96,9 +98,9 @@ class _Tally:
     def lacks_held_out(self, label: str) -> bool:
         return not self.held[label] and len(self.units[label]) >= _MIN_UNITS and self.sizes[label] >= _MIN_EXAMPLES
 
-    def can_spare(self, unit: str) -> bool:
+    def can_spare(self, unit: str, max_share: float = _MAX_SHARE) -> bool:
         shares = ((self.held[c] + units[unit]) / self.sizes[c] for c, units in self.units.items() if unit in units)
-        return max(shares) <= _MAX_SHARE
+        return max(shares) <= max_share
 
     def change_side(self, unit: str) -> None:
         self.held_units ^= {unit}
@@ -128,6 +130,23 @@ def balance_sides(examples: Sequence[Example], fixed: Container[str] = (), *, ma
             ranked = sorted((abs(units[unit] - wanted), _hash_name(unit), unit) for unit in units if unit not in fixed)
             if spare := next((unit for _, _, unit in ranked if tally.can_spare(unit)), ""):
                 tally.change_side(spare)
+    return set_sides(examples, tally.held_units)
+
+
+def spare_units(examples: Sequence[Example], fixed: Container[str] = ()) -> list[Example]:
+    """If nothing is held out, hold out the smallest unit of each class with three or more. Each class keeps half.
+
+    The `fixed` units stay in training. Examples without labels count as one class.
+    """
+    if any(example.held_out for example in examples):
+        return list(examples)
+    tally = _Tally(example._replace(label=example.label or "/") for example in examples)
+    for label, units in sorted(tally.units.items()):
+        if tally.held[label] or len(units) < _MIN_UNITS_ON_REQUEST:
+            continue
+        ranked = sorted((units[unit], _hash_name(unit), unit) for unit in units if unit not in fixed)
+        if spare := next((unit for _, _, unit in ranked if tally.can_spare(unit, _MAX_SHARE_ON_REQUEST)), ""):
+            tally.change_side(spare)
     return set_sides(examples, tally.held_units)
 
 

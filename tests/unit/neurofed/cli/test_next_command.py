@@ -47,10 +47,7 @@ def finish(spec, *arguments, data=None, exit_code=0):
         ("super-resolution", "upscale IMAGE_OR_FOLDER"),
         ("interpolation", "predict IMAGE_OR_FOLDER"),
         ("video-captioning", "caption VIDEO"),
-        *(
-            (name, "predict FILE_OR_FOLDER")
-            for name in ("changing-world", "image-classification", "tclsta", "video-classification")
-        ),
+        *((name, "predict FILE_OR_FOLDER") for name in ("changing-world", "image-classification", "tclsta")),
     ],
 )
 def test_the_last_line_names_the_command_of_the_workload(workload, command):

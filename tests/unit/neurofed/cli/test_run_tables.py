@@ -257,4 +257,4 @@ def test_only_the_view_needs_rich() -> None:
 def test_each_round_is_printed_once(capsys: pytest.CaptureFixture[str]) -> None:
     show_events(events(m.RunSubmitted(spec=SPEC), *a_round(1), evaluated(1), *a_round(2), evaluated(2)), m.Snapshot())
     lines = capsys.readouterr().out.splitlines()
-    assert [line.split()[0] for line in lines if "61.5 mJ" in line or "123 mJ" in line] == ["round", "round", "all"]
+    assert [line.split()[0] for line in lines if "61.5 mJ" in line or "123 mJ" in line] == ["round", "round", "123"]

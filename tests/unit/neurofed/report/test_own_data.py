@@ -94,7 +94,7 @@ def test_pages_say_where_the_accuracy_was_measured() -> None:
     assert "Its 2 classes are bird, cat." in page
     assert "Workers without this data set did not take part: c." in page
     other = report_data(fold_all(numbered(m.RunSubmitted(run_id="r", spec=a_spec()), *a_round(1, ["a"]))))
-    assert "held-out" not in render_html(other).replace("selected on the held-out data", "")
+    assert "held-out" not in render_html(other)
     data = compare_runs([own, other])
     assert data["different"]["evaluated_by"] == ["workers", "aggregator"]
     assert [run["range"] for run in data["runs"]] == [[0.25, 0.75], None]

@@ -123,7 +123,8 @@ def test_the_best_model_stays_after_the_user_went_back_to_another(run):
 
 
 @pytest.mark.parametrize(
-    ("more", "place"), [({}, "90.0 % on the test data"), ({"workers/accuracy": 0.5}, "50.0 % on the workers")]
+    ("more", "place"),
+    [({}, "90.0 % on the test examples"), ({"workers/accuracy": 0.5}, "50.0 % on the held-out examples")],
 )
 def test_the_best_score_names_the_examples_on_which_it_was_measured(tmp_path, more, place):
     run = StoredRun(tmp_path / "r", data="own")
@@ -139,7 +140,8 @@ def test_the_best_model_has_spent_the_privacy_of_all_rounds(run):
     initial = load_initial(run.folder.parent, "r@best")
     assert (initial.weights["w"][0], initial.privacy_spent) == (1, {"camera": 5 / 2.0**2})
     assert report_data(run.log.snapshot())["best"]["text"] == (
-        f"Best model: round 1, accuracy 90.0 %, {SELECTED} (epsilon does not cover this choice)"
+        f"Best model: round 1, accuracy 90.0 % on the held-out examples, {SELECTED} "
+        "(epsilon does not cover this choice)"
     )
 
 

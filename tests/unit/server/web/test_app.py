@@ -239,7 +239,7 @@ def test_a_run_with_a_wrong_specification_is_refused(folder: Path, body: str, ex
 
 def test_starting_a_run_takes_an_operator(folder: Path) -> None:
     viewer = {**CONTROL, "authorization": f"Bearer {VIEWER}"}
-    for path in ("/api/runs", "/api/estimate"):
+    for path in ("/api/runs", "/api/estimate", "/api/announcements"):
         assert status(folder, "POST", path, content="{}") == 403
         assert status(folder, "POST", path, TOKENS, headers=viewer, content="{}") == 403
 

@@ -237,7 +237,8 @@ def test_unknown_test_classes_warn_until_a_restart_finds_none():
         ((95, 70, 90), False),
         ((90,), False),
         ((70, 75, 80, 85, 90, 91, 90, 92, 89, 93), False),
-        ((70, 72, 74, 76, 78, 80, 82, 84, 87, 86), True),
+        ((70, 72, 74, 76, 78, 80, 82, 84, 87, 86), False),
+        ((40, 45, 50, 55, 60, 65, 70, 75, 87, 86), True),
     ],
 )
 def test_a_rise_is_reported_only_at_the_end(correct, rising):
