@@ -59,7 +59,7 @@ from workloads.data.camera.limits import MAX_WINDOW_S
     "--enrol-dir",
     type=click.Path(path_type=Path),
     envvar="NEUROFED_ENROL_DIR",
-    help="The folder ca/ of `neurofed provision`, for its join tokens. The lines of `neurofed invite` do not need it.",
+    help="The folder ca/ of `neurofed provision`, for its join tokens. Invitations do not need it.",
 )
 @click.option(
     "--enrol-listen",
@@ -70,7 +70,7 @@ from workloads.data.camera.limits import MAX_WINDOW_S
     "--public-address",
     default=None,
     metavar="HOST:PORT",
-    help="Address for the lines of boards, if a router or a container forwards it to --listen. It must also forward "
+    help="Address for invitations, if a router or a container forwards it to --listen. It must also forward "
     "the next two ports. Default: the first host of the certificate, and the port of --listen.",
 )
 @click.option(
