@@ -13,6 +13,7 @@ from torch import Tensor
 from neuro_engine.kernels import native, reference
 from neuro_engine.kernels.native.binding import kernel
 from neuro_engine.kernels.native.integer import MAX_BYTE, IntegerNetwork, IntegerWeights, MapFormat, Operands, Step
+from neuro_engine.kernels.native.tokens import TokenWeights
 
 Instructions = Literal["dot", "plain"]
 """With or without VNNI or NEON's dot product."""
@@ -75,6 +76,22 @@ def draw_example(
     return Example(IntegerNetwork(steps, MapFormat(shape, pixel_limit)), x, operands)
 
 
+def tokens_match_reference(seed: int, tokens: int, inputs: int, outputs: int, *, dot: bool = False) -> bool:
+    """Whether the kernel for tokens gives the reference's currents and counts for a random layer."""
+    draw = np.random.default_rng(seed)
+    whole = torch.from_numpy(draw.integers(-128, 128, (outputs, inputs), np.int8))
+    centre, gain = torch.from_numpy(draw.random((2, inputs), np.float32)) + 0.5
+    scale, bias = torch.from_numpy(draw.random((2, outputs), np.float32))
+    x = torch.from_numpy(draw.standard_normal((tokens, inputs), np.float32))
+    whole[0] = -128
+    x[:1] = centre + 1 / gain  # the largest sums
+    x[1:2] = centre  # no spikes
+    weights = TokenWeights(whole, centre, gain, scale, bias)
+    currents, events = weights.multiply(x, dot=dot)
+    expected_currents, expected_events = reference.multiply_tokens(weights, x)
+    return events == expected_events and torch.equal(currents, expected_currents)
+
+
 def choose_instructions() -> Instructions | None:
     """The fastest instructions that pass the check; None if the float engines must compute."""
     return None if native.library() is None else _check_instructions()
@@ -84,7 +101,8 @@ def choose_instructions() -> Instructions | None:
 def _check_instructions() -> Instructions | None:
     candidates: tuple[Instructions, ...] = ("dot", "plain") if kernel("has_integer_dot")() else ("plain",)
     for name in candidates:
-        if draw_example(0, (2, 3, 17, 19), 46, 31, dot=name == "dot").matches_reference(torch.float16):
+        example = draw_example(0, (2, 3, 17, 19), 46, 31, dot=name == "dot")
+        if example.matches_reference(torch.float16) and tokens_match_reference(0, 7, 64, 128, dot=name == "dot"):
             return name
         _LOG.warning(
             "the %s integer kernel differs from its reference on this processor, so a slower one computes pretrained "

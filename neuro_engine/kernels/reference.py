@@ -16,6 +16,7 @@ from torch.nn.grad import conv2d_input, conv2d_weight
 from neuro_engine import synapse
 from neuro_engine.kernels.native import Geometry
 from neuro_engine.kernels.native.integer import IntegerNetwork, Operands
+from neuro_engine.kernels.native.tokens import MAX_COUNT, MIN_PEAK, TokenWeights
 from neuro_engine.neuron import LIF, fire, fire_backward
 from neuro_engine.surrogate import Surrogate
 
@@ -179,3 +180,13 @@ def run_integer_network(
         connections = F.conv2d(events, events.new_ones(1, 1, step.side, step.side), None, *window)
         counts.append([int(events.sum()), int(connections.sum()), int(out.count_nonzero()) if step.max_spikes else 0])
     return maps, counts
+
+
+def multiply_tokens(weights: TokenWeights, x: Tensor) -> tuple[Tensor, int]:
+    """See `TokenWeights.multiply`."""
+    scaled = (x - weights.centre) * weights.gain
+    units = scaled.abs().amax(1, keepdim=True).clamp_min(MIN_PEAK) / MAX_COUNT
+    offset = MAX_COUNT + 1
+    counts = (scaled * units.reciprocal() + (offset + 0.5)).floor() - offset
+    sums = counts.double() @ weights.unpack().double().T
+    return sums.float() * weights.scale * units + weights.bias, int(counts.count_nonzero())

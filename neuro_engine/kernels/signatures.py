@@ -57,6 +57,8 @@ SIGNATURES: Final = {
     # synapse.c
     "synapse_gather": ("PiPPiPPqPPiPi", "i"),
     "synapse_scatter": ("PiPPiPqi", "i"),
+    # tokens.c
+    "multiply_tokens": ("PPqPPPPii", "i"),
     # training.c
     "measure_training": ("PqP", "i"),
     "train_forward": ("PqPPPPPPPi", "i"),

@@ -9,6 +9,8 @@ from typing import Any, NamedTuple
 
 MAX_FILE_BYTES = 1 << 29
 """Largest file of weights, before or after the conversion. ResNet-152 has 242 MB in float32."""
+MAX_XCLIP_BYTES = 1 << 30
+"""The limit for X-CLIP before its conversion. Its 786 MB are never read at once."""
 _MAX_HEADER_BYTES = 1 << 20
 _LENGTH_BYTES = 8
 
@@ -23,17 +25,17 @@ class Header(NamedTuple):
     metadata: Mapping[str, Any]
 
 
-def read_bytes(file: bytes | Path, limit: int = MAX_FILE_BYTES) -> bytes:
+def read_bytes(file: bytes | Path, limit: int = MAX_FILE_BYTES, max_file_bytes: int = MAX_FILE_BYTES) -> bytes:
     """The first `limit` bytes of a file or of its content.
 
     Raises:
-        ValueError: if the file cannot be read or is larger than `MAX_FILE_BYTES`.
+        ValueError: if the file cannot be read or is larger than `max_file_bytes`.
     """
     if not isinstance(file, Path):
-        _check_size(len(file))
+        _check_size(len(file), max_file_bytes)
         return file[:limit]
     try:
-        _check_size(size_bytes := file.stat().st_size)
+        _check_size(size_bytes := file.stat().st_size, max_file_bytes)
         if not file.is_file():
             raise ValueError("it is not a regular file")
         with file.open("rb") as stream:
@@ -42,18 +44,18 @@ def read_bytes(file: bytes | Path, limit: int = MAX_FILE_BYTES) -> bytes:
         raise ValueError(f"cannot read the file: {error.strerror}") from None
 
 
-def _check_size(size_bytes: int) -> None:
-    if size_bytes > MAX_FILE_BYTES:
-        raise ValueError(f"expected a file of at most {MAX_FILE_BYTES >> 20} MiB, got {size_bytes >> 20} MiB")
+def _check_size(size_bytes: int, max_file_bytes: int) -> None:
+    if size_bytes > max_file_bytes:
+        raise ValueError(f"expected a file of at most {max_file_bytes >> 20} MiB, got {size_bytes >> 20} MiB")
 
 
-def read_header(file: bytes | Path) -> Header:
+def read_header(file: bytes | Path, max_file_bytes: int = MAX_FILE_BYTES) -> Header:
     """Read the header of a safetensors file or of its content.
 
     Raises:
         ValueError: if it cannot be read, is too large, or is not a safetensors file.
     """
-    start = read_bytes(file, _LENGTH_BYTES + _MAX_HEADER_BYTES)
+    start = read_bytes(file, _LENGTH_BYTES + _MAX_HEADER_BYTES, max_file_bytes)
     length = int.from_bytes(start[:_LENGTH_BYTES], "little")
     try:
         entries = json.loads(start[_LENGTH_BYTES : _LENGTH_BYTES + length])

@@ -24,7 +24,7 @@ _SHA256 = re.compile("[0-9a-f]{64}")
 _LOG = logging.getLogger(__name__)
 
 
-def fetch_file(name: str, file: str, weights_file: str = WEIGHTS_FILE) -> Path:
+def fetch_file(name: str, file: str, weights_file: str = WEIGHTS_FILE, max_file_bytes: int = MAX_FILE_BYTES) -> Path:
     """A JSON, text or safetensors file of a model. If the hub's cache has it undamaged, the network is not used.
 
     An error names `weights_file` as the one to fetch by hand.
@@ -44,7 +44,7 @@ def fetch_file(name: str, file: str, weights_file: str = WEIGHTS_FILE) -> Path:
     while True:
         try:
             # `hf_hub_download` alone would retry for long without a network, and would take a file of any size.
-            if (size_bytes := hub.get_hf_file_metadata(hub.hf_hub_url(name, file)).size or 0) > MAX_FILE_BYTES:
+            if (size_bytes := hub.get_hf_file_metadata(hub.hf_hub_url(name, file)).size or 0) > max_file_bytes:
                 break
             path = Path(hub.hf_hub_download(name, file, force_download=bool(damage)))
             if not _is_intact(path):  # the client reuses a file to which only the reference was lost
@@ -63,7 +63,7 @@ def fetch_file(name: str, file: str, weights_file: str = WEIGHTS_FILE) -> Path:
             if not _is_intact(path):
                 raise ValueError(f"{path} is damaged as the hub sends it: check HF_ENDPOINT and the proxy")
             return path
-    raise ValueError(f"expected a file of at most {MAX_FILE_BYTES >> 20} MiB, got {size_bytes >> 20} MiB")
+    raise ValueError(f"expected a file of at most {max_file_bytes >> 20} MiB, got {size_bytes >> 20} MiB")
 
 
 def _is_intact(path: Path) -> bool:

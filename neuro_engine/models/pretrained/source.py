@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import hashlib
 import json
 import os
@@ -10,15 +11,17 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from neuro_engine.layer_names import prefix_errors
-from neuro_engine.models.pretrained.header import read_header
+from neuro_engine.models.pretrained.header import MAX_XCLIP_BYTES, Header, read_header
 from neuro_engine.models.pretrained.hub import WEIGHTS_FILE, fetch_file
 from neuro_engine.models.pretrained.info import MAX_TEXT_LENGTH
 from neuro_engine.models.pretrained.layout import find_prefix
 from neuro_engine.models.pretrained.text_layout import MERGES_FILE
+from neuro_engine.models.pretrained.xclip.layout import is_xclip_source
 from neuro_engine.models.registry import InputSpec
 
 DEFAULT_BACKBONE = "timm/resnet18.a1_in1k"
 CLIP_BACKBONE = "timm/resnet50_clip.openai"
+XCLIP_BACKBONE = "microsoft/xclip-base-patch32"
 CLIP_WEIGHTS_FILE = "open_clip_model.safetensors"
 _SUFFIX = ".safetensors"
 _PICKLE_SUFFIXES = (".pt", ".pth", ".bin", ".ckpt")  # "models/net.pt" is a path, and must not go to the hub
@@ -26,12 +29,13 @@ _HUB_NAME = re.compile(r"\w[\w.-]{0,95}/\w[\w.-]{0,95}", re.ASCII)
 _PLAIN_RESNET = re.compile(r"resnet\d+|wide_resnet\d+_2")
 _CLIP_NAME = re.compile(r".*/resnet\w+_clip\.\w+")
 _CLIP_INPUT = InputSpec(3, 128, (0.48145466, 0.4578275, 0.40821073), (0.26862954, 0.26130258, 0.27577711))
-_IMAGENET_INPUT = InputSpec(3, 128, (0.485, 0.456, 0.406), (0.229, 0.224, 0.225))
+IMAGENET_INPUT = InputSpec(3, 128, (0.485, 0.456, 0.406), (0.229, 0.224, 0.225))
 _LICENCES = {  # by digest, so that a copy of the file has its licence too
     "80c49dee3da4822c009c5a7fe591e9223c5a2cfcf95a4067ca4dfb5a7b89c612": "Apache-2.0",  # timm/resnet18.a1_in1k
     "694f673df6520a3158624e8a89af086f59923ee4cd7436fe5bc3bc71d295ad81": "BSD-3-Clause",  # timm/resnet18.tv_in1k
     "773525d5821de224f8f30c33377b7a795d7863e08522698200d3217d3f2a41bb": "Apache-2.0",  # timm/resnet50.a1_in1k
     "da0baa37fb2211eee5729ab69ed587eb10d48f5b7076ceeed01552fc3d4cb4ee": "MIT",  # timm/resnet50_clip.openai
+    "abf286e8cdd0612761c3e42d3a55eca998382dfa67a04a0f3fdcdfa4f150cdbb": "MIT",  # microsoft/xclip-base-patch32
 }
 
 
@@ -59,6 +63,11 @@ def is_pretrained_name(name: str) -> bool:
     return name.endswith(_SUFFIX) or (_HUB_NAME.fullmatch(name) is not None and not name.endswith(_PICKLE_SUFFIXES))
 
 
+def is_xclip_name(name: str) -> bool:
+    """True for X-CLIP's name on the hub, and for a safetensors file with `xclip` in its name. Nothing is opened."""
+    return name == XCLIP_BACKBONE or (name.endswith(_SUFFIX) and "xclip" in Path(name).name.lower())
+
+
 def find_source(name: str) -> Source:
     """Find a local safetensors file, or the weights of a name on the hub, which are downloaded once.
 
@@ -67,11 +76,13 @@ def find_source(name: str) -> Source:
     """
     if not is_pretrained_name(name):
         raise ValueError(f"expected a name on the hub, such as {DEFAULT_BACKBONE}, or a {_SUFFIX} file, got {name!r}")
-    local = name.endswith(_SUFFIX)
     with prefix_errors(name):
-        spec, licence = _IMAGENET_INPUT, ""
-        if local:
+        spec, licence = IMAGENET_INPUT, ""
+        if name.endswith(_SUFFIX):
             path = Path(os.path.expanduser(name))  # noqa: PTH111 (never raises)
+            _refuse_xclip(path)
+        elif name == XCLIP_BACKBONE:
+            raise ValueError("it is X-CLIP, not a ResNet; use --workload videos --preset kinetics")
         elif _CLIP_NAME.fullmatch(name):
             path = fetch_file(name, CLIP_WEIGHTS_FILE, CLIP_WEIGHTS_FILE)
         else:
@@ -79,10 +90,33 @@ def find_source(name: str) -> Source:
             path = fetch_file(name, WEIGHTS_FILE)
         header = read_header(path)
         spec = _CLIP_INPUT if find_prefix(header.shapes) else spec
+    return _describe_source(name, path, header, spec, licence)
+
+
+def find_xclip_source(name: str = XCLIP_BACKBONE) -> Source:
+    """`find_source` for a name that `is_xclip_name`. Only this source may be larger than `MAX_FILE_BYTES`."""
+    with prefix_errors(name):
+        if name == XCLIP_BACKBONE:
+            path = fetch_file(name, WEIGHTS_FILE, max_file_bytes=MAX_XCLIP_BYTES)
+        else:
+            path = Path(os.path.expanduser(name))  # noqa: PTH111 (never raises)
+        return _describe_source(name, path, read_header(path, MAX_XCLIP_BYTES), IMAGENET_INPUT)
+
+
+def _refuse_xclip(path: Path) -> None:
+    is_xclip = False
+    with contextlib.suppress(ValueError):  # the caller names what else is wrong
+        is_xclip = is_xclip_source(read_header(path, MAX_XCLIP_BYTES).shapes)
+    if is_xclip:
+        raise ValueError(f"it is X-CLIP, not a ResNet; name the file xclip{_SUFFIX}, and give it as frozen_backbone")
+
+
+def _describe_source(name: str, path: Path, header: Header, spec: InputSpec, licence: str = "") -> Source:
     with path.open("rb") as stream:
         digest = hashlib.file_digest(stream, "sha256").hexdigest()
     licence = _LICENCES.get(digest) or licence or header.metadata.get("license") or "unknown"
-    return Source(_printable(path.name if local else name), path, digest, _printable(str(licence)), spec)
+    origin = path.name if name.endswith(_SUFFIX) else name
+    return Source(_printable(origin), path, digest, _printable(str(licence)), spec)
 
 
 def find_merges(source: Source) -> Path:
@@ -109,7 +143,7 @@ def _parse_config(path: Path) -> tuple[InputSpec, str]:
         settings = config["pretrained_cfg"]
         if _PLAIN_RESNET.fullmatch(config["architecture"]):  # some variants have the same keys, but compute otherwise
             mean, std = (tuple(map(float, settings[key])) for key in ("mean", "std"))
-            return InputSpec(3, _IMAGENET_INPUT.size, mean, std), settings.get("license", "")
+            return InputSpec(3, IMAGENET_INPUT.size, mean, std), settings.get("license", "")
     except (ValueError, TypeError, KeyError):
         pass
     raise ValueError(
