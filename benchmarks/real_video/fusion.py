@@ -44,7 +44,9 @@ def measure(ledger: Ledger, work: Path, seeds: Sequence[int], quick: bool) -> tu
     """Measure what the ledger does not have yet."""
     if quick:
         settings = {"backbone": write_tiny_backbone(work), "frozen_backbone": "hog", "size": "16", "rounds": "1"}
-        return [{"variant": FUSED, "set": DIGITS, **_train(_split(DIGITS, work, 0), 0, work / "run", settings)}], []
+        return [
+            {"variant": FUSED, "set": DIGITS, **_train(split_clips(DIGITS, work, 0), 0, work / "run", settings)}
+        ], []
     return summarise([ledger.once(key, job, needed=True) for key, job in list_jobs(work, seeds)])
 
 
@@ -53,18 +55,19 @@ def list_jobs(work: Path, seeds: Sequence[int]) -> list[tuple[Row, Callable[[], 
     runs = [(_VALIDATION, seeds[0]), *((name, seed) for seed in seeds for name in LEAST_ACCURACY)]
     jobs = [create_job(name, work, seed) for name, seed in runs]
     for name, seed in [*((EXERCISES, seed) for seed in seeds), (FILMS, seeds[0])]:
-        job = partial(_train_best_alone, _split(name, work, seed), seed, work)
+        job = partial(train_best_alone, split_clips(name, work, seed), seed, work)
         jobs.append(({"variant": ALONE, "set": name, "seed": seed}, job))
     return jobs
 
 
 def create_job(name: str, work: Path, seed: int) -> tuple[Row, Callable[[], Row]]:
     """The key and the function of the preset's row on one set."""
-    train = partial(_train, _split(name, work, seed), seed, work / "run", {})
+    train = partial(_train, split_clips(name, work, seed), seed, work / "run", {})
     return {"variant": FUSED, "set": name, "seed": seed}, train
 
 
-def _split(name: str, work: Path, seed: int) -> Path:
+def split_clips(name: str, work: Path, seed: int) -> Path:
+    """The workers' parts of a set."""
     if name == _VALIDATION:
         return clip_sets.give_each_person_a_worker(clip_sets.unpack(GESTURES, work), work / "three people", VALIDATORS)
     if name == EXERCISES:
@@ -102,19 +105,21 @@ def _train(parts: Path, seed: int, folder: Path, settings: Mapping[str, str]) ->
     }
 
 
-def _train_best_alone(parts: Path, seed: int, work: Path) -> Row:
+def train_best_alone(parts: Path, seed: int, work: Path, preset: str = FUSED, **settings: str) -> Row:
+    """The accuracy of the best worker without the others."""
+
     def train(worker: Path, rounds: int) -> Row:
         alone = work / "alone"
         shutil.rmtree(alone, ignore_errors=True)
         shutil.copytree(worker, alone / "worker-0", symlinks=True)
         shutil.copytree(parts / "test", alone / "test", symlinks=True)
-        run = describe_run(FUSED, seed, {"rounds": str(rounds)}, WORKLOAD.name)
+        run = describe_run(preset, seed, {**settings, "rounds": str(rounds)}, WORKLOAD.name)
         run.workers = 1
         return simulate(run, alone, work / "run").report
 
     first = {worker: train(worker, 1)["initial"]["accuracy"] for worker in sorted(parts.glob("worker-*"))}
     best = max(first, key=first.__getitem__)
-    rounds = WORKLOAD.settings(FUSED, {}).rounds * len(first)
+    rounds = WORKLOAD.settings(preset, settings).rounds * len(first)
     final = train(best, rounds)["final"]["accuracy"]
     return {"accuracy": max(first[best], final), "round_0": first[best], "equal_steps": True}
 
@@ -124,7 +129,7 @@ def _compute_logits(model: FusedClassifier, inputs: torch.Tensor) -> Iterator[tu
     views, summaries = model.split_input(inputs)
     yield FUSED, model(inputs)
     yield OURS, MotionClassifier.classify(model, views)[0]
-    yield FROZEN, model.compute_frozen_logits(model.linear(summaries[0].split(model.layout.summary_sizes, 1)))
+    yield FROZEN, model.compute_frozen_logits(model.linear(summaries[0].split(model.summary_sizes, 1)))
 
 
 def summarise(rows: Sequence[Row]) -> tuple[list[Row], list[Row]]:

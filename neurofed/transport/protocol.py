@@ -52,6 +52,8 @@ LOOSE_CLIPS = "loose-clips/1"
 """The worker trains the video preset `loose`. A relay opens a repeated step only with all workers of the first."""
 LOOSE_SPANS = "loose-spans/1"
 """The worker knows the setting `span_s`."""
+XCLIP = "xclip/1"
+"""The worker runs X-CLIP as the setting `frozen_backbone`."""
 PARTITION_SIZES = "partition-sizes/1"
 """The worker gives a Dirichlet partition its least size."""
 LAST_SUMS = "last-sums/1"
@@ -66,7 +68,7 @@ CAPABILITIES = frozenset(
     {NUMERICS, OWN_DATA, ROUND_STATE, CLASS_SCORES, FROZEN_FILES, *(f"codec/{name}" for name in spec.CODECS)}
     | {FEATURE_PROGRESS, LATER_SUMS, MODEL_FOR_EACH_DATA, NOISY_SUMS, VALIDATED_SUMS, MODEL_BASES}
     | {INTEGER_UPSCALERS, BINARY_BLOCKS, SIGNED_SPIKES, TRAINED_SUMS, PLAIN_RECIPE, PRESET_VALUES, COUNTS_RESNET}
-    | {STATED_RULES, LOOSE_CLIPS, LOOSE_SPANS, PARTITION_SIZES}
+    | {STATED_RULES, LOOSE_CLIPS, LOOSE_SPANS, PARTITION_SIZES, XCLIP}
     | {LAST_SUMS, MEASURED_NORMS, LOCAL_TEXTS}
 )
 REQUIRED = frozenset({NUMERICS})

@@ -185,6 +185,14 @@ class Video:
         indices: Indices = np.add.outer(offsets, self.select_indices(count, gap, start_s, end_s))
         return indices
 
+    def sample_middles(self, count: int, start_s: float, end_s: float) -> Bytes:
+        """(T, S, S): the frames in the middles of so many equal intervals of a window."""
+        return self._read_selected(partial(self.select_middles, count, start_s, end_s))
+
+    def select_middles(self, count: int, start_s: float, end_s: float) -> Indices:
+        """The numbers of the frames that `sample_middles` reads."""
+        return self.select_indices(2 * count + 1, 0, start_s, end_s)[1::2]
+
     def read_spaced(self, step_s: float, start_s: float = 0.0, end_s: float = math.inf) -> DecodedVideo:
         """The frames of a window that are at least `step_s` apart, with their times from the video's first frame."""
         select = partial(self._select_spaced, step_s, start_s, end_s)

@@ -82,11 +82,16 @@ class FrozenBackbone:
 
     def trace(self, extract: Callable[[], object], clips: int) -> Trace:
         """Count what the backbone does while `extract` computes the features of so many clips or images."""
-        trace = Trace()
-        with self.network.recording(trace):
-            extract()
-        trace.steps, trace.samples = 1, clips
-        return trace
+        return trace_network(self.network, extract, clips)
+
+
+def trace_network(network: SpikingNetwork, extract: Callable[[], object], clips: int) -> Trace:
+    """`FrozenBackbone.trace` for any frozen network."""
+    trace = Trace()
+    with network.recording(trace):
+        extract()
+    trace.steps, trace.samples = 1, clips
+    return trace
 
 
 FrameBackbone = FrozenBackbone

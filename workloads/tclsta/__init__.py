@@ -26,11 +26,13 @@ WORKLOAD: Workload[Settings] = BackbonePlugin(
         "tiny": "For a quick test. It takes seconds, and learns little.",
         "pretrained": "For real videos, without training: summed statistics set linear heads on optical flow and on a "
         "frozen ResNet-50, which is downloaded once.",
-        "clip": f"Like pretrained, on CLIP's ResNet-50, which is more accurate on varied scenes. {CLIP_WARNING}",
+        "clip": f"Like pretrained, on CLIP's ResNet-50. The preset kinetics is more accurate. {CLIP_WARNING}",
         "fine-tuned": "For gestures before a fixed camera: a small motion stream trains on the chip, and finds the "
         "actions in a continuous video. It ignores appearance, and needs the least energy.",
         "fused": "For any real videos: the motion stream of fine-tuned, together with the frozen streams of "
         "pretrained, which see appearance.",
+        "kinetics": "For actions in colour video, also from a few clips a class: like fused, on a frozen X-CLIP that "
+        f"has learned Kinetics-400 (a download of 786 MB). It derives from CLIP. {CLIP_WARNING}",
         "loose": "For clips in which only a part tells the class: summed statistics learn which windows of a clip "
         "to attend to, and the motion stream of fine-tuned trains on these.",
         "events": "For event recordings: one small network of binary spikes, trained from random weights on the "
@@ -44,7 +46,7 @@ WORKLOAD: Workload[Settings] = BackbonePlugin(
         "fed-dvs-gesture": "Repeats the federation of Abad et al. on DVS Gesture. It needs that data set on each "
         "worker.",
     },
-    codecs={"fine-tuned": "int8", "fused": "int8", "loose": "int8"},
+    codecs={"fine-tuned": "int8", "fused": "int8", "kinetics": "int8", "loose": "int8"},
     chips={"events": "core32_28nm"},
     suggested={"clips": "fused", "recordings": "events"},
     conflicts=CONFLICTS,

@@ -9,13 +9,14 @@ from typing import TYPE_CHECKING, Final
 from neuro_engine.models.pretrained import DEFAULT_SPIKES
 from neuro_engine.models.topology import output_shape
 from neurofed.options.earlier_presets import EarlierPreset
-from neurofed.transport.protocol import LATER_SUMS, LOOSE_CLIPS, LOOSE_SPANS, VALIDATED_SUMS
+from neurofed.transport.protocol import LATER_SUMS, LOOSE_CLIPS, LOOSE_SPANS, VALIDATED_SUMS, XCLIP
 from workloads.backbone_constants import COLOURS, HOG
 from workloads.backbones import choose_width
 from workloads.data.videos import is_video
 from workloads.family import ModelFamily, collect_conflicts, collect_worker_needs, list_settings
 from workloads.own_data import Layout
 from workloads.pretrained.settings import check_backbone_name
+from workloads.pretrained.xclip import is_xclip
 from workloads.rules import WorkerNeed, WorkloadConflict
 from workloads.settings import ClassificationSettings, require
 from workloads.tclsta.advice import advise_on_long_clips
@@ -256,7 +257,10 @@ FUSED: ModelFamily[Settings] = ModelFamily(
     check=_check_fused,
     takes=_VIDEOS_AND_RECORDINGS,
     advise_on_files=advise_on_long_clips,
-    worker_needs=FINE_TUNED.worker_needs,
+    worker_needs=(
+        *FINE_TUNED.worker_needs,
+        WorkerNeed(XCLIP, lambda _, settings: is_xclip(settings.frozen_backbone), "cannot run X-CLIP", refused=True),
+    ),
 )
 
 

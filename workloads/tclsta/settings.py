@@ -8,6 +8,7 @@ from types import MappingProxyType
 from typing import Annotated, ClassVar, Literal, TypeAlias
 
 from neuro_engine.models.pretrained import CLIP_BACKBONE, DEFAULT_BACKBONE, DEFAULT_SPIKES, MAX_SPIKES
+from neuro_engine.models.pretrained.source import XCLIP_BACKBONE
 from neuro_engine.models.topology import Conv, Flatten, Layer, Pool
 from workloads.backbone_constants import COLOURS as COLOURS  # noqa: PLC0414 (the folders import only the settings)
 from workloads.backbone_constants import HOG as HOG  # noqa: PLC0414 (the folders import only the settings)
@@ -20,6 +21,7 @@ from workloads.pretrained.settings import (
     VIDEO_BACKBONE,
     plan_backbone,
 )
+from workloads.pretrained.xclip import is_xclip, plan_tower
 from workloads.settings import ClassificationSettings, Count, Epochs, NonNegative, Range, Rounds
 
 Collaboration: TypeAlias = Literal["fixed", "global", "per-class", "co-attention", "both"]
@@ -142,7 +144,8 @@ class Settings(FamilySettings, ClassificationSettings):
     fine_tune: bool = False
     """Whether two stages of the `backbone` train as a motion stream. It sees the changes in `frames` intervals."""
     frozen_backbone: str = ""
-    """With `fine_tune`: adds the frozen streams of the preset `pretrained`, on this backbone. They see appearance."""
+    """With `fine_tune`: adds the frozen streams of the preset `pretrained`, on this backbone. They see appearance.
+    `microsoft/xclip-base-patch32`, or its file with `xclip` in the name, adds X-CLIP instead, always with 63 spikes."""
     loose: bool = False
     """Whether two stages of the `backbone` train on windows of each clip, between which attention chooses."""
     span_s: Annotated[int, Range(0, 3600)] = 0
@@ -156,7 +159,7 @@ class Settings(FamilySettings, ClassificationSettings):
 
     @property
     def frozen_streams(self) -> Settings:
-        """The settings of the streams that `frozen_backbone` adds."""
+        """The settings of the streams that `frozen_backbone` adds, unless it is X-CLIP."""
         preset = PRESETS["clip" if split_pin(self.frozen_backbone)[0] == CLIP_BACKBONE else "pretrained"]
         spikes = DEFAULT_SPIKES if self.frozen_backbone == HOG else self.spikes
         return replace(preset, backbone=self.frozen_backbone, spikes=spikes)
@@ -174,6 +177,8 @@ class Settings(FamilySettings, ClassificationSettings):
 
 def plan_frozen_backbone(settings: Settings) -> Recipe:
     """`plan_backbone` for the setting `frozen_backbone`."""
+    if is_xclip(settings.frozen_backbone):
+        return plan_tower(settings, "frozen_backbone")
     return plan_backbone(settings.frozen_streams)
 
 
@@ -240,6 +245,7 @@ PRESETS: Mapping[str, Settings] = MappingProxyType(
         "clip": replace(_PRETRAINED, backbone=CLIP_BACKBONE, size=224),
         "fine-tuned": _FINE_TUNED,
         "fused": replace(_FINE_TUNED, frozen_backbone=VIDEO_BACKBONE),
+        "kinetics": replace(_FINE_TUNED, frozen_backbone=XCLIP_BACKBONE),
         "loose": replace(_FINE_TUNED, rounds=4, fine_tune=False, loose=True, span_s=10),
         "events": Settings(
             rounds=30,

@@ -1,1 +1,1 @@
-"""The preset `fused`: the motion stream of `fine_tuned`, together with the frozen streams of `pretrained`."""
+"""The presets `fused` and `kinetics`: the motion stream of `fine_tuned`, together with frozen streams."""

@@ -2,25 +2,55 @@
 
 from __future__ import annotations
 
+import math
 from dataclasses import dataclass
 from pathlib import Path
 
 import numpy as np
 
+from neuro_engine.models.pretrained.xclip.layout import SIZE
 from neurofed.errors import DataError
 from workloads.data.motion.change import FRAME_FORMAT
-from workloads.data.videos import Bytes, VideoWindow
+from workloads.data.videos import Bytes, FrameFormat, VideoWindow
 from workloads.own_data import KINDS, Array
+from workloads.pretrained.xclip import is_xclip
 from workloads.tclsta.fine_tuned.clips import ChangeReader
 from workloads.tclsta.pretrained.clips import ViewReader
 from workloads.tclsta.settings import Settings
 
 
 @dataclass(frozen=True, slots=True)
+class FrameReader:
+    """Reads X-CLIP's input as one vector of bytes: so many whole frames, stretched to squares. See `ViewReader`."""
+
+    frames: int = 8
+
+    @property
+    def frame_format(self) -> FrameFormat:
+        return FrameFormat(SIZE, colour=True)
+
+    @property
+    def shape(self) -> tuple[int, ...]:
+        return self.frames, SIZE, SIZE, 3
+
+    @property
+    def length(self) -> int:
+        return math.prod(self.shape)
+
+    def announce_window(self, window: VideoWindow) -> None:
+        video, start_s, end_s = window
+        video.announce(lambda: video.select_middles(self.frames, start_s, end_s))
+
+    def read_window(self, window: VideoWindow) -> Bytes:
+        video, start_s, end_s = window
+        return video.sample_middles(self.frames, start_s, end_s).ravel()
+
+
+@dataclass(frozen=True, slots=True)
 class JointReader:
     """Reads the vector of `frames`, followed by the views of `changes`. Its name is in the keys of cached clips."""
 
-    frames: ViewReader
+    frames: ViewReader | FrameReader
     changes: ChangeReader
 
     @property
@@ -43,4 +73,5 @@ class JointReader:
 
 def create_reader(settings: Settings) -> JointReader:
     """The reader of a task."""
-    return JointReader(ViewReader.from_settings(settings.frozen_streams), ChangeReader.from_settings(settings))
+    frames = FrameReader() if is_xclip(settings.frozen_backbone) else ViewReader.from_settings(settings.frozen_streams)
+    return JointReader(frames, ChangeReader.from_settings(settings))

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 
 import torch
 from torch import Tensor
@@ -12,9 +12,8 @@ from workloads.pretrained.family import Backbone
 from workloads.pretrained.network import WithBackbone
 from workloads.tclsta.fine_tuned.clips import MAX_VIEWS
 from workloads.tclsta.fine_tuned.model import MotionClassifier
+from workloads.tclsta.fused.frozen_streams import FrozenStreams
 from workloads.tclsta.pretrained.clips import LEVELS
-from workloads.tclsta.pretrained.extractor import FeatureExtractor
-from workloads.tclsta.pretrained.features import FeatureLayout
 from workloads.tclsta.pretrained.fusion import EQUAL_WEIGHT, LinearHeads
 from workloads.tclsta.pretrained.model import FINE_MOTION_FACTOR, FINE_RIDGE, LOGITS_PER_SCORE
 from workloads.tclsta.settings import Settings
@@ -25,6 +24,7 @@ class FusedClassifier(MotionClassifier):
     """Its input has a clip's views, and then its summaries from 0 to 1. The motion stream trains as if it were alone.
 
     Attributes:
+        summary_sizes: the number of features of each summary.
         linear: the linear heads of the summaries.
         head_weights: (1, E) the weight of each of them.
         stream_weights: (2,) the factors on the logits of the motion stream, and on those of the linear heads.
@@ -33,11 +33,12 @@ class FusedClassifier(MotionClassifier):
     head_weights: Tensor
     stream_weights: Tensor
 
-    def __init__(self, backbone: Backbone, layout: FeatureLayout, settings: Settings, names: Sequence[str]) -> None:
+    def __init__(self, backbone: Backbone, sizes: Mapping[str, int], settings: Settings, names: Sequence[str]) -> None:
         super().__init__(backbone, settings, names)
-        self.layout = layout
-        self.linear = LinearHeads(layout.summary_sizes, names, balanced=settings.balance_classes, ridge=FINE_RIDGE)
-        self.register_buffer("head_weights", torch.full((1, len(layout.summaries)), EQUAL_WEIGHT))
+        self.summary_sizes = list(sizes.values())
+        self._score_factors = [FINE_MOTION_FACTOR if name.startswith("motion") else 1.0 for name in sizes]
+        self.linear = LinearHeads(self.summary_sizes, names, balanced=settings.balance_classes, ridge=FINE_RIDGE)
+        self.register_buffer("head_weights", torch.full((1, len(sizes)), EQUAL_WEIGHT))
         self.register_buffer("stream_weights", torch.ones(2))
 
     def list_constant_names(self) -> list[str]:
@@ -54,15 +55,14 @@ class FusedClassifier(MotionClassifier):
 
     def compute_frozen_logits(self, scores: Tensor) -> Tensor:
         """(B, K) from the scores of the linear heads (B, K, E)."""
-        factors = [FINE_MOTION_FACTOR if name.startswith("motion") else 1.0 for name in self.layout.summaries]
-        weights = self.head_weights * self.head_weights.new_tensor(factors)
+        weights = self.head_weights * self.head_weights.new_tensor(self._score_factors)
         return LOGITS_PER_SCORE * self.linear.fuse(scores, weights)
 
     def classify(self, x: Tensor) -> tuple[Tensor, Tensor | None]:
         """See `MotionClassifier`. The unknown scores are weighted like the logits."""
         views, rest = self.split_input(x)
         motion, motion_scores = super().classify(views)
-        summaries = rest[0].split(self.layout.summary_sizes, 1)
+        summaries = rest[0].split(self.summary_sizes, 1)
         frozen_scores = self.linear.compute_unknown_scores(summaries, self.head_weights)
         if motion_scores is None or frozen_scores is None:
             return motion, motion_scores
@@ -73,11 +73,11 @@ class FusedClassifier(MotionClassifier):
 
 @mark_workload_module
 class FusedNetwork(WithBackbone[FusedClassifier]):
-    """The whole network. Its input has a clip's views, and then the vector of the extractor's reader."""
+    """The whole network. Its input has a clip's views, and then the vector of `JointReader.frames`."""
 
-    def __init__(self, extractor: FeatureExtractor, trained: FusedClassifier) -> None:
-        super().__init__(extractor.backbone.network.layers["backbone"] if extractor.backbone else None, trained.eval())
-        self._extractor = extractor
+    def __init__(self, streams: FrozenStreams, trained: FusedClassifier) -> None:
+        super().__init__(streams.network.layers["backbone"] if streams.network else None, trained.eval())
+        self._streams = streams
 
     def forward(self, x: Tensor) -> Tensor:
         return self.classify(x)[0]
@@ -85,5 +85,5 @@ class FusedNetwork(WithBackbone[FusedClassifier]):
     def classify(self, x: Tensor) -> tuple[Tensor, Tensor | None]:
         """See `FusedClassifier`."""
         views, frames = self.trained.split_input(x)
-        summaries = torch.from_numpy(self._extractor.extract_summaries(frames[0].byte().numpy()))
+        summaries = torch.from_numpy(self._streams.extract_summaries(frames[0].byte().numpy()))
         return self.trained.classify(torch.cat([views, summaries[None] / LEVELS], 2))

@@ -14,11 +14,12 @@ from torch import Tensor
 from neuro_engine.layers import Readout
 from neuro_engine.trace import Trace
 from workloads.base import Batch
-from workloads.data.dataset import Labelled, Splits
+from workloads.data.dataset import Dataset, Labelled, Splits
 from workloads.data.motion.change import FRAME_FORMAT
 from workloads.data.videos import VideoWindow
 from workloads.own_data import Array, OwnData
 from workloads.prediction import FileInput, WindowInput
+from workloads.pretrained.backbone import trace_network
 from workloads.pretrained.features import FeatureDataset
 from workloads.pretrained.statistics import RidgeHead, Sums
 from workloads.progress import Progress
@@ -27,11 +28,11 @@ from workloads.task import SumsMethod, ValidationQuery
 from workloads.tclsta.data.video_files import load_video_files
 from workloads.tclsta.fine_tuned.model import MotionClassifier
 from workloads.tclsta.fine_tuned.task import MotionTask
-from workloads.tclsta.fused.clips import create_reader
+from workloads.tclsta.fused.clips import JointReader, create_reader
+from workloads.tclsta.fused.frozen_streams import FrozenStreams, create_streams
 from workloads.tclsta.fused.model import FusedClassifier, FusedNetwork
 from workloads.tclsta.fused.stream_weights import LOSS_SUMS_SIZE, fit_stream_weights, sum_losses
 from workloads.tclsta.pretrained.clips import LEVELS
-from workloads.tclsta.pretrained.extractor import FeatureExtractor
 from workloads.tclsta.pretrained.fusion import Session, fit_fusion
 from workloads.tclsta.settings import Settings
 
@@ -40,22 +41,19 @@ class FusedTask(MotionTask):
     """An example is a vector of bytes: the summaries of the frozen streams, followed by the views."""
 
     def __init__(self, settings: Settings, seed: int) -> None:
-        self._extractor = FeatureExtractor(settings.frozen_streams)
+        self._streams = create_streams(settings)
+        self._joint_reader = create_reader(settings)
         super().__init__(settings, seed)
 
     @property
     def _summary_sizes(self) -> list[int]:
-        return self._extractor.layout.summary_sizes
+        return list(self._streams.summary_sizes.values())
 
     def datasets(self, own: OwnData | None) -> Splits[Labelled]:
-        clips = load_video_files(self.settings, own, create_reader(self.settings))
-        self._train = FeatureDataset(clips.train, self._summarise, self._extractor.key, batch_size=1)
-        test = FeatureDataset(clips.test, self._summarise, self._extractor.key, batch_size=1)
+        clips = load_video_files(self.settings, own, self._joint_reader)
+        self._train = summarise_clips(clips.train, self._joint_reader, self._streams)
+        test = summarise_clips(clips.test, self._joint_reader, self._streams)
         return replace(clips, train=self._train, test=test)
-
-    def _summarise(self, clips: Array) -> Array:
-        frames, views = np.split(clips, [self._extractor.reader.length], 1)
-        return np.hstack([self._extractor.extract_summaries(frames), views])
 
     def select_views(self, clip: Array) -> Array:
         return clip[sum(self._summary_sizes) :].reshape(-1, *self.reader.shape)
@@ -70,17 +68,23 @@ class FusedTask(MotionTask):
 
     def create_model(self) -> FusedClassifier:
         """The motion stream, and linear heads that are 0."""
-        return FusedClassifier(self.backbone, self._extractor.layout, self.settings, self.classes)
+        return FusedClassifier(self.backbone, self._streams.summary_sizes, self.settings, self.classes)
 
     def head_names(self, model: MotionClassifier) -> list[str]:
         return [*super().head_names(model), "linear.weight", "linear.shares"]
 
+    def evaluate(self, model: MotionClassifier) -> dict[str, float]:
+        """The scores of `MotionTask`, and the host's work in the frozen streams."""
+        if scores := super().evaluate(model):
+            scores.update(self._streams.count_host_work())
+        return scores
+
     def trace_clips(self, indices: Sequence[int]) -> Trace | None:
         """Each clip also passes the frozen backbone once."""
         trace = super().trace_clips(indices)
-        if trace is not None and (backbone := self._extractor.backbone):
+        if trace is not None and (network := self._streams.network):
             for index in indices:
-                if counts := self._train.read_counts(index, backbone.trace):
+                if counts := self._train.read_counts(index, partial(trace_network, network)):
                     counts.steps = counts.samples = 0  # the motion stream has counted the clip
                     trace += counts
         return trace
@@ -167,23 +171,33 @@ class FusedTask(MotionTask):
     # -- a trained model
 
     def file_input(self) -> FileInput:
-        in_colour = self._extractor.reader.frame_format
+        in_colour = self._joint_reader.frames.frame_format
         windows = WindowInput(FRAME_FORMAT, self._read_window, finds_actions=True, other_frames=(in_colour,))
         return replace(
             super().file_input(),
             read=windows.read_file,
             attention=lambda network, x: png(self.draw_view(network.trained, network.trained.split_input(x)[0])),
-            # An extractor of its own, because a prediction counts the work of its layers
-            complete=partial(FusedNetwork, FeatureExtractor(self.settings.frozen_streams)),
+            # Streams of its own, because a prediction counts the work of their layers
+            complete=partial(FusedNetwork, create_streams(self.settings)),
             classify=FusedNetwork.classify,
             tensor=None,
             windows=windows,
-            export_obstacle="computes the optical flow of its frozen streams with OpenCV, unlike --preset fine-tuned",
+            export_obstacle=self._streams.export_obstacle,
         )
 
     def _read_window(self, window: VideoWindow) -> Tensor:
-        frames, views = create_reader(self.settings).read_window(window)
+        frames, views = self._joint_reader.read_window(window)
         return torch.cat([self.encode_views(views), torch.from_numpy(frames)[None, None]], 2)
+
+
+def summarise_clips(clips: Dataset[Labelled], reader: JointReader, streams: FrozenStreams) -> FeatureDataset:
+    """The examples of `FusedTask`, for the clips of this reader."""
+
+    def summarise(vectors: Array) -> Array:
+        frames, views = np.split(vectors, [reader.frames.length], 1)
+        return np.hstack([streams.extract_summaries(frames), views])
+
+    return FeatureDataset(clips, summarise, streams.key, batch_size=1)
 
 
 def _as_fused(model: MotionClassifier) -> FusedClassifier:
