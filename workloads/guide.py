@@ -16,6 +16,7 @@ class Recommendation(NamedTuple):
 RECOMMENDATIONS: Final = (
     Recommendation("Gestures and movements before a fixed camera.", "videos", "fine-tuned"),
     Recommendation("Videos whose classes also differ in objects and scenes.", "videos", "fused"),
+    Recommendation("Human actions in colour, also from a few clips a class.", "videos", "kinetics"),
     Recommendation("Clips in which the action fills only a part, without its times.", "videos", "loose"),
     Recommendation("Recordings of an event camera.", "videos", "events"),
     Recommendation("Real photos that should look sharp. It invents texture.", "super-resolution", "perceptual"),

@@ -11,6 +11,7 @@ from hypothesis import given, settings
 from neuro_engine.kernels import integer_check, native
 from neuro_engine.kernels.integer_check import Example, draw_example
 from neuro_engine.kernels.native.integer import IntegerNetwork, IntegerWeights, MapFormat, Operands, Step
+from neuro_engine.kernels.native.tokens import TokenWeights
 
 pytestmark = pytest.mark.skipif(native.library() is None, reason="needs the compiled kernels")
 
@@ -106,3 +107,23 @@ def test_instructions_that_differ_from_the_reference_are_not_used(monkeypatch, c
         monkeypatch.setattr(Example, "matches_reference", lambda self, _, works=works: self.x in works)
         assert integer_check._check_instructions.__wrapped__() == chosen
     assert "differs from its reference" in caplog.text
+
+
+@pytest.mark.parametrize("dot", [False, True])
+@pytest.mark.parametrize("sizes", [(0, 64, 64), (1, 64, 64), (13, 192, 320), (111, 3072, 128)])
+def test_tokens_equal_their_reference_on_any_number_of_threads(sizes, dot, monkeypatch):
+    for threads in (1, 3):
+        monkeypatch.setattr(native.binding, "count_threads", lambda threads=threads: threads)
+        assert integer_check.tokens_match_reference(threads, *sizes, dot=dot)
+
+
+def test_tokens_and_weights_of_other_shapes_or_types_are_refused():
+    whole, ones = torch.ones(64, 64, dtype=torch.int8), torch.ones(64)
+    for wrong in (whole[:32], whole[:0], whole[0], whole.short()):
+        with pytest.raises(ValueError, match="weights: expected"):
+            TokenWeights(wrong, ones, ones, ones, ones)
+    for wrong in (ones[:63], ones.double(), torch.ones(128)[::2]):
+        with pytest.raises(ValueError, match="gain: expected"):
+            TokenWeights(whole, ones, wrong, ones, ones)
+        with pytest.raises(ValueError, match="tokens: expected"):
+            TokenWeights(whole, ones, ones, ones, ones).multiply(wrong[None], dot=False)

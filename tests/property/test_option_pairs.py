@@ -35,6 +35,7 @@ from support.pairs import (
     BACKBONE_FILE,
     CLIP,
     FACTORS,
+    FUSED_SETTINGS,
     LOCAL_STEPS,
     REPLAY,
     ROUNDS,
@@ -53,6 +54,7 @@ from support.pairs import (
 )
 from support.tiny_clip import write_tiny_clip
 from support.tiny_resnet18 import write_tiny_resnet18
+from support.tiny_xclip import write_tiny_xclip
 
 from neuro_engine.core_group import CoreGroup
 from neurofed import flower, metrics
@@ -596,6 +598,14 @@ def test_clip_for_images_meets_each_option(tmp_path, spy, sources):
 )
 def test_a_preset_meets_each_option(tmp_path, spy, sources, workload, preset):
     for index, row in enumerate(list_preset_rows(workload, preset)):
+        check_noted_row(row, index, tmp_path, spy, sources)
+
+
+@pytest.mark.drill
+@pytest.mark.slow
+def test_xclip_meets_each_option(tmp_path, spy, sources, monkeypatch):
+    monkeypatch.setitem(FUSED_SETTINGS, "frozen_backbone", str(write_tiny_xclip(tmp_path)))
+    for index, row in enumerate(list_preset_rows("tclsta", "fused")):
         check_noted_row(row, index, tmp_path, spy, sources)
 
 

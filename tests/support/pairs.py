@@ -84,7 +84,8 @@ FACTORS = {
 _LEVELS = FACTORS | {"image network": FACTORS["image network"] | {"clip": {"preset": "clip", "settings": _BACKBONE}}}
 """The preset `clip` differs from `backbone` only in its features. So it has `list_clip_rows`, and not all pairs."""
 _LEVELS["strategy"] = {name: {"strategy": name} for name in spec.STRATEGIES}
-_LEVELS["image network"]["fused"] = {"settings": {"backbone": BACKBONE_FILE, "frozen_backbone": "hog", "size": "16"}}
+FUSED_SETTINGS = {"backbone": BACKBONE_FILE, "frozen_backbone": "hog", "size": "16"}
+_LEVELS["image network"]["fused"] = {"settings": FUSED_SETTINGS}
 _LEVELS["image network"]["loose"] = {"settings": {"backbone": BACKBONE_FILE, "size": "16"}}
 _LEVELS["image network"]["resnet18"] = {"preset": "resnet18", "settings": {"weights": BACKBONE_FILE, "width": "0.0625"}}
 _LEVELS["image network"]["resnet18-counts"] = {**_LEVELS["image network"]["resnet18"], "preset": "resnet18-counts"}

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
 from collections.abc import Mapping, Sequence
 from pathlib import Path
@@ -78,7 +79,21 @@ def choose_options(options: Mapping[str, Any], folder: Path, *, named: bool, cou
         chosen["workers"] = count
     if chosen:
         _print_choice(content, chosen)
+    if chosen.get("preset") == "fused":
+        _mention_kinetics(data.list_folders(count)[0])
     return chosen
+
+
+def _mention_kinetics(folder: Path) -> None:
+    """CLIP's warning keeps this preset from being the default."""
+    from workloads.data.clip_colour import has_colour
+    from workloads.own_data import Layout, list_examples
+    from workloads.pretrained.settings import CLIP_WARNING
+
+    with contextlib.suppress(ConfigError, OSError):  # the run's checks name a folder that cannot be read
+        if has_colour([folder / example.path for example in list_examples(folder, Layout(("clips",)))]):
+            advice = "--preset kinetics is often more accurate on actions in colour, but derives from CLIP."
+            click.echo(f"{advice} {CLIP_WARNING}", err=True)
 
 
 def choose_options_for_boards(options: Mapping[str, Any], boards: Sequence[WorkerEntry]) -> dict[str, Any]:

@@ -140,6 +140,18 @@ def test_a_folder_alone_is_enough(ending, classes, workload, preset):
 
 
 @pytest.mark.parametrize(
+    ("red", "options", "is_mentioned"), [(200, "", True), (90, "", False), (200, "--preset fused", False)]
+)
+def test_kinetics_is_mentioned_for_colour_clips_without_a_preset(red, options, is_mentioned):
+    need("av", "video")
+    write_files("clips", (1, 2), "mjpeg", ("walk", "run"))
+    for file in Path("clips").rglob("*.mjpeg"):
+        Image.new("RGB", (16, 16), (red, 90, 90)).save(file, "JPEG")
+        file.write_bytes(3 * file.read_bytes())
+    assert ("--preset kinetics" in call(f"run --data clips {options}").stderr) == is_mentioned
+
+
+@pytest.mark.parametrize(
     ("line", "expected"),
     [
         ("run --data a=parts", "image-classification pretrained 6"),

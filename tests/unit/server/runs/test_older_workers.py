@@ -91,6 +91,16 @@ def test_a_worker_of_0_7_gets_a_preset_as_it_was(workload, preset, earlier):
     assert not any(name in json.dumps([task, chosen]) for name in earlier), "0.7 would refuse these names"
 
 
+def test_a_worker_without_xclip_is_refused_by_name():
+    worker = create_worker("0.7.0", protocol.CAPABILITIES - {protocol.XCLIP})
+    fused = neurofed.run_spec("tclsta", preset="fused", data="own")
+    assert not find_refusal(fused, worker)
+    fused.settings["frozen_backbone"] = f"xclip.safetensors@sha256:{64 * '0'}"
+    for run in (fused, neurofed.run_spec("tclsta", preset="kinetics", data="own")):
+        assert find_refusal(run, worker)
+        assert describe_outdated(run, worker).startswith("board-0.7.0 has neurofed 0.7.0, which cannot run X-CLIP")
+
+
 @pytest.fixture
 def plug_in_run(tmp_path, monkeypatch):
     (info := tmp_path / "finches-1.dist-info").mkdir()

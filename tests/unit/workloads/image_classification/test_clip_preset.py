@@ -55,7 +55,8 @@ def _start(preset, values, photos):
 def test_a_preset_on_clip_passes_on_the_advice_of_its_authors(workload):
     plugin = registry.load(workload)
     for name, settings in plugin.presets.items():
-        assert ("clip" in settings.backbone) == (CLIP_WARNING in plugin.descriptions[name])
+        backbones = settings.backbone + getattr(settings, "frozen_backbone", "")
+        assert ("clip" in backbones) == (CLIP_WARNING in plugin.descriptions[name])
 
 
 @pytest.mark.slow

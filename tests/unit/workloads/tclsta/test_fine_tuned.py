@@ -1,4 +1,4 @@
-"""TCLSTA's presets `fine-tuned` and `fused`, with a tiny backbone, on drawn gestures."""
+"""TCLSTA's presets `fine-tuned`, `fused` and `kinetics`, with a tiny backbone, on drawn gestures."""
 
 import json
 import subprocess
@@ -13,6 +13,7 @@ from support.backbones import write_tiny_resnet
 from support.common import need
 from support.decoding import record_decoding
 from support.gestures import CLASSES, add_walker, draw_gesture, draw_scene, draw_wall, to_bytes
+from support.tiny_xclip import TINY_LAYOUT, write_tiny_xclip
 
 import neurofed
 from neurofed.api.trained_model import load_from_run
@@ -71,6 +72,14 @@ def motion(parts):
 @pytest.fixture(scope="module")
 def fused(parts):
     return train(parts, "fused", frozen_backbone=str(parts.with_name("tiny.safetensors")))
+
+
+@pytest.fixture(scope="module")
+def kinetics(parts):
+    source = write_tiny_xclip(parts.parent)
+    run = train(parts, "kinetics", frozen_backbone=str(source))
+    source.unlink()
+    return run
 
 
 def load(run):
@@ -140,7 +149,7 @@ def test_the_engines_train_the_same_motion_stream_with_and_without_frozen_stream
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("preset", ["motion", "fused"])
+@pytest.mark.parametrize("preset", ["motion", "fused", "kinetics"])
 def test_a_long_video_gets_a_line_for_each_action(preset, request, tmp_path):
     run = request.getfixturevalue(preset)
     frames, ranges = draw_scene(["up", "up", "down"])
@@ -153,6 +162,19 @@ def test_a_long_video_gets_a_line_for_each_action(preset, request, tmp_path):
     assert join_windows(*actions[:2]) is None
     assert [window.start_s for window in neurofed.predict_timeline(video, run=run, window_s=4)] == [0, 4]
     assert not list(neurofed.predict_timeline(write(tmp_path / "still.mp4", [draw_wall()] * 60), run=run))
+
+
+@pytest.mark.slow
+def test_xclip_is_counted_on_chip_and_host_and_does_not_know_another_scene(motion, kinetics, parts, tmp_path):
+    report = neurofed.open_run(kinetics).report
+    assert report["final"]["accuracy"] == 1
+    assert report["final"]["backbone_j"] > neurofed.open_run(motion).report["final"]["backbone_j"]
+    assert f'host-macs/inference": {TINY_LAYOUT.count_host_macs(8)}' in json.dumps(report)
+    files = [parts / "worker-0/up/0.mp4", write(tmp_path / "negative.mp4", 255 - to_bytes(draw_gesture("up")))]
+    model_file.write(load(kinetics), tmp_path / "model.safetensors")
+    known, negative = neurofed.predict(files, model=tmp_path / "model.safetensors")
+    assert (known.label, known.unknown, negative.unknown) == ("up", False, True)
+    assert known.energy_j > neurofed.predict(files[:1], run=motion)[0].energy_j
 
 
 @pytest.mark.slow
@@ -185,7 +207,7 @@ def test_the_model_looks_past_a_passer_by_and_does_not_know_a_still_clip(motion,
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("preset", ["motion", "fused"])
+@pytest.mark.parametrize("preset", ["motion", "fused", pytest.param("kinetics", marks=pytest.mark.drill)])
 def test_a_model_file_predicts_offline(preset, request, parts, tmp_path, monkeypatch):
     run = request.getfixturevalue(preset)
     clip = parts / "test/up/0.mp4"
