@@ -63,7 +63,7 @@ def predict_timeline(
     Args:
         files: as in `predict`.
         window_s: length of a window in seconds. By default it is that of the model's clips, and a video of at most
-            three such clips has one prediction, whose `start_s` is None. The presets `fine-tuned` and `fused` of
+            three such clips has one prediction, whose `start_s` is None. The presets with a fine-tuned motion stream of
             `tclsta` cut a longer video at its pauses, and have a prediction for each action.
         run: as in `predict`.
         model: as in `predict`.

@@ -22,7 +22,7 @@ window_option = click.option(
     metavar="SECONDS",
     help="Give each video a timeline of windows of this length; inf gives one answer for the whole video. Default: "
     "windows as long as the model's clips, for a camera and for videos that are more than three times as long. "
-    "The presets fine-tuned and fused of tclsta cut these at their pauses instead, and report each action.",
+    "The presets fine-tuned, fused and kinetics cut these at their pauses instead, and report each action.",
 )
 
 
