@@ -19,6 +19,7 @@ EMULATION = (
     ("simd.h", r"(vec|mask) __attribute__\(\(vector_size", r"\1 __attribute__((aligned(64), vector_size"),
     ("integer.h", r'__asm__\("(vp\w+) .*', r"sum = \1(sum, x, w);"),
     ("integer.h", r'__builtin_cpu_supports\("avx512vnni"\)', "1"),
+    ("tokens.c", r'__asm__\("vpmaddubsw [^;]*;', "sum = vpmaddwd(sum, vpmaddubsw((mask){0}, x, w), (mask)ones);"),
 )
 # Little optimisation compiles sooner. Neither side fuses products with sums, because only one of them could
 OPTIONS = ("-Og", "-ffp-contract=off", "-fno-math-errno", "-march=x86-64-v3", "-shared", "-fPIC", "-w", "-Wno-psabi")
