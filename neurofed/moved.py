@@ -245,6 +245,7 @@ MOVED: Mapping[str, str] = MappingProxyType(
         "server.standing.trials": "server.rounds.gate",
         "server.standing.waiting": "server.runs.waiting",
         "worker.continual.late_layers": "workloads.training.late_layers",
+        "worker.serving.connections": "neurofed.web.connections",
         "worker.serving.rpc": "worker.serving.ports",
         "workloads.tclsta.cameras": "workloads.tclsta.data.cameras",
         "workloads.tclsta.collaboration": "workloads.tclsta.two_streams.collaboration",

@@ -3,18 +3,15 @@
 from __future__ import annotations
 
 import logging
-import socket
-import ssl
 import threading
 from collections import Counter
 from collections.abc import Iterator
-from wsgiref.simple_server import WSGIRequestHandler
 
-from prometheus_client import make_wsgi_app
+from prometheus_client import make_asgi_app
 from prometheus_client.core import Metric
-from prometheus_client.exposition import ThreadingWSGIServer
 from prometheus_client.process_collector import ProcessCollector
 from prometheus_client.registry import Collector, CollectorRegistry
+from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
 from neurofed import metrics
 from neurofed.link import channels
@@ -25,6 +22,7 @@ from neurofed.security.options import Security
 from neurofed.telemetry.prometheus import build_info, certificate_metrics, counter, gauge, limit_series, split_paths
 from neurofed.transport.record_names import EVALUATE
 from neurofed.v1 import records_pb2
+from neurofed.web.connections import serve_in_thread
 from worker import board
 from worker.jobs import Execute, RunningTask, TaskCancelled, TaskReply
 
@@ -116,27 +114,20 @@ def _cost_counters(sums: dict[str, float]) -> Iterator[Metric]:
     yield counter("worker_engine_cycles", "Busy core-cycles of the emulated engines, modelled.", cycles, ("engine",))
 
 
-class _QuietHandler(WSGIRequestHandler):
-    timeout = 10.0
-    """The longest pause of a caller, in seconds."""
+def _build_app(collector: WorkerCollector) -> ASGIApp:
+    registry = CollectorRegistry()
+    registry.register(collector)
+    ProcessCollector(registry=registry)
+    app = make_asgi_app(registry)
 
-    def log_message(self, *_: object, **__: object) -> None:
-        """Log no request."""
+    async def skip_body() -> Message:
+        """Prometheus' application would wait for an announced body without a time limit."""
+        return {"type": "http.request"}
 
+    async def answer(scope: Scope, _: Receive, send: Send) -> None:
+        await app(scope, skip_body, send)
 
-class _MetricsServer(ThreadingWSGIServer):
-    """Prometheus' server with our TLS context, which follows a renewed certificate."""
-
-    def __init__(self, host: str, port: int, tls: ssl.SSLContext | None) -> None:
-        self.address_family = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)[0][0]
-        super().__init__((host, port), _QuietHandler)
-        if tls:
-            # The handshake is part of the first read, in the connection's own thread: a silent caller blocks no other
-            self.socket = tls.wrap_socket(self.socket, server_side=True, do_handshake_on_connect=False)
-
-    def handle_error(self, request: object, client_address: object) -> None:
-        """A caller must not fill the log."""
-        _LOG.debug("a connection for metrics broke", exc_info=True)
+    return answer
 
 
 def serve(collector: WorkerCollector, listen: str, security: Security) -> str:
@@ -159,12 +150,8 @@ def serve(collector: WorkerCollector, listen: str, security: Security) -> str:
     host, port = split_address(f"127.0.0.1:{listen}" if listen.isdecimal() else listen)
     credentials = security.credentials(host)
     channels.require_free_port(host, port, "--metrics")
-    registry = CollectorRegistry()
-    registry.register(collector)
-    ProcessCollector(registry=registry)
-    server = _MetricsServer(host, port, credentials.for_https(require_client=True) if credentials else None)
-    server.set_app(make_wsgi_app(registry))
-    threading.Thread(target=server.serve_forever, name="metrics", daemon=True).start()
-    url = f"{'https' if credentials else 'http'}://{join_address(host, server.server_port)}/metrics"
+    tls = credentials.for_https(require_client=True) if credentials else None
+    port = serve_in_thread(_build_app(collector), host, port, tls)
+    url = f"{'https' if credentials else 'http'}://{join_address(host, port)}/metrics"
     _LOG.info("metrics at %s", url)
     return url

@@ -12,17 +12,15 @@ import ssl
 from pathlib import Path
 from typing import Final
 
-from starlette.types import ASGIApp, Message, Receive, Scope, Send
-
 from neurofed.link import channels
 from neurofed.link.addresses import join_address, split_address
 from neurofed.security.identity import Role
 from neurofed.security.options import Security, is_loopback
 from neurofed.security.private import write_private
 from neurofed.security.self_signed import load_self_signed
+from neurofed.web import connections
 from neurofed.web.gate import COOKIE, AccessControl, read_tokens
 from worker.page.app import Board, build_app
-from worker.serving import connections
 
 _LOG = logging.getLogger(__name__)
 TOKEN_FILE: Final = "page.token"  # noqa: S105 (a file's name)
@@ -48,7 +46,7 @@ def serve_page(board: Board, listen: str, state_dir: Path, tls_dir: Path | None 
         write_private(token_file, f"{Role.OPERATOR} {_make_token()}\n".encode())
     tls = None if is_loopback(host) else _load_certificate(host, state_dir, tls_dir)
     gate = AccessControl(build_app(board), read_tokens(token_file), frozenset(), f"{COOKIE}-{board.name}")
-    port = connections.serve_in_thread(_close_connections(gate), host, port, tls)
+    port = connections.serve_in_thread(gate, host, port, tls)
     url = f"{'https' if tls else 'http'}://{join_address(_choose_public_host(host, aggregator), port)}/"
     _LOG.info("the board's page is at %s, and its token is in %s", url, token_file)
     return url
@@ -78,17 +76,3 @@ def _choose_public_host(host: str, aggregator: str) -> str:
             if not ipaddress.ip_address(own := str(probe.getsockname()[0])).is_loopback:
                 return own
     return socket.gethostname()
-
-
-def _close_connections(app: ASGIApp) -> ASGIApp:
-    """Each connection has one request, because only the headers of the first have a time limit."""
-
-    async def serve(scope: Scope, receive: Receive, send: Send) -> None:
-        async def send_and_close(message: Message) -> None:
-            if message["type"] == "http.response.start":
-                message["headers"] = [*message["headers"], (b"connection", b"close")]
-            await send(message)
-
-        await app(scope, receive, send_and_close)
-
-    return serve

@@ -17,7 +17,6 @@ import asyncio
 import contextlib
 import json
 from collections.abc import Callable
-from email.utils import formatdate
 from http import HTTPStatus
 from typing import Any, Final
 
@@ -30,11 +29,14 @@ from starlette.types import Receive, Scope, Send
 
 from neurofed.link.addresses import join_address
 from neurofed.security.credentials import Credentials
-from worker.serving import MAX_BYTES, MAX_REQUESTS, connections
+from neurofed.web import connections
+from worker.serving import MAX_BYTES, MAX_REQUESTS
 from worker.serving.form import FormReader
 from worker.serving.model import ModelInfo, ServedModel
 from worker.serving.requests import TOO_LARGE, RequestError, StoredUpload, check_ending, find_model
 
+MAX_CONNECTIONS: Final = 2 * MAX_REQUESTS
+"""More than the requests, so that a busy worker can say so, and answers /health."""
 _UPLOAD_S = 60.0
 """The longest upload."""
 _FORM_BYTES: Final = 1 << 16
@@ -82,7 +84,7 @@ class _JsonResponse(Response):
     media_type = "application/json"
 
     def __init__(self, content: dict[str, Any], status: int = HTTPStatus.OK) -> None:
-        super().__init__(json.dumps(content) + "\n", status, {"connection": "close", "date": formatdate(usegmt=True)})
+        super().__init__(json.dumps(content) + "\n", status, {"connection": "close"})
 
 
 class _Refusal(_JsonResponse):
@@ -171,5 +173,5 @@ def _build_app(model: ServedModel) -> Starlette:
 def start(model: ServedModel, host: str, port: int, credentials: Credentials | None) -> str:
     """Answer in a background thread. Returns the URL of the port."""
     tls = credentials.for_https(require_client=True) if credentials else None
-    port = connections.serve_in_thread(_build_app(model), host, port, tls)
+    port = connections.serve_in_thread(_build_app(model), host, port, tls, MAX_CONNECTIONS)
     return f"{'https' if tls else 'http'}://{join_address(host, port)}"

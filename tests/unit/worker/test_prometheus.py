@@ -104,7 +104,7 @@ def test_off_the_loopback_interface_tls_is_needed() -> None:
 
 
 def test_a_silent_connection_blocks_no_other_and_strangers_get_nothing(tmp_path, monkeypatch, capfd) -> None:
-    monkeypatch.setattr("worker.prometheus._QuietHandler.timeout", None)
+    monkeypatch.setattr("neurofed.web.connections.PAUSE_S", 600)
     Pki.create(tmp_path, [], ["board"])
     url = serve(WorkerCollector(), "0", Security(tmp_path / "worker-board"))
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)

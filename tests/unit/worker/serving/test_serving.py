@@ -31,11 +31,13 @@ from neurofed.security.options import Security
 from neurofed.security.pki import Pki
 from neurofed.storage import temporary
 from neurofed.v1.monitor_pb2 import Snapshot
+from neurofed.web import connections
 from server.rounds.checkpoint import Checkpoint
 from server.rounds.hand_out import create_hand_outs
 from worker import serving
 from worker.client_app import build_app
-from worker.serving import connections, ports, requests
+from worker.serving import ports, requests
+from worker.serving.http import MAX_CONNECTIONS
 from worker.serving.model import ServedModel
 from worker.trainer import ReceivedModel, Trainer
 from workloads import registry
@@ -346,16 +348,16 @@ def test_predictions_that_keep_failing_are_an_outage_until_one_works(board, monk
     assert ask(board.url, body=board.picture.read_bytes())[0] == ask(board.url, "GET", "/health")[0] == 200
 
 
-@pytest.mark.parametrize("limit", ["connections.PAUSE_S", "http._UPLOAD_S"])
+@pytest.mark.parametrize("limit", ["neurofed.web.connections.PAUSE_S", "worker.serving.http._UPLOAD_S"])
 def test_a_slow_upload_is_ended(board, monkeypatch, limit):
-    monkeypatch.setattr(f"worker.serving.{limit}", 0.2)
+    monkeypatch.setattr(limit, 0.2)
     status, answer = read_answer(begin_upload(board.url))
     assert (status, "0.2 s" in answer["error"]) == (408, True)
 
 
 def test_silent_connections_are_ended_and_the_next_caller_waits_for_that(board, monkeypatch):
     monkeypatch.setattr(connections, "PAUSE_S", 0.5)
-    silent = [connect(board.url, b"GET /hea"[:number]) for number in range(connections.MAX_CONNECTIONS)]
+    silent = [connect(board.url, b"GET /hea"[:number]) for number in range(MAX_CONNECTIONS)]
     assert ask(board.url, "GET", "/health")[0] == 200
     assert select.select(silent, [], [], 0)[0]
     for connection in silent:
