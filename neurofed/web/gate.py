@@ -10,7 +10,6 @@ from __future__ import annotations
 import hashlib
 import hmac
 import re
-import secrets
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Final
@@ -84,7 +83,6 @@ class AccessControl:
     ) -> None:
         self._app, self._hosts, self.cookie_name = app, hosts, cookie_name
         self._cookie_value = re.compile(rf"(?:^|;)\s*{re.escape(cookie_name)}=([0-9a-f]+)\s*(?=;|$)")
-        self._secret = secrets.token_bytes(32)
         self._roles = {self._digest(token): role for token, role in tokens.items()}
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
@@ -106,7 +104,7 @@ class AccessControl:
         await (refusal or self._app)(scope, receive, send_with_headers)
 
     def make_cookie(self, token: str) -> tuple[str, Role] | None:
-        """The cookie for a token, valid until this process ends; None if the token is not valid."""
+        """The cookie for a token, valid for as long as the token; None if the token is not valid."""
         digest = self._digest(token)
         role = self._roles.get(digest)
         return (digest, role) if role else None
@@ -125,7 +123,8 @@ class AccessControl:
         )
 
     def _digest(self, token: str) -> str:
-        return hmac.new(self._secret, token.encode(), hashlib.sha256).hexdigest()
+        """It depends on no state of this process, so a login outlives a restart."""
+        return hmac.new(token.encode(), f"login {self.cookie_name}".encode(), hashlib.sha256).hexdigest()
 
     def _check_request(self, scope: Scope, headers: Headers, role: Role | None) -> JSONResponse | None:
         host = headers.get("host", "")

@@ -198,6 +198,14 @@ def test_below_a_path_the_cookie_is_for_that_path_and_counts_beside_others(folde
     assert gate.find_role(Headers({"cookie": f"other-neurofed={cookie}; neurofed={cookie}0"})) is None
 
 
+def test_a_login_outlives_a_restart_and_ends_with_its_token() -> None:
+    cookie, _ = AccessControl(Starlette(), TOKENS, frozenset()).make_cookie(OPERATOR)
+    for tokens in (TOKENS, {OPERATOR: Role.VIEWER}, {VIEWER: Role.OPERATOR}):
+        restarted = AccessControl(Starlette(), tokens, frozenset())
+        assert restarted.find_role(Headers({"cookie": f"neurofed={cookie}"})) == tokens.get(OPERATOR)
+        assert restarted.make_cookie(cookie) is None
+
+
 def test_no_address_of_the_page_begins_at_the_root() -> None:
     assert [file.name for file in OWN_FILES if re.search(r"""["'`(]/(api|static|metrics)\b""", file.read_text())] == []
 
