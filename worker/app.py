@@ -269,7 +269,7 @@ def _start_camera_and_page(
         labeller = Labeller(folder, watch.notice_change, state_dir)
         progress = LabelProgress(state_dir, data, folder, trusts=options.trust_aggregator)
         shown = Board(options.name, data, model, labeller, guesses, progress, camera)
-        model.activity.page_url = serve_page(shown, options.page, state_dir, options.serve_tls_dir, options.address)
+        serve_page(shown, options.page, state_dir, options.serve_tls_dir, options.address)
     return camera and closing.enter_context(camera)
 
 

@@ -33,6 +33,8 @@ _NEXT_KEY_FILE = "next.key"
 """The key for a fresh token, until its certificate has arrived. The old key may be revoked, or a copy of another."""
 _USED_TOKEN_FILE = "token.sha256"  # noqa: S105 (the name of a file)
 """The hash of the last token that the worker has used, or that the aggregator has refused."""
+_USED_NAME_FILE = "token-name.sha256"
+"""The hash of the name that the worker asked for with that token. Versions up to 0.7 do not write it."""
 
 
 class EnrolmentClient:
@@ -125,10 +127,23 @@ class EnrolmentClient:
         used = read_file(path, "the hash of a join token") if path.exists() else None
         if used is not None and len(used) != len(_hash_token(token)):
             _LOG.warning("%s is damaged, so the join token is tried again", path)
-        return None if used == _hash_token(token) else token
+        if used == _hash_token(token) and not self._asks_for_new_name(token):
+            return None
+        return token
+
+    def _asks_for_new_name(self, token: JoinToken) -> bool:
+        """The copy of an SD card uses an invitation for many boards again, with its own host name."""
+        path = self._folder / _USED_NAME_FILE
+        used = read_file(path, "the hash of a worker's name") if path.exists() else b""
+        return len(used) == len(_hash_name(token)) and used != _hash_name(token)
 
     def _mark_used(self, token: JoinToken) -> None:
         write_private(self._folder / _USED_TOKEN_FILE, _hash_token(token))
+        write_private(self._folder / _USED_NAME_FILE, _hash_name(token))
+
+
+def _hash_name(token: JoinToken) -> bytes:
+    return hash_secret(token.name).encode()
 
 
 def _hash_token(token: JoinToken) -> bytes:

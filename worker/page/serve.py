@@ -9,6 +9,8 @@ import logging
 import secrets
 import socket
 import ssl
+import threading
+import time
 from pathlib import Path
 from typing import Final
 
@@ -25,10 +27,12 @@ from worker.page.app import Board, build_app
 _LOG = logging.getLogger(__name__)
 TOKEN_FILE: Final = "page.token"  # noqa: S105 (a file's name)
 CERTIFICATE_FILE: Final = "page.pem"
+_ALL_INTERFACES: Final = ("0.0.0.0", "::")  # noqa: S104 (compared, not bound)
+_ADDRESS_INTERVAL_S: Final = 30.0
 
 
 def serve_page(board: Board, listen: str, state_dir: Path, tls_dir: Path | None = None, aggregator: str = "") -> str:
-    """Serve the page in a background thread. Returns its address.
+    """Serve the page in a background thread. Returns its address. Heartbeats report it, also after a change.
 
     Args:
         board: what the page shows.
@@ -47,7 +51,20 @@ def serve_page(board: Board, listen: str, state_dir: Path, tls_dir: Path | None 
     tls = None if is_loopback(host) else _load_certificate(host, state_dir, tls_dir)
     gate = AccessControl(build_app(board), read_tokens(token_file), frozenset(), f"{COOKIE}-{board.name}")
     port = connections.serve_in_thread(gate, host, port, tls)
-    url = f"{'https' if tls else 'http'}://{join_address(_choose_public_host(host, aggregator), port)}/"
+
+    def update_url() -> str:
+        address = join_address(_choose_public_host(host, aggregator), port)
+        board.model.activity.page_url = f"{'https' if tls else 'http'}://{address}/"
+        return board.model.activity.page_url
+
+    def follow_address() -> None:
+        while True:
+            time.sleep(_ADDRESS_INTERVAL_S)
+            update_url()
+
+    url = update_url()
+    if host in _ALL_INTERFACES:  # in a thread, because looking up the aggregator's name would delay heartbeats
+        threading.Thread(target=follow_address, name="page address", daemon=True).start()
     _LOG.info("the board's page is at %s, and its token is in %s", url, token_file)
     return url
 
@@ -68,7 +85,7 @@ def _load_certificate(host: str, state_dir: Path, tls_dir: Path | None) -> ssl.S
 
 
 def _choose_public_host(host: str, aggregator: str) -> str:
-    if host not in ("0.0.0.0", "::"):  # noqa: S104 (compared, not bound)
+    if host not in _ALL_INTERFACES:
         return host
     with contextlib.suppress(OSError), socket.socket(type=socket.SOCK_DGRAM) as probe:
         if aggregator:
