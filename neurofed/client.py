@@ -171,6 +171,11 @@ class AggregatorClient:
         """Ask a worker to leave after its task. It gets no more tasks until it joins again."""
         self._call(self._control.DrainWorker, control_pb2.DrainWorkerRequest(name=name, reason=reason))
 
+    def forget(self, name: str) -> None:
+        """Take a disconnected worker off the list, which ends its alerts. It can join again."""
+        with self._require_new_aggregator("forgetting a worker"):
+            self._control.ForgetWorker(control_pb2.ForgetWorkerRequest(name=name), timeout=_CALL_TIMEOUT_S)
+
     def invite(self, name: str, **options: str) -> control_pb2.InviteBoardResponse:
         """The line that installs a worker on a board; with an empty name, the line that upgrades installed boards.
 

@@ -238,7 +238,10 @@ def _start_serving(
     def describe() -> Heartbeat:
         activity = model.activity.describe(options.data_tells)
         problem = model.describe_problem() or (camera.problem if camera else "")
-        return Heartbeat(models=model.list_models(), serving_problem=problem, activity=activity)
+        frames_problem = camera.frames_problem if camera else ""
+        return Heartbeat(
+            models=model.list_models(), serving_problem=problem, frames_problem=frames_problem, activity=activity
+        )
 
     return model.update, rest, describe
 

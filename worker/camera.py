@@ -63,6 +63,7 @@ class BoardCamera:
 
     Attributes:
         newest: the last answer; None while there are no frames.
+        frames_problem: `keep_problem` for the aggregator, without the board's paths.
     """
 
     def __init__(
@@ -77,6 +78,8 @@ class BoardCamera:
     ) -> None:
         self.name = address.name
         self.newest: CameraAnswer | None = None
+        self.frames_problem = ""
+        self._unsaved: CameraAnswer | None = None
         self._waiting_frames = 0
         self._model = model
         self._data = data
@@ -169,6 +172,8 @@ class BoardCamera:
             began_cpu_s = time.thread_time()
             try:
                 every_s = self._answer_once()
+                if self._unsaved:  # else the problem would outlast its cause until another frame needs a label
+                    self._keep_or_explain(self._unsaved)
             except Exception as error:  # such as a lack of memory beside the training
                 self._note("model", f"the camera gets no answers: {error}")
                 self.newest = None
@@ -253,11 +258,19 @@ class BoardCamera:
 
     def _keep_or_explain(self, answer: CameraAnswer) -> None:
         try:
-            self.keep(answer)
+            path = self.keep(answer)
         except NeuroFedError as error:
-            self._note("keep", f"no frames are kept: {error}")
-        else:
+            cause = error.__cause__.strerror if isinstance(error.__cause__, OSError) else None
+            problem = cause or "its folder cannot be used; the board's log says why"
+            if not cause or problem != self.frames_problem:  # each failed write names another file
+                self._note("keep", f"no frames are kept: {error}")
+            self.frames_problem = problem
+            self._unsaved = answer
+            return
+        if path or answer is self._unsaved:  # a skipped duplicate does not show that the disk works
             self._note("keep", "")
+            self.frames_problem = ""
+            self._unsaved = None
 
     def _note(self, subject: str, text: str, level: int = logging.WARNING) -> None:
         """Remember the state of a subject, and log it if it is new."""

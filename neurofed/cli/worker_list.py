@@ -19,10 +19,17 @@ from neurofed.report.data import JsonObject
 from neurofed.report.in_use import list_board_models
 from neurofed.report.invitations import invitation_to_dict
 from neurofed.security.options import Security
-from neurofed.v1.monitor_pb2 import WorkerEntry
+from neurofed.v1.monitor_pb2 import WorkerEntry, WorkerState
 
 
 @click.command()
+@click.option(
+    "--forget",
+    multiple=True,
+    metavar="NAME",
+    allow_from_autoenv=False,
+    help="Take this disconnected worker off the list, and end its alerts. It can join again; repeatable.",
+)
 @click.option(
     "--remove",
     multiple=True,
@@ -42,6 +49,7 @@ from neurofed.v1.monitor_pb2 import WorkerEntry
 @security_options
 @json_option
 def workers(
+    forget: tuple[str, ...],
     remove: tuple[str, ...],
     withdraw: tuple[str, ...],
     invitations: bool,
@@ -51,9 +59,12 @@ def workers(
 ) -> None:
     """List the workers that have joined the aggregator, and the open invitations.
 
-    With --remove or --withdraw, the list is that after the change.
+    With --forget, --remove or --withdraw, the list is that after the change.
     """
     with AggregatorClient(address, security) as client:
+        for name in forget:
+            client.forget(name)
+            click.echo(f"{name} is forgotten. It can join again.", err=True)
         for name in withdraw:
             click.echo(client.withdraw(name), err=True)
         for name in remove:
@@ -94,6 +105,8 @@ def _worker_to_dict(entry: WorkerEntry) -> JsonObject:
         "data_faults": [fault._asdict() for fault in find_data_faults(entry)],
         "models": list_board_models(entry),
         "model_problem": entry.model_problem,
+        "serving_problem": entry.serving_problem,
+        "frames_problem": entry.frames_problem,
         "address": entry.address,
         "last_error": entry.last_error,
         "last_error_age_s": entry.last_error_age_s if entry.last_error else None,
@@ -131,5 +144,13 @@ def _format_row(name: str, state: str, age: str, memory: str, details: Sequence[
 
 
 def _list_warnings(entries: Sequence[WorkerEntry]) -> list[str]:
-    faults = [str(fault) for entry in entries for fault in find_data_faults(entry)]
-    return [*faults, *(f"{entry.name} {entry.model_problem}" for entry in entries if entry.model_problem)]
+    warnings = [str(fault) for entry in entries for fault in find_data_faults(entry)]
+    for entry in entries:
+        is_connected = entry.state != WorkerState.WORKER_STATE_LOST
+        if entry.model_problem:
+            warnings.append(f"{entry.name} {entry.model_problem}")
+        if is_connected and entry.serving_problem:
+            warnings.append(f"{entry.name} cannot predict: {entry.serving_problem}")
+        if is_connected and entry.frames_problem:
+            warnings.append(f"{entry.name} cannot save frames: {entry.frames_problem}")
+    return warnings

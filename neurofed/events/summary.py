@@ -200,13 +200,14 @@ def _find_worker_state(worker: WorkerView, in_round: str, run_state: int) -> str
 def worker_condition(entry: WorkerEntry) -> str:
     """What a worker's heartbeat says, with or without a run: a key of `WORKER_SYMBOLS`, such as `idle` or `training`.
 
-    `resting` means that it pauses to cool down. A worker that is not connected is `away` if it left in an orderly way,
-    `removed` if its certificate is revoked, and `lost` otherwise.
+    `resting` means that it pauses to cool down. A worker that is not connected has `left` if it was drained. It is
+    `away` after an orderly stop, `removed` if its certificate is revoked, and `lost` otherwise.
     """
     if entry.revoked:
         return "removed"
     if entry.state == WorkerState.WORKER_STATE_LOST:
-        return "away" if entry.leaving else "lost"
+        stopped = "left" if entry.drained else "away"
+        return stopped if entry.leaving else "lost"
     if entry.quarantined:
         return "quarantined"
     if entry.leaving:

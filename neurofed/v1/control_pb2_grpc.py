@@ -72,6 +72,11 @@ class ControlServiceStub:
                 request_serializer=neurofed_dot_v1_dot_control__pb2.DrainWorkerRequest.SerializeToString,
                 response_deserializer=neurofed_dot_v1_dot_control__pb2.DrainWorkerResponse.FromString,
                 _registered_method=True)
+        self.ForgetWorker = channel.unary_unary(
+                '/neurofed.v1.ControlService/ForgetWorker',
+                request_serializer=neurofed_dot_v1_dot_control__pb2.ForgetWorkerRequest.SerializeToString,
+                response_deserializer=neurofed_dot_v1_dot_control__pb2.ForgetWorkerResponse.FromString,
+                _registered_method=True)
         self.InviteBoard = channel.unary_unary(
                 '/neurofed.v1.ControlService/InviteBoard',
                 request_serializer=neurofed_dot_v1_dot_control__pb2.InviteBoardRequest.SerializeToString,
@@ -174,6 +179,14 @@ class ControlServiceServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def ForgetWorker(self, request, context):
+        """ForgetWorker takes a disconnected worker off the list. It can join again. INVALID_ARGUMENT: there is no such
+        worker, or it is connected or has a task.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
     def InviteBoard(self, request, context):
         """InviteBoard makes the line that installs a worker on a board, or upgrades one. INVALID_ARGUMENT: an option is
         wrong, or a connected worker has the name.
@@ -270,6 +283,11 @@ def add_ControlServiceServicer_to_server(servicer, server):
                     servicer.DrainWorker,
                     request_deserializer=neurofed_dot_v1_dot_control__pb2.DrainWorkerRequest.FromString,
                     response_serializer=neurofed_dot_v1_dot_control__pb2.DrainWorkerResponse.SerializeToString,
+            ),
+            'ForgetWorker': grpc.unary_unary_rpc_method_handler(
+                    servicer.ForgetWorker,
+                    request_deserializer=neurofed_dot_v1_dot_control__pb2.ForgetWorkerRequest.FromString,
+                    response_serializer=neurofed_dot_v1_dot_control__pb2.ForgetWorkerResponse.SerializeToString,
             ),
             'InviteBoard': grpc.unary_unary_rpc_method_handler(
                     servicer.InviteBoard,
@@ -504,6 +522,33 @@ class ControlService:
             '/neurofed.v1.ControlService/DrainWorker',
             neurofed_dot_v1_dot_control__pb2.DrainWorkerRequest.SerializeToString,
             neurofed_dot_v1_dot_control__pb2.DrainWorkerResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ForgetWorker(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/neurofed.v1.ControlService/ForgetWorker',
+            neurofed_dot_v1_dot_control__pb2.ForgetWorkerRequest.SerializeToString,
+            neurofed_dot_v1_dot_control__pb2.ForgetWorkerResponse.FromString,
             options,
             channel_credentials,
             insecure,

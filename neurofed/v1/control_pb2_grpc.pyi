@@ -60,6 +60,10 @@ class ControlServiceStub:
     """DrainWorker asks a worker to leave. The worker gets no more tasks until it joins again. NOT_FOUND: no such worker
     is connected.
     """
+    ForgetWorker: _grpc.UnaryUnaryMultiCallable[_control_pb2.ForgetWorkerRequest, _control_pb2.ForgetWorkerResponse]
+    """ForgetWorker takes a disconnected worker off the list. It can join again. INVALID_ARGUMENT: there is no such
+    worker, or it is connected or has a task.
+    """
     InviteBoard: _grpc.UnaryUnaryMultiCallable[_control_pb2.InviteBoardRequest, _control_pb2.InviteBoardResponse]
     """InviteBoard makes the line that installs a worker on a board, or upgrades one. INVALID_ARGUMENT: an option is
     wrong, or a connected worker has the name.
@@ -114,6 +118,10 @@ class ControlServiceAsyncStub(ControlServiceStub):
     DrainWorker: _aio.UnaryUnaryMultiCallable[_control_pb2.DrainWorkerRequest, _control_pb2.DrainWorkerResponse]  # type: ignore[assignment]
     """DrainWorker asks a worker to leave. The worker gets no more tasks until it joins again. NOT_FOUND: no such worker
     is connected.
+    """
+    ForgetWorker: _aio.UnaryUnaryMultiCallable[_control_pb2.ForgetWorkerRequest, _control_pb2.ForgetWorkerResponse]  # type: ignore[assignment]
+    """ForgetWorker takes a disconnected worker off the list. It can join again. INVALID_ARGUMENT: there is no such
+    worker, or it is connected or has a task.
     """
     InviteBoard: _aio.UnaryUnaryMultiCallable[_control_pb2.InviteBoardRequest, _control_pb2.InviteBoardResponse]  # type: ignore[assignment]
     """InviteBoard makes the line that installs a worker on a board, or upgrades one. INVALID_ARGUMENT: an option is
@@ -208,6 +216,16 @@ class ControlServiceServicer(metaclass=_abc_1.ABCMeta):
     ) -> _typing.Union[_control_pb2.DrainWorkerResponse, _abc.Awaitable[_control_pb2.DrainWorkerResponse]]:
         """DrainWorker asks a worker to leave. The worker gets no more tasks until it joins again. NOT_FOUND: no such worker
         is connected.
+        """
+
+    @_abc_1.abstractmethod
+    def ForgetWorker(
+        self,
+        request: _control_pb2.ForgetWorkerRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_control_pb2.ForgetWorkerResponse, _abc.Awaitable[_control_pb2.ForgetWorkerResponse]]:
+        """ForgetWorker takes a disconnected worker off the list. It can join again. INVALID_ARGUMENT: there is no such
+        worker, or it is connected or has a task.
         """
 
     @_abc_1.abstractmethod

@@ -576,6 +576,7 @@ class Heartbeat(_message.Message):
     MODELS_FIELD_NUMBER: _builtins.int
     SERVING_PROBLEM_FIELD_NUMBER: _builtins.int
     ACTIVITY_FIELD_NUMBER: _builtins.int
+    FRAMES_PROBLEM_FIELD_NUMBER: _builtins.int
     cpu_s: _builtins.float
     """cpu_s is the CPU time that the process has used so far, in seconds."""
     rss_bytes: _builtins.int
@@ -590,6 +591,8 @@ class Heartbeat(_message.Message):
     """
     serving_problem: _builtins.str
     """serving_problem says why the worker cannot answer predictions; empty if it can, or only waits for a first model."""
+    frames_problem: _builtins.str
+    """frames_problem says why its camera's frames cannot be saved for labelling; empty if they can. It names no path."""
     @_builtins.property
     def data(self) -> Global___DataOffers:
         """data replaces the offers in JoinRequest. It is set only if the offers have changed since the worker last sent them."""
@@ -624,10 +627,11 @@ class Heartbeat(_message.Message):
         models: _abc.Iterable[Global___BoardModel] | None = ...,
         serving_problem: _builtins.str = ...,
         activity: Global___BoardActivity | None = ...,
+        frames_problem: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_temperature_c", b"_temperature_c", "activity", b"activity", "data", b"data", "duty", b"duty", "storage", b"storage", "temperature_c", b"temperature_c"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_temperature_c", b"_temperature_c", "activity", b"activity", "cpu_s", b"cpu_s", "data", b"data", "duty", b"duty", "leaving", b"leaving", "models", b"models", "rested_s", b"rested_s", "rss_bytes", b"rss_bytes", "serving_problem", b"serving_problem", "storage", b"storage", "temperature_c", b"temperature_c"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_temperature_c", b"_temperature_c", "activity", b"activity", "cpu_s", b"cpu_s", "data", b"data", "duty", b"duty", "frames_problem", b"frames_problem", "leaving", b"leaving", "models", b"models", "rested_s", b"rested_s", "rss_bytes", b"rss_bytes", "serving_problem", b"serving_problem", "storage", b"storage", "temperature_c", b"temperature_c"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__temperature_c: _TypeAlias = _typing.Literal["temperature_c"]  # noqa: Y015
     _WhichOneofArgType__temperature_c: _TypeAlias = _typing.Literal["_temperature_c", b"_temperature_c"]  # noqa: Y015

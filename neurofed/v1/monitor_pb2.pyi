@@ -310,6 +310,8 @@ class WorkerEntry(_message.Message):
     LAST_ERROR_FIELD_NUMBER: _builtins.int
     LAST_ERROR_AGE_S_FIELD_NUMBER: _builtins.int
     REVOKED_FIELD_NUMBER: _builtins.int
+    DRAINED_FIELD_NUMBER: _builtins.int
+    FRAMES_PROBLEM_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     """name identifies the worker."""
     state: Global___WorkerState.ValueType
@@ -354,6 +356,10 @@ class WorkerEntry(_message.Message):
     """last_error_age_s is the time since that error, in seconds."""
     revoked: _builtins.bool
     """revoked is true if the certificate with which it last joined is revoked."""
+    drained: _builtins.bool
+    """drained is true if the worker was asked to leave, and has not joined since."""
+    frames_problem: _builtins.str
+    """frames_problem is as in the worker's last heartbeat."""
     @_builtins.property
     def data(self) -> _containers.RepeatedCompositeFieldContainer[_fleet_pb2.DataOffer]:
         """data lists the private data that the worker offers."""
@@ -399,10 +405,12 @@ class WorkerEntry(_message.Message):
         last_error: _builtins.str = ...,
         last_error_age_s: _builtins.float = ...,
         revoked: _builtins.bool = ...,
+        drained: _builtins.bool = ...,
+        frames_problem: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_temperature_c", b"_temperature_c", "activity", b"activity", "storage", b"storage", "temperature_c", b"temperature_c"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_temperature_c", b"_temperature_c", "activity", b"activity", "address", b"address", "chip", b"chip", "cpu_s", b"cpu_s", "data", b"data", "device", b"device", "heartbeat_age_s", b"heartbeat_age_s", "last_error", b"last_error", "last_error_age_s", b"last_error_age_s", "leaving", b"leaving", "model_problem", b"model_problem", "models", b"models", "name", b"name", "outside_hours", b"outside_hours", "quarantined", b"quarantined", "reports_models", b"reports_models", "rested_s", b"rested_s", "resting", b"resting", "revoked", b"revoked", "rss_bytes", b"rss_bytes", "serves", b"serves", "serving_problem", b"serving_problem", "state", b"state", "storage", b"storage", "temperature_c", b"temperature_c", "version", b"version"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_temperature_c", b"_temperature_c", "activity", b"activity", "address", b"address", "chip", b"chip", "cpu_s", b"cpu_s", "data", b"data", "device", b"device", "drained", b"drained", "frames_problem", b"frames_problem", "heartbeat_age_s", b"heartbeat_age_s", "last_error", b"last_error", "last_error_age_s", b"last_error_age_s", "leaving", b"leaving", "model_problem", b"model_problem", "models", b"models", "name", b"name", "outside_hours", b"outside_hours", "quarantined", b"quarantined", "reports_models", b"reports_models", "rested_s", b"rested_s", "resting", b"resting", "revoked", b"revoked", "rss_bytes", b"rss_bytes", "serves", b"serves", "serving_problem", b"serving_problem", "state", b"state", "storage", b"storage", "temperature_c", b"temperature_c", "version", b"version"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__temperature_c: _TypeAlias = _typing.Literal["temperature_c"]  # noqa: Y015
     _WhichOneofArgType__temperature_c: _TypeAlias = _typing.Literal["_temperature_c", b"_temperature_c"]  # noqa: Y015

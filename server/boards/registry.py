@@ -130,7 +130,8 @@ class BoardRegistry:
 
     def _list_holders(self) -> list[Peer]:
         """The workers' certificates that are not revoked: those that the registrar signed, and those that joined."""
-        shown = [worker.certificate for worker in self._fleet.roster() if worker.certificate]
+        joined = [*self._fleet.roster(), *self._fleet.forgotten.values()]
+        shown = [worker.certificate for worker in joined if worker.certificate]
         peers = filter(None, map(identify_peer, [*self.registrar.read_issued(), *shown]))
         return [peer for peer in peers if peer.role is Role.WORKER and not self.revoked.covers(peer)]
 
@@ -139,8 +140,9 @@ class BoardRegistry:
         return {*invited, *(peer.name for peer in self._list_holders())}
 
     def _awaits(self, record: TokenRecord) -> bool:
-        """Whether a board has enrolled with a token, and is neither listed as a worker nor removed."""
-        absent = set(record.holders.values()) - {worker.name for worker in self._fleet.roster()}
+        """Whether a board has enrolled with a token, and has neither joined nor been removed."""
+        listed = {worker.name for worker in self._fleet.roster()}
+        absent = set(record.holders.values()) - listed - self._fleet.forgotten.keys()
         return bool(absent) and record.serial not in self.revoked and any(map(self.has_board, absent))
 
     def _describe(self, record: TokenRecord) -> InvitationEntry:

@@ -5,7 +5,8 @@ from __future__ import annotations
 import json
 import logging
 import time
-from collections.abc import Iterable
+from collections.abc import Container, Iterable
+from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
@@ -31,19 +32,36 @@ def load_roster(path: Path, uploads: Path | None) -> dict[str, Worker]:
         path: the file; a missing or damaged one has no workers.
         uploads: the folder for uploads, see `UploadReceiver`.
     """
+    return {worker.name: worker for worker in _read_workers(path, uploads) if not _is_forgotten(worker)}
+
+
+def load_forgotten(path: Path) -> dict[str, Worker]:
+    """The forgotten workers whose certificates have not expired, by name. An operator can still revoke these."""
+    now = datetime.now(UTC)
+    return {
+        worker.name: worker
+        for worker in _read_workers(path, None)
+        if _is_forgotten(worker) and worker.certificate and worker.certificate.not_valid_after_utc > now
+    }
+
+
+def _is_forgotten(worker: Worker) -> bool:
+    return time.monotonic() - worker.last_seen_s >= _RETENTION_S
+
+
+def _read_workers(path: Path, uploads: Path | None) -> list[Worker]:
     if not path.exists():
-        return {}
+        return []
     try:
         rows = read_json(path)
-        workers = [_parse_worker(name, row, uploads) for name, row in rows.items() if WORKER_NAME.fullmatch(name)]
+        return [_parse_worker(name, row, uploads) for name, row in rows.items() if WORKER_NAME.fullmatch(name)]
     except (ConfigError, AttributeError, KeyError, TypeError, ValueError) as error:
         _LOG.warning("the list of workers in %s is damaged, and is ignored: %s", path, error)
-        return {}
-    return {worker.name: worker for worker in workers if time.monotonic() - worker.last_seen_s < _RETENTION_S}
+        return []
 
 
-def encode_roster(workers: Iterable[Worker]) -> bytes:
-    """The content of the file."""
+def encode_roster(workers: Iterable[Worker], forgotten: Container[str] = ()) -> bytes:
+    """The content of the file. The `forgotten` workers were last seen at time 0, so that no version lists them."""
     offset_s = time.time() - time.monotonic()
     rows = {
         worker.name: {
@@ -51,8 +69,9 @@ def encode_roster(workers: Iterable[Worker]) -> bytes:
             "cores": worker.cores,
             "version": worker.version,
             "device": worker.device,
-            "left": worker.leaving or worker.draining,
-            "seen_unix_s": round(worker.last_seen_s + offset_s),
+            "left": worker.leaving or worker.draining or worker.left_earlier,
+            "drained": worker.draining,
+            "seen_unix_s": 0 if worker.name in forgotten else round(worker.last_seen_s + offset_s),
             "certificate": cert_pem(worker.certificate).decode() if worker.certificate else "",
             "address": worker.address,
             "last_error": worker.last_error,
@@ -85,7 +104,8 @@ def _parse_worker(name: str, row: dict[str, Any], uploads: Path | None) -> Worke
         last_error=str(row.get("last_error", "")),
         last_error_s=time.monotonic() - max(0.0, time.time() - float(row.get("last_error_unix_s", 0))),
         lost=True,
-        draining=bool(row["left"]),
+        left_earlier=bool(row["left"]),
+        draining=bool(row.get("drained")),
         last_seen_s=time.monotonic() - away_s,
         certificate=x509.load_pem_x509_certificate(row["certificate"].encode()) if row.get("certificate") else None,
     )

@@ -34,7 +34,7 @@ from server.fleet.certificates import FleetCertificates
 from server.fleet.flow_control import FlowControl
 from server.fleet.frozen_files import send_piece
 from server.fleet.quarantine import Quarantine
-from server.fleet.roster_file import encode_roster, load_roster, save_roster
+from server.fleet.roster_file import encode_roster, load_forgotten, load_roster, save_roster
 from server.fleet.stream import Context, WorkStream
 from server.fleet.tasks import announce, emit_task_sent, finish_task, handle_frame
 from server.fleet.uploads import UploadReceiver
@@ -79,6 +79,7 @@ class FleetService(FleetServiceServicer):
     Attributes:
         absence_s: the same time for a worker that has announced the end of its process. The active run sets it.
         workers_return: whether somebody starts absent workers again. Nobody does in a run with workers of its own.
+        forgotten: the workers that are off the list but have a certificate, by name.
     """
 
     def __init__(
@@ -98,6 +99,7 @@ class FleetService(FleetServiceServicer):
         self._grace_s, self._folder, self._flow_control = grace_s, folder, FlowControl()
         self._roster_file, self._saving, self._certificates = roster_file, False, certificates
         self._workers: dict[str, Worker] = load_roster(roster_file, folder) if roster_file else {}
+        self.forgotten: dict[str, Worker] = load_forgotten(roster_file) if roster_file else {}
 
     def add_to(self, server: grpc.aio.Server) -> None:
         """Register the service with `server`.
@@ -324,24 +326,38 @@ class FleetService(FleetServiceServicer):
         if worker.reconnect_timer:
             worker.reconnect_timer.cancel()
         del self._workers[name]
+        if worker.certificate:
+            self.forgotten[name] = worker
         self._save_soon()
         return True
+
+    def explain_not_forgotten(self, name: str) -> str:
+        """Why `forget` has refused, and what to do."""
+        worker = self._workers.get(name)
+        if worker is None:
+            return f"no disconnected worker named {name!r}; see `neurofed workers`"
+        if worker.connected:
+            return f"the worker {name!r} is connected; stop or drain it first"
+        return f"a task still waits for the worker {name!r}; try again after this round, or stop the run"
 
     def remove(self, name: str) -> None:
         """End a worker's task, and remove it from the list. Call it in the event loop, after revoking its access."""
         worker = self._workers.get(name)
-        if worker is None:
-            return
-        worker.stream = None
-        if not worker.lost:
-            self._lose(worker, REMOVED_REASON)
-        self.forget(name)
+        if worker:
+            worker.stream = None
+            if not worker.lost:
+                self._lose(worker, REMOVED_REASON)
+            self.forget(name)
+        self.forgotten.pop(name, None)
         self.save()
 
     def save(self) -> None:
         """Write the workers to the file, so that the next aggregator knows them."""
         if self._roster_file:
-            save_roster(self._roster_file, encode_roster(self._workers.values()))
+            save_roster(self._roster_file, self._encode_roster())
+
+    def _encode_roster(self) -> bytes:
+        return encode_roster([*self._workers.values(), *self.forgotten.values()], self.forgotten)
 
     def _save_soon(self) -> None:
         """Save soon. Many workers can join at once, so the file is written once a second at most."""
@@ -351,7 +367,7 @@ class FleetService(FleetServiceServicer):
 
     def _save_in_thread(self, roster_file: Path) -> None:
         self._saving = False
-        self._loop.run_in_executor(None, save_roster, roster_file, encode_roster(self._workers.values()))
+        self._loop.run_in_executor(None, save_roster, roster_file, self._encode_roster())
 
     # -- workers connect and disconnect
 
@@ -381,7 +397,8 @@ class FleetService(FleetServiceServicer):
         worker.serves_data = tuple(request.serves_data[: own_data.MAX_OFFERS])
         worker.model_problems.clear()
         worker.heartbeat.duty.CopyFrom(request.duty)
-        worker.draining = worker.leaving = False
+        worker.draining = worker.leaving = worker.left_earlier = False
+        self.forgotten.pop(name, None)
         self._workers[name] = worker
         self._await_reconnect(worker)
         return worker

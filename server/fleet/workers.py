@@ -151,6 +151,7 @@ class Worker:
         lost: True if it did not reconnect in time. It may still return.
         draining: True after it was asked to leave.
         leaving: True after it announced that its process ends.
+        left_earlier: True if it left an earlier aggregator in an orderly way. No task waits for it.
         heartbeat: its last heartbeat, with figures such as memory and temperature.
         heartbeat_s: when that arrived, on the monotonic clock.
         resting: True while it pauses training to cool down.
@@ -182,6 +183,7 @@ class Worker:
     lost: bool = False
     draining: bool = False
     leaving: bool = False
+    left_earlier: bool = False
     last_seen_s: float = field(default_factory=time.monotonic)
     heartbeat: fleet_pb2.Heartbeat = field(default_factory=fleet_pb2.Heartbeat)
     heartbeat_s: float = 0.0
@@ -226,7 +228,8 @@ class Worker:
             rested_s=self.heartbeat.rested_s,
             data=self.data.values(),
             quarantined=quarantined,
-            leaving=self.leaving or self.draining,
+            leaving=self.leaving or self.draining or self.left_earlier,
+            drained=self.draining,
             resting=self.resting or self.heartbeat.duty.too_hot,
             outside_hours=self.heartbeat.duty.outside_hours,
             device=self.device,
@@ -237,6 +240,7 @@ class Worker:
                 for model in self.heartbeat.models[:MAX_OFFERS]
             ],
             serving_problem=one_line(self.heartbeat.serving_problem),
+            frames_problem=one_line(self.heartbeat.frames_problem),
             model_problem="; ".join(self.model_problems.values()),
             activity=self._check_activity(),
             storage=self.heartbeat.storage,

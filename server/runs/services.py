@@ -204,6 +204,14 @@ class ControlService(ControlServiceServicer):
             )
         return control_pb2.DrainWorkerResponse()
 
+    async def ForgetWorker(  # noqa: N802
+        self, request: control_pb2.ForgetWorkerRequest, context: Context
+    ) -> control_pb2.ForgetWorkerResponse:
+        """Take a disconnected worker off the list."""
+        if not self._fleet.forget(request.name):
+            await _abort_call(ConfigError(self._fleet.explain_not_forgotten(request.name)), context)
+        return control_pb2.ForgetWorkerResponse()
+
     async def InviteBoard(  # noqa: N802
         self, request: control_pb2.InviteBoardRequest, context: Context
     ) -> control_pb2.InviteBoardResponse:

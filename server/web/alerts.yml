@@ -1,5 +1,6 @@
-# Alerts for Prometheus. The web page shows those that the aggregator can judge by itself, with the same words: see
-# attention.py. A summary with {{ $labels.worker }} must fit several workers, too.
+# Alerts for Prometheus, and the words of the web page's alerts. The aggregator decides `neurofed_alert` for both, in
+# alert_rules.py. `for` only keeps a brief fault from sending a message. A summary with {{ $labels.worker }} must fit
+# several workers, too.
 groups:
   - name: neurofed
     rules:
@@ -11,35 +12,33 @@ groups:
           summary: "The aggregator {{ $labels.instance }} does not answer"
           action: "Its runs go on when it is started again: see docs/runs.md."
       - alert: NeuroFedWorkerLost
-        expr: neurofed_worker_up == 0
-        for: 15s
+        expr: max without (alert) (neurofed_alert{alert="NeuroFedWorkerLost"})
         labels: {severity: warning}
         annotations:
           summary: "Not connected: {{ $labels.worker }}"
-          action: "Look at the power, the network and the log of the board. It comes back by itself when it can."
+          action: "Check the board's power and network, and that its worker runs. If it is gone for good, press Forget, or run `neurofed workers --forget NAME`."
       - alert: NeuroFedNoProgress
-        expr: >-
-          time() - neurofed_run_last_event_timestamp_seconds > 300
-          and on (instance) neurofed_run_state{state="running"} == 1
+        expr: max without (alert) (neurofed_alert{alert="NeuroFedNoProgress"})
         for: 30s
         labels: {severity: critical}
         annotations:
           summary: "Nothing has happened in the run for {{ $value | humanizeDuration }}"
           action: "See which workers are training at the page; a lower --stall-timeout-s gives stuck tasks up sooner."
       - alert: NeuroFedQuarantine
-        expr: neurofed_worker_quarantined == 1
+        expr: max without (alert) (neurofed_alert{alert="NeuroFedQuarantine"})
         labels: {severity: warning}
         annotations:
           summary: "In quarantine: {{ $labels.worker }}"
           action: "The worker broke a rule, and gets no more tasks in this run. The log of the run has the reason."
       - alert: NeuroFedWorkerHot
-        expr: neurofed_worker_temperature_celsius > 80 or neurofed_worker_resting == 1
+        expr: max without (alert) (neurofed_alert{alert="NeuroFedWorkerHot"})
         for: 30s
         labels: {severity: warning}
         annotations:
           summary: "Too hot: {{ $labels.worker }}"
           action: "Cool the board. Until then it computes more slowly, or pauses."
       - alert: NeuroFedCertificateExpiring
+        # The page's rule too, but workers also report this series
         expr: max by (role, name) (neurofed_certificate_expiring) == 1
         for: 5m
         labels: {severity: warning}
@@ -47,71 +46,83 @@ groups:
           summary: "A certificate has expired, or will within 30 days: {{ printf `%s %s` $labels.role $labels.name }}"
           action: "A worker renews its own while it is connected; if it does not, see its log. For the others, run `neurofed provision renew`. See docs/boards.md."
       - alert: NeuroFedWorkerVersion
-        expr: neurofed_worker_other_version == 1
+        expr: max without (alert) (neurofed_alert{alert="NeuroFedWorkerVersion"})
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: "Another version than the aggregator's: {{ $labels.worker }}"
           action: "Install the aggregator's version on the board, as docs/boards.md shows."
       - alert: NeuroFedWorkerDiskFull
-        expr: >-
-          neurofed_worker_disk_free_bytes / neurofed_worker_disk_size_bytes < 0.05
-          or neurofed_worker_disk_free_bytes < 2 ^ 20
+        expr: max without (alert) (neurofed_alert{alert="NeuroFedWorkerDiskFull"})
         for: 1m
         labels: {severity: warning}
         annotations:
           summary: "The disk is full, or nearly: {{ $labels.worker }}"
           action: "Free space on the disk of the board's `--state-dir`. With a full or read-only disk, it cannot train."
       - alert: NeuroFedWorkerLacksData
-        expr: neurofed_worker_data_fault == 1
+        expr: max without (alert) (neurofed_alert{alert="NeuroFedWorkerLacksData"})
         for: 1m
         labels: {severity: warning}
         annotations:
           summary: "The data folder '{{ $labels.data }}' {{ $labels.problem }}: {{ $labels.worker }}"
           action: "{{ $labels.remedy }}"
       - alert: NeuroFedWorkerCannotPredict
-        expr: neurofed_worker_cannot_predict == 1
+        expr: max without (alert) (neurofed_alert{alert="NeuroFedWorkerCannotPredict"})
         for: 1m
         labels: {severity: critical}
         annotations:
           summary: "Cannot predict: {{ $labels.worker }}"
           action: "The page, and `/health` of the board's `--serve` port, have the cause."
+      - alert: NeuroFedWorkerCannotSaveFrames
+        expr: max without (alert) (neurofed_alert{alert="NeuroFedWorkerCannotSaveFrames"})
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "Cannot save the camera's frames: {{ $labels.worker }}"
+          action: "Free space on the disk of the board's data folder, or make that folder writable."
+      - alert: NeuroFedWorkerLacksModel
+        expr: max without (alert) (neurofed_alert{alert="NeuroFedWorkerLacksModel"})
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "Does not have the model in use: {{ $labels.worker }}"
+          action: "`neurofed workers` shows the cause. Remove it, and restart the worker."
       - alert: NeuroFedMostAnswersUnknown
-        expr: neurofed_worker_unknown_answers_ratio > 1 / 6 + 4 / neurofed_worker_recent_answers and neurofed_worker_recent_answers >= 10
+        expr: max without (alert) (neurofed_alert{alert="NeuroFedMostAnswersUnknown"})
         for: 1m
         labels: {severity: warning}
         annotations:
           summary: "Many answers are unknown: {{ $labels.worker }}"
           action: "The scene has probably changed. Label some frames on the board, so that a run can learn them."
       - alert: NeuroFedWorkerMissesRounds
-        expr: neurofed_worker_missed_rounds >= 2
+        expr: max without (alert) (neurofed_alert{alert="NeuroFedWorkerMissesRounds"})
         labels: {severity: warning}
         annotations:
           summary: "Misses round after round: {{ $labels.worker }}"
           action: "Its log has the cause. The alert ends with its next update."
       - alert: NeuroFedStandingRunStalled
-        expr: neurofed_standing_run_stalled == 1
+        expr: max without (alert) (neurofed_alert{alert="NeuroFedStandingRunStalled"})
         for: 1m
         labels: {severity: critical}
         annotations:
           summary: "The standing run {{ $labels.run_id }} cannot train"
           action: "It continues by itself once the cause is gone."
       - alert: NeuroFedFolderLost
-        expr: neurofed_standing_run_folder_lost == 1
+        expr: max without (alert) (neurofed_alert{alert="NeuroFedFolderLost"})
         for: 1m
         labels: {severity: warning}
         annotations:
           summary: "The data folder of run {{ $labels.run_id }} is gone or empty: {{ $labels.worker }}"
           action: "Mount or restore the folder. The board's log names it."
       - alert: NeuroFedClassNotLearned
-        expr: neurofed_standing_run_class_unused == 1
+        expr: max without (alert) (neurofed_alert{alert="NeuroFedClassNotLearned"})
         for: 1m
         labels: {severity: warning}
         annotations:
           summary: "The run {{ $labels.run_id }} leaves out a new class: {{ $labels.class }}"
           action: "If the name is a mistake, rename the folder. Otherwise stop the run, and start one with `--new-classes`."
       - alert: NeuroFedRunWaits
-        expr: neurofed_run_missing_workers > 0
+        expr: max without (alert) (neurofed_alert{alert="NeuroFedRunWaits"})
         for: 1m
         labels: {severity: warning}
         annotations:
@@ -142,14 +153,14 @@ groups:
           summary: "A finished round is not safe on disk"
           action: "Look at the aggregator's log and at the disk of its runs."
       - alert: NeuroFedRunFailed
-        expr: neurofed_run_state{state="failed"} == 1
+        expr: max without (alert) (neurofed_alert{alert="NeuroFedRunFailed"})
         labels: {severity: warning}
         annotations:
           summary: "The run failed"
-          action: "Its reason is at the page and in `neurofed runs`; `neurofed resume` goes on from the last checkpoint."
+          action: "Its reason is at the page and in `neurofed runs`; `neurofed resume` goes on from the last checkpoint. A new run also ends this alert."
       - alert: NeuroFedDiskFilling
         expr: >-
-          neurofed_disk_free_bytes / neurofed_disk_size_bytes < 0.05
+          max without (alert) (neurofed_alert{alert="NeuroFedDiskFilling"})
           or predict_linear(neurofed_disk_free_bytes[1h], 4 * 3600) < 0
         for: 5m
         labels: {severity: warning}

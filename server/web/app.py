@@ -139,6 +139,9 @@ class _Handlers:
         self._inviter, self._estimator, self._exporter = inviter, Estimator(), ModelExporter()
         self._started_s = time.monotonic()
 
+    def _is_settled(self) -> bool:
+        return time.monotonic() - self._started_s > _REJOIN_S
+
     async def healthz(self, _: Request) -> Response:
         """Answer health checks."""
         return PlainTextResponse("ok\n")
@@ -148,7 +151,8 @@ class _Handlers:
         run_id = self._feeds.active()
         feed = await self._feeds.get(run_id) if run_id else None
         standing = await asyncio.to_thread(self._runs.assess_standing_runs)
-        body, media_type = exposition(feed, self._feeds, self._folder, request.headers.get("accept", ""), standing)
+        accept = request.headers.get("accept", "")
+        body, media_type = exposition(feed, self._feeds, self._folder, accept, standing, settled=self._is_settled())
         return Response(body, media_type=media_type)
 
     async def list_runs(self, _: Request) -> Response:
@@ -188,10 +192,9 @@ class _Handlers:
         """The workers with their processes and boards, the open invitations, and what needs care."""
         boards, run_id = self._feeds.boards(), self._feeds.active()
         run = (await self._feeds.get(run_id)).snapshot if run_id else None
-        settled = time.monotonic() - self._started_s > _REJOIN_S
         standing = await asyncio.to_thread(self._runs.assess_standing_runs)
         expiries = self._feeds.list_expiries()
-        active_alerts = find_alerts(boards, run, self._folder, standing, settled=settled, expiries=expiries)
+        active_alerts = find_alerts(boards, run, self._folder, standing, settled=self._is_settled(), expiries=expiries)
         models = [model_in_use_to_dict(model) for model in await asyncio.to_thread(self._runs.list_models_in_use)]
         invitations = list(map(invitation_to_dict, self._inviter.list_invitations()))
         answer = {"boards": boards, "invitations": invitations, "attention": active_alerts, "models": models}
@@ -290,7 +293,7 @@ class _Handlers:
         """Remove a worker that will not come back from the list."""
         name = request.path_params["name"]
         if not self._fleet.forget(name):
-            return JSONResponse({"error": f"no disconnected worker named {name!r}"}, 404)
+            return JSONResponse({"error": self._fleet.explain_not_forgotten(name)}, 404)
         return JSONResponse({"done": True})
 
     async def remove(self, request: Request) -> Response:

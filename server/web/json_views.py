@@ -190,6 +190,7 @@ def board_view(entry: WorkerEntry) -> JsonObject:
         "data_faults": [fault._asdict() for fault in find_data_faults(entry)],
         "serves": entry.serves,
         "serving_problem": entry.serving_problem,
+        "frames_problem": entry.frames_problem,
         "model_problem": entry.model_problem,
         "models": list_board_models(entry),
         "many_unknown": has_many_unknown(entry.activity.unknown, entry.activity.answers),

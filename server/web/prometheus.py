@@ -34,9 +34,10 @@ from neurofed.v1.control_pb2 import RunState
 from neurofed.v1.monitor_pb2 import Snapshot
 from server.runs.health import StandingRunHealth
 from server.runs.index import make_entry
-from server.web.attention import (
+from server.web.alert_rules import (
     cannot_predict,
     count_missing_workers,
+    evaluate_rules,
     find_missed_rounds,
     has_other_version,
     list_members,
@@ -51,7 +52,13 @@ _STATES: Final = tuple(run_state_name(state) for state in RunState.values() if s
 
 
 def exposition(
-    feed: Feed | None, feeds: Feeds, folder: Path, accept: str, standing: Sequence[StandingRunHealth] = ()
+    feed: Feed | None,
+    feeds: Feeds,
+    folder: Path,
+    accept: str,
+    standing: Sequence[StandingRunHealth] = (),
+    *,
+    settled: bool = True,
 ) -> tuple[bytes, str]:
     """The metrics as text.
 
@@ -61,20 +68,30 @@ def exposition(
         folder: folder that holds the runs, to measure the free disk space.
         accept: formats that the caller accepts.
         standing: the standing runs.
+        settled: see `evaluate_rules`.
 
     Returns:
         The text and its media type.
     """
     registry = CollectorRegistry()
-    registry.register(_RunCollector(feed, feeds, folder, standing))
+    registry.register(_RunCollector(feed, feeds, folder, standing, settled=settled))
     ProcessCollector(registry=registry)
     encode, media_type = choose_encoder(accept)
     return encode(registry), media_type
 
 
 class _RunCollector(Collector):
-    def __init__(self, feed: Feed | None, feeds: Feeds, folder: Path, standing: Sequence[StandingRunHealth]) -> None:
+    def __init__(
+        self,
+        feed: Feed | None,
+        feeds: Feeds,
+        folder: Path,
+        standing: Sequence[StandingRunHealth],
+        *,
+        settled: bool = True,
+    ) -> None:
         self._feed, self._feeds, self._folder, self._standing = feed, feeds, folder, standing
+        self._settled = settled
 
     def describe(self) -> list[Metric]:
         return []
@@ -85,8 +102,15 @@ class _RunCollector(Collector):
         yield gauge("disk_free_bytes", "Free space on the disk of the runs, measured.", disk.free_bytes)
         yield gauge("disk_size_bytes", "Size of the disk of the runs, measured.", disk.size_bytes)
         yield gauge("viewers", "Viewers of the web page.", self._feeds.viewers)
-        yield from certificate_metrics(self._feeds.list_expiries())
+        expiries = self._feeds.list_expiries()
+        yield from certificate_metrics(expiries)
         boards, active = list_members(self._feeds.boards()), self._feed.snapshot if self._feed else None
+        alerts = gauge("alert", "Present while the page shows an alert. More labels name its subject.", (), ("alert",))
+        for one in evaluate_rules(
+            boards, active, self._folder, self._standing, settled=self._settled, expiries=expiries
+        ):
+            alerts.add_sample(alerts.name, {"alert": one.alert, **one.labels}, one.value)
+        yield alerts
         yield from _board_metrics(boards)
         yield from _activity_metrics(boards)
         yield from _worker_fault_metrics(boards, active, self._standing)

@@ -52,7 +52,9 @@ def test_every_alert_says_what_to_do() -> None:
 
 @pytest.mark.slow
 def test_every_alert_is_tested() -> None:
-    alerts = {rule["alert"] for rule in yaml.safe_load((FOLDER / "alerts.yml").read_text())["groups"][0]["rules"]}
+    """Those that only pass on `neurofed_alert` are compared with the page, in test_attention.py."""
+    rules = yaml.safe_load((FOLDER / "alerts.yml").read_text())["groups"][0]["rules"]
+    alerts = {rule["alert"] for rule in rules if _asked(rule["expr"]) != {"neurofed_alert"}}
     tests = yaml.safe_load((FOLDER / "tests.yml").read_text())["tests"]
     assert alerts == {case["alertname"] for test in tests for case in test.get("alert_rule_test", ())}
 

@@ -5,7 +5,7 @@ from neurofed.options import spec
 from neurofed.options.earlier_presets import is_earlier_default_timeout
 from neurofed.report.lines import SnapshotChanges
 from neurofed.v1.monitor_pb2 import Event, Snapshot
-from server.web.attention import count_missing_workers
+from server.web.alert_rules import count_missing_workers
 from server.web.json_views import run_view
 
 

@@ -2,12 +2,18 @@
 
 from __future__ import annotations
 
+import asyncio
+import json
+import subprocess
 import time
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
 import yaml
+from support.common import need_program
+from support.web import new_run
 
 from neurofed.revision import version
 from neurofed.v1 import control_pb2 as c
@@ -15,6 +21,8 @@ from neurofed.v1 import monitor_pb2 as m
 from server.runs.health import StandingRunHealth
 from server.web.attention import ALERTS_FILE, find_alerts, load_alerts
 from server.web.json_views import board_view
+from server.web.live_run import Feed
+from server.web.prometheus import exposition
 
 
 def board(name: str = "a", **facts: Any) -> dict[str, Any]:
@@ -48,6 +56,9 @@ def test_nothing_when_all_is_well(tmp_path: Path) -> None:
     ("facts", "expected"),
     [
         ({"state": m.WORKER_STATE_LOST, "heartbeat_age_s": 20}, "Not connected: a"),
+        ({"state": m.WORKER_STATE_LOST, "heartbeat_age_s": 601, "leaving": True}, "Not connected: a"),
+        ({"frames_problem": "No space left on device"}, "Cannot save the camera's frames: a"),
+        ({"model_problem": "it is too old"}, "Does not have the model in use: a"),
         ({"quarantined": "it sent nonsense"}, "In quarantine: a"),
         ({"temperature_c": 85}, "Too hot: a"),
         ({"resting": True}, "Too hot: a"),
@@ -63,11 +74,11 @@ def test_a_board_that_needs_care(tmp_path: Path, facts: dict[str, Any], expected
 
 
 def test_builds_of_one_commit_are_one_version(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("server.web.attention.version", lambda: "0.2.0.dev0+g0123456789ab")
-    monkeypatch.setattr("server.web.attention.commit", lambda: "0123456789ab")
+    monkeypatch.setattr("server.web.alert_rules.version", lambda: "0.2.0.dev0+g0123456789ab")
+    monkeypatch.setattr("server.web.alert_rules.commit", lambda: "0123456789ab")
     assert summaries(tmp_path, board(version="0.2.0.dev440+g0123456789ab")) == []
     assert len(summaries(tmp_path, board(version="0.2.0.dev440+gfedcba987654"))) == 1
-    monkeypatch.setattr("server.web.attention.commit", lambda: "")
+    monkeypatch.setattr("server.web.alert_rules.commit", lambda: "")
     assert len(summaries(tmp_path, board(version="0.2.0.dev440"))) == 1
 
 
@@ -110,3 +121,55 @@ def test_standing_runs_need_care_beside_a_later_run(tmp_path: Path) -> None:
         ("The data folder of run yard is gone or empty: a", ""),
         ("The run yard leaves out a new class: \\1, horse", ""),
     ]
+
+
+TROUBLE = {
+    "temperature_c": 90,
+    "version": "0.0.1",
+    "storage": {"size_bytes": 1 << 30, "data_names": ["own"]},
+    "activity": {"answers": 10, "unknown": 9},
+    **dict.fromkeys(("serving_problem", "frames_problem", "model_problem"), "broken"),
+}
+
+
+def test_an_alert_does_not_outlast_its_subject(tmp_path: Path) -> None:
+    gone = {"state": m.WORKER_STATE_LOST, "heartbeat_age_s": 9999, "leaving": True, **TROUBLE}
+    assert summaries(tmp_path, board(**gone)) == ["Not connected: a"]
+    assert summaries(tmp_path, board(**gone, drained=True)) == []
+    assert summaries(tmp_path, board(quarantined="x"), run=m.Snapshot(state=c.RUN_STATE_COMPLETED)) == []
+
+
+@pytest.mark.slow
+def test_prometheus_fires_the_alerts_of_the_page_and_clears_them(tmp_path: Path) -> None:
+    need_program("promtool")
+    absent = {"state": m.WORKER_STATE_LOST, "heartbeat_age_s": 99}
+    boards = [board(**TROUBLE, quarantined="x"), board("lost", **absent), board("away", **absent, leaving=True)]
+    missed = m.RoundView(updates=1, workers=[m.WorkerRound(name="a", state=m.WORKER_STATE_FAILED)])
+    standing = [StandingRunHealth(m.Snapshot(run_id="yard", rounds=[missed] * 2), "no space", ["a"], ["horse"])]
+    feeds = SimpleNamespace(boards=lambda: boards, list_expiries=list, viewers=0)
+    rules = yaml.safe_load(ALERTS_FILE.read_text())["groups"][0]["rules"]
+    shared = {rule["alert"] for rule in rules if rule["expr"].endswith(f'alert="{rule["alert"]}"}})')}
+    run = new_run(tmp_path)
+    run.log.close()
+
+    async def observe(state: int) -> tuple[list[dict[str, Any]], str]:
+        feed = Feed(run, list)
+        feed.snapshot.MergeFrom(m.Snapshot(state=state, spec=c.RunSpec(workers=9), updated_unix_s=1))
+        text = exposition(feed, feeds, tmp_path, "", standing)[0].decode()
+        feed.close()
+        return find_alerts(boards, feed.snapshot, tmp_path, standing), text
+
+    tests, seen = [], set()
+    for state in (c.RUN_STATE_RUNNING, c.RUN_STATE_WAITING, c.RUN_STATE_FAILED):
+        page, text = asyncio.run(observe(state))
+        seen |= {entry["alert"] for entry in page}
+        samples = [line.rsplit(" ", 1) for line in text.splitlines() if line.startswith("neurofed_alert")]
+        series = [{"series": name, "values": f"{float(value):f}x6 stale"} for name, value in samples]
+        firing = [{"labels": f'{{alertname="{entry["alert"]}"}}', "value": 1} for entry in page]
+        query = 'count by (alertname) (ALERTS{alertstate="firing"})'
+        checks = [{"expr": query, "eval_time": at, "exp_samples": found} for at, found in (("6m", firing), ("8m", []))]
+        tests.append({"interval": "1m", "input_series": series, "promql_expr_test": checks})
+    assert seen == shared
+    (path := tmp_path / "test.yml").write_text(json.dumps({"rule_files": [str(ALERTS_FILE)], "tests": tests}))
+    done = subprocess.run(["promtool", "test", "rules", path], capture_output=True, text=True, check=False)
+    assert done.returncode == 0, done.stdout + done.stderr
