@@ -177,14 +177,14 @@ class AggregatorClient:
             self._control.ForgetWorker(control_pb2.ForgetWorkerRequest(name=name), timeout=_CALL_TIMEOUT_S)
 
     def invite(self, name: str, **options: str) -> control_pb2.InviteBoardResponse:
-        """The line that installs a worker on a board; with an empty name, the line that upgrades installed boards.
+        """The invitation that installs a worker on a board; with an empty name, the one that upgrades installed boards.
 
         Args:
             name: the name of the new worker.
             **options: `data`, `extra`, `serve`, `camera`, `page`, `uses` and `hours`, as text.
         """
         request = control_pb2.InviteBoardRequest(name=name, options=options)
-        with self._require_new_aggregator("lines for boards"):
+        with self._require_new_aggregator("invitations for boards"):
             response: control_pb2.InviteBoardResponse = self._control.InviteBoard(request, timeout=_SLOW_CALL_TIMEOUT_S)
         return response
 

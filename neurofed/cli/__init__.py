@@ -38,7 +38,7 @@ _COMMAND_SECTIONS: dict[str, dict[str, tuple[str, str]]] = {
         "stop": ("neurofed.cli.aggregator", "Stop a run and keep its model."),
     },
     "Run a worker on an edge board": {
-        "invite": ("neurofed.cli.invite", "Print the line that adds a board, or upgrades one."),
+        "invite": ("neurofed.cli.invite", "Print an invitation, which adds or upgrades a board."),
         "worker": ("neurofed.cli.serve", "Start a worker: worker join HOST:PORT."),
         "provision": ("neurofed.cli.provision", "Create certificates and join tokens for a federation."),
         "use": ("neurofed.cli.predict.use", "Show, choose or pin the model that the boards predict with."),

@@ -1,4 +1,4 @@
-"""`neurofed invite`: the line that adds a board, or upgrades one."""
+"""`neurofed invite`: the invitation that adds a board, or upgrades one."""
 
 from __future__ import annotations
 
@@ -20,9 +20,9 @@ from neurofed.security.options import Security
 @click.option("--serve", default="", metavar="PORT", help="Port at which the board answers predictions.")
 @click.option("--camera", default="", metavar="ADDRESS|FILE", help="The board's camera, or a file with its address.")
 @click.option("--page", default="", metavar="PORT", help="Port of the board's page, which labels the camera's frames.")
-@click.option("--uses", default="", metavar="N", help="Number of boards that can use the line. Default: 1.")
-@click.option("--hours", default="", metavar="N", help="Hours until the line expires, at most 720. Default: 24.")
-@click.option("--upgrade", is_flag=True, help="Print the line that upgrades installed boards, in place of NAME.")
+@click.option("--uses", default="", metavar="N", help="Number of boards that can use the invitation. Default: 1.")
+@click.option("--hours", default="", metavar="N", help="Hours until the invitation expires, at most 720. Default: 24.")
+@click.option("--upgrade", is_flag=True, help="Print the invitation that upgrades installed boards, in place of NAME.")
 @address_option
 @security_options
 @json_option
@@ -37,16 +37,16 @@ def invite(
     as_json: bool,
     **options: str,
 ) -> None:
-    """Print the line that installs the worker NAME on a board. By default it works once, within 24 hours.
+    """Print an invitation: the command that installs the worker NAME on a board.
 
-    With --uses, the boards are named after their hosts, and NAME only names the invitation. The line downloads the
-    installer from the aggregator, checks its digest, and runs it as root. Further options of the installer can be
-    added at its end. `neurofed workers` lists and withdraws invitations.
+    By default it works once, within 24 hours. With --uses, the boards are named after their hosts, and NAME only names
+    the invitation. The command downloads the installer from the aggregator, checks its digest, and runs it as root.
+    Further options of the installer can be added at its end. `neurofed workers` lists and withdraws invitations.
     """
     if bool(name) == upgrade:
         raise click.UsageError("give either the NAME of a new board, such as board-1, or --upgrade")
     if len(data) > 1:
-        raise click.UsageError(f"--data was given {len(data)} times: give one, and add the others to the printed line")
+        raise click.UsageError(f"--data was given {len(data)} times: give one, and add the others to the invitation")
     if upgrade:
         warn_of_options("data", "extras", *options, reason="with --upgrade")
     options["data"] = "".join(data)

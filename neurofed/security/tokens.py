@@ -74,7 +74,7 @@ class TokenRecord:
 
     Attributes:
         token_hash: the hash of its secret.
-        name: name of its worker. With several uses, it only names the token. Empty for a line that upgrades boards.
+        name: name of its worker. With several uses, it only names the token. Empty for an upgrade of boards.
         expires: time when it expires.
         uses: how many workers can enrol with it.
         holders: the names of those that have, by the fingerprint of their key.

@@ -1132,7 +1132,7 @@ Global___UnpinModelResponse: _TypeAlias = UnpinModelResponse  # noqa: Y015
 
 @_typing.final
 class InviteBoardRequest(_message.Message):
-    """InviteBoardRequest asks for the line of a board."""
+    """InviteBoardRequest asks for the invitation of a board."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -1159,13 +1159,13 @@ class InviteBoardRequest(_message.Message):
     NAME_FIELD_NUMBER: _builtins.int
     OPTIONS_FIELD_NUMBER: _builtins.int
     name: _builtins.str
-    """name is that of the new worker. With several uses, it only names the invitation. Empty asks for the line that
+    """name is that of the new worker. With several uses, it only names the invitation. Empty asks for one that
     upgrades installed boards.
     """
     @_builtins.property
     def options(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]:
         """options say what the new board does: `data`, `extra`, `serve`, `camera` and `page`; and for how many boards and how
-        long the line works: `uses` and `hours`.
+        long the invitation works: `uses` and `hours`.
         """
 
     def __init__(
@@ -1217,7 +1217,7 @@ class InviteBoardResponse(_message.Message):
     STEPS_FIELD_NUMBER: _builtins.int
     PROBLEM_FIELD_NUMBER: _builtins.int
     problem: _builtins.str
-    """problem says what to change before a line can install a board. It is empty if one can."""
+    """problem says what to change before an invitation can install a board. It is empty if one can."""
     @_builtins.property
     def steps(self) -> _containers.RepeatedCompositeFieldContainer[Global___JoinStep]:
         """steps are the commands, in their order."""

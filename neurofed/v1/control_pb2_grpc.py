@@ -188,7 +188,7 @@ class ControlServiceServicer:
         raise NotImplementedError('Method not implemented!')
 
     def InviteBoard(self, request, context):
-        """InviteBoard makes the line that installs a worker on a board, or upgrades one. INVALID_ARGUMENT: an option is
+        """InviteBoard makes the invitation that installs a board, or upgrades one. INVALID_ARGUMENT: an option is
         wrong, or a connected worker has the name.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)

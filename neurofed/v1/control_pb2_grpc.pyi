@@ -65,7 +65,7 @@ class ControlServiceStub:
     worker, or it is connected or has a task.
     """
     InviteBoard: _grpc.UnaryUnaryMultiCallable[_control_pb2.InviteBoardRequest, _control_pb2.InviteBoardResponse]
-    """InviteBoard makes the line that installs a worker on a board, or upgrades one. INVALID_ARGUMENT: an option is
+    """InviteBoard makes the invitation that installs a board, or upgrades one. INVALID_ARGUMENT: an option is
     wrong, or a connected worker has the name.
     """
     WithdrawInvitation: _grpc.UnaryUnaryMultiCallable[_control_pb2.WithdrawInvitationRequest, _control_pb2.WithdrawInvitationResponse]
@@ -124,7 +124,7 @@ class ControlServiceAsyncStub(ControlServiceStub):
     worker, or it is connected or has a task.
     """
     InviteBoard: _aio.UnaryUnaryMultiCallable[_control_pb2.InviteBoardRequest, _control_pb2.InviteBoardResponse]  # type: ignore[assignment]
-    """InviteBoard makes the line that installs a worker on a board, or upgrades one. INVALID_ARGUMENT: an option is
+    """InviteBoard makes the invitation that installs a board, or upgrades one. INVALID_ARGUMENT: an option is
     wrong, or a connected worker has the name.
     """
     WithdrawInvitation: _aio.UnaryUnaryMultiCallable[_control_pb2.WithdrawInvitationRequest, _control_pb2.WithdrawInvitationResponse]  # type: ignore[assignment]
@@ -234,7 +234,7 @@ class ControlServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _control_pb2.InviteBoardRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_control_pb2.InviteBoardResponse, _abc.Awaitable[_control_pb2.InviteBoardResponse]]:
-        """InviteBoard makes the line that installs a worker on a board, or upgrades one. INVALID_ARGUMENT: an option is
+        """InviteBoard makes the invitation that installs a board, or upgrades one. INVALID_ARGUMENT: an option is
         wrong, or a connected worker has the name.
         """
 

@@ -228,7 +228,7 @@ Global___ListWorkersResponse: _TypeAlias = ListWorkersResponse  # noqa: Y015
 
 @_typing.final
 class InvitationEntry(_message.Message):
-    """InvitationEntry describes the line of a board, or a join token. It has no secret."""
+    """InvitationEntry describes the invitation of a board, or a join token. It has no secret."""
 
     DESCRIPTOR: _descriptor.Descriptor
 

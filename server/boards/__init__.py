@@ -1,1 +1,1 @@
-"""How a board joins: its line, the installer that the line downloads, and the ports that are open for it."""
+"""How a board joins: its invitation, the installer that it downloads, and the ports that are open for it."""

@@ -1,6 +1,6 @@
 """The port at which a board downloads its installer.
 
-It has no TLS, because the board knows no certificate yet: the digest in the board's line protects the file. It is no
+It has no TLS, because the board knows no certificate yet: the digest in the invitation protects the file. It is no
 uvicorn server, because wget shows only the status line of a refusal, and uvicorn cannot put a reason there.
 """
 
@@ -72,20 +72,20 @@ class DownloadServer:
         registrar = self._registry.registrar
         record = registrar.tokens.find(token_hash)
         if record is None or not record.installer_sha256:
-            raise _RefusalError("404 This aggregator does not know the line. Make a new one")
+            raise _RefusalError("404 This aggregator does not know the invitation. Make a new one")
         if record.is_spent:
-            raise _RefusalError(f"410 The token of this line was already used{describe_uses(record)}. Make a new line")
+            raise _RefusalError(f"410 This invitation was already used{describe_uses(record)}. Make a new one")
         if record.has_expired:
-            raise _RefusalError("410 This line has expired. Make a new one")
+            raise _RefusalError("410 This invitation has expired. Make a new one")
         if record.serial in self._registry.revoked:
-            raise _RefusalError("410 This line was withdrawn, or replaced by a newer one")
+            raise _RefusalError("410 This invitation was withdrawn, or replaced by a newer one")
         try:
             installer = build_installer(registrar.read_authority(), record.arguments)
         except CredentialsError as error:
             _LOG.error("%s", error)
             raise _RefusalError("500 The aggregator cannot enrol boards. See its log") from None
         if installer.sha256 != record.installer_sha256:
-            raise _RefusalError("410 The aggregator was updated after this line was made. Make a new line")
+            raise _RefusalError("410 The aggregator was updated after this invitation was made. Make a new one")
         return installer
 
 

@@ -1,8 +1,8 @@
 """The installer that a board downloads: a shell script, followed by an archive of this aggregator's source.
 
-The script unpacks the archive and runs its `deploy/edge/install.sh` with the options of one line. That builds NeuroFed
-for the board's own Python and processor. Equal sources give equal bytes, so the digest in a board's line outlasts a
-restart of the aggregator.
+The script unpacks the archive and runs its `deploy/edge/install.sh` with the options of an invitation. That builds
+NeuroFed for the board's own Python and processor. Equal sources give equal bytes, so the digest in an invitation
+outlasts a restart of the aggregator.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ _SCRIPT = """#!/bin/sh
 set -eu
 if [ "$(id -u)" != 0 ] && [ "${1:-}" != --check ]; then
   if ! command -v sudo >/dev/null; then
-    echo "install.sh: expected root or sudo, got the user $(id -un) and no sudo: paste the line as root" >&2
+    echo "install.sh: expected root or sudo, got the user $(id -un) and no sudo: paste the command as root" >&2
     exit 60
   fi
   proxies=$(env | grep -iE '^(https?|no)_proxy=' | cut -d = -f 1 | paste -sd , -) # sudo would drop them

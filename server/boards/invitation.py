@@ -1,4 +1,4 @@
-"""The line that an operator pastes on a board, to install a worker or to upgrade one."""
+"""The invitation that an operator pastes on a board, to install a worker or to upgrade one."""
 
 from __future__ import annotations
 
@@ -28,14 +28,14 @@ _UNREACHABLE = "Boards cannot reach this aggregator yet."
 
 @dataclass(frozen=True, slots=True)
 class BoardInviter:
-    """Makes the lines for boards. Its answers have the commands that work, and else what to change.
+    """Makes the invitations for boards. Its answers have the commands that work, and else what to change.
 
     Attributes:
         listen: `HOST:PORT` of the aggregator's main port.
         public: its option --public-address.
         credentials: its certificate; None without TLS.
         ports: its ports for new boards; None without TLS.
-        page_makes_tokens: whether operators of the web page get lines. Else they get the command that makes one.
+        page_makes_tokens: whether operators of the web page get invitations. Else they get the command that makes one.
         insecure: whether other machines may join without TLS.
         page_has_logins: whether the web page knows who its operators are. Else they cannot remove boards.
     """
@@ -49,7 +49,7 @@ class BoardInviter:
     page_has_logins: bool = False
 
     async def invite(self, name: str, board: BoardOptions, *, for_page: bool = False) -> InviteBoardResponse:
-        """The line with which a new board joins.
+        """The invitation with which a new board joins.
 
         Args:
             name: the name of its worker. With several uses, it only names the invitation.
@@ -66,7 +66,7 @@ class BoardInviter:
         return await self._answer(name, board, for_page=for_page)
 
     async def invite_upgrade(self, hours: str = "", *, for_page: bool = False) -> InviteBoardResponse:
-        """The line that upgrades any installed board to this aggregator's version. It has no secret."""
+        """The invitation that upgrades any installed board to this aggregator's version. It has no secret."""
         return await self._answer("", BoardOptions.parse({"hours": hours}), for_page=for_page)
 
     def list_invitations(self) -> list[InvitationEntry]:
@@ -104,7 +104,7 @@ class BoardInviter:
         hours, uses = int(board.hours or TOKEN_HOURS), int(board.uses or 1)
         remarks = _describe_replaced(ports.registry, name, uses)
         host, port = split_address(address)
-        # The download has no TLS, and a query may have a password. So such an address stays in the line
+        # The download has no TLS, and a query may have a password. So such an address stays in the invitation
         served = board._replace(camera="") if "?" in board.camera else board
 
         def find_enrol_port() -> int:
@@ -121,18 +121,18 @@ class BoardInviter:
             return [*arguments, *served.list_arguments()]
 
         token, installer = await ports.admit(name, timedelta(hours=hours), uses, list_arguments)
-        _LOG.info("an operator made a line for %s", name or "an upgrade")
+        _LOG.info("an operator made an invitation for %s", name or "an upgrade")
         url = f"http://{join_address(host, find_enrol_port() + 1)}/{hash_secret(token.secret)}"
         download = f'f=$(mktemp) && wget -nv -O "$f" {shlex.quote(url)} && echo "{installer.sha256}  $f" | sha256sum -c'
         lifetime = f"{hours} hours" if hours != 1 else "an hour"
         if not name:
-            words = f"Paste this line on each board to upgrade it. It works for {lifetime}"
+            words = f"Paste this command on each board to upgrade it. It works for {lifetime}"
             return JoinStep(words=words, command=f'{download} && sh "$f"')
         if uses > 1:
-            words = f"Paste this line on up to {uses} boards, within {lifetime}. Each is named after its host"
+            words = f"Paste this command on up to {uses} boards, within {lifetime}. Each is named after its host"
             install = f'echo :{token.secret} | sh "$f"'
         else:
-            words = f"Paste this line on the board. It works once, within {lifetime}"
+            words = f"Paste this command on the board. It works once, within {lifetime}"
             install = f'echo {name}:{token.secret} | sh "$f"'
         if served != board:
             install += f" --camera {shlex.quote(board.camera)}"
@@ -147,7 +147,7 @@ class BoardInviter:
         if self.insecure and not is_loopback(host):
             words = "On a board where NeuroFed is installed, start a worker"
             command += " --insecure"
-            problem = f"A line that installs a board needs TLS. {TLS_ADVICE}"
+            problem = f"An invitation that installs a board needs TLS. {TLS_ADVICE}"
         else:
             words = "Until then, start a worker on this machine"
             problem = f"{_UNREACHABLE} {TLS_ADVICE}"
@@ -163,12 +163,12 @@ class BoardInviter:
 def find_name_problem(fleet: FleetService, name: str) -> str:
     """Why a new board cannot have a name; empty if it can."""
     if any(worker.name == name and worker.connected for worker in fleet.roster()):
-        return f"a worker named {name!r} is already connected; choose another name, or ask for the line that upgrades"
+        return f"a worker named {name!r} is already connected; choose another name, or upgrade that board"
     return ""
 
 
 def _describe_replaced(registry: BoardRegistry, name: str, uses: int) -> list[str]:
-    """Sentences on what a new line takes the place of.
+    """Sentences on what a new invitation takes the place of.
 
     Raises:
         ConfigError: if an invitation for several boards would have the name of a board.
@@ -177,9 +177,9 @@ def _describe_replaced(registry: BoardRegistry, name: str, uses: int) -> list[st
     if registry.has_board(name):
         if uses > 1:
             raise ConfigError(f"a board has the name {name!r}; give the invitation another one, such as hall")
-        remarks.append(f"A board has the name {name} already. It is removed when this line is used.")
+        remarks.append(f"A board has the name {name} already. It is removed when this invitation is used.")
     if registry.find_invitations(name):
-        remarks.append(f"The earlier line for {name} does not work any more.")
+        remarks.append(f"The earlier invitation for {name} does not work any more.")
     return remarks
 
 
@@ -190,5 +190,5 @@ def _make_operator_step(address: str, name: str, board: BoardOptions) -> JoinSte
         more = [word for option, value in given.items() if value for word in (f"--{option}", value)]
         extras = ["--extras", board.extras or "none"]
         arguments = shlex.join([name, *extras, *board._replace(page="").list_arguments(), *more])
-    words = "This page may not make join tokens. Where the operator's certificate is, this prints the board's line"
+    words = "This page may not make join tokens. Where the operator's certificate is, this prints the invitation"
     return JoinStep(words=words, command=f"neurofed invite {arguments} --address {address} --tls-dir pki/operator")

@@ -1,4 +1,4 @@
-"""What a new board does: the options that an operator gives for its line."""
+"""What a new board does: the options that an operator gives for its invitation."""
 
 from __future__ import annotations
 
@@ -27,8 +27,8 @@ class BoardOptions(NamedTuple):
         serve: its port for predictions.
         camera: the address of its camera, without a password, or the path of a file with the address.
         page: the port of its page, on all of its interfaces.
-        uses: how many boards can use the line; empty means one.
-        hours: how long the line works; empty means `TOKEN_HOURS`.
+        uses: how many boards can use the invitation; empty means one.
+        hours: how long the invitation works; empty means `TOKEN_HOURS`.
     """
 
     data: str = ""

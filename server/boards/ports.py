@@ -56,7 +56,7 @@ class BoardPorts:
             try:
                 await self._open()
             except NeuroFedError as error:
-                _LOG.error("the lines for boards do not work: %s", error)
+                _LOG.error("the invitations for boards do not work: %s", error)
 
     async def admit(
         self, name: str, lifetime: timedelta, uses: int = 1, list_arguments: Callable[[], Sequence[str]] = tuple
@@ -140,8 +140,8 @@ class BoardPorts:
 
     def _find_time_left_s(self) -> float:
         now = datetime.now(UTC)
-        lines = (record for record in self._registrar.tokens.list_records() if record.installer_sha256)
-        end = max((line.expires for line in lines), default=now)
+        invitations = (record for record in self._registrar.tokens.list_records() if record.installer_sha256)
+        end = max((invitation.expires for invitation in invitations), default=now)
         return (end - now).total_seconds()
 
     def _close_downloads(self) -> None:

@@ -23,7 +23,7 @@ _LOG = logging.getLogger(__name__)
 
 @dataclass(frozen=True, slots=True)
 class _Contact:
-    """The last request with a line: where it came from, when on the monotonic clock, and why it was refused."""
+    """The last request with an invitation: where it came from, when on the monotonic clock, and why it was refused."""
 
     address: str
     time_s: float
@@ -55,7 +55,7 @@ class BoardRegistry:
             self._contacts[token_hash] = _Contact(address, time.monotonic(), error)
 
     def enrol(self, secret: str, name: str, key: PublicKey, fingerprint: str) -> x509.Certificate:
-        """Exchange a token for a certificate. A board that joins by a line replaces an earlier one with its name.
+        """Exchange a token for a certificate. An invited board replaces an earlier one with its name.
 
         Raises:
             TokenError: if the token is not valid.
@@ -108,7 +108,7 @@ class BoardRegistry:
         words = f"{name} is removed. To delete its key and caches, run on it: sudo /opt/neurofed/install.sh --uninstall"
         for record in self.registrar.tokens.list_records():
             if name in record.holders.values() and record.is_open(self.revoked):
-                words += f"\nIts line is still valid for other boards. To end that, withdraw {record.name}."
+                words += f"\nIts invitation is still valid for other boards. To end that, withdraw {record.name}."
         return words
 
     def revoke_tokens(self, records: list[TokenRecord]) -> None:

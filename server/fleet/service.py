@@ -271,8 +271,9 @@ class FleetService(FleetServiceServicer):
             if known.last_seen_s != heard_s:
                 taken = f"a worker named {known.name!r} is already connected"
                 remedy = (
-                    "each board needs a certificate of its own, also after a copy of an SD card: paste a line of "
-                    "`neurofed invite NEW_NAME` on the second board, or start it with a --token-file for a new name"
+                    "each board needs a certificate of its own, also after a copy of an SD card: paste the "
+                    "invitation of `neurofed invite NEW_NAME` on the second board, or start it with a --token-file for "
+                    "a new name"
                     if read_caller_certificate(context)
                     else "choose another --name"
                 )

@@ -215,7 +215,7 @@ class ControlService(ControlServiceServicer):
     async def InviteBoard(  # noqa: N802
         self, request: control_pb2.InviteBoardRequest, context: Context
     ) -> control_pb2.InviteBoardResponse:
-        """Make the line for a board."""
+        """Make the invitation for a board."""
         try:
             inviter = self._require_inviter()
             if not request.name:

@@ -64,7 +64,7 @@ def build_app(
         fleet: the workers.
         feeds: the live views of the runs.
         folder: folder that holds the runs.
-        inviter: makes the lines for boards.
+        inviter: makes the invitations for boards.
     """
     handlers = _Handlers(runs, fleet, feeds, folder, inviter)
     routes = [
@@ -307,7 +307,7 @@ class _Handlers:
         return JSONResponse({"done": True, "words": words})
 
     async def invite(self, request: Request) -> Response:
-        """The line with which a new board joins."""
+        """The invitation with which a new board joins."""
         name = request.path_params["name"]
         if problem := find_name_problem(self._fleet, name):
             return JSONResponse({"error": problem}, 409)
@@ -315,7 +315,7 @@ class _Handlers:
         return _format_invitation(await self._inviter.invite(name, options, for_page=True))
 
     async def invite_upgrade(self, _: Request) -> Response:
-        """The line that upgrades installed boards."""
+        """The invitation that upgrades installed boards."""
         return _format_invitation(await self._inviter.invite_upgrade(for_page=True))
 
 

@@ -66,7 +66,7 @@ class WebServer:
             runs: the runs.
             fleet: the workers.
             folder: folder that holds the runs.
-            inviter: makes the lines for boards.
+            inviter: makes the invitations for boards.
         """
         self._feeds = Feeds(runs, fleet)
         gate = AccessControl(

@@ -143,7 +143,7 @@ def test_a_line_that_cannot_work_any_more_says_why_before_anything_runs(pki, tmp
 
         replaced, line = await make_line(inviter), await make_line(inviter)
         assert "replaced by a newer one" in await refuse(replaced, "replaced")
-        assert "does not know the line" in await refuse(line.replace(f":{port + 2}/", f":{port + 2}/0"), "path")
+        assert "does not know the invitation" in await refuse(line.replace(f":{port + 2}/", f":{port + 2}/0"), "path")
         with monkeypatch.context() as patch:
             patch.setattr("server.boards.invitation.TOKEN_HOURS", -1)
             assert "has expired" in await refuse(await make_line(inviter), "expired")
