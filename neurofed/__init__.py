@@ -12,11 +12,15 @@ enlarges images. Every error is one of `neurofed.errors`.
 
 from __future__ import annotations
 
+import os as _os
 from importlib import import_module
 from typing import TYPE_CHECKING
 
 import neurofed.moved as _moved  # noqa: F401 (old import paths)
 from neurofed.version import __version__
+
+# gRPC's own resolver bypasses the system's, so it misses names such as laptop.local. gRPC reads this at its import
+_os.environ.setdefault("GRPC_DNS_RESOLVER", "native")
 
 __all__ = [
     "Meter",

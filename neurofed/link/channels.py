@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import errno
-import os
 import re
 import socket
 from collections.abc import Mapping, Sequence
@@ -18,9 +17,6 @@ from neurofed.link.proxy import describe_route, find_proxy
 
 if TYPE_CHECKING:
     from neurofed.security.credentials import Credentials
-
-# gRPC's own resolver bypasses the system's, so it misses names such as laptop.local. No option of a channel selects it
-os.environ.setdefault("GRPC_DNS_RESOLVER", "native")
 
 MAX_MESSAGE_BYTES = 8 << 20
 """Largest message: above the largest frame (a chunk of 1 MiB, or a manifest), but too small to exhaust memory."""

@@ -5,6 +5,8 @@ from __future__ import annotations
 import asyncio
 import logging
 import socket
+import subprocess
+import sys
 from collections.abc import Iterator
 from datetime import timedelta
 from pathlib import Path
@@ -99,3 +101,9 @@ def test_enrolment_waits_for_an_aggregator_that_does_not_answer(
     with caplog.at_level(logging.INFO), pytest.raises(UnreachableError):
         EnrolmentClient(silent, token, tmp_path / "tls").prepare(give_up_after_s=0.5)
     assert "trying again" in caplog.text
+
+
+def test_the_systems_resolver_is_chosen_before_grpc_is_imported(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.delenv("GRPC_DNS_RESOLVER")
+    program = "import neurofed, os, sys; print(os.environ['GRPC_DNS_RESOLVER'], 'grpc' in sys.modules)"
+    assert subprocess.check_output([sys.executable, "-c", program], text=True) == "native False\n"
