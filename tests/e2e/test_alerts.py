@@ -8,9 +8,12 @@ import subprocess
 import threading
 
 import pytest
+from click.testing import CliRunner
 from support.common import need_program
 from support.docker import ROOT
 from support.testbed.processes import free_port
+
+from neurofed.cli import cli
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow]
 
@@ -34,7 +37,7 @@ def webhook():
         server.shutdown()
 
 
-def test_a_lost_board_reaches_the_webhook(federation, webhook, tmp_path):
+def test_a_lost_board_reaches_the_webhook_and_can_be_forgotten(federation, webhook, tmp_path):
     need_program("prometheus")
     need_program("prometheus-alertmanager")
     (url, received), page, alerts = webhook, f"127.0.0.1:{free_port()}", f"127.0.0.1:{free_port()}"
@@ -43,6 +46,8 @@ def test_a_lost_board_reaches_the_webhook(federation, webhook, tmp_path):
         "worker", "join", federation.address.splitlines()[0], "--name", "attic", "--state-dir", "state"
     )
     federation.wait_for_join(board)
+    forget = ["workers", "--forget", "attic", "--json", "--address", federation.address.splitlines()[0]]
+    assert "stop or drain it first" in str(CliRunner().invoke(cli, forget).exception)
     board.kill()
 
     settings = (MONITORING / "prometheus.yml").read_text().replace("127.0.0.1:8080", page)
@@ -70,3 +75,4 @@ def test_a_lost_board_reaches_the_webhook(federation, webhook, tmp_path):
             program.wait()
     assert (path, message["status"]) == ("/it's?a=1&b=", "firing")
     assert message["commonAnnotations"]["summary"] == "Not connected: attic"
+    assert CliRunner().invoke(cli, forget).stdout == "[]\n"

@@ -10,6 +10,7 @@ import shutil
 import subprocess
 import sys
 from collections.abc import AsyncIterator, Awaitable, Callable
+from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Any
@@ -22,6 +23,7 @@ from support.testbed.processes import free_port
 
 from neurofed.doctor import link as doctor
 from neurofed.errors import AccessError, ConfigError, CredentialsError, StorageError, UntrustedError
+from neurofed.events.summary import worker_condition
 from neurofed.health import require_serving
 from neurofed.link import channels
 from neurofed.link.enrolment import EnrolmentClient
@@ -37,7 +39,7 @@ from neurofed.v1.fleet_pb2 import RenewCertificateRequest
 from neurofed.v1.fleet_pb2_grpc import FleetServiceStub
 from server.access import AggregatorPorts
 from server.boards.ports import BoardPorts
-from server.boards.registrars import AuthorityRegistrar
+from server.boards.registrars import AuthorityRegistrar, IssuerRegistrar
 from server.boards.registry import BoardRegistry
 from server.fleet.roster_file import encode_roster, load_roster
 from server.fleet.service import FleetService
@@ -70,7 +72,7 @@ class _Federation:
     def __init__(self, root: Path) -> None:
         self.root, self.pki, self.token = root, Pki(root), root.parent / "token"
         self.ports = AggregatorPorts(f"127.0.0.1:{free_port()}", Security(root / "server"))
-        self.fleet = FleetService(certificates=self.ports.certificates)
+        self.fleet = FleetService(certificates=self.ports.certificates, roster_file=root.parent / "roster.json")
         self.server = grpc.aio.server(interceptors=self.ports.interceptors, options=channels.OPTIONS)
         self.fleet.add_to(self.server)
         self.address, self.enrol_address = self.ports.open(self.server), f"127.0.0.1:{free_port()}"
@@ -406,3 +408,43 @@ def test_a_board_keeps_its_name_when_its_host_name_changes(
     (tmp_path / "machine-id").write_text("another machine with the same home folder")
     monkeypatch.setattr("worker.default_name._MACHINE_ID_FILE", tmp_path / "machine-id")
     assert load_default_name(None) == "gate"
+
+
+@pytest.mark.slow
+def test_a_drained_board_can_be_forgotten_and_still_be_removed_after_restarts(root: Path) -> None:
+    async def act(federation: _Federation) -> None:
+        certificates = federation.ports.certificates
+
+        def restart(fleet: FleetService) -> FleetService:
+            fleet.save()
+            return FleetService(certificates=certificates, roster_file=root.parent / "roster.json")
+
+        worker = federation.start(federation.copy_to_board())
+        certificate = await federation.await_certificate()
+        federation.fleet.drain("maintenance")
+        await worker
+        fleet = restart(federation.fleet)
+        assert list(map(worker_condition, fleet.entries())) == ["left"]
+        assert fleet.forget("board")
+        fleet = restart(restart(fleet))
+        assert fleet.entries() == []
+        BoardRegistry(IssuerRegistrar(certificates), certificates, fleet).remove("board")
+        assert certificates.is_revoked(certificate)
+        assert restart(fleet).forgotten == {}
+
+    _run(root, act)
+
+
+@pytest.mark.slow
+def test_an_invitation_for_many_is_used_again_only_for_another_host_name(root: Path) -> None:
+    async def act(federation: _Federation) -> None:
+        card, authority = federation.copy_to_board(), federation.pki.ca
+        token = authority.tokens.new("hall", timedelta(hours=1), authority.pem.decode(), uses=9)
+        client = EnrolmentClient(federation.enrol_address, federation.token, card)
+        for host, new_name in (("pi-a", "pi-a"), ("pi-a", None), ("pi-b", "pi-b"), ("pi-b", None)):
+            replace(token, name=host).write(federation.token)
+            assert await asyncio.to_thread(client.use_fresh_token) == new_name
+        (card / "token-name.sha256").unlink()  # as after an upgrade from 0.7
+        assert await asyncio.to_thread(client.use_fresh_token) is None
+
+    _run(root, act)

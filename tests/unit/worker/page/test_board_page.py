@@ -1,9 +1,11 @@
 """A board's page on a real port, with a camera over HTTP."""
 
 import contextlib
+import errno
 import hashlib
 import io
 import itertools
+import queue
 import ssl
 from collections.abc import Iterator
 from pathlib import Path
@@ -20,6 +22,7 @@ from support.http_camera import HttpCamera
 from support.predict import film, stored_run
 
 from neurofed.api import trained_model
+from neurofed.storage.files import convert_write_errors
 from neurofed.v1.control_pb2 import RunSpec
 from worker.camera import BoardCamera
 from worker.page import app, serve
@@ -48,7 +51,7 @@ def open_page(root: Path, address: str = "", window_s: float | None = None) -> I
         token = (state / serve.TOKEN_FILE).read_text().split()[1]
         with httpx.Client(base_url=url, headers={"x-neurofed": "1"}, trust_env=False, verify=False) as client:
             client.post("api/session", content=token).raise_for_status()
-            yield SimpleNamespace(client=client, folder=folder, model=model, token=token)
+            yield SimpleNamespace(client=client, folder=folder, model=model, token=token, camera=camera)
 
 
 @pytest.fixture(scope="module")
@@ -227,3 +230,36 @@ def test_an_empty_folder_gets_clips_of_actions_but_none_of_a_still_scene(tmp_pat
     summary, listing = scan_folder(page.folder)
     assert summary == ("clips", 2, ("slide",))
     assert len({example.group for example in listing.examples}) == 1
+
+
+def test_the_link_to_the_page_follows_the_boards_address(tmp_path: Path, monkeypatch) -> None:
+    hosts = queue.Queue()
+    monkeypatch.setattr(serve, "_ALL_INTERFACES", ["127.0.0.1"])
+    monkeypatch.setattr(serve, "_ADDRESS_INTERVAL_S", 0.01)
+    monkeypatch.setattr(serve, "_choose_public_host", lambda *_: hosts.get())
+    board = Board("b", "gate", model := ServedModel(), Labeller(tmp_path, bool), Guesses(model, "gate"), None)
+    hosts.put("old")
+    url = serve.serve_page(board, "0", tmp_path)
+    hosts.put("new")
+    links = (model.activity.page_url for _ in iter_attempts("the new address"))
+    assert next(link for link in links if link != url) == url.replace("old", "new")
+
+
+@pytest.mark.slow
+def test_a_full_disk_of_frames_is_reported_without_a_path_until_it_has_room(tmp_path: Path, monkeypatch) -> None:
+    need("av", "video")
+
+    def refuse(path: Path, _: bytes) -> None:
+        with convert_write_errors(path):
+            raise OSError(errno.ENOSPC, "No space left on device")
+
+    with HttpCamera() as camera, contextlib.ExitStack() as full_disk:
+        patch = full_disk.enter_context(monkeypatch.context())
+        patch.setattr("workloads.data.camera.unlabelled.write_atomically", refuse)
+        with open_page(tmp_path, camera.format_address("stream")) as page:
+            problems = (page.camera.frames_problem for _ in iter_attempts("a change of the problem"))
+            assert next(filter(None, problems)) == "No space left on device"
+            monkeypatch.setattr(page.camera, "_answer_anew", lambda *_: None)  # no further frame needs a label
+            full_disk.close()
+            assert "" in problems
+    assert list(page.folder.glob("unlabelled/*.jpg"))
