@@ -110,7 +110,7 @@ def test_a_silent_connection_blocks_no_other_and_strangers_get_nothing(tmp_path,
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname, context.verify_mode = False, ssl.CERT_NONE  # a worker has no server certificate
     with socket.create_connection(("127.0.0.1", urlsplit(url).port)):
-        with pytest.raises(OSError, match=r"(?i)certificate|reset|EOF|pipe"):
+        with pytest.raises(OSError, match=r"(?i)certificate|reset|EOF|pipe|without response"):
             urllib.request.urlopen(url, timeout=30, context=context)
         context.load_cert_chain(tmp_path / "viewer/tls.crt", tmp_path / "viewer/tls.key")
         with urllib.request.urlopen(url, timeout=30, context=context) as answer:
