@@ -134,8 +134,13 @@ class EnrolmentClient:
     def _asks_for_new_name(self, token: JoinToken) -> bool:
         """The copy of an SD card uses an invitation for many boards again, with its own host name."""
         path = self._folder / _USED_NAME_FILE
-        used = read_file(path, "the hash of a worker's name") if path.exists() else b""
-        return len(used) == len(_hash_name(token)) and used != _hash_name(token)
+        if not path.exists():
+            return False
+        used = read_file(path, "the hash of a worker's name")
+        if len(used) != len(_hash_name(token)):
+            _LOG.warning("%s is damaged, so the worker keeps its name; another name needs a new invitation", path)
+            return False
+        return used != _hash_name(token)
 
     def _mark_used(self, token: JoinToken) -> None:
         write_private(self._folder / _USED_TOKEN_FILE, _hash_token(token))

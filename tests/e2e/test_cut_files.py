@@ -140,7 +140,7 @@ READERS = {
     "state/files-*": lambda path: DeletionCounter(path).count_deleted([]),
     "state/own.key": _compute_digest,
     "*.token": JoinToken.read,
-    "board/token.sha256": lambda path: EnrolmentClient("", Path("board.token"), path.parent)._read_unused_token(),
+    "board/token*.sha256": lambda path: EnrolmentClient("", Path("board.token"), path.parent)._read_unused_token(),
     "pki/ca/tokens/*": _redeem_token,
     "pki/ca/*": lambda _: Pki(Path("pki")).ca.list_issued(),
     "pki/server/revoked.txt": read_serials,
