@@ -193,6 +193,19 @@ def _write_distinct(folder, paths):
         (folder / path).write_text(path)
 
 
+def test_the_person_who_gives_the_score_stays_held_out_and_was_never_trained_on(tmp_path, caplog):
+    sizes = {"cat": (2, 3, 3), "dog": (4, 3, 2)}
+    paths = [f"{c}/{KEPT[n]}/{take}.png" for c in sizes for n, size in enumerate(sizes[c]) for take in range(size)]
+    _write_distinct(folder := tmp_path / "data", paths)
+    board, store = OwnFolder("camera", {"data-camera": str(folder)}), StateStore(tmp_path / "state")
+    for number in (1, 1, 2, 3):
+        own = board.load_round(IMAGES, store, "run", number, holds_out=True, needs_score=True)
+        assert (_held(own), len(own.test), own.only_chooses) == ({KEPT[0]}, 6, False)
+    assert not caplog.text
+    assert not board.load_round(IMAGES, store, "earlier", 1).test
+    assert not board.load_round(IMAGES, store, "next", 1, "earlier", needs_score=True).test
+
+
 def _read_sides(own):
     return [{(own.folder / example.path).read_text() for example in side} for side in (own.train, own.test)]
 

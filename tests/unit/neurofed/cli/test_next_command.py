@@ -1,6 +1,7 @@
 """The last line of a run names a command that takes its model."""
 
 import shlex
+import sys
 from pathlib import Path
 
 import click
@@ -9,7 +10,10 @@ import pytest
 import torch
 from click.testing import CliRunner
 from PIL import Image
+from support.monitor import numbered
 from support.predict import stored_run
+from support.scores import scored_run
+from support.web import COMPLETED
 from torch.utils.data import TensorDataset
 
 import neurofed
@@ -17,11 +21,12 @@ from neuro_engine.layers import Readout, SpikingLinear
 from neuro_engine.network import SpikingNetwork
 from neurofed.api.local_run import LocalRun
 from neurofed.cli import cli
+from neurofed.cli.live.follow import show_events
 from neurofed.cli.local_run import finish_and_exit
 from neurofed.cli.options import out_option
 from neurofed.local_fleet import LocalData
 from neurofed.v1.control_pb2 import RunSpec
-from neurofed.v1.monitor_pb2 import Snapshot
+from neurofed.v1.monitor_pb2 import ResultReceived, Snapshot
 from workloads import registry
 
 
@@ -82,6 +87,41 @@ def test_a_plugin_gets_a_command_only_if_its_model_reads_files(read):
         stored_run(Path("runs"), "r", spec)
         last = finish(spec)[-1]
     assert ("neurofed predict FILE_OR_FOLDER --run r" if read else "to train on your own files") in last
+
+
+@pytest.mark.slow
+def test_the_demos_command_needs_neither_pyav_nor_the_path(monkeypatch):
+    spec = neurofed.run_spec("video-classification", preset="tiny")
+    stored_run(Path("my runs"), "r", spec)
+    monkeypatch.setitem(sys.modules, "av", None)
+    monkeypatch.setattr(sys, "argv", [".venv/bin/neurofed"])
+    with monkeypatch.context() as patch:
+        patch.setenv("PATH", "nowhere")
+        program, *arguments = shlex.split(finish(spec, "--out", "my runs")[-1].partition(": ")[2])
+    assert program == ".venv/bin/neurofed"
+    done = CliRunner().invoke(cli, arguments, catch_exceptions=False)
+    assert done.exit_code == 0, done.output
+    assert "warning" not in done.output
+    Image.new("L", (16, 16)).save(arguments[1], "PNG")
+    assert "expected 4 frames of 16x16 pixels, got 1" in CliRunner().invoke(cli, arguments).output
+
+
+@pytest.mark.parametrize("is_terminal", [False, True])
+def test_the_demo_ends_in_15_lines_without_a_warning(capsys, monkeypatch, is_terminal):
+    for name, value in {"TTY_COMPATIBLE": str(int(is_terminal)), "TERM": "xterm", "COLUMNS": "80"}.items():
+        monkeypatch.setenv(name, value)
+    correct = (75, 108, 148, 175, 185, 201, 208, 216, 220, 221)  # the demo's curve
+    events = scored_run(*([[n, 240 - n], [240 - n, n]] for n in correct), allowed=(True,))
+    for event in events:
+        if isinstance(event, ResultReceived):
+            event.metrics["energy-j"] = 0.03
+    show_events(numbered(*events, COMPLETED), Snapshot())
+    printed = click.unstyle(capsys.readouterr().out).splitlines()
+    last = max(n for n, line in enumerate(printed) if line.strip().startswith("10 " if is_terminal else "round 10/"))
+    Path("runs/r").mkdir(parents=True)
+    lines = [*printed[last + 1 :], *finish(neurofed.run_spec("video-classification")), "make's hint about the PATH"]
+    assert len(lines) <= 15
+    assert "warning" not in "".join(lines)
 
 
 def test_a_failed_run_ends_with_its_report():

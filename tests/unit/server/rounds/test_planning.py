@@ -158,6 +158,13 @@ def test_the_clips_of_a_workers_only_person_choose_but_are_no_accuracy(fleet, ha
     assert not any("no worker has scored" in note for note in report["notes"])
 
 
+def test_a_run_that_compares_no_models_holds_out_nothing_for_that(fleet):
+    fleet.write_undivided(15, "anna")
+    report = fleet.train({}, strategy="median", rounds=1)
+    assert read_plan(fleet.run.snapshot).choice == "last"
+    assert [worker["examples"] for worker in report["rounds"][0]["workers"]] == [30] * 3
+
+
 def test_without_examples_to_spare_the_run_says_what_it_will_keep_and_warns(fleet, caplog):
     fleet.write_undivided(2)
     report = fleet.train(SHIPPED | HARMFUL | {"trusts_training": "true"})

@@ -79,9 +79,9 @@ def test_a_model_that_calls_every_dog_a_deer_warns_on_every_view(tmp_path):
     assert quality["accuracy"] == pytest.approx(quality["majority_baseline"]) == 80 / 84
     assert [warning["kind"] for warning in report["warnings"]] == ["majority-class", "never-predicted", "few-examples"]
     for warning in report["warnings"]:
-        assert warning["text"] in done.output
+        assert (warning["text"] in done.output) == (warning["kind"] != "few-examples")
         assert warning["text"] in html
-    assert "88.4 to 98.1 %" in done.output
+    assert "88 to 99 %" in done.output
     assert "88.4 to 98.1 %" in html
     assert page["warnings"] == report["warnings"]
     assert page["quality"].items() <= quality.items()
