@@ -139,7 +139,7 @@ groups:
           summary: "Accuracy fell to {{ $value | humanizePercentage }}, more than 10 points below its best"
           action: "Compare the workers' losses; a robust --strategy bounds what one of them can do."
       - alert: NeuroFedModelWarning
-        expr: neurofed_model_warning{kind!~"few-captions|few-examples|simulated-inputs|still-rising"} == 1
+        expr: neurofed_model_warning{kind!~"few-captions|few-examples|no-score|simulated-inputs|still-rising"} == 1
         for: 15m
         labels: {severity: warning}
         annotations:

@@ -36,11 +36,15 @@ def test_the_workers_decide_the_run_and_a_misspelt_name_holds_up_no_other(federa
     call(f"{submit} --workload tclsta --data camera --run-id fails --join-timeout-s 0.1")
     chosen = call(f"{submit} --data camera --run-id chosen", fleet_size="5")
     assert "20 images of 2 classes on 1 worker: using --workload image-classification --workers 1" in chosen.stderr
+    assert "warning" not in chosen.stderr
     assert federation.report("chosen")["state"] == "completed"
     assert "no worker offers the data 'camrea'" in call("runs").stdout
     end = federation.wait_for("fails", "run_finished").run_finished
     assert end.exit_code == NotEnoughWorkersError.exit_code
     assert "which are 'images'" in end.reason
+
+    alone = call(f"{submit} --data camera --workers 1 --run-id alone --set workload.last_sums=true")
+    assert "warning: The run gets no round of sums" in alone.stderr
 
     join("camrea")
     report = federation.report("waits")

@@ -15,7 +15,7 @@ from rich.text import Text
 
 from neurofed import metrics, units
 from neurofed.cli.console import TextConsole
-from neurofed.events.preparation import describe_preparation, read_sums
+from neurofed.events.preparation import RANDOM_START, describe_preparation, read_sums
 from neurofed.events.summary import (
     EVALUATED_BY_WORKERS,
     describe_run_condition,
@@ -99,7 +99,8 @@ class LiveView:
     def _print_changes(self, snapshot: Snapshot) -> None:
         changes = self._changes
         for line in (*changes.notes(snapshot), *changes.preparation(snapshot), *changes.start(snapshot)):
-            self._print(line)
+            if not line.startswith(RANDOM_START):  # an announcement has said it, with the remedy
+                self._print(line)
         for view in self._changes.rounds(snapshot):
             self._print(format_round(snapshot, view))
         lines = [*format_standing_run(snapshot), *(burst["text"] for burst in summarize_bursts(snapshot)[-1:])]
