@@ -439,6 +439,8 @@ class FleetService(FleetServiceServicer):
             return
         cause = "its process ended" if worker.leaving else "its stream broke"
         reason = f"{cause} and it did not come back within {timeout_s:g} s"
+        if worker.draining and not worker.assignment:
+            reason = "it was drained, and has left"
         self._lose(worker, REMOVED_REASON if self._is_revoked(worker) else reason)
 
     def _lose(self, worker: Worker, reason: str) -> None:
