@@ -11,16 +11,17 @@ ARG EXTRAS=""
 RUN python requirements.py pyproject.toml privacy,video "$EXTRAS" > /requirements.txt
 
 FROM ${BASE} AS dependencies
+# gcc compiles the kernels in the next stage, and brings `strip` for this one
+# hadolint ignore=DL3008
+RUN apt-get update -qq && apt-get install -qq -y --no-install-recommends gcc libc6-dev && rm -rf /var/lib/apt/lists/*
 ARG TORCH_BACKEND=cpu
 WORKDIR /build
 COPY --from=requirements /requirements.txt ./
 # wheels/ is there only for deploy/release.sh, with the uv.toml that makes it the source
-COPY constraints.txt deploy/docker/install.sh wheels*/dependencies ./
+COPY constraints.txt deploy/docker/install.sh deploy/edge/slim.sh wheels*/dependencies ./
 RUN sh install.sh dependencies
 
 FROM dependencies AS package
-# hadolint ignore=DL3008
-RUN apt-get update -qq && apt-get install -qq -y --no-install-recommends gcc libc6-dev && rm -rf /var/lib/apt/lists/*
 COPY pyproject.toml README.md LICENSE hatch_build.py wheels*/package ./
 COPY neurofed neurofed
 COPY neuro_engine neuro_engine

@@ -17,12 +17,8 @@ case $1 in
     python -m pip install --quiet --no-cache-dir --root-user-action ignore --constraint constraints.txt uv
     python -m venv --without-pip $environment
     install --torch-backend "$TORCH_BACKEND" --constraint constraints.txt --requirement requirements.txt
-    # what only builds and tests of these packages use
-    for site in "$environment"/lib/python3.*/site-packages; do
-      rm -rf "$site/torch/include" "$site/torch/test"
-      find "$site/torch/bin" -type f ! -name torch_shm_manager -delete
-      find "$site/numpy" "$site/scipy" "$site/sklearn" -type d -name tests -prune -exec rm -rf {} +
-    done
+    rm -rf "$environment"/lib/python3.*/site-packages/torch/include # the final image has no C++ compiler
+    sh slim.sh $environment
     ;;
   package)
     export NEUROFED_REQUIRE_KERNELS=1 # the final image has no compiler

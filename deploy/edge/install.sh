@@ -3,7 +3,7 @@
 # On a board that is a worker already, it installs this version beside the one in use. If the worker does not join,
 # the version and the settings before are put back.
 #
-# The line of `neurofed invite` runs this script. Such a board keeps it as /opt/neurofed/install.sh. From a clone:
+# The command that `neurofed invite` prints runs this script. Such a board keeps it as /opt/neurofed/install.sh. From a clone:
 #
 #   sudo deploy/edge/install.sh agg.example:9050 --token board-3.token
 #   sudo deploy/edge/install.sh agg.example:9050 --tls worker-board-3
@@ -12,13 +12,13 @@
 #   sudo deploy/edge/install.sh --uninstall           remove the worker with its key and caches, but not its data
 #   deploy/edge/install.sh --check                    only look whether the board can be a worker
 #
-#   --token FILE     join token, as `neurofed provision token` makes it. The line gives -, and NAME:SECRET as input.
+#   --token FILE     join token, as `neurofed provision token` makes it. An invitation gives -, and NAME:SECRET as input.
 #                    Without NAME, the worker is named after this host
 #   --tls FOLDER     or a folder with ca.crt, tls.crt and tls.key, as `neurofed provision issue` makes it
 #   --enrol-address HOST:PORT
 #                    where the token is exchanged, by default at the port after the aggregator's
 #   --fallback-address HOST:PORT
-#                    the aggregator's address, if nothing answers at the present one. The line for an upgrade gives it
+#                    the aggregator's address, if nothing answers at the present one. `invite --upgrade` gives it
 #   --proxy URL      reach the aggregator through this HTTP proxy; off ends that. By default a new board takes
 #                    http_proxy, if only that reaches the aggregator
 #   --wheels FOLDER  take packages from there: for a board without a way to a package index. By default the folder of
@@ -41,7 +41,7 @@
 #                    --no-trust-aggregator ends that
 #   --extras LIST    optional packages, such as video,events, or none. A folder of wheels adds those that it was made with
 #
-# What is not given stays as it was.
+# What is not given stays as it was. The output of apt, uv and pip goes to /opt/neurofed/install.log.
 set -eu
 umask 022 # the worker's user reads what is installed
 
@@ -51,6 +51,7 @@ root=/opt/neurofed # has two environments, a and b: one is in use, the other has
 settings=/etc/neurofed
 dropins=/etc/systemd/system/neurofed-worker.service.d
 lock=/run/neurofed-install.lock
+log=$root/install.log
 token='' tls='' wheels='' memory='' rest_above='' chip='' device='' serve='' camera='' window='' page='' budget='' trust='' extras='' check='' back='' address=''
 enrol_address='' token_text='' fallback_address='' proxy='' uninstall=''
 data='' # NAME=FOLDER:NAME=FOLDER
@@ -60,6 +61,19 @@ if ls "$here"/neurofed-*.whl >/dev/null 2>&1; then wheels=$here; fi
 fail() {
   echo "install.sh: $*" >&2
   exit 60
+}
+
+show_step() {
+  echo "install.sh: $*"
+  echo "== $*" >>$log
+}
+
+run_logged() { "$@" >>$log 2>&1; }
+
+fail_step() {
+  tail -n 20 $log >&2
+  fail "$*
+  The whole log is $log"
 }
 
 add_data() { # NAME=FOLDER
@@ -83,7 +97,7 @@ read_token() {
   IFS=: read -r name secret || true
   [ -n "$name" ] || name=$(uname -n | cut -d . -f 1 | tr -c 'A-Za-z0-9_\n-' - | sed 's/^[_-]*//; s/^$/board/')
   case $name,$secret in
-    ,* | *, | *[!A-Za-z0-9._,-]*) fail "expected NAME:SECRET as input for --token -, got another text: paste the whole line" ;;
+    ,* | *, | *[!A-Za-z0-9._,-]*) fail "expected NAME:SECRET as input for --token -, got another text: paste the whole command" ;;
   esac
   authority=$(awk '{printf "%s\\n", $0}' "$here/ca.crt")
   token_text=$(printf '{"name": "%s", "secret": "%s", "expires": "", "ca": "%s"}' "$name" "$secret" "$authority")
@@ -107,7 +121,7 @@ install_system_packages() {
   if ! echo '#include <omp.h>
 #include <math.h>' | gcc -E - >/dev/null 2>&1; then missing="${missing:+$missing }gcc libc6-dev"; fi
   [ -n "$missing" ] || return 0
-  echo "install.sh: apt-get install $missing"
+  show_step "installing $missing with apt-get"
   for _ in $(seq 60); do # after its first start, a board often updates itself for minutes
     told=$(LC_ALL=C apt-get update -qq 2>&1) || true # one broken source need not matter
     case $told in *'Could not get lock'*) ;; *) break ;; esac
@@ -116,8 +130,9 @@ install_system_packages() {
   done
   [ -z "$told" ] || echo "$told" >&2
   # shellcheck disable=SC2086 # one word each
-  DEBIAN_FRONTEND=noninteractive apt-get install -qq -y --no-install-recommends -o DPkg::Lock::Timeout=600 $missing ||
-    fail "expected that apt-get installs $missing, got the error above: install them, and paste the line again"
+  run_logged env DEBIAN_FRONTEND=noninteractive \
+    apt-get install -qq -y --no-install-recommends -o DPkg::Lock::Timeout=600 $missing ||
+    fail_step "expected that apt-get installs $missing, got the error above: install them, and paste the invitation again"
 }
 
 get_option() { sed -n "s/^$1=//p" $settings/worker.env 2>/dev/null || true; }
@@ -268,10 +283,11 @@ make_environment() {
   fi
 }
 
-run_installer() { "$environment/bin/python" "$here/install_packages.py" "$@"; }
+run_installer() { run_logged "$environment/bin/python" "$here/install_packages.py" "$@"; }
 
 # The torch without CUDA is a tenth in size, and a GPU needs the one that fits its driver
 install_torch() { # BACKEND
+  show_step "installing torch"
   run_installer -c "$constraints" --torch-backend "$1" ${new_device:+--reinstall-package torch} torch
 }
 
@@ -289,9 +305,18 @@ install_source() (
     *) sed -i 's/^torch==.*/torch==2.9.1/' "$constraints" ;; # the last one for ARM without CUDA in the usual index
   esac
   export NEUROFED_MACHINE=native
+  show_step "installing the packages and compiling the kernels, which takes some minutes"
   run_installer -c "$constraints" hatchling &&
     run_installer -c "$constraints" --no-build-isolation "$source${extras:+[$extras]}"
 )
+
+# torch's headers stay, because a plug-in may compile with them
+slim_environment() {
+  show_step "removing the files that a worker does not need"
+  rm -f "$environment/bin/uv" "$environment/bin/uvx" # an upgrade installs them again, and pip stays for plug-ins
+  run_logged sh "$here/slim.sh" "$environment" || fail_step "expected to remove files in $environment, got the error above"
+  show_step "this version takes $(du -s --block-size=1000000 "$environment" | cut -f 1) MB"
+}
 
 install_packages() (
   export TMPDIR="$environment/tmp" # /tmp is often in memory, and too small for torch
@@ -300,15 +325,17 @@ install_packages() (
   export UV_NO_CACHE=1         # the cache would stay on the board's small disk
   export UV_COMPILE_BYTECODE=1 # the worker cannot write to its environment
   if [ -n "$wheels" ]; then
+    show_step "installing the packages of $wheels"
     run_installer --wheels "$wheels" --pre --upgrade-package neurofed ${new_device:+--upgrade-package torch} \
       "neurofed${extras:+[$extras]}" ${new_device:+torch} ||
-      fail "expected that the wheels in $wheels install, got the error above. If one is missing, make the folder again:
+      fail_step "expected that the wheels in $wheels install, got the error above. If one is missing, make the folder again:
   deploy/release.sh${extras:+ --extras $extras}"
   else
-    install_source || fail "expected that the packages install, got the error above. The board needs a package index;
+    install_source || fail_step "expected that the packages install, got the error above. The board needs a package index;
   without one, install a folder of deploy/release.sh"
     [ ! -e "$source/PKG-INFO" ] || cp -r "$source/." "$environment/source"
   fi
+  slim_environment
   install -m 755 "$here/credentials.sh" "$environment/bin/neurofed-credentials"
   sed "s|/opt/neurofed/|$environment/|g" "$here/neurofed-worker.service" >"$environment/neurofed-worker.service"
 )
@@ -583,6 +610,7 @@ if [ -n "$back" ]; then
   exec sh "$here/switch.sh" "$environment"
 fi
 # All values are checked. From here on, the board changes
+install -D -m 600 /dev/null $log # the address of a package index may have a password
 if [ -n "$uses_apt" ]; then
   install_system_packages
   require_python
@@ -591,16 +619,17 @@ if up_to_date; then
   environment=$used
   echo "install.sh: $environment has these packages"
 else
-  echo "install.sh: packages into $environment"
+  show_step "creating the environment $environment"
   make_environment
   install_packages
 fi
 echo "$extras" >"$environment/extras.txt"
+echo "install.sh: checking this board"
 fit=yes
 "$environment/bin/python" -m neurofed doctor --state-dir "$environment" || fit=''
 [ -n "$fit" ] || [ -z "$used" ] || fail "see the lines above. Nothing is changed: the worker goes on as before"
 choose_route
-echo "install.sh: settings into $settings"
+echo "install.sh: writing the settings to $settings"
 copy_settings
 write_settings
 if [ "$environment" != "$used" ] && ! sh "$here/switch.sh" "$environment"; then

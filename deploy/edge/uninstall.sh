@@ -56,7 +56,7 @@ for link in $links; do
   if [ -L "$link" ] && [ ! -e "$link" ]; then rm "$link"; fi
 done
 if [ -d $root ]; then # also the environment of an older install.sh
-  (cd $root && rm -rf a b bin lib lib64 include share pyvenv.cfg neurofed-worker.service install.sh settings-before)
+  (cd $root && rm -rf a b bin lib lib64 include share pyvenv.cfg neurofed-worker.service install.sh install.log settings-before)
   rmdir $root 2>/dev/null || echo "install.sh: $root stays, because it has other files or is a mount point"
 fi
 

@@ -108,7 +108,7 @@ def install(pi, federation):
     invited = federation.command("invite", "pi", *operator, "--serve=8070", "--data=videos=/srv/videos")
     assert invited.returncode == 0, invited.stderr
     told = pi.run("sh", "-c", f"{invited.stdout.strip()} --data photos=/srv/photos")
-    show_progress(told[told.rindex("Successfully installed") :])
+    show_progress(told)
     assert "aarch64, built with the package" in told
     assert read_unit(pi, "StatusText") == f"joined {AGGREGATOR}:9050 as pi"
 

@@ -267,6 +267,22 @@ def board(tmp_path: Path) -> Callable[..., subprocess.CompletedProcess[str]]:
 
 
 @pytest.mark.slow
+def test_the_output_of_a_step_is_logged_and_its_end_is_shown_on_a_failure(tmp_path, board):
+    noisy = "echo 'case $1 in *install_packages.py) seq -f line-%g 400; [ ! -e $ROOT/broken ] ;; esac'"
+    (tmp_path / "bin/python3.13").write_text(f'#!/bin/sh{PYTHON}{noisy} >>"$folder/bin/python"')
+    log = tmp_path / "opt/neurofed/install.log"
+    done = board("agg:9050", "--token", str(tmp_path / "token"))
+    assert (done.returncode, "line-" in done.stdout + done.stderr) == (0, False)
+    assert "compiling the kernels" in done.stdout
+    (tmp_path / "broken").touch()
+    done = board()
+    assert done.returncode == errors.MachineError.exit_code
+    assert re.findall(r"line-(\d+)", done.stderr) == [str(number) for number in range(381, 401)]
+    assert f"The whole log is {log}" in done.stderr
+    assert ("line-1\n" in log.read_text(), stat.S_IMODE(log.stat().st_mode)) == (True, 0o600)
+
+
+@pytest.mark.slow
 def test_valid_values_pass_the_check(board):
     for address in ("agg", "agg.example:9050", "[fd00::5]:9050", "[::1]", "10.0.0.5:1"):
         done = board("--check", address, "--memory", "1.5G", "--rest-above", "off", "--proxy", "http://me:pw@proxy:80/")
