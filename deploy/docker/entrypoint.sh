@@ -11,6 +11,7 @@
 #   provision   certificates in /pki for NEUROFED_WORKERS replicas and for NEUROFED_NAMED_WORKERS. Other containers find
 #               theirs in what is /handout here.
 #               It also renews those that are due, and adds NEUROFED_HOSTS to the aggregator's.
+#               A worker whose certificate is revoked gets a new key.
 #               With words: neurofed provision WORD there, and hand out again. Example: provision revoke worker-3
 #   backup      writes an archive of the volumes to the standard output; `restore` reads one into empty volumes
 #   as-owner    runs the other words as the owner of the current folder
@@ -109,6 +110,22 @@ print(*read_hosts(pathlib.Path(sys.argv[1]).read_bytes()))' "$pki/server/tls.crt
   neurofed provision issue "$pki" server --renew "$@"
 }
 
+# With a revoked key, a container would restart for ever, and `up --wait` would fail. The old key stays revoked
+discard_revoked_keys() { # WORKERS
+  revoked=$(python -c 'import pathlib, sys
+from neurofed.security.pki import Pki
+print(*filter(Pki(pathlib.Path(sys.argv[1])).has_revoked_key, sys.argv[2].split()))' "$pki" "$1")
+  for name in $revoked; do
+    echo "entrypoint: the certificate of $name is revoked, but Compose runs this worker. It gets a new key" >&2
+    rm -r "$pki/worker-$name"
+  done
+}
+
+hand_out_text() { # PATH TEXT
+  echo "$2" >"/handout/$1.new"
+  mv -f "/handout/$1.new" "/handout/$1"
+}
+
 # Copy folders of credentials to where other containers see them, each file whole or not at all
 hand_out() {
   target=/handout/$1
@@ -127,6 +144,7 @@ provision() {
   umask 077
   pki=/pki/federation
   is_command=${1:-}
+  workers="$(seq -s ' ' -f worker-%.0f "${NEUROFED_WORKERS:-5}") ${NEUROFED_NAMED_WORKERS:-}"
   if [ $# != 0 ]; then
     command=$1
     shift
@@ -139,9 +157,10 @@ provision() {
   else
     neurofed provision renew $pki
     add_hosts
+    discard_revoked_keys "$workers"
   fi
   set --
-  for name in $(seq -f worker-%.0f "${NEUROFED_WORKERS:-5}") ${NEUROFED_NAMED_WORKERS:-}; do
+  for name in $workers; do
     [ -d "$pki/worker-$name" ] || set -- "$@" "$name"
   done
   [ $# = 0 ] || neurofed provision issue $pki worker "$@"
@@ -152,8 +171,8 @@ provision() {
   hand_out aggregator $pki/server $pki/viewer $pki/http
   hand_out workers "$pki"/worker-*
   if [ -z "$is_command" ]; then # only `up` knows how many replicas there are
-    echo "${NEUROFED_WORKERS:-5}" >/handout/workers/.new
-    mv -f /handout/workers/.new /handout/workers/count
+    hand_out_text workers/count "${NEUROFED_WORKERS:-5}"
+    hand_out_text aggregator/server/compose-workers.txt "$workers" # the aggregator refuses to remove these
   fi
   hand_out operator $pki/operator
   umask 022 # monitoring programs run as other users, and only they see this folder

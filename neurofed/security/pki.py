@@ -19,6 +19,7 @@ from pathlib import Path
 from typing import cast
 
 from cryptography import x509
+from cryptography.hazmat.primitives.asymmetric.types import CertificatePublicKeyTypes
 
 from neurofed.errors import ConfigError, CredentialsError
 from neurofed.security.ca import (
@@ -287,8 +288,7 @@ class Pki:
 
     def _list_holders(self) -> list[tuple[Path, Peer, x509.Certificate]]:
         """The folders of credentials, without those whose key had a certificate that is revoked."""
-        revoked = self.list_revoked()
-        revoked_keys = [one.public_key() for one in self.ca.read_issued() if get_serial(one) in revoked]
+        revoked_keys = self._list_revoked_keys()
         found = [(path.parent, read_certificate(path)) for path in sorted(self._root.glob(f"*/{CERT_FILE}"))]
         return [
             (folder, peer, certificate)
@@ -297,6 +297,15 @@ class Pki:
             and is_signed_by(certificate, self.ca.authority.certificate)  # not a worker's own renewal
             and certificate.public_key() not in revoked_keys
         ]
+
+    def has_revoked_key(self, worker: str) -> bool:
+        """Whether a worker has a folder, and a certificate for its key is revoked."""
+        path = self.folder_of(Role.WORKER, worker) / CERT_FILE
+        return path.exists() and read_certificate(path).public_key() in self._list_revoked_keys()
+
+    def _list_revoked_keys(self) -> list[CertificatePublicKeyTypes]:
+        revoked = self.list_revoked()
+        return [one.public_key() for one in self.ca.read_issued() if get_serial(one) in revoked]
 
     def _has_current_issuer(self, folder: Path) -> bool:
         """Whether a folder has an issuer that the authority accepts, and that lasts as long."""

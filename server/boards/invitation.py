@@ -171,8 +171,10 @@ def _describe_replaced(registry: BoardRegistry, name: str, uses: int) -> list[st
     """Sentences on what a new invitation takes the place of.
 
     Raises:
-        ConfigError: if an invitation for several boards would have the name of a board.
+        ConfigError: if an invitation for several boards would have the name of a board, or Compose uses the name.
     """
+    if name in registry.list_compose_workers():
+        raise ConfigError(f"Compose runs a worker named {name!r}; choose another name, such as board-1")
     remarks = []
     if registry.has_board(name):
         if uses > 1:

@@ -14,6 +14,7 @@ from neurofed.security.identity import Peer, Role, identify_peer
 from neurofed.security.invitations import FOLDER_VARIABLE, InvitationFolder
 from neurofed.security.tokens import TokenRecord, hash_secret
 from neurofed.v1.monitor_pb2 import InvitationEntry
+from server.boards.compose_workers import read_compose_workers, require_removable
 from server.boards.registrars import Registrar
 from server.fleet.certificates import FleetCertificates
 from server.fleet.service import FleetService
@@ -75,6 +76,10 @@ class BoardRegistry:
         """Whether a worker with this name has a certificate that counts, as far as the aggregator knows."""
         return any(peer.name == name for peer in self._list_holders())
 
+    def list_compose_workers(self) -> list[str]:
+        """The names of the workers that Compose runs. No board may take one of them."""
+        return read_compose_workers(self._certificates.folder)
+
     def find_invitations(self, name: str) -> list[TokenRecord]:
         """The open invitations with a name."""
         return [one for one in self.registrar.tokens.list_records() if one.name == name and one.is_open(self.revoked)]
@@ -95,8 +100,9 @@ class BoardRegistry:
         """Refuse a board from now on, and end its invitations. Returns sentences for the operator.
 
         Raises:
-            ConfigError: if there is no such board or invitation.
+            ConfigError: if there is no such board or invitation, or if Compose runs this worker.
         """
+        require_removable(self._certificates.folder, name)
         is_listed = any(worker.name == name for worker in self._fleet.roster())
         if not is_listed and not self.has_board(name):
             if not self.find_invitations(name):
@@ -105,7 +111,9 @@ class BoardRegistry:
         self.revoke_tokens(self.find_invitations(name))
         self._revoke_certificates(name)
         self._fleet.remove(name)
-        words = f"{name} is removed. To delete its key and caches, run on it: sudo /opt/neurofed/install.sh --uninstall"
+        words = (
+            f"{name} is removed. On a board, this deletes its key and caches: sudo /opt/neurofed/install.sh --uninstall"
+        )
         for record in self.registrar.tokens.list_records():
             if name in record.holders.values() and record.is_open(self.revoked):
                 words += f"\nIts invitation is still valid for other boards. To end that, withdraw {record.name}."
@@ -137,7 +145,7 @@ class BoardRegistry:
 
     def _list_taken_names(self) -> set[str]:
         invited = (record.name for record in self.registrar.tokens.list_records() if record.is_open(self.revoked))
-        return {*invited, *(peer.name for peer in self._list_holders())}
+        return {*invited, *self.list_compose_workers(), *(peer.name for peer in self._list_holders())}
 
     def _awaits(self, record: TokenRecord) -> bool:
         """Whether a board has enrolled with a token, and has neither joined nor been removed."""

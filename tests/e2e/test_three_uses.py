@@ -10,6 +10,7 @@ import json
 import os
 import re
 import subprocess
+import sys
 import tarfile
 from pathlib import Path
 
@@ -140,6 +141,7 @@ def board(videos, line):
         told = board("runuser", "-u", "pi", "--", "sh", "-c", line)
         assert "the worker has joined" in told
         assert re.search("kernels .*built with the package", told)
+        assert len(told.splitlines()) <= 35, told
         yield board
 
 
@@ -176,6 +178,11 @@ def test_compose_starts_five_workers(shell):
     assert len(json.loads(shell("docker compose run --rm cli workers --json"))) == 5
 
 
+def test_removing_a_compose_worker_is_refused(shell):
+    """The later tests run `up` again, and train with this worker."""
+    assert "NEUROFED_WORKERS=4" in shell("! docker compose run --rm cli workers --remove worker-5 2>&1")
+
+
 def test_the_workers_reach_neither_the_host_nor_the_outside(shell):
     def list_networks(service):
         (container,) = json.loads(shell(f"docker inspect neurofed-uses-{service}-1"))
@@ -204,6 +211,22 @@ def test_a_board_joins_by_its_line_and_only_once(shell, board, line):
 
     code, told = board.try_command("sh", "-c", line)
     assert (code, "already used" in told) == (8, True)
+
+
+@pytest.mark.drill
+def test_a_boards_installation_is_small(board):
+    """To save time, this board was installed without the bytecode that a real one has."""
+    assert board("cat", "/opt/neurofed/a/extras.txt").strip() == "video"
+    compile_all = "import compileall; compileall.compile_dir('/opt/neurofed/a/lib', quiet=2)"
+    board("/opt/neurofed/a/bin/python", "-c", compile_all)
+    size_mb = int(board("du", "-s", "--block-size=1000000", "/opt/neurofed").split()[0])
+    sys.stderr.write(f"the installation takes {size_mb} MB\n")
+    assert size_mb <= 1500
+
+
+def test_a_board_keeps_what_plug_ins_use(board):
+    uses = "import pip, numpy.testing, sklearn.datasets; print(len(sklearn.datasets.load_digits().data))"
+    assert board("/opt/neurofed/a/bin/python", "-c", uses).strip() == "1797"
 
 
 def test_all_six_train_a_round(shell, board, run_options):
@@ -288,12 +311,24 @@ def test_after_uninstalling_a_board_has_no_key_and_no_cached_example(second_boar
     assert second_board("find", "/srv/videos") == videos
 
 
-@pytest.mark.drill
-def test_fewer_workers_keep_the_lowest_names(shell):
-    shell("echo 'NEUROFED_WORKERS=2\nNEUROFED_WORKER_THREADS=1' >>deploy/.env && docker compose up --detach --wait")
+def scale_workers(shell, count):
+    shell(f"echo NEUROFED_WORKERS={count} >>deploy/.env && docker compose up --detach --wait")
 
     def list_connected():
         listed = json.loads(shell("docker compose run --rm cli workers --json"))
         return {row["name"] for row in listed if row["state"] != "lost" and row["name"].startswith("worker-")}
 
-    wait_until(lambda: list_connected() == {"worker-1", "worker-2"}, "the first two workers")
+    expected = {f"worker-{number}" for number in range(1, count + 1)}
+    wait_until(lambda: list_connected() == expected, f"the first {count} workers")
+
+
+@pytest.mark.drill
+def test_fewer_workers_keep_the_lowest_names(shell):
+    shell("echo NEUROFED_WORKER_THREADS=1 >>deploy/.env")
+    scale_workers(shell, 2)
+
+
+@pytest.mark.drill
+def test_a_stopped_compose_worker_can_be_removed_and_started_again(shell):
+    assert "worker-3" not in shell("docker compose run --rm cli workers --remove worker-3")
+    scale_workers(shell, 3)

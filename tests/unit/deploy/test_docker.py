@@ -25,6 +25,8 @@ from neurofed import __version__
 from neurofed.cli import cli, set_environment
 from neurofed.cli.serve import join
 from neurofed.security.identity import read_hosts
+from neurofed.security.pki import Pki
+from server.boards.compose_workers import read_compose_workers
 
 ROOT = Path(__file__).resolve().parents[3]
 DOCKER = ROOT / "deploy" / "docker"
@@ -459,6 +461,20 @@ def test_provision_gives_an_earlier_federation_its_issuer_and_keeps_the_authorit
     handed = tmp_path / "handout"
     assert list(handed.rglob("issuer.key")) == [handed / "aggregator" / "server" / "issuer.key"]
     assert not list(handed.rglob("ca.key"))
+
+
+@pytest.mark.slow
+def test_a_revoked_worker_gets_a_new_key_only_when_compose_starts_it(tmp_path, entrypoint) -> None:
+    pki = Pki.create(tmp_path / "pki/federation", ["aggregator"], ["worker-1", "worker-2", "worker-3", "camera"])
+    before = {path.parent.name: path.read_bytes() for path in tmp_path.glob("pki/federation/worker-*/tls.key")}
+    revoked = pki.revoke(["worker-2", "worker-3", "camera"])
+    done = entrypoint("provision", NEUROFED_WORKERS="2", NEUROFED_NAMED_WORKERS="camera")
+    handed = tmp_path / "handout"
+    changed = {name for name, key in before.items() if (handed / "workers" / name / "tls.key").read_bytes() != key}
+    assert changed == {"worker-worker-2", "worker-camera"}
+    assert "worker-2 is revoked" in done.stderr
+    assert pki.list_revoked() == {peer.serial for peer in revoked}
+    assert read_compose_workers(handed / "aggregator/server") == ["worker-1", "worker-2", "camera"]
 
 
 @pytest.mark.slow

@@ -290,3 +290,15 @@ def test_only_a_page_with_logins_makes_tokens(pki: Path, tmp_path: Path) -> None
     options = ServerOptions("127.0.0.1:0", tmp_path, http="0", http_enrol=True, enrol_dir=pki / "ca")
     with pytest.raises(ConfigError, match="--http-token-file"):
         _create_web_server(options)
+
+
+@pytest.mark.parametrize(("name", "remedy"), [("worker-2", "NEUROFED_WORKERS=1 "), ("camera", "--remove-orphans")])
+def test_a_worker_of_compose_is_neither_removed_nor_replaced(pki, name, remedy):
+    async def act(inviter, _):
+        with pytest.raises(ConfigError, match=remedy):
+            inviter.require_registry().remove(name)
+        with pytest.raises(ConfigError, match="Compose runs a worker"):
+            await inviter.invite(name, BoardOptions())
+
+    (pki / "server/compose-workers.txt").write_text("worker-1 worker-2 camera\n")
+    serve(pki, act)
