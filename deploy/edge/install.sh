@@ -91,9 +91,9 @@ add_data() { # NAME=FOLDER
   data=${data:+$data:}$name=$folder
 }
 
-# Make $token_text, the content of a token's file, from the line's NAME:SECRET and the authority that came with this script
+# Make $token_text, the content of a token's file, from the invitation's NAME:SECRET and the authority that came with this script
 read_token() {
-  [ -e "$here/ca.crt" ] || fail "expected a file for --token, got -: only the line of \`neurofed invite\` has that"
+  [ -e "$here/ca.crt" ] || fail "expected a file for --token, got -: only an invitation of \`neurofed invite\` has that"
   IFS=: read -r name secret || true
   [ -n "$name" ] || name=$(uname -n | cut -d . -f 1 | tr -c 'A-Za-z0-9_\n-' - | sed 's/^[_-]*//; s/^$/board/')
   case $name,$secret in

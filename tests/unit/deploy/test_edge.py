@@ -190,7 +190,7 @@ def test_a_half_made_environment_is_not_copied(
         ((), "expected HOST:PORT"),
         (("agg:9050",), "expected --token or --tls"),
         (("agg:9050", "--token"), "expected a value after --token"),
-        (("agg:9050", "--token", "-"), "only the line of `neurofed invite`"),
+        (("agg:9050", "--token", "-"), "only an invitation of `neurofed invite`"),
         (("agg:9050", "--tokn", "x"), "got --tokn"),
         *((("agg:9050", "--serve", port), "expected --serve PORT") for port in ("http", "a:", "a b:1", "1" * 20)),
         (("agg:9050", "--serve", "65535"), "expected a port below 65535"),
