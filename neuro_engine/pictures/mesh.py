@@ -1,20 +1,34 @@
-"""Draws the cores on their mesh, each with its load and its parts of the layers."""
+"""Draws the cores on their mesh, each with its load and its parts of the layers, and the DRAM that they share."""
 
 from __future__ import annotations
 
 import math
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
+from itertools import pairwise
 from typing import Final
 
 from neuro_engine.cost.noc import Link
 from neuro_engine.mapping import core_shares
-from neuro_engine.pictures.canvas import COLOURS, GREY, INK, LINE, MESH, NAMES, Box, Canvas, Key, format_percent
+from neuro_engine.pictures.canvas import (
+    COLOURS,
+    DRAM,
+    GREY,
+    INK,
+    LINE,
+    MESH,
+    NAMES,
+    Box,
+    Canvas,
+    Key,
+    format_percent,
+    format_quantity,
+)
 from neuro_engine.studies.profile import Profile
 from neuro_engine.trace import Engine
 
 MAX_CORES: Final = 256
-_ARRAYS: Final = (Engine.FP, Engine.BP, Engine.WG)
+_ARRAYS: Final = {Engine.FP: "forward propagation", Engine.BP: "back-propagation", Engine.WG: "weight gradient"}
 _LEAST_PITCH, _MOST_PITCH = 56, 124
 _MAX_NAMED_LAYERS: Final = 24
 
@@ -26,6 +40,14 @@ class _Core:
     load: float
     engines: Mapping[Engine, float] = field(default_factory=dict)
     layers: Mapping[str, float] = field(default_factory=dict)
+
+
+@dataclass(frozen=True, slots=True)
+class _Dram:
+    """The DRAM in a step: the fraction of the time in which it is busy, and its traffic."""
+
+    load: float
+    moved_bytes: float
 
 
 def draw_mesh(step: Profile, width: int) -> str:
@@ -43,12 +65,13 @@ def draw_mesh(step: Profile, width: int) -> str:
             place = number % stage.cores
             layers = {layer: parts[place] if place < len(parts) else 0.0 for layer, parts in shares.items()}
             cores[number] = _Core(max(engines.values()), {engine: engines[engine] for engine in _ARRAYS}, layers)
+    dram = _Dram(run.dram_busy / run.cycles if run.cycles else 0.0, run.dram_bytes)
     nodes = chip.noc.rows * chip.noc.columns
     if not chip.cores.count <= nodes <= MAX_CORES:
-        return _draw_cores(cores, range(len(cores)), 0, {}, width, chip.cores.count)
+        return _draw_cores(cores, range(len(cores)), 0, {}, width, chip.cores.count, dram)
     places = [*run.nodes, *(node for node in range(nodes) if node not in run.nodes)][: len(cores)]
     links = {link: cycles / run.cycles for link, cycles in run.link_busy.items()}
-    return _draw_cores(cores, places, chip.noc.columns, links, width, chip.cores.count)
+    return _draw_cores(cores, places, chip.noc.columns, links, width, chip.cores.count, dram)
 
 
 def draw_loads(loads: Sequence[float], width: int) -> str:
@@ -58,7 +81,13 @@ def draw_loads(loads: Sequence[float], width: int) -> str:
 
 
 def _draw_cores(
-    cores: Sequence[_Core], nodes: Sequence[int], columns: int, links: Mapping[Link, float], width: int, count: int
+    cores: Sequence[_Core],
+    nodes: Sequence[int],
+    columns: int,
+    links: Mapping[Link, float],
+    width: int,
+    count: int,
+    dram: _Dram | None = None,
 ) -> str:
     """Draw cores at their nodes. Without `columns` there is no mesh. One that is too wide is drawn on its side."""
     canvas, has_mesh, most_columns = Canvas(width), columns > 0, width // _LEAST_PITCH
@@ -86,8 +115,10 @@ def _draw_cores(
         x, y = locate(node)
         _draw_core(canvas, number, core, most, (x - size[0] / 2, y - size[1] / 2, *size))
     bottom = down * (size[1] + gap) - gap + 4
+    if dram is not None:
+        bottom = _draw_dram(canvas, dram, left, bottom)
     if is_detailed:
-        keys = [Key(f"{NAMES[engine]} busy", COLOURS[engine]) for engine in _ARRAYS]
+        keys = [Key(f"{name} ({NAMES[engine]})", COLOURS[engine]) for engine, name in _ARRAYS.items()]
         shares = f"share of each of the {len(most)} layers" if len(most) > 1 else "share of the layer"
         keys.append(Key(f"columns: {shares}", INK, 0.45))
         keys += [Key(f"links, busy up to {format_percent(max(links.values()))}", MESH)] if links else []
@@ -97,6 +128,24 @@ def _draw_cores(
         bottom += 20
     mean = format_percent(sum(core.load for core in cores) / len(cores))
     return canvas.finish(bottom, f"{count} cores, whose busiest engines work {mean} of the time on average")
+
+
+def _draw_dram(canvas: Canvas, dram: _Dram, cores_left: float, top: float) -> float:
+    """Draw the DRAM with its load, and return its bottom. A bracket joins it to all cores, because it has no node."""
+    middle, cores_right = canvas.width / 2, canvas.width - cores_left
+    bracket = [(cores_left, top), (cores_left, top + 6), (cores_right, top + 6), (cores_right, top)]
+    for start, end in pairwise(bracket):
+        canvas.line(start, end, DRAM, 1.5)
+    canvas.line((middle, top + 6), (middle, top + 18), DRAM, 6)
+    left, inner = 9, canvas.width - 18
+    canvas.begin_group("dram", "All cores share the DRAM")
+    canvas.frame((1, top + 18, canvas.width - 2, 42))
+    canvas.write(left, top + 32, f"DRAM: moves {format_quantity(dram.moved_bytes, 'B')}", colour=INK)
+    canvas.write(left + inner, top + 32, f"busy {format_percent(dram.load)}", "end", INK)
+    canvas.fill([(left, top + 44, inner, 8)], LINE)
+    canvas.fill([(left, top + 44, inner * dram.load, 8)], DRAM)
+    canvas.end_group()
+    return top + 62
 
 
 def _draw_core(canvas: Canvas, number: int, core: _Core, most: Mapping[str, float], box: Box) -> None:

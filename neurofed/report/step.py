@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from neurofed import metrics
 from neurofed.options.cost_rule import CostRule, apply_cost_rule
+from neurofed.units import format_quantity
 from neurofed.v1.monitor_pb2 import RoundView, Snapshot
 
 if TYPE_CHECKING:
@@ -24,11 +25,15 @@ _MOST_COLUMNS: Final = 6
 
 
 class Picture(NamedTuple):
-    """A picture of the chip: its title, and its SVG by the name of the width. `is_wide` asks for a whole row."""
+    """A picture of the chip: its title, and its SVG by the name of the width.
+
+    `is_wide` asks for a whole row, and the page folds a picture that `is_detail`.
+    """
 
     title: str
     drawings: dict[str, str]
     is_wide: bool = False
+    is_detail: bool = False
 
 
 class DrawnStep(NamedTuple):
@@ -121,16 +126,16 @@ def _draw_schedule(step: Mapping[str, Any]) -> DrawnStep:
     chip = _load_chip(step)
     profile, is_long = read_step(step, "run").profile(chip), chip.noc.columns > _MOST_COLUMNS
     timeline = partial(draw_timeline, profile.schedule, frequency_hz=chip.clock.frequency_hz)
+    examples = format_quantity(profile.batch, "example")
     about = (
-        f"A training step of {profile.batch} examples on {chip.name}, with the densities of round {step['round']}. "
-        "FP: forward propagation, BP: back-propagation, WG: weight gradient. In the timeline, a full colour is work, "
-        "and the thin line below it says what the engine waits for. In a core, each grey column is one layer, as high "
-        "as the core's share of that layer's work."
+        f"A training step of {examples} on {chip.name}, with the densities of round {step['round']}. "
+        "In a core, each grey column is one layer, as high as the core's share of that layer's work. "
+        "In the timeline, a full colour is work, and the thin line below it says what the engine waits for."
     )
     pictures = [
-        _draw("The cores", partial(draw_mesh, profile), is_wide=is_long),
+        _draw("The cores and the DRAM", partial(draw_mesh, profile), is_wide=is_long),
         _draw("Energy by layer", partial(draw_energy, split_energy(profile)), is_wide=is_long),
-        _draw("The engines in time", timeline, is_wide=True),
+        _draw("The engines in time", timeline, is_wide=True)._replace(is_detail=True),
     ]
     return DrawnStep(about, pictures, describe_bottleneck(profile))
 

@@ -1,5 +1,6 @@
 """A run's stored step: its pictures, `neurofed profile RUN`, and the densities for `claims`."""
 
+import html
 import json
 import re
 from xml.etree import ElementTree
@@ -12,6 +13,7 @@ from support.web import Run
 from neuro_engine.chip import Chip
 from neuro_engine.cost.networks import network
 from neuro_engine.cost.sparsity import Sparsity
+from neuro_engine.pictures.canvas import format_percent
 from neuro_engine.pictures.energy import draw_energy, split_energy
 from neuro_engine.pictures.mesh import MAX_CORES, draw_mesh
 from neuro_engine.studies.bottleneck import describe_bottleneck
@@ -58,6 +60,9 @@ def test_the_sentence_names_the_busiest_part_and_the_largest_energy_of_the_pictu
     assert sentence.startswith(limit)
     busy = max(step.schedule.dram_busy, *step.schedule.link_busy.values())
     assert f"is busy {100 * busy / step.schedule.cycles:.0f} %" in sentence
+    mesh = draw_mesh(step, 570)
+    assert f">busy {format_percent(step.schedule.dram_busy / step.schedule.cycles)}<" in html.unescape(mesh)
+    assert all(name in mesh for name in ("forward propagation (FP)", "back-propagation (BP)", "weight gradient (WG)"))
     share = re.search(r"energy, (\d+ %), goes", sentence)[1]
     drawn = re.findall(r">(?:FP|BP|WG|DRAM|[Uu]pdate) (\d+) %<", draw_energy(split_energy(step), 570))
     assert share == f"{max(map(int, drawn))} %"
