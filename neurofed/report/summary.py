@@ -127,7 +127,16 @@ def _write_headline(snapshot: Snapshot, name: str, score: str, counts: Scores | 
     kind = name_scored_examples(_get_model_scores(snapshot))
     noun = f"{kind} {_EXAMPLE_NOUNS.get(snapshot.spec.workload, 'example')}"
     examples = format_quantity(counts.examples, noun) if counts else f"the {noun}s"
-    return f"{score} on {examples}{_describe_course(snapshot, name, rounds)}"
+    return f"{score} on {examples}{_describe_course(snapshot, name, rounds)}{_describe_unfinished(snapshot, name)}"
+
+
+def _describe_unfinished(snapshot: Snapshot, name: str) -> str:
+    """The score of a newer model that awaits its last sums. Without it, a headline would stand still in training."""
+    newest = next((view for view in reversed(snapshot.rounds) if view.metrics), RoundView())
+    score = finite(newest.metrics.get(name))
+    if score is None or not newest.unfinished or newest.round <= snapshot.scored_round:
+        return ""
+    return f"; {format_score(name, score)} in round {newest.round} (unfinished)"
 
 
 def _keeps_start(snapshot: Snapshot) -> bool:
