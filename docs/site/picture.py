@@ -20,6 +20,7 @@ from playwright.sync_api import sync_playwright
 PICTURE = Path(__file__).parents[1] / "pictures" / "run.webp"
 WIDTH_PIXELS = 1280
 MARGIN_PIXELS = 8
+SCALE = 1.5
 
 
 def take_screenshot(url: str) -> bytes:
@@ -27,7 +28,9 @@ def take_screenshot(url: str) -> bytes:
     with sync_playwright() as playwright:
         arguments = ["--no-sandbox"] if os.geteuid() == 0 else []
         browser = playwright.chromium.launch(executable_path=shutil.which("chromium"), args=arguments)
-        page = browser.new_page(viewport={"width": WIDTH_PIXELS, "height": 900}, reduced_motion="reduce")
+        page = browser.new_page(
+            viewport={"width": WIDTH_PIXELS, "height": 900}, reduced_motion="reduce", device_scale_factor=SCALE
+        )
         page.goto(url)
         bottom = page.locator("#step-pictures figure").first.evaluate("figure => figure.getBoundingClientRect().bottom")
         height = bottom + MARGIN_PIXELS
@@ -37,4 +40,4 @@ def take_screenshot(url: str) -> bytes:
 
 
 if __name__ == "__main__":
-    Image.open(io.BytesIO(take_screenshot(sys.argv[1]))).convert("RGB").save(PICTURE, quality=88)
+    Image.open(io.BytesIO(take_screenshot(sys.argv[1]))).convert("RGB").save(PICTURE, quality=80)

@@ -8,19 +8,20 @@ from pathlib import Path
 
 import pytest
 import support.pictures
-from support.browser import OPERATOR, VIEWER, Look, card, guarded, wait_until
+from support.browser import OPERATOR, VIEWER, Look, board_row, guarded, open_board, wait_until
 from support.processes import fork
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow]
 
 
 def check_answers(page, folder: Path) -> None:
-    gate, (url,) = card(page, "gate"), set(re.findall(r"http\S+/predict", (folder / "board.log").read_text()))
-    assert gate.locator(".last strong").inner_text() == "none yet"
+    gate, (url,) = open_board(page, "gate"), set(re.findall(r"http\S+/predict", (folder / "board.log").read_text()))
+    assert gate.locator("[data-label='last answer'] dd").inner_text() == "none yet"
     answer = page.request.post(url, data=next((folder / "photos/red").iterdir()).read_bytes()).json()
-    gate.locator(".last strong", has_text=answer["classes"][0]["class"]).wait_for()
-    assert gate.locator(".answers dt").all_inner_texts() == ["failed", "frames to label"], "this model knows no unknown"
-    assert gate.locator(".answers dd").all_inner_texts() == ["0 %", "0"]
+    gate.locator(".activity", has_text=answer["classes"][0]["class"]).wait_for()
+    assert gate.locator("[data-label=unknown]").count() == 0, "this model knows no unknown"
+    assert gate.locator("[data-label=failed] dd").inner_text().startswith("0 %")
+    assert gate.locator("[data-label='frames to label'] dd").inner_text() == "0"
     link = gate.get_by_role("link", name="Open the page of gate").get_attribute("href")
     assert page.request.get(f"{link}/api/board").status == 401, "the link leads to the board's page, without its token"
 
@@ -39,13 +40,18 @@ def test_a_model_is_pinned_and_released_on_the_page(look: Look, tmp_path: Path, 
             closing.callback(each.context.close)
             each.get_by_label("Token").fill(token)
             each.keyboard.press("Enter")
-        cell, line = card(page, "gate").locator("[data-label=model]"), page.locator("#in-use li")
+        cell, line = open_board(page, "gate").locator("[data-label=model]"), page.locator("#in-use li")
         cell.filter(has_text="none yet").wait_for()
-        card(viewer, "gate").wait_for()
+        board_row(viewer, "gate").wait_for()
         look.complaints.clear()  # the requests before the login
 
         page.get_by_role("button", name="New run").first.click()
+        page.get_by_label("Preset").select_option("pretrained")
+        announced = page.locator("#start-announcements", has_text="--trust-aggregator")
+        announced.wait_for()
+        page.screenshot(path=pictures / "announcements.png")
         page.get_by_label("Preset").select_option("tiny")
+        announced.wait_for(state="hidden")
         assert page.locator("#start-workload").input_value() == "image-classification"
         assert page.locator("#start-data").input_value() == "camera"
         page.locator("#start-name").fill(run := "colours")

@@ -12,7 +12,19 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from support.browser import NASTY, OPERATOR, VIEWER, WORKERS, Look, card, finished_run, guarded, submit, wait_until
+from support.browser import (
+    NASTY,
+    OPERATOR,
+    VIEWER,
+    WORKERS,
+    Look,
+    board_row,
+    finished_run,
+    guarded,
+    open_board,
+    submit,
+    wait_until,
+)
 from support.datasets import write_digits
 
 from neurofed import units
@@ -57,9 +69,9 @@ def test_a_run_as_it_goes_on(look: Look, federation: LocalFleet, client: Aggrega
     submit(client, "live")
     page.get_by_role("heading", name="live running").wait_for()
     wait_until(page, lambda: round_shown(page) >= 3, "rounds that go by without anybody touching the page")
-    assert page.locator("article.worker").count() == WORKERS
-    assert page.locator("main h1:visible").first.inner_text() == "Boards"
-    page.locator("#tiles", has_text=re.compile(r"\d\s.?J")).wait_for()
+    assert page.locator(".worker").count() == WORKERS
+    page.locator("#health", has_text=f"All {WORKERS} boards are").wait_for()
+    page.locator("#totals", has_text=re.compile(r"\d\s.?J")).wait_for()
     page.locator("#log", has_text="evaluated").wait_for()
     page.locator("#link.live").wait_for()
     page.locator("#step", has_text="The engines in time").wait_for()
@@ -86,14 +98,13 @@ def test_a_run_as_it_goes_on(look: Look, federation: LocalFleet, client: Aggrega
     cancelled = round_shown(page)
 
     os.kill(federation.workers[1], signal.SIGKILL)
-    card(page, "worker-1").locator(".pill.lost", has_text="✕ lost").wait_for()
-    red = card(page, "worker-1").evaluate("card => getComputedStyle(card).borderTopColor")
-    assert red == page.evaluate("getComputedStyle(document.querySelector('#stop')).color")  # the colour of danger
+    board_row(page, "worker-1").locator(".pill.lost", has_text="lost").wait_for()
+    page.locator("#health[data-tone=bad]", has_text=f"1 of {WORKERS} boards has a problem").wait_for()
 
-    page.get_by_label("Details of worker-2").click()
+    open_board(page, "worker-2")
     page.get_by_role("button", name="Drain worker-2").click()
     page.get_by_role("dialog").get_by_role("button", name="Drain").click()
-    card(page, "worker-2").locator(".pill.away").wait_for()
+    board_row(page, "worker-2").locator(".pill.left").wait_for()
 
     wait_until(page, lambda: round_shown(page) > cancelled + 1, "rounds after the cancelled stop")
     page.get_by_role("button", name="Stop", exact=True).click()
@@ -117,8 +128,8 @@ def test_a_new_run_uses_the_boards_data_if_the_workload_can(look: Look, tmp_path
     data, chips = LocalData("signs", tmp_path / "parts"), ("core20_28nm",) * 2
     with LocalFleet("127.0.0.1:0", tmp_path / "runs", tmp_path / "logs", chips, http="0", data=data) as fleet:
         page = look.at(fleet.url)
-        card(page, "worker-0").get_by_text("signs").wait_for()
-        card(page, "worker-1").locator(".pill.idle").wait_for()
+        board_row(page, "worker-0").get_by_text("signs").wait_for()
+        board_row(page, "worker-1").locator(".pill.idle").wait_for()
         page.get_by_role("button", name="New run").click()
         page.locator("#start-workload").select_option("tclsta")
         assert page.locator("#start-data").is_hidden()
@@ -135,7 +146,7 @@ def test_a_new_run_uses_the_boards_data_if_the_workload_can(look: Look, tmp_path
         page.get_by_role("spinbutton", name="Rounds").fill("1")
         page.get_by_role("button", name="Start", exact=True).click()
         page.get_by_role("heading", name=COMPLETED_WITHOUT_NAME).wait_for()
-        assert "vcu128" in page.locator("#run-what").inner_text()
+        assert "vcu128" in page.locator("#run-what").text_content()
         start_standing_run(page, tmp_path / "parts/worker-0", pictures)
         page.context.close()
 
@@ -156,30 +167,31 @@ def start_standing_run(page: Any, folder: Path, pictures: Path) -> None:
     assert page.locator("#round-bar").is_hidden()
     assert "Waits for 100 new examples" in page.locator("#run-waits").inner_text()
     assert page.locator("#attention").is_hidden()
+    assert page.locator("#health-words").inner_text() == "All 2 boards are well"
     folder.rename(folder.with_name("unmounted"))
-    page.get_by_text("The data folder of run yard is gone or empty: worker-0").wait_for()
-    page.get_by_text("The data folder 'signs' is missing: worker-0").wait_for()
+    page.locator("#attention").get_by_text("The data folder of run yard is gone or empty: worker-0").wait_for()
+    page.locator("#attention").get_by_text("The data folder 'signs' is missing: worker-0").wait_for()
     page.screenshot(path=pictures / "lost-folder.png")
 
 
 def test_a_board_is_added(look: Look, federation: LocalFleet, pictures: Path) -> None:
     page = look.at(federation.url)
-    card(page, "worker-0").wait_for()
+    board_row(page, "worker-0").wait_for()
     page.get_by_role("button", name="Add a board").click()
     page.get_by_role("textbox", name="Name", exact=True).fill("attic")
-    page.get_by_role("button", name="Make the line").click()
+    page.get_by_role("button", name="Make the invitation").click()
     page.get_by_text(f"neurofed worker join {federation.address} --name attic").wait_for()
     page.get_by_role("status").filter(has_text="Boards cannot reach this aggregator yet").wait_for()
     page.get_by_label("Folder with its data").fill("/srv/attic")
     page.get_by_text("More options").click()
     page.get_by_label("Port for predictions").fill("8070")
     page.get_by_label("It reads").select_option("video")
-    page.get_by_role("button", name="Make the line").click()
+    page.get_by_role("button", name="Make the invitation").click()
     page.get_by_text("--name attic --data own=/srv/attic --serve 8070").wait_for()
     assert "pip install '.[video]'" in page.locator("#invite-steps").inner_text()
     page.screenshot(path=pictures / "invite.png")
     page.get_by_role("textbox", name="Name", exact=True).fill("worker-0")
-    page.get_by_role("button", name="Make the line").click()
+    page.get_by_role("button", name="Make the invitation").click()
     page.get_by_role("alert").filter(has_text="is already connected").wait_for()
     look.complaints = [heard for heard in look.complaints if "409" not in heard]
 
@@ -192,10 +204,10 @@ def test_two_runs_side_by_side(look: Look, federation: LocalFleet, pictures: Pat
     assert page.locator("#time-words").inner_text().startswith("took ")
     page.locator("#step .core:visible", has_text="50 %").wait_for()  # a run without a stored step has only the loads
     snapshot = page.evaluate("fetch('/api/runs/earlier/snapshot').then((answer) => answer.json())")
-    figures, tiles = snapshot["run"]["figures"], page.locator("#tiles").inner_text().replace("\u00a0", " ")
-    assert units.percent(figures["accuracy"]) in tiles
-    assert units.energy(figures["energy_j"]) in tiles
-    assert units.data(figures["bytes_up"] + figures["bytes_down"]) in tiles
+    figures, totals = snapshot["run"]["figures"], page.locator("#totals").inner_text().replace("\u00a0", " ")
+    assert page.locator("#headline").inner_text().replace("\u00a0", " ") == snapshot["run"]["summary"]["headline"]
+    assert units.energy(figures["energy_j"]) in totals
+    assert units.data(figures["bytes_up"] + figures["bytes_down"]) in totals
     page.get_by_label("Compare earlier").check()
     assert page.get_by_role("button", name="Compare two").is_disabled()
     page.get_by_label("Compare hostile").check()
@@ -212,10 +224,11 @@ def test_data_of_the_workers_own(look: Look, federation: LocalFleet) -> None:
     assert "The run continues when the workers have 186" in page.locator("#run-waits").inner_text()
     assert "Current model: round 1 since" in page.locator("#round-words").inner_text()
     expected = {"examples": "102", "held out": "12", "accuracy": "75.0 %", "weight": "75.0 %", "drift": "−25.0 points"}
-    figures = {name: card(page, "b").locator(f"[data-label='{name}'] dd").text_content() for name in expected}
+    opened = open_board(page, "b")
+    figures = {name: opened.locator(f"[data-label='{name}'] dd").text_content() for name in expected}
     assert {name: value.replace("\u00a0", " ") for name, value in figures.items()} == expected
-    assert card(page, "a").locator("[data-label=drift]").count() == 0
-    assert "no data" in card(page, "c").inner_text()
+    assert open_board(page, "a").locator("[data-label=drift]").count() == 0
+    assert "no data" in board_row(page, "c").inner_text()
     assert "workers’ held-out examples" in page.locator("#chart-quality").text_content()
 
 
@@ -291,7 +304,7 @@ def test_a_token_opens_the_page_and_a_viewers_no_door_more(look: Look, tmp_path:
         page.get_by_label("Token").fill(VIEWER)
         page.keyboard.press("Enter")
         page.get_by_role("heading", name="past completed").wait_for()
-        assert not page.locator("#controls button, #boards button").locator("visible=true").count()
+        assert not page.locator("#controls button, #boards button:not(.opener)").locator("visible=true").count()
         refused = page.evaluate(
             "fetch('/api/runs/past/resume', {method: 'POST', headers: {'X-NeuroFed': '1'}}).then((r) => r.status)"
         )

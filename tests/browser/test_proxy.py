@@ -75,7 +75,7 @@ def test_login_stream_images_and_buttons_work(look: Look, folder: Path, port: in
     assert page.locator("#samples img").first.evaluate("image => image.decode().then(() => image.naturalWidth)") == 2
     assert page.locator("#report-link").evaluate("link => link.href") == f"{url}api/runs/past/report"
     page.get_by_role("button", name="Add a board").click()
-    page.get_by_role("button", name="Make the line").click()
+    page.get_by_role("button", name="Make the invitation").click()
     page.get_by_text("neurofed worker join").wait_for()
     assert [cookie["path"] for cookie in page.context.cookies()] == [path]
 

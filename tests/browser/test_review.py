@@ -7,7 +7,7 @@ import numpy as np
 import pytest
 from PIL import Image
 from support.backbones import write_tiny_resnet
-from support.browser import OPERATOR, card, guarded, wait_until
+from support.browser import OPERATOR, board_row, guarded, open_board, wait_until
 from support.processes import fork
 
 import neurofed
@@ -56,7 +56,7 @@ def test_a_corrected_label_gives_the_corrected_answer(look, tmp_path, pictures):
         closing.callback(worker.wait)
         closing.callback(worker.kill)
         fleet = log_in(look, url, OPERATOR, closing)
-        link = fleet.get_by_role("link", name="Open the page of gate").get_attribute("href")
+        link = open_board(fleet, "gate").get_by_role("link", name="Open the page of gate").get_attribute("href")
         page = log_in(look, link, (tmp_path / "state/page.token").read_text().split()[1], closing)
         look.complaints.clear()  # the requests before the logins
         settings = {"workload.backbone": str(write_tiny_resnet(tmp_path / "tiny.safetensors")), "workload.size": "32"}
@@ -87,10 +87,10 @@ def test_a_corrected_label_gives_the_corrected_answer(look, tmp_path, pictures):
         page.get_by_text("No changes are waiting").wait_for()
         assert ask("white")["classes"][0]["class"] == "open"
 
-        accuracy = card(fleet, "gate").locator("[data-label=accuracy]")
+        accuracy = board_row(fleet, "gate").locator("[data-label=accuracy]")
         accuracy.get_by_text("of only 4").wait_for()
         assert all(ask("lime")["unknown"] for _ in range(8))
-        fleet.get_by_text("Many answers are unknown: gate").wait_for()
+        fleet.locator("#attention").get_by_text("Many answers are unknown: gate").wait_for()
         accuracy.get_by_text("outdated").wait_for()
         photograph(fleet, pictures / "changed-scene")
 

@@ -34,7 +34,7 @@ def test_scores_fit_the_screen_and_the_page_links_to_the_report(look: Look, tmp_
             with page.expect_popup() as opened:
                 page.get_by_role("link", name="Open the report").click()
             for view in (page, opened.value):
-                assert "is never predicted" in view.locator(".warnings").inner_text()
+                assert "is never predicted" in view.locator(".warnings:visible").inner_text()
                 for width in (1280, 390):
                     view.set_viewport_size({"width": width, "height": 900})
                     wait_until(view, lambda v=view: v.evaluate(OUT_OF_VIEW) == [], f"{name} to fit {width} pixels")
@@ -54,7 +54,7 @@ def test_an_upscaler_has_decibels_and_a_chart_for_each_loss(look: Look, tmp_path
         page = look.at(url)
         page.get_by_label("Token").fill(VIEWER)
         page.keyboard.press("Enter")
-        page.locator("#tiles").get_by_text("19.37 dB").wait_for()
+        page.locator("#headline").get_by_text("19.37 dB").wait_for()
         legends = [page.locator(f"#chart-{name} .legend b").all_inner_texts() for name in ("loss", "training")]
         assert legends == [["0.0069"], ["6.891"]]
         assert "psnr-db" not in page.locator("body").inner_text()

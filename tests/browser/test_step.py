@@ -20,6 +20,8 @@ def test_page_and_report_show_twenty_cores(look: Look, tmp_path: Path, pictures:
         page.keyboard.press("Enter")
         page.locator("#step").wait_for()
         look.complaints.clear()  # the request before the login
+        assert page.locator("svg.chip:visible").count() == 2
+        page.get_by_text("Timeline", exact=True).click()
         with page.expect_popup() as opened:
             page.get_by_role("link", name="Open the report").click()
         for view in (page, opened.value):
@@ -27,6 +29,7 @@ def test_page_and_report_show_twenty_cores(look: Look, tmp_path: Path, pictures:
                 view.set_viewport_size({"width": width, "height": 900})
                 wait_until(view, lambda v=view: v.evaluate(FITS), f"the pictures to fit {width} pixels")
                 assert view.locator(".core:visible").count() == 20
+                assert view.locator(".dram:visible").count() == 1
                 assert view.locator("svg.chip:visible").count() == 3
                 assert view.locator("svg.chip:visible", has_text="Waits for").count() == 1
         page.locator("#step").screenshot(path=pictures / "step-390.png")

@@ -48,9 +48,9 @@ def test_an_operator_sees_the_class_of_a_clip_and_an_image_before_and_after(look
 
         page.locator("#pick").select_option("scans")
         page.get_by_role("heading", name="scans completed").wait_for()
-        assert page.locator("#tiles dt").first.inner_text().startswith("PSNR")
+        assert page.locator("#quality-title").inner_text().startswith("PSNR")
         assert page.locator("#round-words").inner_text() == "1 round finished"
-        assert page.locator("#unscored").is_visible()
+        assert page.locator("#headline").inner_text().startswith("No score")
         assert page.locator("#run").bounding_box()["y"] < 200 < page.locator("#boards").bounding_box()["y"]
         assert upload(page, tmp_path / "scan.png") == "Before After"
         page.get_by_text("192 × 192 pixels").wait_for()

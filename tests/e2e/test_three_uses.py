@@ -199,7 +199,7 @@ def test_the_workers_reach_neither_the_host_nor_the_outside(shell):
 @pytest.mark.drill
 def test_the_dialog_says_what_to_change_until_the_host_has_a_name(page):
     page.get_by_role("button", name="Add a board").click()
-    page.get_by_role("button", name="Make the line").click()
+    page.get_by_role("button", name="Make the invitation").click()
     page.get_by_role("status").filter(has_text="NEUROFED_PUBLIC_HOST").wait_for()
     assert page.locator("#invite-steps li").count() == 0
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import json
 import os
 import shutil
 import time
@@ -84,9 +85,31 @@ def wait_until(page: Any, holds: Callable[[], bool], what: str) -> None:
         page.wait_for_timeout(50)
 
 
-def card(page: Any, name: str) -> Any:
-    """The card of a board."""
-    return page.locator("article.worker", has=page.get_by_role("heading", name=name, exact=True))
+def board_row(page: Any, name: str) -> Any:
+    """The row of a board, with its details."""
+    return page.locator(".worker", has=page.get_by_role("button", name=name, exact=True))
+
+
+def open_board(page: Any, name: str) -> Any:
+    """Show the details of a board. Returns its row."""
+    page.get_by_role("button", name=name, exact=True, expanded=False).click()
+    return board_row(page, name)
+
+
+def write_roster(runs: Path, count: int) -> None:
+    """Boards that the next aggregator knows, and finds lost."""
+    row = {"chip": "vcu128", "cores": 4, "version": NASTY, "left": False, "seen_unix_s": time.time()}
+    rows = {f"pi-{number}": row | {"address": f"10.0.0.{number}"} for number in range(1, count + 1)}
+    rows["pi-2"] |= {"last_error": NASTY, "last_error_unix_s": time.time() + 1}
+    runs.mkdir()
+    (runs / "fleet.json").write_text(json.dumps(rows))
+
+
+def log_in(page: Any, token: str) -> Any:
+    """Enter a token. Returns the page."""
+    page.get_by_label("Token").fill(token)
+    page.keyboard.press("Enter")
+    return page
 
 
 def upload(page: Any, file: Path) -> str:

@@ -2,7 +2,9 @@
 
 import { h } from "./shared/dom.js";
 
-const HEIGHT = 220;
+/** The corners of a hollow point. A ring would mean "modelled". */
+const DIAMOND = [[0, -5], [5, 0], [0, 5], [-5, 0]];
+const LETTER_PIXELS = 7.5;
 const colour = (name) => getComputedStyle(document.documentElement).getPropertyValue(`--${name}`).trim();
 const faded = (value, alpha) => value + Math.round(alpha * 255).toString(16).padStart(2, "0");
 const charts = new Set();
@@ -15,7 +17,7 @@ export function repaint() {
 /**
  * A chart in a box.
  *
- * series: [{label, colour, kind: "line" | "bars" | "area", dash}], shown: formats a value, ticks: formats a value of the axis,
+ * series: [{label, colour, kind: "line" | "bars" | "area" | "edge" | "reference", dash}], shown: formats a value, ticks: formats a value of the axis,
  * given the distance of its ticks, zero: whether the scale starts at 0, stacked: whether series are stacked, least: the smallest
  * range of the scale, limits: values that the scale never goes past, empty: text without data, band: two series to fill between.
  */
@@ -24,13 +26,13 @@ export class Chart {
     Object.assign(this, { box, series, shown, ticks, zero, stacked, least, limits, band, about });
     this.data = [[], ...series.map(() => [])];
     this.words = h("p", { class: "hidden" });
-    this.plotBox = h("div", { "aria-hidden": "true" });
+    this.plotBox = h("div", { class: "plot", "aria-hidden": "true" });
     this.legend = h("ul", { class: "legend" });
     this.nothing = h("p", { class: "soft nothing" }, empty);
     box.replaceChildren(this.words, this.nothing, this.plotBox, this.legend);
     charts.add(this);
     this.observer = new ResizeObserver(() => this.plot?.setSize(this.size()));
-    this.observer.observe(box);
+    this.observer.observe(this.plotBox);
     this.build();
   }
 
@@ -42,12 +44,16 @@ export class Chart {
   }
 
   size() {
-    return { width: Math.max(120, this.box.clientWidth), height: HEIGHT };
+    return { width: Math.max(120, this.box.clientWidth), height: Math.max(120, this.plotBox.clientHeight) };
   }
 
-  /** Show rounds and a list of values for each series; null where there is none. */
-  show(rounds, values) {
-    this.raw = values;
+  /**
+   * Show rounds and a list of values for each series; null where there is none.
+   *
+   * In the first series, the rounds `hollow` get hollow points, and the round `labelled` shows its value.
+   */
+  show(rounds, values, { hollow = [], labelled = null } = {}) {
+    Object.assign(this, { raw: values, hollow: new Set(hollow), labelled });
     const known = values.some((own) => own.some((value) => value !== null && value !== undefined));
     this.nothing.hidden = known;
     this.plotBox.hidden = this.legend.hidden = !known;
@@ -62,7 +68,8 @@ export class Chart {
   }
 
   caption(at) {
-    this.legend.replaceChildren(h("li", { class: "of" }, at < 0 ? "" : `round ${this.data[0][at]}`), ...this.series.map((one, i) => h("li", { class: one.colour },
+    const round = this.data[0][at];
+    this.legend.replaceChildren(h("li", { class: "of" }, at < 0 ? "" : `round ${round}${this.hollow.has(round) ? ", unfinished" : ""}`), ...this.series.map((one, i) => h("li", { class: one.colour },
       h("span", {}, one.label), h("b", {}, this.shown(this.raw[i][at] ?? null)))));
   }
 
@@ -73,7 +80,7 @@ export class Chart {
     const order = this.series.map((_, i) => i);
     const options = {
       ...this.size(),
-      padding: [12, 12, 0, 0],
+      padding: [22, 12, 0, 0],
       legend: { show: false },
       cursor: { y: false, points: { size: 7 }, drag: { x: false, y: false } },
       scales: {
@@ -82,10 +89,10 @@ export class Chart {
       },
       axes: [
         { ...axis, grid: { show: false }, incrs: [1, 2, 5, 10, 20, 50, 100, 200, 500, 1000], size: 28, label: "round", labelFont: "12px system-ui", labelSize: 16, labelGap: 0 },
-        { ...axis, size: 62, values: (_, ticks, axis, space, apart) => ticks.map((tick) => this.ticks(tick, apart)) },
+        { ...axis, size: (_, labels) => 14 + LETTER_PIXELS * Math.max(2, ...(labels ?? []).map((label) => label.length)), values: (_, ticks, axis, space, apart) => ticks.map((tick) => this.ticks(tick, apart)) },
       ],
       series: [{}, ...order.map((i) => this.drawn(this.series[i]))],
-      hooks: { setCursor: [(plot) => this.follow(plot.cursor.idx)] },
+      hooks: { setCursor: [(plot) => this.follow(plot.cursor.idx)], draw: [(plot) => this.mark(plot)] },
     };
     if (this.stacked) options.bands = order.slice(1).map((i) => ({ series: [i + 1, i] }));
     if (this.band) options.bands = [{ series: this.band.map((i) => i + 1), fill: faded(colour(this.series[this.band[0]].colour), 0.14) }];
@@ -95,15 +102,49 @@ export class Chart {
   drawn({ label, colour: name, kind = "line", dash }) {
     const stroke = colour(name), common = { label, stroke, width: 2, spanGaps: true };
     if (kind === "edge") return { ...common, width: 1, points: { size: 3, fill: stroke } };
+    if (kind === "reference") return { ...common, width: 1.25, dash, points: { show: (plot) => plot.data[0].length === 1, fill: stroke } };
     if (kind === "bars") {
       return { ...common, width: 0, fill: stroke, points: { show: false }, paths: window.uPlot.paths.bars({ size: [0.72, 34], radius: 0.12 }) };
     }
-    return { ...common, dash, fill: kind === "area" ? faded(stroke, 0.12) : undefined, points: { size: 5, fill: stroke } };
+    return { ...common, dash, fill: kind === "area" ? faded(stroke, 0.08) : undefined, points: { size: 7, fill: stroke } };
+  }
+
+  /** Draw the hollow points and the labelled one over the first series. */
+  mark(plot) {
+    const { ctx, data: [rounds, values] } = plot;
+    ctx.save();
+    ctx.scale(devicePixelRatio, devicePixelRatio);
+    ctx.setLineDash([]);
+    rounds.forEach((round, i) => {
+      const isHollow = this.hollow.has(round), isLabelled = round === this.labelled;
+      if (values[i] === null || !(isHollow || isLabelled)) return;
+      const x = plot.valToPos(round, "x", true) / devicePixelRatio, y = plot.valToPos(values[i], "y", true) / devicePixelRatio;
+      drawPoint(ctx, x, y, this.series[0].colour, isHollow);
+      if (isLabelled) drawLabel(ctx, Math.min(x, plot.width - 34), y - 9, this.shown(values[i]));
+    });
+    ctx.restore();
   }
 
   follow(at) {
     if (this.raw) this.caption(at ?? this.newest);
   }
+}
+
+function drawPoint(ctx, x, y, tone, isHollow) {
+  Object.assign(ctx, { strokeStyle: colour(tone), fillStyle: colour(isHollow ? "card" : tone), lineWidth: 1.75 });
+  ctx.beginPath();
+  if (isHollow) for (const [right, down] of DIAMOND) ctx.lineTo(x + right, y + down);
+  else ctx.arc(x, y, 4, 0, 2 * Math.PI);
+  ctx.closePath();
+  ctx.fill();
+  ctx.stroke();
+}
+
+/** Text above a point, with an outline that keeps it readable over lines. */
+function drawLabel(ctx, x, y, words) {
+  Object.assign(ctx, { font: "600 12px system-ui", textAlign: "center", textBaseline: "bottom", strokeStyle: colour("card"), fillStyle: colour("ink"), lineWidth: 4, lineJoin: "round" });
+  ctx.strokeText(words, x, y);
+  ctx.fillText(words, x, y);
 }
 
 /** Heights of stacked series. */

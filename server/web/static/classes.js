@@ -1,4 +1,4 @@
-// Whether the model is good: the warnings about it, its scores by class, and its confusion matrix.
+// Whether the model is good: its scores by class, and its confusion matrix.
 
 import { ofRun } from "./api.js";
 import { get } from "./shared/requests.js";
@@ -9,11 +9,6 @@ const MAX_ROWS = 100, MAX_MISTAKES = 10;
 /** With more classes, the cells are too small for numbers; with still more, there is no matrix. */
 const MAX_NUMBERED = 10, MAX_DRAWN = 100;
 let shown = "";
-
-export function drawWarnings({ warnings }) {
-  show(at("warnings"), warnings.length > 0);
-  redraw(at("warnings-list"), warnings, () => warnings.map((warning) => h("li", {}, warning.text)));
-}
 
 /** The panel of a classifier. The counts by class can be many, so they are loaded only when the model changes. */
 export function drawClasses({ run_id: id, quality }) {

@@ -4,10 +4,10 @@ import { Chart } from "./charts.js";
 import { at, h, redraw, spark } from "./shared/dom.js";
 import { bytes, joules, percent } from "./shared/format.js";
 import { byFirst, summed } from "./state.js";
-import { inRound, wholeRun } from "./tiles.js";
+import { inRound, wholeRun } from "./totals.js";
 
-const ENGINES = [["fp", "FP", "forward"], ["bp", "BP", "backward"], ["wg", "WG", "weight gradient"], ["update", "UPDATE", "update"]];
-const BACKBONE = ["backbone", "backbone", "passes of the frozen backbone"];
+const ENGINES = [["fp", "forward"], ["bp", "backward"], ["wg", "weight gradient"], ["update", "update"]];
+const BACKBONE = ["backbone", "features"];
 const NO_COSTS = "No data yet. It comes with the first update, if the run counts operations (--trace).";
 const sum = (parts) => Object.values(parts).reduce((a, b) => a + b, 0);
 const by = (parts) => Object.entries(parts).sort((a, b) => b[1] - a[1]);
@@ -58,7 +58,7 @@ function energySplit(parts, { energy_j: energy, cost_remark: remark }, whole) {
   }
   const order = by(components).map(([name]) => name), totals = byFirst(parts), most = Math.max(...Object.values(totals));
   const tone = (name) => `c${order.indexOf(name) % 8}`;
-  const rows = [BACKBONE, ...ENGINES].filter(([key]) => key in totals).map(([key, label, about]) => {
+  const rows = [BACKBONE, ...ENGINES].filter(([key]) => key in totals).map(([key, label]) => {
     const pieces = order.filter((name) => parts[`${key}/${name}`] > 0).map((name) => {
       const value = parts[`${key}/${name}`], piece = h("i", { class: tone(name), title: `${label} ${name}: ${joules(value)}` });
       piece.style.flexGrow = value / totals[key];
@@ -66,14 +66,13 @@ function energySplit(parts, { energy_j: energy, cost_remark: remark }, whole) {
     });
     const stack = h("span", { class: "stack" }, ...pieces);
     stack.style.width = `${(100 * totals[key]) / most}%`;
-    return h("tr", {}, h("th", { scope: "row", title: about }, label), h("td", { class: "stack-cell" }, stack), h("td", { class: "n" }, joules(totals[key])), h("td", { class: "n soft" }, percent(totals[key] / all, 0)));
+    return h("tr", {}, h("th", { scope: "row" }, label), h("td", { class: "stack-cell" }, stack), h("td", { class: "n" }, joules(totals[key])), h("td", { class: "n soft" }, percent(totals[key] / all, 0)));
   });
   const legend = order.map((name) => h("li", { class: tone(name) }, h("span", {}, name), h("b", {}, percent(components[name] / all, 0))));
   return [
     h("p", { class: "big" }, joules(energy), h("span", { class: "soft" }, ` ${whole}, all workers`)),
     h("table", { class: "bars" }, h("caption", { class: "hidden" }, "Energy by engine"), h("tbody", {}, ...rows)),
     h("ul", { class: "legend" }, ...legend),
-    ...(remark ? [h("p", { class: "soft hint" }, remark)] : []),
   ];
 }
 

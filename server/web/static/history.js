@@ -29,7 +29,7 @@ export function drawRuns(list, state, open) {
 
 function newest({ run, list }) {
   const saved = list.filter((round) => round.checkpointed).map((round) => round.round);
-  return { ...entryOf(run), round: Math.max(0, ...saved), headline: run.headline, score: run.figures.metrics[run.headline] ?? null, energy_j: run.figures.energy_j };
+  return { ...entryOf(run), round: Math.max(0, ...saved), headline: run.headline, score: run.figures.metrics[run.headline] ?? null, energy_j: run.summary.totals.energy_j };
 }
 
 function choose(id, on) {
@@ -47,12 +47,12 @@ const ROWS = [
   ["rounds done (counted)", ({ run }) => run.figures.rounds],
   [null, ({ run }, headline) => quality(headline)(run.figures.metrics[headline] ?? null)],
   ["loss (measured)", ({ run }) => number(run.figures.loss)],
-  ["energy (modelled)", ({ run }) => joules(run.figures.energy_j)],
-  ["… FP, BP, WG, UPDATE (modelled)", (r) => { const parts = byFirst(summed(r.list, "energy_by_part")); return ["fp", "bp", "wg", "update"].map((key) => joules(parts[key] ?? null)).join(", "); }],
+  ["energy (modelled)", ({ run }) => joules(run.summary.totals.energy_j)],
+  ["… forward, backward, weight gradient, update (modelled)", (r) => { const parts = byFirst(summed(r.list, "energy_by_part")); return ["fp", "bp", "wg", "update"].map((key) => joules(parts[key] ?? null)).join(", "); }],
   ["chip time (modelled)", ({ run }) => duration(run.figures.emulated_s)],
   ["cycles (modelled)", ({ run }) => amount(run.figures.cycles)],
   ["DRAM (modelled)", ({ run }) => bytes(run.figures.dram_bytes)],
-  ["models up + down (measured)", ({ run }) => bytes(run.figures.bytes_up + run.figures.bytes_down)],
+  ["traffic (measured)", ({ run }) => bytes(run.summary.totals.traffic_bytes)],
   ["firing rate, last round (measured)", ({ run }) => percent(run.figures.spike_rate)],
   ["wall time of rounds (measured)", ({ run }) => duration(run.figures.wall_s)],
 ];

@@ -1,5 +1,6 @@
-// "Add a board": the line that installs a worker on a board, or what to change before there can be one.
+// "Add a board": the invitation that installs a worker on a board, or what to change before there can be one.
 
+import { drawCommand } from "./command.js";
 import { post } from "./shared/requests.js";
 import { at, h, show, text } from "./shared/dom.js";
 
@@ -14,13 +15,13 @@ export function offerInvitation(boards, invitations, onChange) {
   text(at("invite-progress"), describeProgress(boards, invitations));
 }
 
-/** How far the boards of the shown line are. */
+/** How far the boards of the shown invitation are. */
 function describeProgress(boards, invitations) {
   if (!awaited) return "";
   const invitation = invitations.find(({ name }) => name === awaited);
   if (!invitation) return boards.some(({ name, connected }) => name === awaited && connected) ? `${awaited} has joined.` : "";
   if (invitation.last_error) return `A board at ${invitation.address} was refused: ${invitation.last_error}.`;
-  if (invitation.uses > 1) return `${invitation.used} of ${invitation.uses} boards have used the line.`;
+  if (invitation.uses > 1) return `${invitation.used} of ${invitation.uses} boards have used the invitation.`;
   return invitation.address ? `The board at ${invitation.address} is installing. This takes some minutes.` : "Waiting for the board…";
 }
 
@@ -58,7 +59,7 @@ async function showAnswer(path, name = null) {
   try {
     const { steps, problem } = await post(path);
     at("invite-problem").replaceChildren(...problem.split("`").map((part, index) => (index % 2 ? h("code", {}, part) : part)));
-    at("invite-steps").replaceChildren(...steps.map(({ words, command }) => h("li", {}, words, h("div", {}, h("pre", {}, h("code", {}, command)), copier(command, words)))));
+    at("invite-steps").replaceChildren(...steps.map(({ words, command }) => h("li", {}, words, drawCommand(command, words))));
     awaited = name;
     changed?.();
     at("invite-close").scrollIntoView({ block: "nearest" });
@@ -72,20 +73,4 @@ function freeName() {
   const numbers = names.filter((name) => !name.startsWith("worker-")).map((name) => /^(.*?)(\d+)$/.exec(name)).filter(Boolean);
   const last = numbers.sort((a, b) => Number(a[2]) - Number(b[2])).at(-1);
   return last ? `${last[1]}${Number(last[2]) + 1}` : "board-1";
-}
-
-function copier(command, words) {
-  const button = h("button", { type: "button", class: "small", "aria-label": `Copy: ${words}`, onclick: async () => {
-    await copy(command, button.previousSibling);
-    text(button, "Copied");
-    setTimeout(() => text(button, "Copy"), 2000);
-  } }, "Copy");
-  return button;
-}
-
-/** Copy a text. Without HTTPS, browsers only copy what is selected. */
-async function copy(command, node) {
-  if (navigator.clipboard) return navigator.clipboard.writeText(command);
-  getSelection().selectAllChildren(node);
-  document.execCommand("copy");
 }

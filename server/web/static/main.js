@@ -2,60 +2,49 @@
 
 import { download, follow, ofRun } from "./api.js";
 import { get, post, Refused } from "./shared/requests.js";
-import { Chart, repaint } from "./charts.js";
-import { drawClasses, drawWarnings } from "./classes.js";
+import { repaint } from "./charts.js";
+import { drawClasses } from "./classes.js";
 import { drawCosts } from "./cost.js";
 import { drawStep } from "./step.js";
-import { drawAttention, drawBoards } from "./boards.js";
-import { at, h, redraw, show, text } from "./shared/dom.js";
-import { amount, BALANCED, duration, number, onAxis, quality, scaleOf, scoreName, titleOf } from "./shared/format.js";
+import { drawBoards } from "./boards.js";
+import { drawCurves } from "./curves.js";
+import { drawAttention, drawHealth } from "./health.js";
+import { at, h, marked, redraw, show, text } from "./shared/dom.js";
+import { amount, bytes, duration } from "./shared/format.js";
 import { compare, drawRuns } from "./history.js";
 import { offerInvitation } from "./invite.js";
 import { drawLog, redrawLog } from "./log.js";
 import { drawModels } from "./models.js";
-import { conditionOf, describeData, entryOf, hasHeldOut, inUse, isEndless, until, waitsFor } from "./own.js";
+import { conditionOf, describeData, entryOf, inUse, isEndless, until, waitsFor } from "./own.js";
 import { connection, offerLogin, offerThemes, toast } from "./shared/shell.js";
 import { offerStart } from "./start.js";
-import { finished, Fleet, rangeOf, referencesOf, RunState } from "./state.js";
-import { drawTiles, sharesLoss } from "./tiles.js";
+import { finished, Fleet, RunState } from "./state.js";
+import { bindUnits, drawSummary } from "./summary.js";
+import { drawTotals } from "./totals.js";
 import { offerUpload } from "./upload.js";
 
 const LOOK_MS = 5000;
 const fleet = new Fleet();
-let role = null, state = null, stream = "connecting", leave = null, chosen = location.hash.slice(1), charts = null, runs = [], waiting = false, removable = false;
+let role = null, state = null, stream = "connecting", leave = null, chosen = location.hash.slice(1), runs = [], waiting = false, removable = false;
 
 // -- drawing
 
 function draw() {
   waiting = false;
-  drawBoards(fleet.join(state), state, role === "operator" ? { drain, forget, ...(removable ? { remove, withdraw } : {}) } : null);
+  const members = fleet.join(state);
+  drawHealth(members, state, fleet.alerts);
+  drawBoards(members, state, role === "operator" ? { drain, forget, ...(removable ? { remove, withdraw } : {}) } : null);
   offerStart(fleet.boards, role === "operator", (name) => { toast(`${name} is in the queue.`); choose(""); });
   if (!state?.run) return;
   const { run } = state, rounds = state.list, done = finished(rounds);
-  drawHero(run, rounds, done);
-  drawWarnings(run);
-  drawTiles(state);
+  showRun(at("login").hidden);
+  drawHeading(run, rounds);
+  drawProgress(run, rounds, done);
+  drawSummary(run);
+  drawCurves(state);
+  drawTotals(state);
   drawClasses(run);
   drawStep(run);
-  const name = run.headline, shown = quality(name), train = rounds.map((round) => round.train_loss);
-  const by = run.data && rounds.some((round) => rangeOf(round.metrics, name)) ? done.at(-1)?.evaluated_by ?? "workers" : "";
-  const balanced = rounds.some((round) => BALANCED in round.metrics);
-  const unfinished = rounds.some((round) => round.unfinished);
-  const references = referencesOf(run.figures.metrics, name), together = sharesLoss(run), layout = JSON.stringify([name, by, balanced, references, together, unfinished]);
-  if (charts?.layout !== layout) charts = { ...makeCharts(name, shown, by, balanced, references, together, unfinished), layout };
-  const begin = run.initial.loss !== null || Object.keys(run.initial.metrics).length > 0;
-  const unscored = done.length > 0 && !begin && rounds.every((round) => !Object.keys(round.metrics).length);
-  show(at("unscored"), unscored);
-  text(at("unscored"), `This run has no scores. ${hasHeldOut(run) ? "Its workers hold out examples, but have sent no scores of them. The log says why." : "It had no held-out examples or test data to score."}`);
-  show(at("chart-quality").parentNode, !unscored);
-  show(at("chart-loss").parentNode, together || !unscored);
-  const numbers = [...(begin ? [0] : []), ...rounds.map((round) => round.round)], from = (value) => (begin ? [value ?? null] : []);
-  charts.quality.show(numbers, [(round) => round.metrics[name], ...(by ? [1, 0].map((end) => (round) => rangeOf(round.metrics, name)?.[end]) : []), ...(balanced ? [(round) => round.metrics[BALANCED]] : []),
-    ...references.map((one) => (round) => round.metrics[`${name}/${one}`]), ...(unfinished ? [(round) => (round.unfinished ? round.metrics[name] : null)] : [])]
-    .map((pick) => [...from(pick(run.initial)), ...rounds.map((round) => pick(round) ?? null)]));
-  const losses = [[...from(run.initial.loss), ...rounds.map((round) => round.loss)], [...from(null), ...train]];
-  charts.loss.show(numbers, together ? losses : [losses[0]]);
-  charts.training?.show(numbers, [losses[1]]);
   if (at("chip").open) drawCosts(state);
   drawSamples(run);
   drawRuns(runs, state, choose);
@@ -70,31 +59,14 @@ function soon() {
   if (document.hidden) setTimeout(draw, 1000); else requestAnimationFrame(draw);
 }
 
-/** The charts of quality and loss. by: where the model is evaluated if the workers' scores are known, else "". together: see `sharesLoss`. */
-function makeCharts(name, shown, by, balanced, references, together, unfinished) {
-  text(at("quality-title"), titleOf(name));
-  charts?.quality.close();
-  charts?.loss.close();
-  charts?.training?.close();
-  show(at("chart-training").parentNode, !together);
-  const tested = { label: by === "workers" ? "held out" : "test", colour: "c1" }, trained = { label: "training", colour: "c4", dash: [5, 4] };
-  const lossChart = (id, about, series) => new Chart(at(id), { about, shown: number, ticks: onAxis("loss"), series });
-  const where = by === "workers" ? "the workers’ held-out examples" : "the test set", label = { workers: "mean of the workers", aggregator: "test set" }[by] ?? "global model";
-  const range = by ? [{ label: "highest worker", colour: "c0", kind: "edge" }, { label: "lowest", colour: "c0", kind: "edge" }] : [];
-  return {
-    quality: new Chart(at("chart-quality"), { about: `${scoreName(name)} on ${where}`, shown, ticks: onAxis(name), ...scaleOf(name), band: by ? [1, 2] : null, series: [{ label, colour: "c6", kind: by ? "line" : "area" }, ...range, ...(balanced ? [{ label: "balanced", colour: "c3", dash: [5, 4] }] : []),
-      ...references.map((one, i) => ({ label: one, colour: ["c7", "c1"][i], dash: [5, 4] })), ...(unfinished ? [{ label: "unfinished", colour: "c4" }] : [])] }),
-    loss: lossChart("chart-loss", "Loss", together ? [tested, trained] : [tested]),
-    training: together ? null : lossChart("chart-training", "Training loss", [trained]) };
-}
-
-function drawHero(run, rounds, done) {
+function drawHeading(run, rounds) {
   text(at("run-name"), run.run_id);
-  const pill = at("run-state"), entry = entryOf(run), endless = isEndless(run.standing, run.rounds_planned);
+  const pill = at("run-state"), entry = entryOf(run);
   pill.className = `pill ${conditionOf(entry)}`;
   text(pill, conditionOf(entry));
+  text(at("run-task"), [bindUnits(run.summary.task), run.preset && `Preset: ${run.preset}.`].filter(Boolean).join(" "));
   text(at("run-what"), [run.workload, run.preset, `${run.workers_wanted} ${run.workers_wanted === 1 ? "worker" : "workers"}`, run.chips.join(", "), run.strategy, `${run.codec} updates`,
-    run.parameters ? `${amount(run.parameters)} parameters` : "", `seed ${run.seed}`].filter(Boolean).join(" · "));
+    run.parameters ? `${amount(run.parameters)} parameters in ${bytes(run.model_bytes)}` : "", `seed ${run.seed}`].filter(Boolean).join(" · "));
   text(at("run-data"), describeData(run));
   at("report-link").href = ofRun(run.run_id, "report");
   at("model-link").href = ofRun(run.run_id, "model");
@@ -102,22 +74,29 @@ function drawHero(run, rounds, done) {
   show(at("model-link"), mayUseModel);
   offerUpload(mayUseModel ? run.run_id : null, run.workload);
   show(at("run-reason"), Boolean(entry.reason));
-  text(at("run-reason"), entry.reason);
+  redraw(at("run-reason"), entry, () => [run.state === "failed" && h("strong", {}, "Failed: "), ...marked(entry.reason)]);
+  at("run-reason").classList.toggle("calm", run.state !== "failed" && !run.fault);
   const waits = waitsFor(run, fleet.boards);
   show(at("run-waits"), Boolean(waits));
   text(at("run-waits"), waits);
   show(at("run-prepares"), Boolean(run.preparation));
   text(at("run-prepares"), run.preparation);
-  const planned = run.rounds_planned || rounds.length, now = rounds.at(-1);
+  const may = role === "operator", can = (button, states) => show(at(button), may && states.includes(run.state));
+  can("pause", ["waiting", "running", ...(waits ? ["paused"] : [])]);
+  can("resume", ["paused", "pausing", "stopped", "failed"]);
+  text(at("resume"), conditionOf(entry) === run.state ? "Resume" : "Train now");
+  can("stop", ["waiting", "running", "pausing", "paused"]);
+}
+
+function drawProgress(run, rounds, done) {
+  const endless = isEndless(run.standing, run.rounds_planned), planned = run.rounds_planned || rounds.length, now = rounds.at(-1);
   const steps = now && now.wall_s === null && now.workers.length
     ? now.workers.reduce((sum, part) => sum + (part.state === "done" ? 1 : part.steps ? part.step / part.steps : 0), 0) / now.workers.length : 0;
   const reached = done.length >= planned && planned ? (planned === 1 ? "1 round finished" : `All ${planned} rounds finished`) : `Round ${now?.round ?? 0}${endless || !planned ? "" : ` of ${planned}`}`;
   text(at("round-words"), [inUse(run), reached].filter(Boolean).join(" · "));
-  text(at("run-best"), [run.gain?.text, run.bursts?.at(-1)?.text, run.gain?.advice, run.best?.round && `${run.best.text}.`, run.baselines?.verdict].filter(Boolean).join(" "));
-  show(at("run-privacy"), Boolean(run.guarantee));
-  text(at("run-privacy"), run.guarantee ? `Privacy: ${run.guarantee.meaning} ${run.guarantee.condition}` : "");
   text(at("time-words"), times(run, done, planned, steps));
   const bar = at("round-bar");
+  bar.className = `track thin ${run.state}`;
   show(bar, !endless && planned > 0);
   bar.setAttribute("aria-valuemax", planned);
   bar.setAttribute("aria-valuenow", done.length);
@@ -127,12 +106,7 @@ function drawHero(run, rounds, done) {
     part.style.width = `${(100 * steps) / Math.max(1, planned)}%`;
     return [full, part];
   });
-  document.title = `${done.length}${endless ? "" : `/${planned}`} ${quality(run.headline)(done.at(-1)?.metrics[run.headline] ?? null)} · ${run.run_id}`;
-  const may = role === "operator", can = (button, states) => show(at(button), may && states.includes(run.state));
-  can("pause", ["waiting", "running", ...(waits ? ["paused"] : [])]);
-  can("resume", ["paused", "pausing", "stopped", "failed"]);
-  text(at("resume"), conditionOf(entry) === run.state ? "Resume" : "Train now");
-  can("stop", ["waiting", "running", "pausing", "paused"]);
+  document.title = `${done.length}${endless ? "" : `/${planned}`} ${run.summary.score} · ${run.run_id}`;
 }
 
 function times(run, done, planned, steps) {
@@ -169,11 +143,10 @@ function watch(id) {
     boards: on((message) => fleet.hear(message.boards)),
     state: (name) => { if (mine === state) connection(stream = name); },
   });
-  showRun(true);
 }
 
 function showRun(visible) {
-  for (const id of ["run", "run-parts"]) show(at(id), visible);
+  for (const id of ["run", "run-parts", "sections"]) show(at(id), visible);
 }
 
 /** Load the boards and the list of runs. Without a choice, show the active run. */
@@ -182,6 +155,7 @@ async function look() {
   runs = found.runs;
   removable = listed.removable;
   fleet.invitations = invitations;
+  fleet.alerts = attention;
   if (stream !== "live") fleet.hear(boards); // else the stream brings them, and this answer may be older
   soon();
   show(at("boards"), true);
@@ -200,7 +174,7 @@ async function look() {
   if (wanted && (state?.id !== wanted || (state.over && !["completed", "stopped", "failed"].includes(runs.find((run) => run.run_id === wanted).state)))) watch(wanted);
   connection(wanted ? stream : "live"); // the aggregator answers
   redraw(at("pick"), [runs, wanted, chosen], () => [
-    h("option", { value: "", selected: !chosen }, `Follow the newest${found.active && !chosen ? `: ${found.active}` : ""}`),
+    h("option", { value: "", selected: !chosen }, `Newest run${found.active && !chosen ? `: ${found.active}` : ""}`),
     ...runs.map((run) => h("option", { value: run.run_id, selected: run.run_id === chosen }, `${run.run_id} (${conditionOf(run)})`))]);
   at("pick").value = chosen;
   drawRuns(runs, state, choose);
@@ -245,7 +219,7 @@ function ask(title, words, yes) {
 }
 
 async function drain(name) {
-  if (await ask(`Drain ${name}?`, "It finishes its task and leaves. The run continues without it. It can join again.", "Drain")) {
+  if (await ask(`Drain ${name}?`, "It finishes its task and leaves. The run continues without it. It stays away, with its camera and predictions, until you start it on its board.", "Drain")) {
     wish(`api/workers/${encodeURIComponent(name)}/drain`, `${name} will leave after its task.`);
   }
 }
@@ -255,11 +229,11 @@ const LEAVES_SUMS =
   "after differ by this board's sums, so the aggregator can compute them. Fine-tuned weights do not forget.";
 
 async function remove(name) {
-  if (await ask(`Remove ${name}?`, `Its certificate is revoked, so it needs a new line to come back. ${LEAVES_SUMS}`, "Remove")) wish(`api/workers/${encodeURIComponent(name)}/remove`);
+  if (await ask(`Remove ${name}?`, `Its certificate is revoked, so it needs a new invitation to come back. ${LEAVES_SUMS}`, "Remove")) wish(`api/workers/${encodeURIComponent(name)}/remove`);
 }
 
 async function withdraw(name) {
-  if (await ask(`Withdraw the invitation ${name}?`, "Its line stops working. Boards that have joined with it stay.", "Withdraw")) wish(`api/workers/${encodeURIComponent(name)}/withdraw`);
+  if (await ask(`Withdraw the invitation ${name}?`, "Its command stops working. Boards that have joined with it stay.", "Withdraw")) wish(`api/workers/${encodeURIComponent(name)}/withdraw`);
 }
 
 async function forget(name) {
@@ -291,7 +265,16 @@ async function enter() {
   await lookNow();
 }
 
+/** Go to a part of the page. The address stays, because its fragment names the run. */
+function jump(event) {
+  event.preventDefault();
+  const part = at(event.currentTarget.hash.slice(1));
+  part.scrollIntoView();
+  part.focus({ preventScroll: true });
+}
+
 function listen() {
+  for (const link of document.querySelectorAll("a.jump")) link.onclick = jump;
   at("pause").onclick = () => wish(ofRun(state.id, "pause"), "The run will pause at the end of this round.");
   at("resume").onclick = () => wish(ofRun(state.id, "resume"), "The run continues.");
   at("stop").onclick = stop;

@@ -11,10 +11,7 @@ export function describeData({ data }) {
   return `Trains on the boards’ data ${data.name}${names.length ? `, with ${data.classes.length} classes: ${names.join(", ")}${more ? ` and ${more} more` : ""}` : ""}.`;
 }
 
-/** Whether a worker of a run holds out examples. */
-export const hasHeldOut = ({ data }) => Boolean(data?.workers.some((worker) => worker.held_out > 0));
-
-/** Figures for a board's card: its examples in a run, and its score of the newest model on the held-out ones. */
+/** Figures for a board's row: its examples in a run, and its score of the newest model on the held-out ones. */
 export function ownFigures({ run }, name, board) {
   const { headline, standing } = run, own = run.data?.workers.find((one) => one.name === name);
   if (!own) return [];

@@ -4,12 +4,13 @@ import { get, post } from "./shared/requests.js";
 import { at, h, redraw, show, text } from "./shared/dom.js";
 import { bytes, duration, joules } from "./shared/format.js";
 import { toast } from "./shared/shell.js";
+import { drawWarning } from "./summary.js";
 
 const WAIT_MS = 600, MAX_ROUNDS = 1_000_000;
 const FIELDS = ["workload", "preset", "rounds", "workers", "data"];
 const field = (name) => at(`start-${name}`);
 const estimates = new Map();
-let workloads = [], choices = [], boards = [], started = () => {}, timer = 0, picked = "";
+let workloads = [], choices = [], boards = [], started = () => {}, timer = 0, picked = "", announced = "";
 
 /** Show the button to operators. then: called with the name of a run that was started. */
 export function offerStart(found, may, then) {
@@ -35,6 +36,7 @@ async function open() {
   const suggested = suggestWorkload();
   redraw(field("workload"), [workloads.map((one) => one.name), suggested], () => workloads.map((one) => h("option", { selected: one.name === suggested }, one.name)));
   chooseWorkload();
+  announce();
 }
 
 /** The aggregator's choice. Without one, the dialog begins with a classifier that reads the boards' data, or with generated videos. */
@@ -121,11 +123,24 @@ field("preset").onchange = () => { picked = field("preset").value; choosePreset(
 field("backbone").onchange = estimateSoon;
 field("workers").oninput = estimateSoon;
 field("rounds").oninput = drawEstimate;
+field("form").onchange = announce;
 
 /** The fields of a run's specification. */
 function chosen() {
   const backbone = field("backbone").value.trim(), settings = backbone === preset().backbone ? {} : { backbone };
   return { ...Object.fromEntries(FIELDS.map((name) => [name, field(name).type === "number" ? Number(field(name).value) : field(name).value])), settings };
+}
+
+const specify = () => JSON.stringify({ ...chosen(), ...standing() });
+
+/** Say before the start if the run will have no score or no sums. "Start" reports a wrong specification. */
+async function announce() {
+  const asked = specify();
+  announced = asked;
+  const { announcements } = await post("api/announcements", asked).catch(() => ({ announcements: [] }));
+  if (asked !== announced) return;
+  show(field("announcements"), announcements.length > 0);
+  redraw(field("announcements"), announcements, () => announcements.map(drawWarning));
 }
 
 /** What an estimate depends on. It grows with the number of rounds, so it is made once for all numbers. */
@@ -161,7 +176,7 @@ at("start-form").onsubmit = async (event) => {
   event.preventDefault();
   text(at("start-error"), "");
   try {
-    const { run_id: name } = await post(`api/runs?run_id=${encodeURIComponent(field("name").value)}`, JSON.stringify({ ...chosen(), ...standing() }));
+    const { run_id: name } = await post(`api/runs?run_id=${encodeURIComponent(field("name").value)}`, specify());
     field("name").value = "";
     at("start").close();
     started(name);

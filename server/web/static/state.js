@@ -65,7 +65,7 @@ export class RunState {
     }
     return new Map([...names].map((name) => {
       const part = now?.workers.find((one) => one.name === name) ?? null;
-      return [name, { worker: this.workers[name] ?? { state: part.state, symbol: "" }, part, ...(past.get(name) ?? { up: 0, down: 0, billed: null }) }];
+      return [name, { worker: this.workers[name] ?? { state: part.state }, part, ...(past.get(name) ?? { up: 0, down: 0, billed: null }) }];
     }));
   }
 }
@@ -74,6 +74,7 @@ export class RunState {
 export class Fleet {
   boards = [];
   invitations = [];
+  alerts = [];
   #heardMs = 0;
 
   hear(boards) {
@@ -86,10 +87,10 @@ export class Fleet {
     const ageS = (performance.now() - this.#heardMs) / 1000;
     const workers = [...new Set([...boards.keys(), ...parts.keys()])].sort((a, b) => a.localeCompare(b, "en", { numeric: true })).map((name) => {
       const board = boards.get(name), inRun = parts.get(name);
-      const [state, symbol] = !board || runKnowsMore(board, inRun?.worker.state, run) ? [inRun.worker.state, inRun.worker.symbol] : [board.condition, board.symbol];
-      return { key: name, name, board, inRun, state, symbol, ageS };
+      const state = !board || runKnowsMore(board, inRun?.worker.state, run) ? inRun.worker.state : board.condition;
+      return { key: name, name, board, inRun, state, ageS };
     });
-    return [...workers, ...this.invitations.map((invitation) => ({ key: `${invitation.name} ${invitation.expires_unix_s}`, name: invitation.name, invitation, state: invitation.condition, symbol: "+" }))];
+    return [...workers, ...this.invitations.map((invitation) => ({ key: `${invitation.name} ${invitation.expires_unix_s}`, name: invitation.name, invitation, state: invitation.condition }))];
   }
 }
 
@@ -103,6 +104,13 @@ const isOver = (state) => ["completed", "stopped", "failed"].includes(state);
 
 /** A worker's state as text. */
 export const inWords = (state) => state.replace("-", " ");
+
+/** How many members of `Fleet.join` are in each state, as text. */
+export function countStates(members) {
+  const counts = {};
+  for (const { state } of members) counts[state] = (counts[state] ?? 0) + 1;
+  return Object.entries(counts).map(([state, n]) => `${n} ${inWords(state)}`).join(" · ");
+}
 
 /** The lowest and the highest score of the workers; null if they have not measured it. */
 export function rangeOf(metrics, name) {

@@ -4,7 +4,7 @@ import { ofRun, saveBlob } from "./api.js";
 import { at, h, marked, show, text } from "./shared/dom.js";
 import { duration, joules, percent } from "./shared/format.js";
 import { post } from "./shared/requests.js";
-import { inRound } from "./tiles.js";
+import { inRound } from "./totals.js";
 
 const MAX_MIB = 32;
 const INPUTS = { tclsta: "a video", "video-captioning": "a video", "super-resolution": "an image", "image-classification": "an image" };
