@@ -4,7 +4,7 @@ import { h } from "./shared/dom.js";
 
 /** The corners of a hollow point. A ring would mean "modelled". */
 const DIAMOND = [[0, -5], [5, 0], [0, 5], [-5, 0]];
-const LETTER_PIXELS = 7.5;
+const LETTER_PIXELS = 7.5, HALF_LABEL_PIXELS = 30;
 const colour = (name) => getComputedStyle(document.documentElement).getPropertyValue(`--${name}`).trim();
 const faded = (value, alpha) => value + Math.round(alpha * 255).toString(16).padStart(2, "0");
 const charts = new Set();
@@ -112,6 +112,7 @@ export class Chart {
   /** Draw the hollow points and the labelled one over the first series. */
   mark(plot) {
     const { ctx, data: [rounds, values] } = plot;
+    const leftmost = plot.bbox.left / devicePixelRatio + HALF_LABEL_PIXELS, rightmost = plot.width - HALF_LABEL_PIXELS;
     ctx.save();
     ctx.scale(devicePixelRatio, devicePixelRatio);
     ctx.setLineDash([]);
@@ -120,7 +121,7 @@ export class Chart {
       if (values[i] === null || !(isHollow || isLabelled)) return;
       const x = plot.valToPos(round, "x", true) / devicePixelRatio, y = plot.valToPos(values[i], "y", true) / devicePixelRatio;
       drawPoint(ctx, x, y, this.series[0].colour, isHollow);
-      if (isLabelled) drawLabel(ctx, Math.min(x, plot.width - 34), y - 9, this.shown(values[i]));
+      if (isLabelled) drawLabel(ctx, Math.min(Math.max(x, leftmost), rightmost), y - 9, this.shown(values[i]));
     });
     ctx.restore();
   }
