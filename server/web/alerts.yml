@@ -156,7 +156,7 @@ groups:
         expr: max without (alert) (neurofed_alert{alert="NeuroFedRunFailed"})
         labels: {severity: warning}
         annotations:
-          summary: "The run failed"
+          summary: "The newest run failed"
           action: "Its reason is at the page and in `neurofed runs`; `neurofed resume` goes on from the last checkpoint. A new run also ends this alert."
       - alert: NeuroFedDiskFilling
         expr: >-

@@ -92,7 +92,7 @@ def test_a_run_that_needs_care_and_the_urgent_first(tmp_path: Path) -> None:
     assert summaries(tmp_path, run=waiting) == ["Workers that the run waits for: 2"]
     just_submitted = m.Snapshot(spec=c.RunSpec(workers=1), state=c.RUN_STATE_WAITING, updated_unix_s=time.time())
     assert summaries(tmp_path, board(), run=just_submitted) == []
-    assert summaries(tmp_path, run=m.Snapshot(state=c.RUN_STATE_FAILED)) == ["The run failed"]
+    assert summaries(tmp_path, run=m.Snapshot(state=c.RUN_STATE_FAILED)) == ["The newest run failed"]
     silent = m.Snapshot(state=c.RUN_STATE_RUNNING, updated_unix_s=time.time() - 400)
     assert summaries(tmp_path, board(quarantined="x"), run=silent) == [
         "Nothing has happened in the run for 6 min 40 s",
