@@ -1,7 +1,7 @@
 """The preset `kinetics` on colour video: accuracy, speed, energy and memory. It takes about 70 CPU minutes.
 
-Runs have five simulated workers, and share the frozen features. The best worker alone is chosen and trained as in
-`real_video.fusion`, with one seed. Memory is that of five real workers with empty caches, on three clips a class.
+Runs have five simulated workers, and share the frozen features. The best worker alone has one seed, and only its
+round 0; the test clips choose it. Memory is that of five real workers with empty caches, on three clips a class.
 Frames are compared on one training clip of each source, each left out in turn: eight must gain a point over four.
 With --quick, the backbones are tiny and random.
 """
@@ -22,7 +22,7 @@ from support.tiny_xclip import write_tiny_xclip
 import neurofed
 from benchmarks.pretrained import federation
 from benchmarks.real_video.clip_sets import DIGITS, EXERCISES, FEW, FILMS, SAMPLE, unpack
-from benchmarks.real_video.fusion import split_clips, train_best_alone
+from benchmarks.real_video.fusion import split_clips, train_alone
 from benchmarks.real_video.gestures import ALONE
 from benchmarks.support.ledger import Ledger, Row, make_parser, mean_of
 from neuro_engine.models.pretrained.source import find_xclip_source
@@ -84,7 +84,7 @@ def _compare_with_floats(settings: Settings, folder: Path) -> Row:
 
 
 def _train(parts: Path, seed: int, changed: Mapping[str, str]) -> Row:
-    folder = parts.with_name(f"run of {parts.name}")
+    folder = parts.with_name(f"runs of {parts.name}") / "run"
     report = federation.simulate(federation.describe_run(PRESET, seed, changed, WORKLOAD.name), parts, folder).report
     files = sorted((parts / "test").rglob("*.mp4"))
     predictions = neurofed.predict(files[seed :: len(files) // _ENERGY_CLIPS], run=folder)
@@ -92,6 +92,14 @@ def _train(parts: Path, seed: int, changed: Mapping[str, str]) -> Row:
         "accuracy": report["final"]["accuracy"],
         "round_0": report["initial"]["accuracy"],
         "prediction_mj_modelled": 1e3 * statistics.mean(prediction.energy_j for prediction in predictions),
+    }
+
+
+def _score_best_alone(parts: Path, changed: Mapping[str, str]) -> Row:
+    classes = ",".join(sorted(folder.name for folder in parts.glob("test/*/")))  # a worker may lack some
+    train = partial(train_alone, PRESET, 0, parts.with_name(f"{parts.name} alone"), classes=classes, **changed)
+    return {
+        "accuracy": max(train(worker, 1, local_epochs="1")["initial"]["accuracy"] for worker in parts.glob("worker-*"))
     }
 
 
@@ -109,9 +117,7 @@ def _measure(ledger: Ledger, work: Path, names: list[str], seeds: list[int], cha
     run = federation.describe_run(PRESET, 0, changed, WORKLOAD.name)
     ledger.once({"variant": "real workers"}, partial(federation.run_in_processes, run, small))
     for name in names:
-        classes = ",".join(sorted(folder.name for folder in parts[name, 0].glob("test/*/")))  # a worker lacks some
-        train = partial(train_best_alone, parts[name, 0], 0, work / f"{name} alone", PRESET, classes=classes, **changed)
-        ledger.once({"variant": ALONE, "set": name, "seed": 0}, train)
+        ledger.once({"variant": ALONE, "set": name, "seed": 0}, partial(_score_best_alone, parts[name, 0], changed))
 
 
 def main() -> None:
@@ -123,7 +129,7 @@ def main() -> None:
     with federation.open_work_folder(options.keep) as work:
         changed = {}
         if options.quick:
-            changed = {"backbone": federation.write_tiny_backbone(work), "size": "16", "rounds": "1"}
+            changed = {"backbone": federation.write_tiny_backbone(work), "size": "16"}
             changed["frozen_backbone"] = str(write_tiny_xclip(work))
         _measure(ledger, work, names, seeds, changed)
     rows = ledger.everything()

@@ -55,7 +55,7 @@ def list_jobs(work: Path, seeds: Sequence[int]) -> list[tuple[Row, Callable[[], 
     runs = [(_VALIDATION, seeds[0]), *((name, seed) for seed in seeds for name in LEAST_ACCURACY)]
     jobs = [create_job(name, work, seed) for name, seed in runs]
     for name, seed in [*((EXERCISES, seed) for seed in seeds), (FILMS, seeds[0])]:
-        job = partial(train_best_alone, split_clips(name, work, seed), seed, work)
+        job = partial(_train_best_alone, split_clips(name, work, seed), seed, work)
         jobs.append(({"variant": ALONE, "set": name, "seed": seed}, job))
     return jobs
 
@@ -105,21 +105,22 @@ def _train(parts: Path, seed: int, folder: Path, settings: Mapping[str, str]) ->
     }
 
 
-def train_best_alone(parts: Path, seed: int, work: Path, preset: str = FUSED, **settings: str) -> Row:
-    """The accuracy of the best worker without the others."""
+def train_alone(preset: str, seed: int, work: Path, worker: Path, rounds: int, **settings: str) -> Row:
+    """The report of a run of one worker, with the test clips beside its folder."""
+    alone = work / "alone"
+    shutil.rmtree(alone, ignore_errors=True)
+    shutil.copytree(worker, alone / "worker-0", symlinks=True)
+    shutil.copytree(worker.with_name("test"), alone / "test", symlinks=True)
+    run = describe_run(preset, seed, {**settings, "rounds": str(rounds)}, WORKLOAD.name)
+    run.workers = 1
+    return simulate(run, alone, work / "run").report
 
-    def train(worker: Path, rounds: int) -> Row:
-        alone = work / "alone"
-        shutil.rmtree(alone, ignore_errors=True)
-        shutil.copytree(worker, alone / "worker-0", symlinks=True)
-        shutil.copytree(parts / "test", alone / "test", symlinks=True)
-        run = describe_run(preset, seed, {**settings, "rounds": str(rounds)}, WORKLOAD.name)
-        run.workers = 1
-        return simulate(run, alone, work / "run").report
 
+def _train_best_alone(parts: Path, seed: int, work: Path) -> Row:
+    train = partial(train_alone, FUSED, seed, work)
     first = {worker: train(worker, 1)["initial"]["accuracy"] for worker in sorted(parts.glob("worker-*"))}
     best = max(first, key=first.__getitem__)
-    rounds = WORKLOAD.settings(preset, settings).rounds * len(first)
+    rounds = WORKLOAD.settings(FUSED, {}).rounds * len(first)
     final = train(best, rounds)["final"]["accuracy"]
     return {"accuracy": max(first[best], final), "round_0": first[best], "equal_steps": True}
 
