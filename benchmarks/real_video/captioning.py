@@ -274,11 +274,10 @@ def compare_variants(
     once(CONSTANT, 0, partial(write_constant, clips))
     for name, changes in one_branch.items():
         once(name, seeds[0], partial(train, clips, seeds[0], changes, runs / "part", trace=False))
-    rows = {name: _summarise(name, each) for name, each in measured.items()}
+    rows = {name: summarise(name, each) for name, each in measured.items()}
     for name in measured.keys() - {PRESET}:
         whole = measured[FORWARD][:1] if name in one_branch else measured[PRESET]
-        gains = _average(whole) - _average(measured[name])
-        rows[name] |= {"gain": float(gains.mean()), "gain_interval": _find_interval(gains)}
+        rows[name] |= compare_captions(whole, measured[name])
     first = measured[PRESET][0]
     rows[PRESET] |= {name: first[name] for name in first if name.endswith(("_cpu_s", "_modelled", "_counted"))}
     rows[PRESET]["warned_share"] = _measure_warnings(clips, runs / f"seed-{seeds[0]}")
@@ -287,7 +286,14 @@ def compare_variants(
     return {**rows, "quoted": quoted}
 
 
-def _summarise(variant: str, rows: Sequence[Row]) -> Row:
+def compare_captions(rows: Sequence[Row], baseline: Sequence[Row]) -> Row:
+    """The gain in CIDEr-D over a baseline, clip by clip. Each variant has a row for each seed."""
+    gains = _average(rows) - _average(baseline)
+    return {"gain": float(gains.mean()), "gain_interval": _find_interval(gains)}
+
+
+def summarise(variant: str, rows: Sequence[Row]) -> Row:
+    """The scores of a variant over its seeds."""
     return {
         "variant": variant,
         "cider": float(_average(rows).mean()),
