@@ -13,7 +13,7 @@ from neurofed.events.summary import finite, is_over, one_line
 from neurofed.options.model_choice import BEST
 from neurofed.options.plan import has_finished_model
 from neurofed.options.standing import is_standing
-from neurofed.plugins import find_workload
+from neurofed.plugins import find_workload, is_built_in_workload
 from neurofed.report.gain import name_scored_examples
 from neurofed.report.quality import WARNING_TITLES, assess_model, describe_slight_rise
 from neurofed.scoring.best import format_references, format_score, get_score_title
@@ -113,6 +113,9 @@ def _describe_task(snapshot: Snapshot, chance: float | None) -> str:
 
 @functools.lru_cache(maxsize=16)  # live views ask at each event
 def _describe_workload(name: str) -> str:
+    """A plug-in gets only its name, so that a machine without it shows the same summary."""
+    if not is_built_in_workload(name):
+        return name
     return str(getattr(find_workload(name), "summary", name))
 
 

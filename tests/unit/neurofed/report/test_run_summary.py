@@ -3,14 +3,17 @@
 from html import escape
 
 import pytest
+from support import paced
 from support.monitor import a_spec, numbered
 from support.scores import ALL_DEER, GOOD, evaluate, scored_round, scored_run
 from support.web import COMPLETED
 
 from neurofed.cli.live.follow import show_events
 from neurofed.events.fold import fold_all
+from neurofed.plugins import find_workload
 from neurofed.report import render_html, report_data
 from neurofed.v1 import monitor_pb2 as m
+from neurofed.v1.control_pb2 import RunSpec
 from server.rounds.evaluation import create_evaluated_event
 from server.web.json_views import round_view, run_view
 
@@ -34,6 +37,14 @@ def score(percent):
     scores = evaluate([[percent, 100 - percent], [100 - percent, percent]])
     scores["balanced-accuracy"] = percent / 100
     return scores
+
+
+def test_a_machine_with_a_plug_in_shows_the_same_summary_as_one_without(tmp_path, monkeypatch):
+    paced.install(tmp_path)
+    monkeypatch.syspath_prepend(tmp_path)
+    assert find_workload("paced").summary
+    assert summarize(m.RunSubmitted(run_id="r", spec=RunSpec(workload="paced")))["task"] == "Paced."
+    assert "digits" in summarize(m.RunSubmitted(run_id="r", spec=RunSpec(workload="video-classification")))["task"]
 
 
 def test_all_views_show_the_same_summary(capsys):
