@@ -97,10 +97,10 @@ def _train(parts: Path, seed: int, changed: Mapping[str, str]) -> Row:
 
 def _score_best_alone(parts: Path, changed: Mapping[str, str]) -> Row:
     classes = ",".join(sorted(folder.name for folder in parts.glob("test/*/")))  # a worker may lack some
-    train = partial(train_alone, PRESET, 0, parts.with_name(f"{parts.name} alone"), classes=classes, **changed)
-    return {
-        "accuracy": max(train(worker, 1, local_epochs="1")["initial"]["accuracy"] for worker in parts.glob("worker-*"))
-    }
+    settings = {**changed, "classes": classes, "local_epochs": "1"}
+    work = parts.with_name(f"{parts.name} alone")
+    reports = [train_alone(PRESET, 0, work, worker, 1, **settings) for worker in parts.glob("worker-*")]
+    return {"accuracy": max(report["initial"]["accuracy"] for report in reports)}
 
 
 def _measure(ledger: Ledger, work: Path, names: list[str], seeds: list[int], changed: Mapping[str, str]) -> None:

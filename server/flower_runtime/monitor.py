@@ -47,6 +47,9 @@ class _SingleRunSource:
     def submit(self, spec: RunSpec, run_id: str = "") -> NoReturn:
         raise RunStateError("this process does only one run; submit others to a `neurofed server`")
 
+    def list_announcements(self, run_spec: RunSpec) -> NoReturn:
+        self.submit(run_spec)
+
     def store_model(self, file_name: str, content: bytes) -> NoReturn:
         self.submit(RunSpec())
 

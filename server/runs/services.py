@@ -66,6 +66,9 @@ class RunSource(Protocol):
     def submit(self, spec: control_pb2.RunSpec, run_id: str = "") -> Run:
         """Queue a run."""
 
+    def list_announcements(self, run_spec: control_pb2.RunSpec) -> list[control_pb2.Announcement]:
+        """What a run would lack with the present workers."""
+
     def store_model(self, file_name: str, content: bytes) -> str:
         """Keep a model file, and return its name as the value of `initial`."""
 

@@ -51,7 +51,8 @@ class TokenWeights:
 
     def unpack(self) -> Tensor:
         """The weights (O, C) in int8."""
-        return self._words.mT.contiguous().flatten(0, 1).view(torch.int8)
+        words: Tensor = self._words.mT.contiguous()
+        return words.flatten(0, 1).view(torch.int8)
 
     def multiply(self, x: Tensor, *, dot: bool) -> tuple[Tensor, int]:
         """The currents (N, O) of tokens (N, C), and the number of counts that are not 0.
