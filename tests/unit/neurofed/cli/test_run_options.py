@@ -69,8 +69,9 @@ from neurofed.options import spec
 from neurofed.api.options import MoreOptions
 from neurofed.cli.aggregator import submit
 from neurofed.client import AggregatorClient
+from neurofed.v1.control_pb2 import SubmitRunResponse
 
-AggregatorClient.submit = lambda _, run, run_id: str(run.patience_s)
+AggregatorClient.queue_run = lambda _, run, run_id: SubmitRunResponse(run_id=str(run.patience_s))
 pathlib.Path("run.toml").write_text("patience-s = 7")
 assert CliRunner().invoke(submit, ["--patience-s", "3"]).output == "3\\n"
 assert CliRunner().invoke(submit, ["run.toml"]).output == "7\\n"
