@@ -8,6 +8,7 @@ the test clips are not read. Both variants have the settings of `clip`. With --q
 from __future__ import annotations
 
 import contextlib
+import importlib
 import shutil
 import sys
 from collections.abc import Iterator, Mapping
@@ -118,8 +119,9 @@ def _hold_out_sources(clips: CaptionedSet) -> CaptionedSet:
 
 def _load_publishers_model() -> tuple[Any, Any]:
     sys.path.append(str(PEERS))
-    sys.modules.update(dict.fromkeys(("torchvision", "torchaudio")))  # they do not load beside a torch for CPUs
-    import transformers
+    hidden: dict[str, Any] = {"torchvision": None, "torchaudio": None}  # they do not load beside a torch for CPUs
+    sys.modules.update(hidden)
+    transformers = importlib.import_module("transformers")
 
     tokenizer = transformers.CLIPTokenizer.from_pretrained(XCLIP_BACKBONE)
     return transformers.XCLIPModel.from_pretrained(XCLIP_BACKBONE, use_kernels=False).eval(), tokenizer
