@@ -1,4 +1,4 @@
-"""Whether X-CLIP's video embedding improves the captions of `clip`. It takes about 30 CPU minutes.
+"""Whether X-CLIP's video embedding improves the captions of `clip`. It takes about 35 CPU minutes.
 
 The trial appends X-CLIP's embeddings of a clip and of a caption to CLIP's. They come from the publisher's towers in
 float32, so a spiking tower would gain no more. Every third source video of msvd514's training clips validates, and

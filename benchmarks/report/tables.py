@@ -360,6 +360,15 @@ TABLES: Final[Mapping[str, Sequence[Table]]] = {
             derive=average("variant"),
         ),
     ),
+    "kinetics_captions": (
+        Table(
+            "Captions of the validation clips, by the embeddings that the captioner reads",
+            "measured",
+            ("variant",),
+            {"cider": "CIDEr-D", "cider_by_seed": "by seed", "gain": "gain", "gain_interval": "its 95 % interval"},
+            show=_hundredths,
+        ),
+    ),
     "pauses": (
         Table(
             "Test accuracy on four gestures, with pauses in training",

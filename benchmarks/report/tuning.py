@@ -89,6 +89,7 @@ TUNING: Final[Mapping[str, Tuning]] = {
         "The presets are unchanged, and their prototypes were compared on test data. Validation data of one seed chose "
         "the presets that end with sums, and FedProx's mu. The central worker has the same settings, and is not tuned.",
     ),
+    "kinetics_captions": Tuning("validation data", "Both variants have the settings of `clip`, which favours it."),
     "pauses": Tuning("validation data", "They chose the codec. Training clips chose the thresholds of movement."),
     "stopped_runs": Tuning("nothing to choose"),
     "non_iid": Tuning(

@@ -16,7 +16,6 @@ DOCS: Final = writer.HERE.parent / "docs"
 TABLES: Final[Mapping[str, Callable[[Benchmarks], ResultTable]]] = {
     "moving-digits": videos.tabulate_moving_digits,
     "gestures": videos.tabulate_gestures,
-    "exercises": videos.tabulate_exercises,
     "loose-clips": videos.tabulate_loose_clips,
     "fusion": videos.tabulate_fusion,
     "captions": videos.tabulate_captions,

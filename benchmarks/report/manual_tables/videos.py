@@ -31,20 +31,6 @@ def tabulate_gestures(benchmarks: Benchmarks) -> ResultTable:
     return ResultTable(["model", "test accuracy (measured)"], lines)
 
 
-def tabulate_exercises(benchmarks: Benchmarks) -> ResultTable:
-    """The motion stream on colour video, also with overlays."""
-    rows = benchmarks["real_video"].select(part="recordings")
-    ours = rows.select(variant="fine-tuned")
-    lines = {
-        "**`fine-tuned`**": [ours.average()],
-        "its round 0": [ours.average("round_0")],
-        "the best worker alone": [rows.select(variant="best worker alone").average()],
-    }
-    for name in ("bars", "a time stamp", "a logo"):
-        lines[f"`fine-tuned` on clips with {name}"] = [rows.select(variant=name).average()]
-    return ResultTable(["ten exercises", "test accuracy (measured)"], lines)
-
-
 def tabulate_loose_clips(benchmarks: Benchmarks) -> ResultTable:
     """The preset `loose` beside its baselines."""
     names = ("loose msr-action3d", "loose ucf-exercises")

@@ -37,7 +37,7 @@ def test_a_stale_table_is_replaced_and_the_prose_stays(tmp_path: Path) -> None:
     ("text", "message"),
     [
         ("<!-- table: typo -->\n<!-- end -->", "unknown table 'typo'"),
-        ("<!-- table: gestures -->\nProse.\n<!-- table: exercises -->\n<!-- end -->", "'gestures' has no end"),
+        ("<!-- table: gestures -->\nProse.\n<!-- table: fusion -->\n<!-- end -->", "'gestures' has no end"),
     ],
 )
 def test_a_wrong_marker_is_refused(text: str, message: str) -> None:
