@@ -58,6 +58,11 @@ def test_an_upscaler_has_decibels_and_a_chart_for_each_loss(look: Look, tmp_path
         legends = [page.locator(f"#chart-{name} .legend b").all_inner_texts() for name in ("loss", "training")]
         assert legends == [["0.0069"], ["6.891"]]
         assert "psnr-db" not in page.locator("body").inner_text()
+        label_ticks = """async (ticks) => {
+            const format = await import(new URL("./shared/format.js", document.querySelector("script[type=module]").src));
+            return ticks.map((tick) => format.onAxis("psnr-db")(tick, 0.005));
+        }"""
+        assert page.evaluate(label_ticks, [23.745, 23.75, 23.755 + 1e-14]) == ["23.745", "23.75", "23.755"]
         report = page.request.get(f"{url}api/runs/scans/report").text()
         assert (report.count("Loss by round"), report.count("PSNR in dB by round"), "psnr-db" in report) == (
             2,

@@ -51,7 +51,7 @@ const decibels = (value) => (known(value) ? `${fixed(value, 2)} dB` : MISSING);
 
 /** The format of a metric: accuracy in percent, PSNR in dB, others as plain numbers. */
 export const quality = (name) => (isFraction(name) ? (value) => percent(value) : isDecibels(name) ? decibels : number);
-export const onAxis = (name) => (isFraction(name) ? (value, apart) => percent(value, Number.isInteger(Number((100 * apart).toFixed(3))) ? 0 : 1) : (value) => String(Number(value.toPrecision(4))));
+export const onAxis = (name) => (isFraction(name) ? (value, apart) => percent(value, Number.isInteger(Number((100 * apart).toFixed(3))) ? 0 : 1) : (value) => String(Number(value.toPrecision(10))));
 /** The limits of an axis, and its smallest range, because an accuracy always varies by a few points. */
 export const scaleOf = (name) => (isFraction(name) ? { least: 0.1, limits: [0, 1] } : {});
 
