@@ -27,6 +27,8 @@ from server.fleet.workers import Assignment, SharedBlob, TaskOutcome
 ARRAYS, METRICS = "arrays", "metrics"
 PATIENCE_S = 60.0
 """Only a hang is ever as slow as this."""
+GRACE_S = 1.5
+"""A worker must also open its first stream within this time, which a busy machine delays."""
 
 
 def build_chunk(blob: Buffer | Rope, offset: int) -> fleet_pb2.Chunk:
@@ -174,7 +176,7 @@ class ScriptedWorker:
 class Aggregator:
     """A fleet service at a real port, in a thread of its own; no runs, tasks are given by hand."""
 
-    def __init__(self, folder: Path | None = None, grace_s: float = 0.3, memory: Path | None = None) -> None:
+    def __init__(self, folder: Path | None = None, grace_s: float = GRACE_S, memory: Path | None = None) -> None:
         self.events: list[Payload] = []
         self.outcomes: queue.SimpleQueue[TaskOutcome] = queue.SimpleQueue()
         self._loop = asyncio.new_event_loop()

@@ -10,7 +10,7 @@ import grpc
 import numpy as np
 import pytest
 from flwr.app import Array, ArrayRecord, ConfigRecord, RecordDict
-from support.fleet import Aggregator, ScriptedWorker, announce, build_chunk, content_of, model_of
+from support.fleet import GRACE_S, Aggregator, ScriptedWorker, announce, build_chunk, content_of, model_of
 
 import neurofed
 from neurofed import flower
@@ -364,7 +364,7 @@ def test_a_worker_that_announces_its_end_finds_its_task_again(aggregator, join):
     worker.send(heartbeat=fleet_pb2.Heartbeat(leaving=True))
     list(worker.frames())  # the aggregator closes the stream
     assert "120 s" in aggregator.wait_for(monitor_pb2.WorkerDrained).reason
-    threading.Event().wait(0.5)  # longer than the grace time of a broken stream
+    threading.Event().wait(GRACE_S + 0.2)
     assert aggregator.of(monitor_pb2.WorkerLost) == []
     again = join()
     assert again.receive("task") == task
