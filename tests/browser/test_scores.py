@@ -59,7 +59,8 @@ def test_an_upscaler_has_decibels_and_a_chart_for_each_loss(look: Look, tmp_path
         assert legends == [["0.0069"], ["6.891"]]
         assert "psnr-db" not in page.locator("body").inner_text()
         label_ticks = """async (ticks) => {
-            const format = await import(new URL("./shared/format.js", document.querySelector("script[type=module]").src));
+            const script = document.querySelector("script[type=module]").src;
+            const format = await import(new URL("./shared/format.js", script));
             return ticks.map((tick) => format.onAxis("psnr-db")(tick, 0.005));
         }"""
         assert page.evaluate(label_ticks, [23.745, 23.75, 23.755 + 1e-14]) == ["23.745", "23.75", "23.755"]
