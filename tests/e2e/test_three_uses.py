@@ -285,10 +285,11 @@ def test_two_boards_join_by_one_line_and_a_third_is_refused(shell, board, second
 
 @pytest.mark.drill
 def test_a_run_finishes_without_a_board_that_is_removed_during_it(shell, second_board, run_options):
-    shell(f"docker compose run --rm cli submit {run_options} --run-id seven --rounds 3")
+    shell(f"docker compose run --rm cli submit {run_options} --run-id seven --rounds 10")
     events = "docker compose exec aggregator cat /runs/seven/events.jsonl"
     wait_until(lambda: re.search(r'"task_sent".*board-2", ?"round": ?1', shell(events)), "the first round")
     assert "neurofed-uses-board-2" not in list_conditions(shell, "--remove", "neurofed-uses-board-2")
+    assert shell(events).count('"round_started"') < 10, "the removal came too late to show anything"
     shell("docker compose run --rm cli monitor")
     report = json.loads(shell("docker compose exec aggregator cat /runs/seven/report.json"))
     assert (report["state"], len(report["rounds"][-1]["workers"])) == ("completed", 6)
