@@ -26,8 +26,8 @@ LONGEST_FILES = (
 )
 LONGEST_TEST = "test_each_option_meets_each_other"
 
-# A busy machine must not fail a property test
-settings.register_profile("untimed", deadline=None, suppress_health_check=[HealthCheck.too_slow])
+# A busy machine must not fail a property test, and a developer gets the examples of CI
+settings.register_profile("untimed", deadline=None, suppress_health_check=[HealthCheck.too_slow], derandomize=True)
 settings.load_profile("untimed")
 
 # Without a GPU, the interpreter runs the kernels for GPUs. It must be chosen before anything imports triton

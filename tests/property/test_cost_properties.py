@@ -20,7 +20,8 @@ NAMES = [f"l{i}" for i in range(4)]
 LANES = ["fp_rows", "fp_columns", "bp_rows", "bp_columns", "wg_rows", "wg_columns", "neuron", "update"]
 
 numbers = st.integers(0, 10**9)
-tensors = st.dictionaries(st.sampled_from(TensorClass), st.builds(TensorCount, numbers, numbers, numbers), max_size=3)
+tensor_counts = st.builds(TensorCount, numbers, numbers, numbers)
+tensors = st.dictionaries(st.sampled_from(TensorClass), tensor_counts, max_size=3)
 
 
 @st.composite
@@ -36,6 +37,21 @@ def traces(draw, names=NAMES):
             count = EngineCount(ops, draw(st.integers(0, ops)), multiplies, neurons, draw(tensors), draw(tensors))
             trace.record(name, engine, count)
     return trace
+
+
+@st.composite
+def traces_of_one_network(draw):
+    """Two traces whose engines move the same classes of tensors, for those tell if a layer fires or is frozen."""
+    first, second = draw(traces()), Trace()
+    second.steps = draw(st.integers(1, 5))
+    second.samples = second.steps * first.samples // first.steps
+    for name, engine, count in first:
+        ops = draw(numbers)
+        reads = {tensor: draw(tensor_counts) for tensor in count.reads}
+        writes = {tensor: draw(tensor_counts) for tensor in count.writes}
+        other = EngineCount(ops, draw(st.integers(0, ops)), count.multiplies, draw(numbers), reads, writes)
+        second.record(name, engine, other)
+    return first, second
 
 
 def summed(a, b):
@@ -57,8 +73,9 @@ def test_no_work_costs_nothing(steps, samples):
 
 @pytest.mark.slow
 @untimed
-@given(traces(), traces())
-def test_energy_and_bytes_add_up(a, b):
+@given(traces_of_one_network())
+def test_energy_and_bytes_add_up(pair):
+    a, b = pair
     apart, together = cost(a, CHIP) + cost(b, CHIP), cost(summed(a, b), CHIP)
     assert apart.energy_pj == pytest.approx(together.energy_pj)
     assert apart.dram_reads == together.dram_reads
