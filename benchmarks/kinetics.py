@@ -14,6 +14,7 @@ from collections.abc import Mapping
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
+from typing import cast
 
 import torch
 from support.results import finish, must
@@ -23,7 +24,7 @@ import neurofed
 from benchmarks.pretrained import federation
 from benchmarks.real_video.clip_sets import DIGITS, EXERCISES, FEW, FILMS, SAMPLE, unpack
 from benchmarks.real_video.fusion import split_clips, train_alone
-from benchmarks.real_video.gestures import ALONE
+from benchmarks.real_video.gestures import ALONE, hold_out_all, open_model
 from benchmarks.support.ledger import Ledger, Row, make_parser, mean_of
 from neuro_engine.models.pretrained.source import find_xclip_source
 from neuro_engine.models.pretrained.xclip.conversion import load_float_tower
@@ -34,6 +35,7 @@ from workloads.own_data import Example, OwnData
 from workloads.tclsta import WORKLOAD
 from workloads.tclsta.fused.clips import FrameReader, create_reader
 from workloads.tclsta.fused.frozen_streams import XclipStream
+from workloads.tclsta.fused.model import FusedClassifier
 from workloads.tclsta.fused.task import summarise_clips
 from workloads.tclsta.pretrained.fusion import LinearHeads
 from workloads.tclsta.pretrained.model import FINE_RIDGE
@@ -41,6 +43,7 @@ from workloads.tclsta.settings import Settings
 
 PRESET = "kinetics"
 _LEAST_ACCURACY = {EXERCISES: 0.88, FILMS: 0.76, FEW: 0.6}
+_FIGURES = ("accuracy", "round_0", "last_round", "frozen_alone", "prediction_mj_modelled")
 _TIMED_CLIPS, _ENERGY_CLIPS = 16, 3
 
 
@@ -91,8 +94,21 @@ def _train(parts: Path, seed: int, changed: Mapping[str, str]) -> Row:
     return {
         "accuracy": report["final"]["accuracy"],
         "round_0": report["initial"]["accuracy"],
+        "last_round": report["rounds"][-1]["accuracy"],
+        "frozen_alone": _score_frozen_stream(folder, parts / "test"),
         "prediction_mj_modelled": 1e3 * statistics.mean(prediction.energy_j for prediction in predictions),
     }
+
+
+def _score_frozen_stream(run: Path, test: Path) -> float:
+    task, model = open_model(run)
+    fused = cast(FusedClassifier, model)
+    hold_out_all(task, test)
+    hits = []
+    for batch in task.test_batches():
+        _, summaries = fused.split_input(batch.inputs)
+        hits += (fused.compute_frozen_logits(fused.linear([summaries[0]])).argmax(1) == batch.targets).tolist()
+    return statistics.fmean(hits)
 
 
 def _score_best_alone(parts: Path, changed: Mapping[str, str]) -> Row:
@@ -141,7 +157,7 @@ def main() -> None:
     ]
     for name in names:
         mean = partial(mean_of, [row for row in rows if row.get("set") == name])
-        figures = {figure: mean(PRESET, figure) for figure in ("accuracy", "round_0", "prediction_mj_modelled")}
+        figures = {figure: mean(PRESET, figure) for figure in _FIGURES}
         means.append({"mean_on": name, **figures, "best_alone": mean(ALONE)})
         targets.append(must(f"{name}, accuracy", figures["accuracy"], ">=", _LEAST_ACCURACY.get(name, 0.0)))
     finish(PRESET, options, seeds, [*means, *rows], targets, ("av",))

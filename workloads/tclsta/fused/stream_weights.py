@@ -21,6 +21,7 @@ _WRONG_LABEL_SHARE: Final = 0.02
 """It bounds the loss of a clip, so that a few wrong labels do not decide."""
 _PRIOR_NATS: Final = 0.5
 """The cost of an octave away from equal weights. It decides if the clips are few, or all of them are easy."""
+_MIN_REMAINING_SHARE: Final = 0.25
 
 
 def sum_losses(motion: Tensor, frozen: Tensor, labels: Tensor) -> Sums:
@@ -39,3 +40,13 @@ def fit_stream_weights(totals: Sums) -> Tensor:
         raise UpdateError("no clips can have these totals, so a worker has sent wrong sums")
     costs = torch.tensor(totals / _LEVELS_PER_NAT) + _PRIOR_NATS * OCTAVES.abs().sum(1)
     return OCTAVES[costs.argmin()].exp2()
+
+
+def discount_motion(weights: Tensor, class_clips: Sums) -> Tensor:
+    """The weights (2,) with less motion if the classes have few clips. Validation clips chose the square, for X-CLIP.
+
+    A clip that is left out then takes much of its class with it, and its loss overrates the motion stream.
+    """
+    clips_a_class = float(class_clips[class_clips > 0].mean())
+    remaining_share = max(_MIN_REMAINING_SHARE, 1 - 1 / clips_a_class)
+    return weights * torch.tensor([remaining_share**2, 1.0])

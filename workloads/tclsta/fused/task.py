@@ -22,6 +22,7 @@ from workloads.prediction import FileInput, WindowInput
 from workloads.pretrained.backbone import trace_network
 from workloads.pretrained.features import FeatureDataset
 from workloads.pretrained.statistics import RidgeHead, Sums
+from workloads.pretrained.xclip import is_xclip
 from workloads.progress import Progress
 from workloads.samples import png
 from workloads.task import SumsMethod, ValidationQuery
@@ -31,7 +32,7 @@ from workloads.tclsta.fine_tuned.task import MotionTask
 from workloads.tclsta.fused.clips import JointReader, create_reader
 from workloads.tclsta.fused.frozen_streams import FrozenStreams, create_streams
 from workloads.tclsta.fused.model import FusedClassifier, FusedNetwork
-from workloads.tclsta.fused.stream_weights import LOSS_SUMS_SIZE, fit_stream_weights, sum_losses
+from workloads.tclsta.fused.stream_weights import LOSS_SUMS_SIZE, discount_motion, fit_stream_weights, sum_losses
 from workloads.tclsta.pretrained.clips import LEVELS
 from workloads.tclsta.pretrained.fusion import Session, fit_fusion
 from workloads.tclsta.settings import Settings
@@ -132,14 +133,18 @@ class FusedTask(MotionTask):
         """
         if self.is_trained(model):
             return super().create_query(model, totals)
-        moments = totals[: model.statistics.sum_sizes[0]]
+        fused = _as_fused(model)
+        moments, frozen_moments = np.split(totals, [model.statistics.sum_sizes[0]])
         ridge = cast(RidgeHead, model.statistics.apply_totals(0, moments, tune_ridge=False))
         readout = cast(Readout, model.layers["readout"])
         mixing = readout.weight.cpu() @ torch.linalg.pinv(ridge.weight, rtol=1e-4)
         tensors = {"weight": ridge.weight, "shares": ridge.bias, "mixing": mixing, "bias": readout.bias}
 
         def set_weights(sums: Sums) -> None:
-            _as_fused(model).stream_weights.copy_(fit_stream_weights(sums))
+            weights = fit_stream_weights(sums)
+            if is_xclip(self.settings.frozen_backbone):
+                weights = discount_motion(weights, fused.linear.count_classes(frozen_moments))
+            fused.stream_weights.copy_(weights)
 
         arrays = {name: tensor.detach().cpu().contiguous().numpy() for name, tensor in tensors.items()}
         return ValidationQuery(arrays, LOSS_SUMS_SIZE, set_weights)

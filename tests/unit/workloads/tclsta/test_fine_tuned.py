@@ -27,7 +27,7 @@ from workloads.prediction.timeline import join_windows
 from workloads.tclsta import WORKLOAD
 from workloads.tclsta.fine_tuned.clips import ChangeReader
 from workloads.tclsta.fine_tuned.other_people import remove_bystanders, remove_passer_by
-from workloads.tclsta.fused.stream_weights import fit_stream_weights, sum_losses
+from workloads.tclsta.fused.stream_weights import discount_motion, fit_stream_weights, sum_losses
 
 
 def write(path, frames):
@@ -134,6 +134,12 @@ def test_the_stream_that_knows_the_labels_gets_the_weight():
     assert fit_stream_weights(0 * totals).tolist() == [1, 1]
     with pytest.raises(UpdateError):
         fit_stream_weights(-totals)
+
+
+@pytest.mark.parametrize(("class_clips", "factor"), [([1, 1], 1 / 16), ([1, 0, 3], 1 / 4), ([100, 100], 0.9801)])
+def test_motion_counts_less_if_the_classes_have_few_clips(class_clips, factor):
+    weights = discount_motion(torch.tensor([2.0, 3.0]), np.array(class_clips))
+    assert weights.tolist() == pytest.approx([2 * factor, 3])
 
 
 @pytest.mark.slow
