@@ -360,6 +360,20 @@ TABLES: Final[Mapping[str, Sequence[Table]]] = {
             derive=average("variant"),
         ),
     ),
+    "kinetics": (
+        _ACCURACIES,
+        Table(
+            "Test accuracy, mean of the seeds. A run keeps round 0 unless its held-out clips show a clear gain",
+            "measured",
+            ("mean_on",),
+            {"accuracy": "kept", "round_0": "round 0", "last_round": "last round", "frozen_alone": "only X-CLIP"},
+            show=units.percent,
+        ),
+        Table("Validation accuracy", "measured", ("set",), {"validation_accuracy": ""}, "frames", show=units.percent),
+        Table(
+            "CPU time of a clip's features, s", "measured", ("variant",), {"clip_s": "ours", "float_clip_s": "float32"}
+        ),
+    ),
     "kinetics_captions": (
         Table(
             "Captions of the validation clips, by the embeddings that the captioner reads",

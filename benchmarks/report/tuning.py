@@ -89,6 +89,11 @@ TUNING: Final[Mapping[str, Tuning]] = {
         "The presets are unchanged, and their prototypes were compared on test data. Validation data of one seed chose "
         "the presets that end with sums, and FedProx's mu. The central worker has the same settings, and is not tuned.",
     ),
+    "kinetics": Tuning(
+        "test data",
+        "Training clips chose the features, the frames and the weight of motion for few clips. But the prototype, and "
+        "earlier runs with another weight, were scored on the test clips. These also choose the best worker alone.",
+    ),
     "kinetics_captions": Tuning("validation data", "Both variants have the settings of `clip`, which favours it."),
     "pauses": Tuning("validation data", "They chose the codec. Training clips chose the thresholds of movement."),
     "stopped_runs": Tuning("nothing to choose"),

@@ -57,7 +57,7 @@ _UNKNOWN_REASON: Final = "The cause is not known."
 SUBJECTS: Final[Mapping[str, str]] = {
     "The main job and the presets": "main_job suite",
     "Images": "paper_federation binary_resnet pretrained clip fine_tuning backbone_conversion evaluation",
-    "Videos and captions": "real_video kinetics_captions pauses",
+    "Videos and captions": "real_video kinetics kinetics_captions pauses",
     "Super-resolution and interpolation": "pictures tad_sr interpolation",
     "Federated learning": (
         "skew stopped_runs batch_norms non_iid continual adaptation codecs aggregation simulate published"

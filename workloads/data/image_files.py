@@ -55,7 +55,7 @@ class ImageWriter:
 
     def write(self, image: Pillow.Image) -> None:
         """Write the file, completely or not at all. Raises `StorageError`, and the error of `encode`."""
-        write_atomically(self.target, [self.encode(image).getbuffer()])
+        write_atomically(self.target, [self.encode(image).getvalue()])
 
     def encode(self, image: Pillow.Image) -> io.BytesIO:
         """The content of the file. Raises `ConfigError` if the format cannot store the image."""

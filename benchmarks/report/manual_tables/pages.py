@@ -18,6 +18,7 @@ TABLES: Final[Mapping[str, Callable[[Benchmarks], ResultTable]]] = {
     "gestures": videos.tabulate_gestures,
     "loose-clips": videos.tabulate_loose_clips,
     "fusion": videos.tabulate_fusion,
+    "kinetics": videos.tabulate_kinetics,
     "captions": videos.tabulate_captions,
     "fine-tuning": images.tabulate_fine_tuning,
     "binary-resnet": images.tabulate_binary_resnet,

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from benchmarks.report.baseline_names import name_best_alone
-from benchmarks.report.manual_tables.grid import Benchmarks, ResultRows, ResultTable, format_hundredths
+from benchmarks.report.manual_tables.grid import Benchmarks, ResultRows, ResultTable, format_hundredths, format_whole
 
 
 def tabulate_moving_digits(benchmarks: Benchmarks) -> ResultTable:
@@ -64,6 +64,22 @@ def tabulate_fusion(benchmarks: Benchmarks) -> ResultTable:
     for label, (variant, figure) in figures.items():
         lines[label] = [rows.select(variant=variant).average(figure) for rows in sets]
     return ResultTable(["test accuracy (measured)", "ten exercises", "JHMDB, split 1"], lines)
+
+
+def tabulate_kinetics(benchmarks: Benchmarks) -> ResultTable:
+    """The preset `kinetics`, beside its baselines and its energy."""
+    sets = [
+        benchmarks["kinetics"].select(set=name) for name in ("ucf-exercises", "jhmdb", "jhmdb, three clips a class")
+    ]
+    ours = [rows.select(variant="kinetics") for rows in sets]
+    lines = {
+        "**`kinetics`**": [rows.average() for rows in ours],
+        "its round 0": [rows.average("round_0") for rows in ours],
+        "only X-CLIP": [rows.average("frozen_alone") for rows in ours],
+        "the best worker alone, in round 0": [rows.select(variant="best worker alone").average() for rows in sets],
+        "mJ for a prediction (modelled)": [rows.average("prediction_mj_modelled", format_whole) for rows in ours],
+    }
+    return ResultTable(["test accuracy (measured)", "ten exercises", "JHMDB, split 1", "three clips a class"], lines)
 
 
 def tabulate_captions(benchmarks: Benchmarks) -> ResultTable:

@@ -33,7 +33,9 @@ def test_the_scores_are_those_of_scikit_learn(count):
     assert found["accuracy"] == sklearn.accuracy_score(true, predicted)
     with warnings.catch_warnings(action="ignore"):  # of classes without examples
         assert found["balanced_accuracy"] == pytest.approx(sklearn.balanced_accuracy_score(true, predicted))
-    expected = sklearn.precision_recall_fscore_support(true, predicted, labels=labels, zero_division=np.nan)
+    expected = sklearn.precision_recall_fscore_support(
+        true, predicted, labels=labels, average=None, zero_division=np.nan
+    )
     for key, values in zip(("precision", "recall"), expected, strict=False):
         np.testing.assert_allclose(np.array([row[key] for row in found["by_class"]], float), values)
     assert found["majority_baseline"] == np.bincount(true).max() / 200

@@ -9,6 +9,7 @@ import pytest
 import torch
 from PIL import Image
 from safetensors.torch import load, load_file, save, save_file
+from support.checkpoints import needs_safe_torch
 from support.common import need
 from support.esrgan_source import SourceEsrgan, write_tiny_esrgan
 
@@ -174,6 +175,7 @@ def test_a_name_and_a_folder_give_the_mean_of_both_published_files(tmp_path, mon
         np.testing.assert_array_equal(load_network(name).build_enlarger()(LOW), expected)
 
 
+@needs_safe_torch
 @pytest.mark.parametrize("wrap", [dict, lambda tensors: {"params": tensors}, lambda tensors: {"params_ema": tensors}])
 def test_a_checkpoint_is_recognised_by_its_tensors(weights, tmp_path, wrap):
     torch.save(wrap(load_file(weights)), tmp_path / "4xComics.pth")
@@ -189,16 +191,22 @@ class CreatesFile:
         return open, (str(self.path), "w")
 
 
-def test_a_checkpoint_runs_no_code_and_needs_a_safe_torch(weights, tmp_path, monkeypatch):
+@needs_safe_torch
+def test_a_checkpoint_runs_no_code(tmp_path):
     torch.save({"params": CreatesFile(tmp_path / "created")}, tmp_path / "a.pth")
     with pytest.raises(ConfigError, match="no code is run"):
         load_network(str(tmp_path / "a.pth"))
     assert not (tmp_path / "created").exists()
+
+
+def test_an_unsafe_torch_opens_no_checkpoint(weights, tmp_path, monkeypatch):
+    torch.save(load_file(weights), tmp_path / "a.pth")
     monkeypatch.setattr(torch, "__version__", type(torch.__version__)("2.9.1"))
     with pytest.raises(ConfigError, match="cannot open a checkpoint safely"):
         load_network(str(tmp_path / "a.pth"))
 
 
+@needs_safe_torch
 def test_other_sources_are_refused(weights, tmp_path):
     tensors = load_file(weights)
     torch.save({"params_ema": {"conv_first.weight": torch.zeros(4, 3, 3, 3)}}, tmp_path / "realesr-large.pth")

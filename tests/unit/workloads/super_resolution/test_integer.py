@@ -11,6 +11,7 @@ import pytest
 import torch
 from PIL import Image
 from safetensors.torch import load, load_file, save, save_file
+from support.checkpoints import needs_safe_torch
 from support.common import need
 from support.imdn_source import SourceImdn, write_tiny_imdn
 
@@ -196,6 +197,7 @@ def test_a_failed_download_says_what_to_do(mirror, status, message):
         load_network("imdn")
 
 
+@needs_safe_torch
 def test_other_files_are_refused(weights, tmp_path):
     tensors = load_file(weights)
     torch.save([tensors], tmp_path / "other.pth")
