@@ -4,6 +4,7 @@ import gc
 import os
 import signal
 import tempfile
+from collections import Counter
 from pathlib import Path
 
 import pytest
@@ -44,6 +45,7 @@ def pytest_addoption(parser):
     parser.addoption(
         "--passed", type=Path, metavar="FILE", help="leave out the tests that FILE lists, and add those that pass to it"
     )
+    parser.addoption("--times", type=Path, metavar="FILE", help="append the seconds of each file of tests to FILE")
 
 
 @pytest.hookimpl(tryfirst=True)  # before -m selects by the marks
@@ -88,6 +90,8 @@ def pytest_configure(config):
     os.environ["RAY_worker_niceness"] = "0"  # noqa: SIM112  # with Ray's 15, the other tests starve its workers
     if path := config.getoption("--passed"):
         config.pluginmanager.register(PassedTests(path))
+    if (path := config.getoption("--times")) and not hasattr(config, "workerinput"):
+        config.pluginmanager.register(FileTimes(path))
 
 
 class FileScheduler(LoadFileScheduling):
@@ -117,3 +121,17 @@ class PassedTests:
     def pytest_sessionfinish(self, session):
         if not hasattr(session.config, "workerinput"):  # with xdist, the controller gets all reports
             self._path.write_text("".join(f"{name}\n" for name in sorted(self._passed - self._failed)))
+
+
+class FileTimes:
+    """Shows what to shrink when CI is over its budget. The slowest single tests hide files of many short ones."""
+
+    def __init__(self, path):
+        self._path, self._seconds = path, Counter()
+
+    def pytest_runtest_logreport(self, report):
+        self._seconds[report.fspath] += report.duration
+
+    def pytest_sessionfinish(self):
+        with self._path.open("a") as file:
+            file.writelines(f"{seconds:5.0f} s  {name}\n" for name, seconds in self._seconds.items())
