@@ -1,4 +1,4 @@
-"""The preset `kinetics` on colour video: accuracy, speed, energy and memory. It takes about 100 CPU minutes.
+"""The preset `kinetics` on colour video: accuracy, speed, energy and memory. It takes about 90 CPU minutes.
 
 Runs have five simulated workers, and share the frozen features. The best worker alone has one seed, and only its
 round 0; the test clips choose it. Memory is that of five real workers with empty caches, on three clips a class.

@@ -42,7 +42,6 @@ def tabulate_loose_clips(benchmarks: Benchmarks) -> ResultTable:
         "the best worker alone": ("loose", "best_worker_alone"),
         "the same model, trained with the true times": ("loose", "true_times"),
         "`fine-tuned`": ("fine-tuned", "accuracy"),
-        "`loose` on the tight clips": ("loose, on the tight clips", "accuracy"),
     }
     lines = {}
     for label, (variant, figure) in figures.items():
@@ -79,7 +78,9 @@ def tabulate_kinetics(benchmarks: Benchmarks) -> ResultTable:
         "the best worker alone, in round 0": [rows.select(variant="best worker alone").average() for rows in sets],
         "mJ for a prediction (modelled)": [rows.average("prediction_mj_modelled", format_whole) for rows in ours],
     }
-    return ResultTable(["test accuracy (measured)", "ten exercises", "JHMDB, split 1", "three clips a class"], lines)
+    return ResultTable(
+        ["test accuracy (measured)", "ten exercises", "JHMDB, split 1", "JHMDB, three clips a class"], lines
+    )
 
 
 def tabulate_captions(benchmarks: Benchmarks) -> ResultTable:
