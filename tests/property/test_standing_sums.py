@@ -29,6 +29,7 @@ class Fleet:
         self.boards = start_cameras(folder, 4, min_workers=1)
         self.grid = self.boards.grid
         self.away, self.deleted, self.sent = {}, [], defaultdict(list)
+        self.totals, self.summed = None, {}
         for node, config in self.grid.configs.items():
             config["trust-aggregator"] = trusts(node)
         select, collect = SumsSelection.select, SumsCollector.collect
@@ -48,6 +49,15 @@ class Fleet:
 
         monkeypatch.setattr(SumsSelection, "select", note_examples)
         monkeypatch.setattr(SumsCollector, "collect", note_totals)
+
+    def train(self, round_number):
+        """The model keeps its earlier totals if the new ones would lose the classes of a board that is away."""
+        earlier = self.totals, self.summed
+        model, _ = self.boards.train(round_number)
+        if "and so the classes" in self.boards.run.snapshot.renewal.obstacle:
+            assert self.away
+            self.totals, self.summed = earlier
+        return model
 
     def get_folder(self, node):
         return self.folder / f"worker-{node - 2}"
@@ -166,7 +176,7 @@ def test_the_totals_are_those_of_today_less_what_is_pending(tmp_path, monkeypatc
     fleet = Fleet(tmp_path, seed, trusts, monkeypatch)
     actions = fleet.random.sample(ACTIONS * 3, 3 * len(ACTIONS))
     for round_number in range(1, 12):
-        model, _ = fleet.boards.train(round_number)
+        model = fleet.train(round_number)
         fleet.check_pages()
         fleet.check_totals(model)
         for action in actions[3 * round_number - 3 :][:3]:
