@@ -131,7 +131,8 @@ def check_growth(samples: list[Sample], rounds: int, workers: int, objects: Slop
 def main() -> None:
     """Run the drill."""
     options = parse_arguments(__doc__)
-    rounds, workers = (400, 5) if options.quick else (1000, 20)
+    rounds = 1000  # the count of objects varies by hundreds, which fewer rounds mistake for growth
+    workers = 5 if options.quick else 20
     with (
         tempfile.TemporaryDirectory() as folder,
         Fleet(Path(folder), 0) as fleet,
