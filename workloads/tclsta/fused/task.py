@@ -133,8 +133,7 @@ class FusedTask(MotionTask):
         """
         if self.is_trained(model):
             return super().create_query(model, totals)
-        fused = _as_fused(model)
-        moments, frozen_moments = np.split(totals, [model.statistics.sum_sizes[0]])
+        moments = totals[: model.statistics.sum_sizes[0]]
         ridge = cast(RidgeHead, model.statistics.apply_totals(0, moments, tune_ridge=False))
         readout = cast(Readout, model.layers["readout"])
         mixing = readout.weight.cpu() @ torch.linalg.pinv(ridge.weight, rtol=1e-4)
@@ -143,8 +142,9 @@ class FusedTask(MotionTask):
         def set_weights(sums: Sums) -> None:
             weights = fit_stream_weights(sums)
             if is_xclip(self.settings.frozen_backbone):
-                weights = discount_motion(weights, fused.linear.count_classes(frozen_moments))
-            fused.stream_weights.copy_(weights)
+                class_clips = model.statistics.count_classes(moments) // (1 + self._copies)
+                weights = discount_motion(weights, class_clips)
+            _as_fused(model).stream_weights.copy_(weights)
 
         arrays = {name: tensor.detach().cpu().contiguous().numpy() for name, tensor in tensors.items()}
         return ValidationQuery(arrays, LOSS_SUMS_SIZE, set_weights)
