@@ -22,6 +22,7 @@ _WRONG_LABEL_SHARE: Final = 0.02
 _PRIOR_NATS: Final = 0.5
 """The cost of an octave away from equal weights. It decides if the clips are few, or all of them are easy."""
 _MIN_REMAINING_SHARE: Final = 0.25
+"""With one clip a class, motion keeps the smallest weight of `OCTAVES`, in place of none."""
 
 
 def sum_losses(motion: Tensor, frozen: Tensor, labels: Tensor) -> Sums:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 import socket
 import threading
 from collections.abc import Iterator
@@ -72,7 +71,7 @@ def _failure(address: str, credentials: Credentials | None) -> NeuroFedError:
     [
         (_leaf(THEIRS, Role.SERVER), "unable to get local issuer certificate: use folders from one"),
         (_leaf(OURS, Role.SERVER, days=0), "certificate has expired: renew it"),
-        (_leaf_of_tomorrow(), "certificate is not yet valid.*: compare the clocks"),
+        (_leaf_of_tomorrow(), "certificate is not yet valid: compare the clocks"),
         (_leaf(OURS, Role.SERVER, hosts=("elsewhere.example",)), "provision issue --host"),
         (_leaf(OURS, Role.WORKER), "unsuitable certificate purpose"),
         (None, "does not use TLS"),
@@ -82,7 +81,7 @@ def test_a_server_that_cannot_be_trusted(tmp_path: Path, server: tuple[bytes, by
     with _server(server) as address:
         error = _failure(address, _own(tmp_path, OURS, _leaf(OURS, Role.OPERATOR)))
     assert isinstance(error, UntrustedError)
-    assert re.search(hint, str(error))
+    assert hint in str(error).replace(" or the system clock is incorrect", "")  # a newer OpenSSL adds these words
     assert address in str(error)
 
 

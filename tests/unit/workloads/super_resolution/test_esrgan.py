@@ -207,15 +207,20 @@ def test_an_unsafe_torch_opens_no_checkpoint(weights, tmp_path, monkeypatch):
 
 
 @needs_safe_torch
-def test_other_sources_are_refused(weights, tmp_path):
-    tensors = load_file(weights)
+def test_other_checkpoints_are_refused(tmp_path):
     torch.save({"params_ema": {"conv_first.weight": torch.zeros(4, 3, 3, 3)}}, tmp_path / "realesr-large.pth")
     torch.save({"body.0.weight": torch.zeros(1).expand(1 << 30)}, tmp_path / "view.pth")
+    with pytest.raises(ConfigError, match=r"another kind of network, with tensors such as 'conv_first\.weight'"):
+        load_network(str(tmp_path / "realesr-large.pth"))
+    with pytest.raises(ConfigError, match="expected at most"):
+        load_network(str(tmp_path / "view.pth"))
+
+
+def test_other_sources_are_refused(weights, tmp_path):
+    tensors = load_file(weights)
     (tmp_path / "upscayl.bin").write_bytes(bytes(64))
     save_file({**tensors, "body.4.bias": torch.zeros(12)}, tmp_path / "x2.safetensors")
     messages = {
-        "realesr-large.pth": "another kind of network, with tensors such as 'conv_first.weight'",
-        "view.pth": "expected at most",
         "upscayl.bin": "neither a safetensors file nor a checkpoint",
         "x2.safetensors": "body.4.bias",
         "": "there is no file",

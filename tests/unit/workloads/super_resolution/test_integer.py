@@ -198,12 +198,17 @@ def test_a_failed_download_says_what_to_do(mirror, status, message):
 
 
 @needs_safe_torch
+def test_another_checkpoint_is_refused(weights, tmp_path):
+    torch.save([load_file(weights)], tmp_path / "other.pth")
+    with pytest.raises(ConfigError, match="not a network's state"):
+        load_network(str(tmp_path / "other.pth"))
+
+
 def test_other_files_are_refused(weights, tmp_path):
     tensors = load_file(weights)
-    torch.save([tensors], tmp_path / "other.pth")
     save_file({**tensors, "model.2.bias": torch.zeros(12)}, tmp_path / "x2.safetensors")
     save_file({**tensors, "model.0.bias": torch.full((8,), torch.nan)}, tmp_path / "nan.safetensors")
-    messages = {"other.pth": "not a network's state", "x2.safetensors": "model.2.bias", "nan.safetensors": "not finite"}
+    messages = {"x2.safetensors": "model.2.bias", "nan.safetensors": "not finite"}
     for name, message in {**messages, "absent.pth": "there is no file"}.items():
         with pytest.raises(ConfigError, match=message):
             load_network(str(tmp_path / name))
