@@ -1,4 +1,4 @@
-"""A whole ARM system with a Raspberry Pi 5's traits joins by its line. A check before a release, as root on Debian.
+"""A whole ARM system with a Raspberry Pi 5's traits joins by invitation. A check before a release, as root on Debian.
 
     NEUROFED_PI=1 NEUROFED_DATA=FOLDER pytest -s tests/e2e/test_pi.py
 
@@ -25,7 +25,7 @@ from PIL import Image
 from support.docker import ROOT, wait_until
 from support.imdn_source import find_weights
 from support.lines import free_ports
-from support.pi import AGGREGATOR, INDEX_PORT, PATIENCE_S, EmulatedPi
+from support.pi import AGGREGATOR, INDEX_PORT, PATIENCE_S, EmulatedPi, build_system
 
 pytestmark = [
     pytest.mark.e2e,
@@ -71,7 +71,13 @@ def write_data(folder):
 
 
 @pytest.fixture
-def index_port(tmp_path):
+def system():
+    show_progress("building the system")
+    return build_system()
+
+
+@pytest.fixture
+def index_port(system, tmp_path):
     """A package index on the loopback interface. deploy/release.sh finds the dependencies for the board."""
     environment = {"TORCH_BACKEND": "", **os.environ, "PYTHON_VERSION": "3.13", "PYTHON": sys.executable}
     command = [ROOT / "deploy/release.sh", "--only", "aarch64", "--extras", "video"]
@@ -146,10 +152,9 @@ def predict(pi):
     return answers
 
 
-def test_a_pi_trains_on_videos_and_photos_and_answers_after_a_power_cut(federation, index_port, tmp_path):
+def test_a_pi_trains_on_videos_and_photos_and_answers_after_a_power_cut(federation, system, index_port, tmp_path):
     write_data(tmp_path)
     imdn = find_weights(tmp_path, quick=False)
-    show_progress("building the system")
     workers = [f"--worker={name}" for name in OTHERS]
     federation.command("provision", "init", "pki", f"--host={AGGREGATOR}", *workers).check_returncode()
     port = free_ports()
@@ -160,7 +165,7 @@ def test_a_pi_trains_on_videos_and_photos_and_answers_after_a_power_cut(federati
         options += [f"--data={data}={name}/{data}" for data in ("videos", "photos")]
         federation.wait_for_join(federation.start("worker", "join", federation.address, *options))
 
-    with EmulatedPi(tmp_path, tmp_path / "pi", port, index_port) as pi:
+    with EmulatedPi(system, tmp_path, tmp_path / "pi", port, index_port) as pi:
         check_traits(pi)
         install(pi, federation)
         assert train(federation, "videos", "--preset=fine-tuned") == "tclsta"

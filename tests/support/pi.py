@@ -14,11 +14,16 @@ INDEX_PORT = 3141
 PATIENCE_S = 3600
 
 
+def build_system():
+    """The folder with the board's kernel and disk. This also installs the compiler for ARM."""
+    return Path(subprocess.check_output([SCRIPTS / "build.sh"], text=True).strip())
+
+
 class EmulatedPi:
     """A new board. The files of `given` are in /srv."""
 
-    def __init__(self, folder, given, aggregator_port, index_port):
-        self._system = Path(subprocess.check_output([SCRIPTS / "build.sh"], text=True).strip())
+    def __init__(self, system, folder, given, aggregator_port, index_port):
+        self._system = system
         self._folder = folder
         self._ports = {9050 + offset: aggregator_port + offset for offset in range(3)} | {INDEX_PORT: index_port}
         self._ssh_port = free_port()
