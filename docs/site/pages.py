@@ -69,7 +69,7 @@ _WITHOUT_OPTION = {
     "NEUROFED_HEALTH_FILE": "A file that the process touches while it works, for a container's health check.",
     "NEUROFED_IMDN_URL": "A mirror of `imdn_baseline.pth`, the pretrained network of super-resolution.",
     "NEUROFED_IMAGE_EXTRAS": "The extras of a container image, for advice on a missing one. The Dockerfile sets it.",
-    "NEUROFED_INVITATIONS": "Folder in which the aggregator records the boards' lines. Default: `invitations` in its "
+    "NEUROFED_INVITATIONS": "Folder in which the aggregator records invitations. Default: `invitations` in its "
     "`--tls-dir`.",
     "NEUROFED_KERNELS": "`reference` replaces our kernels by torch. `fused` with `TRITON_INTERPRET=1` runs the GPU "
     "kernels on the CPU.",
