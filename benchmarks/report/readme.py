@@ -94,8 +94,7 @@ def _describe_energy(benchmarks: Benchmarks) -> str:
     ratios = [_average_energy_j(spikes) / _average_energy_j(relus) for spikes, relus in pairs]
     return (
         f"In {len(pairs)} comparisons, training with spikes typically takes {median(ratios):.1f} times the energy of "
-        f"ordinary ReLU neurons with multipliers, and at worst {max(ratios):.1f} times "
-        "(modelled, with [all activations in DRAM](docs/cost-model.md#the-rule-of-07))."
+        f"ordinary ReLU neurons with multipliers, and at worst {max(ratios):.1f} times (modelled)."
     )
 
 

@@ -108,6 +108,8 @@ def render_markdown(found: Sequence[Result]) -> str:
         "",
         *_render_open_aims(found),
         "",
+        "Speeds depend on the processor. A Xeon also misses [some aims of the training step](#preset_step).",
+        "",
         "## The suite",
         "",
         *_render_chapters([result for result in found if result["name"] in SUITE]),

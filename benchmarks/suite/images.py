@@ -1,4 +1,4 @@
-"""Five workers train `fine-tuned` on images. From version 0.8 on, only the traffic signs are repeated."""
+"""Five workers train `fine-tuned` on traffic signs."""
 
 from __future__ import annotations
 

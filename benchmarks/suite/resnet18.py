@@ -1,4 +1,4 @@
-"""Five workers train a ResNet-18 on CIFAR-10 (JPEG). From version 0.8 on, the preset is `resnet18-counts`."""
+"""Five workers train `resnet18-counts` on CIFAR-10 (JPEG)."""
 
 from __future__ import annotations
 
