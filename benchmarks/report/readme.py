@@ -94,7 +94,8 @@ def _describe_energy(benchmarks: Benchmarks) -> str:
     ratios = [_average_energy_j(spikes) / _average_energy_j(relus) for spikes, relus in pairs]
     return (
         f"In {len(pairs)} comparisons, training with spikes typically takes {median(ratios):.1f} times the energy of "
-        f"ordinary ReLU neurons with multipliers, and at worst {max(ratios):.1f} times (modelled)."
+        f"ordinary ReLU neurons with multipliers, and at worst {max(ratios):.1f} times "
+        "(modelled; the paper's chips keep [all activations in DRAM](docs/cost-model.md#the-rule-of-07))."
     )
 
 
