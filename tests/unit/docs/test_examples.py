@@ -60,6 +60,18 @@ def test_from_snntorch_agrees() -> None:
     assert re.search(r"[\d.]+ µJ, [\d,]+ cycles, [\d,]+ DRAM bytes", cost)
 
 
+def test_the_readmes_network_gets_a_complete_cost(tmp_path: Path) -> None:
+    need("snntorch", "interop")
+    readme = (EXAMPLES.parent / "README.md").read_text()
+    (script,) = re.findall(r"```python\n(.*?)```", readme, re.DOTALL)
+    (tmp_path / "own_network.py").write_text(script)
+    text = "\n".join(printed("own_network.py", packages=tmp_path))
+    assert "examples: 32, batches: 1, time steps: 8" in text
+    assert "as in papers" in text
+    assert "the cost includes 100 %" in text
+    assert "not counted" not in text
+
+
 def test_from_snntorch_says_what_it_needs(tmp_path: Path) -> None:
     (tmp_path / "snntorch.py").write_text("raise ModuleNotFoundError(name='snntorch')")
     with pytest.raises(AssertionError, match=r"needs snnTorch: run .*pip install .*\[interop\]'"):
