@@ -321,7 +321,10 @@ def _find_transparent_colour(image: Pillow.Image, raw_mode: str) -> Any:
     if isinstance(colour, tuple) and ";16" in raw_mode:
         return tuple(value >> 8 for value in colour)
     if isinstance(colour, int):
-        return min(colour * {"1": 255, "L;2": 85, "L;4": 17}.get(raw_mode, 1), 255)
+        grey_step = {"1": 255, "L;2": 85, "L;4": 17}.get(raw_mode, 1)
+        if colour % grey_step:  # Pillow gives the stored level up to 13.0, and the pixel value from 13.1 on
+            colour *= grey_step
+        return min(colour, 255)
     return colour
 
 

@@ -91,6 +91,7 @@ def test_a_tiff_in_which_0_is_white(tmp_path, bits):
     [
         (1, 0, b"\x55", struct.pack(">H", 0), [255] * 8),
         (2, 0, b"\x1b", struct.pack(">H", 1), [0, 255, 170, 255]),
+        (4, 0, b"\x12", struct.pack(">H", 2), [17, 255]),
         (8, 0, bytes([0, 10, 20]), struct.pack(">H", 0), [255, 10, 20]),
         (16, 0, struct.pack(">3H", 256, 2560, 65535), struct.pack(">H", 256), [255, 10, 255]),
         (8, 2, bytes([1, 2, 3, 1, 2, 4]), struct.pack(">3H", 1, 2, 3), [255, 1]),
@@ -100,6 +101,16 @@ def test_a_tiff_in_which_0_is_white(tmp_path, bits):
 def test_the_transparent_colour_of_a_png_is_white(tmp_path, bits, kind, row, clear, right):
     (tmp_path / "a.png").write_bytes(png(bits, kind, [row], clear))
     assert read_image(tmp_path / "a.png")[0, :, 0].tolist() == right
+
+
+@pytest.mark.parametrize(("raw_mode", "levels"), [("1", 2), ("L;2", 4), ("L;4", 16)])
+def test_the_transparent_grey_is_the_same_whether_or_not_pillow_has_scaled_it(raw_mode, levels):
+    image = Pillow.new("L", (1, 1))
+    for level in range(levels):
+        pixel = level * 255 // (levels - 1)
+        for told in (level, pixel):
+            image.info["transparency"] = told
+            assert images._find_transparent_colour(image, raw_mode) == pixel
 
 
 def test_what_is_transparent_is_over_white(tmp_path):
