@@ -14,7 +14,7 @@ import statistics
 import tempfile
 import time
 from collections.abc import Sequence
-from dataclasses import astuple, dataclass
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
@@ -74,7 +74,6 @@ class Sample:
 
     round_number: int
     rss_bytes: int
-    threads: int
     descriptors: int
 
 
@@ -84,27 +83,34 @@ def observe(fleet: Fleet, run_id: str) -> list[Sample]:
     samples = []
     while not fleet.is_finished(run_id):
         number = fleet.count(run_id, "checkpoint_written")
-        samples.append(Sample(number, probe.rss_bytes(pid), probe.threads(pid), probe.descriptors(pid)))
+        samples.append(Sample(number, probe.rss_bytes(pid), probe.descriptors(pid)))
         time.sleep(_INTERVAL_S)
     return samples
 
 
-def fit_objects(log: Path) -> Slope:
-    """Growth per round of the aggregator's objects."""
-    counts = [(view.round, view.metrics[stub.OBJECTS]) for view in fold_log(log).rounds if stub.OBJECTS in view.metrics]
-    return fit_slope(*zip(*counts[len(counts) // 10 :], strict=True))
+def read_census(log: Path, name: str) -> dict[int, float]:
+    """What the aggregator has counted in itself, by round, without the first tenth."""
+    counts = [(view.round, view.metrics[name]) for view in fold_log(log).rounds if name in view.metrics]
+    return dict(counts[len(counts) // 10 :])
 
 
-def _take_median(samples: list[Sample]) -> Sample:
-    return Sample(*map(statistics.median_low, zip(*map(astuple, samples), strict=True)))
+def _summarize(samples: list[Sample]) -> Sample:
+    """The median memory, and the fewest descriptors: files come and go within a round, but a leaked one stays."""
+    rss_bytes = statistics.median_low(sample.rss_bytes for sample in samples)
+    return Sample(samples[0].round_number, rss_bytes, min(sample.descriptors for sample in samples))
 
 
-def check_growth(samples: list[Sample], rounds: int, workers: int, objects: Slope) -> tuple[list[Row], list[Row]]:
+def check_growth(samples: list[Sample], rounds: int, workers: int, log: Path) -> tuple[list[Row], list[Row]]:
     """Rows and targets."""
+    counted = read_census(log, stub.OBJECTS)
+    objects = fit_slope(list(counted), list(counted.values()))
+    threads = list(read_census(log, stub.THREADS).values())
+    threads_first = statistics.median_low(threads[:3])
+    threads_last = statistics.median_low(threads[-3:])
     warm = [sample for sample in samples if sample.round_number >= rounds // 10]
     rss = fit_slope([float(s.round_number) for s in warm], [s.rss_bytes / _KIB for s in warm])
-    # Threads and files come and go within a round, and the report at the end needs memory for a moment
-    first, last = (_take_median(part) for part in (warm[: len(warm) // 10], warm[-len(warm) // 5 : -len(warm) // 10]))
+    # The report at the end needs memory for a moment
+    first, last = (_summarize(part) for part in (warm[: len(warm) // 10], warm[-len(warm) // 5 : -len(warm) // 10]))
     row = {
         "rounds": rounds,
         "workers": workers,
@@ -115,15 +121,15 @@ def check_growth(samples: list[Sample], rounds: int, workers: int, objects: Slop
         "rss_kib_per_round_95": [rss.low, rss.high],
         "objects_per_round": objects.value,
         "objects_per_round_95": [objects.low, objects.high],
-        "threads_first": first.threads,
-        "threads_last": last.threads,
+        "threads_first": threads_first,
+        "threads_last": threads_last,
         "descriptors_first": first.descriptors,
         "descriptors_last": last.descriptors,
     }
     return [row], [
         must("growth of the objects by round, lower end of its 95 % interval", objects.low, "<=", 0.5),
         must("RSS at the end less that after a tenth, MiB", (last.rss_bytes - first.rss_bytes) / _KIB**2, "<=", 8),
-        must("threads at the end less those after a tenth of the rounds", last.threads - first.threads, "<=", 0),
+        must("threads outside pools at the end less those after a tenth", threads_last - threads_first, "<=", 0),
         must("descriptors at the end less those after a tenth", last.descriptors - first.descriptors, "<=", 0),
     ]
 
@@ -141,8 +147,7 @@ def main() -> None:
         train_reference(fleet, "warm", stub_run(workers, 5, model_bytes=_MODEL_BYTES))
         fleet.submit("soak", stub_run(workers, rounds, model_bytes=_MODEL_BYTES, census_rounds=rounds // 40))
         samples = observe(fleet, "soak")
-        objects = fit_objects(fleet.runs / "soak" / EVENTS_FILE)
-    rows, musts = check_growth(samples, rounds, workers, objects)
+        rows, musts = check_growth(samples, rounds, workers, fleet.runs / "soak" / EVENTS_FILE)
     finish("soak", options, [0], rows, musts)
 
 

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import os
+import threading
+from contextlib import suppress
 from pathlib import Path
 
 _TICKS_PER_S = os.sysconf("SC_CLK_TCK")
@@ -31,6 +33,19 @@ def reset_peak(pid: int) -> None:
 def threads(pid: int) -> int:
     """Number of threads now."""
     return _status(pid, "Threads")
+
+
+def count_own_threads_outside_pools() -> int:
+    """This process's threads, without the pools of asyncio and gRPC, which grow whenever all their threads are busy.
+
+    A pool of asyncio numbers its threads from 0, so those of a second pool count.
+    """
+    count = 0
+    for path in Path("/proc/self/task").glob("*/comm"):
+        with suppress(OSError):  # the thread has just ended
+            count += path.read_text().strip() != "event_engine"
+    of_asyncio = {thread.name for thread in threading.enumerate() if thread.name.startswith("asyncio_")}
+    return count - len(of_asyncio)
 
 
 def descriptors(pid: int) -> int:

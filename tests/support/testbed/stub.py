@@ -15,6 +15,7 @@ from types import MappingProxyType
 from typing import TYPE_CHECKING, Annotated
 
 from neurofed import metrics
+from support.testbed import probe
 from workloads.base import Batch, FederatedTask, Workload
 from workloads.settings import Range, from_preset
 
@@ -23,7 +24,7 @@ if TYPE_CHECKING:
 
     from neuro_engine.network import SpikingNetwork
 
-NAME, OBJECTS = "stub", "objects"
+NAME, OBJECTS, THREADS = "stub", "objects", "threads"
 _FEATURES, _CLASSES, _EXAMPLES = 4, 2, 3
 
 
@@ -40,7 +41,7 @@ class Settings:
     step_s: Annotated[float, Range(0.0)] = 0.0
     """Duration of a step, in seconds."""
     census_rounds: Annotated[int, Range(0)] = 0
-    """After so many evaluations, one also counts the objects of its process. 0 means never."""
+    """After so many evaluations, one also counts the objects and threads of its process. 0 means never."""
 
 
 PRESETS: Mapping[str, Settings] = MappingProxyType({"small": Settings()})
@@ -98,6 +99,7 @@ class StubTask:
             sys._clear_type_cache()  # it keeps up to 4096 names of attributes, and fills slowly
             gc.collect()
             scores[OBJECTS] = sys.getallocatedblocks()
+            scores[THREADS] = probe.count_own_threads_outside_pools()
         return scores
 
     def _batch(self, *position: int) -> Batch:
