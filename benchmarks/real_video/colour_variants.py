@@ -84,7 +84,7 @@ def _measure_direction_shares(frames: Bytes) -> Floats:
         before, after = np.ascontiguousarray(frames[index - 1]), np.ascontiguousarray(frames[index])
         if (transform := tracker.estimate(before, after)) is not None:
             before = cv2.warpAffine(before, transform, before.shape[::-1], borderMode=cv2.BORDER_REPLICATE)
-        flows.append(search.calc(before, after, None))  # type: ignore[call-overload]
+        flows.append(search.calc(before, after, None))  # type: ignore[call-overload,unused-ignore]
     axes = np.stack([np.cos(_ANGLES), np.sin(_ANGLES)]).astype(np.float32)
     along = np.moveaxis(np.stack(flows) @ axes, 3, 0).clip(0) + _LEAST_FLOW_PIXELS
     shares: Floats = along / along.sum(0)
