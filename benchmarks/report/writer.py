@@ -109,6 +109,8 @@ def render_markdown(found: Sequence[Result]) -> str:
         *_render_open_aims(found),
         "",
         "Speeds depend on the processor. A Xeon also misses [some aims of the training step](#preset_step).",
+        "A drill, which has no record, misses its limit of 1.3 GB for a container's image. The images have 1.5 GB,",
+        "of which torch takes 0.5 GB, and the other Python packages 0.9 GB (measured).",
         "",
         "## The suite",
         "",
