@@ -22,7 +22,7 @@ from workloads import registry
 pytestmark = [pytest.mark.e2e, pytest.mark.slow]
 
 ROOT = Path(__file__).resolve().parents[2]
-COMMITS = {"0.5.0": "4d13a6c4", "0.6.0": "98202758", "0.7.0": "5526de31"}
+COMMITS = {"0.5.0": "4d13a6c4", "0.6.0": "98202758", "0.7.0": "5526de31", "0.8.0": "78dfdcee"}
 CHANGED_PRESETS = {
     ("image-classification", "fine-tuned"),
     ("image-classification", "resnet18"),

@@ -58,6 +58,7 @@ def stored(federation: Any, commit: str) -> Any:
         ("4d13a6c4", "cut-motion"),
         ("98202758", "cut-resnet"),
         ("5526de31", "cut-loose"),
+        ("78dfdcee", "cut-sums"),
     ],
 )
 def test_a_stored_run_is_reported_as_it_was(stored: Any, name: str) -> None:
@@ -88,6 +89,7 @@ def test_a_stored_run_is_reported_as_it_was(stored: Any, name: str) -> None:
         ("14e04a4f", ["cut-photos", "--data", "camera=parts"], 12),
         ("11feaa6a", ["cut-tuned", "--data", "camera=parts"], 8),
         ("98202758", ["cut-resnet", "--data", "images=image-parts"], 24),
+        ("78dfdcee", ["cut-sums", "--data", "shapes=image-parts"], 12),
     ],
 )
 def test_a_stored_run_goes_on_to_its_end(stored: Any, arguments: list[str], rounds: int) -> None:
@@ -158,12 +160,15 @@ def test_a_stored_run_file_is_taken(stored: Any) -> None:
         ("4d13a6c4", "cut-motion", "stopped", 2),
         ("98202758", "cut-resnet", "stopped", 14),
         ("5526de31", "cut-loose", "stopped", 2),
+        ("78dfdcee", "cut-sums", "stopped", 2),
     ],
 )
 def test_a_stored_run_on_private_data_opens(stored: Any, name: str, state: str, rounds: int) -> None:
     opened = neurofed.open_run(stored.runs / name)
     assert (opened.run_id, opened.state, opened.report["final"]["rounds"]) == (name, state, rounds)
-    weights, saved = opened.model().state_dict(), load_file(max((stored.runs / name / "checkpoints").iterdir()))
+    checkpoints = stored.runs / name / "checkpoints"
+    newest = max(checkpoints.glob("finished-*"), default=max(checkpoints.iterdir()))
+    weights, saved = opened.model().state_dict(), load_file(newest)
     assert all(torch.equal(value, saved[key]) for key, value in weights.items())
 
 
@@ -185,6 +190,8 @@ def test_a_stored_run_on_private_data_opens(stored: Any, name: str, state: str, 
         ("98202758", "new-images", "--model=resnet18.safetensors", "answers-resnet18.json"),
         ("5526de31", "new-images", "--model=counts.safetensors", "answers-counts.json"),
         ("5526de31", "new-clips", "--model=loose.safetensors", "answers-loose.json"),
+        ("78dfdcee", "new-images", "--model=sums.safetensors", "answers-sums.json"),
+        ("78dfdcee", "new-clips", "--model=kinetics.safetensors", "answers-kinetics.json"),
     ],
 )
 def test_a_stored_model_predicts_as_it_did(stored: Any, commit: str, files: str, source: str, recorded: str) -> None:
@@ -207,8 +214,9 @@ def test_a_stored_model_predicts_as_it_did(stored: Any, commit: str, files: str,
     with pytest.MonkeyPatch.context() as patch:
         patch.chdir(stored.folder)
         load = Chip.load
-        patch.setattr(Chip, "load", lambda name: stream_activations(load(name)))  # the rule up to 0.7
-        if commit not in ("4d13a6c4", "98202758", "5526de31"):  # since then, they stay on the chip
+        if commit != "78dfdcee":
+            patch.setattr(Chip, "load", lambda name: stream_activations(load(name)))  # the rule up to 0.7
+        if commit not in ("4d13a6c4", "98202758", "5526de31", "78dfdcee"):  # since then, they stay on the chip
             patch.setattr("neuro_engine.cost.prediction._keep_maps_on_chip", lambda trace, _chip: trace)
         with_maps_in_dram = CliRunner().invoke(cli, ["predict", files, source, "--json"]).stdout.splitlines()
     for now, then in zip(map(json.loads, with_maps_in_dram), map(json.loads, answers), strict=True):
@@ -272,7 +280,9 @@ def test_a_stored_model_enlarges_as_it_did(stored: Any, source: str, recorded: s
     assert np.abs(now - then).mean() < 0.2, "on another processor, a few spikes differ"
 
 
-@pytest.mark.parametrize(("commit", "program"), [("11feaa6a", "own_algorithm.py"), ("5526de31", "metered.py")])
+@pytest.mark.parametrize(
+    ("commit", "program"), [("11feaa6a", "own_algorithm.py"), ("5526de31", "metered.py"), ("78dfdcee", "study.py")]
+)
 def test_a_stored_program_passes_its_own_checks(stored: Any, program: str) -> None:
     if program == "metered.py":
         need("snntorch", "interop")
