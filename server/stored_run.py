@@ -17,9 +17,9 @@ from neurofed.privacy.guarantee import describe_guarantee
 from neurofed.storage import frozen_store
 from neurofed.storage.run_folder import EVENTS_FILE, MODULE_FILE
 from neurofed.v1.monitor_pb2 import Snapshot
+from server.models.lineage import Lineage
+from server.models.versions import load_version, read_best_round
 from server.rounds.checkpoint import Checkpoint
-from server.rounds.lineage import Lineage
-from server.rounds.versions import load_version, read_best_round
 from workloads import registry
 
 if TYPE_CHECKING:

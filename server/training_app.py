@@ -37,26 +37,14 @@ from neurofed.v1.fleet_pb2 import HeldOut
 from server.aggregation import rule
 from server.aggregation.base import Model
 from server.aggregation.tree import TREE
+from server.choice.comparison import ModelJudge
+from server.choice.keep_better import FinalModel
 from server.fleet.quarantine import Quarantine
+from server.models.initial import load_initial, transfer_weights
+from server.models.lineage import Lineage
+from server.models.new_classes import extend_checkpoint, require_extensible
 from server.own_data import expects_no_score
-from server.privacy import SecAggSettings, protect_rule, resolve_protection
-from server.privacy.central import DPSettings
-from server.rounds.admission import StepPlan
-from server.rounds.aggregator_data import AggregatorData
-from server.rounds.checkpoint import MODEL_ROUND_KEY, Checkpoint, CheckpointStore
-from server.rounds.evaluation import BackgroundThread
-from server.rounds.final_model import FinalModel
-from server.rounds.frozen_layers import FrozenLayers
-from server.rounds.grid import FleetGrid
-from server.rounds.initial import load_initial, transfer_weights
-from server.rounds.judge import ModelJudge
-from server.rounds.lineage import Lineage
-from server.rounds.loop import LoopHooks, RoundLoop
-from server.rounds.model_exchange import ModelExchange
-from server.rounds.model_parts import ModelParts
-from server.rounds.new_classes import extend_checkpoint, require_extensible
-from server.rounds.pinning import pin_files
-from server.rounds.planning import (
+from server.planning import (
     PlanInputs,
     describe_last_sums,
     find_sums,
@@ -65,7 +53,19 @@ from server.rounds.planning import (
     plan_run,
     resume_plan,
 )
-from server.rounds.secagg_strategy import SecAggStrategy
+from server.privacy import SecAggSettings, protect_rule, resolve_protection
+from server.privacy.central import DPSettings
+from server.privacy.secagg_strategy import SecAggStrategy
+from server.rounds.admission import StepPlan
+from server.rounds.aggregator_data import AggregatorData
+from server.rounds.checkpoint import MODEL_ROUND_KEY, Checkpoint, CheckpointStore
+from server.rounds.evaluation import BackgroundThread
+from server.rounds.frozen_layers import FrozenLayers
+from server.rounds.grid import FleetGrid
+from server.rounds.loop import LoopHooks, RoundLoop
+from server.rounds.model_exchange import ModelExchange
+from server.rounds.model_parts import ModelParts
+from server.rounds.pinning import pin_files
 from server.rounds.selection import WorkerSelector, find_selection
 from server.rounds.strategy import BufferedStrategy, RoundPolicy, RuleStrategy
 from server.sums.renewal import SumsRenewal, describe_first_sums
@@ -427,7 +427,7 @@ def _create_strategy(
     """Create the strategy with the run's aggregation rule, privacy and codec."""
     quarantine = grid.quarantine if isinstance(grid, FleetGrid) else Quarantine("", services.emit)
     if protects_examples(run):
-        from server.rounds.private_strategy import PrivateStrategy  # it imports torch
+        from server.privacy.private_strategy import PrivateStrategy  # it imports torch
 
         return PrivateStrategy(run, task, rounds, services.checkpoints.folder.parent, policy, quarantine, services.emit)
     initial = partial(_build_initial_parameters, task)

@@ -13,8 +13,8 @@ from neurofed import metrics
 from neurofed.options.plan import RunPlan
 from neurofed.scoring.scores import Evaluation
 from neurofed.v1.control_pb2 import RunSpec
+from server.choice.comparison import ModelJudge
 from server.rounds.evaluation import Evaluator, InlineWork, WorkerScores
-from server.rounds.judge import ModelJudge
 
 _ACCURACY = 0.8
 _EQUAL_WORKERS = (20,) * 5

@@ -155,7 +155,7 @@ def prepare_local_run(
         RunStateError: if a new simulation has the name of an existing run. Otherwise the aggregator checks that.
         RunNotFoundError: if there is no run to go on with.
     """
-    from server.rounds.initial import check_initial, import_initial
+    from server.models.initial import check_initial, import_initial
     from server.runs import validation
 
     completed = False

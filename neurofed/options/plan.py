@@ -1,4 +1,4 @@
-"""The plan of a run. `server.rounds.planning` decides it once, the log stores it, and all other code reads it."""
+"""The plan of a run. `server.planning` decides it once, the log stores it, and all other code reads it."""
 
 from __future__ import annotations
 

@@ -28,8 +28,8 @@ from neurofed.v1.control_pb2 import RunSpec
 from server.flower_runtime.frozen_files import FrozenFileSender
 from server.flower_runtime.grid import ObservedGrid
 from server.flower_runtime.monitor import serve_monitor
+from server.models.initial import check_initial, import_initial
 from server.own_data import agree_on_data, lacks_classes
-from server.rounds.initial import check_initial, import_initial
 from server.runs import validation
 from server.runs.joining import await_run
 from server.runs.run import Run

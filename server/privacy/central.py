@@ -49,8 +49,9 @@ from neurofed.transport.tensors import select_float_tensors
 from server.aggregation.base import NOTHING, Memory, Model, Rule, Update, pieces, require_fit
 from server.aggregation.exact import FRACTION_BITS
 from server.privacy.noise import NoiseStream
+from server.rounds.rule_memory import ROUNDS_KEY
 
-ROUNDS_KEY, CLIP_KEY = "privacy/rounds", "privacy/clip"
+CLIP_KEY = "privacy/clip"
 """State besides the rule's own state."""
 MAX_CLIP, MIN_CLIP = 64.0, 1e-6
 _MAX_NOISE_SAMPLE = 10.0
@@ -281,11 +282,6 @@ def _iterate_noise_inputs(state: DPRoundState, sum_noise: float) -> Iterator[Buf
     for name, sums in state.sums.items():
         yield name.encode()
         yield sums.data
-
-
-def roll_back_memory(older: Memory, newest: Memory) -> Memory:
-    """A rule's memory when a run goes back to an older model. The rounds since then have still spent privacy."""
-    return {**older, ROUNDS_KEY: newest[ROUNDS_KEY]} if ROUNDS_KEY in newest else older
 
 
 def _get_memory(state: DPRoundState) -> Memory:

@@ -13,10 +13,10 @@ from neurofed.errors import DataError
 from neurofed.options.plan import RunPlan
 from neurofed.report.gain import describe_comparison
 from neurofed.v1.monitor_pb2 import RunNoted
+from server.choice.comparison import ModelJudge
 from server.rounds.checkpoint import BURST_START_KEY, SUMS_KEY, Checkpoint
 from server.rounds.earlier_choice import judge_burst_as_before
 from server.rounds.evaluation import GlobalModel
-from server.rounds.judge import ModelJudge
 from server.rounds.model_parts import ModelParts
 from workloads.training.constants import load_constants, remove_constants, store_constants
 

@@ -8,8 +8,8 @@ from neurofed.scoring.score_counts import pack_counts
 from neurofed.scoring.verdict import Verdict
 from neurofed.v1.control_pb2 import RunSpec
 from neurofed.v1.monitor_pb2 import BestRound
+from server.choice.comparison import NodeScores
 from server.rounds.evaluation import combine_common_scores
-from server.rounds.judge import NodeScores
 
 
 def judge_burst_as_before(run: RunSpec, start: NodeScores, trained: NodeScores) -> Verdict:

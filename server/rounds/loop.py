@@ -19,6 +19,9 @@ from neurofed.options.standing import ends_burst, find_burst_start, is_standing
 from neurofed.transport.record_names import BURST_ROUND, CANDIDATE, MODEL_ROUND, PURPOSE, SUMS_OBSTACLE
 from neurofed.v1.control_pb2 import RunSpec
 from neurofed.v1.monitor_pb2 import RunNoted
+from server.choice.comparison import ModelJudge
+from server.choice.max_drop import ModelGate, ScoreComparison
+from server.planning import describe_blind_choice
 from server.rounds.burst_start import BurstStart
 from server.rounds.checkpoint import MODEL_ROUND_KEY, UNFINISHED_KEY, Checkpoint
 from server.rounds.evaluation import (
@@ -32,10 +35,7 @@ from server.rounds.evaluation import (
     have_same_examples,
     merge_scores,
 )
-from server.rounds.gate import ModelGate, ScoreComparison
-from server.rounds.judge import ModelJudge
 from server.rounds.model_parts import ModelParts
-from server.rounds.planning import describe_blind_choice
 from server.rounds.strategy import RuleStrategy
 
 

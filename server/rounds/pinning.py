@@ -12,7 +12,7 @@ from neurofed.errors import ConfigError, DataError
 from neurofed.storage.frozen_store import FrozenStore
 from neurofed.v1.control_pb2 import RunSpec
 from neurofed.v1.monitor_pb2 import FrozenFilePinned, FrozenFileRequested
-from server.rounds.initial import inherit_frozen_files, load_initial
+from server.models.initial import inherit_frozen_files, load_initial
 from workloads import registry
 from workloads.pretrained import frozen
 

@@ -23,7 +23,6 @@ from neurofed.transport.record_names import CONTROL
 from neurofed.v1 import monitor_pb2
 from server.aggregation.base import NOTHING, Memory, Model, Rule
 from server.fleet.quarantine import Quarantine
-from server.privacy.central import roll_back_memory
 from server.rounds.admission import StepPlan
 from server.rounds.assignments import AsyncGrid, TaskAssigner, TaskContent, compute_ttl_s, exchange_messages
 from server.rounds.collection import RoundInputs, RoundResult, UpdateCollector
@@ -31,9 +30,10 @@ from server.rounds.evaluation import WorkerScores, combine_scores, read_scores
 from server.rounds.frozen_layers import FrozenLayers
 from server.rounds.model_bases import ModelBases
 from server.rounds.model_exchange import ModelExchange
+from server.rounds.rule_memory import roll_back_memory
 from server.rounds.scheduling import FixedPartitions, GrowingPartitions
-from server.rounds.secagg_session import WorkerPool
 from server.rounds.selection import WorkerSelector
+from server.rounds.worker_pool import WorkerPool
 from workloads.training.constants import omit_tensors
 
 

@@ -23,8 +23,8 @@ from neurofed.v1.control_pb2 import RunSpec
 from neurofed.v1.monitor_pb2 import Snapshot
 from server.fleet.service import FleetService
 from server.fleet.workers import Assignment, TaskOutcome, Worker
+from server.models.hand_out import create_hand_outs
 from server.rounds.checkpoint import Checkpoint
-from server.rounds.hand_out import create_hand_outs
 from server.runs.models_in_use import ModelsInUse, RunModel
 from server.runs.outdated import find_refusal
 from server.stored_run import StoredRun

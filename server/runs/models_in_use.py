@@ -27,9 +27,9 @@ from neurofed.storage.run_folder import CHECKPOINTS_FOLDER, EVENTS_FILE
 from neurofed.storage.text_files import read_json
 from neurofed.v1.control_pb2 import ModelInUse, RunEntry, RunSpec
 from neurofed.v1.monitor_pb2 import Snapshot
+from server.models.versions import load_version, load_versions, require_version
+from server.planning import is_trained
 from server.rounds.checkpoint import Checkpoint, CheckpointStore
-from server.rounds.planning import is_trained
-from server.rounds.versions import load_version, load_versions, require_version
 from workloads import registry
 from workloads.traits import describe_settings
 

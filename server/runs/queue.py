@@ -35,8 +35,8 @@ from neurofed.storage.run_folder import EVENTS_FILE
 from neurofed.v1 import monitor_pb2
 from neurofed.v1.control_pb2 import Announcement, ModelInUse, RunEntry, RunSpec, RunState
 from server.fleet.service import FleetService
-from server.rounds.initial import check_initial, store_model_file
-from server.rounds.versions import choose_version
+from server.models.initial import check_initial, store_model_file
+from server.models.versions import choose_version
 from server.runs import validation
 from server.runs.announcements import list_announcements
 from server.runs.health import StandingRunHealth

@@ -25,7 +25,7 @@ from neurofed.v1.monitor_pb2_grpc import MonitorServiceServicer, add_MonitorServ
 from server.boards.invitation import BoardInviter, find_name_problem
 from server.boards.options import BoardOptions
 from server.fleet.service import FleetService
-from server.rounds import versions
+from server.models import versions
 from server.runs.models_in_use import read_round_in_use
 from server.runs.run import Run
 from server.runs.subscription import STALL_S, LogClosedError, watch_events

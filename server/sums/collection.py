@@ -28,8 +28,9 @@ from neurofed.v1.control_pb2 import RunSpec
 from server.fleet.workers import WORKER_NAME
 from server.privacy import SecAggSettings, resolve_protection
 from server.privacy.secagg import compute_threshold
+from server.privacy.secagg_session import SecAggSession, read_vector
 from server.rounds.grid import LATE, FleetGrid
-from server.rounds.secagg_session import ReplyHandler, SecAggSession, WorkerPool, read_vector
+from server.rounds.worker_pool import ReplyHandler, WorkerPool
 
 MAX_GROUP: Final = 20
 """The most workers in one secure sum. A worker computes a mask for each other one, so more workers form groups."""

@@ -26,7 +26,7 @@ from neurofed.v1.control_pb2 import RunSpec
 from neurofed.v1.monitor_pb2 import RunNoted, SumsFinished
 from server.rounds.grid import BaseGrid, FleetGrid
 from server.rounds.model_bases import ModelBases
-from server.rounds.secagg_session import WorkerPool
+from server.rounds.worker_pool import WorkerPool
 from server.sums.collection import SumsCollector, create_collector
 from workloads.task import AnyTask, SumsMethod
 from workloads.training.constants import remove_constants, store_constants

@@ -33,7 +33,8 @@ from neurofed.web.routes import ERROR_HANDLERS, build_page_routes, read_body
 from server.boards.invitation import BoardInviter, find_name_problem
 from server.boards.options import BoardOptions
 from server.fleet.service import FleetService
-from server.rounds import samples, versions
+from server.models import versions
+from server.rounds import samples
 from server.runs.queue import RunManager
 from server.runs.services import DRAIN_REASON
 from server.runs.subscription import STALL_S

@@ -72,9 +72,9 @@ from neurofed.transport.record_names import EARLY_LAYERS
 from neurofed.v1.control_pb2 import RunSpec, RunState
 from neurofed.v1.monitor_pb2 import DataAgreed, RunSubmitted
 from server.aggregation.exact import ExactSum
+from server.choice.max_drop import ScoreComparison
 from server.flower_runtime.app import new_run, run_app
 from server.rounds import aggregator_data
-from server.rounds.gate import ScoreComparison
 from server.rounds.grid import BaseGrid, create_received_event
 from server.rounds.loop import RoundLoop
 from server.runs import validation

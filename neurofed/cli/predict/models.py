@@ -113,7 +113,7 @@ def _list_remote_models(address: str, security: Security, run_id: str, use: Mode
 
 def _list_local_models(events: Path, use: ModelChoice) -> list[ModelEntry]:
     from neurofed.events.log import EventLog, fold_log
-    from server.rounds import versions
+    from server.models import versions
     from server.rounds.checkpoint import CheckpointStore
     from server.runs.models_in_use import read_round_in_use
 

@@ -29,12 +29,12 @@ from neurofed.simulation.baselines.stopping import Rating, has_stalled, is_best
 from neurofed.storage import frozen_store, state_file
 from neurofed.storage.run_folder import BASELINES_FOLDER, CHECKPOINTS_FOLDER, EVENTS_FILE, STATE_FOLDER
 from neurofed.transport.tensors import Array, select_prefixed
+from server.models.initial import load_initial, transfer_weights
+from server.models.lineage import Lineage
+from server.models.versions import load_version, load_versions
 from server.own_data import load_test_data, load_validation_data
 from server.rounds.checkpoint import SUMS_KEY, CheckpointStore
 from server.rounds.evaluation import WorkerScores, combine_scores, read_scores
-from server.rounds.initial import load_initial, transfer_weights
-from server.rounds.lineage import Lineage
-from server.rounds.versions import load_version, load_versions
 from server.sums.steps import apply_steps
 from worker.continual.replay import ReplayMemory
 from worker.disclosure import disclose_scores

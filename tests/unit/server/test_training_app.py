@@ -12,8 +12,8 @@ from neurofed import flower
 from neurofed.errors import ConfigError
 from neurofed.options import spec
 from neurofed.storage import state_file
+from server.models.versions import load_versions, roll_back
 from server.rounds.checkpoint import CheckpointStore
-from server.rounds.versions import load_versions, roll_back
 from server.training_app import AppServices, run_app
 from worker.client_app import build_app
 

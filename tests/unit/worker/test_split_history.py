@@ -15,8 +15,8 @@ from neurofed.errors import ConfigError
 from neurofed.options import spec
 from neurofed.options.earlier_presets import add_earlier_values
 from neurofed.v1.control_pb2 import RunSpec
+from server.models.lineage import Lineage
 from server.own_data import load_test_data
-from server.rounds.lineage import Lineage
 from worker.local_splits import continue_splits
 from worker.offers import FolderWatch
 from worker.own_data import OwnFolder

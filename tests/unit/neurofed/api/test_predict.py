@@ -26,8 +26,8 @@ from neurofed.events.log import EventLog
 from neurofed.storage import state_file
 from neurofed.v1.control_pb2 import RunSpec
 from neurofed.v1.monitor_pb2 import ModelEvaluated
+from server.models.lineage import Lineage
 from server.rounds.checkpoint import Checkpoint, CheckpointStore
-from server.rounds.lineage import Lineage
 from workloads.video_captioning.text.vocabulary import Vocabulary
 
 PICTURES = RunSpec(workload="image-classification", preset="tiny", data="camera", settings={"classes": "blue,red"})

@@ -21,11 +21,11 @@ from neurofed.scoring.scores import Evaluation
 from neurofed.simulation import run as simulation
 from neurofed.v1.control_pb2 import RunSpec
 from neurofed.v1.monitor_pb2 import CheckpointWritten, ModelChosen, ModelEvaluated, RoundStarted, RunSubmitted
+from server.models.initial import load_initial
+from server.models.lineage import Lineage
+from server.models.versions import load_versions, roll_back
 from server.privacy.central import ROUNDS_KEY
 from server.rounds.checkpoint import Checkpoint, CheckpointStore
-from server.rounds.initial import load_initial
-from server.rounds.lineage import Lineage
-from server.rounds.versions import load_versions, roll_back
 from workloads.training.parameters import state_arrays
 from workloads.video_classification.task import VideoClassification
 

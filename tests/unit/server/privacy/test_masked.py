@@ -14,8 +14,8 @@ from neurofed.v1 import monitor_pb2
 from server.aggregation import rule
 from server.aggregation.base import Update
 from server.fleet.quarantine import Quarantine
+from server.privacy.secagg_strategy import SecAggStrategy
 from server.rounds.checkpoint import Checkpoint
-from server.rounds.secagg_strategy import SecAggStrategy
 from server.rounds.strategy import RoundPolicy
 from worker.secagg_app import add_secagg_queries, mask_update
 

@@ -25,7 +25,7 @@ from neurofed.transport.record_names import CONFIG, NOISE, NOISY_SUM, SUMS_QUERY
 from neurofed.v1.control_pb2 import RunSpec, RunState
 from server.flower_runtime.app import new_run, run_app
 from server.flower_runtime.grid import ObservedGrid
-from server.rounds.private_strategy import PrivateStrategy
+from server.privacy.private_strategy import PrivateStrategy
 from server.runs import validation
 from server.runs.run import Run
 from server.web.json_views import run_view

@@ -14,14 +14,14 @@ from neurofed.options.plan import RunPlan, read_plan
 from neurofed.report.data import report_data
 from neurofed.v1 import monitor_pb2 as m
 from neurofed.v1.control_pb2 import RunSpec, RunState
+from server.choice.comparison import ModelJudge
+from server.choice.keep_better import FinalModel
 from server.flower_runtime.app import new_run, run_app
 from server.flower_runtime.grid import ObservedGrid
+from server.models.versions import load_version
 from server.rounds.checkpoint import Checkpoint, CheckpointStore
 from server.rounds.evaluation import Evaluator, InlineWork, WorkerScores
-from server.rounds.final_model import FinalModel
-from server.rounds.judge import ModelJudge
 from server.rounds.model_parts import ModelParts
-from server.rounds.versions import load_version
 from worker import client_app
 from workloads.image_classification.advice import advise_on_preset
 

@@ -26,7 +26,7 @@ from server.aggregation import tree
 from server.aggregation.base import Update
 from server.fleet.workers import Assignment, SharedBlob
 from server.flower_runtime import frozen_files as flower_files
-from server.rounds.initial import check_initial
+from server.models.initial import check_initial
 from server.rounds.pinning import pin_files
 from worker.client_app import build_app
 from workloads import registry

@@ -2,8 +2,8 @@
 
 import pytest
 
+from server.choice.max_drop import ScoreComparison
 from server.rounds.evaluation import WorkerScores, combine_scores
-from server.rounds.gate import ScoreComparison
 
 
 @pytest.mark.parametrize(

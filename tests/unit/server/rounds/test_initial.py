@@ -4,7 +4,7 @@ import numpy as np
 import pytest
 
 from neurofed.errors import ConfigError
-from server.rounds.initial import InitialModel, transfer_weights
+from server.models.initial import InitialModel, transfer_weights
 
 HEADS = ("layers.readout.weight", "layers.readout.bias")
 

@@ -9,8 +9,8 @@ from neurofed.report.gain import describe_comparison
 from neurofed.scoring.scores import Evaluation
 from neurofed.v1.control_pb2 import RunSpec
 from neurofed.v1.monitor_pb2 import ModelsCompared
+from server.choice.comparison import ModelJudge
 from server.rounds.evaluation import WorkerScores
-from server.rounds.judge import ModelJudge
 
 
 def create_judge(*, masked=False, trusts=True):

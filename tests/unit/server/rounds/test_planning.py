@@ -20,7 +20,7 @@ from neurofed.transport.record_names import SUMS_QUERY
 from neurofed.v1.control_pb2 import RunSpec, RunState
 from server.flower_runtime.app import new_run, run_app
 from server.flower_runtime.grid import ObservedGrid
-from server.rounds.versions import load_version
+from server.models.versions import load_version
 from server.runs.run import Run
 from worker import client_app
 from workloads import registry

@@ -17,12 +17,12 @@ from neurofed.v1 import monitor_pb2
 from neurofed.v1.control_pb2 import RunSpec
 from server.aggregation import rule
 from server.aggregation.fedavg import FEDAVG
+from server.choice.max_drop import ScoreComparison
 from server.fleet.quarantine import Quarantine
 from server.rounds.assignments import AsyncGrid
 from server.rounds.checkpoint import Checkpoint
 from server.rounds.evaluation import BackgroundThread, Evaluator
 from server.rounds.frozen_layers import FrozenLayers
-from server.rounds.gate import ScoreComparison
 from server.rounds.grid import FleetGrid
 from server.rounds.loop import LoopHooks, RoundLoop
 from server.rounds.selection import WorkerSelector, find_selection

@@ -4,8 +4,8 @@ import numpy as np
 import pytest
 
 from neurofed.errors import CheckpointError
+from server.models.versions import load_versions, roll_back
 from server.rounds.checkpoint import KEEP_CHECKPOINTS, Checkpoint, CheckpointStore
-from server.rounds.versions import load_versions, roll_back
 
 
 def save(store, number):

@@ -13,8 +13,8 @@ from neurofed.events.log import EventLog, fold_log
 from neurofed.options.plan import RunPlan
 from neurofed.v1 import monitor_pb2 as m
 from neurofed.v1.control_pb2 import RunSpec, RunState
+from server.models.versions import load_version
 from server.rounds.checkpoint import MODEL_ROUND_KEY, Checkpoint, CheckpointStore
-from server.rounds.versions import load_version
 from server.runs.index import make_entry
 from server.runs.models_in_use import IN_USE_FILE, ModelsInUse, read_round_in_use
 

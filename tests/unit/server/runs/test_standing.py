@@ -21,14 +21,14 @@ from neurofed.storage.disk import DiskSpace
 from neurofed.v1 import monitor_pb2 as m
 from neurofed.v1.control_pb2 import RunSpec, RunState
 from neurofed.v1.fleet_pb2 import DataOffer
+from server.choice.max_drop import ModelGate
 from server.fleet.workers import Worker
+from server.models.lineage import Lineage
+from server.models.versions import load_versions, roll_back
 from server.own_data import agree_on_data
 from server.privacy.central import ROUNDS_KEY
 from server.rounds.checkpoint import MODEL_ROUND_KEY, Checkpoint, CheckpointStore
 from server.rounds.evaluation import BackgroundThread, Evaluator, WorkerScores
-from server.rounds.gate import ModelGate
-from server.rounds.lineage import Lineage
-from server.rounds.versions import load_versions, roll_back
 from server.runs import validation
 from server.runs.joining import await_run
 from server.runs.waiting import WaitPolicy, plan_retry

@@ -20,7 +20,7 @@ from neurofed.transport.record_names import SUMS_QUERY
 from neurofed.v1.control_pb2 import RunSpec
 from server.flower_runtime.app import new_run, run_app
 from server.flower_runtime.grid import ObservedGrid
-from server.rounds.versions import choose_version
+from server.models.versions import choose_version
 from server.runs.models_in_use import ModelsInUse
 from server.stored_run import StoredRun
 from server.sums.absence import list_lost_classes
@@ -184,7 +184,7 @@ def test_the_last_sums_are_repeated_for_a_board_that_returns_in_time(tmp_path, d
 
 @pytest.mark.slow
 def test_max_drop_compares_only_the_finished_model_with_round_0(tmp_path, describe, monkeypatch):
-    monkeypatch.setattr("server.rounds.gate.ScoreComparison.is_worse", lambda *_: True)
+    monkeypatch.setattr("server.choice.max_drop.ScoreComparison.is_worse", lambda *_: True)
     fleet = Fleet(tmp_path, describe(TUNED, max_drop=0.1)).train("away", TRAINING)
     assert not fleet.run.snapshot.models_refused
     assert "lack board-5, and so the classes right. So the run keeps the model of round 0" in find_warning(fleet.run)

@@ -18,7 +18,7 @@ from neurofed.transport.record_names import SUMS_QUERY
 from neurofed.v1.control_pb2 import RunState
 from server.flower_runtime.app import new_run, run_app
 from server.flower_runtime.grid import ObservedGrid
-from server.rounds.lineage import Lineage
+from server.models.lineage import Lineage
 from server.runs.run import Run
 from server.sums import collection as sums
 from worker.client_app import build_app

@@ -23,9 +23,9 @@ from neurofed.report.lines import SnapshotChanges
 from neurofed.report.quality import assess_model, find_warnings
 from neurofed.scoring.score_counts import MAX_MISTAKES, pack_counts
 from neurofed.v1 import monitor_pb2 as m
+from server.choice.max_drop import ScoreComparison
 from server.fleet.service import FleetService
 from server.rounds.evaluation import combine_scores, create_evaluated_event, merge_scores, read_scores
-from server.rounds.gate import ScoreComparison
 from server.runs.run import Run
 from server.web.downloads import ModelExporter
 from server.web.json_views import classes_view, run_view

@@ -32,8 +32,8 @@ from neurofed.security.pki import Pki
 from neurofed.storage import temporary
 from neurofed.v1.monitor_pb2 import Snapshot
 from neurofed.web import connections
+from server.models.hand_out import create_hand_outs
 from server.rounds.checkpoint import Checkpoint
-from server.rounds.hand_out import create_hand_outs
 from worker import serving
 from worker.client_app import build_app
 from worker.serving import ports, requests

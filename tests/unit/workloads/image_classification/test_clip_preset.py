@@ -10,7 +10,7 @@ from neurofed.errors import ConfigError
 from neurofed.report.cost_remark import describe_cost
 from neurofed.storage import frozen_store
 from neurofed.v1.control_pb2 import RunSpec
-from server.rounds.initial import InitialModel, inherit_frozen_files
+from server.models.initial import InitialModel, inherit_frozen_files
 from workloads import registry
 from workloads.image_classification import WORKLOAD
 from workloads.own_data import OwnData, list_examples

@@ -10,7 +10,7 @@ from neurofed import metrics
 from neurofed.options import spec
 from neurofed.simulation import run as simulation
 from neurofed.transport.tensors import is_statistic
-from server.rounds.planning import describe_last_sums, find_sums
+from server.planning import describe_last_sums, find_sums
 from worker.trainer import Trainer
 from workloads.notices import collect_warnings
 from workloads.training.last_sums import weigh_time_steps

@@ -19,7 +19,7 @@ from neurofed.cli.predict.remote import request_prediction
 from neurofed.errors import ConfigError
 from neurofed.options import spec
 from neurofed.security.options import Security
-from server.rounds.initial import InitialModel, transfer_weights
+from server.models.initial import InitialModel, transfer_weights
 from worker.continual.replay import ReplayMemory
 from worker.serving import ports
 from worker.serving.model import MODEL_FILE, ServedModel

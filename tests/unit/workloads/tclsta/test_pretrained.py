@@ -19,7 +19,7 @@ from neurofed.report.cost_remark import describe_cost
 from neurofed.transport import protocol
 from server.fleet.uploads import UploadReceiver
 from server.fleet.workers import Worker
-from server.rounds.initial import InitialModel, transfer_weights
+from server.models.initial import InitialModel, transfer_weights
 from server.runs.outdated import is_refused
 from worker.trainer import Trainer
 from workloads import registry, samples

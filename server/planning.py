@@ -10,8 +10,8 @@ from neurofed.options.plan import RunPlan, ScoredData, Start, read_plan
 from neurofed.options.standing import is_standing
 from neurofed.v1.control_pb2 import RunSpec
 from neurofed.v1.monitor_pb2 import Snapshot
+from server.models.lineage import Lineage
 from server.rounds.checkpoint import Checkpoint
-from server.rounds.lineage import Lineage
 from workloads.task import AnyTask, SumsMethod
 from workloads.traits import WorkloadTraits
 

@@ -13,10 +13,10 @@ from neurofed.secagg import fixed_point, messages
 from neurofed.transport.record_names import CONFIG
 from server.aggregation.base import Model, Update
 from server.privacy.secagg import compute_mean
+from server.privacy.secagg_session import SecAggSession
 from server.rounds.assignments import compute_ttl_s
 from server.rounds.collection import RoundResult, average_metrics
 from server.rounds.quorum import create_quorum_error
-from server.rounds.secagg_session import SecAggSession
 from server.rounds.strategy import RuleStrategy
 
 _PLAIN_MEAN_RULES = ("fedavg", "fedprox")

@@ -16,11 +16,11 @@ from neurofed.scoring.best import beats_baseline, find_best_round
 from neurofed.storage.run_folder import EVENTS_FILE
 from neurofed.transport.tensors import model_digest
 from neurofed.v1.monitor_pb2 import ModelChosen, ModelEvaluated, Snapshot
+from server.choice.comparison import ModelJudge, NodeScores
+from server.models.versions import load_versions, roll_back
 from server.rounds.checkpoint import Checkpoint, CheckpointStore
 from server.rounds.evaluation import Scores, combine_common_scores
-from server.rounds.judge import ModelJudge, NodeScores
 from server.rounds.model_parts import ModelParts
-from server.rounds.versions import load_versions, roll_back
 
 
 class _Outcome(NamedTuple):

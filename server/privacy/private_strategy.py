@@ -39,11 +39,12 @@ from neurofed.v1.monitor_pb2 import RoundStarted, RunNoted
 from server.aggregation import rule
 from server.aggregation.base import NOTHING, Memory
 from server.fleet.quarantine import Quarantine
+from server.privacy.secagg_session import SecAggSession
 from server.rounds.collection import RoundResult
 from server.rounds.grid import FleetGrid
 from server.rounds.quorum import create_quorum_error
-from server.rounds.secagg_session import SecAggSession, WorkerPool
 from server.rounds.strategy import RoundPolicy, RuleStrategy
+from server.rounds.worker_pool import WorkerPool
 from workloads.pretrained.private.head import NoisyTotal, PrivateHead
 from workloads.pretrained.private.sums import MAX_GROUP, Query
 from workloads.task import AnyTask

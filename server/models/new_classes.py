@@ -15,10 +15,10 @@ from typing import TYPE_CHECKING
 from neurofed.errors import ConfigError
 from neurofed.v1.control_pb2 import RunSpec
 from server.aggregation.base import Model
+from server.models.initial import InitialModel, transfer_weights
+from server.models.lineage import Lineage
 from server.rounds.checkpoint import Checkpoint
 from server.rounds.downloads import SENT_PREFIX
-from server.rounds.initial import InitialModel, transfer_weights
-from server.rounds.lineage import Lineage
 from workloads import registry
 from workloads.task import AnyTask, as_task
 from workloads.training.parameters import state_arrays

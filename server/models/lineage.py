@@ -13,8 +13,9 @@ from neurofed.transport.record_names import BEGUN, BODY_FROM, FROZEN_FILE
 from neurofed.v1.control_pb2 import RunSpec
 from server.own_data import CLASSES_SETTING
 from server.privacy import resolve_protection
-from server.privacy.central import ROUNDS_KEY, DPSettings
+from server.privacy.central import DPSettings
 from server.rounds.checkpoint import MODEL_ROUND_KEY, UNFINISHED_KEY, Checkpoint
+from server.rounds.rule_memory import ROUNDS_KEY
 from workloads import registry
 from workloads.own_data import format_class_names
 from workloads.pretrained import frozen

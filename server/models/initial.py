@@ -21,8 +21,8 @@ from neurofed.scoring.best import SELECTED
 from neurofed.storage.files import make_folder, write_atomically
 from neurofed.v1.control_pb2 import RunSpec
 from server.aggregation.base import Array, Model
+from server.models.lineage import UNKNOWN_DATA, Lineage, PrivacySpent, get_data_key
 from server.privacy import resolve_protection
-from server.rounds.lineage import UNKNOWN_DATA, Lineage, PrivacySpent, get_data_key
 from server.stored_run import StoredRun
 from workloads import registry
 from workloads.own_data import names_of

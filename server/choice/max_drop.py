@@ -21,8 +21,8 @@ from neurofed.options.standing import ends_burst
 from neurofed.scoring.verdict import MIN_WINSORISED, estimate_gain
 from neurofed.transport.record_names import CANDIDATE, IN_USE
 from neurofed.v1.control_pb2 import RunSpec
+from server.choice.comparison import ScoreAtWorkers
 from server.rounds.evaluation import Evaluator, GlobalModel, Scores, WorkerScores, combine_common_scores, combine_scores
-from server.rounds.judge import ScoreAtWorkers
 
 
 class ScoreComparison(NamedTuple):

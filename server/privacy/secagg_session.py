@@ -7,82 +7,21 @@ aggregator can remove the masks from the sum.
 from __future__ import annotations
 
 import secrets
-from collections.abc import Callable, Collection, Iterable, Mapping
-from dataclasses import dataclass
+from collections.abc import Iterable, Mapping
 from typing import Any
 
-from flwr.app import ConfigRecord, Error, Message, MessageType, RecordDict
-from flwr.serverapp import Grid
-from google.protobuf.message import Message as Payload
+from flwr.app import ConfigRecord, Message, MessageType, RecordDict
 
 from neurofed import flower
 from neurofed.errors import UpdateError
-from neurofed.events.summary import one_line
 from neurofed.secagg import messages, short_words
 from neurofed.secagg.keystream import Words
 from neurofed.secagg.messages import Keys, Shares
 from neurofed.secagg.shamir import SHARE_BYTES
 from neurofed.transport.record_names import CONFIG
 from neurofed.transport.tensors import Array
-from neurofed.v1 import monitor_pb2
-from server.fleet.quarantine import Quarantine
 from server.privacy.secagg import MaskedSum
-from server.rounds.assignments import TaskAssigner
-from server.rounds.grid import BaseGrid
-
-ReplyHandler = Callable[[int, RecordDict], None]
-"""Takes a node and its reply. Raises `UpdateError` if the reply is invalid."""
-
-
-@dataclass(frozen=True, slots=True)
-class WorkerPool:
-    """The workers of a run.
-
-    Attributes:
-        grid: reaches them.
-        assigner: knows their names and partitions.
-        quarantine: gets those whose replies are invalid.
-        emit: writes an event to the run's log.
-        timeout_s: the time limit of a message.
-        on_error: gets the name of a worker that has replied with an error, and that error.
-    """
-
-    grid: Grid
-    assigner: TaskAssigner
-    quarantine: Quarantine
-    emit: Callable[[Payload], object]
-    timeout_s: float
-    on_error: Callable[[str, Error], None] | None = None
-
-    def list_workers(self) -> set[str]:
-        """The workers whose examples belong to the run, also those that are away."""
-        names = set(self.assigner.partitions.by_worker)
-        return names - self.list_removed(names)
-
-    def list_removed(self, names: Collection[str]) -> set[str]:
-        """Those of these workers that have left the run for good."""
-        removed = self.grid.list_removed(names) if isinstance(self.grid, BaseGrid) else set()
-        return removed | {name for name in names if name in self.quarantine}
-
-    def accept(self, round_number: int, reply: Message, handle: ReplyHandler, failures: list[str]) -> bool:
-        """Pass a reply to `handle`, and return whether it is valid. If not, the reason is added to `failures`."""
-        node_id = reply.metadata.src_node_id
-        name = self.assigner.worker_name(node_id)
-        if reply.has_error():
-            if self.on_error:
-                self.on_error(name, reply.error)
-            if reason := flower.get_failure_reason(reply):
-                failures.append(one_line(f"{name}: {reason}"))
-            return False
-        try:
-            handle(node_id, reply.content)
-        except UpdateError as error:
-            reason = one_line(str(error))
-            self.emit(monitor_pb2.ResultRejected(worker=name, round=round_number, reason=reason))
-            self.quarantine.add(name, round_number, reason)
-            failures.append(f"{name}: {reason}")
-            return False
-        return True
+from server.rounds.worker_pool import ReplyHandler, WorkerPool
 
 
 class SecAggSession:

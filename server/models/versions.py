@@ -14,10 +14,10 @@ from neurofed.storage.run_folder import CHECKPOINTS_FOLDER, EVENTS_FILE
 from neurofed.v1.control_pb2 import ModelEntry
 from neurofed.v1.monitor_pb2 import ModelChosen, Snapshot
 from server.aggregation import rule
-from server.privacy.central import roll_back_memory
+from server.models.lineage import Lineage
 from server.rounds.checkpoint import BURST_START_KEY, SUMS_KEY, UNFINISHED_KEY, Checkpoint, CheckpointStore
 from server.rounds.downloads import SENT_PREFIX
-from server.rounds.lineage import Lineage
+from server.rounds.rule_memory import roll_back_memory
 
 
 def load_versions(store: CheckpointStore) -> dict[int, Checkpoint]:

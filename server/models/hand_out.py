@@ -13,9 +13,9 @@ from neurofed.transport.record_names import ARRAYS, CONFIG, EVALUATE, HAND_OUT, 
 from neurofed.v1.fleet_pb2 import Task
 from neurofed.v1.monitor_pb2 import Snapshot
 from server.fleet.workers import SharedBlob, Worker
+from server.models.lineage import Lineage
+from server.planning import is_trained
 from server.rounds.checkpoint import Checkpoint
-from server.rounds.lineage import Lineage
-from server.rounds.planning import is_trained
 
 
 def create_hand_outs(

@@ -1,0 +1,1 @@
+"""Model selection: the stages that decide which model a run keeps."""
