@@ -147,13 +147,18 @@ class CoreGroup:
                 continue
             count = math.ceil(inputs.shape[axis] / self.micro_batch) if self.micro_batch else 1
             parts += [(part, part.shape[axis]) for part in inputs.tensor_split(count, axis)]
-        trace = Trace() if self.tracing else None
-        with self._record(trace):
-            measure_norms(self.network, parts)
-        if trace is not None:
-            trace.steps = len(parts)
-            trace.samples = sum(size for _, size in parts)
-        return trace
+        total = Trace()
+
+        def run(inputs: Tensor, examples: int) -> None:
+            nonlocal total
+            trace = Trace()
+            with self._record(trace if self.tracing else None):
+                self.network(inputs)
+            trace.steps, trace.samples = 1, examples
+            total += trace
+
+        measure_norms(self.network, parts, run)
+        return total if self.tracing else None
 
     def run_own_step(
         self, step: Callable[[], Mapping[str, float]], optimizer: Optimizer, examples: int, time_steps: int = 0

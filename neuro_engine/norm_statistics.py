@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from typing import TypeAlias
 
 import torch
@@ -28,8 +28,13 @@ def are_norms_stale(network: nn.Module, steps: int) -> bool:
 
 
 @torch.no_grad()
-def measure_norms(network: nn.Module, batches: Iterable[tuple[Tensor, int]]) -> None:
-    """Set the statistics of the norms in training mode to their mean over some inputs, each with its batch size."""
+def measure_norms(
+    network: nn.Module, batches: Iterable[tuple[Tensor, int]], run: Callable[[Tensor, int], None] | None = None
+) -> None:
+    """Set the statistics of the norms in training mode to their mean over some inputs, each with its batch size.
+
+    `run`, if it is given, gets each input and its size, and calls the network.
+    """
     momenta = {norm: norm.momentum for norm in list_batch_norms(network) if norm.momentum != 0}
     seen = dict.fromkeys(momenta, 0)
     size = 0
@@ -46,7 +51,10 @@ def measure_norms(network: nn.Module, batches: Iterable[tuple[Tensor, int]]) -> 
             size = examples
             for norm in ours:
                 weigh_next_call(norm)
-            network(inputs)
+            if run is None:
+                network(inputs)
+            else:
+                run(inputs, examples)
     finally:
         for hook in hooks:
             hook.remove()

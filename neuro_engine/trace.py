@@ -2,12 +2,13 @@
 
 A trace is passive: the engines write to it while they compute and never read it, so results do not depend on it.
 It does not depend on a chip. `neuro_engine.cost` computes cycles, joules and bytes from a trace and a chip.
-Traces can be added: the trace of a round is the sum of the traces of its steps.
+Traces can be added: the trace of a round is the sum of the traces of its steps. A sum also keeps its batches apart by
+their kind, because a chip uses its buffers differently for each size and length.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Hashable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from enum import StrEnum
 from functools import lru_cache
@@ -137,11 +138,16 @@ class EngineCount:
 
 Recorder = Callable[["Trace", Sequence[int]], None]
 """Records counts in a trace. Each count is a constant plus multiples of the numbers."""
+BatchKind = Hashable
+"""What batches share that can be costed together: their size, their layers' shapes, and each engine's dense work."""
 _MOST_POSTPONED = 16
 
 
 class Trace:
     """Counts by layer and engine, in the order in which the layers first ran.
+
+    Count each batch in a trace of its own, and add these with `+=`. Batches that are recorded directly into one trace
+    cost as much as their mean. What is recorded into a sum belongs to the batch that was added last.
 
     Attributes:
         steps: number of batches counted.
@@ -160,6 +166,12 @@ class Trace:
         self._numbers: list[Sequence[int]] = []
         self._times = 1
         """The recorders stand for so many traces, and their numbers are the sums over these."""
+        self._by_kind: dict[BatchKind, Trace] = {}
+        """Empty while all batches are of one kind."""
+        self._kind: BatchKind = None
+        """That of the newest batch. None until a second batch needs it."""
+        self._newest: tuple[float, list[Recorder]] | None = None
+        """The size and the recorders of the newest batch, if it has nothing else. Equal ones mean the same kind."""
 
     def record_later(self, recorder: Recorder, numbers: Sequence[int] = ()) -> None:
         """Act as if `recorder` were called now, but call it only when the trace is read.
@@ -167,7 +179,9 @@ class Trace:
         In a small network, making the counts takes longer than the kernels. Traces with equal recorders are added by
         adding their numbers, so the counts of a round are made once. So are those of one recorder that repeats.
         """
-        if self._recorders == [recorder]:
+        if self._by_kind:
+            recorder(self, numbers)
+        elif self._recorders == [recorder]:
             self._numbers, self._times = [list(map(add, self._numbers[0], numbers))], self._times + 1
         elif self._counts or self._times > 1 or len(self._recorders) >= _MOST_POSTPONED or type(self) is not Trace:
             recorder(self, numbers)
@@ -181,7 +195,8 @@ class Trace:
             return
         waiting, left = list(zip(self._recorders, self._numbers, strict=True)), self._times - 1
         self._recorders, self._numbers, self._times = [], [], 1
-        first = Trace() if self._counts else self  # the recorder of an update reads the counts of its own step
+        # The recorder of an update reads the counts of its own step
+        first = Trace() if self._counts or self._by_kind else self
         constants = Trace()
         for recorder, numbers in waiting:
             recorder(first, numbers)
@@ -197,14 +212,18 @@ class Trace:
 
     def __getstate__(self) -> dict[str, Any]:
         self._catch_up()
-        return vars(self)
+        return {**vars(self), "_newest": None}  # recorders refer to kernels
 
     def describe(self, layer: str, geometry: Geometry) -> None:
         """Store the shape of a layer's synapses.
 
-        Batches may differ in size and length. Operations are counted for each batch, but the shape is that of the
-        first.
+        Batches may differ in size and length. A sum has the shapes of its first batch, and `split_by_kind` has all.
         """
+        self._store_shape(layer, geometry)
+        if self._by_kind:
+            self._by_kind[self._kind].describe(layer, geometry)
+
+    def _store_shape(self, layer: str, geometry: Geometry) -> None:
         self._catch_up()
         self._geometry.setdefault(layer, geometry)
 
@@ -224,6 +243,11 @@ class Trace:
 
     def record(self, layer: str, engine: Engine, count: EngineCount) -> None:
         """Add a count of what `engine` did for `layer`."""
+        self._store_count(layer, engine, count)
+        if self._by_kind:
+            self._by_kind[self._kind].record(layer, engine, count)
+
+    def _store_count(self, layer: str, engine: Engine, count: EngineCount) -> None:
         self._catch_up()
         counts = self._counts.setdefault(layer, {})
         counts[engine] = counts[engine] + count if engine in counts else count
@@ -246,9 +270,65 @@ class Trace:
                 yield layer, engine, count
 
     def __iadd__(self, other: Trace) -> Trace:
+        for batches in other.split_by_kind():
+            if batches.steps:
+                self._follow_kind(batches)
+            self._add_to_totals(batches)
+            if self._by_kind:
+                self._by_kind[self._kind]._add_to_totals(batches)
+        return self
+
+    def split_by_kind(self) -> list[Trace]:
+        """The batches of each kind, to be read only. Their sum is this trace."""
+        parts = list(self._by_kind.values())
+        if not parts or (sum(x.steps for x in parts), sum(x.samples for x in parts)) != (self.steps, self.samples):
+            return [self]  # also if the caller has declared other batches than it has added
+        for part in parts:
+            part.is_prediction = self.is_prediction
+        return parts
+
+    def find_newest_kind(self) -> BatchKind:
+        """The kind of the batch that was added last. The trace must have a batch."""
+        if self._kind is None:
+            self._kind = self._describe_kind()
+        return self._kind
+
+    def continue_kind(self, kind: BatchKind) -> None:
+        """Let further counts belong to an earlier batch, for which `find_newest_kind` has returned `kind`."""
+        self._kind, self._newest = kind, None
+
+    def _follow_kind(self, added: Trace) -> None:
+        newest = (added.samples / added.steps, list(added._recorders)) if added._has_only_recorders else None
+        if self.steps and (newest is None or newest != self._newest):
+            before, self._kind = self.find_newest_kind(), added._describe_kind()
+            if not self._by_kind and self._kind != before:
+                self._by_kind = {before: self._copy_totals()}
+            if self._by_kind and self._kind not in self._by_kind:
+                self._by_kind[self._kind] = Trace()
+        self._newest = newest
+
+    def _describe_kind(self) -> BatchKind:
+        trace = self._copy_totals() if self._recorders else self  # reading it would end the quick way of adding
+        work = frozenset(
+            (layer, engine, count.multiplies, count.dense_ops / self.steps, count.neuron_updates / self.steps)
+            for layer, engine, count in trace
+            if engine is not Engine.UPDATE and (count.dense_ops or count.neuron_updates)
+        )
+        return self.samples / self.steps, frozenset(trace.geometry.items()), work
+
+    @property
+    def _has_only_recorders(self) -> bool:
+        return bool(self._recorders) and not (self._counts or self._geometry)
+
+    def _copy_totals(self) -> Trace:
+        copied = Trace()
+        copied._add_to_totals(self)
+        return copied
+
+    def _add_to_totals(self, other: Trace) -> None:
         self.steps += other.steps
         self.samples += other.samples
-        if other._counts or other._geometry or not other._recorders or type(self) is not Trace:
+        if not other._has_only_recorders or type(self) is not Trace:
             self._add_counts(other)
         elif self._recorders == other._recorders:
             self._numbers = [list(map(add, *pair)) for pair in zip(self._numbers, other._numbers, strict=True)]
@@ -256,13 +336,13 @@ class Trace:
         else:
             self._catch_up()
             self._recorders, self._numbers, self._times = list(other._recorders), list(other._numbers), other._times
-        return self
 
     def _add_counts(self, other: Trace) -> None:
+        describe, record = (self._store_shape, self._store_count) if self._by_kind else (self.describe, self.record)
         for layer, shape in other.geometry.items():
-            self.describe(layer, shape)
+            describe(layer, shape)
         for layer, engine, count in other:
-            self.record(layer, engine, count)
+            record(layer, engine, count)
 
     @property
     def waits_for_batch(self) -> bool:

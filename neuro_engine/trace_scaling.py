@@ -1,15 +1,33 @@
-"""Takes a fraction of a trace's counts."""
+"""Makes traces from traces: a typical batch, changed counts, or a fraction of the counts."""
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import astuple, replace
 
 from neuro_engine.trace import EngineCount, TensorClass, TensorCount, Trace
 
 
+def change_each_kind(trace: Trace, change: Callable[[Trace], Trace]) -> Trace:
+    """Apply a function to the batches of each kind, so that the result keeps them apart too."""
+    first, *others = map(change, trace.split_by_kind())
+    if not others:
+        return first
+    total = Trace()
+    total.is_prediction = first.is_prediction
+    for batches in (first, *others):
+        total += batches
+    return total
+
+
+def select_usual_batches(trace: Trace) -> Trace:
+    """The batches of the kind that has the most examples. The mean of unequal batches is one that never ran."""
+    return max(trace.split_by_kind(), key=lambda batches: batches.samples)
+
+
 def average_steps(trace: Trace) -> Trace:
-    """The mean batch of a trace that has at least one, with a whole number of mean examples."""
+    """The mean of the usual batches of a trace that has at least one, with a whole number of mean examples."""
+    trace = select_usual_batches(trace)
     mean = trace.copy_shapes()
     mean.is_prediction = trace.is_prediction
     mean.steps = 1

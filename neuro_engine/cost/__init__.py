@@ -186,8 +186,8 @@ def cost(
 ) -> Cost:
     """The cost of the work in `trace` on `chip`.
 
-    For traces of the same network and batch size, the energy and bytes of a summed trace are the sums of their energies
-    and bytes. The cycles can differ from the sum: a summed trace is computed as if all its batches were alike.
+    Each kind of batch has its own use of the buffers and its own mapping, so a summed trace costs what its batches cost
+    apart. Only the cycles can differ a little, because batches of one kind are computed with their mean sparsity.
 
     Args:
         trace: what the engines did.
@@ -199,6 +199,19 @@ def cost(
     Raises:
         ValueError: if the trace has work but no steps, or fewer samples than steps, or a fraction is outside 0..1.
     """
+    kinds = trace.split_by_kind()
+    if len(kinds) == 1:
+        return _cost_equal_batches(trace, chip, byte_hops, needed)
+    total = Cost()
+    for batches in kinds:
+        hops = {key: value * batches.samples / max(1, trace.samples) for key, value in (byte_hops or {}).items()}
+        total += _cost_equal_batches(batches, chip, hops, needed)
+    return total
+
+
+def _cost_equal_batches(
+    trace: Trace, chip: Chip, byte_hops: Mapping[tuple[str, Engine], float] | None, needed: Mapping[str, float] | None
+) -> Cost:
     trace, chip = resolve_prediction(trace, chip)
     buffers = plan_buffers(trace, chip)
     total = cost_layers(trace, chip, buffers, byte_hops=byte_hops, needed=needed)
@@ -218,7 +231,7 @@ def cost_layers(
     byte_hops: Mapping[tuple[str, Engine], float] | None = None,
     needed: Mapping[str, float] | None = None,
 ) -> Cost:
-    """As `cost`, for a given use of the buffers, and without `cycles` and `core_cycles`, which need a mapping."""
+    """As `cost`, for batches of one kind and a given use of the buffers. Without a mapping, it has no `cycles`."""
     prices, moved = EnergyTable(chip), dram_traffic(trace, chip, buffers)
     layers: dict[tuple[str, Engine], LayerCost] = {}
     for layer, engine, _ in trace:

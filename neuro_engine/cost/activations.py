@@ -55,7 +55,7 @@ BufferPlan = Mapping[str, BufferUse]
 
 
 def plan_buffers(trace: Trace, chip: Chip, micro_batches: int | None = None) -> BufferPlan:
-    """What each layer keeps in the mean step of a trace. Without `micro_batches`, the plan may choose their number."""
+    """What each layer keeps, for batches of one kind. Without `micro_batches`, the plan may choose their number."""
     if chip.policy.activations is ActivationPolicy.STREAM:
         return {}
     if not (trace.layers and trace.geometry and 0 < trace.steps <= trace.samples):

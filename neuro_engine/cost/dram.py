@@ -3,7 +3,7 @@
 A trace counts every tensor that an engine reads or writes, layer by layer over the batch, as if it went through DRAM
 once. Buffers and policies reduce or repeat that traffic. The decisions depend only on the buffers of all cores and on
 shapes, never on measured sparsity, because a compiler would have to decide before the chip runs. Therefore the bytes of
-a summed trace are the sums of the bytes.
+equal batches add up.
 
 - Weights and their gradients stay on the chip if those of the whole network fit (`policy.weights`).
 - The activations of the layers that fit stay on the chip (`policy.activations`, `neuro_engine.cost.activations`).

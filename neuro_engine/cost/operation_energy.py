@@ -16,7 +16,7 @@ from neuro_engine.cost.arrays import input_steps
 from neuro_engine.cost.prediction import resolve_prediction
 from neuro_engine.meter.tally import Tally
 from neuro_engine.trace import Engine, EngineCount, TensorClass, TensorCount, Trace
-from neuro_engine.trace_scaling import scale_count
+from neuro_engine.trace_scaling import change_each_kind, scale_count
 
 ADDITION_PJ: Final = 0.9
 MULTIPLY_ADD_PJ: Final = 4.6
@@ -72,7 +72,7 @@ def compute_operation_energy(tally: Tally, chip: Chip | None) -> OperationEnergy
 def _compute_chip_energy_j(trace: Trace, chip: Chip) -> float:
     """As `cost` does, but without the search for a mapping, which each report would wait for."""
     trace, chip = resolve_prediction(trace, chip)
-    return cost_layers(trace, chip, plan_buffers(trace, chip)).energy_j
+    return sum(cost_layers(batches, chip, plan_buffers(batches, chip)).energy_j for batches in trace.split_by_kind())
 
 
 def _extract_prediction(tally: Tally) -> Trace:
@@ -80,14 +80,23 @@ def _extract_prediction(tally: Tally) -> Trace:
     trace = tally.trace
     if trace.is_prediction:
         return trace
-    forward = trace.copy_shapes()
-    forward.is_prediction = True
-    for layer in trace.layers:
-        count = _drop_batch_norm(trace.count(layer, Engine.FP))
-        if 0 < tally.recomputed_ops[layer] <= count.dense_ops:
-            count = scale_count(count, 1 - tally.recomputed_ops[layer] / count.dense_ops)
-        forward.record(layer, Engine.FP, count)
-    return forward
+    first_shares = {
+        layer: 1 - recomputed / dense
+        for layer, recomputed in tally.recomputed_ops.items()
+        if 0 < recomputed <= (dense := trace.count(layer, Engine.FP).dense_ops)
+    }
+
+    def extract(batches: Trace) -> Trace:
+        forward = batches.copy_shapes()
+        forward.is_prediction = True
+        for layer in batches.layers:
+            count = _drop_batch_norm(batches.count(layer, Engine.FP))
+            if layer in first_shares:
+                count = scale_count(count, first_shares[layer])
+            forward.record(layer, Engine.FP, count)
+        return forward
+
+    return change_each_kind(trace, extract)
 
 
 def _drop_batch_norm(count: EngineCount) -> EngineCount:

@@ -13,6 +13,7 @@ from neuro_engine.cost.arrays import input_steps
 from neuro_engine.cost.bit_planes import count_planes
 from neuro_engine.cost.dram import list_resident_tensors
 from neuro_engine.trace import Engine, TensorClass, TensorCount, Trace
+from neuro_engine.trace_scaling import change_each_kind
 
 _MAPS: Final = (TensorClass.INPUT, TensorClass.SPIKES, TensorClass.CURRENT)
 _Tensors = Mapping[TensorClass, TensorCount]
@@ -30,7 +31,7 @@ def trim_to_prediction(trace: Trace, chip: Chip) -> Trace:
     forward = drop_membrane_writes(trace, trace.layers)
     if chip.policy.activations is ActivationPolicy.RESIDENT:  # the plan of the buffers decides, as in training
         return forward
-    return _keep_maps_on_chip(forward, chip)
+    return change_each_kind(forward, lambda batches: _keep_maps_on_chip(batches, chip))
 
 
 def disable_recomputing(chip: Chip) -> Chip:
@@ -40,6 +41,10 @@ def disable_recomputing(chip: Chip) -> Chip:
 
 def drop_membrane_writes(trace: Trace, layers: Container[str]) -> Trace:
     """A trace in which these layers do not store their membranes, because no BP will read them."""
+    return change_each_kind(trace, lambda batches: _drop_membrane_writes(batches, layers))
+
+
+def _drop_membrane_writes(trace: Trace, layers: Container[str]) -> Trace:
     changed = trace.copy_shapes()
     for layer, engine, count in trace:
         writes = dict(count.writes)

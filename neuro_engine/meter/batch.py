@@ -9,6 +9,29 @@ from neuro_engine.cost.arrays import input_steps
 from neuro_engine.meter.counters import SynapseCounter
 from neuro_engine.meter.forward_pass import BatchSize, ForwardPass
 from neuro_engine.meter.tally import Tally
+from neuro_engine.trace import BatchKind, Engine, EngineCount, Trace
+
+
+class BatchTrace(Trace):
+    """The counts of one batch. A backward pass or an update may follow after it has joined a sum, which gets them."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._joined: tuple[Trace, BatchKind] | None = None
+
+    def join(self, total: Trace) -> None:
+        """Add the batch to a sum."""
+        total += self
+        self._joined = total, total.find_newest_kind() if self.steps else None
+
+    def record(self, layer: str, engine: Engine, count: EngineCount) -> None:
+        """Add a count of what `engine` did for `layer`."""
+        super().record(layer, engine, count)
+        if self._joined is not None:
+            total, kind = self._joined
+            if kind is not None:
+                total.continue_kind(kind)
+            total.record(layer, engine, count)
 
 
 @dataclass(eq=False)
@@ -16,22 +39,18 @@ class Batch:
     """Its passes record their own counts. It records their shapes, which depend on all of them.
 
     Attributes:
-        tally: gets the batch.
+        tally: gets the batch. It may change until then.
         declared: its size, as far as it is known.
         passes: a backward pass or an update ends each. They divide the time steps or the examples, or repeat the batch.
         repeats: the parts of them that a checkpoint has computed again.
+        trace: the counts of all these.
     """
 
     tally: Tally
     declared: BatchSize
     passes: list[ForwardPass] = field(default_factory=list)
     repeats: list[ForwardPass] = field(default_factory=list)
-
-    def move_to(self, tally: Tally) -> None:
-        """Move the counts so far, once it is known whether the batch trains. All its passes must have ended."""
-        if tally is not self.tally:
-            tally.trace += self.tally.trace
-            self.tally = tally
+    trace: BatchTrace = field(default_factory=BatchTrace)
 
     def record(self) -> None:
         """Record the batch, after its last pass has ended."""
@@ -40,7 +59,9 @@ class Batch:
         for repeat in self.repeats:
             self.tally.recomputed_ops.update(repeat.dense_ops)
             for name, shape in repeat.describe_layers(repeat.size).items():
-                self.tally.trace.describe(name, shape)
+                self.trace.describe(name, shape)
+        if self.passes or self.repeats:
+            self.trace.join(self.tally.trace)
 
     def _record_passes(self) -> None:
         declared, tally = self.declared, self.tally
@@ -57,11 +78,11 @@ class Batch:
                     operations[name] += forward.dense_ops[name] // input_steps(shape)
                 is_stepped = divides_steps and shape.steps == steps
                 whole = replace(shape, steps=declared.steps, static=False) if is_stepped else shape
-                tally.trace.describe(name, whole)
+                self.trace.describe(name, whole)
                 shape_steps.add(whole.steps)
         tally.one_step_ops.update(operations)
-        tally.trace.steps += 1
-        tally.trace.samples += self.passes[0].size.examples
+        self.trace.steps = 1
+        self.trace.samples = self.passes[0].size.examples
         tally.time_steps = max(tally.time_steps, declared.steps or self.passes[0].size.steps)
         tally.guessed_examples |= not declared.examples
         tally.guessed_steps |= not declared.steps

@@ -5,7 +5,7 @@ from __future__ import annotations
 import reprlib
 from collections import Counter
 from collections.abc import Mapping
-from dataclasses import MISSING, dataclass, fields, is_dataclass
+from dataclasses import MISSING, dataclass, fields, is_dataclass, replace
 from enum import StrEnum
 from functools import lru_cache
 from types import UnionType
@@ -18,7 +18,9 @@ from neuro_engine.meter.tally import MeterCounts
 from neuro_engine.trace import Engine, EngineCount, Trace
 
 _FORMAT: Final = "neurofed-meter"
-_VERSION: Final = 1
+_VERSION: Final = 2
+_READABLE_VERSIONS: Final = (1, _VERSION)
+"""Version 1 has only the sum over all batches."""
 _MAX_NUMBER: Final = 2**80
 _EXPECTED: Final[Mapping[type, str]] = {
     int: "a count",
@@ -41,6 +43,7 @@ class _StoredTrace:
     batches: int
     examples: int
     layers: tuple[_StoredLayer, ...]
+    further_kinds: tuple[_StoredTrace, ...] = ()
 
 
 def encode_counts(counts: MeterCounts, chip: Chip) -> dict[str, Any]:
@@ -56,7 +59,7 @@ def decode_counts(data: object) -> tuple[MeterCounts, Chip]:
     """
     if not isinstance(data, Mapping) or data.get("format") != _FORMAT:
         raise ValueError("this is not the result of a meter: write one with `meter.save`")
-    if data.get("version") != _VERSION:
+    if data.get("version") not in _READABLE_VERSIONS:
         raise ValueError(f"expected the format's version {_VERSION}, got {data.get('version')!r}: upgrade NeuroFed")
     counts: MeterCounts = _decode(data.get("counts"), MeterCounts, "counts")
     counts.prediction.trace.is_prediction = True
@@ -76,6 +79,11 @@ def _encode(value: Any) -> Any:
 
 
 def _store_trace(trace: Trace) -> _StoredTrace:
+    first, *others = map(_store_equal_batches, trace.split_by_kind())
+    return replace(first, further_kinds=tuple(others))
+
+
+def _store_equal_batches(trace: Trace) -> _StoredTrace:
     engines: dict[str, dict[Engine, EngineCount]] = {}
     for layer, engine, count in trace:
         engines.setdefault(layer, {})[engine] = count
@@ -94,6 +102,8 @@ def _restore_trace(stored: _StoredTrace, where: str) -> Trace:
             trace.describe(layer.name, layer.shape)
         for engine, count in layer.engines.items():
             trace.record(layer.name, engine, count)
+    for further in stored.further_kinds:
+        trace += _restore_trace(further, where)
     return trace
 
 

@@ -59,6 +59,7 @@ class Recorder:
         self._module, self._coverage, self._examples = module, coverage, examples
         self._training, self._prediction = training, prediction
         self._batch = Batch(training, BatchSize())
+        self._trained: Trace | None = training.trace if training.trace.steps else None
         self.is_declared = False
         self._parts = list_parts(module)
         self._modules = {part.name: part.module for part in self._parts}
@@ -97,31 +98,30 @@ class Recorder:
     def declare(self, size: BatchSize) -> Iterator[None]:
         """Context manager: all calls are one batch of this size."""
         self.flush()
-        self._batch = Batch(Tally(), size)
+        self._batch = Batch(self._prediction, size)
         self._steps = None
         self.is_declared = True
         try:
             yield
         finally:
-            self._end_pass()
-            if self._batch.tally is not self._training:
-                self._batch.move_to(self._prediction)
             self.is_declared = False
             self.flush()
 
-    def begin_update(self) -> int:
-        """An update makes a declared batch one of training. Returns the number of such batches so far."""
+    def begin_update(self) -> Trace | None:
+        """An update makes a declared batch one of training. Returns the trace of the newest such batch, if any."""
         self.flush()
         if not self._batch.passes:
-            return self._training.trace.steps
-        self._batch.move_to(self._training)
-        return self._training.trace.steps + 1
+            return self._trained
+        self._batch.tally = self._training
+        return self._batch.trace
 
     def flush(self) -> None:
         """End the current pass, and its batch unless that is declared. Put their counts into the traces."""
         self._end_pass()
         if not self.is_declared:
             self._batch.record()
+            if self._batch.passes and self._batch.tally is self._training:
+                self._trained = self._batch.trace
             self._batch = Batch(self._training, BatchSize())
 
     def _end_pass(self) -> None:
@@ -192,7 +192,8 @@ class Recorder:
         if torch._C._current_graph_task_id() != -1:  # a checkpoint computes a part again
             last.close()
             size = BatchSize(last.size.examples)
-            self._watcher.forward = ForwardPass(self._training.trace, self._coverage, size, is_repeat=True)
+            self._batch.tally = self._training
+            self._watcher.forward = ForwardPass(self._batch.trace, self._coverage, size, is_repeat=True)
             self._batch.repeats.append(self._watcher.forward)
             self._steps = None
         elif not self._continues_pass(part, inputs):
@@ -210,8 +211,8 @@ class Recorder:
             tally = self._training if torch.is_grad_enabled() else self._prediction
             self._batch = Batch(tally, BatchSize(self._examples))
         elif torch.is_grad_enabled():
-            self._batch.move_to(self._training)
-        forward = ForwardPass(self._batch.tally.trace, self._coverage, self._batch.declared)
+            self._batch.tally = self._training
+        forward = ForwardPass(self._batch.trace, self._coverage, self._batch.declared)
         forward.input_shape = inputs[0].shape if inputs else ()
         self._batch.passes.append(forward)
         self._watcher.forward = forward
@@ -340,11 +341,12 @@ def record_module(
         if trace is None:
             yield
             return
-        steps, samples = trace.steps, trace.samples
-        tally = Tally(trace)
+        tally = Tally()
         recorder = Recorder(module, tally, tally, coverage, Zeros.of(precision))
         with recorder.watch(), nullcontext() if size is None else recorder.declare(size):
             yield
+        steps, samples = trace.steps, trace.samples
+        trace += tally.trace
         trace.steps, trace.samples = steps, samples
 
 

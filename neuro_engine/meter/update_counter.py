@@ -79,10 +79,10 @@ class UpdateCounter:
         if not self._is_stepping or stepped.isdisjoint(list_parameters(self._module).values()):
             return
         self._is_stepping = False  # an optimizer may call another one's step, which has then been counted
-        if not (batches := recorder.begin_update()):
+        if (batch := recorder.begin_update()) is None:
             self._has_missed_step = True
             return
         layers = self._coverage.group_parameters(self._module)
         updates = [LayerUpdate.of(name, stepped.intersection(own), optimizer) for name, own in layers.items()]
         self._updates += 1
-        Update(min(self._updates, batches), tuple(x for x in updates if x.weights))(self._trace)
+        Update(1, tuple(x for x in updates if x.weights))(batch)

@@ -17,6 +17,7 @@ from neuro_engine.cost.sparsity import LayerSparsity, Sparsity
 from neuro_engine.geometry import Geometry
 from neuro_engine.studies.profile import Profile, profile
 from neuro_engine.trace import Engine, TensorClass, TensorCount, Trace
+from neuro_engine.trace_scaling import select_usual_batches
 
 MAX_LAYERS: Final = 128
 _MAX_NAME_BYTES: Final = 100_000
@@ -55,7 +56,7 @@ class MeasuredStep:
 
     @classmethod
     def of_trace(cls, trace: Trace, surrogate_densities: Mapping[str, float]) -> MeasuredStep:
-        """The mean of a trace's steps. Layers without synapses are left out.
+        """The mean of a trace's examples, in a batch of the usual size. Layers without synapses are left out.
 
         Raises:
             ValueError: if no layer has synapses.
@@ -74,7 +75,8 @@ class MeasuredStep:
         updates = [count for _, engine, count in trace if engine is Engine.UPDATE]
         kept = sum(count.reads.get(TensorClass.OPTIMIZER, TensorCount()).elements for count in updates)
         moments = round(kept / weights) - 1 if (weights := sum(count.dense_ops for count in updates)) else 0
-        return cls(shape, Sparsity(layers=layers, origin="measured"), round(trace.samples / trace.steps), moments)
+        usual = select_usual_batches(trace)
+        return cls(shape, Sparsity(layers=layers, origin="measured"), round(usual.samples / usual.steps), moments)
 
     @classmethod
     def read(cls, table: Mapping[str, float], name: str, origin: str) -> MeasuredStep:

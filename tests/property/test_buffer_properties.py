@@ -6,13 +6,15 @@ from dataclasses import replace
 import pytest
 
 from neuro_engine.chip import Chip, stream_activations
-from neuro_engine.cost import cost
+from neuro_engine.cost import Cost, cost
+from neuro_engine.cost.activations import plan_buffers
 from neuro_engine.cost.dram import dram_traffic
 from neuro_engine.cost.networks.shape import NetworkShape
 from neuro_engine.cost.sparsity import Sparsity
 from neuro_engine.cost.synthetic import synthetic_trace
 from neuro_engine.geometry import Geometry
 from neuro_engine.studies.profile import profile
+from neuro_engine.trace import Trace
 
 pytestmark = pytest.mark.slow
 
@@ -77,3 +79,30 @@ def test_keeping_activations_never_costs_more_energy():
         shape, chip, batch, sparsity = draw_case(seed)
         trace = synthetic_trace(shape, sparsity, batch)
         assert cost(trace, chip).energy_j <= cost(trace, stream_activations(chip)).energy_j, seed
+
+
+def test_unequal_batches_cost_what_they_cost_apart():
+    different_plans = 0
+    for seed in range(25):
+        shape, chip, _, sparsity = draw_case(seed)
+        draw, total, apart, before, plans = random.Random(seed), Trace(), Cost(), Cost(), set()
+        total.is_prediction = seed % 5 == 0
+        for size in draw.choices([1, 3, 8, 20, 64], k=4):
+            steps = draw.choice([2, 2, 2, 7])
+            layers = {name: replace(layer, steps=steps) for name, layer in shape.layers.items()}
+            frozen = frozenset(layers) if total.is_prediction else shape.frozen
+            batch = synthetic_trace(replace(shape, layers=layers, frozen=frozen), sparsity, size)
+            batch.is_prediction = total.is_prediction
+            plans.add(frozenset(name for name, use in plan_buffers(batch, chip).items() if use.activations.is_kept))
+            total += batch
+            apart += cost(batch, chip)
+            together = cost(total, chip)
+            assert together.energy_j > before.energy_j, seed
+            assert together.cycles > before.cycles, seed
+            assert together.dram_total_bytes > before.dram_total_bytes, seed
+            assert together.energy_j == pytest.approx(apart.energy_j, rel=1e-3), seed
+            assert together.dram_total_bytes == pytest.approx(apart.dram_total_bytes, rel=1e-3), seed
+            assert together.cycles == pytest.approx(apart.cycles, rel=0.01), seed
+            before = together
+        different_plans += len(plans) > 1
+    assert different_plans >= 8

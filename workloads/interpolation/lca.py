@@ -32,6 +32,7 @@ from neuro_engine.network import SpikingNetwork
 from neuro_engine.neuron import LIF
 from neuro_engine.synapse import LinearSynapse
 from neuro_engine.trace import Engine, EngineCount, TensorClass, TensorCount, Trace
+from neuro_engine.trace_scaling import change_each_kind
 from workloads.interpolation.dictionaries import soft_threshold
 
 Form = Literal["analogue", "spiking"]
@@ -154,11 +155,11 @@ class LcaCoder:
         The engines count as in training. But coding alone stores no membranes for a backward pass, and reads no input
         at time steps without one. This method therefore leaves both out.
         """
-        trace = Trace()
-        trace.steps, trace.samples = self.trace.steps, self.trace.samples
-        for layer, shape in self.trace.geometry.items():
-            trace.describe(layer, shape)
-        for layer, engine, count in self.trace:
+        return cost(change_each_kind(self.trace, self._trim_to_coding), chip)
+
+    def _trim_to_coding(self, counted: Trace) -> Trace:
+        trace = counted.copy_shapes()
+        for layer, engine, count in counted:
             reads, writes = dict(count.reads), dict(count.writes)
             if self.form == "spiking":
                 writes.pop(TensorClass.MEMBRANE, None)
@@ -166,14 +167,16 @@ class LcaCoder:
                 presented = reads[TensorClass.INPUT].nonzeros
                 reads[TensorClass.INPUT] = TensorCount.values(presented, presented)
             trace.record(layer, engine, replace(count, reads=reads, writes=writes))
-        return cost(trace, chip)
+        return trace
 
     def _run(self, network: SpikingNetwork, inputs: Tensor) -> Tensor:
         network.set_precision(self.precision)
-        self.trace.steps += 1
-        self.trace.samples += inputs.shape[1]
-        with torch.no_grad(), network.recording(self.trace):
-            return network(inputs)  # type: ignore[no-any-return]
+        trace = Trace()
+        with torch.no_grad(), network.recording(trace):
+            outputs: Tensor = network(inputs)
+        trace.steps, trace.samples = 1, inputs.shape[1]
+        self.trace += trace
+        return outputs
 
 
 def _lateral_weights(rows: Tensor) -> Tensor:

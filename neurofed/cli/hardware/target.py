@@ -103,6 +103,8 @@ def load_meter_file(path: Path) -> ProfileTarget:
     notes = MeteredCost(chip, counts).notes
     if counts.training.has_work and counts.prediction.has_work:
         notes.append("the file's predictions are left out: save `meter.prediction` for them")
+    if len(trace.split_by_kind()) > 1:
+        notes.append(f"the batches differ, so a profile shows only the most common ones, of {step.batch} examples")
     notes = [note for note in notes if note != describe_adders(chip)]  # the command may use another chip
     norm = "batch" if trace.waits_for_batch else "none"
     shape = replace(

@@ -134,6 +134,8 @@ def test_the_sum_of_unread_traces_is_that_of_their_counts(micro_batch):
             total += group.train_step(inputs, torch.arange(size) % 3, F.cross_entropy, optimizer).trace
         total = pickle.loads(pickle.dumps(total))
         sums.append((total.steps, total.samples, dict(total.geometry), list(total)))
+        sums[-1] += tuple((part.samples, list(part)) for part in total.split_by_kind())
+        assert [part.samples for part in total.split_by_kind()] == [48, 4]
     assert sums[0] == sums[1]
 
 

@@ -72,7 +72,7 @@ def test_a_saved_result_has_the_same_figures_on_any_chip(meter, tmp_path):
     ("old", "new", "message"),
     [
         ("neurofed-meter", "other", "not the result of a meter"),
-        ('"version": 1', '"version": 2', "upgrade NeuroFed"),
+        ('"version": 2', '"version": 3', "upgrade NeuroFed"),
         ('"dense_ops": ', '"dense_ops": -', "dense_ops: expected a count"),
         ('"batches": 2', '"batches": 0', "at least one step"),
         ('"examples": 8', '"examples": "8"', "examples: expected a count"),
@@ -105,6 +105,38 @@ def test_profile_and_sweep_give_the_energy_of_the_file(meter, tmp_path, work, ch
     assert point["energy_j_per_sample"] == pytest.approx(result.per_example.energy_j)
     with pytest.raises(ConfigError, match="--spike-rate cannot change"):
         run(profile, "--spike-rate", "0")
+
+
+def measure_sizes(*sizes, order="each in turn"):
+    """A batch of 32 does not fit the buffers, but the mean of 32 and 4 does."""
+    torch.manual_seed(0)
+    layers = [nn.Conv2d(3, 16, 3, padding=1), nn.BatchNorm2d(16), nn.ReLU(), nn.Conv2d(16, 16, 3, padding=1)]
+    network = nn.Sequential(*layers, nn.BatchNorm2d(16), nn.ReLU(), nn.Flatten(), nn.Linear(4096, 4))
+    optimizer, images, losses = torch.optim.SGD(network.parameters(), 0.0), torch.rand(32, 3, 16, 16), []
+    with neurofed.meter(network) as meter:
+        for size in sizes:
+            losses.append(network(images[:size]).square().sum())
+            if order == "each in turn":
+                losses.pop().backward()
+                optimizer.step()
+        for loss in losses:
+            loss.backward()
+    return meter
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("order", ["each in turn", "backward passes at the end"])
+def test_unequal_batches_cost_what_they_cost_apart_also_in_a_file(order, tmp_path):
+    large, small, both = (measure_sizes(*sizes, order=order) for sizes in ([32], [4], [32, 4]))
+    both.save(tmp_path / "cost.json")
+    assert large.per_example.energy_j > 2 * small.per_example.energy_j
+    for result in (both, neurofed.MeteredCost.load(tmp_path / "cost.json")):
+        for figure in ("energy_j", "seconds", "dram_bytes"):
+            assert getattr(result, figure) == pytest.approx(getattr(large, figure) + getattr(small, figure))
+        predictions_j = [x.examples * x.operation_energy.chip_energy_j for x in (result, large, small)]
+        assert predictions_j[0] == pytest.approx(sum(predictions_j[1:]))
+    printed = CliRunner().invoke(profile, [str(tmp_path / "cost.json"), "--json"], catch_exceptions=False).stdout
+    assert json.loads(printed)["batch"] == 32
 
 
 def test_the_papers_figures_are_those_of_a_forward_pass_also_in_a_report():
