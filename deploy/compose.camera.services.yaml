@@ -6,6 +6,9 @@ services:
 
   # Unlike the replicas, it reaches other machines. So it gets neither their data nor their state.
   camera:
+    extends:
+      file: compose.worker-data.yaml
+      service: image${NEUROFED_SERVER_IMAGE:+-named}
     image: ${NEUROFED_SERVER_IMAGE:-neurofed-server} # it has all that a worker needs, also if the replicas use a GPU
     command: [camera, --chip, "${NEUROFED_CHIP:-core20_28nm}"]
     depends_on:

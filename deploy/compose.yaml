@@ -16,6 +16,9 @@ x-process: &process
 
 x-server-image: &server-image
   image: ${NEUROFED_SERVER_IMAGE:-neurofed-server}
+  extends:
+    file: compose.worker-data.yaml
+    service: image${NEUROFED_SERVER_IMAGE:+-named}
 
 services:
   # Makes the certificates that are missing or due, hands each to whom it is for, and ends. It has the CA's key

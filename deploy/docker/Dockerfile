@@ -48,6 +48,8 @@ RUN groupadd --gid 10001 neurofed && useradd --uid 10001 --gid 10001 --no-create
 COPY --from=dependencies /opt/neurofed /opt/neurofed
 COPY --from=package /opt/package /opt/package
 COPY deploy/docker/entrypoint.sh /usr/local/bin/entrypoint
+# COPY keeps the mode that the clone's umask gave the file, and `--chmod` would need BuildKit
+RUN chmod 755 /usr/local/bin/entrypoint
 ENV PATH=/opt/package/bin:/opt/neurofed/bin:$PATH PYTHONPATH=/opt/package PYTHONUNBUFFERED=1 PYTHONDONTWRITEBYTECODE=1 \
     FLWR_TELEMETRY_ENABLED=0 FLWR_DISABLE_UPDATE_CHECK=1 OMP_WAIT_POLICY=passive
 # For the advice on a missing extra

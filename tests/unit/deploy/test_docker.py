@@ -84,6 +84,17 @@ def test_a_release_ends_early_where_docker_cannot_build_for_arm(tmp_path: Path, 
     assert done.stderr.startswith(f"release.sh: {expected}")
 
 
+@pytest.mark.parametrize(("backend", "expected"), [("cpu", "cpu"), ("index", "")])
+def test_a_build_can_take_torch_from_the_mirror_of_the_other_packages(tmp_path, backend, expected):
+    for program, text in (("python", ""), ("rm", ""), ("uv", 'printf %s "$UV_TORCH_BACKEND" >backend')):
+        (tmp_path / program).write_text(f"#!/bin/sh\n{text}\n")
+        (tmp_path / program).chmod(0o755)
+    (tmp_path / "slim.sh").touch()
+    environment = {"PATH": f"{tmp_path}:{os.environ['PATH']}", "TORCH_BACKEND": backend}
+    subprocess.run(["sh", DOCKER / "install.sh", "dependencies"], cwd=tmp_path, env=environment, check=True)
+    assert (tmp_path / "backend").read_text() == expected
+
+
 COMMIT = "0123456789abcdef0123456789abcdef01234567"
 OTHER = "f" * 40
 
@@ -322,6 +333,7 @@ def test_each_setting_has_its_effect_with_each_combination_of_files(tmp_path, fi
     worker = services["worker"]
     assert worker["environment"].get("NEUROFED_WORKER_JOIN_DEVICE_SHARERS") == ("17" if "gpu" in more else None)
     assert worker["environment"].keys().isdisjoint(_HUB)
+    assert {one["pull_policy"] for one in services.values() if one["image"].startswith("my-")} == {"missing"}
     assert Path(worker["build"]["context"], worker["build"]["dockerfile"]) == clone / "deploy/docker/Dockerfile"
 
 
@@ -336,6 +348,7 @@ def test_without_settings_only_the_loopback_interface_is_used_and_one_cpu_is_eno
     services = json.loads(config)["services"].values()
     assert {port["host_ip"] for service in services for port in service.get("ports", ())} == {"127.0.0.1"}
     assert max(float(service.get("cpus", 0)) for service in services) == 1
+    assert {one["pull_policy"] for one in services if one["image"].startswith("neurofed-")} == {"never"}
 
 
 def _read_services(*more: str, **environment: str) -> dict[str, dict[str, Any]]:
