@@ -3,6 +3,7 @@
 import gc
 import os
 import signal
+import sys
 import tempfile
 from collections import Counter
 from pathlib import Path
@@ -87,6 +88,8 @@ def pytest_configure(config):
     for name in ("NEUROFED_IMDN_URL", "NEUROFED_REALESRGAN_URL"):
         os.environ[name] = f"file://{cache.name}/tests-download-nothing"
     os.environ.pop("NEUROFED_EXAMPLE_CACHE_MIB", None)
+    # Printed commands have the program's whole path, unless a shell finds it
+    os.environ["PATH"] += os.pathsep + os.path.dirname(sys.executable)  # noqa: PTH120
     os.environ["RAY_worker_niceness"] = "0"  # noqa: SIM112  # with Ray's 15, the other tests starve its workers
     if path := config.getoption("--passed"):
         config.pluginmanager.register(PassedTests(path))

@@ -5,6 +5,7 @@ from __future__ import annotations
 import atexit
 import gc
 import importlib
+import io
 import os
 import sys
 from pathlib import Path
@@ -17,6 +18,7 @@ from neurofed.cli.defaults import convert_to_default
 from neurofed.cli.examples import format_examples
 from neurofed.errors import ConfigError, NeuroFedError, UnfitError, UnknownNameError, nearest
 from neurofed.storage.text_files import read_toml
+from neurofed.system.commands import adapt_commands, explain_missing_file
 from neurofed.system.siblings import SIBLING_PACKAGES, import_siblings
 from neurofed.system.terminal import protect_streams
 
@@ -196,7 +198,7 @@ def main() -> None:
         import_siblings(*SIBLING_PACKAGES)
         cli(standalone_mode=False)
     except NeuroFedError as error:
-        click.echo(f"neurofed: {error}", err=True, color=True)
+        click.echo(f"neurofed: {explain_missing_file(adapt_commands(str(error)))}", err=True, color=True)
         sys.exit(error.exit_code)
     except UnicodeEncodeError as error:
         if error.object not in "\0".join(sys.argv):  # names and settings travel as UTF-8, and an argument may not be
@@ -208,7 +210,8 @@ def main() -> None:
     except click.ClickException as error:
         if type(error) is click.BadParameter:
             error.ctx = None  # the message has the valid values, so the lines of usage would add nothing
-        error.show()
+        error.show(shown := io.StringIO())
+        click.echo(explain_missing_file(adapt_commands(shown.getvalue().rstrip())), err=True, color=True)
         sys.exit(error.exit_code)
     except (click.Abort, KeyboardInterrupt):
         click.echo("interrupted", err=True)

@@ -49,6 +49,7 @@ from neurofed.options.data_faults import explain_missing_data, format_data_fault
 from neurofed.options.own_data import list_offers, require_data_name
 from neurofed.security.options import Security
 from neurofed.storage.run_folder import EVENTS_FILE
+from neurofed.system.commands import adapt_commands, format_command
 from neurofed.system.terminal import exit_with_reader
 from neurofed.v1.control_pb2 import RUN_STATE_COMPLETED, RunEntry
 from neurofed.v1.monitor_pb2 import Snapshot, WorkerEntry
@@ -94,12 +95,12 @@ def submit(
         name = queued.run_id
         click.echo(json.dumps({"run_id": name}) if as_json else name)
         for announcement in queued.announcements:
-            click.echo(f"warning: {one_line(announcement.text)}", err=True)
+            click.echo(f"warning: {adapt_commands(one_line(announcement.text))}", err=True)
         if run_spec.data:
             _warn_of_missing_data(run_spec.data, client.workers())
     if not as_json:
         target = name if is_default("address") else f"{address} {name}"
-        _suggest_next_step(f"to watch the run: neurofed monitor {target}")
+        _suggest_next_step(f"to watch the run: {format_command(f'monitor {target}')}")
 
 
 def _suggest_next_step(step: str) -> None:
@@ -116,7 +117,7 @@ def _warn_of_missing_data(data_name: str, entries: Sequence[WorkerEntry]) -> Non
         click.echo(f"warning: the run waits, because {explain_missing_data(data_name, entries)}", err=True)
         return
     for line in format_data_faults(list_data_faults(data_name, entries)):
-        click.echo(f"warning: {line}", err=True)
+        click.echo(f"warning: {adapt_commands(line)}", err=True)
 
 
 @click.command()
@@ -132,7 +133,9 @@ def runs(address: str, security: Security, out: Path, as_json: bool) -> None:
     """
     if is_on_command_line("out") and not is_on_command_line("address"):
         warn_of_options(*TLS_OPTIONS, reason="without --address")
-        _print_runs(_read_local_runs(out), f"no runs in {out} yet: `neurofed run` trains one", as_json=as_json)
+        _print_runs(
+            _read_local_runs(out), adapt_commands(f"no runs in {out} yet: `neurofed run` trains one"), as_json=as_json
+        )
         return
     warn_of_options("out", reason="with --address")
     local = list_runs(out) if is_default("address") else []
@@ -146,9 +149,11 @@ def runs(address: str, security: Security, out: Path, as_json: bool) -> None:
         raise UnreachableError(
             f"no aggregator answers at {address}, so these are the runs of `neurofed runs --out {out}`"
         ) from None
-    _print_runs(entries, "no runs yet: `neurofed submit` queues one", as_json=as_json)
+    _print_runs(entries, adapt_commands("no runs yet: `neurofed submit` queues one"), as_json=as_json)
     if not as_json and (others := set(local) - {entry.run_id for entry in entries}):
-        click.echo(f"{len(others)} more on this machine: `neurofed runs --out {out}` lists them", err=True)
+        click.echo(
+            adapt_commands(f"{len(others)} more on this machine: `neurofed runs --out {out}` lists them"), err=True
+        )
 
 
 def _read_local_runs(out: Path) -> list[RunEntry]:
@@ -243,9 +248,9 @@ def monitor(
         else:
             snapshot = follow_any_run(client, run_id, give_up_after_s)
     if snapshot.reason:
-        click.echo(f"neurofed: {one_line(snapshot.reason)}", err=True)
+        click.echo(f"neurofed: {adapt_commands(one_line(snapshot.reason))}", err=True)
     elif not as_json and snapshot.state == RUN_STATE_COMPLETED:
-        command = f"neurofed export {snapshot.run_id} --model model.safetensors"
+        command = format_command(f"export {snapshot.run_id} --model model.safetensors")
         _suggest_next_step(f"to save the model on the aggregator's machine: {command}")
     sys.exit(snapshot.exit_code)
 

@@ -14,6 +14,7 @@ from neurofed.cli.defaults import format_toml_value
 from neurofed.cli.options import json_option
 from neurofed.options.meanings import describe_settings_class
 from neurofed.options.spec import DEFAULT_PRESET, WORKLOAD_ALIASES
+from neurofed.system.commands import adapt_commands
 
 _MAX_COLUMNS = 120
 
@@ -70,7 +71,9 @@ def _write_overview(text: click.HelpFormatter, table: dict[str, Any]) -> None:
                 with text.indentation():
                     text.write_text(f"presets: {', '.join(table[name]['presets'])}")
     text.write_paragraph()
-    text.write_text("`neurofed run --data FOLDER` chooses for you. `neurofed workloads NAME` explains each preset.")
+    text.write_text(
+        adapt_commands("`neurofed run --data FOLDER` chooses for you. `neurofed workloads NAME` explains each preset.")
+    )
 
 
 def _write_workload(text: click.HelpFormatter, name: str, entry: dict[str, Any], preset: str) -> None:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import shlex
-import shutil
 import sys
 from collections.abc import Mapping, Sequence
 from pathlib import Path
@@ -24,6 +23,7 @@ from neurofed.events.log import fold_beginning
 from neurofed.options.own_data import derive_data_name
 from neurofed.report.summary import MODEL_COMMANDS, PREDICT, UPSCALE
 from neurofed.storage.run_folder import EVENTS_FILE, REPORT_FILE, REPORT_PAGE
+from neurofed.system.commands import adapt_commands, format_command
 from neurofed.units import format_quantity
 from neurofed.v1.control_pb2 import RunSpec
 from neurofed.v1.monitor_pb2 import Snapshot
@@ -67,25 +67,18 @@ def describe_training(run: RunSpec) -> str:
 
 def _list_next_steps(local_run: LocalRun) -> list[str]:
     """The last one uses the model, if any command can."""
-    program = _name_program()
     steps = []
     if not local_run.data:
-        steps.append(f"to train on your own files: {program} data split FOLDER parts && {program} run --data parts")
+        commands = format_command("data split FOLDER parts"), format_command("run --data parts")
+        steps.append(f"to train on your own files: {' && '.join(commands)}")
     if sample := _write_demo_clip(local_run):
         command = f"predict {shlex.quote(str(sample))}"
     else:
         command = MODEL_COMMANDS.get(local_run.spec.workload) or _find_plugin_command(local_run.folder)
     if command:
-        steps.append(f"to use the model: {program} {command} --run {local_run.run_id}{_format_out(local_run)}")
+        command = format_command(f"{command} --run {local_run.run_id}{_format_out(local_run)}")
+        steps.append(f"to use the model: {command}")
     return steps
-
-
-def _name_program() -> str:
-    """The command as the user's shell finds it. After `make run`, it is not on the PATH."""
-    program = Path(sys.argv[0])
-    if program.name != "neurofed" or shutil.which("neurofed"):
-        return "neurofed"
-    return shlex.quote(sys.argv[0])
 
 
 def _write_demo_clip(local_run: LocalRun) -> Path | None:
@@ -109,7 +102,7 @@ def _write_demo_clip(local_run: LocalRun) -> Path | None:
 def _format_resume_command(local_run: LocalRun) -> str:
     command = click.get_current_context().info_name
     data = f" --data {shlex.quote(f'{local_run.data.name}={local_run.data.folder}')}" if local_run.data else ""
-    return f"{_name_program()} {command} --resume {local_run.run_id}{data}{_format_out(local_run)}"
+    return format_command(f"{command} --resume {local_run.run_id}{data}{_format_out(local_run)}")
 
 
 def _format_out(local_run: LocalRun) -> str:
@@ -172,5 +165,5 @@ def finish_and_exit(
         advice = f"To train its model further, start a new run with --initial {local_run.run_id}"
         click.echo(f"neurofed: the run was already complete, so nothing was trained. {advice}", err=True)
     if snapshot.reason:
-        click.echo(f"neurofed: {snapshot.reason}", err=True)
+        click.echo(f"neurofed: {adapt_commands(snapshot.reason)}", err=True)
     sys.exit(snapshot.exit_code)

@@ -19,6 +19,7 @@ from neurofed.report.data import JsonObject
 from neurofed.report.in_use import list_board_models
 from neurofed.report.invitations import invitation_to_dict
 from neurofed.security.options import Security
+from neurofed.system.commands import adapt_commands
 from neurofed.v1.monitor_pb2 import WorkerEntry, WorkerState
 
 
@@ -84,7 +85,10 @@ def workers(
     for warning in _list_warnings(entries):
         click.echo(one_line(f"warning: {warning}", 2 * MAX_MESSAGE_CHARS), err=True)
     if not entries and not invited:
-        click.echo("no workers yet: `neurofed invite` adds a board, and `neurofed worker join` starts one", err=True)
+        click.echo(
+            adapt_commands("no workers yet: `neurofed invite` adds a board, and `neurofed worker join` starts one"),
+            err=True,
+        )
 
 
 def _worker_to_dict(entry: WorkerEntry) -> JsonObject:

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import functools
 import math
+import shlex
 from collections.abc import Mapping
+from pathlib import Path
 from typing import Any, Final
 
 from neurofed import metrics, units
@@ -18,6 +20,8 @@ from neurofed.report.gain import name_scored_examples
 from neurofed.report.quality import WARNING_TITLES, assess_model, describe_slight_rise
 from neurofed.scoring.best import format_references, format_score, get_score_title
 from neurofed.scoring.scores import MAX_INTERVAL_WIDTH, Scores
+from neurofed.system.commands import adapt_commands, format_command
+from neurofed.system.deployment import read_deployment
 from neurofed.units import format_quantity
 from neurofed.v1.control_pb2 import RunState
 from neurofed.v1.monitor_pb2 import RoundView, Snapshot
@@ -43,7 +47,9 @@ _FEW_EXAMPLES: Final = "few-examples"
 """This warning asks for no action, and the uncertainty already shows its effect. So it is one of the notes."""
 
 
-def summarize_run(snapshot: Snapshot, report: Mapping[str, Any], figures: Mapping[str, Any]) -> dict[str, Any]:
+def summarize_run(
+    snapshot: Snapshot, report: Mapping[str, Any], figures: Mapping[str, Any], out: Path | None = None
+) -> dict[str, Any]:
     """The key `summary` of `report.json` and of the page's view.
 
     `headline`, `uncertainty`, `energy`, `next_step` and `warnings` belong in plain sight, and `notes` can be folded
@@ -53,6 +59,7 @@ def summarize_run(snapshot: Snapshot, report: Mapping[str, Any], figures: Mappin
         snapshot: the folded events.
         report: the other keys of `report_data`, without those of the rounds.
         figures: the result of `summarize_rounds`.
+        out: the folder of the runs, if the command for the model is to name it.
     """
     name = report["headline"]
     scores = _get_model_scores(snapshot)
@@ -76,9 +83,9 @@ def summarize_run(snapshot: Snapshot, report: Mapping[str, Any], figures: Mappin
             "traffic_bytes": traffic_bytes,
             "backbone_bytes": snapshot.frozen_bytes_down,
         },
-        "next_step": _find_next_step(snapshot),
+        "next_step": _find_next_step(snapshot, out),
         "warnings": [
-            {**warning, "title": WARNING_TITLES[warning["kind"]]}
+            {**warning, "text": adapt_commands(warning["text"]), "title": WARNING_TITLES[warning["kind"]]}
             for warning in report["warnings"]
             if warning["kind"] != _FEW_EXAMPLES
         ],
@@ -206,20 +213,32 @@ def _describe_traffic(traffic_bytes: int, backbone_bytes: int) -> str:
     return f"{units.data(traffic_bytes)} of traffic (measured){files}"
 
 
-def _find_next_step(snapshot: Snapshot) -> dict[str, str] | None:
+def _find_next_step(snapshot: Snapshot, out: Path | None) -> dict[str, str] | None:
     """`neurofed run` prints its own commands, because only it knows its folders."""
     if not is_over(snapshot.state):
         return None
-    run_id = one_line(snapshot.run_id)
     if snapshot.state == RunState.RUN_STATE_FAILED:
         return {"text": "Remove the cause of the failure, and resume the run", "command": ""}
     if snapshot.unfinished_round:
         return {"text": "Resume the run to finish its model", "command": ""}
     if not has_finished_model(snapshot):
         return {"text": "Resume the run to get a model", "command": ""}
-    if command := MODEL_COMMANDS.get(snapshot.spec.workload):
-        return {"text": "Use the model", "command": f"neurofed {command} --run {run_id}"}
-    return {"text": "Save the model", "command": f"neurofed export {run_id} --model model.safetensors"}
+    return _describe_use(one_line(snapshot.run_id), MODEL_COMMANDS.get(snapshot.spec.workload, ""), out)
+
+
+def _describe_use(run_id: str, command: str, out: Path | None) -> dict[str, str]:
+    """The step that uses a run's model with one of `MODEL_COMMANDS`, or that saves it if there is none."""
+    deployment = read_deployment()
+    if deployment == "kubernetes":  # the user's files cannot reach the pod's volume
+        use = format_command(f"{command} --model {run_id}.safetensors") if command else ""
+        return {"text": f"Download the model from the dashboard{', and use it' if use else ''}", "command": use}
+    text = "Use the model" if command else "Save the model"
+    arguments = f"{command} --run {run_id}" if command else f"export {run_id} --model model.safetensors"
+    if deployment == "compose":
+        text += f" {'on files ' if command else ''}in the folder that NEUROFED_FILES names in deploy/.env"
+    elif out:
+        arguments += f" --out {shlex.quote(str(out.absolute()))}"
+    return {"text": text, "command": format_command(arguments)}
 
 
 def _list_advice(snapshot: Snapshot, report: Mapping[str, Any], examples: int) -> list[str]:
@@ -247,7 +266,7 @@ def _list_notes(report: Mapping[str, Any], figures: Mapping[str, Any], advice: l
     if report["baselines"]:
         texts["Is the federation better than one worker?"] = report["baselines"]["verdict"]
     texts["What the cost includes"] = figures["cost_remark"]
-    return [{"title": title, "text": text} for title, text in texts.items() if text]
+    return [{"title": title, "text": adapt_commands(text)} for title, text in texts.items() if text]
 
 
 def list_summary_lines(summary: Mapping[str, Any]) -> list[str]:

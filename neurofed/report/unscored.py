@@ -6,6 +6,7 @@ from typing import Final
 
 from neurofed import metrics
 from neurofed.options.compatibility import protects_examples
+from neurofed.system.deployment import read_deployment
 from neurofed.v1.control_pb2 import RunSpec, RunState
 from neurofed.v1.monitor_pb2 import Snapshot
 
@@ -18,6 +19,8 @@ def explain_missing_score(run: RunSpec) -> str:
         f"the aggregator test examples: `neurofed server --data {run.data}=FOLDER`, or a folder `test` in that of "
         "`neurofed run`"
     )
+    if read_deployment() == "compose":
+        test_data = "the aggregator test examples: name their folder with NEUROFED_TEST_DATA in deploy/.env"
     if protects_examples(run):
         return f"The run gets no score, because --privacy {run.privacy} withholds those of workers. Give {test_data}."
     return (

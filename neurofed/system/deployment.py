@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import os
+import sys
+from pathlib import Path
 from typing import Final
 
 _DEPLOYMENTS: Final = ("compose", "kubernetes", "board")
@@ -10,5 +12,7 @@ _DEPLOYMENTS: Final = ("compose", "kubernetes", "board")
 
 def read_deployment() -> str:
     """`compose`, `kubernetes` or `board`, as the files in `deploy` set it. Otherwise `manual`."""
+    if Path(sys.prefix, "extras.txt").is_file():  # of deploy/edge/install.sh: a board's shell lacks the variable
+        return "board"
     name = os.environ.get("NEUROFED_DEPLOYMENT", "")
     return name if name in _DEPLOYMENTS else "manual"

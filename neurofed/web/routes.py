@@ -16,6 +16,7 @@ from starlette.staticfiles import StaticFiles
 from neurofed.errors import CheckpointError, ConfigError, NeuroFedError, RunNotFoundError, RunStateError, StorageError
 from neurofed.revision import version
 from neurofed.security.identity import Role
+from neurofed.system.commands import adapt_commands
 
 SHARED_STATIC: Final = Path(__file__).with_name("static")
 _MAX_TOKEN_BYTES: Final = 512
@@ -85,12 +86,12 @@ async def _log_in(request: Request) -> Response:
 
 
 async def _refusal_response(_: Request, error: Any) -> Response:
-    return JSONResponse({"error": error.detail}, error.status_code)
+    return JSONResponse({"error": adapt_commands(error.detail)}, error.status_code)
 
 
 async def _error_response(_: Request, error: Any) -> Response:
     status = next((code for kind, code in _STATUS_CODES.items() if isinstance(error, kind)), 500)
-    return JSONResponse({"error": str(error), "exit_code": error.exit_code}, status)
+    return JSONResponse({"error": adapt_commands(str(error)), "exit_code": error.exit_code}, status)
 
 
 ERROR_HANDLERS: Final[dict[Any, Any]] = {NeuroFedError: _error_response, HTTPException: _refusal_response}

@@ -157,7 +157,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The newest run failed"
-          action: "Its reason is at the page and in `neurofed runs`; `neurofed resume` goes on from the last checkpoint. A new run also ends this alert."
+          action: "Its reason is at the page and in `neurofed runs`; `neurofed resume RUN` goes on from the last checkpoint. A new run also ends this alert."
       - alert: NeuroFedDiskFilling
         expr: >-
           max without (alert) (neurofed_alert{alert="NeuroFedDiskFilling"})

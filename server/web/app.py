@@ -28,6 +28,7 @@ from neurofed.report.invitations import invitation_to_dict
 from neurofed.report.step import summarize_step
 from neurofed.security.identity import Role
 from neurofed.storage.run_folder import SAMPLES_FOLDER
+from neurofed.system.commands import adapt_commands
 from neurofed.v1.control_pb2 import InviteBoardResponse
 from neurofed.web.routes import ERROR_HANDLERS, build_page_routes, read_body
 from server.boards.invitation import BoardInviter, find_name_problem
@@ -179,7 +180,7 @@ class _Handlers:
         boards = self._fleet.entries()
         run = read_spec(await read_body(request, _MAX_SPEC_BYTES), list_offers(boards), boards)
         found = await asyncio.to_thread(self._runs.list_announcements, run)
-        announcements = [{"kind": one.kind, "title": one.title, "text": one.text} for one in found]
+        announcements = [{"kind": one.kind, "title": one.title, "text": adapt_commands(one.text)} for one in found]
         return JSONResponse({"announcements": announcements})
 
     async def submit(self, request: Request) -> Response:

@@ -12,6 +12,7 @@ from typing import Final, NamedTuple
 from neurofed import units
 from neurofed.report.data import JsonObject
 from neurofed.security.expiry import CertificateExpiry
+from neurofed.system.commands import adapt_commands
 from neurofed.v1.monitor_pb2 import Snapshot
 from server.runs.health import StandingRunHealth
 from server.web.alert_rules import ActiveAlert, evaluate_rules
@@ -69,8 +70,8 @@ def _describe_group(group: Sequence[ActiveAlert]) -> JsonObject:
         "alert": first.alert,
         "severity": alert.severity,
         "summary": _PLACEHOLDER.sub(lambda found: values[found[1]], alert.summary),
-        "action": _PLACEHOLDER.sub(lambda found: values[found[1]], alert.action),
-        "detail": next((one.detail for one in group if one.detail), ""),
+        "action": adapt_commands(_PLACEHOLDER.sub(lambda found: values[found[1]], alert.action)),
+        "detail": next((adapt_commands(one.detail) for one in group if one.detail), ""),
     }
 
 

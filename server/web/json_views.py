@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 from collections.abc import Iterable, Mapping
 from functools import lru_cache
+from pathlib import Path
 from typing import Any, Final
 
 from google.protobuf.json_format import MessageToDict
@@ -31,6 +32,7 @@ from neurofed.report.quality import assess_model, find_warnings
 from neurofed.report.step import draw_step, find_step_round
 from neurofed.report.summary import summarize_run
 from neurofed.scoring.unknown_answers import has_many_unknown
+from neurofed.system.commands import adapt_commands
 from neurofed.v1.fleet_pb2 import BoardActivity
 from neurofed.v1.monitor_pb2 import Event, RoundView, Snapshot, WorkerEntry, WorkerState
 
@@ -54,8 +56,8 @@ _GLOBAL_EVENTS: Final = frozenset({"run_submitted", "run_started"})
 """Events that can change rounds that they do not name."""
 
 
-def run_view(snapshot: Snapshot, rounds: Mapping[int, JsonObject]) -> JsonObject:
-    """The data of a run, with its figures over the given rounds, but without rounds and workers themselves."""
+def run_view(snapshot: Snapshot, rounds: Mapping[int, JsonObject], out: Path | None = None) -> JsonObject:
+    """The data of a run in the folder `out`, with its figures over the given rounds, but without rounds and workers."""
     # Only the fields that are set: an empty message would count as present
     fields = {field.name: value for field, value in snapshot.ListFields() if field.name not in _FIELDS_SENT_APART}
     identity = report_data(Snapshot(**fields))
@@ -73,7 +75,8 @@ def run_view(snapshot: Snapshot, rounds: Mapping[int, JsonObject]) -> JsonObject
         ),
         "gain": summarize_gain(snapshot),
         "headline": headline(snapshot),
-        "fault": snapshot.fault,
+        "reason": adapt_commands(snapshot.reason),
+        "fault": adapt_commands(snapshot.fault),
         "preparation": describe_preparation(snapshot),
         "warnings": [warning._asdict() for warning in find_warnings(snapshot)],
         "quality": quality.to_json(by_class=False) if quality else None,
@@ -84,7 +87,7 @@ def run_view(snapshot: Snapshot, rounds: Mapping[int, JsonObject]) -> JsonObject
         "samples_round": snapshot.samples.round,
         "samples": [{"file": sample.file, "caption": sample.caption} for sample in snapshot.samples.samples],
     }
-    return {**view, "summary": summarize_run(snapshot, view, view["figures"])}
+    return {**view, "summary": summarize_run(snapshot, view, view["figures"], out)}
 
 
 def classes_view(snapshot: Snapshot) -> JsonObject:

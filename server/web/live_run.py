@@ -99,7 +99,7 @@ class Feed:
         return {
             "seq": self._seq,
             "whole": True,
-            "run": run_view(self.snapshot, self.rounds),
+            "run": run_view(self.snapshot, self.rounds, self.run.folder.parent),
             "workers": workers_view(self.snapshot),
             "rounds": self.rounds,
             "events": list(self._recent),
@@ -216,7 +216,7 @@ class Feed:
         self._add_recent(shown)
         news = {
             "seq": self.snapshot.seq,
-            "run": run_view(self.snapshot, self.rounds),
+            "run": run_view(self.snapshot, self.rounds, self.run.folder.parent),
             "workers": workers_view(self.snapshot),
             "rounds": changed,
             "last_round": max(known, default=0),

@@ -29,6 +29,7 @@ from neurofed.cli.predict.watch import FileVersions, RunFollower, read_file_vers
 from neurofed.errors import ConfigError, DataError
 from neurofed.security.options import Security
 from neurofed.storage.files import write_atomically
+from neurofed.system.commands import adapt_commands, explain_missing_file
 from neurofed.system.terminal import escape_line, exit_with_reader
 
 if TYPE_CHECKING:
@@ -314,11 +315,11 @@ class PredictionPrinter:
     def _print_text(self, prediction: Prediction, picture: str) -> None:
         best = format_answer(prediction, self._top) if prediction.scores else ""
         subject = f"{prediction.file} {span}" if (span := format_span(prediction)) else prediction.file
-        line = f"{subject}: {prediction.error or best or picture or prediction.caption}"
+        line = f"{subject}: {explain_missing_file(prediction.error) or best or picture or prediction.caption}"
         line += f" ({picture})" if best and picture else ""
         click.echo(escape_line(line), err=bool(prediction.error))
         if prediction.warning:
-            click.echo(f"warning: {prediction.warning}", err=True)
+            click.echo(f"warning: {adapt_commands(prediction.warning)}", err=True)
 
     def _save(self, prediction: Prediction) -> Path:
         """Save an image under a name that is still free."""

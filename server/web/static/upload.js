@@ -31,7 +31,7 @@ async function upload(file) {
   tick();
   at("try-choose").disabled = busy = true;
   try {
-    if (file.size > MAX_MIB * 2 ** 20) throw new Error(`the file is larger than ${MAX_MIB} MiB; cut it, or use \`neurofed predict\``);
+    if (file.size > MAX_MIB * 2 ** 20) throw new Error(`the file is larger than ${MAX_MIB} MiB; cut it, or use the command \`predict\``);
     const answer = await post(ofRun(id, `predict?name=${encodeURIComponent(file.name)}`), file);
     if (id === runId) at("try-answer").replaceChildren(...drawAnswer(file.name, answer).filter(Boolean));
   } catch (error) {

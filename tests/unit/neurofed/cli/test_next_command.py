@@ -94,11 +94,10 @@ def test_the_demos_command_needs_neither_pyav_nor_the_path(monkeypatch):
     spec = neurofed.run_spec("video-classification", preset="tiny")
     stored_run(Path("my runs"), "r", spec)
     monkeypatch.setitem(sys.modules, "av", None)
-    monkeypatch.setattr(sys, "argv", [".venv/bin/neurofed"])
     with monkeypatch.context() as patch:
         patch.setenv("PATH", "nowhere")
         program, *arguments = shlex.split(finish(spec, "--out", "my runs")[-1].partition(": ")[2])
-    assert program == ".venv/bin/neurofed"
+    assert Path(program) == Path(sys.executable).with_name("neurofed")
     done = CliRunner().invoke(cli, arguments, catch_exceptions=False)
     assert done.exit_code == 0, done.output
     assert "warning" not in done.output
