@@ -25,6 +25,8 @@ class ReadingRules(IntEnum):
     V0_8 = 8
     """Captions have stated columns and nested cells. Corrects ELAN's other time formats and unfinished files.
     A run that compares no models holds out no single examples."""
+    V0_9 = 9
+    """Adds the lists of UCF101 and HMDB51, and the groups in the names of their clips."""
 
     @classmethod
     def from_version(cls, version: str) -> ReadingRules:

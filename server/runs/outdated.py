@@ -68,6 +68,7 @@ _MISREAD_VIDEO_LABELS: Final = {
     ReadingRules.V0_6: "time ranges",
     ReadingRules.V0_7: "transcripts and exports of annotation tools",
     ReadingRules.V0_8: "some exports of ELAN",
+    ReadingRules.V0_9: "the lists and groups of UCF101 and HMDB51",
 }
 """What each version of the reading rules has changed most."""
 

@@ -35,6 +35,10 @@ _Counted = tuple[Prediction, Trace | None]
 _STILL_UNKNOWN_SCORE = 2 * UNKNOWN_ABOVE
 _LOOSE_CLIPS = 2
 """A video that is so many times as long as the model's clips has probably more than one action."""
+_UNKNOWN_LENGTH = (
+    "the model does not record how long its clips were, so this answer is for the whole video: for a timeline, give "
+    "the length of its clips with --window SECONDS"
+)
 
 
 class Predictor:
@@ -211,6 +215,8 @@ class Predictor:
             return whole
         if too_long:
             return _add_warning(whole, _describe_long_video(video_s, finds_actions=self.finds_actions))
+        if self.clip_s is None and is_long(video_s, ASSUMED_ACTION_S):
+            return _add_warning(whole, _UNKNOWN_LENGTH)
         return _add_warning(whole, self.advise_on_length(video_s)) if whole.unknown else whole
 
     def _iter_spans(self, file: Path, video: Video, span_s: float) -> Iterator[VideoWindow]:

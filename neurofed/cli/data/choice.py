@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import os
-from collections.abc import Mapping, Sequence
+from collections.abc import Container, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -145,6 +145,22 @@ def choose_for_check(folder: Path, preset: str, settings: Sequence[str], stated:
     chosen = {"workload": workload, **_select_open_options(preset=choice.preset)}
     _print_choice(choice.content, chosen, subject="the folder")
     return workload, chosen.get("preset", preset)
+
+
+def list_other_kinds(folder: Path, stated: Mapping[str, Any], used: Container[str]) -> dict[str, str]:
+    """The options that train on each kind of labelled data in a folder, apart from the kinds that are used."""
+    from workloads.choice import choose_workload
+    from workloads.data.private.listing import read_content
+    from workloads.offer import create_offer
+
+    options = {}
+    with contextlib.suppress(ConfigError):  # the check reports it
+        content = read_content(folder, stated)
+        for kind, listing in content.listings.items():
+            if kind not in used and len(listing.classes) > 1 and not listing.frames:
+                choice = choose_workload("own", [create_offer("own", folder, content.summarize(kind))])
+                options[kind] = f"--workload {choice.workload} --preset {choice.preset}"
+    return options
 
 
 def read_fleet_size(default: int) -> int:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import os
 import shlex
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
@@ -17,6 +18,8 @@ from neurofed.cli.completion import complete_presets, complete_workloads
 from neurofed.cli.options import json_option
 from neurofed.errors import ConfigError, DataError
 from neurofed.options import spec
+from neurofed.system.commands import format_command
+from neurofed.system.deployment import read_deployment
 from neurofed.system.terminal import show_progress
 
 if TYPE_CHECKING:
@@ -32,7 +35,8 @@ _READ_OPTION = click.option(
     metavar="KEY=VALUE",
     help=(
         "State how FOLDER is read, as its neurofed-data.toml does: label=TITLE names a column of its table, and so do "
-        "file, split, group, start and end. Other keys: layout, tables, sessions, tracks, frame_rate. Repeatable."
+        "file, split, group, start and end. Other keys: layout, tables, sessions, tracks, frame_rate, fold. "
+        "Repeatable."
     ),
 )
 
@@ -73,7 +77,7 @@ def check(
     Small copies of the examples stay in the cache for the run; NEUROFED_EXAMPLE_CACHE_MIB=0 prevents that.
     The exit code is 0 if the workload can train on the folder, else 10.
     """
-    from neurofed.cli.data.choice import choose_for_check
+    from neurofed.cli.data.choice import choose_for_check, list_other_kinds
     from neurofed.cli.data.tables import print_report, report_json
     from neurofed.v1.control_pb2 import RunSpec
     from workloads import registry
@@ -97,7 +101,7 @@ def check(
     with _convert_read_errors(folder):
         try:
             listing = read_folder(folder, layout, stated).balance()
-            if not layout.by_class:
+            if not layout.by_class and not listing.captions.problem:
                 read_content(folder, stated).find_usable_kind()  # a worker offers no folder whose labels it must refuse
         except ConfigError as error:  # such as an ambiguous layout
             report = FolderReport(obstacle=str(error))
@@ -106,7 +110,8 @@ def check(
             read = registry.create_file_reader(workload, settings)
             with show_progress(len(listing.examples), "opening files") as step:
                 inspections = inspect_files(folder, listing.examples, read, step)
-            report = check_folder(folder, layout, listing, inspections, classes)
+            other_kinds = list_other_kinds(folder, stated, layout.kinds) if _has_other_kinds(listing) else {}
+            report = check_folder(folder, layout, listing, inspections, classes, other_kinds)
             report = replace(report, findings={**report.findings, **_list_advice(settings, preset, folder, listing)})
     if as_json:
         click.echo(json.dumps(report_json(report)))
@@ -121,6 +126,15 @@ def check(
         click.echo(_describe_next_step(folder, run_options, read_pairs))
 
 
+def _has_other_kinds(listing: Listing) -> bool:
+    """Whether images, videos or recordings are left out. Only then is it worth reading the folder again."""
+    from workloads.data.private.listing import KINDS
+    from workloads.data.private.walk import Reason
+
+    endings = {detail for reason, detail in listing.left_out.values() if reason == Reason.OTHER_FILE}
+    return any(endings & of_kind for of_kind in KINDS.values())
+
+
 def _list_advice(settings: object, preset: str, folder: Path, listing: Listing) -> dict[str, Finding]:
     """The findings that depend on the workload's settings."""
     from workloads import registry
@@ -129,7 +143,7 @@ def _list_advice(settings: object, preset: str, folder: Path, listing: Listing) 
 
     findings = {}
     if advice := registry.advise_on_files(settings, folder, listing.examples):
-        findings["better preset"] = Finding(advice, [(f"--preset {preset}",)])
+        findings["better preset"] = Finding(advice, [(f"the check has used the preset {preset}",)])
     if advise_on_captions := getattr(settings, "advise_on_captions", None):
         with suppress(DataError):  # it is the report's obstacle
             captions = split_captions(folder, listing.captions, listing.examples)
@@ -151,10 +165,31 @@ def _describe_next_step(folder: Path, run_options: Sequence[str], read_pairs: Se
     """The command that follows a check: `data split`, or `run` if the folder has been split already."""
     for parts in (folder, folder.parent):
         if (parts / "worker-0").is_dir() or (parts / "worker-1").is_dir():
-            return f"next, to train on this machine: neurofed run --data {shlex.join([str(parts), *run_options])}"
+            return _describe_training(parts, run_options)
     target = f"{folder.resolve()}-parts" if Path.cwd().is_relative_to(folder.resolve()) else f"{folder.name}-parts"
     arguments = [str(folder), target, *(f"--read={pair}" for pair in read_pairs)]
-    return f"next, give it to a worker, or split it between several: neurofed data split {shlex.join(arguments)}"
+    with_options = " with these options in its neurofed-data.toml" if read_pairs else ""
+    command = format_command(f"data split {shlex.join(arguments)}")
+    return f"next, give it to a worker{with_options}, or split it between several: {command}"
+
+
+def _describe_training(parts: Path, run_options: Sequence[str] = ()) -> str:
+    """How to train on the result of `data split`. Compose's workers need it as a mount."""
+    if read_deployment() != "compose":
+        return (
+            f"next, to train on this machine: {format_command(f'run --data {shlex.join([str(parts), *run_options])}')}"
+        )
+    folders = {"WORKER": parts, "TEST": parts / "test", "VALIDATION": parts / "val"}
+    settings = [f"NEUROFED_{name}_DATA={_find_host_path(path)}" for name, path in folders.items() if path.is_dir()]
+    return (
+        f"next, write {' and '.join(settings)} into deploy/.env, run `docker compose up --detach --wait`, "
+        "and press New run on the dashboard"
+    )
+
+
+def _find_host_path(path: Path) -> str:
+    """The service `cli` works in the host's folder NEUROFED_FILES. Compose expands the name in a later line."""
+    return f"${{NEUROFED_FILES}}/{os.path.relpath(path)}"
 
 
 @data.command()
@@ -211,6 +246,7 @@ def split(
     disk. A group, such as a session or a recording, goes to one worker as a whole. If FOLDER has a test split, that
     becomes TARGET/test. A validation split beside it becomes TARGET/val.
     """
+    from neurofed.cli.data.choice import list_other_kinds
     from neurofed.cli.data.tables import (
         layout_json,
         print_layout,
@@ -220,7 +256,9 @@ def split(
         print_warnings,
     )
     from workloads.data.private import split
+    from workloads.data.private.listing import KINDS
     from workloads.data.private.reading_options import parse_options
+    from workloads.data.private.walk import get_ending
 
     stated = parse_options(read_pairs)
     for name, value, scheme in (
@@ -249,7 +287,10 @@ def split(
     if copied:
         click.echo(f"{copied} files were copied, because the target cannot hold hard links to them")
     if first <= 1:
-        click.echo(f"next, to train on this machine: neurofed run --data {shlex.quote(str(target))}")
+        click.echo(_describe_training(target))
+    kinds = {kind for kind in KINDS for one in listing.examples if get_ending(one.path) in KINDS[kind]}
+    for kind, options in list_other_kinds(folder, stated, ()).items() if len(kinds) > 1 else ():
+        click.echo(f"a run trains on one kind of data: for the {kind}, add {options}")
 
 
 @contextmanager

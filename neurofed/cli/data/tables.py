@@ -13,6 +13,7 @@ from rich.text import Text
 
 from neurofed.cli.console import TextConsole
 from neurofed.events.summary import one_line
+from neurofed.system.commands import adapt_commands
 from workloads.data.private.walk import LeftOut, Reason
 
 if TYPE_CHECKING:
@@ -60,7 +61,7 @@ def print_warnings(warnings: Sequence[str]) -> None:
     """Print a line for each warning, except those that `print_left_out` prints."""
     for warning in warnings:
         if not warning.startswith("left out: "):
-            click.echo(f"warning: {one_line(warning, _MAX_LINE_CHARS)}")
+            click.echo(f"warning: {adapt_commands(one_line(warning, _MAX_LINE_CHARS))}")
 
 
 def print_unused_rows(rows: Sequence[tuple[str, str]]) -> None:
@@ -68,7 +69,8 @@ def print_unused_rows(rows: Sequence[tuple[str, str]]) -> None:
     for place, reason in rows[:_MAX_LISTED_ROWS]:
         click.echo(f"unused row: {one_line(f'{place}: {reason}', _MAX_LINE_CHARS)}")
     if len(rows) > _MAX_LISTED_ROWS:
-        click.echo(f"and {len(rows) - _MAX_LISTED_ROWS} more unused rows: `neurofed data check --json` lists all")
+        advice = adapt_commands("`neurofed data check --json` lists all")
+        click.echo(f"and {len(rows) - _MAX_LISTED_ROWS} more unused rows: {advice}")
 
 
 def print_left_out(listing: Listing) -> None:
@@ -84,7 +86,8 @@ def print_report(report: FolderReport) -> None:
     if sum(report.total):
         _print_counts(["training", "held out"], report.classes or {"all": report.total})
     for name, (advice, items) in report.findings.items():
-        click.echo(f"{name.replace('doubles', 'duplicates')} ({len(items)}): {advice}")  # JSON keeps its released keys
+        title = name.replace("doubles", "duplicates")  # JSON keeps its released keys
+        click.echo(f"{title} ({len(items)}): {adapt_commands(advice)}")
         for item in items[:_MAX_LISTED_FILES]:
             click.echo(f"  {' | '.join(one_line(text, _MAX_LINE_CHARS) for text in item)}")
         if len(items) > _MAX_LISTED_FILES:

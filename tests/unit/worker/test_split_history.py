@@ -253,6 +253,8 @@ def test_the_choice_of_data_split_is_stored_and_its_damage_is_named(folder, tmp_
     parts = _split(folder, tmp_path / "split", 2)
     assert {unit for part in parts for unit in _held(_load(part, part.parent / "state", part.name, 1))} == {
         HELD[1],
+        KEPT[1],
+        KEPT[4],
         KEPT[5],
     }
     stored = next((tmp_path / "split").glob(f"*/{SIDES_FILE}"))

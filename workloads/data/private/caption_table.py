@@ -22,7 +22,7 @@ from workloads.data.private.labels.assignment import TableReport, assign_rows, m
 from workloads.data.private.labels.file_index import FileIndex
 from workloads.data.private.labels.rows import LabelRow, LabelTable
 from workloads.data.private.labels.survey import TableSurvey, refuse_large_table
-from workloads.data.private.labels.table_names import CSV_ENDINGS, is_table
+from workloads.data.private.labels.table_names import CSV_ENDINGS, advise_on_caption_name, is_table
 from workloads.data.private.layouts import Entry
 from workloads.data.private.reading_options import ReadingOptions
 from workloads.data.private.walk import get_ending, remove_ending
@@ -116,10 +116,14 @@ def apply_captions(
     path = _choose_table(folder, files, options)
     if not path:
         problem = f"{folder} has no {CAPTIONS}: add it, with a line FILE,CAPTION for each caption"
+        tables = [file for file in files if is_table(file) and get_ending(file) in _ENDINGS]
+        if others := options.tables or sorted(tables, key=lambda table: _ENDINGS.index(get_ending(table))):
+            problem += f". If {others[0]} has the captions, {advise_on_caption_name(others[0])}"
         return list(entries), TableReport(), CaptionTable(problem=problem)
     report = TableReport(used={path: f"captions from {path}"})
     if ignored := [table for table in options.tables or () if table != path]:
-        report.doubts.append(f"the captions are those of {path}: if {ignored[0]} has them, rename it to {CAPTIONS}")
+        advice = f"remove {path} and the option tables, and {advise_on_caption_name(ignored[0])}"
+        report.doubts.append(f"the captions are those of {path}: if {ignored[0]} has them, {advice}")
     try:
         if options.rules < ReadingRules.V0_7:
             rows = read_plain_rows(folder / path)

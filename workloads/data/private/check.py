@@ -15,12 +15,12 @@ from typing import Final, NamedTuple
 
 from neurofed.errors import DataError
 from neurofed.options.own_data import MAX_CLASSES, is_class_name
-from workloads.data.private.class_names import create_class_matcher, find_similar_names
+from workloads.data.private.class_names import create_class_matcher, describe_similar_classes
 from workloads.data.private.duplicates import find_equal_files, find_near_duplicates, group_by
 from workloads.data.private.groups import find_leaking_groups
 from workloads.data.private.inspection import Inspection
 from workloads.data.private.labels.table_names import LABELS
-from workloads.data.private.listing import CAPTIONS, Example, Layout, Listing
+from workloads.data.private.listing import KINDS, Example, Layout, Listing
 from workloads.data.private.reading_options import advise_option
 from workloads.data.private.split_names import ADVICE_WITHOUT_TRAINING, match_splits
 from workloads.data.private.walk import LeftOut, Reason
@@ -42,10 +42,11 @@ _LEFT_OUT_ADVICE: Final = {
     Reason.UNREADABLE: "training leaves these files out: replace them, or delete them",
     Reason.CLOSED: "these folders cannot be opened, so their files are not used: change their permissions",
     Reason.LINK: "these links are not followed: correct them, or delete them",
-    Reason.NO_CAPTION: f"training leaves these files out: add them to {CAPTIONS}",
+    Reason.NO_CAPTION: "training leaves these files out: add them to the table of captions",
     Reason.NO_PARTNER: "these images are not used: give each a small or a large partner of the same name",
     Reason.PAIR_SIZE: "these images are not used: make the large one of a pair four times as wide and high",
     Reason.NO_LABEL: f"these files are not used: move each into the folder of its class, or list it in {LABELS}",
+    Reason.NOT_LISTED: "the published lists use these clips neither for training nor for the test",
     Reason.BESIDE_CLASSES: "these files are not used: move each into the folder of its class",
     Reason.UNUSED_FOLDER: "these are neither trained on nor held out: move the files that you want to use",
     Reason.UNUSED_TABLE: "no label is taken from these tables",
@@ -54,6 +55,13 @@ _LEFT_OUT_ADVICE: Final = {
     Reason.ARCHIVE: "files in archives are not used: unpack those that have examples",
     Reason.OTHER_FILE: "the workload does not read these files: convert those that are examples",
 }
+_COUNTED_REASONS: Final = (
+    Reason.UNUSED_FOLDER,
+    Reason.UNUSABLE_NAME,
+    Reason.OTHER_CLASS,
+    Reason.OTHER_FILE,
+    Reason.NOT_LISTED,
+)
 
 
 class SplitSizes(NamedTuple):
@@ -99,7 +107,12 @@ class FolderReport:
 
 
 def check_folder(
-    folder: Path, layout: Layout, listing: Listing, inspections: Sequence[Inspection], classes: Collection[str] = ()
+    folder: Path,
+    layout: Layout,
+    listing: Listing,
+    inspections: Sequence[Inspection],
+    classes: Collection[str] = (),
+    other_kinds: Mapping[str, str] | None = None,
 ) -> FolderReport:
     """Count the examples, and look for problems that harm training.
 
@@ -109,6 +122,7 @@ def check_folder(
         listing: as `read_folder` returns it.
         inspections: as `inspect_files` returns them for its examples.
         classes: those of the workload's settings; empty means all.
+        other_kinds: for each other kind of data in the folder that can be trained on, the options for that.
 
     Raises:
         OSError: if a file was deleted in the meantime.
@@ -121,7 +135,11 @@ def check_folder(
     left_out |= sorted(listing.left_out.items())
     used = [example for example in readable if example.path not in left_out]
     by_class = group_by(used, lambda example: example.label) if layout.by_class else {}
-    by_reason = group_by(left_out.items(), lambda item: item[1].reason)
+    other_endings = frozenset().union(*(KINDS[kind] for kind in other_kinds or ()))
+    of_other_kinds = {LeftOut(Reason.OTHER_FILE, ending) for ending in other_endings}
+    by_reason = group_by(
+        (item for item in left_out.items() if item[1] not in of_other_kinds), lambda item: item[1].reason
+    )
     found = {
         **_find_duplicates(folder, used, inspected),
         "unread labels": Finding("these tables may have the classes", [(doubt,) for doubt in listing.doubts]),
@@ -140,6 +158,10 @@ def check_folder(
             "names like these look like TRACK_FRAME, but each file is held out on its own, which makes the scores too "
             f"good: put each track into a folder, as `neurofed data split` does, or {advise_option('tracks', True)}",
             [(example.path,) for example in used[:1] if listing.ungrouped_tracks],
+        ),
+        "other kinds": Finding(
+            "a run trains on one kind of data: for another one, give these options to the check and to the run",
+            list((other_kinds or {}).items()),
         ),
         **{
             reason.value: Finding(advice, _summarize_paths(reason, by_reason.get(reason, [])))
@@ -192,7 +214,7 @@ def _count_splits(examples: Sequence[Example]) -> SplitSizes:
 
 def _summarize_paths(reason: Reason, paths: Sequence[tuple[str, LeftOut]]) -> Items:
     """Each path with its details, or the number of files of each folder, class or ending."""
-    if reason not in (Reason.UNUSED_FOLDER, Reason.UNUSABLE_NAME, Reason.OTHER_CLASS, Reason.OTHER_FILE):
+    if reason not in _COUNTED_REASONS:
         return [(path, detail) if detail else (path,) for path, (_, detail) in paths]
     counts = Counter(detail or "no ending" for path, (_, detail) in paths if not path.endswith("/"))
     whole = [(path, left_out.detail) for path, left_out in paths if path.endswith("/")]
@@ -220,10 +242,7 @@ def _find_obstacle(layout: Layout, used: Sequence[Example], left_out: Mapping[st
         return (
             f"expected at most {MAX_CLASSES} classes, got {len(classes)}: if these are sessions, put them into classes"
         )
-    if names := find_similar_names(classes):
-        similar = "; ".join(" and ".join(map(repr, group)) for group in names)
-        return f"the classes {similar} differ only in case or spaces; rename a folder"
-    return ""
+    return describe_similar_classes(classes)
 
 
 def _explain_no_examples(layout: Layout, left_out: Mapping[str, LeftOut]) -> str:

@@ -16,6 +16,13 @@ def find_similar_names(names: Iterable[str]) -> list[tuple[str, ...]]:
     return [tuple(group) for group in groups.values() if len(group) > 1]
 
 
+def describe_similar_classes(classes: Iterable[str]) -> str:
+    """Why a run refuses these classes, and what to do. Empty if no two are alike."""
+    similar = "; ".join(" and ".join(map(repr, group)) for group in find_similar_names(classes))
+    advice = "give them one spelling, in the names of the folders or in the table"
+    return f"the classes {similar} differ only in case or spaces; {advice}" if similar else ""
+
+
 def create_class_matcher(classes: Collection[str]) -> Callable[[str], str]:
     """A function that spells a label as `classes` do: `7` becomes `00007` if only that class has this number."""
     known = frozenset(classes)

@@ -6,7 +6,8 @@ The first of these that an example has is its group:
 2. its session: the first folder below its class, apart from folders like `images`;
 3. its recording, if it is a time range; or its original, if it is one of Roboflow's augmented copies;
 4. its occasion, if a camera of NeuroFed has kept it;
-5. its track, if names are TRACK_FRAME.
+5. its source video, if it is named like a clip of UCF101 or HMDB51;
+6. its track, if names are TRACK_FRAME.
 
 Each follows from the example's own path or row. Only whether a folder has tracks may be guessed from all its names.
 
@@ -27,6 +28,8 @@ from workloads.data.private.class_names import normalize_name
 from workloads.data.private.layouts import Entry
 from workloads.data.private.reading_options import ReadingOptions, advise_option
 from workloads.data.private.split_names import TRAIN, is_container
+from workloads.data.private.walk import remove_ending
+from workloads.data.published_lists import find_source_video
 
 _FRAME_NAME = re.compile(r"([0-9]+(?:[_-][0-9]+)*)[_-]([0-9]+)\.\w+")
 _GTSRB_NAME = re.compile(r"[0-9]{5}(?:_[0-9]{5}){1,2}\.\w+")
@@ -62,6 +65,8 @@ def _find_group(entry: Entry, options: ReadingOptions, *, tracks: bool) -> str:
         return entry.table_group
     if "/" in entry.name:
         session = normalize_name(entry.name.partition("/")[0])
+        if source := _find_source(session, options):  # a folder with the frames of a clip
+            return source
         return f"{entry.label}-{session}" if options.sessions == "per-class" else session
     if (clip := ClipPath.parse(entry.path)).time_range:
         return normalize_name(clip.source)
@@ -73,9 +78,15 @@ def _find_group_by_name(entry: Entry, options: ReadingOptions, *, tracks: bool) 
         return normalize_name(copy[1])
     if occasion := _OCCASION_NAME.fullmatch(entry.name):
         return occasion[1]
+    if source := _find_source(remove_ending(entry.name), options):
+        return source
     if tracks and (frame := _FRAME_NAME.fullmatch(entry.name)):
         return f"{entry.label}-{frame[1]}"  # each class counts its tracks from 0
     return ""
+
+
+def _find_source(stem: str, options: ReadingOptions) -> str:
+    return normalize_name(find_source_video(stem)) if options.rules >= ReadingRules.V0_9 else ""
 
 
 def _begins_with_container(name: str) -> bool:

@@ -25,6 +25,11 @@ _MIN_UNITS, _MIN_EXAMPLES = 5, 10
 """A class of this size can spare a unit."""
 _MIN_UNITS_ON_REQUEST, _MAX_SHARE_ON_REQUEST = 3, 1 / 2
 """The limits for a run that would otherwise have no score."""
+_MIN_CALIBRATION_EXAMPLES: Final = 10
+_USEFUL_EXAMPLES, _USEFUL_UNITS = 20, 5
+"""With fewer held-out examples or units, a score says little."""
+_MAX_TOTAL_SHARE: Final = 1 / 5
+"""Most of all examples that is held out to reach these numbers."""
 
 
 class GroupName(str):
@@ -131,6 +136,37 @@ def balance_sides(examples: Sequence[Example], fixed: Container[str] = (), *, ma
             if spare := next((unit for _, _, unit in ranked if tally.can_spare(unit)), ""):
                 tally.change_side(spare)
     return set_sides(examples, tally.held_units)
+
+
+def enlarge_held_out(
+    examples: Sequence[Example], fixed: Container[str], workers: int, *, gives_score: bool
+) -> list[Example]:
+    """Hold out more units if all workers together have too few. The class with the smallest held-out share goes first.
+
+    Nothing changes unless enough examples for a calibration can be reached.
+
+    Args:
+        examples: those of all workers, after `balance_sides`.
+        fixed: the units that keep their sides in any case.
+        workers: so many units stay in training.
+        gives_score: False if a test split gives the score, so that the examples only calibrate the model.
+    """
+    min_examples, min_units = (_USEFUL_EXAMPLES, _USEFUL_UNITS) if gives_score else (_MIN_CALIBRATION_EXAMPLES, 1)
+    tally = _Tally(examples)
+    sizes = Counter(example.unit for example in examples)
+    while tally.held.total() < min_examples or len(tally.held_units) < min_units:
+        room = _MAX_TOTAL_SHARE * len(examples) - tally.held.total()
+        ranked = sorted(
+            (tally.held[label] / tally.sizes[label], _hash_name(unit), unit)
+            for label, units in tally.units.items()
+            for unit in units
+            if unit not in tally.held_units and unit not in fixed and sizes[unit] <= room
+        )
+        spare = next((unit for _, _, unit in ranked if tally.can_spare(unit)), "")
+        if not spare or len(sizes) - len(tally.held_units) <= workers:
+            break
+        tally.change_side(spare)
+    return set_sides(examples, tally.held_units) if tally.held.total() >= _MIN_CALIBRATION_EXAMPLES else list(examples)
 
 
 def spare_units(examples: Sequence[Example], fixed: Container[str] = ()) -> list[Example]:

@@ -14,7 +14,7 @@ from neurofed.errors import ConfigError, DataError
 from neurofed.options.reading_rules import ReadingRules
 from workloads.data import images, videos
 from workloads.data.private.labels.assignment import Match, TableReport, assign_rows, match_rows
-from workloads.data.private.labels.doubts import check_unread_labels
+from workloads.data.private.labels.doubts import check_rare_labels, check_unread_labels
 from workloads.data.private.labels.file_index import FileIndex
 from workloads.data.private.labels.ranges import RangeFitter, probe_cut
 from workloads.data.private.labels.rows import LabelTable, read_rows
@@ -23,6 +23,7 @@ from workloads.data.private.labels.table_names import (
     CSV_ENDINGS,
     ELAN_ENDING,
     EXPORT_NAMES,
+    advise_on_caption_name,
     find_table_split,
     has_label_name,
     select_dividing_tables,
@@ -34,6 +35,7 @@ from workloads.data.private.labels.video_tables import find_own_video
 from workloads.data.private.layouts import Entry
 from workloads.data.private.reading_options import ReadingOptions, advise_option
 from workloads.data.private.walk import LeftOut, Reason, get_ending, get_name, get_parent, remove_ending
+from workloads.data.tables import find_title
 
 _MAX_TABLES: Final = 64
 """Most files that are searched for labels, apart from those whose names promise some."""
@@ -90,6 +92,8 @@ def apply_tables(
         report.doubts = check_unread_labels([one for one in unread if one.named or not covered], entries)
         lost = (one for one in surveys if _is_lost(one, covered, divided))
         report.doubts += [f"{one.path} is not used: {one.problem}" for one in lost]
+        rare = (check_rare_labels(one, read[one.path]) for one in surveys if one.path in labelling)
+        report.doubts += filter(None, rare)
     if options.columns.get("start") != "" and options.rules >= ReadingRules.V0_6:
         report.time_doubts += _list_unread_times(surveys, divided)
     report.doubts = _shorten(report.doubts)
@@ -298,10 +302,22 @@ def _require_stated(surveys: Sequence[TableSurvey], read: Mapping[str, LabelTabl
             raise ConfigError(f"{survey.path}: {survey.problem}")
     for name, title in options.columns.items():
         if title and not any(name in table.titles for table in read.values()):
+            _refuse_unmatched_table(surveys, title)
             found = [f"; {one.path} has {', '.join(one.stream.titles[:20])}" for one in surveys if one.stream]
             raise ConfigError(
                 f"the option {name} names the column {title!r}, but no table of these examples has it: correct the "
                 f"option{''.join(found[:2])}"
+            )
+
+
+def _refuse_unmatched_table(surveys: Sequence[TableSurvey], title: str) -> None:
+    """A table with the stated column is not read if it names no example."""
+    for survey in surveys:
+        if survey.stream and not survey.named and find_title(survey.stream.titles, title) is not None:
+            raise ConfigError(
+                f"{survey.path} has the column {title!r}, but names no example of this folder: give it a column file, "
+                f"with names such as {min(survey.index.list_paths())!r}. If it has captions, also "
+                f"{advise_on_caption_name(survey.path)}"
             )
 
 

@@ -11,7 +11,7 @@ group, or that of the file without its ending. So its side in a listing stays wh
 worker corrects these sides for its run, see `held_out`.
 
 `walk` finds the files, `layouts` their splits and classes, `label_tables` what tables say of them, and `groups` their
-groups. The owner can state `reading_options`.
+groups. `published` reads the lists of UCF101 and HMDB51. The owner can state `reading_options`.
 """
 
 from __future__ import annotations
@@ -44,6 +44,7 @@ from workloads.data.private.labels.assignment import TableReport
 from workloads.data.private.labels.table_names import CSV_ENDINGS, is_split_table, is_table
 from workloads.data.private.layouts import Arrangement, Entry, apply_layout, recognise_layout
 from workloads.data.private.pairs import Pairing, find_pairs
+from workloads.data.private.published import ListReport, apply_published_lists
 from workloads.data.private.reading_options import (
     DEFAULT_FRAME_RATE,
     OPTIONS_FILE,
@@ -458,6 +459,7 @@ class _Reading:
     test_split: str = ""
     has_tracks: bool = False
     frames: dict[str, list[str]] = field(default_factory=dict)
+    lists: ListReport = field(default_factory=ListReport)
 
 
 def _read_examples(
@@ -484,8 +486,7 @@ def _read_examples(
     left_out.update(_explain_outside(files, arrangement.entries))
     reading = _Reading(arrangement, arrangement.entries, TableReport(), left_out)
     if layout.by_class:
-        reading.entries, reading.report = apply_tables(folder, tables, reading.entries, options)
-        left_out.update(reading.report.left_out)
+        _read_labels(folder, tables, reading, options)
     captions = _read_captions(folder, tree, reading, options) if layout.captioned else CaptionTable()
     if reading.report.names_folders and not as_frames:
         reading.entries = label_by_folders(arrangement.entries, reading.entries)
@@ -499,6 +500,13 @@ def _read_examples(
     if pairing:
         listing = _add_partners(listing, pairing.partners)
     return replace(listing, captions=captions, read_again=partial(read_tree, folder, tree, layout))
+
+
+def _read_labels(folder: Path, tables: Sequence[str], reading: _Reading, options: ReadingOptions) -> None:
+    reading.lists = apply_published_lists(folder, tables, reading.arrangement, options)
+    others = sorted(set(tables).difference(reading.lists.paths))
+    reading.entries, reading.report = apply_tables(folder, others, reading.arrangement.entries, options)
+    reading.left_out.update(reading.lists.left_out | reading.report.left_out)
 
 
 def _read_captions(folder: Path, tree: FolderTree, reading: _Reading, options: ReadingOptions) -> CaptionTable:
@@ -595,9 +603,9 @@ def _create_listing(reading: _Reading, options: ReadingOptions, sides: Mapping[s
         description="; ".join(description),
         examples=sorted(examples),
         entries={entry.path: entry for entry in reading.entries},
-        tables=list(reading.report.used),
+        tables=[*(path for path in reading.lists.paths if path not in reading.left_out), *reading.report.used],
         left_out=reading.left_out,
-        unused_rows=reading.report.unused_rows,
+        unused_rows=[*reading.lists.unused_rows, *reading.report.unused_rows],
         splits=splits,
         divided=bool(test_split),
         ungrouped_tracks=ungrouped,
@@ -623,7 +631,7 @@ def _describe_examples(reading: _Reading, options: ReadingOptions) -> list[str]:
     used = reading.report.used
     if used and not any(f"/{entry.label}/" in normalize_name(f"/{entry.path}") for entry in reading.entries):
         pattern = pattern.replace("CLASS/", "")
-    parts = [pattern, *list(used.values())[:_MAX_NAMES]]
+    parts = [pattern, *filter(None, [reading.lists.description]), *list(used.values())[:_MAX_NAMES]]
     if len(used) > _MAX_NAMES:
         parts.append(f"further tables: {len(used) - _MAX_NAMES}")
     if reading.frames:

@@ -25,7 +25,7 @@ _CHOICES: Final = {
     "layout": ("CLASS/FILE", "SPLIT/CLASS/FILE", "CLASS/SPLIT/FILE", "FILE", "SPLIT/FILE", PAIRS),
     "sessions": ("across-classes", "per-class"),
 }
-_KEYS: Final = (*_CHOICES, "tables", *_COLUMNS, "tracks", "frame_rate")
+_KEYS: Final = (*_CHOICES, "tables", *_COLUMNS, "tracks", "frame_rate", "fold")
 _MIN_FRAME_RATE, _MAX_FRAME_RATE = 0.001, 500
 
 
@@ -40,6 +40,7 @@ class ReadingOptions:
         sessions: whether sessions of one name in several classes are one group.
         tracks: whether files named TRACK_FRAME are a group for each track.
         frame_rate: frames per second, of folders of frames, and of tables that do not count a video's own frames.
+        fold: which of the official splits of UCF101 or HMDB51 is used; 0 for the first that the folder has.
         rules: the version of the rules. A run chooses it, not the owner.
     """
 
@@ -50,6 +51,7 @@ class ReadingOptions:
     tracks: bool | None = None
     frame_rate: float = 0.0
     rules: ReadingRules = NEWEST_RULES
+    fold: int = 0
 
     def select_rules(self, rules: ReadingRules) -> ReadingOptions:
         """The options under other rules, without those that these rules do not know."""
@@ -89,6 +91,7 @@ def load_options(folder: Path, tree: FolderTree, stated: Mapping[str, Any] | Non
         sessions=values.get("sessions", ""),
         tracks=values.get("tracks"),
         frame_rate=values.get("frame_rate", 0.0),
+        fold=values.get("fold", 0),
     )
 
 
@@ -126,7 +129,7 @@ def advise_option(key: str, value: Any) -> str:
 def _parse_value(key: str, text: str) -> Any:
     if key == "tables":
         return [path.strip('" ') for path in text.strip("[]").split(",") if path]
-    if key not in ("tracks", "frame_rate"):
+    if key not in ("tracks", "frame_rate", "fold"):
         return text
     try:
         return json.loads(text)
@@ -150,6 +153,9 @@ def _check_value(key: str, value: Any, where: str) -> None:
     elif key == "frame_rate":
         is_valid = type(value) in (int, float) and _MIN_FRAME_RATE <= value <= _MAX_FRAME_RATE
         expected = f"a number from {_MIN_FRAME_RATE} to {_MAX_FRAME_RATE}"
+    elif key == "fold":
+        is_valid = type(value) is int and value >= 1
+        expected = "a whole number from 1 on"
     else:
         raise ConfigError(f"{where}: there is no option {key!r}: use {', '.join(_KEYS)}")
     if not is_valid:

@@ -18,9 +18,17 @@ from neurofed.storage.files import convert_write_errors, write_atomically
 from workloads.data.captions import format_captions
 from workloads.data.clip_paths import ClipPath
 from workloads.data.private.caption_table import has_caption_table
+from workloads.data.private.class_names import describe_similar_classes
 from workloads.data.private.duplicates import find_equal_files, group_by
 from workloads.data.private.groups import advise_on_sessions
-from workloads.data.private.held_out import SIDES_FILE, balance_sides, format_sides, is_held_out, set_sides
+from workloads.data.private.held_out import (
+    SIDES_FILE,
+    balance_sides,
+    enlarge_held_out,
+    format_sides,
+    is_held_out,
+    set_sides,
+)
 from workloads.data.private.labels.json_exports import NEEDED_COLUMNS
 from workloads.data.private.labels.table_names import BINARY_ENDINGS, LABELS, has_label_name, is_table
 from workloads.data.private.labels.video_tables import has_time_ranges
@@ -93,6 +101,8 @@ def partition_folder(
         OSError: if the folder cannot be read.
     """
     listing = _read_listing(folder, stated)
+    if problem := describe_similar_classes(listing.classes):
+        raise ConfigError(f"{folder}: {problem}")
     captioned = bool(listing.captions.path)
     test_examples = listing.test_examples() if listing.divided else []
     examples = [
@@ -101,6 +111,7 @@ def partition_folder(
         if not (listing.divided and example.held_out)
     ]
     examples = balance_sides(examples, listing.settled)
+    examples = enlarge_held_out(examples, listing.settled, len(workers), gives_score=not listing.divided)
     groups = list(group_by(examples, lambda one: listing.entries[one.path].group or (one.label, one.unit)).values())
     if not groups:
         advice = ADVICE_WITHOUT_TRAINING if test_examples else "see `neurofed data check`"

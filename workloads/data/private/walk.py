@@ -42,6 +42,7 @@ class Reason(StrEnum):
     NO_PARTNER = "without a partner"
     PAIR_SIZE = "pairs of the wrong size"
     NO_LABEL = "without a label"
+    NOT_LISTED = "not in the lists"
     BESIDE_CLASSES = "beside the classes"
     UNUSED_FOLDER = "unused folders"
     UNUSED_TABLE = "unused tables"

@@ -19,26 +19,20 @@ The clips of a group were cut from one scene or video and look alike. The partit
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from pathlib import Path
 from typing import NamedTuple
 
 from neurofed.errors import ConfigError, DataError
-from neurofed.storage.text_files import read_lines
 from workloads.data.private.folders import format_file_names, list_files
 from workloads.data.private.walk import UNLABELLED_MARK
+from workloads.data.published_lists import HMDB_SUFFIX, UCF_NAME, match_lines, read_hmdb_list, read_ucf_list
 from workloads.data.videos import ENDINGS, find_video
 from workloads.notices import warn_once
 from workloads.own_data import may_be_data
 from workloads.settings import require
 
-_UCF = re.compile(r"v_.+_g(\d+)_c\d+")
-_HMDB = re.compile(r"_(?:f|h|l|u)_(?:cm|nm)_np\d_(?:ba|fr|le|ri)_(?:bad|goo|med)_\d+")
-
-_UCF_LINE = re.compile(r"((?:.*/)?v_.+_g\d+_c\d+(?:\.\w+)?)(?:[\s,;\"].*)?")
-_HMDB_LINE = re.compile(r"(.+?)[\s,;\"]+([012])")
 _OLYMPIC_LINE = re.compile("(.+)")
-"""What a line of each kind of list contains. Names of classes and files may have spaces."""
 
 
 class Clip(NamedTuple):
@@ -59,10 +53,11 @@ def list_ucf101(folder: Path, split: str, number: int) -> ClipList:
     """Clips of UCF101. Arguments and errors are those of `list_clips`."""
     root = _find_root(folder, "UCF-101")
     path = folder / "ucfTrainTestlist" / f"{split}list{number:02}.txt"
-    entries = _read_entries(path, _UCF_LINE, "CLASS/v_CLASS_gNN_cNN.avi")
+    entries = read_ucf_list(path)
     classes = _list_classes(root)
     return classes, [
-        _locate_clip(root / name, classes, parse_ucf_group(Path(name).stem), where) for where, (name,) in entries
+        _locate_clip(root / name, classes, parse_ucf_group(Path(name).stem), f"{path}, line {line}")
+        for line, name in entries
     ]
 
 
@@ -72,24 +67,24 @@ def list_ucf50(folder: Path, split: str, number: int) -> ClipList:
     classes = _list_classes(root)
     # Empty files stay in the list. They are left out when the clips are decoded.
     files = [path for name in classes for path in list_files(root / name, ENDINGS, empty=True)]
-    if strays := [path for path in files if not _UCF.fullmatch(path.stem)]:
+    if strays := [path for path in files if not UCF_NAME.fullmatch(path.stem)]:
         warn_once(
             f"{root}: left out {len(strays)} clips whose names are not v_CLASS_gNN_cNN: {format_file_names(strays)}"
         )
-    clips = [_locate_clip(path, classes, parse_ucf_group(path.stem)) for path in files if _UCF.fullmatch(path.stem)]
+    clips = [_locate_clip(path, classes, parse_ucf_group(path.stem)) for path in files if UCF_NAME.fullmatch(path.stem)]
     test_group = f"/g{number:02}"
     return classes, [clip for clip in clips if clip.group.endswith(test_group) == (split == "test")]
 
 
 def list_hmdb51(folder: Path, split: str, number: int) -> ClipList:
     """Clips of HMDB51. Arguments and errors are those of `list_clips`."""
-    flag = {"train": "1", "test": "2"}[split]
     classes = _list_classes(folder)
     found = []
     for name in classes:
         path = folder / "testTrainMulti_7030_splits" / f"{name}_test_split{number}.txt"
-        for where, (file, value) in _read_entries(path, _HMDB_LINE, "NAME.avi and 0, 1 or 2"):
-            if value == flag:
+        for line, file, listed_split in read_hmdb_list(path):
+            if listed_split == split:
+                where = f"{path}, line {line}"
                 found.append(_locate_clip(folder / name / file, classes, parse_hmdb_group(Path(file).stem), where))
     return classes, found
 
@@ -99,9 +94,9 @@ def list_olympic(folder: Path, split: str, _number: int) -> ClipList:
     classes = _list_classes(folder)
     found = []
     for name in classes:
-        for where, (file,) in _read_entries(
-            folder / "train_test_split" / split / f"{name}.txt", _OLYMPIC_LINE, "a name"
-        ):
+        path = folder / "train_test_split" / split / f"{name}.txt"
+        for line, (file,) in match_lines(path, _OLYMPIC_LINE, "a name"):
+            where = f"{path}, line {line}"
             stem = Path(file).stem
             found.append(_locate_clip(folder / name / f"{stem}.avi", classes, stem.rsplit("_", 2)[0], where))
     return classes, found
@@ -136,7 +131,7 @@ def list_clips(data: str, folder: Path, split: str, number: int) -> ClipList:
 
 def parse_ucf_group(stem: str) -> str:
     """Group CLASS/gNN of a clip named v_CLASS_gNN_cNN. The same number in another class is another group."""
-    matched = _UCF.fullmatch(stem)
+    matched = UCF_NAME.fullmatch(stem)
     if matched is None:
         raise DataError(f"{stem}: the file name does not have the form v_CLASS_gNN_cNN")
     return f"{stem[2 : matched.start(1) - 2]}/g{matched[1]}"
@@ -144,7 +139,7 @@ def parse_ucf_group(stem: str) -> str:
 
 def parse_hmdb_group(stem: str) -> str:
     """Group of a clip named FILM_CLASS_f_cm_np1_ba_med_0: FILM_CLASS. A clip with another name is its own group."""
-    return _HMDB.sub("", stem)
+    return HMDB_SUFFIX.sub("", stem)
 
 
 def _find_root(folder: Path, name: str) -> Path:
@@ -168,15 +163,3 @@ def _locate_clip(path: Path, classes: tuple[str, ...], group: str, where: str = 
     if name not in classes or ".." in path.parts:
         raise DataError(f"{where or path}: the clip is in {name!r}, not in the folder of a class")
     return Clip(find_video(path.parent, path.name) or path, classes.index(name), group)
-
-
-def _read_entries(path: Path, pattern: re.Pattern[str], expected: str) -> Iterator[tuple[str, tuple[str, ...]]]:
-    """Match each line of a list with a pattern. Returns the place (file and line number) and the matched parts.
-
-    A path may be written with backslashes.
-    """
-    for number, line in read_lines(path, "the data set's list of clips (see setting 'folder')"):
-        where = f"{path}, line {number}"
-        if (found := pattern.fullmatch(line.replace("\\", "/"))) is None:
-            raise DataError(f"{where}: expected {expected}, got {line!r}")
-        yield where, found.groups()

@@ -107,6 +107,9 @@ def test_a_model_that_does_not_know_its_clips_says_what_it_assumes(caplog: pytes
     (line,) = run("predict", "still.avi", "--top", "1").stdout.splitlines()
     assert line.startswith("still.avi 0:00.0-0:32.0: ")
     assert "so windows last 10 s" in caplog.text
+    film(Path("three.avi"), np.zeros((200, 16, 16), np.uint8))
+    assert "with --window SECONDS" in run("predict", "three.avi").stderr
+    assert "warning" not in run("predict", "three.avi", "--window", "inf").stderr
 
 
 @pytest.mark.slow

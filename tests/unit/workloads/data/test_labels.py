@@ -65,7 +65,7 @@ def test_a_table_with_other_titles_is_refused_until_its_column_is_named(tmp_path
         ("annotations.xml", format_pets("<a>", '<image name="{name}.png"/>'), "save it as CSV"),
         ("labels.csv", format_pets("file,label", "{name}.jpg,{pet}"), "with other endings"),
         ("labels.xlsx", "PK", "save it as CSV"),
-        ("list.txt", format_pets("", "{name}.png {pet}"), "first row with the titles"),
+        ("list.txt", format_pets("", "{name}.png {pet}"), "first row with a title for each column"),
         ("labels.csv", format_pets("file,label", "{name}.png,é{pet}").encode("cp1252"), "line 2: .*as UTF-8"),
         ("_classes.csv", format_pets("filename,cat,dog", "{name}.png,0.5,1"), "line 2: expected 0 or 1"),
         ("metadata.jsonl", format_pets("{", '{{"file_name": "{name}.png"}}'), "line 1: expected a JSON object"),

@@ -121,7 +121,7 @@ def test_activity_net_names_videos_without_their_prefix(tmp_path):
         ({"x.csv": "file,start,end,label\na,1,20,fall"}, "line 2: it ends at 20 s, but a.mp4 lasts 10.0 s"),
         ({"x.csv": "file,start,end,label\na,1.05,1.12,fall"}, "is 1:05 or 65"),
         ({"x.csv": "file,start_frame,end_frame,fps,label\na,1,20,30,fall"}, "at 30 a second, but a.mp4 has 10"),
-        ({"x.json": export(("l", timeline(11, 25, "fall")))}, "frameRate of its project.*frame_rate = 10"),
+        ({"x.json": export(("l", timeline(11, 25, "fall")))}, "frameRate of the tag.*frame_rate = 24"),
     ],
 )
 def test_doubtful_times_are_named(tmp_path, tables, warning):

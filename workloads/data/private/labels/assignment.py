@@ -13,7 +13,12 @@ from workloads.data.private.class_names import create_class_matcher
 from workloads.data.private.labels.file_index import find_cut_range
 from workloads.data.private.labels.rows import LabelRow, LabelTable
 from workloads.data.private.labels.survey import TableSurvey
-from workloads.data.private.labels.table_names import LABELS, find_table_split
+from workloads.data.private.labels.table_names import (
+    advise_on_caption_name,
+    find_table_split,
+    is_sentence,
+    select_first_fold,
+)
 from workloads.data.private.layouts import Entry, create_ambiguity_error
 from workloads.data.private.reading_options import ReadingOptions, advise_option
 from workloads.data.private.split_names import TRAIN, are_storage_folders, is_container, unify_split
@@ -111,8 +116,10 @@ def assign_rows(
     if options.rules >= ReadingRules.V0_5 and len(conflicts) > sum(bool(entry.label) for entry in assigned):
         path, (_, detail) = next(iter(conflicts.items()))
         advice = "give each example one class, split and group"
-        if len(useful) > 1:
-            advice += f", or to read only some tables, {advise_option('tables', [min(useful)])}"
+        if useful and len(fold := select_first_fold(useful)) < len(useful):
+            advice += f", or to read only some tables, {advise_option('tables', fold)}"
+        elif 2 * sum(is_sentence(match.row.label) for match in matches) > len(matches):
+            advice += f", or if the table has captions, {advise_on_caption_name(matches[0].table.path)}"
         if report.time_doubts:
             advice = report.time_doubts[0]
         raise ConfigError(f"for {len(conflicts)} examples such as {path}, {detail}; {advice}")
@@ -172,8 +179,8 @@ def _replaces_folders(matches: Sequence[Match], entries: Sequence[Entry], classe
     raise create_ambiguity_error(
         f"the classes are the folders, such as {first.entry.label!r}",
         f"they are the labels in {first.table.path}, such as {first.row.label!r}",
-        f"for the first, {advise_option('label', '')}; for the second, name the table {LABELS}, "
-        f"or {advise_option('tables', sorted({match.table.path for match in matches}))}",
+        f"for the first, {advise_option('label', '')}; for the second, "
+        f"{advise_option('tables', sorted({match.table.path for match in matches}))}",
     )
 
 

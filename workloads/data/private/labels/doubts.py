@@ -6,14 +6,17 @@ from collections.abc import Sequence
 from typing import Final
 
 from neurofed.errors import ConfigError
+from workloads.data.private.labels.rows import LabelTable
 from workloads.data.private.labels.survey import TableSurvey, find_label_columns
-from workloads.data.private.labels.table_names import BINARY_ENDINGS
+from workloads.data.private.labels.table_names import BINARY_ENDINGS, advise_on_caption_name, is_sentence
 from workloads.data.private.layouts import Entry
 from workloads.data.private.reading_options import advise_option
 from workloads.data.private.split_names import TRAIN, are_storage_folders
 from workloads.data.private.walk import get_ending
+from workloads.data.tables import TableStream
 
 _MAX_TITLES: Final = 8
+_MIN_COMPARED_ROWS: Final = 8
 
 
 def check_unread_labels(surveys: Sequence[TableSurvey], entries: Sequence[Entry]) -> list[str]:
@@ -31,6 +34,8 @@ def check_unread_labels(surveys: Sequence[TableSurvey], entries: Sequence[Entry]
     if 2 * len(concerned) <= len(training):
         return [f"{survey.path} seems to have labels, but {advice}" for survey, advice in doubts if survey.is_explicit]
     survey, advice = max(doubts, key=lambda doubt: len(doubt[0].named))
+    if sum(bool(one.stream and not one.stream.titles and one.named) for one in surveys) > 1:
+        advice += ". All tables are joined, so if they are splits, name them train, val and test, with their endings"
     text = f"{survey.path} seems to have labels, but {advice}. To read no table, {advise_option('tables', [])}"
     is_split_list = survey.divides and survey.stream and survey.cells
     is_broken = survey.problem and (survey.positions.keys() & {"split", "group", "start"} or is_split_list)
@@ -49,7 +54,31 @@ def _advise(survey: TableSurvey) -> str:
     if not (positions := find_label_columns(survey, survey.stream)):
         return ""
     if not survey.stream.titles:
-        return "its columns have no known titles: give it a first row with the titles file and label"
-    titles = [survey.stream.titles[at] for at in positions[:_MAX_TITLES]]
+        return (
+            "its columns have no known titles: give it a first row with a title for each column, with file for column "
+            f"{survey.positions['file'] + 1}, and label for the classes, such as column {positions[0] + 1}"
+        )
+    advice = f"no column has the title 'label': {_advise_on_columns(survey.stream, positions)}"
+    if is_sentence(next(survey.stream.iter_records()).get(positions[0])):
+        advice += f". If that column has captions, also {advise_on_caption_name(survey.path)}"
+    return advice
+
+
+def check_rare_labels(survey: TableSurvey, table: LabelTable) -> str:
+    """A warning if the labels hardly repeat, while another column does: `template` in Something-Something."""
+    labels = {row.label for row in table.rows} - {""}
+    is_rare = len(table.rows) >= _MIN_COMPARED_ROWS and 2 * len(labels) > len(table.rows)
+    if survey.stream is None or not survey.stream.titles or survey.is_elan or not is_rare:
+        return ""
+    if not (positions := find_label_columns(survey, survey.stream)):
+        return ""
+    return (
+        f"{survey.path} has {len(labels)} classes in {len(table.rows)} rows, so another column may have the classes: "
+        f"{_advise_on_columns(survey.stream, positions)}"
+    )
+
+
+def _advise_on_columns(stream: TableStream, positions: Sequence[int]) -> str:
+    titles = [stream.titles[at] for at in positions[:_MAX_TITLES]]
     others = f" (or {', '.join(map(repr, titles[1:]))})" if titles[1:] else ""
-    return f"no column has the title 'label': if it is {titles[0]!r}{others}, {advise_option('label', titles[0])}"
+    return f"if it is {titles[0]!r}{others}, {advise_option('label', titles[0])}"

@@ -35,6 +35,7 @@ _RATE_TOLERANCE: Final = 2e-4
 """29.97 stands for 30000/1001 and 23.98 for 24000/1001, but 30 is another rate."""
 _MIN_USUAL_RANGE_S: Final = 0.25
 _SLOW_S: Final = 5.0
+_LABEL_STUDIO_RATE: Final = 24
 
 
 class _ImpossibleRangeError(Exception):
@@ -136,14 +137,17 @@ class RangeFitter:
         stated_rate = self._options.frame_rate or match.row.frame_rate
         if clock is None:
             if not stated_rate:
-                advice = f"replace it, or for 30 frames a second, {advise_option('frame_rate', 30)}"
+                usual = _LABEL_STUDIO_RATE if self._unit == Unit.TIMELINE_FRAMES else 30
+                advice = f"replace it, or for {usual} frames a second, {advise_option('frame_rate', usual)}"
                 raise _ImpossibleRangeError(f"the frames of {video} cannot be counted: {advice}")
             return _divide(frames, stated_rate)
         if self._unit == Unit.TIMELINE_FRAMES:
             if not stated_rate:
                 text = (
-                    f"Label Studio counts frames at the frameRate of its project, and that of {video} is assumed: "
-                    f"to confirm or correct it, {advise_option('frame_rate', round(clock.frame_rate, 3))}"
+                    f"the times assume the rate of {video}, but Label Studio counts frames at the frameRate of the tag "
+                    f"<Video> in the project's labeling interface. That is 25 in its template, and "
+                    f"{_LABEL_STUDIO_RATE} if the tag has none: for {_LABEL_STUDIO_RATE}, "
+                    f"{advise_option('frame_rate', _LABEL_STUDIO_RATE)}"
                 )
                 self._add_doubt("rate", match, text)
             return _divide(frames, stated_rate or clock.frame_rate)

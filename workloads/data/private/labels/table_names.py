@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Collection
 from typing import Final
 
@@ -20,6 +21,8 @@ BINARY_ENDINGS: Final = (".xlsx", ".xls", ".ods", ".parquet", ".mat")
 _LABEL_WORDS: Final = frozenset({"label", "labels", "gt", "ground", "truth", "groundtruth", "annotations"})
 _OTHER_WORDS: Final = frozenset({"submission", "prediction", "predictions", "captions"})
 """A table with such a word in its name has the columns of labels, but no true ones."""
+_LETTERS: Final = re.compile("[A-Za-z]+")
+_MIN_SENTENCE_WORDS: Final = 4
 
 
 def is_table(path: str) -> bool:
@@ -41,6 +44,26 @@ def select_dividing_tables(paths: Collection[str]) -> set[str]:
     """The tables whose names surely give a split: `test.csv`, or `pets_test.csv` beside `pets_train.csv`."""
     paired = match_splits(map(_get_stem, paths))
     return {path for path in paths if _get_stem(path) in paired or (has_label_name(path) and find_table_split(path))}
+
+
+def select_first_fold(paths: Collection[str]) -> list[str]:
+    """The first table, with those whose names differ only in a split: `fold1_test.csv` and `fold1_train.csv`."""
+
+    def remove_split(path: str) -> str:
+        return _LETTERS.sub(lambda word: "" if parse_split(word[0])[0] else word[0], path)
+
+    return sorted(path for path in paths if remove_split(path) == remove_split(min(paths)))
+
+
+def advise_on_caption_name(path: str) -> str:
+    """How a table becomes that of the captions. Its ending says how it is parsed, and so stays."""
+    name = f"captions{get_ending(path).replace('.ndjson', '.jsonl')}"
+    return f"{'move it to the top of the folder as' if '/' in path else 'rename it to'} {name}"
+
+
+def is_sentence(label: str) -> bool:
+    """Whether a label is so long that it may be a caption."""
+    return len(label.split()) >= _MIN_SENTENCE_WORDS
 
 
 def is_split_table(path: str) -> bool:

@@ -11,7 +11,7 @@ from typing import Final
 from neurofed.errors import DataError
 from workloads.data.private.labels.columns import is_technical, list_other_columns
 from workloads.data.private.labels.time_columns import TIME, find_time_role
-from workloads.data.private.reading_options import advise_option
+from workloads.data.private.reading_options import advise_option, format_options
 from workloads.data.private.split_names import split_into_words
 from workloads.data.tables import FILE, Record, TableStream, match_titles
 
@@ -38,7 +38,7 @@ def describe_unread_times(table: str, stream: TableStream, positions: Mapping[st
     advice = "give it a first row with titles such as file,start,end,label"
     if stream.titles and len(found) > 1:
         start, end = (stream.titles[at] for at in found[:2])
-        advice = f'if they are ranges, {advise_option("start", start)}, and `end = "{end}"`'
+        advice = f"if they are ranges, {advise_option('start', start)}, and `{format_options({'end': end})}`"
     elif stream.titles:
         advice = "if they are ranges, give it the columns start and end"
     return (
