@@ -312,7 +312,7 @@ def _render_chip_costs(report: JsonObject) -> str:
         }
         for name, dense in _sort_engines(ops["dense"])
     }
-    energy = {_format_engine_name(name): dict(parts) for name, parts in _sort_engines(final["energy_by_part"])}
+    energy = _split_energy(final["energy_by_part"])
     by_size = sorted(final["dram_by_class"].items(), key=lambda item: -item[1])
     dram = {name.replace("_", " "): {"": value} for name, value in by_size}
     cycles = {_format_engine_name(name): {"": value} for name, value in _sort_engines(final["cycles_by_engine"])}
@@ -328,6 +328,14 @@ def _render_chip_costs(report: JsonObject) -> str:
     )
     remark = f'<div class="sheet"><p>{escape(text)}</p></div>' if (text := final.get("cost_remark")) else ""
     return render_section("Cost on the chips", about, filter(None, figures), remark)
+
+
+def _split_energy(by_engine: Mapping[str, Mapping[str, float]]) -> dict[str, dict[str, float]]:
+    """As on the dashboard, the DRAM of the training is a part of its own."""
+    engines = {name: dict(parts) for name, parts in _sort_engines(by_engine)}
+    dram_j = sum(parts.pop("dram", 0.0) for name, parts in engines.items() if name != "backbone")
+    rows = {_format_engine_name(name): parts for name, parts in engines.items()}
+    return {**rows, "DRAM": {"dram": dram_j}} if dram_j else rows
 
 
 def _render_example_energy(report: JsonObject) -> str:

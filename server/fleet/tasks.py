@@ -191,12 +191,20 @@ def _start_upload(fleet: FleetEvents, worker: Worker, stream: WorkStream, frame:
     stream.await_blob(arrived_bytes, result.content.blob.size_bytes)
 
 
+def _update_last_error(worker: Worker, task: fleet_pb2.Task, error: str) -> None:
+    """The error of a task names its run, and ends when the worker has trained in another run."""
+    prefix = f"in run {task.run_id}: " if task.run_id else ""
+    if error:
+        worker.note_error(prefix + error)
+    elif task.kind == "train" and worker.last_error.startswith("in run ") and not worker.last_error.startswith(prefix):
+        worker.last_error = ""
+
+
 def finish_task(worker: Worker, outcome: TaskOutcome) -> None:
     """End a worker's task: send the worker a verdict, and deliver the outcome to the caller of `assign`."""
     assignment, worker.assignment = worker.assignment, None
     worker.uploads.drop()
-    if outcome.error:
-        worker.note_error(outcome.error)
+    _update_last_error(worker, assignment.task if assignment else fleet_pb2.Task(), outcome.error)
     if worker.stream:
         worker.stream.send_verdict(outcome.task_id, accepted=not outcome.rejected, reason=outcome.error)
     if assignment:

@@ -107,6 +107,14 @@ class RunStore:
                     (position,) = self._database.execute(_UPSERT, _column_values(entry, log_bytes)).fetchone()
             self._rows[entry.run_id] = IndexRow(position, entry, log_bytes)
 
+    def remove(self, run_id: str) -> None:
+        """Take a run off the list."""
+        with self._lock:
+            del self._rows[run_id]
+            if self._database:
+                with self._logging_errors():
+                    self._database.execute("DELETE FROM runs WHERE run_id = ?", (run_id,))
+
     def close(self) -> None:
         """Close the index."""
         with self._lock:
@@ -120,10 +128,7 @@ class RunStore:
         logs = {path.parent.name: path for path in self._folder.glob(f"*/{EVENTS_FILE}")}
         for run_id in set(self._rows) - set(logs):
             _LOG.warning("run %s is no longer listed, because its folder is missing in %s", run_id, self._folder)
-            del self._rows[run_id]
-            if self._database:
-                with self._logging_errors():
-                    self._database.execute("DELETE FROM runs WHERE run_id = ?", (run_id,))
+            self.remove(run_id)
         found = []
         for run_id, path in logs.items():
             known = self._rows.get(run_id)

@@ -208,6 +208,20 @@ class ModelsInUse:
                 raise RunNotFoundError(f"no model is pinned for {name!r} (pinned: {pinned}); see `neurofed use`")
             self._change(data, replace(self._choices[data], pinned=None))
 
+    def forget(self, run_id: str) -> None:
+        """Let the boards follow another run in place of one that has been deleted. It must have no pin."""
+        with self._lock:
+            for data, choice in list(self._choices.items()):
+                runs = tuple(name for name in choice.runs if name != run_id)
+                if choice.followed.run_id != run_id:
+                    self._choices[data] = replace(choice, runs=runs)
+                elif choice.pinned:
+                    self._choices[data] = DataChoice(choice.pinned, False, pinned=choice.pinned, runs=runs)
+                else:
+                    del self._choices[data]
+                    self._choose_from_runs()
+            self._save_or_warn()
+
     def _takes_over(self, run: Snapshot, last_round: int, choice: DataChoice) -> bool:
         """Whether a run replaces the one that the boards follow."""
         if not _is_ready(run.spec, last_round):
@@ -271,7 +285,7 @@ class ModelsInUse:
                 run = fold_beginning(self._folder / entry.run_id / EVENTS_FILE)
             except NeuroFedError:  # the list of runs has logged the reason
                 continue
-            if entry.round or run.HasField("hand_over"):
+            if run.spec.data not in self._choices and (entry.round or run.HasField("hand_over")):
                 is_ready = _is_ready(run.spec, entry.round)
                 rank = is_ready and is_standing(run.spec) and not is_over(entry.state), is_ready
                 ranked.setdefault(run.spec.data, []).append((rank, run))

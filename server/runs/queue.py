@@ -25,9 +25,11 @@ from neurofed.errors import (
     StoppedError,
 )
 from neurofed.events.log import read_events
+from neurofed.events.preparation import join_names
 from neurofed.events.summary import is_over, one_line, run_state_name
 from neurofed.options import spec
 from neurofed.options.compatibility import RunSetup
+from neurofed.options.model_choice import split_model_choice
 from neurofed.options.standing import format_wait_condition
 from neurofed.revision import commit, version
 from neurofed.storage.folders import reserve_run_id
@@ -39,6 +41,7 @@ from server.models.initial import check_initial, store_model_file
 from server.models.versions import choose_version
 from server.runs import validation
 from server.runs.announcements import list_announcements
+from server.runs.deletion import empty_trash, list_predicting, move_to_trash
 from server.runs.health import StandingRunHealth
 from server.runs.index import RunStore, make_entry
 from server.runs.model_distribution import ModelDistributor
@@ -204,6 +207,31 @@ class RunManager:
             elif not run.log.closed:
                 self._finish_untrained(run)
 
+    def delete(self, run_id: str) -> None:
+        """Delete a run that has ended, with its models and its report.
+
+        Raises:
+            RunNotFoundError: if there is no such run.
+            RunStateError: if it has not ended, or boards or other runs need its model.
+            StorageError: if its folder cannot be moved.
+        """
+        with self._read_locks[run_id], self._changed:
+            entry = next((entry for entry in self.entries() if entry.run_id == run_id), None)
+            if entry is None:
+                raise RunNotFoundError(f"no run named {run_id!r}; see `neurofed runs`")
+            if not is_over(entry.state):
+                raise RunStateError(f"run {run_id!r} has not ended: stop it first")
+            # A run that has just ended still writes its report.
+            if not self._changed.wait_for(lambda: not self._training or self._training.run_id != run_id, _POLL_S):
+                raise RunStateError(f"run {run_id!r} still writes its report: try again")
+            self._require_unused(run_id)
+            move_to_trash(self._folder / run_id)
+            self._runs.pop(run_id, None)
+            self._store.remove(run_id)
+            self._in_use.forget(run_id)
+        _LOG.info("run %s is deleted", run_id)
+        empty_trash(self._folder)
+
     def use_model(self, run_id: str, model_round: int) -> None:
         """Let a run continue from a stored model, and let the boards follow this run.
 
@@ -238,12 +266,13 @@ class RunManager:
             RunNotFoundError: if there is no such run.
             StorageError: if the choice cannot be written to the disk.
         """
-        run = self.get(run_id).recent_snapshot
-        self._require_folder(run_id)
-        if pinned_round is None:
-            self._in_use.follow(run)
-        else:
-            self._in_use.pin(run, pinned_round)
+        with self._read_locks[run_id]:  # so that it is not deleted meanwhile
+            run = self.get(run_id).recent_snapshot
+            self._require_folder(run_id)
+            if pinned_round is None:
+                self._in_use.follow(run)
+            else:
+                self._in_use.pin(run, pinned_round)
         with self._changed:
             self._changed.notify_all()
 
@@ -339,6 +368,19 @@ class RunManager:
         run.log.subscribe(index)
         run.take_over()
         return run
+
+    def _require_unused(self, run_id: str) -> None:
+        for model in self._in_use.entries():
+            if model.pinned and model.run_id == run_id:
+                raise RunStateError(f"the model of run {run_id!r} is pinned for the boards: choose another one first")
+            if model.followed_run_id == run_id and (names := list_predicting(self._fleet.workers(), model.data)):
+                raise RunStateError(
+                    f"{join_names(names)} may predict with the model of run {run_id!r}: choose another model for the "
+                    "boards first, or forget those that are gone"
+                )
+        for run in self._runs.values():
+            if not run.finished and split_model_choice(run.recent_snapshot.spec.initial)[0] == run_id:
+                raise RunStateError(f"run {run.run_id!r} starts from the model of run {run_id!r}: let it end first")
 
     def _require_folder(self, run_id: str) -> None:
         if not (self._folder / run_id / EVENTS_FILE).exists():

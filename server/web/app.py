@@ -45,7 +45,8 @@ from server.web.json_views import classes_view, draw_step_view
 from server.web.live_run import Feed, StreamPosition
 from server.web.live_runs import Feeds
 from server.web.prometheus import exposition
-from server.web.submission import Estimator, find_similar_run, list_choices, list_workloads, read_spec
+from server.web.run_settings import describe_submission, list_preset_settings
+from server.web.submission import Estimator, find_similar_run, list_choices, list_parts, list_workloads, read_spec
 from server.web.uploads import UploadPredictor
 
 STATIC: Final = Path(__file__).with_name("static")
@@ -76,9 +77,11 @@ def build_app(
         Route("/api/runs", handlers.list_runs),
         Route("/api/runs", handlers.submit, methods=["POST"]),
         Route("/api/workloads", handlers.list_workloads),
+        Route("/api/workloads/{workload}/{preset}", handlers.list_settings),
         Route("/api/announcements", handlers.list_announcements, methods=["POST"]),
         Route("/api/estimate", handlers.estimate, methods=["POST"]),
         Route("/api/runs/{run_id}/snapshot", handlers.snapshot),
+        Route("/api/runs/{run_id}/submission", handlers.submission),
         Route("/api/runs/{run_id}/events", handlers.events),
         Route("/api/runs/{run_id}/samples/{name}", handlers.sample),
         Route("/api/runs/{run_id}/classes", handlers.classes),
@@ -88,6 +91,7 @@ def build_app(
         Route("/api/runs/{run_id}/models", handlers.list_models),
         Route("/api/runs/{run_id}/use", handlers.choose_model, methods=["POST"]),
         Route("/api/runs/{run_id}/predict", handlers.predict, methods=["POST"]),
+        Route("/api/runs/{run_id}/delete", handlers.delete, methods=["POST"]),
         Route("/api/models/unpin", handlers.unpin_model, methods=["POST"]),
         Route("/api/runs/{run_id}/{action:str}", handlers.control, methods=["POST"]),
         Route("/api/workers", handlers.list_workers),
@@ -166,7 +170,22 @@ class _Handlers:
         """The workloads that a run can train, and those that suit the workers' data."""
         workloads = await asyncio.to_thread(list_workloads)
         boards = self._fleet.entries()
-        return JSONResponse({"workloads": workloads, "choices": list_choices(list_offers(boards), boards)})
+        choices = list_choices(list_offers(boards), boards)
+        return JSONResponse({"workloads": workloads, "choices": choices, "parts": await asyncio.to_thread(list_parts)})
+
+    async def list_settings(self, request: Request) -> Response:
+        """The settings of a preset."""
+        return JSONResponse({"settings": await asyncio.to_thread(list_preset_settings, **request.path_params)})
+
+    async def submission(self, request: Request) -> Response:
+        """The options and settings that a run was submitted with."""
+        feed = await self._feeds.get(request.path_params["run_id"])
+        return JSONResponse(await asyncio.to_thread(describe_submission, feed.run.folder))
+
+    async def delete(self, request: Request) -> Response:
+        """Delete a run that has ended."""
+        await asyncio.to_thread(self._runs.delete, request.path_params["run_id"])
+        return JSONResponse({"done": True})
 
     async def estimate(self, request: Request) -> Response:
         """The modelled cost of a run before it starts."""

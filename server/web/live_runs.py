@@ -91,5 +91,7 @@ class Feeds:
 
 
 def _is_stale(feed: Feed, entry: RunEntry) -> bool:
-    """Whether a run was continued after its feed had ended."""
+    """Whether a run was continued after its feed had ended, or was deleted and its name used again."""
+    if feed.ended and feed.snapshot.started_unix_s != entry.started_unix_s:
+        return True
     return feed.ended and (feed.snapshot.state != entry.state or not is_over(entry.state))

@@ -6,13 +6,14 @@ import asyncio
 import json
 import os
 import sys
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
 
 from google.protobuf.json_format import ParseDict, ParseError
 
+from neuro_engine.chip import available
 from neurofed.errors import ConfigError, NeuroFedError, RunStateError
 from neurofed.events.summary import is_over
 from neurofed.options import spec
@@ -35,6 +36,8 @@ _MAX_REPORTS: Final = 5
 def read_spec(body: bytes, offers: Sequence[DataOffer] = (), boards: Sequence[WorkerEntry] = ()) -> RunSpec:
     """A run's specification from JSON with fields of `RunSpec`. The others have the defaults of `neurofed submit`.
 
+    The further key `set` has a list of `KIND.KEY=VALUE`, as `--set` takes them.
+
     Args:
         body: the JSON text.
         offers: the workers' private data. They decide the workload of a run that names only its data.
@@ -47,9 +50,11 @@ def read_spec(body: bytes, offers: Sequence[DataOffer] = (), boards: Sequence[Wo
         fields = json.loads(body)
         if not isinstance(fields, dict):
             raise TypeError(type(fields).__name__)
+        settings = spec.parse_settings(_require_list(fields.pop("set", [])))
         run = ParseDict(fields, spec.default_spec())
     except (ValueError, RecursionError, AttributeError, TypeError, ParseError) as error:
         raise ConfigError(f"the request is not a JSON object with fields of RunSpec: {error}") from None
+    _add_settings(run, settings)
     if run.data and "workload" not in fields and not takes_private_data(run.workload, run.preset):
         choice = choose_workload(run.data, offers, run.settings, boards)
         run.workload = choice.workload
@@ -63,6 +68,27 @@ def read_spec(body: bytes, offers: Sequence[DataOffer] = (), boards: Sequence[Wo
         registry.set_default_codecs(run)
     spec.validate(run)
     return run
+
+
+def _require_list(value: Any) -> list[Any]:
+    if not isinstance(value, list):
+        raise TypeError("set is not a list")
+    return value
+
+
+def _add_settings(run: RunSpec, settings: Mapping[str, str]) -> None:
+    for field, values in spec.settings_by_field(settings).items():
+        if twice := values.keys() & getattr(run, field).keys():
+            raise ConfigError(f"the setting {min(twice)} is given twice: remove one")
+        try:
+            getattr(run, field).update(values)
+        except ValueError:  # JSON may have half of a surrogate pair
+            raise ConfigError(f"the settings {values!a} are not UTF-8 text: correct them") from None
+
+
+def list_parts() -> dict[str, list[str]]:
+    """The chips, strategies and codecs that a run can name."""
+    return {"chip": list(available()), **{kind: spec.CHOICES[kind].known() for kind in ("strategy", "codec")}}
 
 
 def list_workloads() -> list[JsonObject]:

@@ -78,7 +78,7 @@ def test_a_run_as_it_goes_on(look: Look, federation: LocalFleet, client: Aggrega
     assert page.locator("#energy").is_hidden()
     page.get_by_text("The chips in detail").click()
     page.locator("#layers tbody tr").nth(1).wait_for()
-    assert page.locator("#energy tr").count() == 4  # FP, BP, WG, UPDATE
+    assert page.locator("#energy tr").count() == 5  # FP, BP, WG, update, DRAM
     sample = page.locator("#samples img").first
     wait_until(page, lambda: sample.evaluate("image => image.complete && image.naturalWidth > 0"), "a sample")
     for width in (390, 1280):
@@ -183,7 +183,7 @@ def test_a_board_is_added(look: Look, federation: LocalFleet, pictures: Path) ->
     page.get_by_text(f"neurofed worker join {federation.address} --name attic").wait_for()
     page.get_by_role("status").filter(has_text="Boards cannot reach this aggregator yet").wait_for()
     page.get_by_label("Folder with its data").fill("/srv/attic")
-    page.get_by_text("More options").click()
+    page.locator("#invite-more summary").click()
     page.get_by_label("Port for predictions").fill("8070")
     page.get_by_label("It reads").select_option("video")
     page.get_by_role("button", name="Make the invitation").click()

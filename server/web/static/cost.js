@@ -1,13 +1,12 @@
 // Costs: energy by engine and component, DRAM traffic, firing rates, model traffic.
 
 import { Chart } from "./charts.js";
+import { ENERGY_PARTS, regroup } from "./energy.js";
 import { at, h, redraw, spark } from "./shared/dom.js";
 import { bytes, joules, percent } from "./shared/format.js";
 import { byFirst, summed } from "./state.js";
 import { inRound, wholeRun } from "./totals.js";
 
-const ENGINES = [["fp", "forward"], ["bp", "backward"], ["wg", "weight gradient"], ["update", "update"]];
-const BACKBONE = ["backbone", "features"];
 const NO_COSTS = "No data yet. It comes with the first update, if the run counts operations (--trace).";
 const sum = (parts) => Object.values(parts).reduce((a, b) => a + b, 0);
 const by = (parts) => Object.entries(parts).sort((a, b) => b[1] - a[1]);
@@ -24,7 +23,7 @@ function makeCharts(parts) {
   charts.parts = parts.length;
   charts.energy = new Chart(at("chart-energy"), {
     about: "Energy of each round by engine", zero: true, stacked: true, shown: joules, empty: NO_COSTS,
-    series: parts.map(([, label], i) => ({ label, colour: `c${i}`, kind: "bars" })),
+    series: parts.map(({ label, colour }) => ({ label, colour, kind: "bars" })),
   });
   charts.bytes ??= new Chart(at("chart-bytes"), {
     about: "Bytes of models in each round", zero: true, stacked: true, shown: bytes,
@@ -33,12 +32,12 @@ function makeCharts(parts) {
 }
 
 export function drawCosts(state) {
-  const rounds = state.list, numbers = rounds.map((round) => round.round), engines = rounds.map((round) => byFirst(round.energy_by_part));
-  const parts = engines.some((round) => round.backbone) ? [...ENGINES, BACKBONE] : ENGINES;
+  const rounds = state.list, numbers = rounds.map((round) => round.round), engines = rounds.map((round) => byFirst(regroup(round.energy_by_part)));
+  const parts = ENERGY_PARTS.filter(({ key }) => key !== "backbone" || engines.some((round) => round.backbone));
   if (charts.parts !== parts.length) makeCharts(parts);
-  charts.energy.show(numbers, parts.map(([key]) => engines.map((round) => round[key] ?? null)));
+  charts.energy.show(numbers, parts.map(({ key }) => engines.map((round) => round[key] ?? null)));
   charts.bytes.show(numbers, ["bytes_up", "bytes_down"].map((name) => rounds.map((round) => round[name])));
-  const energy = summed(rounds, "energy_by_part"), dram = summed(rounds, "dram_by_class");
+  const energy = regroup(summed(rounds, "energy_by_part")), dram = summed(rounds, "dram_by_class");
   const { figures } = state.run, whole = wholeRun(state);
   redraw(at("energy"), [energy, figures.energy_j, figures.cost_remark, whole], () => energySplit(energy, figures, whole));
   redraw(at("dram"), [dram, figures.dram_bytes, whole], () => dramClasses(dram, figures.dram_bytes, whole));
@@ -58,7 +57,7 @@ function energySplit(parts, { energy_j: energy, cost_remark: remark }, whole) {
   }
   const order = by(components).map(([name]) => name), totals = byFirst(parts), most = Math.max(...Object.values(totals));
   const tone = (name) => `c${order.indexOf(name) % 8}`;
-  const rows = [BACKBONE, ...ENGINES].filter(([key]) => key in totals).map(([key, label]) => {
+  const rows = ENERGY_PARTS.filter(({ key }) => key in totals).map(({ key, label }) => {
     const pieces = order.filter((name) => parts[`${key}/${name}`] > 0).map((name) => {
       const value = parts[`${key}/${name}`], piece = h("i", { class: tone(name), title: `${label} ${name}: ${joules(value)}` });
       piece.style.flexGrow = value / totals[key];

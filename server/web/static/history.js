@@ -3,28 +3,35 @@
 import { ofRun } from "./api.js";
 import { get } from "./shared/requests.js";
 import { Chart } from "./charts.js";
+import { ENERGY_PARTS, splitEnergy } from "./energy.js";
+import { listDifferences } from "./settings.js";
 import { at, h, redraw, text } from "./shared/dom.js";
 import { amount, bytes, day, duration, joules, MISSING, number, onAxis, percent, quality, scaleOf, scoreName, titleOf } from "./shared/format.js";
 import { conditionOf, entryOf, isEndless } from "./own.js";
-import { byFirst, rangeOf, summed } from "./state.js";
+import { rangeOf, summed } from "./state.js";
 
 const chosen = new Set();
-let charts = null;
+let charts = null, compared = [];
 
 /** The table of runs. The list comes every few seconds; the run on the page is as new in it as in the rest of the page. */
 export function drawRuns(list, state, open) {
   const current = state?.id, runs = list.map((run) => (run.run_id === current && state.run ? { ...run, ...newest(state) } : run));
   for (const id of chosen) if (!runs.some((run) => run.run_id === id)) chosen.delete(id);
-  redraw(at("runs"), [runs, current, [...chosen]], () => runs.map((run) => {
+  at("compare").disabled = chosen.size !== 2;
+  if (!compared.every((id) => runs.some((run) => run.run_id === id))) at("comparison").hidden = true;
+  const focused = document.activeElement, focusedRun = focused.closest("#runs tr")?.dataset.run;
+  redraw(at("runs"), [runs, current], () => runs.map((run) => {
     const box = h("input", { type: "checkbox", "aria-label": `Compare ${run.run_id}`, onchange: () => choose(run.run_id, box.checked) });
     box.checked = chosen.has(run.run_id);
     const name = h("button", { type: "button", class: "as-link", onclick: () => open(run.run_id) }, run.run_id);
-    return h("tr", { class: run.run_id === current ? "current" : "" }, h("td", {}, box),
+    return h("tr", { class: run.run_id === current ? "current" : "", "data-run": run.run_id }, h("td", {}, box),
       h("th", { scope: "row" }, name), h("td", {}, h("span", { class: `pill ${conditionOf(run)}` }, conditionOf(run))),
       h("td", { class: "n", "data-label": "rounds" }, isEndless(run.standing, run.rounds) ? `${run.round}` : `${run.round} / ${run.rounds || MISSING}`), h("td", {}, run.workload),
       h("td", { class: "n", "data-label": scoreName(run.headline) || "score" }, run.score === null ? MISSING : quality(run.headline)(run.score), run.score !== null && run.headline !== "accuracy" ? h("span", { class: "soft metric" }, ` ${scoreName(run.headline)}`) : ""),
       h("td", { class: "n", "data-label": "energy" }, joules(run.energy_j)), h("td", {}, day(run.started_unix_s)), h("td", { class: "soft remark" }, run.reason));
   }));
+  // New rows replace the element that had the focus
+  if (focusedRun && !focused.isConnected) [...at("runs").rows].find((row) => row.dataset.run === focusedRun)?.querySelector(focused.localName).focus({ preventScroll: true });
 }
 
 function newest({ run, list }) {
@@ -43,15 +50,15 @@ function choose(id, on) {
 
 const ROWS = [
   ["state", (r) => r.run.state], ["workload", (r) => `${r.run.workload}, ${r.run.preset}`], ["workers", (r) => r.run.workers_wanted],
-  ["chips", (r) => r.run.chips.join(", ")], ["codec", (r) => r.run.codec], ["strategy", (r) => r.run.strategy], ["seed", (r) => r.run.seed],
+  ["chips", (r) => r.run.chips.join(", ")], ["codec", (r) => r.run.codec], ["strategy", (r) => r.run.strategy], ["seed", (r) => r.run.seed], ["version", (r) => r.run.version],
   ["rounds done (counted)", ({ run }) => run.figures.rounds],
   [null, ({ run }, headline) => quality(headline)(run.figures.metrics[headline] ?? null)],
   ["loss (measured)", ({ run }) => number(run.figures.loss)],
   ["energy (modelled)", ({ run }) => joules(run.summary.totals.energy_j)],
-  ["… forward, backward, weight gradient, update (modelled)", (r) => { const parts = byFirst(summed(r.list, "energy_by_part")); return ["fp", "bp", "wg", "update"].map((key) => joules(parts[key] ?? null)).join(", "); }],
+  ...ENERGY_PARTS.map(({ key, label }) => [`… ${label} (modelled)`, ({ energy }) => joules(energy.find((part) => part.key === key)?.energyJ ?? null)]),
   ["chip time (modelled)", ({ run }) => duration(run.figures.emulated_s)],
   ["cycles (modelled)", ({ run }) => amount(run.figures.cycles)],
-  ["DRAM (modelled)", ({ run }) => bytes(run.figures.dram_bytes)],
+  ["DRAM traffic (modelled)", ({ run }) => bytes(run.figures.dram_bytes)],
   ["traffic (measured)", ({ run }) => bytes(run.summary.totals.traffic_bytes)],
   ["firing rate, last round (measured)", ({ run }) => percent(run.figures.spike_rate)],
   ["wall time of rounds (measured)", ({ run }) => duration(run.figures.wall_s)],
@@ -62,12 +69,17 @@ const OWN_ROWS = [
   ["range over the workers (measured)", ({ run }) => rangeOf(run.figures.metrics, run.headline)?.map(quality(run.headline)).join(" to ") ?? MISSING],
 ];
 
+async function loadRun(id) {
+  const { run, rounds } = await get(ofRun(id, "snapshot")), list = Object.values(rounds).sort((a, b) => a.round - b.round);
+  return { id, run, list, energy: splitEnergy(summed(list, "energy_by_part"), run.summary.totals.features_j) };
+}
+
+const drawRow = (label, values, kind) => h("tr", { class: kind }, h("th", { scope: "row" }, label), ...values.map((value) => h("td", {}, value)));
+
 /** Load two runs, and compare them. */
 export async function compare() {
-  const runs = await Promise.all([...chosen].map(async (id) => {
-    const found = await get(ofRun(id, "snapshot"));
-    return { id, run: found.run, list: Object.values(found.rounds).sort((a, b) => a.round - b.round) };
-  }));
+  const ids = [...chosen], [differences, ...runs] = await Promise.all([listDifferences(ids), ...ids.map(loadRun)]);
+  compared = ids;
   const headline = runs[0].run.headline, numbers = [...new Set(runs.flatMap((run) => run.list.map((round) => round.round)))].sort((a, b) => a - b);
   at("comparison").hidden = false;
   text(at("comparison-title"), runs.map((run) => run.id).join(" and "));
@@ -84,9 +96,10 @@ export async function compare() {
   at("compare-loss").parentNode.hidden = runs[1].run.headline !== headline; // their losses are different quantities
   at("compare-head").replaceChildren(h("th", { scope: "col" }, ""), ...runs.map((run, i) => h("th", { scope: "col", class: `c${i} key` }, run.id)));
   const rows = runs.some((run) => run.run.data) ? [...ROWS, ...OWN_ROWS] : ROWS;
-  at("compare-rows").replaceChildren(...rows.map(([label, shown]) => {
+  at("compare-rows").replaceChildren(...differences.map(([name, values]) => drawRow(name, values, "setting")), ...rows.flatMap(([label, shown]) => {
     const values = runs.map((run) => String(shown(run, headline)));
-    return h("tr", { class: values[0] === values[1] ? "same" : "" }, h("th", { scope: "row" }, label ?? `${scoreName(headline)} (measured)`), ...values.map((value) => h("td", {}, value)));
+    if (label?.startsWith("…") && values.every((value) => value === MISSING)) return [];
+    return drawRow(label ?? `${scoreName(headline)} (measured)`, values, values[0] === values[1] ? "same" : "");
   }));
   at("comparison-title").focus();
 }

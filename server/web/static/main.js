@@ -17,7 +17,8 @@ import { drawLog, redrawLog } from "./log.js";
 import { drawModels } from "./models.js";
 import { conditionOf, describeData, entryOf, inUse, isEndless, until, waitsFor } from "./own.js";
 import { connection, offerLogin, offerThemes, toast } from "./shared/shell.js";
-import { offerStart } from "./start.js";
+import { drawChanges } from "./settings.js";
+import { offerStart, startAgain } from "./start.js";
 import { finished, Fleet, RunState } from "./state.js";
 import { bindUnits, drawSummary } from "./summary.js";
 import { drawTotals } from "./totals.js";
@@ -41,6 +42,7 @@ function draw() {
   drawHeading(run, rounds);
   drawProgress(run, rounds, done);
   drawSummary(run);
+  drawChanges(run);
   drawCurves(state);
   drawTotals(state);
   drawClasses(run);
@@ -86,6 +88,8 @@ function drawHeading(run, rounds) {
   can("resume", ["paused", "pausing", "stopped", "failed"]);
   text(at("resume"), conditionOf(entry) === run.state ? "Resume" : "Train now");
   can("stop", ["waiting", "running", "pausing", "paused"]);
+  can("delete", ["completed", "stopped", "failed"]);
+  show(at("again"), may);
 }
 
 function drawProgress(run, rounds, done) {
@@ -145,6 +149,15 @@ function watch(id) {
   });
 }
 
+/** Stop showing a run that has been deleted. */
+function dropRun() {
+  leave?.();
+  state = null;
+  stream = "connecting";
+  document.title = "NeuroFed";
+  showRun(false);
+}
+
 function showRun(visible) {
   for (const id of ["run", "run-parts", "sections"]) show(at(id), visible);
 }
@@ -167,6 +180,7 @@ async function look() {
     chosen = "";
     history.replaceState(null, "", "#");
   }
+  if (state && !runs.some((run) => run.run_id === state.id)) dropRun();
   const wanted = chosen || found.active;
   show(at("none"), !runs.length);
   show(at("pick").parentNode, runs.length > 0);
@@ -247,6 +261,19 @@ async function stop() {
   if (await ask(`Stop ${state.id}?`, "Its model and report are kept. You can resume it later.", "Stop")) wish(ofRun(state.id, "stop"), "The run stops after the current step.");
 }
 
+async function deleteRun() {
+  const { id } = state;
+  if (!await ask(`Delete ${id}?`, "Its models, its report and its log are deleted for good. Download the model first if you need it.", "Delete")) return;
+  try {
+    await post(ofRun(id, "delete"));
+    dropRun();
+    choose("");
+    toast(`${id} is deleted.`);
+  } catch (error) {
+    toast(error.message);
+  }
+}
+
 // -- beginning
 
 function askForToken() {
@@ -278,6 +305,8 @@ function listen() {
   at("pause").onclick = () => wish(ofRun(state.id, "pause"), "The run will pause at the end of this round.");
   at("resume").onclick = () => wish(ofRun(state.id, "resume"), "The run continues.");
   at("stop").onclick = stop;
+  at("again").onclick = () => startAgain(state.id);
+  at("delete").onclick = deleteRun;
   at("model-link").onclick = (event) => {
     event.preventDefault();
     toast("Preparing the model file…");

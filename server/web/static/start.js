@@ -1,5 +1,7 @@
 // "New run": what to train, for how long, and what it will cost.
 
+import { ofRun } from "./api.js";
+import { fillMore, offerSettings, readMore, resetMore, select } from "./more.js";
 import { get, post } from "./shared/requests.js";
 import { at, h, redraw, show, text } from "./shared/dom.js";
 import { bytes, duration, joules } from "./shared/format.js";
@@ -10,7 +12,7 @@ const WAIT_MS = 600, MAX_ROUNDS = 1_000_000;
 const FIELDS = ["workload", "preset", "rounds", "workers", "data"];
 const field = (name) => at(`start-${name}`);
 const estimates = new Map();
-let workloads = [], choices = [], boards = [], started = () => {}, timer = 0, picked = "", announced = "";
+let workloads = [], choices = [], boards = [], started = () => {}, timer = 0, picked = "", announced = "", statesRounds = false;
 
 /** Show the button to operators. then: called with the name of a run that was started. */
 export function offerStart(found, may, then) {
@@ -18,25 +20,67 @@ export function offerStart(found, may, then) {
   for (const button of document.querySelectorAll(".start")) show(button, may);
 }
 
-for (const button of document.querySelectorAll(".start")) button.onclick = open;
+for (const button of document.querySelectorAll(".start")) button.onclick = () => open();
 at("start-close").onclick = () => at("start").close();
 at("start").onclose = () => clearTimeout(timer);
 
 /** The dialog opens with its fields filled, so that nothing overwrites the user's choices. */
-async function open() {
+async function open(earlierId) {
+  let parts, earlier;
   try {
-    ({ workloads, choices } = await get("api/workloads"));
+    [{ workloads, choices, parts }, earlier] = await Promise.all([get("api/workloads"), earlierId && get(ofRun(earlierId, "submission"))]);
   } catch (error) {
     toast(error.message);
     return;
   }
   if (at("start").open) return; // by an earlier click
+  const { workload: name, preset: itsPreset } = earlier?.options ?? {};
+  if (earlier && !workloads.find((one) => one.name === name)?.presets[itsPreset]) {
+    toast(`This aggregator does not have the preset ${itsPreset} of the workload ${name}.`);
+    return;
+  }
   text(at("start-error"), "");
+  text(at("start-title"), earlier ? `Run ${earlierId} again` : "New run");
+  resetMore(parts);
   at("start").showModal();
   const suggested = suggestWorkload();
   redraw(field("workload"), [workloads.map((one) => one.name), suggested], () => workloads.map((one) => h("option", { selected: one.name === suggested }, one.name)));
-  chooseWorkload();
+  if (earlier) fill(earlierId, earlier); else chooseWorkload();
   announce();
+}
+
+/** Open the dialog with all that a run was submitted with. */
+export const startAgain = (id) => open(id);
+
+function fill(id, submission) {
+  const { workload: name, data, preset: itsPreset, workers, rounds, ...others } = submission.options;
+  field("workload").value = name;
+  chooseWorkload();
+  show(field("data").parentNode, Boolean(data) || !field("data").parentNode.hidden);
+  select(field("data"), data);
+  chooseData();
+  select(field("preset"), picked = itsPreset);
+  choosePreset();
+  field("workers").value = workers;
+  field("rounds").value = rounds;
+  statesRounds = !submission.default_rounds;
+  const { "workload.backbone": backbone, ...set } = submission.set;
+  if (backbone && preset().backbone) field("backbone").value = backbone;
+  fillMore(id, preset().backbone ? { ...submission, set } : submission, fillSchedule(rounds, others));
+  chooseSchedule();
+  estimateSoon();
+}
+
+/** Returns the options that are left. A schedule that this dialog cannot express is among them. */
+function fillSchedule(rounds, options) {
+  const { new_examples: examples, every_s: everyS, burst, new_classes: classes, ...others } = options;
+  field("when").value = "";
+  if (rounds !== MAX_ROUNDS || !burst || Boolean(examples) === Boolean(everyS)) return options;
+  select(field("when"), examples ? "examples" : String(everyS), `every ${duration(everyS)}`);
+  field("examples").value = examples ?? field("examples").value;
+  field("rounds").value = burst;
+  field("classes").checked = Boolean(classes);
+  return others;
 }
 
 /** The aggregator's choice. Without one, the dialog begins with a classifier that reads the boards' data, or with generated videos. */
@@ -83,10 +127,12 @@ function chooseData() {
 function choosePreset() {
   const { rounds, description, backbone } = preset();
   field("rounds").value = rounds;
+  statesRounds = false;
   text(field("description"), description);
   field("backbone").value = backbone;
   field("backbone").disabled = !backbone;
   show(field("backbone").parentNode, Boolean(backbone));
+  offerSettings(workload().name, field("preset").value);
   chooseWorkers();
 }
 
@@ -111,7 +157,7 @@ function chooseSchedule() {
 /** The fields that make a run a standing one. It ends when it is stopped. */
 function standing() {
   const when = field("when").value;
-  if (!when) return Number(field("rounds").value) === preset().rounds ? { rounds: 0 } : {}; // the run may then need none
+  if (!when) return !statesRounds && Number(field("rounds").value) === preset().rounds ? { rounds: 0 } : {}; // the run may then need none
   const wait = when === "examples" ? { new_examples: Number(field("examples").value) } : { every_s: Number(when) };
   return { ...wait, burst: Number(field("rounds").value), rounds: MAX_ROUNDS, new_classes: !field("classes").disabled && field("classes").checked };
 }
@@ -123,12 +169,13 @@ field("preset").onchange = () => { picked = field("preset").value; choosePreset(
 field("backbone").onchange = estimateSoon;
 field("workers").oninput = estimateSoon;
 field("rounds").oninput = drawEstimate;
+field("more").onchange = estimateSoon;
 field("form").onchange = announce;
 
 /** The fields of a run's specification. */
 function chosen() {
   const backbone = field("backbone").value.trim(), settings = backbone === preset().backbone ? {} : { backbone };
-  return { ...Object.fromEntries(FIELDS.map((name) => [name, field(name).type === "number" ? Number(field(name).value) : field(name).value])), settings };
+  return { ...readMore(), ...Object.fromEntries(FIELDS.map((name) => [name, field(name).type === "number" ? Number(field(name).value) : field(name).value])), settings };
 }
 
 const specify = () => JSON.stringify({ ...chosen(), ...standing() });

@@ -1,14 +1,9 @@
 // What the whole run has cost. The aggregator computes the totals, for the page as for the report.
 
+import { splitEnergy } from "./energy.js";
 import { at, h, redraw, text } from "./shared/dom.js";
 import { bytes, duration, joules, percent } from "./shared/format.js";
 import { summed } from "./state.js";
-
-/** The engines and the DRAM have the colours that they have in the chip's pictures. */
-const ENERGY_PARTS = [
-  ["features", "features", "c4"], ["fp", "forward", "c0"], ["bp", "backward", "c1"],
-  ["wg", "weight gradient", "c2"], ["update", "update", "c3"], ["dram", "DRAM", "c7"],
-];
 
 /** A round as text; round 0 is the initial model. */
 export const inRound = (round) => (round ? `round ${round}` : "initial model");
@@ -17,7 +12,7 @@ export const inRound = (round) => (round ? `round ${round}` : "initial model");
 export const wholeRun = (state) => (state.over ? "whole run" : "run so far");
 
 export function drawTotals(state) {
-  const { figures, summary: { totals } } = state.run, parts = splitEnergy(state.list, totals.features_j);
+  const { figures, summary: { totals } } = state.run, parts = splitEnergy(summed(state.list, "energy_by_part"), totals.features_j);
   text(at("totals-title"), `Energy of the ${wholeRun(state)}`);
   redraw(at("totals-energy"), [totals.energy_j, parts, state.over], () => drawEnergy(totals.energy_j, parts, state.over));
   const others = [
@@ -27,18 +22,6 @@ export function drawTotals(state) {
   ].filter(Boolean);
   redraw(at("totals-others"), others, () => others.map(([label, value, kind, remark]) => h("div", {},
     h("dt", {}, label), h("dd", {}, h("b", {}, value), h("span", { class: `tag ${kind}` }, kind)), remark ? h("dd", { class: "also" }, remark) : null)));
-}
-
-/** The features, and the parts of the training. As in the chip's sentence, an engine's part is without the DRAM. */
-function splitEnergy(rounds, featuresJ) {
-  const sums = { features: featuresJ };
-  for (const [path, value] of Object.entries(summed(rounds, "energy_by_part"))) {
-    const [engine, component] = path.split("/");
-    if (!component || engine === "backbone") continue;
-    const key = component === "dram" ? component : engine;
-    sums[key] = (sums[key] ?? 0) + value;
-  }
-  return ENERGY_PARTS.filter(([key]) => sums[key] > 0).map(([key, label, colour]) => ({ label, colour, energyJ: sums[key] }));
 }
 
 function drawEnergy(totalJ, parts, isOver) {

@@ -1,0 +1,66 @@
+"""The settings that the dashboard shows: those that a run has changed, and those of a preset."""
+
+from __future__ import annotations
+
+import itertools
+from pathlib import Path
+from typing import Final
+
+from neurofed.events.fold import fold_all
+from neurofed.events.log import read_events
+from neurofed.options import spec
+from neurofed.options.meanings import describe_settings_class
+from neurofed.options.settings import key_to_field
+from neurofed.plugins import is_built_in_workload
+from neurofed.report.data import JsonObject
+from neurofed.storage.run_folder import EVENTS_FILE
+from workloads import registry
+from workloads.traits import describe_settings
+
+_MAIN_OPTIONS: Final = ("workload", "preset", "data", "workers", "rounds", "seed", "chip", "codec", "strategy")
+"""These are given also if they have their defaults, which can depend on the preset."""
+
+
+def describe_submission(folder: Path) -> JsonObject:
+    """What a run was submitted with, without the classes and digests that it has added to its settings since.
+
+    `options` has the main fields of `RunSpec` and all others that differ from their defaults. `set` has the values of
+    `--set`.
+    """
+    submitted = fold_all(itertools.islice(read_events(folder / EVENTS_FILE), 1))
+    run = submitted.spec
+    options = {
+        name: getattr(run, name)
+        for name, option in spec.OPTIONS.items()
+        if name in _MAIN_OPTIONS or getattr(run, name) != option.default
+    }
+    settings = {
+        f"{kind}.{key_to_field(key)}": value
+        for kind in spec.CHOICES
+        for key, value in sorted(spec.settings_of(run, kind).items())
+    }
+    return {"options": options, "set": settings, "default_rounds": submitted.default_rounds}
+
+
+def list_preset_settings(workload: str, preset: str) -> list[JsonObject]:
+    """The `name`, `value` and `meaning` of each setting that a preset reads.
+
+    A plug-in's texts have no value here, because they may be secrets of this machine.
+
+    Raises:
+        ConfigError: if there is no such workload or preset.
+    """
+    settings = registry.load(workload).settings(preset, {})
+    unread = describe_settings(settings).unread_settings
+    shows_texts = is_built_in_workload(workload)
+    return [
+        {"name": f"workload.{name}", "value": _format_value(getattr(settings, name), shows_texts), "meaning": meaning}
+        for name, meaning in describe_settings_class(type(settings)).items()
+        if name not in unread
+    ]
+
+
+def _format_value(value: object, shows_texts: bool) -> str | None:
+    if isinstance(value, bool | int | float):
+        return str(value).lower()
+    return str(value) if shows_texts else None
