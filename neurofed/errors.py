@@ -19,6 +19,7 @@
         StoppedError                  35   a user stopped the run
         RunStateError                 36   the run's state does not allow the request
         StorageError                  37   the disk is full, read-only or broken
+        UnfinishedModelError          38   the final head refit has failed, so the run has no model
       DataError                       40   malformed data
         ManifestError                 41   tensors that do not match the model
         UpdateError                   42   an update that cannot be aggregated
@@ -154,6 +155,12 @@ class StorageError(RunError):
     """The disk is full, read-only or broken. Existing files are undamaged."""
 
     exit_code = 37
+
+
+class UnfinishedModelError(RunError):
+    """A run has done its rounds, but its final head refit has failed, and it has no other model."""
+
+    exit_code = 38
 
 
 class DataError(NeuroFedError):

@@ -27,6 +27,7 @@ from worker import board, memory
 from worker.board import Cooling
 from worker.client_app import create_executor, ignore_model
 from worker.continual.hours import TrainingHours
+from worker.crashes import CrashRecord
 from worker.fleet_client import FleetClient, WorkerIdentity
 from worker.jobs import Execute
 from worker.offers import Disclosure, FolderWatch
@@ -129,6 +130,7 @@ def main(options: WorkerOptions) -> None:
     if options.memory_limit_mib is not None:
         memory.require_cpu(device_name)
     chip = load_chip(options.chip)
+    crashes = CrashRecord(state_dir)
     identity = WorkerIdentity(
         options.name,
         chip.name,
@@ -137,6 +139,7 @@ def main(options: WorkerOptions) -> None:
         device_name,
         serves=options.serves,
         serves_data=tuple(options.data),
+        last_crash=crashes.report,
     )
     cooling = Cooling(options.max_temperature_c)
     watch = FolderWatch(
@@ -162,6 +165,7 @@ def main(options: WorkerOptions) -> None:
         ),
         options.name,
     )
+    execute = crashes.watch(execute)
     if options.memory_limit_mib is not None:
         memory.set_limit(options.memory_limit_mib)
     if options.memory_limit_mib is not None or device_name != "cpu":

@@ -1,4 +1,4 @@
-"""Adds the passes of a frozen backbone, and those of last sums, to the cost of a round.
+"""Adds the passes of a frozen backbone, and those of a final head refit, to the cost of a round.
 
 A run pays one pass for each training example, in the first round in which a worker has it. That a cache may spare the
 emulator this work does not matter. So runs can be compared, and a repeated round reports the same cost.
@@ -15,8 +15,9 @@ import xxhash
 from neuro_engine.chip import Chip
 from neuro_engine.trace import Engine, Trace
 from neurofed import metrics
+from neurofed.transport.tensors import Array
 from worker.task import RoundState, TaskConfig
-from worker.trainer import Trainer, add_metrics, compute_additive_metrics
+from worker.trainer import Arrays, Trainer, add_metrics, compute_additive_metrics
 from workloads.own_data import OwnData
 from workloads.prediction.chip_cost import prediction_cost
 
@@ -30,25 +31,53 @@ def add_backbone_cost(
     """Add the passes of the examples that are new in this round to its metrics `values`."""
     if not (trainer.run.trace and trainer.task.has_frozen_backbone):
         return
-    if own_data is None:
-        examples = np.arange(trainer.task.partition_sizes(task.partitions)[task.partition])
-    else:
-        examples = np.array([xxhash.xxh3_64_intdigest(os.fsencode(one.path)) >> 1 for one in own_data.train], np.int64)
-    new = len(np.setdiff1d(examples, state.load(_PAID).get(_PAID, examples[:0])))
-    if new and (trace := trainer.task.trace_backbone(task.partition, task.partitions)) and trace.samples:
-        add_metrics(values, compute_backbone_metrics(trace, new, trainer.chip))
+    examples = _identify_examples(trainer, task, own_data)
+    if cost := _compute_unpaid_cost(trainer, task, examples, state.load(_PAID)):
+        add_metrics(values, cost)
         state.save(_PAID, {_PAID: examples})
 
 
+def compute_refit_cost(
+    trainer: Trainer, task: TaskConfig, state: RoundState, own_data: OwnData | None, tensors: Arrays
+) -> dict[str, float]:
+    """The cost of the final head refit of the model with these tensors.
+
+    The backbone's trace of a fine-tuned preset includes the refit. So a worker that has trained has paid for it.
+    """
+    cost: dict[str, float] = {}
+    if trainer.run.trace and trainer.task.has_frozen_backbone:
+        examples = _identify_examples(trainer, task, own_data)
+        add_metrics(cost, _compute_unpaid_cost(trainer, task, examples, state.after_round().load(_PAID)))
+    if trainer.run.trace and trainer.has_only_last_sums:
+        trainer.load(tensors)
+        add_metrics(cost, _compute_forward_cost(trainer, task))
+    return cost
+
+
 def add_last_sums_cost(values: dict[str, float | int], trainer: Trainer, task: TaskConfig) -> None:
-    """Add a pass for each training example to the metrics of the last round, if a run's only sums follow it."""
+    """Add the final refit to the metrics of the last round, for relays and aggregators that do not ask for its cost."""
     run = trainer.run
-    if not (run.trace and task.round_number == run.rounds and trainer.has_only_last_sums):
-        return
+    if run.trace and task.round_number == run.rounds and not task.separates_refit_cost and trainer.has_only_last_sums:
+        add_metrics(values, _compute_forward_cost(trainer, task))
+
+
+def _identify_examples(trainer: Trainer, task: TaskConfig, own_data: OwnData | None) -> Array:
+    if own_data is None:
+        return np.arange(trainer.task.partition_sizes(task.partitions)[task.partition])
+    return np.array([xxhash.xxh3_64_intdigest(os.fsencode(one.path)) >> 1 for one in own_data.train], np.int64)
+
+
+def _compute_unpaid_cost(trainer: Trainer, task: TaskConfig, examples: Array, paid: Arrays) -> Mapping[str, float]:
+    new = len(np.setdiff1d(examples, paid.get(_PAID, examples[:0])))
+    trace = trainer.task.trace_backbone(task.partition, task.partitions) if new else None
+    return compute_backbone_metrics(trace, new, trainer.chip) if trace and trace.samples else {}
+
+
+def _compute_forward_cost(trainer: Trainer, task: TaskConfig) -> Mapping[str, float]:
+    """A forward pass of each training example through the trainer's network."""
     examples = trainer.task.partition_sizes(task.partitions)[task.partition]
-    trace = trainer.trace_prediction(task.partition, task.partitions)
-    if trace.samples:
-        add_metrics(values, compute_backbone_metrics(trace, examples, trainer.chip))
+    trace = trainer.trace_prediction(task.partition, task.partitions) if examples else None
+    return compute_backbone_metrics(trace, examples, trainer.chip) if trace and trace.samples else {}
 
 
 def compute_sums_cost(trainer: Trainer, task: TaskConfig, own_data: OwnData | None) -> Mapping[str, float]:

@@ -49,7 +49,7 @@ from neurofed.transport.record_names import (
 from neurofed.transport.tensors import Array
 from neurofed.v1 import records_pb2
 from neurofed.v1.control_pb2 import RunSpec
-from worker.backbone_cost import add_backbone_cost, add_last_sums_cost, compute_sums_cost
+from worker.backbone_cost import add_backbone_cost, add_last_sums_cost, compute_refit_cost, compute_sums_cost
 from worker.burst_scores import find_first_rounds, find_new_labels, score_groups, score_new_labels
 from worker.comparison import pair_scores
 from worker.continual.replay import ReplayMemory
@@ -197,6 +197,8 @@ def _compute_sums(
     sums = trainer.compute_sums(
         tensors, step, task.partition, task.partitions, on_progress, only_trained_part=task.sums_only_trained_part
     )
+    if task.separates_refit_cost:
+        return sums, disclose_training(trainer.run, compute_refit_cost(trainer, task, state, own_data, tensors))
     return sums, disclose_training(trainer.run, compute_sums_cost(trainer, task, own_data))
 
 

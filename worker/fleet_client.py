@@ -78,6 +78,7 @@ class WorkerIdentity:
         instance: random id of this process. When it connects again, the aggregator replaces its old stream.
         serves: whether the worker answers predictions.
         serves_data: the names of its private data, whose models in use it then wants.
+        last_crash: how its previous process has died; empty if it has not.
     """
 
     name: str
@@ -88,6 +89,7 @@ class WorkerIdentity:
     instance: str = field(default_factory=lambda: secrets.token_hex(8))
     serves: bool = False
     serves_data: tuple[str, ...] = ()
+    last_crash: str = ""
 
 
 @dataclass(slots=True)
@@ -269,6 +271,7 @@ class FleetClient:
             serves=identity.serves,
             serves_data=identity.serves_data if identity.serves else (),
             duty=self._heartbeat().duty,
+            last_crash=identity.last_crash,
         )
         try:
             response: fleet_pb2.JoinResponse = await stub.Join(request, timeout=_JOIN_TIMEOUT_S)

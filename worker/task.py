@@ -31,6 +31,7 @@ from neurofed.transport.record_names import (
     POLL_WAITING,
     PROXIMAL_MU,
     PURPOSE,
+    REFIT_COST,
     STATE_ROUND,
     SUMS_OBSTACLE,
     SUMS_STEP,
@@ -170,6 +171,11 @@ class TaskConfig:
         return SUMS_TRAINED_PART in self.record
 
     @property
+    def separates_refit_cost(self) -> bool:
+        """Whether the cost of a final head refit belongs in the reply to that refit."""
+        return REFIT_COST in self.record
+
+    @property
     def polls_waiting_examples(self) -> bool:
         """Whether a poll also asks for the number of examples that wait for new sums."""
         return POLL_WAITING in self.record
@@ -246,6 +252,12 @@ class RoundState:
         """The same store for what does not depend on whether updates were accepted, such as the received model."""
         other = copy.copy(self)
         other._state_round = self.round_number - 1
+        return other
+
+    def after_round(self) -> RoundState:
+        """The same store, as it is after the training of this round."""
+        other = copy.copy(self)
+        other._state_round = self.round_number
         return other
 
     def _add_suffix(self, name: str) -> str:

@@ -322,9 +322,14 @@ class Trainer:
             return False
         return bool(method.list_sizes(self._network))
 
+    def load(self, tensors: Arrays) -> None:
+        """Replace these tensors of the network. Others are ignored."""
+        own = state_arrays(self._network)
+        load_state(self._network, {name: tensors.get(name, array) for name, array in own.items()})
+
     @borrow_torch_threads()
     def trace_prediction(self, partition: int, partitions: int) -> Trace:
-        """Count the forward pass of some training examples in the model that `train` has just made."""
+        """Count the forward pass of some training examples in the model that `train` has made, or `load` has set."""
         trace = Trace()
         context = RoundContext(self.task.seed, partition, partitions, 1, 1)
         if batch := next(self.task.epoch_batches(context, 0), None):

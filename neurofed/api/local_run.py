@@ -16,9 +16,10 @@ from neurofed.events.log import fold_log
 from neurofed.local_fleet import LocalData, LocalFleet, find_worker_folders, require_same_data
 from neurofed.options import spec
 from neurofed.options.compatibility import RunSetup, is_strategy_object, protects_examples
+from neurofed.options.plan import has_final_model
 from neurofed.storage.folders import has_pending_baselines, request_baselines, reserve_run_id
 from neurofed.storage.run_folder import EVENTS_FILE, LOGS_FOLDER
-from neurofed.v1.control_pb2 import RunSpec, RunState
+from neurofed.v1.control_pb2 import RunSpec
 from neurofed.v1.monitor_pb2 import Snapshot
 
 if TYPE_CHECKING:
@@ -170,7 +171,7 @@ def prepare_local_run(
         if not simulation_processes:  # a simulation stores its chips
             chips = (run_spec.chip,) if run_spec.chip else _get_worker_chips(recorded) or chips
         baselines = baselines or has_pending_baselines(out / resume)
-        completed = recorded.state == RunState.RUN_STATE_COMPLETED and not recorded.unfinished_round
+        completed = has_final_model(recorded)
     elif run_id and (out / spec.require_run_id(run_id) / EVENTS_FILE).exists() and simulation_processes:
         raise RunStateError(f"the run {run_id!r} already exists in {out}: choose another name, or resume it")
     setup = RunSetup(baselines=baselines, has_strategy_object=bool(strategy))

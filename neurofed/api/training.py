@@ -25,12 +25,13 @@ from neurofed.events.fold import fold
 from neurofed.events.log import fold_log
 from neurofed.local_fleet import find_devices, parse_devices
 from neurofed.options import spec
+from neurofed.options.plan import has_final_model
 from neurofed.report.best import advise_best_round
 from neurofed.report.data import round_data
 from neurofed.report.lines import SnapshotChanges, format_round
 from neurofed.storage.run_folder import EVENTS_FILE, REPORT_PAGE
 from neurofed.system.siblings import SIBLING_PACKAGES, import_siblings
-from neurofed.v1.control_pb2 import RunSpec, RunState
+from neurofed.v1.control_pb2 import RunSpec
 from neurofed.v1.monitor_pb2 import Snapshot
 
 if TYPE_CHECKING:
@@ -282,7 +283,7 @@ def _train_in_processes(local_run: LocalRun, http: str, devices: Sequence[str], 
             if page and progress is True:
                 _print_line(f"page: {page}")
             local_run.begin(client)
-            completed = _follow(client, local_run, progress).state == RunState.RUN_STATE_COMPLETED
+            completed = has_final_model(_follow(client, local_run, progress))
     if local_run.baselines and completed:
         train_with_progress(local_run.folder, local_run.data, devices, _choose_echo(progress))
 
@@ -297,7 +298,7 @@ def _train_here(local_run: LocalRun, devices: Sequence[str], progress: Progress)
         if local_run.resumed:
             _report_progress(changes, fold_log(local_run.folder / EVENTS_FILE), False)
         snapshot = simulate_run(local_run, devices, lambda current: _report_progress(changes, current, progress))
-        completed = snapshot.state == RunState.RUN_STATE_COMPLETED
+        completed = has_final_model(snapshot)
         if progress is True and (advice := advise_best_round(snapshot, "with run.load_into(module, 'best')")):
             _print_line(advice)
     if local_run.baselines and completed:
@@ -365,13 +366,14 @@ def _open_finished_run(local_run: LocalRun, provided: Workload[Any] | None, prog
         RunError: if it has not.
     """
     run = Run(local_run.folder, provided)
-    if exit_code := run.report["exit_code"]:
+    exit_code = run.report["exit_code"]
+    if exit_code and exit_code != errors.UnfinishedModelError.exit_code:  # that run has a warning, and no scores
         kind = errors.by_exit_code(exit_code) or errors.RunFailedError
         raise kind(f"{run.report['reason']}; {_format_resume_hint(local_run, provided)}")
     if progress is True:
         for warning in run.report["warnings"]:
             _print_line(f"warning: {warning['text']}")
-        if local_run.baselines:
+        if local_run.baselines and run.report["baselines"]:
             _print_line(run.report["baselines"]["verdict"])
         _print_line(f"report: {local_run.folder / REPORT_PAGE}")
     return run

@@ -18,7 +18,7 @@ from neurofed.cli.data.choice import choose_options, choose_workload_of_preset
 from neurofed.cli.data.options import split_local_data_option
 from neurofed.cli.options import is_default, pop_chip, split_chips
 from neurofed.cli.run_file import merge_settings
-from neurofed.errors import NeuroFedError, StoppedError, StorageError
+from neurofed.errors import NeuroFedError, StoppedError, StorageError, UnfinishedModelError
 from neurofed.events.log import fold_beginning
 from neurofed.options.own_data import derive_data_name
 from neurofed.report.summary import MODEL_COMMANDS, PREDICT, UPSCALE
@@ -144,7 +144,7 @@ def finish_and_exit(
         simulation: the results of a simulation, which are printed with the report.
     """
     folder = local_run.folder
-    if local_run.baselines and not snapshot.exit_code:
+    if local_run.baselines and not (snapshot.exit_code or snapshot.unfinished_round):
         verdict = run_baselines(folder, local_run.data, devices, processes)
         if not as_json:
             click.echo(verdict)
@@ -155,7 +155,7 @@ def finish_and_exit(
         click.echo(json.dumps({**json.loads(report), "simulation": simulation}) if simulation else report)
     else:
         click.echo(f"report: {folder / REPORT_PAGE}  ({folder / REPORT_FILE})")
-        if not snapshot.exit_code and snapshot.unfinished_round:
+        if snapshot.exit_code in (0, UnfinishedModelError.exit_code) and snapshot.unfinished_round:
             click.echo(f"next, to finish the model: {_format_resume_command(local_run)}")
         elif not snapshot.exit_code and (steps := _list_next_steps(local_run)):
             click.echo("next, " + "\nor, ".join(steps))

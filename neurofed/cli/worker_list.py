@@ -36,7 +36,7 @@ from neurofed.v1.monitor_pb2 import WorkerEntry, WorkerState
     multiple=True,
     metavar="NAME",
     allow_from_autoenv=False,
-    help="Revoke this worker's certificate, and take it off the list; repeatable.",
+    help="Revoke this worker's certificate, take it off the list, and let runs give up its classes; repeatable.",
 )
 @click.option(
     "--withdraw",

@@ -234,6 +234,15 @@ def _on_result_received(snapshot: Snapshot, event: monitor_pb2.ResultReceived) -
             break
 
 
+def _on_refit_cost_received(snapshot: Snapshot, event: monitor_pb2.RefitCostReceived) -> None:
+    worker_round = _get_or_add_worker_round(snapshot, event.round, event.worker)
+    if worker_round is None:
+        return
+    worker_round.state = worker_round.state or monitor_pb2.WORKER_STATE_IDLE  # it may not have trained in this round
+    for name, value in event.metrics.items():
+        worker_round.metrics[name] += value
+
+
 def _on_result_rejected(snapshot: Snapshot, event: monitor_pb2.ResultRejected) -> None:
     worker_round = _get_or_add_worker_round(snapshot, event.round, event.worker)
     if worker_round is not None:

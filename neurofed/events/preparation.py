@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from neurofed import units
-from neurofed.events.summary import one_line
+from neurofed.events.summary import MAX_MESSAGE_CHARS, one_line
 from neurofed.options.standing import MIN_NEW_EXAMPLES, is_standing
 from neurofed.v1.monitor_pb2 import FeatureView, Snapshot, SumsFinished
 
@@ -68,7 +68,14 @@ def describe_sums(sums: SumsFinished) -> str:
         text = f"{SUMS_DONE}{sums.contributors} workers have set the initial model"
     if sums.absent:
         text += SUMS_LACK + join_names(sums.absent)
+    if sums.lost_classes:
+        text += f"; {_describe_lost_classes(sums)}"
     return text
+
+
+def _describe_lost_classes(sums: SumsFinished) -> str:
+    classes = one_line(", ".join(sums.lost_classes), MAX_MESSAGE_CHARS)
+    return f"the removal of {join_names(sums.removed)} has given up the classes {classes}"
 
 
 def parse_earlier_sums(note: str) -> SumsFinished | None:
@@ -97,6 +104,8 @@ def join_names(names: Sequence[str]) -> str:
 def find_sums_warnings(snapshot: Snapshot) -> dict[str, str]:
     """The warnings about sums that were left out, lack workers, or lack changes, by their kind."""
     warnings = _warn_of_missing_sums(snapshot)
+    if snapshot.sums.lost_classes:
+        warnings["lost-classes"] = f"The model may never predict some classes: {_describe_lost_classes(snapshot.sums)}."
     if is_standing(snapshot.spec) and (pending := _describe_pending(snapshot.renewal)):
         warnings["pending-sums"] = pending
     return warnings

@@ -9,7 +9,7 @@ from typing import Literal, TypeAlias
 from neurofed import metrics
 from neurofed.options.compatibility import find_sums_obstacle
 from neurofed.options.standing import ends_burst, is_standing
-from neurofed.v1.control_pb2 import RunSpec
+from neurofed.v1.control_pb2 import RunSpec, RunState
 from neurofed.v1.monitor_pb2 import RunPlanned, Snapshot
 
 Start: TypeAlias = Literal["random", "initial-body", "initial", "sums", "shipped"]
@@ -100,6 +100,11 @@ class RunPlan:
 def has_finished_model(snapshot: Snapshot) -> bool:
     """Whether a run has a model that can be used, that of `snapshot.model_round`."""
     return snapshot.model_round > 0 or read_plan(snapshot).has_trained_start
+
+
+def has_final_model(snapshot: Snapshot) -> bool:
+    """Whether a run is completed, and a resume would not change its model."""
+    return snapshot.state == RunState.RUN_STATE_COMPLETED and not snapshot.unfinished_round
 
 
 def needs_sums_at_stop(snapshot: Snapshot) -> bool:

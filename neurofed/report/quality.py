@@ -31,6 +31,7 @@ from neurofed.v1.monitor_pb2 import RoundView, Snapshot
 
 WARNING_TITLES: Final[Mapping[str, str]] = {
     UNFINISHED: "The newest model lacks its last sums",
+    "lost-classes": "A removed worker has taken classes with it",
     "quarantine": "A worker is in quarantine",
     "missing-workers": "A worker's updates are missing",
     "unreadable-data": "A worker cannot read many of its examples",

@@ -12,15 +12,21 @@ UNFINISHED: Final = "unfinished"
 
 
 def describe_unfinished_run(snapshot: Snapshot) -> str:
-    """The warning of a run that has ended before its last sums; or empty."""
+    """The warning of a run that has ended before its final head refit; or empty."""
+    return explain_unfinished_model(snapshot) if snapshot.unfinished_round and is_over(snapshot.state) else ""
+
+
+def explain_unfinished_model(snapshot: Snapshot) -> str:
+    """Why the newest model is unfinished, and how to finish it."""
     round_number = snapshot.unfinished_round
-    if not round_number or not is_over(snapshot.state):
-        return ""
     reason = "the run has ended before its last sums"
     advice = "resume the run"
     if snapshot.renewal.round == round_number and snapshot.renewal.obstacle and not snapshot.renewal.unchanged:
         reason = f"it has no last sums: {one_line(snapshot.renewal.obstacle, 400)}"
-        advice += " when all workers are ready"
+        advice += (
+            " when all workers are ready. If a worker is gone for good, first give up its classes with `neurofed "
+            f"workers --remove NAME`, or use the unfinished model as {one_line(snapshot.run_id)}@{round_number}"
+        )
     outcome = "has no model to use yet"
     if has_finished_model(snapshot):
         outcome = f"keeps the model of round {snapshot.model_round}"

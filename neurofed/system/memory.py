@@ -40,12 +40,30 @@ def available_bytes(proc: Path = Path("/proc"), cgroups: Path = Path("/sys/fs/cg
         for kind, name in ((resource.RLIMIT_DATA, "VmData"), (resource.RLIMIT_AS, "VmSize")):
             if (limit := resource.getrlimit(kind)[0]) != resource.RLIM_INFINITY:
                 candidates.append(limit - (used_kib[name] << 10))
-    with contextlib.suppress(OSError):
-        for line in (proc / "self/cgroup").read_text(errors="replace").splitlines():
-            _, controller, group = line.split(":", 2)
-            if controller in _CGROUP_FILES:
-                candidates += _iter_cgroup_room(cgroups / controller, Path(group.lstrip("/")), controller)
+    for root, group, controller in _list_cgroups(proc, cgroups):
+        candidates += _iter_cgroup_room(root, group, controller)
     return max(0, min(candidates))
+
+
+def read_limit_bytes(proc: Path = Path("/proc"), cgroups: Path = Path("/sys/fs/cgroup")) -> int:
+    """The memory above which the kernel kills this process: that of its control groups or the machine. 0 if unknown."""
+    limits = []
+    with contextlib.suppress(OSError, KeyError):
+        limits.append(_read_numbers(proc / "meminfo")["MemTotal"] << 10)
+    for root, group, controller in _list_cgroups(proc, cgroups):
+        for level in (group, *group.parents):
+            with contextlib.suppress(OSError, ValueError):  # no file, or "max"
+                limits.append(int((root / level / _CGROUP_FILES[controller][0]).read_text()))
+    return min(limits, default=0)
+
+
+def _list_cgroups(proc: Path, cgroups: Path) -> list[tuple[Path, Path, str]]:
+    """The root folder, the path and the controller of each control group that limits this process's memory."""
+    try:
+        rows = [line.split(":", 2) for line in (proc / "self/cgroup").read_text(errors="replace").splitlines()]
+    except OSError:
+        return []
+    return [(cgroups / name, Path(group.lstrip("/")), name) for _, name, group in rows if name in _CGROUP_FILES]
 
 
 def limit_growth(max_bytes: int) -> None:

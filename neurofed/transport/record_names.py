@@ -62,6 +62,9 @@ SUMS_STEP, SUMS_SIZE = "sums-step", "sums-size"
 """Entries of that task: the step, from 0, and the number of its sums."""
 SUMS_TRAINED_PART = "sums-trained-part"
 """Entry of that task if the step is one of `SumsMethod.trained_part`."""
+REFIT_COST = "refit-cost"
+"""Entry of a task if the aggregator takes the cost of a final head refit from the replies to that refit. In a task of
+sums, it asks for that cost, and is the round. Without it, the last round's training reply has the cost."""
 SUMS_REPEATED = "sums-repeated"
 """Entry of that task if the step needs all workers of step 0, see `SumsMethod.first_repeated_step`."""
 POLL_STEP, POLL_SIZE = -1, 2

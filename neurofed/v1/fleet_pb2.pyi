@@ -175,6 +175,7 @@ class JoinRequest(_message.Message):
     SERVES_FIELD_NUMBER: _builtins.int
     DUTY_FIELD_NUMBER: _builtins.int
     SERVES_DATA_FIELD_NUMBER: _builtins.int
+    LAST_CRASH_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     """name identifies the worker, also after a reconnect or a restart."""
     instance: _builtins.str
@@ -193,6 +194,8 @@ class JoinRequest(_message.Message):
     """device names the device that does the real computation, such as `cpu`; empty if the worker does not report it."""
     serves: _builtins.bool
     """serves is true if the worker answers predictions. It then also gets the model in use between the rounds."""
+    last_crash: _builtins.str
+    """last_crash says in which task the worker's previous process has died, and what to do; empty if it has not."""
     @_builtins.property
     def workloads(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """workloads lists the workloads installed on the worker."""
@@ -230,10 +233,11 @@ class JoinRequest(_message.Message):
         serves: _builtins.bool = ...,
         duty: Global___Duty | None = ...,
         serves_data: _abc.Iterable[_builtins.str] | None = ...,
+        last_crash: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["duty", b"duty"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["capabilities", b"capabilities", "chip", b"chip", "cores", b"cores", "data", b"data", "device", b"device", "duty", b"duty", "instance", b"instance", "name", b"name", "newest_protocol", b"newest_protocol", "oldest_protocol", b"oldest_protocol", "serves", b"serves", "serves_data", b"serves_data", "version", b"version", "workloads", b"workloads"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["capabilities", b"capabilities", "chip", b"chip", "cores", b"cores", "data", b"data", "device", b"device", "duty", b"duty", "instance", b"instance", "last_crash", b"last_crash", "name", b"name", "newest_protocol", b"newest_protocol", "oldest_protocol", b"oldest_protocol", "serves", b"serves", "serves_data", b"serves_data", "version", b"version", "workloads", b"workloads"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -463,6 +463,7 @@ class Event(_message.Message):
     RUN_PLANNED_FIELD_NUMBER: _builtins.int
     SUMS_FINISHED_FIELD_NUMBER: _builtins.int
     MODELS_COMPARED_FIELD_NUMBER: _builtins.int
+    REFIT_COST_RECEIVED_FIELD_NUMBER: _builtins.int
     seq: _builtins.int
     """seq is the number of the event, from 1 without gaps."""
     time_unix_s: _builtins.float
@@ -615,6 +616,10 @@ class Event(_message.Message):
     def models_compared(self) -> Global___ModelsCompared:
         """models_compared says whether a run or a burst has improved the model that it began with."""
 
+    @_builtins.property
+    def refit_cost_received(self) -> Global___RefitCostReceived:
+        """refit_cost_received has what a worker has spent on a final head refit."""
+
     def __init__(
         self,
         *,
@@ -657,12 +662,13 @@ class Event(_message.Message):
         run_planned: Global___RunPlanned | None = ...,
         sums_finished: Global___SumsFinished | None = ...,
         models_compared: Global___ModelsCompared | None = ...,
+        refit_cost_received: Global___RefitCostReceived | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["baseline_evaluated", b"baseline_evaluated", "baselines_planned", b"baselines_planned", "burst_started", b"burst_started", "checkpoint_skipped", b"checkpoint_skipped", "checkpoint_written", b"checkpoint_written", "data_agreed", b"data_agreed", "frozen_file_pinned", b"frozen_file_pinned", "frozen_file_requested", b"frozen_file_requested", "frozen_file_sent", b"frozen_file_sent", "hand_over_planned", b"hand_over_planned", "model_chosen", b"model_chosen", "model_evaluated", b"model_evaluated", "models_compared", b"models_compared", "pause_requested", b"pause_requested", "payload", b"payload", "result_received", b"result_received", "result_rejected", b"result_rejected", "round_aggregated", b"round_aggregated", "round_started", b"round_started", "run_finished", b"run_finished", "run_noted", b"run_noted", "run_paused", b"run_paused", "run_planned", b"run_planned", "run_resumed", b"run_resumed", "run_started", b"run_started", "run_submitted", b"run_submitted", "samples_published", b"samples_published", "scores_received", b"scores_received", "sums_finished", b"sums_finished", "task_failed", b"task_failed", "task_progress", b"task_progress", "task_sent", b"task_sent", "task_withdrawn", b"task_withdrawn", "worker_drained", b"worker_drained", "worker_joined", b"worker_joined", "worker_lost", b"worker_lost", "worker_quarantined", b"worker_quarantined", "workers_awaited", b"workers_awaited"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["baseline_evaluated", b"baseline_evaluated", "baselines_planned", b"baselines_planned", "burst_started", b"burst_started", "checkpoint_skipped", b"checkpoint_skipped", "checkpoint_written", b"checkpoint_written", "data_agreed", b"data_agreed", "frozen_file_pinned", b"frozen_file_pinned", "frozen_file_requested", b"frozen_file_requested", "frozen_file_sent", b"frozen_file_sent", "hand_over_planned", b"hand_over_planned", "model_chosen", b"model_chosen", "model_evaluated", b"model_evaluated", "models_compared", b"models_compared", "pause_requested", b"pause_requested", "payload", b"payload", "refit_cost_received", b"refit_cost_received", "result_received", b"result_received", "result_rejected", b"result_rejected", "round_aggregated", b"round_aggregated", "round_started", b"round_started", "run_finished", b"run_finished", "run_noted", b"run_noted", "run_paused", b"run_paused", "run_planned", b"run_planned", "run_resumed", b"run_resumed", "run_started", b"run_started", "run_submitted", b"run_submitted", "samples_published", b"samples_published", "scores_received", b"scores_received", "sums_finished", b"sums_finished", "task_failed", b"task_failed", "task_progress", b"task_progress", "task_sent", b"task_sent", "task_withdrawn", b"task_withdrawn", "worker_drained", b"worker_drained", "worker_joined", b"worker_joined", "worker_lost", b"worker_lost", "worker_quarantined", b"worker_quarantined", "workers_awaited", b"workers_awaited"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["baseline_evaluated", b"baseline_evaluated", "baselines_planned", b"baselines_planned", "burst_started", b"burst_started", "checkpoint_skipped", b"checkpoint_skipped", "checkpoint_written", b"checkpoint_written", "data_agreed", b"data_agreed", "frozen_file_pinned", b"frozen_file_pinned", "frozen_file_requested", b"frozen_file_requested", "frozen_file_sent", b"frozen_file_sent", "hand_over_planned", b"hand_over_planned", "model_chosen", b"model_chosen", "model_evaluated", b"model_evaluated", "models_compared", b"models_compared", "pause_requested", b"pause_requested", "payload", b"payload", "result_received", b"result_received", "result_rejected", b"result_rejected", "round_aggregated", b"round_aggregated", "round_started", b"round_started", "run_finished", b"run_finished", "run_noted", b"run_noted", "run_paused", b"run_paused", "run_planned", b"run_planned", "run_resumed", b"run_resumed", "run_started", b"run_started", "run_submitted", b"run_submitted", "samples_published", b"samples_published", "scores_received", b"scores_received", "seq", b"seq", "sums_finished", b"sums_finished", "task_failed", b"task_failed", "task_progress", b"task_progress", "task_sent", b"task_sent", "task_withdrawn", b"task_withdrawn", "time_unix_s", b"time_unix_s", "worker_drained", b"worker_drained", "worker_joined", b"worker_joined", "worker_lost", b"worker_lost", "worker_quarantined", b"worker_quarantined", "workers_awaited", b"workers_awaited"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["baseline_evaluated", b"baseline_evaluated", "baselines_planned", b"baselines_planned", "burst_started", b"burst_started", "checkpoint_skipped", b"checkpoint_skipped", "checkpoint_written", b"checkpoint_written", "data_agreed", b"data_agreed", "frozen_file_pinned", b"frozen_file_pinned", "frozen_file_requested", b"frozen_file_requested", "frozen_file_sent", b"frozen_file_sent", "hand_over_planned", b"hand_over_planned", "model_chosen", b"model_chosen", "model_evaluated", b"model_evaluated", "models_compared", b"models_compared", "pause_requested", b"pause_requested", "payload", b"payload", "refit_cost_received", b"refit_cost_received", "result_received", b"result_received", "result_rejected", b"result_rejected", "round_aggregated", b"round_aggregated", "round_started", b"round_started", "run_finished", b"run_finished", "run_noted", b"run_noted", "run_paused", b"run_paused", "run_planned", b"run_planned", "run_resumed", b"run_resumed", "run_started", b"run_started", "run_submitted", b"run_submitted", "samples_published", b"samples_published", "scores_received", b"scores_received", "seq", b"seq", "sums_finished", b"sums_finished", "task_failed", b"task_failed", "task_progress", b"task_progress", "task_sent", b"task_sent", "task_withdrawn", b"task_withdrawn", "time_unix_s", b"time_unix_s", "worker_drained", b"worker_drained", "worker_joined", b"worker_joined", "worker_lost", b"worker_lost", "worker_quarantined", b"worker_quarantined", "workers_awaited", b"workers_awaited"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType_payload: _TypeAlias = _typing.Literal["run_submitted", "workers_awaited", "run_started", "worker_joined", "worker_lost", "round_started", "task_sent", "task_progress", "result_received", "result_rejected", "task_failed", "round_aggregated", "model_evaluated", "checkpoint_written", "run_finished", "checkpoint_skipped", "pause_requested", "run_paused", "run_resumed", "worker_quarantined", "task_withdrawn", "worker_drained", "samples_published", "scores_received", "data_agreed", "run_noted", "burst_started", "model_chosen", "baselines_planned", "baseline_evaluated", "frozen_file_pinned", "frozen_file_sent", "frozen_file_requested", "hand_over_planned", "run_planned", "sums_finished", "models_compared"]  # noqa: Y015
+    _WhichOneofReturnType_payload: _TypeAlias = _typing.Literal["run_submitted", "workers_awaited", "run_started", "worker_joined", "worker_lost", "round_started", "task_sent", "task_progress", "result_received", "result_rejected", "task_failed", "round_aggregated", "model_evaluated", "checkpoint_written", "run_finished", "checkpoint_skipped", "pause_requested", "run_paused", "run_resumed", "worker_quarantined", "task_withdrawn", "worker_drained", "samples_published", "scores_received", "data_agreed", "run_noted", "burst_started", "model_chosen", "baselines_planned", "baseline_evaluated", "frozen_file_pinned", "frozen_file_sent", "frozen_file_requested", "hand_over_planned", "run_planned", "sums_finished", "models_compared", "refit_cost_received"]  # noqa: Y015
     _WhichOneofArgType_payload: _TypeAlias = _typing.Literal["payload", b"payload"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType_payload) -> _WhichOneofReturnType_payload | None: ...
 
@@ -1697,6 +1703,8 @@ class SumsFinished(_message.Message):
     UNCHANGED_FIELD_NUMBER: _builtins.int
     WAITING_FIELD_NUMBER: _builtins.int
     ONLY_HEAD_FIELD_NUMBER: _builtins.int
+    LOST_CLASSES_FIELD_NUMBER: _builtins.int
+    REMOVED_FIELD_NUMBER: _builtins.int
     round: _builtins.int
     """round is the round that the sums belong to; 0 for the initial model."""
     contributors: _builtins.int
@@ -1713,6 +1721,14 @@ class SumsFinished(_message.Message):
     def absent(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """absent are the run's workers that the totals lack."""
 
+    @_builtins.property
+    def lost_classes(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """lost_classes lack most of their examples, because an operator has removed workers that are `removed`."""
+
+    @_builtins.property
+    def removed(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """removed are those workers; empty if no class is lost."""
+
     def __init__(
         self,
         *,
@@ -1723,14 +1739,68 @@ class SumsFinished(_message.Message):
         unchanged: _builtins.bool = ...,
         waiting: _builtins.int = ...,
         only_head: _builtins.bool = ...,
+        lost_classes: _abc.Iterable[_builtins.str] | None = ...,
+        removed: _abc.Iterable[_builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["absent", b"absent", "contributors", b"contributors", "obstacle", b"obstacle", "only_head", b"only_head", "round", b"round", "unchanged", b"unchanged", "waiting", b"waiting"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["absent", b"absent", "contributors", b"contributors", "lost_classes", b"lost_classes", "obstacle", b"obstacle", "only_head", b"only_head", "removed", b"removed", "round", b"round", "unchanged", b"unchanged", "waiting", b"waiting"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___SumsFinished: _TypeAlias = SumsFinished  # noqa: Y015
+
+@_typing.final
+class RefitCostReceived(_message.Message):
+    """RefitCostReceived has a worker's cost of a final head refit. It is added to the worker's part in a round."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    @_typing.final
+    class MetricsEntry(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        KEY_FIELD_NUMBER: _builtins.int
+        VALUE_FIELD_NUMBER: _builtins.int
+        key: _builtins.str
+        value: _builtins.float
+        def __init__(
+            self,
+            *,
+            key: _builtins.str = ...,
+            value: _builtins.float = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "value", b"value"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+    WORKER_FIELD_NUMBER: _builtins.int
+    ROUND_FIELD_NUMBER: _builtins.int
+    METRICS_FIELD_NUMBER: _builtins.int
+    worker: _builtins.str
+    """worker identifies the worker."""
+    round: _builtins.int
+    """round made the model whose head is refitted."""
+    @_builtins.property
+    def metrics(self) -> _containers.ScalarMap[_builtins.str, _builtins.float]:
+        """metrics are counts and modelled costs, see `docs/metrics.md`."""
+
+    def __init__(
+        self,
+        *,
+        worker: _builtins.str = ...,
+        round: _builtins.int = ...,
+        metrics: _abc.Mapping[_builtins.str, _builtins.float] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["metrics", b"metrics", "round", b"round", "worker", b"worker"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___RefitCostReceived: _TypeAlias = RefitCostReceived  # noqa: Y015
 
 @_typing.final
 class ModelsCompared(_message.Message):

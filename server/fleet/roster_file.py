@@ -23,6 +23,8 @@ _LOG = logging.getLogger(__name__)
 ROSTER_FILE = "fleet.json"
 _RETENTION_S = 30 * 86400.0
 """A worker that was away for this long is forgotten."""
+_REMOVED = "removed"
+"""Stands in place of the version in the row of a removed worker."""
 
 
 def load_roster(path: Path, uploads: Path | None) -> dict[str, Worker]:
@@ -45,6 +47,11 @@ def load_forgotten(path: Path) -> dict[str, Worker]:
     }
 
 
+def load_removed(path: Path) -> set[str]:
+    """The names of the workers that an operator has removed. A run needs them to give up their classes."""
+    return {worker.name for worker in _read_workers(path, None) if worker.version == _REMOVED}
+
+
 def _is_forgotten(worker: Worker) -> bool:
     return time.monotonic() - worker.last_seen_s >= _RETENTION_S
 
@@ -60,7 +67,7 @@ def _read_workers(path: Path, uploads: Path | None) -> list[Worker]:
         return []
 
 
-def encode_roster(workers: Iterable[Worker], forgotten: Container[str] = ()) -> bytes:
+def encode_roster(workers: Iterable[Worker], forgotten: Container[str] = (), removed: Iterable[str] = ()) -> bytes:
     """The content of the file. The `forgotten` workers were last seen at time 0, so that no version lists them."""
     offset_s = time.time() - time.monotonic()
     rows = {
@@ -79,6 +86,8 @@ def encode_roster(workers: Iterable[Worker], forgotten: Container[str] = ()) -> 
         }
         for worker in workers
     }
+    for name in sorted(removed):
+        rows.setdefault(name, {"chip": "", "cores": 0, "version": _REMOVED, "left": True, "seen_unix_s": 0})
     return json.dumps(rows, indent=1).encode()
 
 

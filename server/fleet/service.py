@@ -34,7 +34,7 @@ from server.fleet.certificates import FleetCertificates
 from server.fleet.flow_control import FlowControl
 from server.fleet.frozen_files import send_piece
 from server.fleet.quarantine import Quarantine
-from server.fleet.roster_file import encode_roster, load_forgotten, load_roster, save_roster
+from server.fleet.roster_file import encode_roster, load_forgotten, load_removed, load_roster, save_roster
 from server.fleet.stream import Context, WorkStream
 from server.fleet.tasks import announce, emit_task_sent, finish_task, handle_frame
 from server.fleet.uploads import UploadReceiver
@@ -80,6 +80,7 @@ class FleetService(FleetServiceServicer):
         absence_s: the same time for a worker that has announced the end of its process. The active run sets it.
         workers_return: whether somebody starts absent workers again. Nobody does in a run with workers of its own.
         forgotten: the workers that are off the list but have a certificate, by name.
+        removed: the names of the workers that an operator has removed, and that have not joined since.
     """
 
     def __init__(
@@ -100,6 +101,7 @@ class FleetService(FleetServiceServicer):
         self._roster_file, self._saving, self._certificates = roster_file, False, certificates
         self._workers: dict[str, Worker] = load_roster(roster_file, folder) if roster_file else {}
         self.forgotten: dict[str, Worker] = load_forgotten(roster_file) if roster_file else {}
+        self.removed: set[str] = load_removed(roster_file) if roster_file else set()
 
     def add_to(self, server: grpc.aio.Server) -> None:
         """Register the service with `server`.
@@ -142,6 +144,11 @@ class FleetService(FleetServiceServicer):
         return [
             worker.entry(reasons.get(worker.name, ""), revoked=self._is_revoked(worker)) for worker in self.roster()
         ]
+
+    def list_removed(self) -> set[str]:
+        """The workers that an operator has removed, or whose certificate is revoked."""
+        known = (*self.roster(), *self.forgotten.copy().values())
+        return self.removed.union(worker.name for worker in known if self._is_revoked(worker))
 
     def _is_revoked(self, worker: Worker) -> bool:
         if worker.connected or worker.certificate is None or self._certificates is None:
@@ -350,6 +357,7 @@ class FleetService(FleetServiceServicer):
                 self._lose(worker, REMOVED_REASON)
             self.forget(name)
         self.forgotten.pop(name, None)
+        self.removed.add(name)
         self.save()
 
     def save(self) -> None:
@@ -358,7 +366,7 @@ class FleetService(FleetServiceServicer):
             save_roster(self._roster_file, self._encode_roster())
 
     def _encode_roster(self) -> bytes:
-        return encode_roster([*self._workers.values(), *self.forgotten.values()], self.forgotten)
+        return encode_roster([*self._workers.values(), *self.forgotten.values()], self.forgotten, self.removed)
 
     def _save_soon(self) -> None:
         """Save soon. Many workers can join at once, so the file is written once a second at most."""
@@ -392,6 +400,10 @@ class FleetService(FleetServiceServicer):
         worker = self._workers.get(name) or Worker(name, hash_node_id(name), UploadReceiver(name, self._folder))
         if worker.instance != request.instance:  # a new process may have other models
             worker.heartbeat, worker.resting = fleet_pb2.Heartbeat(), False
+            if request.last_crash:
+                worker.note_error(request.last_crash)
+                _LOG.warning("worker %s: %s", name, worker.last_error)
+                self.emit(monitor_pb2.RunNoted(text=f"{name}: {worker.last_error}"))
         worker.instance, worker.session = request.instance, secrets.token_hex(16)
         worker.chip, worker.cores, worker.version = request.chip, request.cores, request.version
         worker.device, worker.serves = request.device, request.serves
@@ -400,6 +412,7 @@ class FleetService(FleetServiceServicer):
         worker.heartbeat.duty.CopyFrom(request.duty)
         worker.draining = worker.leaving = worker.left_earlier = False
         self.forgotten.pop(name, None)
+        self.removed.discard(name)
         self._workers[name] = worker
         self._await_reconnect(worker)
         return worker

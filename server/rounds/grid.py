@@ -80,8 +80,12 @@ class BaseGrid(Grid):
         return False
 
     def list_removed(self, names: Iterable[str]) -> set[str]:
-        """Those of these workers that are known to have left the run, unlike those that are only away."""
+        """Those of these workers that an operator has removed. Only these give up their classes."""
         return set()
+
+    def list_unlisted(self, names: Iterable[str]) -> set[str]:
+        """Those that are removed or forgotten. Nobody waits for them."""
+        return self.list_removed(names)
 
     def list_away(self, names: Collection[str]) -> set[str]:
         """Those of these workers that cannot get a task now."""
@@ -90,7 +94,7 @@ class BaseGrid(Grid):
     def await_return(self, names: Collection[str], timeout_s: float) -> None:
         """Wait until none of these workers is away, or until the timeout."""
         deadline_s = time.monotonic() + timeout_s
-        while self.list_away(names) - self.list_removed(names) and time.monotonic() < deadline_s:
+        while self.list_away(names) - self.list_unlisted(names) and time.monotonic() < deadline_s:
             self._pause()
 
     def _pause(self) -> None:
@@ -156,8 +160,12 @@ class FleetGrid(BaseGrid):
         return not self.list_lacking(MODEL_BASES) and not self.list_relays()
 
     def list_removed(self, names: Iterable[str]) -> set[str]:
-        """Those that the user has forgotten, and those that are connected but have the run's data no longer."""
-        return set(names) - {w.name for w in self._fleet.roster() if not w.connected or self._takes_part(w)}
+        """Also those whose certificate is revoked."""
+        return self._fleet.list_removed().intersection(names)
+
+    def list_unlisted(self, names: Iterable[str]) -> set[str]:
+        """A worker that lacks the run's data is still listed: its disk may only be unmounted."""
+        return self.list_removed(names) | set(names).difference(worker.name for worker in self._fleet.roster())
 
     def list_away(self, names: Collection[str]) -> set[str]:
         """Also those that only evaluate for now."""

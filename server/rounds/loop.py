@@ -16,7 +16,7 @@ from neurofed import flower
 from neurofed.options.plan import RunPlan
 from neurofed.options.spec import get_round_timeout_s
 from neurofed.options.standing import ends_burst, find_burst_start, is_standing
-from neurofed.transport.record_names import BURST_ROUND, CANDIDATE, MODEL_ROUND, PURPOSE, SUMS_OBSTACLE
+from neurofed.transport.record_names import BURST_ROUND, CANDIDATE, MODEL_ROUND, PURPOSE, REFIT_COST, SUMS_OBSTACLE
 from neurofed.v1.control_pb2 import RunSpec
 from neurofed.v1.monitor_pb2 import RunNoted
 from server.choice.comparison import ModelJudge
@@ -50,6 +50,10 @@ class Renewal(Protocol):
     @property
     def state(self) -> dict[str, Any]:
         """The entries for a checkpoint's state."""
+
+    @property
+    def separates_cost(self) -> bool:
+        """Whether the replies to a final refit carry its cost."""
 
     def restore(self, checkpoint: Checkpoint) -> None:
         """Continue after a checkpoint."""
@@ -179,7 +183,7 @@ class RoundLoop:
                 model = self._renewal.end_training(replace(self._in_use, round_number=round_number), may_wait=False)
                 if not model.is_finished:
                     return
-                if self._run.trace and self._plan.start != "sums":
+                if self._run.trace and not self._renewal.separates_cost:
                     self._hooks.emit(RunNoted(text="the modelled energy may lack the passes of the sums at a stop"))
                 asks_workers = self._strategy.workers_evaluate
                 by_node = self.score_at_workers(round_number, model, CANDIDATE) if asks_workers else {}
@@ -334,6 +338,8 @@ class RoundLoop:
         config = ConfigRecord({**self._config, **start.entries, **older})
         if self._renewal and self._plan.sums_in_bursts and ends_burst(self._run, round_number - 1):
             config[SUMS_OBSTACLE] = self._renewal.obstacle
+        if self._renewal and self._renewal.separates_cost:
+            config[REFIT_COST] = round_number
         return config
 
     def _create_score_config(self, round_number: int, model: GlobalModel) -> dict[str, Any]:

@@ -42,14 +42,18 @@ class WorkerPool:
     on_error: Callable[[str, Error], None] | None = None
 
     def list_workers(self) -> set[str]:
-        """The workers whose examples belong to the run, also those that are away."""
+        """The workers that the run counts on, also those that are away."""
         names = set(self.assigner.partitions.by_worker)
-        return names - self.list_removed(names)
+        return names - self.list_departed(names)
+
+    def list_departed(self, names: Collection[str]) -> set[str]:
+        """Those of these workers that the run does not wait for: removed, forgotten or quarantined ones."""
+        unlisted = self.grid.list_unlisted(names) if isinstance(self.grid, BaseGrid) else set()
+        return unlisted | {name for name in names if name in self.quarantine}
 
     def list_removed(self, names: Collection[str]) -> set[str]:
-        """Those of these workers that have left the run for good."""
-        removed = self.grid.list_removed(names) if isinstance(self.grid, BaseGrid) else set()
-        return removed | {name for name in names if name in self.quarantine}
+        """Those that an operator has removed, and so has given up their classes."""
+        return self.grid.list_removed(names) if isinstance(self.grid, BaseGrid) else set()
 
     def accept(self, round_number: int, reply: Message, handle: ReplyHandler, failures: list[str]) -> bool:
         """Pass a reply to `handle`, and return whether it is valid. If not, the reason is added to `failures`."""

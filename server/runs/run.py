@@ -15,13 +15,21 @@ from types import MappingProxyType
 
 from google.protobuf.message import Message as Payload
 
-from neurofed.errors import NeuroFedError, NotEnoughWorkersError, RunFailedError, StoppedError, StorageError
+from neurofed.errors import (
+    NeuroFedError,
+    NotEnoughWorkersError,
+    RunFailedError,
+    StoppedError,
+    StorageError,
+    UnfinishedModelError,
+)
 from neurofed.events.log import EventLog
 from neurofed.events.summary import is_finished, is_over
 from neurofed.options.earlier_presets import is_earlier_default_timeout
-from neurofed.options.plan import needs_sums_at_stop, read_plan
+from neurofed.options.plan import has_finished_model, needs_sums_at_stop, read_plan
 from neurofed.options.standing import format_wait_condition
 from neurofed.report import write_report
+from neurofed.report.unfinished import explain_unfinished_model
 from neurofed.storage import frozen_store
 from neurofed.storage.disk import measure_disk
 from neurofed.storage.files import make_folder
@@ -49,6 +57,8 @@ from server.training_app import AppServices, run_app
 _LOG = logging.getLogger(__name__)
 _REPORTED_ROUNDS = 32
 """A longer run writes no report at its waits: that would take ever more time and memory, about 100 KiB per round."""
+_MAX_REPEATS = 3
+"""How often a round is repeated for workers that have left for maintenance."""
 
 
 class _PausedError(Exception):
@@ -276,15 +286,21 @@ class Run:
         """Train to the end. If a round lacks workers that left for maintenance, wait for them and repeat the round."""
         recent = self.recent_snapshot
         pin_files(recent.spec, self.folder, self.log.emit, _list_pinned(recent))  # while the workers start
+        repeats = Counter[int]()
         while True:
             try:
                 return self._train_while_quorum(fleet, run_number)
             except _ClassesAddedError:
                 continue
             except NotEnoughWorkersError as error:
-                away = [w.name for w in fleet.roster() if w.leaving and not w.connected]
-                if not away or not fleet.workers_return or plan_retry(self.recent_snapshot, error, time.time()):
+                recent = self.recent_snapshot
+                away = _list_in_maintenance(recent, fleet)
+                if not away or plan_retry(recent, error, time.time()):
                     raise
+                round_number = recent.rounds[-1].round if recent.rounds else 0
+                repeats[round_number] += 1
+                if repeats[round_number] > _MAX_REPEATS:
+                    raise NotEnoughWorkersError(f"{error}; the round was repeated {_MAX_REPEATS} times") from None
                 self.log.emit(monitor_pb2.RunNoted(text=f"the run waits for {', '.join(away)} to reconnect: {error}"))
 
     def _train_while_quorum(self, fleet: FleetService, run_number: int) -> None:
@@ -326,6 +342,7 @@ class Run:
         """Do the work, and return the end of the run; None if the run will continue later."""
         try:
             self._work_until_stopped(work)
+            self._require_model()
         except _PausedError:
             return None
         except NeuroFedError as error:
@@ -336,6 +353,12 @@ class Run:
                 return self._create_finished_event(RunFailedError(describe_memory_error(error, "the aggregator")))
             return self._create_finished_event(RunFailedError(f"unexpected {type(error).__name__}: {error}"))
         return RunFinished(state=RunState.RUN_STATE_COMPLETED)
+
+    def _require_model(self) -> None:
+        """A run without a usable model is not completed."""
+        recent = self.recent_snapshot
+        if recent.unfinished_round and not has_finished_model(recent):
+            raise UnfinishedModelError(explain_unfinished_model(recent))
 
     def _work_until_stopped(self, work: Callable[[], None]) -> None:
         """After a stop, the work may begin again at the newest checkpoint, only for the last sums."""
@@ -461,6 +484,13 @@ class Run:
             self._record_event(joined_event(worker, rejoined=False))
         if text := describe_device_change(before, _get_devices(self.recent_snapshot)):
             self.log.emit(monitor_pb2.RunNoted(text=text))
+
+
+def _list_in_maintenance(snapshot: Snapshot, fleet: FleetService) -> list[str]:
+    """The workers of the run's rounds that have announced their end, and that somebody will start again."""
+    own = {part.name for view in (snapshot.sums_round, *snapshot.undone, *snapshot.rounds) for part in view.workers}
+    away = [worker.name for worker in fleet.roster() if worker.leaving and not worker.connected and worker.name in own]
+    return away if fleet.workers_return else []
 
 
 def _find_newest_evaluated(snapshot: Snapshot) -> int:

@@ -25,6 +25,7 @@ from neurofed.v1.monitor_pb2_grpc import MonitorServiceServicer, add_MonitorServ
 from server.boards.invitation import BoardInviter, find_name_problem
 from server.boards.options import BoardOptions
 from server.fleet.service import FleetService
+from server.fleet.workers import WORKER_NAME
 from server.models import versions
 from server.runs.models_in_use import read_round_in_use
 from server.runs.run import Run
@@ -244,10 +245,22 @@ class ControlService(ControlServiceServicer):
     ) -> control_pb2.RemoveBoardResponse:
         """Refuse a worker from now on."""
         try:
-            words = self._require_inviter().require_registry().remove(request.name)
+            words = self._remove_worker(request.name)
         except NeuroFedError as error:
             await _abort_call(error, context)
         return control_pb2.RemoveBoardResponse(words=words)
+
+    def _remove_worker(self, name: str) -> str:
+        """Without certificates, nothing can refuse a worker. One that is gone can still be given up."""
+        inviter = self._require_inviter()
+        if inviter.ports is not None or any(
+            worker.name == name and worker.connected for worker in self._fleet.roster()
+        ):
+            return inviter.require_registry().remove(name)
+        if not WORKER_NAME.fullmatch(name):
+            raise ConfigError(f"expected a worker's name that matches {WORKER_NAME.pattern}, got {name!r}")
+        self._fleet.remove(name)
+        return f"{name} is removed, and runs give up its classes. Without certificates, it can join again."
 
     def _require_inviter(self) -> BoardInviter:
         if self._inviter is None:

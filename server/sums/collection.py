@@ -22,9 +22,19 @@ from neurofed.events.preparation import join_names
 from neurofed.events.summary import one_line
 from neurofed.secagg import messages
 from neurofed.secagg.messages import MIN_WORKERS
-from neurofed.transport.record_names import CONFIG, MODEL_BYTES, SUMS, SUMS_QUERY, SUMS_REPEATED, SUMS_SIZE, SUMS_STEP
+from neurofed.transport.record_names import (
+    CONFIG,
+    MODEL_BYTES,
+    REFIT_COST,
+    SUMS,
+    SUMS_QUERY,
+    SUMS_REPEATED,
+    SUMS_SIZE,
+    SUMS_STEP,
+)
 from neurofed.transport.tensors import Array
 from neurofed.v1.control_pb2 import RunSpec
+from neurofed.v1.monitor_pb2 import RefitCostReceived
 from server.fleet.workers import WORKER_NAME
 from server.privacy import SecAggSettings, resolve_protection
 from server.privacy.secagg import compute_threshold
@@ -230,12 +240,19 @@ class SumsCollector:
             replies += 1
             if (node_id := reply.metadata.src_node_id) in relays:
                 self._pool.accept(_ROUND, reply, relays[node_id], self._failures)
-            elif node_id in by_node:
-                by_node[node_id].add(reply)
+            elif node_id in by_node and by_node[node_id].add(reply) and REFIT_COST in config:
+                self._report_cost(node_id, config[REFIT_COST], reply.content)
         if replies < len(entries):  # Flower's engines give no reply in place of a late one
             self._failures.append(f"{len(entries) - replies} workers: {LATE} {self._pool.timeout_s:g} s")
             self.late.append(self._failures[-1])
         return sessions
+
+    def _report_cost(self, node_id: int, round_number: int, records: RecordDict) -> None:
+        """Log a worker's cost of a refit. A worker of version 0.8 or earlier sends none."""
+        reported = {name: value for record in flower.metric_records(records).values() for name, value in record.items()}
+        cost = {name: value for name, value in reported.items() if isinstance(value, float) and 0 <= value < math.inf}
+        if cost:
+            self._pool.emit(RefitCostReceived(worker=self._members[node_id].name, round=round_number, metrics=cost))
 
     def _form_groups(self, nodes: list[int]) -> list[tuple[list[int], int]]:
         """The workers of each secure sum, and its threshold."""

@@ -119,6 +119,7 @@ class SumsRenewal:
         self.is_awaited = plan.awaits_sums(runner.run) and not parts.personal
         self._record = _SumsRecord()
         self._record_before_training = self._record
+        self._given_up = SumsFinished()
 
     @property
     def state(self) -> dict[str, Any]:
@@ -129,6 +130,11 @@ class SumsRenewal:
         """Continue after a checkpoint."""
         if stored := checkpoint.state.get(SUMS_KEY):
             self._record = _SumsRecord(**{name: value for name, value in stored.items() if name != "start"})
+
+    @property
+    def separates_cost(self) -> bool:
+        """Whether the replies to a final refit carry its cost. A relay's reply has no metrics."""
+        return self._plan.sums_after_training and self._run.trace and not self._runner.has_relays
 
     def begin_burst(self, in_use: GlobalModel, round_number: int) -> GlobalModel:
         """The model that a burst trains. A new one has the round 0, so that no board predicts with it yet."""
@@ -214,7 +220,7 @@ class SumsRenewal:
         self._pool.emit(RunNoted(text=f"round {round_number}: the workers add up statistics of the trained model"))
         try:
             is_part = self._can_keep_frozen_part(collector, round_number)
-            whole = self._sum(collector, trained, round_number, only_trained_part=is_part)
+            whole = self._sum(collector, trained, round_number, only_trained_part=is_part, is_final=True)
         except (NotEnoughWorkersError, UpdateError) as error:
             if away := sorted(self._list_away(self._pool.list_workers()) - collector.required.keys()):
                 raise _NoSumsError(f"they would lack {join_names(away)}; {error}") from None
@@ -270,21 +276,20 @@ class SumsRenewal:
             return dict.fromkeys(self._pool.assigner.state_rounds, False)
         return self._record.members or {}
 
-    def _list_removed(self) -> set[str]:
-        """The workers that have left the run for good."""
-        return self._pool.list_removed({*self._members, *self._pool.assigner.state_rounds})
+    def _list_departed(self) -> set[str]:
+        return self._pool.list_departed({*self._members, *self._pool.assigner.state_rounds})
 
     def _list_required(self, in_use: GlobalModel, round_number: int) -> dict[str, str]:
         """A board that is away for one burst must not lose its scene. A model that lacks its sums cannot wait."""
         trained_in = self._pool.assigner.state_rounds
         last_burst = round_number - (self._run.burst or 1)
-        removed = self._list_removed()
+        departed = self._list_departed()
         can_wait = in_use.entries == self._record.constants
         required = {}
         for name, trusts in self._members.items():
             if is_masked(self._run) and not trusts:
                 required[name] = _PRIVACY_REASON
-            elif can_wait and name not in removed and trained_in.get(name, 0) >= last_burst:
+            elif can_wait and name not in departed and trained_in.get(name, 0) >= last_burst:
                 required[name] = _WAIT_REASON
         return required
 
@@ -316,7 +321,7 @@ class SumsRenewal:
 
     def _has_changed(self, collector: SumsCollector, in_use: GlobalModel, poll: int) -> bool:
         members = self._members.keys()
-        if set(collector.contributors) - members or members & self._list_removed():
+        if set(collector.contributors) - members or members & self._list_departed():
             return True
         if collector.relayed.keys() - set(self._record.relayed) or self._record.awaited:
             return True
@@ -343,12 +348,15 @@ class SumsRenewal:
             relayed_trust={**self._record.relayed_trust, **collector.relayed},
             class_counts=self._record.class_counts,
         )
-        self._runner.report(self._describe(round_number, collector))
+        outcome = self._describe(round_number, collector)
+        outcome.MergeFrom(self._given_up)
+        self._runner.report(outcome)
 
     def _describe(self, round_number: int, collector: SumsCollector) -> SumsFinished:
         expected = {*collector.invited, *collector.absent_behind_relays, *self._pool.list_workers()}
         if self._run.data:  # else another worker has taken the partition of one that is away
-            expected |= self._pool.assigner.state_rounds.keys() - self._list_removed()
+            known = self._pool.assigner.state_rounds.keys()
+            expected |= known - self._pool.list_removed(known)
         return SumsFinished(
             round=round_number,
             contributors=len(self._members),
@@ -357,7 +365,13 @@ class SumsRenewal:
         )
 
     def _sum(
-        self, collector: SumsCollector, model: GlobalModel, round_number: int, *, only_trained_part: bool = False
+        self,
+        collector: SumsCollector,
+        model: GlobalModel,
+        round_number: int,
+        *,
+        only_trained_part: bool = False,
+        is_final: bool = False,
     ) -> Mapping[str, Any]:
         """All tensors of the model, after sums over the examples of this round."""
         self._await_evaluation()
@@ -370,21 +384,30 @@ class SumsRenewal:
             validates=self._plan.validates_sums,
             only_trained_part=only_trained_part,
             may_end_early=model.is_finished,
+            asks_for_cost=is_final and self.separates_cost,
         )
-        counts = collector.class_counts
-        if absent := self._list_absent(collector):
-            earlier = self._record.class_counts
-            if lost := list_lost_classes(counts, earlier):
-                raise _NoSumsError(f"they would lack {join_names(absent)}, and so the classes {join_names(lost)}")
-            if not counts and not model.is_finished:
-                raise _NoSumsError(f"they would lack {join_names(absent)}")
-            counts = {name: max(count, earlier.get(name, 0)) for name, count in counts.items()}
-        self._record = replace(self._record, class_counts=counts)
+        self._judge_totals(collector, model)
         return state_arrays(network)
 
-    def _list_absent(self, collector: SumsCollector) -> list[str]:
-        """The run's workers that the totals lack."""
-        expected = self._pool.list_workers() | collector.absent_behind_relays
-        if self._run.data:
-            expected |= self._members.keys() - self._list_removed()
-        return sorted(expected.difference(collector.contributors))
+    def _judge_totals(self, collector: SumsCollector, model: GlobalModel) -> None:
+        """Refuse totals that lose a class with a missing worker, unless an operator has removed all missing ones."""
+        counts = collector.class_counts
+        earlier = self._record.class_counts
+        missing = self._list_missing(collector)
+        removed = self._pool.list_removed(missing)
+        lost = list_lost_classes(counts, earlier) if missing else []
+        if away := sorted(missing - removed):
+            if lost:
+                raise _NoSumsError(f"they would lack {join_names(away)}, and so the classes {join_names(lost)}")
+            if not counts and not model.is_finished:
+                raise _NoSumsError(f"they would lack {join_names(away)}")
+            counts = {name: max(count, earlier.get(name, 0)) for name, count in counts.items()}
+        self._given_up = SumsFinished(lost_classes=lost, removed=sorted(removed) if lost else ())
+        self._record = replace(self._record, class_counts=counts)
+
+    def _list_missing(self, collector: SumsCollector) -> set[str]:
+        """The workers that the run has had and that the totals lack, for whatever reason."""
+        known = self._pool.assigner.partitions.by_worker.keys() | collector.absent_behind_relays
+        if self._run.data:  # else another worker may have taken the partition of a missing one
+            known |= self._members.keys() | self._pool.assigner.state_rounds.keys()
+        return known.difference(collector.contributors)

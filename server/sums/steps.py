@@ -15,6 +15,7 @@ from neurofed.options.compatibility import find_sums_obstacle
 from neurofed.transport.protocol import VALIDATED_SUMS
 from neurofed.transport.record_names import (
     QUERY_PREFIX,
+    REFIT_COST,
     SUMS_REPEATED,
     SUMS_SIZE,
     SUMS_STEP,
@@ -144,6 +145,7 @@ class SumsRunner:
         validates: bool,
         only_trained_part: bool = False,
         may_end_early: bool = True,
+        asks_for_cost: bool = False,
     ) -> None:
         """Set a network from the workers' examples of a round. Errors are those of `SumsCollector.collect`."""
         config = {**self.config, "server-round": max(1, round_number)}
@@ -158,6 +160,8 @@ class SumsRunner:
             of_step: dict[str, Any] = {SUMS_STEP: step, SUMS_SIZE: size}
             if self.method.repeats(step):
                 of_step[SUMS_REPEATED] = True
+            if asks_for_cost and step == 0:
+                of_step[REFIT_COST] = round_number
             with self._provide(tensors, step, is_trained=round_number > 0) as entries:
                 totals = asked.collect({**config, **entries, **of_step})
             if step == 0 and self.method.count_classes:
@@ -193,6 +197,12 @@ class SumsRunner:
         """Raise `NotEnoughWorkersError` if a worker is too old to have it."""
         if older := self.list_lacking(capability):
             raise NotEnoughWorkersError(f"update neurofed on {join_names(older)}")
+
+    @property
+    def has_relays(self) -> bool:
+        """Whether a relay takes part in the run."""
+        grid = self.pool.grid
+        return isinstance(grid, FleetGrid) and bool(grid.list_relays())
 
     def list_lacking(self, capability: str) -> list[str]:
         """The workers that are too old to have it."""

@@ -91,6 +91,7 @@ _EVENT_FORMATTERS: Final[Mapping[str, Callable[[Any], str]]] = {
     "sums_finished": lambda e: (
         f"round {e.round}: " + ("no sums" if e.obstacle else f"sums of {e.contributors} workers")
     ),
+    "refit_cost_received": lambda e: f"round {e.round}: {e.worker} reported the cost of its head refit",
     "models_compared": lambda e: f"round {e.round} compared with its start: {e.verdict}",
     "baselines_planned": lambda e: f"training {len(e.steps)} baselines",
     "baseline_evaluated": lambda e: _append_reason(f"baseline {e.name}, round {e.round}", _format_scores(e.metrics)),

@@ -19,6 +19,7 @@ from neurofed.errors import RunStateError
 from neurofed.events.log import EventLog
 from neurofed.local_fleet import LocalData, require_same_data
 from neurofed.options.compatibility import RunSetup
+from neurofed.options.plan import has_final_model
 from neurofed.report import write_report
 from neurofed.report.baselines import name_model
 from neurofed.scoring.best import choose_score, format_score, get_score_title
@@ -26,7 +27,7 @@ from neurofed.simulation.baselines.plan import Progress, plan_baselines
 from neurofed.simulation.baselines.processes import train_in_processes
 from neurofed.storage.folders import request_baselines
 from neurofed.storage.run_folder import BASELINES_FOLDER, EVENTS_FILE
-from neurofed.v1.control_pb2 import RunSpec, RunState
+from neurofed.v1.control_pb2 import RunSpec
 from neurofed.v1.monitor_pb2 import BaselineEvaluated
 from workloads import registry
 
@@ -56,8 +57,10 @@ def train_baselines(
         snapshot = log.snapshot()
         registry.require_no_conflict(snapshot.spec, RunSetup(baselines=True))
         require_same_data(snapshot.spec, data.name if data else "")
-        if snapshot.state != RunState.RUN_STATE_COMPLETED:
-            raise RunStateError(f"baselines need a completed run: continue {folder.name!r} with --resume first")
+        if not has_final_model(snapshot):
+            raise RunStateError(
+                f"baselines need a completed run with a finished model: continue {folder.name!r} with --resume first"
+            )
         request_baselines(folder)
         planned, baselines = plan_baselines(folder, snapshot, data)
         if not snapshot.HasField("baselines"):

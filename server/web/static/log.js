@@ -42,6 +42,7 @@ const WORDS = {
   hand_over_planned: (e) => (e.skips_rounds ? "no training rounds follow" : "later rounds must beat round 0"),
   run_planned: (e) => `planned: ${e.rounds ?? 0} rounds, start: ${e.start}`,
   sums_finished: (e) => `round ${e.round}: ${e.obstacle ? "no sums" : `sums of ${e.contributors} workers`}`,
+  refit_cost_received: (e) => `round ${e.round}: ${e.worker} reported the cost of its head refit`,
   models_compared: (e) => `round ${e.round} compared with its start: ${e.verdict}`,
   baselines_planned: () => "training the baselines",
   baseline_evaluated: (e) => `baseline ${e.name}: round ${e.round} evaluated`,

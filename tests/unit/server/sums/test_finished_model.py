@@ -12,7 +12,7 @@ from support.folders import write_parts
 from support.standing import create_grid, reopen, start_cameras
 
 from neurofed import open_run
-from neurofed.errors import CheckpointError, StoppedError
+from neurofed.errors import CheckpointError, StoppedError, UnfinishedModelError
 from neurofed.local_fleet import LocalData
 from neurofed.report.data import report_data
 from neurofed.simulation import run as simulation
@@ -87,7 +87,9 @@ class Fleet:
             observed.await_return = lambda *_: self.grid.apps.update(self.everyone)
         with contextlib.closing(run.log), contextlib.suppress(KeyboardInterrupt):
             run.train_with(lambda: run_app(run.services, observed, run.snapshot.spec, 1))
-        assert report_data(run.snapshot)["state"] != "failed", run.snapshot.reason
+        assert run.snapshot.exit_code in (0, StoppedError.exit_code, UnfinishedModelError.exit_code), (
+            run.snapshot.reason
+        )
         return self
 
     def _inject(self, fault, node):
@@ -120,6 +122,7 @@ def assert_model_is_finished(fleet, fault):
         if newest := fleet.run.checkpoints.newest():
             assert (snapshot.plan.start, fault != "stop") == ("random", True)
             assert fault == "crash" or "has no model to use yet" in find_warning(fleet.run)
+            assert report_data(snapshot)["state"] != "completed"
             assert fleet.load(newest.round_number).model
             opened = open_run(fleet.run.folder)
             assert (opened.accuracy, opened.metrics) == (None, {})
@@ -278,4 +281,4 @@ def test_a_stop_within_a_simulated_task_logs_no_failure(tmp_path, describe, monk
 
 def test_a_class_is_lost_with_more_than_half_of_its_examples():
     assert list_lost_classes({"a": 5, "b": 4, "new": 0}, {"a": 10, "b": 10}) == ["b"]
-    assert list_lost_classes({"a": 30, "b": 26, "c": 4}, {}) == ["c"]
+    assert list_lost_classes({"a": 30, "rare": 1, "empty": 0}, {}) == ["empty"]
