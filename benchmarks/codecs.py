@@ -41,8 +41,11 @@ from server.aggregation import rule
 from server.fleet.quarantine import Quarantine
 from server.rounds.checkpoint import Checkpoint
 from server.rounds.evaluation import BackgroundThread, Evaluator
-from server.rounds.loop import LoopHooks, RoundLoop
+from server.rounds.loop import RoundLoop
 from server.rounds.model_exchange import ModelExchange
+from server.rounds.model_parts import ModelParts
+from server.rounds.scoring import Scorer
+from server.rounds.stages import StageContext
 from server.rounds.strategy import RoundPolicy, RuleStrategy
 from worker.client_app import build_app
 from worker.measured_step import is_described
@@ -100,15 +103,10 @@ class Federation:
                 accuracies[saved.round_number] = self._task.evaluate(model)["accuracy"]
 
         no_test_data = Evaluator(None, emit, BackgroundThread())
-        loop = RoundLoop(
-            run,
-            RunPlan(rounds=rounds),
-            config,
-            strategy,
-            cast(Grid, self._grid),
-            no_test_data,
-            LoopHooks(emit, evaluate),
-        )
+        grid = cast(Grid, self._grid)
+        scorer = Scorer(run, config, strategy, grid, no_test_data, emit)
+        context = StageContext(run, RunPlan(rounds=rounds), scorer, ModelParts(), emit)
+        loop = RoundLoop(context, config, strategy, grid, evaluate)
         loop.start_at(Checkpoint(0, state_arrays(model), {}))
         loop.run()
         if bad := [event for event in events if isinstance(event, monitor_pb2.ResultRejected)]:

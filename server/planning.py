@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
 from neurofed.options.compatibility import adds_noise, find_last_sums_obstacle, find_sums_obstacle, protects_examples
@@ -73,17 +73,17 @@ def describe_last_sums(run: RunSpec, task: AnyTask, network: SpikingNetwork) -> 
 def plan_run(inputs: PlanInputs, origin: Lineage) -> RunPlan:
     """The plan of a new run, whose model of round 0 has this origin."""
     sums = inputs.sums
-    start = _find_start(inputs.run, origin)
+    start = find_start(inputs.run, origin)
     if start == "random" and inputs.traits.has_trained_start:
         start = "shipped"
-    sums_in_bursts = _renews_in_bursts(inputs)
+    sums_in_bursts = renews_in_bursts(inputs)
     choice_data = _choose_data(inputs)
     # Personal layers suit only the newest model
     can_compare = choice_data is not None and not inputs.has_personal_layers
     compares = can_compare and (start in ("sums", "shipped") or sums_in_bursts)
     return RunPlan(
         start=start,
-        rounds=0 if compares and start == "sums" and _skips_rounds(inputs) else inputs.rounds,
+        rounds=0 if compares and start == "sums" and skips_rounds(inputs) else inputs.rounds,
         sums_in_bursts=sums_in_bursts,
         sums_after_training=sums is not None and sums.after_training,
         validates_sums=sums is not None and sums.validation is not None,
@@ -94,41 +94,13 @@ def plan_run(inputs: PlanInputs, origin: Lineage) -> RunPlan:
     )
 
 
-def resume_plan(inputs: PlanInputs, snapshot: Snapshot, origin: Lineage) -> RunPlan:
-    """The plan of a stored run. Versions up to 0.4 stored none, so this repeats what they decided."""
-    if snapshot.HasField("plan"):
-        stored = read_plan(snapshot)
-        return stored if stored.skips_rounds else replace(stored, rounds=inputs.rounds)
-    sums_in_bursts = _renews_in_bursts(inputs)
-    sums_after_training = inputs.sums is not None and inputs.sums.after_training
-    # These versions had rounds for videos by default. A run that has begun them finishes them
-    skips_rounds = origin.hands_over and _skips_rounds(inputs) and not snapshot.rounds
-    compares = origin.hands_over or (sums_in_bursts and not sums_after_training)
-    return RunPlan(
-        start=_find_start(inputs.run, origin),
-        rounds=0 if skips_rounds else inputs.rounds,
-        sums_in_bursts=sums_in_bursts,
-        sums_after_training=sums_after_training,
-        choice="best-score" if compares else "last",
-    )
-
-
 def needs_held_out(inputs: PlanInputs) -> bool:
     """Whether the workers' examples will choose the final model. Workers must know it before the round of sums."""
     run = inputs.run
     if run.initial or is_standing(run) or inputs.has_personal_layers or _choose_data(inputs) != "workers":
         return False
     starts_with_sums = inputs.sums is not None and inputs.sums.before_training
-    return inputs.traits.has_trained_start or (starts_with_sums and not _skips_rounds(inputs))
-
-
-def describe_blind_choice(plan: RunPlan) -> str:
-    """The note of a run that has no examples to choose its model on."""
-    kept = "its last model, even if that is worse" if plan.trusts_training else "round 0, whatever the training gains"
-    return (
-        f"no worker has scored a held-out example, so the run will keep {kept}: give the workers more examples, or the "
-        "aggregator a folder `val`"
-    )
+    return inputs.traits.has_trained_start or (starts_with_sums and not skips_rounds(inputs))
 
 
 def is_trained(snapshot: Snapshot, checkpoint: Checkpoint) -> bool:
@@ -138,7 +110,7 @@ def is_trained(snapshot: Snapshot, checkpoint: Checkpoint) -> bool:
     if snapshot.HasField("plan"):
         return read_plan(snapshot).has_trained_start
     origin = Lineage.read(snapshot.spec, checkpoint)
-    return RunPlan(start=_find_start(snapshot.spec, origin)).has_trained_start
+    return RunPlan(start=find_start(snapshot.spec, origin)).has_trained_start
 
 
 def list_plan_notes(inputs: PlanInputs, plan: RunPlan) -> list[str]:
@@ -157,19 +129,22 @@ def list_plan_notes(inputs: PlanInputs, plan: RunPlan) -> list[str]:
     return notes
 
 
-def _find_start(run: RunSpec, origin: Lineage) -> Start:
+def find_start(run: RunSpec, origin: Lineage) -> Start:
+    """The origin of round 0, unless the workload ships a model."""
     if run.initial:
         return "initial-body" if origin.random_head else "initial"
     return "sums" if origin.summed else "random"
 
 
-def _skips_rounds(inputs: PlanInputs) -> bool:
+def skips_rounds(inputs: PlanInputs) -> bool:
+    """Whether the sums set the whole model, and the user has asked for no rounds."""
     if inputs.sums is None or inputs.sums.needs_training:
         return False
     return inputs.has_default_rounds and not is_standing(inputs.run)
 
 
-def _renews_in_bursts(inputs: PlanInputs) -> bool:
+def renews_in_bursts(inputs: PlanInputs) -> bool:
+    """Whether each training cycle may begin with a head refit."""
     run = inputs.run
     if run.initial or find_sums_obstacle(run):  # sums would replace all that the initial model has learned
         return False

@@ -5,7 +5,7 @@ The same app runs on the fleet service and on Flower's own engines (`server.flow
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
 from itertools import islice
@@ -24,7 +24,7 @@ from neurofed.events.summary import one_line
 from neurofed.options import spec
 from neurofed.options.compatibility import RunSetup, protects_examples
 from neurofed.options.own_data import MAX_CLASSES
-from neurofed.options.plan import RunPlan
+from neurofed.options.plan import RunPlan, StageName
 from neurofed.options.reading_rules import ReadingRules
 from neurofed.options.standing import ends_burst
 from neurofed.report.uncounted import MAX_UNCOUNTED_LAYERS, describe_counted_share, describe_uncounted
@@ -37,12 +37,17 @@ from neurofed.v1.fleet_pb2 import HeldOut
 from server.aggregation import rule
 from server.aggregation.base import Model
 from server.aggregation.tree import TREE
-from server.choice.comparison import ModelJudge
-from server.choice.keep_better import FinalModel
+from server.choice.drift import Drift
+from server.choice.keep_better import KeepBetter
+from server.choice.max_drop import MaxDrop
+from server.compat.best_score import KeepBestScore
+from server.compat.checkpoints import upgrade_checkpoint
+from server.compat.plans import resume_plan
 from server.fleet.quarantine import Quarantine
 from server.models.initial import load_initial, transfer_weights
 from server.models.lineage import Lineage
 from server.models.new_classes import extend_checkpoint, require_extensible
+from server.models.pinning import pin_files
 from server.own_data import expects_no_score
 from server.planning import (
     PlanInputs,
@@ -51,7 +56,6 @@ from server.planning import (
     list_plan_notes,
     needs_held_out,
     plan_run,
-    resume_plan,
 )
 from server.privacy import SecAggSettings, protect_rule, resolve_protection
 from server.privacy.central import DPSettings
@@ -62,13 +66,14 @@ from server.rounds.checkpoint import MODEL_ROUND_KEY, Checkpoint, CheckpointStor
 from server.rounds.evaluation import BackgroundThread
 from server.rounds.frozen_layers import FrozenLayers
 from server.rounds.grid import FleetGrid
-from server.rounds.loop import LoopHooks, RoundLoop
+from server.rounds.loop import RoundLoop
 from server.rounds.model_exchange import ModelExchange
 from server.rounds.model_parts import ModelParts
-from server.rounds.pinning import pin_files
+from server.rounds.scoring import Scorer
 from server.rounds.selection import WorkerSelector, find_selection
+from server.rounds.stages import Stage, StageContext
 from server.rounds.strategy import BufferedStrategy, RoundPolicy, RuleStrategy
-from server.sums.renewal import SumsRenewal, describe_first_sums
+from server.sums.head_refit import HeadRefit, describe_first_sums
 from server.sums.steps import SumsRunner
 from workloads import registry
 from workloads.task import AnyTask, as_task
@@ -115,6 +120,7 @@ class AppServices:
         create_strategy: makes the strategy of an object in the user's script. None takes the rule that the run names.
         may_skip_round: as in `RoundPolicy`.
         only_finishes: whether the run has been stopped, and only gives its newest model the last sums.
+        extra_stages: make further stages of the rounds. They come before those of the run's plan.
     """
 
     emit: Callable[[Payload], object]
@@ -130,6 +136,7 @@ class AppServices:
     create_strategy: Callable[[StrategyParts], RuleStrategy] | None = None
     may_skip_round: Callable[[int], bool] = lambda _round_number: False
     only_finishes: bool = False
+    extra_stages: Sequence[Callable[[StageContext], Stage]] = ()
 
 
 def build_app(services: AppServices) -> ServerApp:
@@ -163,10 +170,11 @@ def _run(grid: Grid, run: RunSpec, services: AppServices) -> None:
     if run.max_drop and not run.max_drop_metric and describe_settings(settings).balance_classes:
         run.max_drop_metric = metrics.BALANCED_ACCURACY  # balancing trades accuracy for it
     loop = _create_loop(grid, run, task, services)
-    if services.only_finishes:
-        loop.finish_stopped_run()
-    else:
+    if not services.only_finishes:
         loop.run()
+    elif finished := loop.finish_stopped_run():
+        path = services.checkpoints.save_fallback(finished)
+        services.emit(monitor_pb2.CheckpointWritten(round=finished.round_number, file=_format_run_path(path)))
 
 
 def _create_loop(grid: Grid, run: RunSpec, task: AnyTask, services: AppServices) -> RoundLoop:
@@ -195,10 +203,8 @@ def _create_loop(grid: Grid, run: RunSpec, task: AnyTask, services: AppServices)
     if stored is None:
         start = _create_first_checkpoint(run, task, network, inputs.rounds, services)
         require_aggregable(parts.select_shared(start.model))
-    elif run.new_classes and Lineage.read(run, stored).classes != task.classes:
-        start = extend_checkpoint(run, stored, task, network)
     else:
-        start = stored
+        start = extend_checkpoint(run, stored, task, network) if _lacks_classes(run, stored, task) else stored
 
     # The workers
     origin = Lineage.read(run, start)
@@ -229,14 +235,25 @@ def _create_loop(grid: Grid, run: RunSpec, task: AnyTask, services: AppServices)
             strategy.start_from(shared)
     _release_unused_examples(config, plan)
 
+    # The loop and its stages
     release(network)
     device.place(network)
     evaluator = data.create_evaluator(plan, network, folder, services.emit, services.evaluation_thread)
-    renewal = SumsRenewal(plan, runner, parts, services.evaluation_thread.wait) if runner else None
-    hooks = _create_hooks(plan, inputs, task, Lineage.read(run, start), parts, services)
-    loop = RoundLoop(run, plan, config, strategy, grid, evaluator, hooks, renewal, parts)
-    loop.start_at(start, services.evaluated_round if stored else -1)
+    scorer = Scorer(run, config, strategy, grid, evaluator, services.emit)
+    awaits_refit = runner is not None and plan.awaits_sums(run) and not parts.personal
+    context = StageContext(run, plan, scorer, parts, services.emit, awaits_refit)
+    stages = _create_stages(context, task, runner, services)
+    save = partial(_save_checkpoint, run=run, services=services)
+    loop = RoundLoop(
+        context, config, strategy, grid, save, stages, services.between_rounds, Lineage.read(run, start).state
+    )
+    loop.start_at(upgrade_checkpoint(start, context, services.checkpoints), services.evaluated_round if stored else -1)
     return loop
+
+
+def _lacks_classes(run: RunSpec, stored: Checkpoint, task: AnyTask) -> bool:
+    """Whether the run has added classes since a checkpoint."""
+    return run.new_classes and Lineage.read(run, stored).classes != task.classes
 
 
 def _create_task_config(inputs: PlanInputs, origin: Lineage, services: AppServices) -> dict[str, Any]:
@@ -294,41 +311,28 @@ def _require_planned_data(plan: RunPlan, inputs: PlanInputs) -> None:
         )
 
 
-def _create_hooks(
-    plan: RunPlan, inputs: PlanInputs, task: AnyTask, origin: Lineage, parts: ModelParts, services: AppServices
-) -> LoopHooks:
-    def save(checkpoint: Checkpoint) -> None:
-        _save_checkpoint(replace(checkpoint, state={**checkpoint.state, **origin.state}), inputs.run, services)
+def _create_stages(
+    context: StageContext, task: AnyTask, runner: SumsRunner | None, services: AppServices
+) -> list[Stage]:
+    """The stages that the run's plan lists."""
+    run = context.run
 
-    def save_finished(checkpoint: Checkpoint) -> None:
-        path = services.checkpoints.save_finished(replace(checkpoint, state={**checkpoint.state, **origin.state}))
-        services.emit(monitor_pb2.CheckpointWritten(round=checkpoint.round_number, file=_format_run_path(path)))
+    def add_classes(stored: Checkpoint) -> Checkpoint:
+        if not _lacks_classes(run, stored, task):
+            return stored
+        services.evaluation_thread.wait()  # it uses the task
+        return extend_checkpoint(run, stored, task, task.build_model())
 
-    def load_finished() -> Checkpoint | None:
-        finished = services.checkpoints.find_finished()
-        if finished and inputs.run.new_classes and Lineage.read(inputs.run, finished).classes != task.classes:
-            services.evaluation_thread.wait()  # it uses the task
-            return extend_checkpoint(inputs.run, finished, task, task.build_model())
-        return finished
-
-    def choose_final_model(judge: ModelJudge) -> None:
-        advise = inputs.sums.advise_after_run if inputs.sums else None
-        FinalModel(judge, services.checkpoints, parts, services.emit, advise).choose(services.read_snapshot())
-
-    if plan.chooses_final_model(inputs.run) or plan.holds_back_models(inputs.run):
-        services.checkpoints.keep_initial()
-    hooks = LoopHooks(
-        services.emit,
-        save,
-        services.between_rounds,
-        keep_finished=services.checkpoints.keep_finished,
-        load_finished=load_finished,
-        save_finished=save_finished,
-    )
-    if not plan.chooses_final_model(inputs.run):
-        return hooks
-    services.emit(monitor_pb2.HandOverPlanned(skips_rounds=plan.skips_rounds, ends_with_sums=plan.sums_after_training))
-    return replace(hooks, finish=choose_final_model)
+    keep_better = KeepBestScore if context.plan.choice == "best-score" else KeepBetter
+    advise = runner.method.advise_after_run if runner else None
+    create: dict[StageName, Callable[[], Stage]] = {
+        "head-refit": lambda: HeadRefit(context, runner) if runner else Stage(),
+        "keep-better": lambda: keep_better(context, services.checkpoints, services.read_snapshot, add_classes, advise),
+        "drift": lambda: Drift(context),
+        "max-drop": lambda: MaxDrop(context),
+    }
+    extra = [create_extra(context) for create_extra in services.extra_stages]
+    return [*extra, *(create[name]() for name in context.plan.list_stages(run))]
 
 
 def _emit_start(started: monitor_pb2.RunStarted, network: SpikingNetwork, services: AppServices) -> None:

@@ -67,7 +67,9 @@ def _identify_examples(trainer: Trainer, task: TaskConfig, own_data: OwnData | N
     return np.array([xxhash.xxh3_64_intdigest(os.fsencode(one.path)) >> 1 for one in own_data.train], np.int64)
 
 
-def _compute_unpaid_cost(trainer: Trainer, task: TaskConfig, examples: Array, paid: Arrays) -> Mapping[str, float]:
+def _compute_unpaid_cost(
+    trainer: Trainer, task: TaskConfig, examples: Array, paid: Mapping[str, Array]
+) -> Mapping[str, float]:
     new = len(np.setdiff1d(examples, paid.get(_PAID, examples[:0])))
     trace = trainer.task.trace_backbone(task.partition, task.partitions) if new else None
     return compute_backbone_metrics(trace, new, trainer.chip) if trace and trace.samples else {}

@@ -20,6 +20,8 @@ the rule of version 0.4: the best reported score must exceed that of the start b
 ScoredData: TypeAlias = Literal["validation", "workers", "test", "reported"]
 """The aggregator's validation data, the workers' held-out examples, or the test data. `reported` means the test data
 if there are any, and else the workers' examples."""
+StageName: TypeAlias = Literal["head-refit", "keep-better", "drift", "max-drop"]
+"""A feature that takes part in the rounds, see `server.rounds.stages`."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -57,6 +59,16 @@ class RunPlan:
     def skips_rounds(self) -> bool:
         """Whether the run ends with its round of sums."""
         return self.start == "sums" and not self.rounds
+
+    def list_stages(self, run: RunSpec) -> list[StageName]:
+        """The stages of the run's rounds, in their order. A plain run has none."""
+        wanted: dict[StageName, bool] = {
+            "head-refit": self.start == "sums" or self.sums_in_bursts or self.sums_after_training,
+            "keep-better": self.choice != "last" or self.awaits_sums(run),
+            "drift": is_standing(run) and bool(run.data) and not run.buffer,
+            "max-drop": bool(run.max_drop),
+        }
+        return [name for name, is_wanted in wanted.items() if is_wanted]
 
     def chooses_final_model(self, run: RunSpec) -> bool:
         """Whether the run ends with a choice between round 0 and later rounds. A standing run chooses in each burst."""

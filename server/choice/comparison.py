@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 from collections import Counter
-from collections.abc import Callable, Collection, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable
 from dataclasses import dataclass, replace
 from typing import Final
 
@@ -18,10 +18,8 @@ from neurofed.scoring.verdict import ScorePair, decide_by_mean, decide_by_test, 
 from neurofed.transport.record_names import CANDIDATE, COMPARED
 from neurofed.v1.control_pb2 import RunSpec
 from neurofed.v1.monitor_pb2 import ModelsCompared
-from server.rounds.evaluation import Evaluator, GlobalModel, Scores, WorkerScores, combine_common_scores
+from server.rounds.evaluation import Evaluator, GlobalModel, NodeScores, Scores, WorkerScores, combine_common_scores
 
-NodeScores = Mapping[int, WorkerScores]
-"""A model's scores, by the node that has measured them."""
 ScoreAtWorkers = Callable[[GlobalModel, str], NodeScores]
 """Lets the workers of a round score a model for a purpose, such as `CANDIDATE`."""
 _AGGREGATOR: Final = 0

@@ -1,4 +1,4 @@
-"""Decides whether a new model is worse than the current one (`--max-drop`).
+"""The stage of `--max-drop`: it refuses a model that is too much worse than the round's fallback.
 
 Both models are scored on the same examples, because these change: on the aggregator's validation data, or else on
 its test data, or else on the workers' held-out examples. So no score is stored in a checkpoint.
@@ -6,23 +6,22 @@ its test data, or else on the workers' held-out examples. So no score is stored 
 Of three or more workers, a winsorised mean of the gains is compared too, and a drop of either mean refuses the model.
 So one worker's false scores cannot get a worse model accepted. On the workers, each round sends two more models,
 uncompressed. Round 1 is checked only if round 0 has a trained model. After a refusal, the aggregation rule and the
-workers roll their state back. `RoundLoop` decides which rounds are judged, and against which model.
+workers roll their state back.
 """
 
 from __future__ import annotations
 
 import math
 from collections.abc import Sequence
+from dataclasses import replace
 from typing import NamedTuple
 
 from neurofed import metrics
-from neurofed.options.plan import RunPlan
-from neurofed.options.standing import ends_burst
 from neurofed.scoring.verdict import MIN_WINSORISED, estimate_gain
-from neurofed.transport.record_names import CANDIDATE, IN_USE
-from neurofed.v1.control_pb2 import RunSpec
-from server.choice.comparison import ScoreAtWorkers
-from server.rounds.evaluation import Evaluator, GlobalModel, Scores, WorkerScores, combine_common_scores, combine_scores
+from neurofed.transport.record_names import CANDIDATE
+from neurofed.v1.monitor_pb2 import RunNoted
+from server.rounds.evaluation import GlobalModel, Scores, WorkerScores, combine_common_scores
+from server.rounds.stages import Round, Stage, StageContext
 
 
 class ScoreComparison(NamedTuple):
@@ -69,50 +68,58 @@ class ScoreComparison(NamedTuple):
         return -score if self.compared_metric == metrics.LOSS else score
 
 
-class ModelGate:
-    """Compares the two models of one round. Create it before the training tasks are sent.
+class MaxDrop(Stage):
+    """Compares the model of a round with its fallback."""
 
-    At the start of a burst, the workers score the current model even without `--max-drop`, to show its drift.
-    Without `is_judged`, the round's model is always accepted.
-    """
+    def __init__(self, context: StageContext) -> None:
+        self._context = context
+        self._scorer = context.scorer
+        self._run = context.run
 
-    def __init__(
-        self,
-        run: RunSpec,
-        plan: RunPlan,
-        round_number: int,
-        in_use: GlobalModel,
-        evaluator: Evaluator,
-        score: ScoreAtWorkers,
-        *,
-        is_judged: bool = True,
-    ) -> None:
-        self._in_use = in_use
-        self._evaluator = evaluator
-        self._score_at_workers = score
-        self._metric = run.max_drop_metric
-        self._uses_validation_data = plan.max_drop_data == "validation"
-        self._enabled = bool(run.max_drop and is_judged and (round_number > 1 or plan.has_trained_start))
-        shows_drift = run.data and not run.buffer and ends_burst(run, round_number - 1)
-        asks_workers = shows_drift or (self._enabled and not evaluator.has_test_data)
-        self._worker_scores = score(in_use, IN_USE) if asks_workers else {}
+    def after_selection(self, current: Round) -> None:
+        """Without test data, the workers score the fallback before they train."""
+        if self._judges(current) and not self._scorer.evaluator.has_test_data:
+            self._scorer.score_fallback(current)
 
-    @property
-    def start_scores(self) -> Scores:
-        """The workers' scores of the model from which the round starts. Empty if they were not asked."""
-        return combine_scores(self._worker_scores.values())
+    def after_training(self, current: Round) -> None:
+        """Refuse a worse model. One whose head refit has failed is not compared with a usable one."""
+        model = current.model
+        lacks_refit = current.ends_cycle and not model.is_finished and self._context.is_usable(current.fallback)
+        if lacks_refit or not self._judges(current):
+            return
+        comparison = self._compare(current)
+        if not comparison.is_worse(self._run.max_drop):
+            self._note_limits(current.number, comparison)
+            return
+        current.refusal = "worse"
+        current.refused_scores = comparison.candidate
+        if model.is_finished:  # the fallback has beaten a refitted model, so it awaits no refit
+            current.fallback = replace(current.fallback, is_finished=True)
 
-    def compare(self, candidate: GlobalModel) -> ScoreComparison | None:
-        """Score both models. None if every model is accepted."""
-        if not self._enabled:
-            return None
-        if self._evaluator.has_test_data:
-            return ScoreComparison(self._score_here(self._in_use), self._score_here(candidate), self._metric)
-        old = self._worker_scores
-        new = self._score_at_workers(candidate, CANDIDATE) if old else {}
+    def _judges(self, current: Round) -> bool:
+        has_trained_fallback = current.number > 1 or self._context.plan.has_trained_start
+        return has_trained_fallback and (current.ends_cycle or not self._context.judges_only_finished(current.number))
+
+    def _compare(self, current: Round) -> ScoreComparison:
+        metric = self._run.max_drop_metric
+        if self._scorer.evaluator.has_test_data:
+            return ScoreComparison(self._score_here(current.fallback), self._score_here(current.model), metric)
+        old = self._scorer.score_fallback(current)
+        new = self._scorer.score_at_workers(current.number, current.model, CANDIDATE) if old else {}
         workers = [(old[node], new[node]) for node in sorted(old.keys() & new.keys())]
-        return ScoreComparison(*combine_common_scores(old, new), self._metric, workers)
+        return ScoreComparison(*combine_common_scores(old, new), metric, workers)
 
     def _score_here(self, model: GlobalModel) -> Scores:
-        scores = self._evaluator.score(model)
-        return metrics.parts(scores, metrics.VALIDATION) if self._uses_validation_data else scores
+        scores = self._scorer.evaluator.score(model)
+        uses_validation_data = self._context.plan.max_drop_data == "validation"
+        return metrics.parts(scores, metrics.VALIDATION) if uses_validation_data else scores
+
+    def _note_limits(self, round_number: int, comparison: ScoreComparison) -> None:
+        wanted = self._run.max_drop_metric
+        if not comparison.has_both_scores:
+            text = "cannot judge its model, because no held-out example was scored"
+        elif wanted not in ("", comparison.compared_metric):
+            text = f"has compared {comparison.compared_metric}, because no {wanted} was reported"
+        else:
+            return
+        self._context.emit(RunNoted(text=f"round {round_number}: --max-drop {text}"))

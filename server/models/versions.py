@@ -15,7 +15,7 @@ from neurofed.v1.control_pb2 import ModelEntry
 from neurofed.v1.monitor_pb2 import ModelChosen, Snapshot
 from server.aggregation import rule
 from server.models.lineage import Lineage
-from server.rounds.checkpoint import BURST_START_KEY, SUMS_KEY, UNFINISHED_KEY, Checkpoint, CheckpointStore
+from server.rounds.checkpoint import CYCLE_START_KEY, SUMS_KEY, UNFINISHED_KEY, Checkpoint, CheckpointStore
 from server.rounds.downloads import SENT_PREFIX
 from server.rounds.rule_memory import roll_back_memory
 
@@ -24,7 +24,7 @@ def load_versions(store: CheckpointStore) -> dict[int, Checkpoint]:
     """A checkpoint with each stored model, by the model's round. The current model is the first."""
     found: dict[int, Checkpoint] = {}
     for checkpoint in store.load_all():
-        if not found and not checkpoint.is_finished and (finished := store.find_finished()):
+        if not found and not checkpoint.is_finished and (finished := store.load_fallback()):
             found[finished.model_round] = finished
         known = found.setdefault(checkpoint.model_round, checkpoint)
         if checkpoint.is_finished and not known.is_finished:
@@ -66,7 +66,7 @@ def load_version(folder: Path, choice: ModelChoice = None) -> Checkpoint | None:
     if newest is None:
         return None
     if choice is None:
-        finished = None if newest.is_finished else store.find_finished()
+        finished = None if newest.is_finished else store.load_fallback()
         return _replace_model(newest, finished) if finished else newest
     # The scores of a round can be in the log before its checkpoint is on the disk
     model_round = read_best_round(folder, newest.round_number) if choice == BEST else choice
@@ -138,5 +138,5 @@ def roll_back(store: CheckpointStore, model_round: int, *, keep_memory: bool = F
     state = Lineage.select_state(newest.state, chosen)
     if not chosen.is_finished:
         state[UNFINISHED_KEY] = False
-    state.pop(BURST_START_KEY, None)  # else the end of the burst could undo this choice
+    state.pop(CYCLE_START_KEY, None)  # else the end of the burst could undo this choice
     store.replace(Checkpoint(newest.round_number, chosen.model, state, memory))

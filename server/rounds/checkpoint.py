@@ -23,6 +23,8 @@ KEEP_CHECKPOINTS = 3
 """The number of checkpoints that stay on disk. The older ones are used if the newest is damaged."""
 _MEMORY_PREFIX = "rule/"
 """The prefix of the names in `Checkpoint.memory`. It has a slash, because names of parameters never have one."""
+_START_PREFIX = "cycle-start/"
+"""The prefix of the names in `Checkpoint.cycle_start`."""
 _ROUND_FILE = re.compile(r"round-(\d{6,})\.safetensors")
 _REPLACED_FILE = re.compile(r"replaced-(\d{6,})\.safetensors")
 """Names of checkpoints that `CheckpointStore.replace` has replaced."""
@@ -33,16 +35,16 @@ _BEST_FILE = re.compile(r"best-(\d{6,})\.safetensors")
 """The name of the best round's checkpoint, once it is no longer one of the newest."""
 _PINNED_FILE = re.compile(r"pinned-(\d{6,})\.safetensors")
 """The name of the checkpoint whose model the user has pinned."""
-_FINISHED_FILE = re.compile(r"finished-(\d{6,})\.safetensors")
-"""The name of the checkpoint with the run's model, while the newest one is unfinished."""
+_FALLBACK_FILE = re.compile(r"finished-(\d{6,})\.safetensors")
+"""The name of the run's fallback: its last usable model before the newest training cycle."""
 UNFINISHED_KEY: Final = "unfinished"
-"""In the state of a checkpoint: whether its model still awaits its last sums. Versions up to 0.7 do not store it."""
+"""In the state of a checkpoint: whether its model still awaits its final head refit."""
 MODEL_ROUND_KEY: Final = "model-of"
 """In the state of a checkpoint: the round whose model it has, if that is an earlier one."""
-BURST_START_KEY: Final = "burst-start"
-"""In the state of a checkpoint: what `server.rounds.burst_start` remembers."""
+CYCLE_START_KEY: Final = "burst-start"
+"""In the state of a checkpoint: what `server.choice.keep_better` remembers."""
 SUMS_KEY: Final = "sums"
-"""In the state of a checkpoint: what `server.sums.renewal` remembers."""
+"""In the state of a checkpoint: what `server.sums.head_refit` remembers."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,12 +56,14 @@ class Checkpoint:
         model: the global model.
         state: the state of the strategy. JSON-serialisable.
         memory: the arrays that the strategy keeps between rounds, by name, such as momentum.
+        cycle_start: in a fallback, the tensors that a head refit has changed before the next cycle's training.
     """
 
     round_number: int
     model: Mapping[str, Array]
     state: Mapping[str, Any]
     memory: Mapping[str, Array] = field(default_factory=dict)
+    cycle_start: Mapping[str, Array] = field(default_factory=dict)
 
     @property
     def model_round(self) -> int:
@@ -94,22 +98,26 @@ class CheckpointStore:
                 continue
             with convert_write_errors(old):
                 old.replace(self.folder / f"best-{best_round:06d}.safetensors")
-        for old in self._list_files(_FINISHED_FILE)[1:]:
-            if _parse_round(old) != best_round:
+        for old in self._list_files(_FALLBACK_FILE)[1:]:
+            if _parse_round(old) not in (0, best_round):
                 old.unlink(missing_ok=True)
         return path
 
-    def save_finished(self, checkpoint: Checkpoint) -> Path:
-        """Write the finished model of a round beside its checkpoint. Raises `StorageError` if that fails."""
-        return self._write(checkpoint, "finished")
+    def save_fallback(self, checkpoint: Checkpoint) -> Path:
+        """Write the model that the run falls back on. That of round 0 stays for good.
 
-    def keep_finished(self, round_number: int) -> None:
-        """Keep a round's checkpoint, because unfinished ones will follow. Raises `StorageError` if that fails."""
-        path = self.folder / f"round-{round_number:06d}.safetensors"
-        kept = self.folder / f"finished-{round_number:06d}.safetensors"
-        if path.exists():
-            kept.unlink(missing_ok=True)
-            _link_or_copy(path, kept)
+        Raises:
+            StorageError: if the file cannot be written.
+        """
+        path = self._write(checkpoint, "finished")
+        for later in self._list_files(_FALLBACK_FILE):  # they are of rounds that the run now repeats
+            if _parse_round(later) > checkpoint.round_number:
+                later.unlink(missing_ok=True)
+        return path
+
+    def load_fallback(self) -> Checkpoint | None:
+        """The newest fallback, or else the end of the last cycle. None if the run has had no usable model."""
+        return next(self._load_valid(_FALLBACK_FILE, _KEPT_FILE), None)
 
     def _write(self, checkpoint: Checkpoint, kind: str = "round") -> Path:
         """Write a checkpoint. Partial files that a crash has left are deleted first, to free their space."""
@@ -117,7 +125,8 @@ class CheckpointStore:
         path = self.folder / f"{kind}-{checkpoint.round_number:06d}.safetensors"
         metadata = {"round": checkpoint.round_number, "state": checkpoint.state}
         memory = {_MEMORY_PREFIX + name: array for name, array in checkpoint.memory.items()}
-        state_file.write(path, {**checkpoint.model, **memory}, metadata)
+        start = {_START_PREFIX + name: array for name, array in checkpoint.cycle_start.items()}
+        state_file.write(path, {**checkpoint.model, **memory, **start}, metadata)
         return path
 
     def keep(self, saved: Checkpoint) -> None:
@@ -135,13 +144,6 @@ class CheckpointStore:
             write_atomically(path, (self.folder / f"round-{suffix}").read_bytes())
         for old in self._list_files(_KEPT_FILE)[KEEP_BURSTS:]:
             old.unlink(missing_ok=True)
-
-    def keep_initial(self) -> None:
-        """Keep the checkpoint of round 0 for good, if it is still there. Raises `StorageError` if that fails."""
-        path = self.folder / "round-000000.safetensors"
-        kept = self.folder / "kept-000000.safetensors"
-        if path.exists() and not kept.exists():
-            _link_or_copy(path, kept)
 
     def replace(self, newer: Checkpoint) -> None:
         """Replace the checkpoint of the same round. `load_all` still returns the replaced one, until it is old.
@@ -179,13 +181,9 @@ class CheckpointStore:
                     path.unlink()
 
     def load_all(self) -> list[Checkpoint]:
-        """All valid checkpoints: the newest first, and the replaced, kept, best, pinned and finished ones last."""
+        """All valid checkpoints: the newest first, and the replaced, kept, best, pinned ones and fallbacks last."""
         # In this order, a checkpoint that is renamed meanwhile is still found
-        return list(self._load_valid(_ROUND_FILE, _REPLACED_FILE, _KEPT_FILE, _BEST_FILE, _PINNED_FILE, _FINISHED_FILE))
-
-    def find_finished(self) -> Checkpoint | None:
-        """The last finished checkpoint of a run whose newest one is unfinished. None if it has had none."""
-        return next(self._load_valid(_FINISHED_FILE, _KEPT_FILE), None)
+        return list(self._load_valid(_ROUND_FILE, _REPLACED_FILE, _KEPT_FILE, _BEST_FILE, _PINNED_FILE, _FALLBACK_FILE))
 
     def _load_valid(self, *patterns: re.Pattern[str]) -> Iterator[Checkpoint]:
         for pattern in patterns:
@@ -239,5 +237,6 @@ def _load(path: Path) -> Checkpoint:
     arrays, metadata = state_file.read(path)
     if path.name.partition("-")[2] != f"{metadata['round']:06d}.safetensors":
         raise ValueError(f"the checkpoint is of round {metadata['round']}, but its file name has another round")
-    model = {name: array for name, array in arrays.items() if not name.startswith(_MEMORY_PREFIX)}
-    return Checkpoint(metadata["round"], model, metadata["state"], select_prefixed(arrays, _MEMORY_PREFIX))
+    model = {name: array for name, array in arrays.items() if not name.startswith((_MEMORY_PREFIX, _START_PREFIX))}
+    memory = select_prefixed(arrays, _MEMORY_PREFIX)
+    return Checkpoint(metadata["round"], model, metadata["state"], memory, select_prefixed(arrays, _START_PREFIX))

@@ -178,6 +178,10 @@ class WorkerScores(NamedTuple):
     scores: Scores
 
 
+NodeScores = Mapping[int, WorkerScores]
+"""A model's scores, by the node that has measured them."""
+
+
 def filter_scores(reported: Mapping[str, Any]) -> dict[str, float]:
     """The single numbers among a worker's scores, without those that are too many, too large, or have long names."""
     return {

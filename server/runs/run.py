@@ -42,10 +42,10 @@ from neurofed.v1.control_pb2 import RunSpec, RunState
 from neurofed.v1.monitor_pb2 import RunFinished, Snapshot
 from server.fleet.service import FleetService
 from server.fleet.workers import Worker, joined_event, set_emulated_chip
+from server.models.pinning import pin_files
 from server.rounds.checkpoint import CheckpointStore
 from server.rounds.evaluation import BackgroundThread
 from server.rounds.grid import FleetGrid
-from server.rounds.pinning import pin_files
 from server.runs.data_wait import DataWait
 from server.runs.health import StandingRunHealth, list_without_data
 from server.runs.joining import await_run, describe_device_change

@@ -202,7 +202,7 @@ def spy(monkeypatch):
         return add(self, model, weight)
 
     def start_and_record(self, checkpoint, *arguments):
-        seen.first = self._parts.select_shared(checkpoint.model)
+        seen.first = self.context.parts.select_shared(checkpoint.model)
         return start_at(self, checkpoint, *arguments)
 
     def count_once(model, *shape):
@@ -523,7 +523,8 @@ def assert_resumes_with_the_same_bits(run, tests, done, folder, spy):
 
     def resume():
         checkpoints = folder / "runs/pairs/checkpoints"
-        for file in set(checkpoints.iterdir()) - set(checkpoints.glob("finished-*")):
+        fallbacks = () if done.checkpoints[last_kept].is_finished else checkpoints.glob("finished-*")
+        for file in set(checkpoints.iterdir()) - set(fallbacks):
             file.unlink()
         shutil.copy(folder / f"all-checkpoints/round-{last_kept:06}.safetensors", checkpoints)
         again = Run(folder / "runs/pairs", tests)

@@ -1,5 +1,7 @@
 """A run with a round of sums keeps the model of round 0, unless a later one is better beyond chance."""
 
+from types import SimpleNamespace
+
 import numpy as np
 import pytest
 from support.apps import AppGrid
@@ -14,14 +16,15 @@ from neurofed.options.plan import RunPlan, read_plan
 from neurofed.report.data import report_data
 from neurofed.v1 import monitor_pb2 as m
 from neurofed.v1.control_pb2 import RunSpec, RunState
-from server.choice.comparison import ModelJudge
-from server.choice.keep_better import FinalModel
+from server.choice.keep_better import KeepBetter
+from server.compat.best_score import KeepBestScore
 from server.flower_runtime.app import new_run, run_app
 from server.flower_runtime.grid import ObservedGrid
 from server.models.versions import load_version
 from server.rounds.checkpoint import Checkpoint, CheckpointStore
 from server.rounds.evaluation import Evaluator, InlineWork, WorkerScores
 from server.rounds.model_parts import ModelParts
+from server.rounds.stages import StageContext
 from worker import client_app
 from workloads.image_classification.advice import advise_on_preset
 
@@ -47,16 +50,19 @@ def end_run(folder, correct, *, examples=None, again=None, ends_with_sums=False,
         scores = {"accuracy": c / n, "workers/accuracy": c / n, "balanced-accuracy": c / n, "loss": 1.0}
         log.emit(m.ModelEvaluated(round=number, metrics=scores, sums=[n, n, c, n, c, c], wall_s=1))
         store.save(Checkpoint(number, {"w": np.full(1, number, np.float32)}, {}), log.snapshot().best_rounds[-1].round)
-        store.keep_initial()
+        if not number:
+            store.save_fallback(store.newest())
 
-    def score(model, _purpose):
+    def score(_round, model, _purpose):
         number = model.round_number
         return {1: WorkerScores(400, {"accuracy": again[number] if again else correct[number] / 400})}
 
-    judge = ModelJudge(RunSpec(), read_plan(log.snapshot()), Evaluator(None, log.emit, InlineWork()), score)
-
+    evaluator = Evaluator(None, log.emit, InlineWork())
+    scorer = SimpleNamespace(evaluator=evaluator, score_at_workers=score, name_worker=str, list_workers=set)
+    context = StageContext(RunSpec(), read_plan(log.snapshot()), scorer, ModelParts(folder), log.emit)
+    stage = (KeepBetter if plan else KeepBestScore)(context, store, log.snapshot, advise=advise)
     for _ in range(2):  # as after a crash
-        FinalModel(judge, store, ModelParts(folder), log.emit, advise).choose(log.snapshot())
+        stage.after_last_round(len(correct) - 1)
     log.close()
     report = report_data(log.snapshot())
     rounds = {int(load_version(folder, choice).model["w"][0]) for choice in (None, "best")}

@@ -27,7 +27,7 @@ from server.aggregation.base import Update
 from server.fleet.workers import Assignment, SharedBlob
 from server.flower_runtime import frozen_files as flower_files
 from server.models.initial import check_initial
-from server.rounds.pinning import pin_files
+from server.models.pinning import pin_files
 from worker.client_app import build_app
 from workloads import registry
 from workloads.prediction import model_file

@@ -12,19 +12,15 @@ from support.rounds import run_rounds
 
 from neurofed import flower, metrics
 from neurofed.errors import NotEnoughWorkersError
-from neurofed.options.plan import RunPlan
 from neurofed.v1 import monitor_pb2
-from neurofed.v1.control_pb2 import RunSpec
 from server.aggregation import rule
 from server.aggregation.fedavg import FEDAVG
 from server.choice.max_drop import ScoreComparison
 from server.fleet.quarantine import Quarantine
 from server.rounds.assignments import AsyncGrid
 from server.rounds.checkpoint import Checkpoint
-from server.rounds.evaluation import BackgroundThread, Evaluator
 from server.rounds.frozen_layers import FrozenLayers
 from server.rounds.grid import FleetGrid
-from server.rounds.loop import LoopHooks, RoundLoop
 from server.rounds.selection import WorkerSelector, find_selection
 from server.rounds.strategy import BufferedStrategy, RoundPolicy, RuleStrategy
 
@@ -587,11 +583,7 @@ def test_a_slow_evaluation_of_round_0_ends_before_the_next_begins():
 
     policy = RoundPolicy(partitions=1, quorum=1, private_data=True)
     strategy = RuleStrategy(FEDAVG, policy, Quarantine("run", emit), emit)
-    evaluator = Evaluator(test, emit, BackgroundThread())
-    loop = RoundLoop(
-        RunSpec(), RunPlan(rounds=1), {}, strategy, FlowerGrid("a", "a a"), evaluator, LoopHooks(emit, lambda _: None)
-    )
-    loop.start_at(Checkpoint(0, _model(0), {}))
-    loop.run()
+    first = Checkpoint(0, _model(0), {})
+    run_rounds(strategy, FlowerGrid("a", "a a"), first, 1, emit, lambda _: None, test=test, is_scored=False)
     assert [call[:2] for call in calls] == [("begins", 0), ("ends", 0), ("begins", 1), ("ends", 1)]
     assert len({thread for *_, thread in calls} - {threading.get_ident()}) == 1 == len({call[2] for call in calls})

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import errno
 import json
+from unittest.mock import Mock
 
 import numpy as np
 import pytest
@@ -21,14 +22,15 @@ from neurofed.storage.disk import DiskSpace
 from neurofed.v1 import monitor_pb2 as m
 from neurofed.v1.control_pb2 import RunSpec, RunState
 from neurofed.v1.fleet_pb2 import DataOffer
-from server.choice.max_drop import ModelGate
+from server.choice.max_drop import MaxDrop
 from server.fleet.workers import Worker
 from server.models.lineage import Lineage
 from server.models.versions import load_versions, roll_back
 from server.own_data import agree_on_data
 from server.privacy.central import ROUNDS_KEY
 from server.rounds.checkpoint import MODEL_ROUND_KEY, Checkpoint, CheckpointStore
-from server.rounds.evaluation import BackgroundThread, Evaluator, WorkerScores
+from server.rounds.evaluation import BackgroundThread, Evaluator, GlobalModel, WorkerScores
+from server.rounds.stages import Round, StageContext
 from server.runs import validation
 from server.runs.joining import await_run
 from server.runs.waiting import WaitPolicy, plan_retry
@@ -192,12 +194,12 @@ def test_only_workers_that_scored_both_models_decide():
     easy, hard = WorkerScores(10, {"accuracy": 0.9}), WorkerScores(10, {"accuracy": 0.2})
 
     def is_worse(candidate):
-        scores, evaluator = (
-            {"in-use": {1: easy, 2: hard}, "candidate": candidate},
-            Evaluator(None, print, BackgroundThread()),
-        )
-        gate = ModelGate(RunSpec(max_drop=0.01), RunPlan(), 2, None, evaluator, lambda _, purpose: scores[purpose])
-        return gate.compare(None).is_worse(0.01)
+        scorer = Mock(evaluator=Evaluator(None, print, BackgroundThread()))
+        scorer.score_fallback.return_value, scorer.score_at_workers.return_value = {1: easy, 2: hard}, candidate
+        run, plan = RunSpec(max_drop=0.01), RunPlan(rounds=3)
+        current = Round(run, plan, 2, GlobalModel(1, None))
+        MaxDrop(StageContext(run, plan, scorer, None, print)).after_training(current)
+        return current.refusal == "worse"
 
     assert not is_worse({2: hard})
     assert is_worse({1: hard})

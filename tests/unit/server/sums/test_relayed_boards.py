@@ -20,7 +20,7 @@ from server import relay_app
 from server.fleet.quarantine import Quarantine
 from server.rounds.checkpoint import Checkpoint
 from server.sums import collection
-from server.sums.renewal import SumsRenewal, describe_first_sums
+from server.sums.head_refit import HeadRefit, describe_first_sums
 from worker.secagg_app import add_secagg_queries, mask_vector
 
 RUN = spec.default_spec()
@@ -86,10 +86,10 @@ class StandingRun:
         """Returns the total that the model has."""
         self.round_number += 1
         plan = RunPlan(start="sums", sums_in_bursts=True)
-        renewal = SumsRenewal(plan, self.runner, Mock(personal=(), divide=lambda *_: MODEL), Mock())
+        renewal = HeadRefit(Mock(plan=plan, parts=Mock(personal=(), divide=lambda *_: MODEL)), self.runner)
         renewal._sum = self.add_up
-        renewal.restore(Checkpoint(0, {}, json.loads(json.dumps(self.state))))
-        renewal.begin_burst(MODEL, self.round_number)
+        renewal.start_at(Checkpoint(0, {}, json.loads(json.dumps(self.state))))
+        renewal.refit_start(MODEL, self.round_number)
         self.state = renewal.state
         return self.total
 

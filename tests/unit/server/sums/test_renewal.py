@@ -53,7 +53,9 @@ def train(run, grid=None, rounds=0):
 
 
 def test_the_last_model_has_the_sums_of_its_own_stages_and_the_workers_get_all_of_it(start, monkeypatch):
-    monkeypatch.setattr("server.choice.keep_better.FinalModel.choose", lambda *_: None)  # the run goes on below
+    monkeypatch.setattr(
+        "server.choice.keep_better.KeepBetter.after_last_round", lambda *_: None
+    )  # the run goes on below
     saved = train(run := start(**LOSSY))
     mean = "layers.statistics.mean"
     assert np.array_equal(saved[0][mean], saved[1][mean])
@@ -156,7 +158,7 @@ def test_a_burst_renews_the_sums_if_a_board_has_enough_new_examples_and_none_is_
     assert "have renewed" in notes
     assert "keeps the model that it began with" in notes
     assert {model.round_number for model in boards.served} == {0, 3, 4}, "no board predicts with a burst's start"
-    assert len(list((boards.run.folder / "frozen").iterdir())) == 3, "the backbone, the constants, the burst's start"
+    assert len(list((boards.run.folder / "frozen").iterdir())) == 2, "the backbone, and the constants"
 
 
 def test_bursts_have_the_same_bits_with_and_without_a_wait_between_them(tmp_path):
@@ -235,9 +237,9 @@ def test_the_last_sums_leave_the_frozen_streams_out_unless_there_are_new_clips(t
         replies = [flower.array_records(records) for kind, _, records in grid.seen if kind == SUMS_QUERY]
         return dict(run.checkpoints.newest().model), sum(reply["masked"].count_bytes() for reply in replies if reply)
 
-    monkeypatch.setattr("server.choice.keep_better.FinalModel.choose", lambda *_: None)
+    monkeypatch.setattr("server.choice.keep_better.KeepBetter.after_last_round", lambda *_: None)
     model, sent_bytes = train_fused("today")
-    monkeypatch.setattr("server.sums.renewal.SumsRenewal._can_keep_frozen_part", lambda *_: False)
+    monkeypatch.setattr("server.sums.head_refit.HeadRefit._can_keep_frozen_part", lambda *_: False)
     whole_model, whole_bytes = train_fused("whole")
     np.testing.assert_equal(model, whole_model)
     assert (sent_bytes < 0.7 * whole_bytes) != adds_clips

@@ -1,4 +1,4 @@
-"""Rounds of sums on a trained model: they renew its scaling, its head and "unknown".
+"""The stage that refits the scaling, the head and the detector of unknown inputs from summed feature statistics.
 
     a burst begins         sums, if the workers or their examples have changed (`RunPlan.sums_in_bursts`)
     a burst or a run ends  sums, because training has changed the features (`RunPlan.sums_after_training`)
@@ -7,28 +7,36 @@ They belong to a training round, and only its checkpoint stores their result. So
 
 The sums after training wait a while for a worker that is away, but not for `--replay`, because the old sums do not fit
 the new features. Pending labels are held back from the sums, not from training. No sums are used that would lose a
-class because a worker is away (`server.sums.absence`).
+class because a worker is missing (`server.sums.absence`), unless an operator has removed that worker.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import asdict, dataclass, field, replace
 from typing import Any
 
 from neurofed.errors import NotEnoughWorkersError, UpdateError
 from neurofed.events.preparation import join_names
 from neurofed.options.compatibility import find_sums_obstacle, is_masked
-from neurofed.options.plan import RunPlan
 from neurofed.options.standing import MIN_NEW_EXAMPLES, find_burst_start, is_standing
 from neurofed.secagg.messages import MIN_WORKERS
 from neurofed.transport.protocol import LATER_SUMS, TRAINED_SUMS
-from neurofed.transport.record_names import POLL_SIZE, POLL_STEP, POLL_WAITING, POLL_WAITING_UNIT, SUMS_SIZE, SUMS_STEP
+from neurofed.transport.record_names import (
+    POLL_SIZE,
+    POLL_STEP,
+    POLL_WAITING,
+    POLL_WAITING_UNIT,
+    REFIT_COST,
+    SUMS_OBSTACLE,
+    SUMS_SIZE,
+    SUMS_STEP,
+)
 from neurofed.v1.monitor_pb2 import RunNoted, SumsFinished
 from server.rounds.checkpoint import SUMS_KEY, Checkpoint
 from server.rounds.evaluation import GlobalModel
 from server.rounds.grid import BaseGrid
-from server.rounds.model_parts import ModelParts
+from server.rounds.stages import Round, Stage, StageContext
 from server.sums.absence import list_lost_classes
 from server.sums.collection import SumsCollector, create_collector, get_top_name
 from server.sums.steps import SumsRunner
@@ -57,7 +65,7 @@ class _SumsRecord:
         round: their round.
         constants: the `entries` of the model that they have set. The run may have gone back to another model since.
         poll: the total of the poll that came before them. It changes with the workers' examples.
-        members: the workers in them, and whether each trusts the aggregator. Version 0.4 has not stored them.
+        members: the workers in them, and whether each trusts the aggregator.
         waiting: the number of workers whose changes were too few, in the newest poll.
         relayed: the workers behind relays in them, as `RELAY/WORKER`.
         awaited: those of `relayed` that the newest poll lacked.
@@ -68,7 +76,7 @@ class _SumsRecord:
     round: int = 0
     constants: Mapping[str, str] | None = None
     poll: int | None = None
-    members: Mapping[str, bool] | None = None
+    members: Mapping[str, bool] = field(default_factory=dict)
     waiting: int = 0
     relayed: Sequence[str] = field(default_factory=list)
     awaited: Sequence[str] = field(default_factory=list)
@@ -92,59 +100,80 @@ def _list_members(collector: SumsCollector) -> dict[str, bool]:
     return {name: name in collector.trusting for name in sorted(collector.contributors)}
 
 
-class SumsRenewal:
+class HeadRefit(Stage):
     """Collects the sums that a plan has after round 0.
 
     Args:
-        plan: says when.
-        runner: has the run, its task and its workers.
-        parts: divides the new models.
-        await_evaluation: waits until no other thread uses the task.
-
-    Attributes:
-        obstacle: what has held the sums back when the burst began; empty if nothing has.
-        is_awaited: whether a trained model is unfinished until `end_training` has had its sums.
+        context: the run.
+        runner: has its task and its workers.
     """
 
-    def __init__(
-        self, plan: RunPlan, runner: SumsRunner, parts: ModelParts, await_evaluation: Callable[[], None]
-    ) -> None:
-        self._plan = plan
+    def __init__(self, context: StageContext, runner: SumsRunner) -> None:
+        self._context = context
+        self._plan = context.plan
+        self._parts = context.parts
         self._runner = runner
         self._run = runner.run
         self._pool = runner.pool
-        self._parts = parts
-        self._await_evaluation = await_evaluation
-        self.obstacle = ""
-        self.is_awaited = plan.awaits_sums(runner.run) and not parts.personal
+        self._obstacle = ""
+        """What has prevented a refit at the start of the cycle; empty if nothing has."""
         self._record = _SumsRecord()
         self._record_before_training = self._record
         self._given_up = SumsFinished()
 
     @property
     def state(self) -> dict[str, Any]:
-        """The entry of a checkpoint's state, if there is anything to remember."""
+        """The newest sums, if there are any."""
         return {} if self._record == _SumsRecord() else {SUMS_KEY: asdict(self._record)}
 
-    def restore(self, checkpoint: Checkpoint) -> None:
-        """Continue after a checkpoint."""
-        if stored := checkpoint.state.get(SUMS_KEY):
-            self._record = _SumsRecord(**{name: value for name, value in stored.items() if name != "start"})
+    def start_at(self, checkpoint: Checkpoint) -> None:
+        """Continue with the sums of a checkpoint."""
+        self._record = _SumsRecord(**checkpoint.state.get(SUMS_KEY, {}))
+
+    def before_training(self, current: Round) -> None:
+        """Refit at the start of a cycle, and tell the workers what prevents that."""
+        if current.begins_cycle:
+            current.model = self.refit_start(current.model, current.number)
+        if current.begins_cycle and current.number > 1 and self._plan.sums_in_bursts:
+            current.config[SUMS_OBSTACLE] = self._obstacle
+        if self._separates_cost:
+            current.config[REFIT_COST] = current.number
+
+    def after_training(self, current: Round) -> None:
+        """Training has changed the features, so the model is unfinished until the refit at the end of its cycle."""
+        current.model = replace(current.model, is_finished=not self._context.awaits_refit)
+        if current.ends_cycle:
+            current.model = self._refit_trained(current.model)
+
+    def after_decision(self, current: Round) -> None:
+        """Forget or report the refits of a model that the run does not keep."""
+        if current.is_undone:
+            self._record = self._record_before_training
+        if current.refusal == "worse" and current.start.entries != current.fallback.entries:
+            obstacle = "--max-drop has refused the model with them"
+            self._runner.report(SumsFinished(round=current.number, obstacle=obstacle))
+
+    def finish_at_stop(self, model: GlobalModel) -> GlobalModel:
+        """Refit without waiting for workers that are away."""
+        refitted = self._refit_trained(model, may_wait=False)
+        if refitted.is_finished and self._run.trace and not self._separates_cost:
+            self._pool.emit(RunNoted(text="the modelled energy may lack the passes of the sums at a stop"))
+        return refitted
 
     @property
-    def separates_cost(self) -> bool:
+    def _separates_cost(self) -> bool:
         """Whether the replies to a final refit carry its cost. A relay's reply has no metrics."""
         return self._plan.sums_after_training and self._run.trace and not self._runner.has_relays
 
-    def begin_burst(self, in_use: GlobalModel, round_number: int) -> GlobalModel:
-        """The model that a burst trains. A new one has the round 0, so that no board predicts with it yet."""
+    def refit_start(self, in_use: GlobalModel, round_number: int) -> GlobalModel:
+        """The model that a cycle trains. A new one has the round 0, so that no board predicts with it yet."""
         if not self._plan.sums_in_bursts:
             return in_use
         if round_number == 1:
             if self._plan.start == "sums":
                 self._record = replace(self._record, constants=in_use.entries, poll=0)
             return in_use
-        self.obstacle = ""
+        self._obstacle = ""
         try:
             collector = self._create_collector()
             collector.required = self._list_required(in_use, round_number)
@@ -155,20 +184,22 @@ class SumsRenewal:
                 return in_use
             whole = self._sum(collector, in_use, round_number)
         except (_NoSumsError, NotEnoughWorkersError, UpdateError) as error:
-            self.obstacle = str(error)
-            self._runner.report(SumsFinished(round=round_number, obstacle=self.obstacle))
+            self._obstacle = str(error)
+            self._runner.report(SumsFinished(round=round_number, obstacle=self._obstacle))
             return in_use
         renewed = self._parts.divide(0, whole)
         self._record_totals(round_number, renewed, poll, collector)
         return renewed
 
-    def end_training(self, trained: GlobalModel, *, may_wait: bool = True) -> GlobalModel:
+    def _refit_trained(self, trained: GlobalModel, *, may_wait: bool = True) -> GlobalModel:
         """The model of the last round of a run or a burst. It stays unfinished if its sums may succeed later."""
         self._record_before_training = self._record
         if not self._plan.sums_after_training:
             return trained
         try:
-            return self._wait_and_sum(trained) if may_wait and self.is_awaited else self._sum_trained(trained)
+            return (
+                self._wait_and_sum(trained) if may_wait and self._context.awaits_refit else self._sum_trained(trained)
+            )
         except (_NoSumsError, NotEnoughWorkersError, UpdateError) as error:
             self._runner.report(SumsFinished(round=trained.round_number, obstacle=str(error)))
             return replace(trained, is_finished=True) if isinstance(error, _ImpossibleSumsError) else trained
@@ -211,10 +242,10 @@ class SumsRenewal:
             raise _ImpossibleSumsError(f"update neurofed on {join_names(older)}")
         collector = self._create_collector()
         if self._plan.sums_in_bursts and is_masked(self._run) and self._members:
-            # As in `begin_burst`, which has admitted the newcomers that trust
+            # As in `refit_start`, which has admitted the newcomers that trust
             collector.required = {name: _PRIVACY_REASON for name, trusts in self._members.items() if not trusts}
             collector.leave_out(set(collector.invited) - self._members.keys())
-        elif is_masked(self._run) and self.is_awaited:  # a resumed run may sum the same model again
+        elif is_masked(self._run) and self._context.awaits_refit:  # a resumed run may sum the same model again
             untrusting = (name for name in self._pool.list_workers() if not self._members.get(name))
             collector.required = dict.fromkeys(untrusting, _PRIVACY_REASON)
         self._pool.emit(RunNoted(text=f"round {round_number}: the workers add up statistics of the trained model"))
@@ -250,14 +281,6 @@ class SumsRenewal:
         changed_round, _ = collector.collect(self._describe_poll(round_number))
         return not changed_round
 
-    def forget_training(self) -> None:
-        """Take back `end_training`, because the burst keeps the model that it began with."""
-        self._record = self._record_before_training
-
-    def report_refusal(self, round_number: int) -> None:
-        """Report the changes as pending, because the run has refused the model with the sums of `begin_burst`."""
-        self._runner.report(SumsFinished(round=round_number, obstacle="--max-drop has refused the model with them"))
-
     def _create_collector(self) -> SumsCollector:
         if self._parts.personal:
             raise _NoSumsError("the workers' personal layers depend on the earlier ones")
@@ -272,9 +295,7 @@ class SumsRenewal:
 
     @property
     def _members(self) -> Mapping[str, bool]:
-        if self._record.members is None and self._record.constants is not None:
-            return dict.fromkeys(self._pool.assigner.state_rounds, False)
-        return self._record.members or {}
+        return self._record.members
 
     def _list_departed(self) -> set[str]:
         return self._pool.list_departed({*self._members, *self._pool.assigner.state_rounds})
@@ -374,7 +395,7 @@ class SumsRenewal:
         is_final: bool = False,
     ) -> Mapping[str, Any]:
         """All tensors of the model, after sums over the examples of this round."""
-        self._await_evaluation()
+        self._context.scorer.evaluator.thread.wait()  # it uses the task
         network = self._runner.task.build_model()
         load_state(network, model.whole)
         self._runner.set_model(
@@ -384,7 +405,7 @@ class SumsRenewal:
             validates=self._plan.validates_sums,
             only_trained_part=only_trained_part,
             may_end_early=model.is_finished,
-            asks_for_cost=is_final and self.separates_cost,
+            asks_for_cost=is_final and self._separates_cost,
         )
         self._judge_totals(collector, model)
         return state_arrays(network)
