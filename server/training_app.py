@@ -215,9 +215,8 @@ def _create_loop(grid: Grid, run: RunSpec, task: AnyTask, services: AppServices)
     started = _create_started_event(grid, shared, start.round_number + 1, task, data.unknown_classes)
     started.expects_no_score = not data.has_test_data and expects_no_score(run, services.read_snapshot().data.held_out)
     _emit_start(started, network, services)
-    runner = None
-    if inputs.sums:
-        runner = SumsRunner(run, task, inputs.sums, strategy.create_pool(grid), config, folder, strategy.bases)
+    pool = strategy.create_pool(grid)
+    runner = SumsRunner(run, task, inputs.sums, pool, config, folder, strategy.bases) if inputs.sums else None
 
     # Round 0, whose outcome completes the plan
     if stored is None:

@@ -25,10 +25,11 @@ from neurofed.telemetry.live import trace_work
 from neurofed.v1.fleet_pb2 import Heartbeat, WorkerStorage
 from worker import board, memory
 from worker.board import Cooling
-from worker.client_app import create_executor, ignore_model
 from worker.continual.hours import TrainingHours
 from worker.crashes import CrashRecord
+from worker.executor import create_executor
 from worker.fleet_client import FleetClient, WorkerIdentity
+from worker.handlers.trainers import ignore_model
 from worker.jobs import Execute
 from worker.offers import Disclosure, FolderWatch
 from worker.privacy.budget import log_budgets

@@ -19,7 +19,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from neurofed import metrics
-from neurofed.errors import ConfigError, NeuroFedError, PrivateError, StoppedError
+from neurofed.errors import ConfigError, NeuroFedError, PrivateError, StoppedError, UpdateError
 from neurofed.options.reading_rules import NEWEST_RULES, ReadingRules
 from neurofed.storage.files import write_atomically
 from neurofed.system.memory import is_shortage
@@ -50,6 +50,7 @@ FOLDER_PREFIX: Final = "data-"
 """Prefix in a node's configuration: the value of `data-NAME` is the folder of the data `NAME`."""
 _KEY_FILE, _KEY_BYTES, _DIGEST_BYTES = "own.key", 32, 6  # events store the digest as a double, exact up to 53 bits
 _LOG = logging.getLogger(__name__)
+_REVEALED = "this error says nothing about local data"
 
 
 class OwnFolder:
@@ -279,6 +280,16 @@ def _load_or_create_key(path: Path) -> bytes:
 
 
 @contextlib.contextmanager
+def reveal_errors() -> Iterator[None]:
+    """Context manager for a step of a protocol. `hide_private_errors` keeps the text of its `UpdateError`."""
+    try:
+        yield
+    except UpdateError as error:
+        error.add_note(_REVEALED)
+        raise
+
+
+@contextlib.contextmanager
 def hide_private_errors() -> Iterator[None]:
     """Context manager that hides the text of errors.
 
@@ -293,7 +304,7 @@ def hide_private_errors() -> Iterator[None]:
     except (TaskCancelled, StoppedError, MemoryError, PrivateError):
         raise
     except Exception as error:
-        if is_shortage(error):
+        if is_shortage(error) or _REVEALED in getattr(error, "__notes__", ()):
             raise
         _LOG.exception("a task on this worker's private data failed")
         kind = "a setting does not fit them" if isinstance(error, ConfigError) else type(error).__name__

@@ -14,7 +14,6 @@ from flwr.app import Context, Message
 
 from neurofed.errors import DataError
 from neurofed.options.spec import get_reading_rules
-from neurofed.secagg.messages import SESSION
 from neurofed.transport.record_names import (
     BEGUN,
     BODY_FROM,
@@ -38,6 +37,9 @@ from neurofed.transport.record_names import (
     SUMS_TRAINED_PART,
 )
 from worker.state import State, StateStore, default_folder
+
+OMITS_STEP = "omits-step"
+"""Entry of a task whose sender cannot use the description of a step."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -156,9 +158,9 @@ class TaskConfig:
         return str(self.record.get("initial") or self.record.get(BODY_FROM, ""))
 
     @property
-    def masks_update(self) -> bool:
-        """Whether the update is securely aggregated."""
-        return SESSION in self.record
+    def wants_step_description(self) -> bool:
+        """Whether the reply to a training task may describe a step, in the metrics `step/...`."""
+        return OMITS_STEP not in self.record
 
     @property
     def sums_step(self) -> int:

@@ -10,7 +10,7 @@ from neurofed.options import spec
 from neurofed.v1 import fleet_pb2
 from worker import board
 from worker.board import POLL_S, Cooling
-from worker.client_app import create_executor
+from worker.executor import create_executor
 from worker.jobs import RunningTask, TaskCancelled
 from workloads import registry
 from workloads.training.parameters import state_arrays

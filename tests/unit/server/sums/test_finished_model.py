@@ -272,7 +272,7 @@ def test_a_stop_within_a_simulated_task_logs_no_failure(tmp_path, describe, monk
             if len(run.snapshot.rounds) == 2:
                 run.stop()
 
-        monkeypatch.setattr("worker.client_app._pass_on_model", pass_on)
+        monkeypatch.setattr("worker.handlers.training.pass_on_model", pass_on)
 
     snapshot = simulate(tmp_path, describe(COUNTS), {}, stop_in_round_2)
     assert (snapshot.exit_code, snapshot.model_round, snapshot.sums.round) == (StoppedError.exit_code, 1, 1)

@@ -1,0 +1,1 @@
+"""The handlers of the worker's ClientApp. They get and return plain models; `worker.mods` do the rest."""

@@ -1,0 +1,88 @@
+"""Answers `evaluate` with the scores of a model on the worker's held-out examples."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+
+from flwr.app import Context, Message, MetricRecord, RecordDict
+
+from neurofed import metrics
+from neurofed.options.compatibility import is_masked
+from neurofed.scoring.scores import Evaluation
+from neurofed.transport.record_names import (
+    CANDIDATE,
+    HAND_OUT,
+    IN_USE,
+    METRICS,
+)
+from worker.burst_scores import find_first_rounds, find_new_labels, score_groups, score_new_labels
+from worker.comparison import pair_scores
+from worker.disclosure import (
+    CLASS_COUNTS,
+    disclose_scores,
+)
+from worker.handlers.messages import read_inputs
+from worker.handlers.trainers import PERSONAL, ModelCallback, Trainers, pass_on_model
+from worker.task import (
+    RoundState,
+    TaskConfig,
+)
+from worker.trainer import Trainer
+from workloads.own_data import OwnData
+from workloads.training.constants import load_constants
+
+
+def evaluate(trainers: Trainers, on_model: ModelCallback, message: Message, context: Context) -> Message:
+    """Score the task's model. A model that is only deployed gets no scores."""
+    arrays, _, config = read_inputs(message)
+    task = TaskConfig.parse(config, context.node_config)
+    trainer = trainers.get(config, context)
+    state = RoundState(context, message, task)
+    arrays = {**load_constants(config), **arrays}
+    personal = state.load(PERSONAL) if trainer.initial_personal else {}
+    if task.purpose != CANDIDATE:
+        pass_on_model(on_model, state, task, trainer, arrays, personal)
+    if task.purpose == HAND_OUT:
+        return Message(RecordDict({METRICS: MetricRecord({metrics.NUM_EXAMPLES: 0})}), reply_to=message)
+
+    score = partial(trainer.evaluate, arrays, personal)
+    paired = {}
+    if task.data:
+        own_data = trainers.use_own_data(trainer, task, context, state, task.evaluated_round)
+        held_out = 0 if own_data.only_chooses and task.compared_model is None else len(own_data.test)
+        scores = score() if held_out else Evaluation({})
+        if task.compared_model is not None and scores:
+            paired = pair_scores(trainer.run, own_data, scores, task.compared_model, state)
+            scores.update({metrics.KNOWN_GROUPS: 1.0} if own_data.only_chooses else {})
+        _add_cycle_scores(scores, score, trainer, task, state, own_data)
+    else:  # only Flower's strategies ask for this
+        with trainer.task.use_test_partition(task.partition, task.partitions) as held_out:
+            scores = score() if held_out else Evaluation({})
+
+    confusion = scores.scores.confusion if scores.scores else None
+    fits = confusion is not None and trainer.task.classes in ((), confusion.classes)  # a network can have more outputs
+    by_class = fits and context.node_config.get(CLASS_COUNTS) is True
+    table = disclose_scores(trainer.run, scores, held_out, by_class=by_class)
+    return Message(RecordDict({METRICS: MetricRecord({**table, **paired})}), reply_to=message)
+
+
+def _add_cycle_scores(
+    scores: Evaluation,
+    score: Callable[[], Evaluation],
+    trainer: Trainer,
+    task: TaskConfig,
+    state: RoundState,
+    own_data: OwnData,
+) -> None:
+    """In a continual run, add the scores of old and of new examples."""
+    first_round = task.burst_round
+    if first_round is None or is_masked(trainer.run):  # the groups' sizes would be revealed
+        return
+    round_number = task.evaluated_round
+    ages = first_round - find_first_rounds(own_data, state, task.data, round_number)
+    scores.update(score_groups(trainer, own_data, ages, scores, score))
+    labels = find_new_labels(own_data, state, task.data, round_number)
+    # Under --privacy, nothing about training examples may leave the worker in the clear
+    if task.purpose == IN_USE and round_number == first_round and trainer.run.privacy in ("", "none"):
+        scores.update(score_new_labels(trainer, own_data, labels, score))

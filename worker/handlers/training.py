@@ -1,0 +1,106 @@
+"""Answers `train` with the trained model and its metrics."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from functools import partial
+
+from flwr.app import Context, Message, MetricRecord, RecordDict
+from torch import nn
+from torch.optim import Optimizer
+
+from neurofed import flower
+from neurofed.errors import PrivateError
+from neurofed.transport.record_names import (
+    ARRAYS,
+    CONTROL,
+    METRICS,
+)
+from neurofed.v1.control_pb2 import RunSpec
+from worker.backbone_cost import add_backbone_cost, add_last_sums_cost
+from worker.continual.replay import ReplayMemory
+from worker.disclosure import (
+    disclose_training,
+)
+from worker.gradient_correction import ScaffoldCorrection, add_proximal_term
+from worker.handlers.messages import read_inputs
+from worker.handlers.trainers import PERSONAL, ModelCallback, Trainers, pass_on_model
+from worker.measured_step import is_described
+from worker.own_data import compute_data_metrics
+from worker.task import (
+    RoundState,
+    TaskConfig,
+)
+from worker.trainer import LocalOptions, ProgressCallback
+from workloads.training.constants import load_constants, omit_tensors
+
+_REPLAY = "replay"
+"""The name under which the worker stores its replay memory."""
+
+
+def train(
+    trainers: Trainers, on_model: ModelCallback, report: ProgressCallback, message: Message, context: Context
+) -> Message:
+    """Train the task's model on the worker's `CoreGroup`."""
+    arrays, control, config = read_inputs(message)
+    task = TaskConfig.parse(config, context.node_config)
+    trainer = trainers.get(config, context)
+    run = trainer.run
+    state = RoundState(context, message, task)
+    scaffold = None if control is None else ScaffoldCorrection(control, state.load(CONTROL))
+    personal = state.load(PERSONAL) if trainer.initial_personal else {}
+    own_data = trainers.use_own_data(trainer, task, context, state, task.round_number) if task.data else None
+    if own_data is not None and not own_data.train:
+        raise PrivateError("this worker has no training examples of the run's classes")
+    constants = load_constants(config)
+    model = {**constants, **arrays}
+    pass_on_model(on_model, state, task, trainer, model, personal)
+
+    def on_step(done: int, steps: int, task_metrics: Mapping[str, float]) -> None:
+        report(done, steps, disclose_training(run, task_metrics))
+
+    replay = _create_replay_memory(run, state, task)
+    describes_step = is_described(task.round_number, run.rounds) and task.wants_step_description
+    options = LocalOptions(task.work, personal, replay, describes_step=describes_step)
+    prepare = partial(_prepare_optimizer, task, scaffold)
+    result = trainer.train(model, task.partition, task.partitions, task.round_number, on_step, prepare, options)
+
+    add_backbone_cost(result.metrics, trainer, task, state, own_data)
+    add_last_sums_cost(result.metrics, trainer, task)
+    if own_data is not None:
+        result.metrics.update(compute_data_metrics(own_data, state.store.folder))
+    trained = flower.to_record(omit_tensors(result.arrays, constants))
+    records = RecordDict({ARRAYS: trained, METRICS: MetricRecord(dict(result.metrics))})
+    if replay:
+        state.save(_REPLAY, replay.arrays)
+    if scaffold:
+        change, own_control = scaffold.result()
+        state.save(CONTROL, own_control)
+        records[CONTROL] = flower.to_record(change)
+    if result.personal:
+        state.save(PERSONAL, result.personal)
+    return Message(records, reply_to=message)
+
+
+def _prepare_optimizer(
+    task: TaskConfig, scaffold: ScaffoldCorrection | None, network: nn.Module, optimizer: Optimizer
+) -> None:
+    if scaffold:
+        scaffold.attach(network, optimizer)
+    add_proximal_term(optimizer, task.mu)
+    if task.lr is not None:
+        _set_learning_rate(optimizer, task.lr)
+
+
+def _set_learning_rate(optimizer: Optimizer, lr: float) -> None:
+    """The first group of parameters gets `lr`. The others keep their ratios to it."""
+    first = optimizer.param_groups[0]["lr"]
+    for group in optimizer.param_groups:
+        group["lr"] = lr * (group["lr"] / first if first else 1.0)
+
+
+def _create_replay_memory(run: RunSpec, state: RoundState, task: TaskConfig) -> ReplayMemory | None:
+    if not run.replay:
+        return None
+    key = (run.seed, task.partition, task.round_number)
+    return ReplayMemory(run.replay, state.load(_REPLAY), key, replays=task.round_number > run.warm_up)
