@@ -82,7 +82,7 @@ test: .venv/dev
 	$(TEST_THREADS) $(BIN)/pytest $(PYTEST_OPTIONS) $(if $(SLOW),-m "not drill" --durations 60 --durations-min 5,-m "not slow and not drill" -rfE) $(ARGS)
 
 drills: .venv/dev
-	$(TEST_THREADS) $(BIN)/pytest $(PYTEST_OPTIONS) -m drill --verbose $(ARGS)
+	NEUROFED_NEW_EXAMPLES=1 $(TEST_THREADS) $(BIN)/pytest $(PYTEST_OPTIONS) -m "drill or hypothesis" --verbose $(ARGS)
 
 coverage: .venv/dev
 	$(TEST_THREADS) $(BIN)/coverage run --module pytest $(PYTEST_OPTIONS) $(ARGS)

@@ -28,9 +28,10 @@ LONGEST_FILES = (
 )
 LONGEST_TEST = "test_each_option_meets_each_other"
 
-# A busy machine must not fail a property test, and a developer gets the examples of CI
+# A busy machine must not fail a property test, and a developer gets the examples of CI. Drills draw new ones
 settings.register_profile("untimed", deadline=None, suppress_health_check=[HealthCheck.too_slow], derandomize=True)
-settings.load_profile("untimed")
+settings.register_profile("drill", settings.get_profile("untimed"), derandomize=False, print_blob=True)
+settings.load_profile("drill" if os.environ.get("NEUROFED_NEW_EXAMPLES") else "untimed")
 
 # Without a GPU, the interpreter runs the kernels for GPUs. It must be chosen before anything imports triton
 if not Path("/dev/nvidiactl").exists():

@@ -180,6 +180,20 @@ def test_a_worker_of_0_7_trains_a_preset_without_its_new_settings(federation, so
     assert digests[0] == digests[1]
 
 
+def test_a_worker_of_0_8_gives_the_same_refitted_model_and_energy(federation, sources, data):
+    federation.start_server("--out", "runs")
+    task = ("--preset=tiny", "--data=own", "--set=workload.last_sums=true")
+    results = []
+    for worker in ("0.8.0", "today"):
+        board, _ = start_board(federation, data, sources[worker])
+        train(federation, data, worker, task=task)
+        final = json.loads((federation.runs / worker / "report.json").read_text())["final"]
+        results.append((final["loss"], final["backbone_j"]))
+        board.terminate()
+        board.wait()
+    assert results[0] == results[1]
+
+
 def test_a_board_that_is_too_old_keeps_its_model_and_is_named(federation, sources, data):
     federation.start_server("--out", "runs")
     board, address = start_board(federation, data, None)

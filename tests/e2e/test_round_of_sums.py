@@ -1,6 +1,7 @@
 """The round of sums of the preset `pretrained`, with real processes: the same bits on each way, and after a kill."""
 
 import json
+import shutil
 import signal
 
 import pytest
@@ -72,7 +73,6 @@ def test_a_run_that_is_killed_in_the_round_of_sums_has_the_bits_of_a_simulation(
 LAST_SUMS = ("--workload", "image-classification", "--preset", "small", "--set", "workload.last_sums=true")
 
 
-@pytest.mark.drill
 def test_a_stop_does_the_last_sums_and_the_last_round_waits_for_a_killed_board(federation):
     write_parts(federation.folder / "parts", write_image, [12] * 3)
     federation.start_server("--out", "runs")
@@ -85,6 +85,7 @@ def test_a_stop_does_the_last_sums_and_the_last_round_waits_for_a_killed_board(f
     report = federation.report("r")
     sums = federation.wait_for("r", "sums_finished").sums_finished
     assert (report["state"], report["final"]["round"], sums.contributors) == ("stopped", sums.round, 3)
+    assert len(federation.events("r", "refit_cost_received")) == 3
 
     federation.command("resume", "r", *address)
     federation.wait_for("r", "run_started", 2)
@@ -95,6 +96,53 @@ def test_a_stop_does_the_last_sums_and_the_last_round_waits_for_a_killed_board(f
     _join(federation, federation.address, 2)
     assert federation.report("r")["final"]["round"] == 40
     assert json.loads(in_use.read_text())["choices"][0]["followed"]["round_number"] == 40
+
+
+@pytest.mark.drill
+def test_a_run_fails_without_the_classes_of_a_board_until_an_operator_removes_it(federation):
+    write_parts(federation.folder / "parts", write_image, [12] * 4)
+    for path in list(federation.folder.glob("parts/worker-[012]/*/right")):
+        shutil.rmtree(path)
+    federation.start_server("--out", "runs", "--grace-s", "0.2")
+    workers = [_join(federation, federation.address, index) for index in range(4)]
+    for worker in workers:
+        federation.wait_for_join(worker)
+    address = ("--address", federation.address)
+    options = ("--workers", "4", "--min-workers", "3", "--data", "camera", "--run-id", "r", "--rounds", "12")
+    assert federation.command("submit", *address, *LAST_SUMS, *options, "--join-timeout-s", "1").returncode == 0
+    federation.wait_for("r", "checkpoint_written")
+    workers[3].kill()
+    failed = federation.wait_for("r", "run_finished").run_finished
+    assert failed.exit_code == 38
+    assert all(part in failed.reason for part in ("worker-3", "the classes right", "workers --remove"))
+
+    assert federation.command("workers", "--forget", "worker-3", *address).returncode == 0
+    federation.command("resume", "r", *address)
+    assert federation.wait_for("r", "run_finished", 2).run_finished.exit_code == 38
+
+    assert federation.command("workers", "--remove", "worker-3", *address).returncode == 0
+    federation.command("resume", "r", *address)
+    assert federation.wait_for("r", "run_finished", 3).run_finished.exit_code == 0
+    assert "the removal of worker-3 has given up the classes right" in str(federation.events("r", "run_noted"))
+
+
+@pytest.mark.drill
+def test_a_worker_that_dies_in_a_task_reports_it_and_the_run_ends(federation):
+    federation.start_server("--out", "runs", "--grace-s", "60")
+    options = ("--preset", "tiny", "--workers", "1", "--rounds", "1", "--local-steps", "1000000", "--run-id", "r")
+    assert federation.command("submit", "--address", federation.address, *options).returncode == 0
+    join = ("worker", "join", federation.address, "--name", "board", "--state-dir", "state")
+    for _ in range(3):
+        reports = len(federation.events("r", "task_progress")) if (federation.runs / "r").exists() else 0
+        worker = federation.start(*join)
+        federation.wait_for("r", "task_progress", reports + 3)
+        worker.kill()
+        worker.wait()
+    federation.start(*join)
+    report = federation.report("r")
+    assert report["state"] == "failed"
+    assert all(part in report["reason"] for part in ("has died 3 times", "memory limit", "workload.batch_size"))
+    assert any(note.startswith("board: its process has died in the task") for note in report["notes"])
 
 
 @pytest.mark.drill

@@ -771,3 +771,19 @@ def test_workers_are_remembered_as_they_join(tmp_path):
         assert not aggregator.fleet.forget("w")  # it is connected
         worker.cut()
     assert list(json.loads((tmp_path / "fleet.json").read_text())) == ["w"]
+
+
+def test_only_a_removal_gives_a_worker_up_and_a_restarted_aggregator_remembers_it(tmp_path):
+    file = tmp_path / "fleet.json"
+    row = {"chip": "c", "cores": 2, "version": "1", "left": False, "seen_unix_s": time.time()}
+    names = ["lost", "forgotten", "removed"]
+    file.write_text(json.dumps(dict.fromkeys(names, row)))
+
+    async def scenario():
+        fleet = FleetService(roster_file=file)
+        fleet.forget("forgotten")
+        fleet.remove("removed")
+        grid = FleetGrid(FleetService(roster_file=file), "run", takes_part=lambda _: False)
+        return grid.list_removed(names), grid.list_unlisted(names)
+
+    assert asyncio.run(scenario()) == ({"removed"}, {"forgotten", "removed"})

@@ -12,10 +12,11 @@ from support.folders import write_parts
 from support.standing import create_grid, reopen, start_cameras
 
 from neurofed import open_run
-from neurofed.errors import CheckpointError, StoppedError, UnfinishedModelError
+from neurofed.errors import CheckpointError, RunStateError, StoppedError, UnfinishedModelError
 from neurofed.local_fleet import LocalData
 from neurofed.report.data import report_data
 from neurofed.simulation import run as simulation
+from neurofed.simulation.baselines import train_baselines
 from neurofed.transport.record_names import SUMS_QUERY
 from neurofed.v1.control_pb2 import RunSpec
 from server.flower_runtime.app import new_run, run_app
@@ -263,6 +264,13 @@ def test_a_simulated_dropout_gives_no_last_sums_until_the_run_is_resumed(tmp_pat
     options = describe(TUNED, rounds=1)
     assert simulate(tmp_path, options, {}).unfinished_round == 1
     assert simulate(tmp_path, options, {}).sums.round == 1
+
+
+@pytest.mark.slow
+def test_baselines_wait_for_the_finished_model(tmp_path, describe):
+    fleet = Fleet(tmp_path, describe(TUNED)).train("away", TRAINING)
+    with pytest.raises(RunStateError, match="finished model"):
+        train_baselines(fleet.run.folder, LocalData("own", tmp_path / "parts"))
 
 
 @pytest.mark.slow

@@ -32,8 +32,8 @@ def train(trainer):
     return trainer.train(state_arrays(trainer.task.build_model()), 0, 18, 1, lambda *_: None)
 
 
-def simulate(folder, run):
-    options = simulation.SimulationOptions(run.workers, (run.chip,))
+def simulate(folder, run, per_round=0):
+    options = simulation.SimulationOptions(per_round or run.workers, (run.chip,))
     simulation.train(simulation.begin(folder, run, options, None), options)
     return neurofed.open_run(folder).report
 
@@ -77,6 +77,15 @@ def test_last_sums_repair_skewed_classes_and_are_costed(tmp_path):
     summed = simulate(tmp_path / "summed", describe_run(partition="classes", last_sums="true"))["final"]
     assert summed["accuracy"] > plain["accuracy"] + 0.2
     assert 0 < summed["backbone_j"] == pytest.approx(summed["energy_j"] - plain["energy_j"])
+
+
+@pytest.mark.slow
+def test_every_client_of_the_last_sums_pays_for_them(tmp_path):
+    run = describe_run(last_sums="true")
+    run.selection, run.selection_settings["per_round"] = "random", "2"
+    workers = simulate(tmp_path / "run", run, 2)["rounds"][0]["workers"]
+    assert sum(bool(worker["steps"] or worker["examples"]) for worker in workers) == 2
+    assert [worker["backbone_j"] > 0 for worker in workers] == [True] * run.workers
 
 
 @pytest.mark.parametrize(
