@@ -4,7 +4,7 @@
     RECORD_RUNS=/tmp/after ...                                   (the same, after the change)
     python tests/support/record_runs.py /tmp/before /tmp/after   (prints the differences)
 
-Times and progress are left out. Events are sorted, because scores are logged by another thread.
+Times, progress and salted hashes are left out. Events are sorted, because scores are logged by another thread.
 """
 
 import difflib
@@ -18,7 +18,7 @@ from pathlib import Path
 import pytest
 from google.protobuf.json_format import MessageToDict
 
-_TIME = re.compile(r"(^|[-_])(s|unix_s|seq|commit|version)$")
+_TIME = re.compile(r"(^|[-_])(s|unix_s|seq|commit|version)$|^own/list$")
 _IGNORED_EVENTS = ("task_progress",)
 
 

@@ -82,7 +82,7 @@ def test_last_sums_repair_skewed_classes_and_are_costed(tmp_path):
 @pytest.mark.slow
 def test_every_client_of_the_last_sums_pays_for_them(tmp_path):
     run = describe_run(last_sums="true")
-    run.selection, run.selection_settings["per_round"] = "random", "2"
+    run.selection, run.selection_settings["fraction"] = "uniform", "0.4"
     workers = simulate(tmp_path / "run", run, 2)["rounds"][0]["workers"]
     assert sum(bool(worker["steps"] or worker["examples"]) for worker in workers) == 2
     assert [worker["backbone_j"] > 0 for worker in workers] == [True] * run.workers
