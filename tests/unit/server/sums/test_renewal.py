@@ -18,8 +18,10 @@ from neurofed.transport.record_names import SUMS_QUERY
 from neurofed.v1.control_pb2 import RunState
 from server.flower_runtime.app import new_run, run_app
 from server.flower_runtime.grid import ObservedGrid
+from server.rounds.checkpoint import CYCLE_START_KEY
 from worker.trainer import Trainer
 from workloads import registry
+from workloads.training.constants import store_constants
 from workloads.training.parameters import load_state, state_arrays
 
 pytestmark = pytest.mark.slow
@@ -307,3 +309,31 @@ def test_the_sums_of_a_refused_model_are_pending_until_a_later_burst(tmp_path, m
     assert "--max-drop" in find_sums_warnings(boards.run.snapshot).get("pending-sums", "")
     assert int(boards.train(3)[0].statistics.examples) == 36 + 2 * 12
     assert not find_sums_warnings(boards.run.snapshot)
+
+
+def test_a_burst_that_version_0_8_has_begun_is_compared_with_the_same_start(tmp_path):
+    def store_as_0_8(run):
+        newest, fallback = run.checkpoints.newest(), run.checkpoints.load_fallback()
+        assert fallback.cycle_start, "the sums have changed the head"
+        start = dict(newest.state[CYCLE_START_KEY])
+        del start["fallback_round"]
+        start["file"] = store_constants(run.folder, {**fallback.model, **fallback.cycle_start})
+        run.checkpoints.save(replace(newest, state={**newest.state, CYCLE_START_KEY: start}))
+        for path in run.checkpoints.folder.glob("finished-*"):
+            path.unlink()
+
+    def stop():
+        raise KeyboardInterrupt
+
+    results = []
+    for name, convert in (("today", lambda _run: None), ("0.8", store_as_0_8)):
+        boards = start_cameras(tmp_path / name, burst=2)
+        boards.train(2)
+        write_night(boards.folder / "worker-0", 12, 1)
+        with pytest.raises(KeyboardInterrupt):
+            boards.train(4, stop)
+        convert(boards.run)
+        boards.train(4)
+        results.append((boards.run.snapshot.comparison, dict(boards.run.checkpoints.newest().model)))
+    assert results[0][0].round == 4
+    np.testing.assert_equal(*results)
