@@ -259,8 +259,10 @@ class ControlService(ControlServiceServicer):
             return inviter.require_registry().remove(name)
         if not WORKER_NAME.fullmatch(name):
             raise ConfigError(f"expected a worker's name that matches {WORKER_NAME.pattern}, got {name!r}")
+        is_listed = any(worker.name == name for worker in self._fleet.roster())  # a forgotten worker is not
         self._fleet.remove(name)
-        return f"{name} is removed, and runs give up its classes. Without certificates, it can join again."
+        words = f"{name} is removed, and runs give up its classes. Without certificates, it can join again."
+        return words if is_listed else f"{words} It was not on the list of workers, so check its name."
 
     def _require_inviter(self) -> BoardInviter:
         if self._inviter is None:
