@@ -4,7 +4,8 @@
     RECORD_RUNS=/tmp/after ...                                   (the same, after the change)
     python tests/support/record_runs.py /tmp/before /tmp/after   (prints the differences)
 
-Times, progress and salted hashes are left out. Events are sorted, because scores are logged by another thread.
+Times, progress, salted hashes and the sizes of replies, which contain compressed times, are left out. Of a run with
+secret noise, only the kinds of events count. Events are sorted, because scores are logged by another thread.
 """
 
 import difflib
@@ -18,7 +19,7 @@ from pathlib import Path
 import pytest
 from google.protobuf.json_format import MessageToDict
 
-_TIME = re.compile(r"(^|[-_])(s|unix_s|seq|commit|version)$|^own/list$")
+_TIME = re.compile(r"(^|[-_])(s|unix_s|seq|commit|version)$|^own/list$|^bytes_up$")
 _IGNORED_EVENTS = ("task_progress",)
 
 
@@ -66,12 +67,15 @@ def _omit_times(value):
     return {name: _omit_times(one) for name, one in value.items() if not _TIME.search(name)}
 
 
+def _format_events(events):
+    if any("epsilon" in str(event.get("round_aggregated", "")) for event in events):
+        events = [dict.fromkeys(event) for event in events]
+    return sorted(json.dumps(_omit_times(event), sort_keys=True) for event in events)
+
+
 def _read_lines(path):
-    return [
-        f"run {number}: {line}"
-        for number, events in enumerate(json.loads(path.read_text()))
-        for line in sorted(json.dumps(_omit_times(event), sort_keys=True) for event in events)
-    ]
+    runs = json.loads(path.read_text())
+    return [f"run {number}: {line}" for number, events in enumerate(runs) for line in _format_events(events)]
 
 
 def compare(before, after):
