@@ -78,6 +78,8 @@ def run(
         warn_of_settings(local_run.spec)
     name, snapshot = local_run.run_id, Snapshot()
     if local_run.needs_workers:
+        if not as_json:
+            click.echo("starting the aggregator and the workers")
         with local_run.processes(listen, http, device) as (client, page), stop_on_interrupt(lambda: client.stop(name)):
             if page and not as_json:
                 click.echo(f"page: {page}")

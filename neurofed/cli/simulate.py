@@ -27,6 +27,7 @@ from neurofed.cli.options import (
 from neurofed.cli.run_file import run_file_argument
 from neurofed.errors import ConfigError, StorageError
 from neurofed.events.fold import fold
+from neurofed.events.preparation import describe_preparation
 from neurofed.local_fleet import find_devices
 from neurofed.options import spec
 from neurofed.report.lines import SnapshotChanges, format_round
@@ -129,7 +130,7 @@ def simulate(
         _print_progress(run, resumed=local_run.resumed)
     with stop_on_interrupt(run.stop):
         count = min(processes, local_run.spec.workers) or simulation.most_processes(plan.per_round, device)
-        outcome = simulation.train(run, plan, count, local_run.data, device)
+        outcome = simulation.train(run, plan, count, local_run.data, device, shows_progress=not as_json)
     snapshot = run.snapshot
     if not as_json and snapshot.exit_code != StorageError.exit_code:
         _print_summary(snapshot, outcome)
@@ -188,6 +189,8 @@ def _print_progress(run: Run, *, resumed: bool) -> None:
 
     def follow(event: Event) -> None:
         fold(snapshot, event)
+        if event.HasField("frozen_file_requested"):
+            click.echo(describe_preparation(snapshot), err=True)
         if event.HasField("run_noted"):
             click.echo(f"neurofed: {event.run_noted.text}", err=True)
         if event.WhichOneof("payload") in ("run_started", "sums_finished", "model_evaluated"):

@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterable, Mapping
 from typing import Any, Final
 
 from neurofed import metrics
-from neurofed.events.preparation import describe_sums, parse_earlier_sums
+from neurofed.events.preparation import describe_download, describe_sums, parse_earlier_sums
 from neurofed.events.summary import EVALUATED_BY_WORKERS, find_evaluator, is_over, one_line
 from neurofed.options.cost_rule import CostRule
 from neurofed.options.earlier_presets import add_earlier_values
@@ -71,6 +71,7 @@ def _end_preparation(snapshot: Snapshot, kind: str, event: Any) -> None:
     """Forget the progress of features and frozen files if the event ends their task."""
     if kind in _ENDS_OF_PREPARATION:
         snapshot.preparing_file = ""
+        snapshot.preparing_download = ""
         for worker in snapshot.workers:
             worker.ClearField("features")
     elif kind in _ENDS_OF_TASK:
@@ -391,6 +392,7 @@ def _on_data_agreed(snapshot: Snapshot, event: monitor_pb2.DataAgreed) -> None:
 
 def _on_frozen_file_requested(snapshot: Snapshot, event: monitor_pb2.FrozenFileRequested) -> None:
     snapshot.preparing_file = one_line(event.setting)
+    snapshot.preparing_download = describe_download(event)
 
 
 def _on_frozen_file_pinned(snapshot: Snapshot, event: monitor_pb2.FrozenFilePinned) -> None:

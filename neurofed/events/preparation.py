@@ -8,7 +8,7 @@ from typing import Final
 from neurofed import units
 from neurofed.events.summary import MAX_MESSAGE_CHARS, one_line
 from neurofed.options.standing import MIN_NEW_EXAMPLES, is_standing
-from neurofed.v1.monitor_pb2 import FeatureView, Snapshot, SumsFinished
+from neurofed.v1.monitor_pb2 import FeatureView, FrozenFileRequested, Snapshot, SumsFinished
 
 RANDOM_START: Final = "starts from random weights, without a round of sums: "
 SUMS_DONE: Final = "round 0: the totals of "
@@ -23,13 +23,21 @@ _NAME_CHARS: Final = 24
 def describe_preparation(snapshot: Snapshot) -> str:
     """The preparation that the run waits for, as one line; empty if there is none."""
     if snapshot.preparing_file:
-        return f"the aggregator downloads or converts the {snapshot.preparing_file.replace('_', ' ')}"
+        purpose = snapshot.preparing_file.replace("_", " ")
+        if snapshot.preparing_download:
+            return f"the aggregator downloads {snapshot.preparing_download}, and converts it to the {purpose}"
+        return f"the aggregator downloads or converts the {purpose}"
     workers = [worker for worker in snapshot.workers if worker.HasField("features")]
     if not workers:
         return ""
     slowest = max(workers, key=lambda one: (estimate_left_s(one.features) or 0, -compute_fraction(one.features)))
     others = f" (the slowest of {len(workers)} workers)" if len(workers) > 1 else ""
     return f"{one_line(slowest.name, _NAME_CHARS)} {describe_features(slowest.features)}{others}"
+
+
+def describe_download(event: FrozenFileRequested) -> str:
+    """The name and the size of the file whose download an event announces; empty if there is none."""
+    return one_line(event.download) + (f" ({units.data(event.size_bytes)})" if event.size_bytes else "")
 
 
 def describe_features(features: FeatureView) -> str:

@@ -31,6 +31,7 @@ class SnapshotChanges:
         self._knows_start = False
         self._warned: set[str] = set()
         self._preparation_unix_s = 0.0
+        self._file_line = ""
 
     def notes(self, snapshot: Snapshot) -> list[str]:
         """The new notes since the last call."""
@@ -39,13 +40,17 @@ class SnapshotChanges:
         return new
 
     def preparation(self, snapshot: Snapshot) -> list[str]:
-        """A line about the backbone at once, and about features every ten seconds while workers prepare them."""
+        """A line about the backbone and each download at once, and about features every ten seconds."""
         line, now_s = describe_preparation(snapshot), snapshot.updated_unix_s
         if not line:
             self._preparation_unix_s = 0.0
             return []
         is_first = not self._preparation_unix_s
-        is_due = is_first if snapshot.preparing_file else not is_first and now_s >= self._preparation_unix_s
+        if snapshot.preparing_file:
+            is_due = is_first or line != self._file_line
+            self._file_line = line
+        else:
+            is_due = not is_first and now_s >= self._preparation_unix_s
         if is_first or is_due:
             self._preparation_unix_s = now_s + _PREPARATION_INTERVAL_S
         return [line] if is_due else []

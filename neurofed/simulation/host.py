@@ -11,6 +11,7 @@ from neurofed import flower
 from neurofed.flower import LOCAL_RUN_NUMBER
 from neurofed.local_fleet import LocalData
 from neurofed.simulation.population import Client
+from neurofed.simulation.progress import ProgressLines
 from neurofed.storage import frozen_store
 from neurofed.storage.run_folder import STATE_FOLDER
 from worker.client_app import build_app
@@ -30,13 +31,27 @@ class ClientHost:
         folder: folder of the run, which also has the clients' states.
         check: called after each training step; can raise an error to stop the task.
         data: the clients' private data; None means the workload's public data.
+        shows_progress: whether long rounds write lines to standard error.
     """
 
-    def __init__(self, folder: Path, check: Callable[[], None] = lambda: None, data: LocalData | None = None) -> None:
-        self._folder, self._data, self._app = folder, data, build_app(lambda _done, _steps, _metrics: check())
+    def __init__(
+        self,
+        folder: Path,
+        check: Callable[[], None] = lambda: None,
+        data: LocalData | None = None,
+        *,
+        shows_progress: bool = False,
+    ) -> None:
+        self._folder, self._data, self._check = folder, data, check
+        self._progress = ProgressLines(is_shown=shows_progress)
+        self._app = build_app(self._after_step, report_features=self._progress.report_features)
         self._states: dict[int, RecordDict] = {}
         """The secrets of secure aggregation, by client."""
         frozen_store.search_in(folder)  # all clients read the run's frozen files
+
+    def _after_step(self, done: int, steps: int, _metrics: object) -> None:
+        self._check()
+        self._progress.report_step(done, steps)
 
     def do(self, client: Client, records: RecordDict, kind: str, round_number: int) -> RecordDict:
         """Do a task.
@@ -50,6 +65,7 @@ class ClientHost:
         Returns:
             The reply.
         """
+        self._progress.begin_task(client.name, round_number)
         node_config: UserConfig = {
             "state-dir": str(state_folder(self._folder, client)),
             "run-id": self._folder.name,

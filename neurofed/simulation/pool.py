@@ -66,10 +66,13 @@ class InProcessExecutor:
         folder: of the run.
         check: called after each training step; can raise an error to end the run.
         data: the clients' own.
+        shows_progress: whether long rounds write lines to standard error.
     """
 
-    def __init__(self, folder: Path, check: Callable[[], None], data: LocalData | None = None) -> None:
-        self._host, self._check = ClientHost(folder, check, data), check
+    def __init__(
+        self, folder: Path, check: Callable[[], None], data: LocalData | None = None, *, shows_progress: bool = False
+    ) -> None:
+        self._host, self._check = ClientHost(folder, check, data, shows_progress=shows_progress), check
 
     def run_tasks(self, jobs: Iterable[ClientTask]) -> Iterator[TaskResult]:
         """Do tasks, one after the other."""
@@ -91,6 +94,7 @@ class ProcessExecutor:
         check: called before each task; can raise an error to end the run.
         data: the clients' own.
         devices: the device of each process, in turn.
+        shows_progress: whether long rounds write lines to standard error.
     """
 
     def __init__(
@@ -101,6 +105,8 @@ class ProcessExecutor:
         check: Callable[[], None],
         data: LocalData | None = None,
         devices: Sequence[str] = ("cpu",),
+        *,
+        shows_progress: bool = False,
     ) -> None:
         self._check = check
         self._sent_digests: dict[Connection, bytes] = {}
@@ -115,7 +121,7 @@ class ProcessExecutor:
             parent_end, child_end = context.Pipe()
             name = devices[index % len(devices)]
             arguments = child_end, folder, population, data, (name, count_processes_per_device(devices, count)[name])
-            process = context.Process(target=_serve, args=arguments, daemon=True)
+            process = context.Process(target=_serve, args=(*arguments, shows_progress), daemon=True)
             process.start()
             child_end.close()
             self._processes.append(process)
@@ -200,7 +206,12 @@ def _run_task(host: ClientHost, job: ClientTask) -> RecordDict | str:
 
 
 def _serve(
-    connection: Connection, folder: Path, population: Population, data: LocalData | None, device_share: tuple[str, int]
+    connection: Connection,
+    folder: Path,
+    population: Population,
+    data: LocalData | None,
+    device_share: tuple[str, int],
+    shows_progress: bool,
 ) -> None:
     """Read tasks and write results until the connection is closed."""
     import torch
@@ -212,7 +223,7 @@ def _serve(
     spare_compiler()
     device.use(*device_share)
     logging.getLogger("flwr").setLevel(logging.WARNING)
-    host, digest, blob = ClientHost(folder, data=data), b"", b""
+    host, digest, blob = ClientHost(folder, data=data, shows_progress=shows_progress), b"", b""
     while True:
         try:
             task = fleet_pb2.Task.FromString(connection.recv_bytes())

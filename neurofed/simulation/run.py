@@ -148,6 +148,7 @@ def train(
     *,
     own_process: bool = True,
     strategy: StrategyObject | None = None,
+    shows_progress: bool = False,
 ) -> Mapping[str, Any]:
     """Train until the run ends or is stopped.
 
@@ -160,6 +161,7 @@ def train(
         own_process: False in a user's program. Torch then keeps its classes and gets its threads back, and all work
             is done in the calling thread.
         strategy: as for `begin`.
+        shows_progress: whether long rounds write lines to standard error.
 
     Returns:
         The results of the simulation, as in its file.
@@ -192,7 +194,7 @@ def train(
 
     @borrow_torch_threads()
     def work() -> None:
-        executor = _create_executor(run, population, processes, data, devices)
+        executor = _create_executor(run, population, processes, data, devices, shows_progress=shows_progress)
         try:
             grid = SimulatedGrid(
                 population,
@@ -236,15 +238,21 @@ def most_processes(per_round: int, devices: Sequence[str] = ("cpu",)) -> int:
 
 
 def _create_executor(
-    run: Run, population: Population, processes: int, data: LocalData | None, devices: Sequence[str]
+    run: Run,
+    population: Population,
+    processes: int,
+    data: LocalData | None,
+    devices: Sequence[str],
+    *,
+    shows_progress: bool,
 ) -> TaskExecutor:
     def check() -> None:
         if run.stopping:
             raise StoppedError("the run was stopped")
 
     if processes == 1:
-        return InProcessExecutor(run.folder, check, data)
-    return ProcessExecutor(run.folder, population, processes, check, data, devices)
+        return InProcessExecutor(run.folder, check, data, shows_progress=shows_progress)
+    return ProcessExecutor(run.folder, population, processes, check, data, devices, shows_progress=shows_progress)
 
 
 def _compare_devices(run: Run, device_name: str) -> None:

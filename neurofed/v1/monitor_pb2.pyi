@@ -2329,16 +2329,24 @@ class FrozenFileRequested(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
     SETTING_FIELD_NUMBER: _builtins.int
+    DOWNLOAD_FIELD_NUMBER: _builtins.int
+    SIZE_BYTES_FIELD_NUMBER: _builtins.int
     setting: _builtins.str
     """setting is the workload's setting that names the file."""
+    download: _builtins.str
+    """download names a file whose download begins. The event is repeated for each, after a first one without a download."""
+    size_bytes: _builtins.int
+    """size_bytes is the size of that file; 0 if its server does not state it."""
     def __init__(
         self,
         *,
         setting: _builtins.str = ...,
+        download: _builtins.str = ...,
+        size_bytes: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["setting", b"setting"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["download", b"download", "setting", b"setting", "size_bytes", b"size_bytes"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -2671,6 +2679,7 @@ class Snapshot(_message.Message):
     SUMS_ROUND_FIELD_NUMBER: _builtins.int
     SUMS_NOTE_FIELD_NUMBER: _builtins.int
     PREPARING_FILE_FIELD_NUMBER: _builtins.int
+    PREPARING_DOWNLOAD_FIELD_NUMBER: _builtins.int
     FAULT_FIELD_NUMBER: _builtins.int
     FAILED_ATTEMPTS_FIELD_NUMBER: _builtins.int
     DEFAULT_ROUNDS_FIELD_NUMBER: _builtins.int
@@ -2732,6 +2741,8 @@ class Snapshot(_message.Message):
     """sums_note is the note with which the round of sums has ended, or was left out. Only older readers need it."""
     preparing_file: _builtins.str
     """preparing_file is the setting whose frozen file the aggregator downloads or converts now."""
+    preparing_download: _builtins.str
+    """preparing_download has the name and the size of the last file whose download has begun for it."""
     fault: _builtins.str
     """fault is the last error of a standing run, until the run has saved another round."""
     failed_attempts: _builtins.int
@@ -2898,6 +2909,7 @@ class Snapshot(_message.Message):
         sums_round: Global___RoundView | None = ...,
         sums_note: _builtins.str = ...,
         preparing_file: _builtins.str = ...,
+        preparing_download: _builtins.str = ...,
         fault: _builtins.str = ...,
         failed_attempts: _builtins.int = ...,
         default_rounds: _builtins.bool = ...,
@@ -2916,7 +2928,7 @@ class Snapshot(_message.Message):
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_counted_share", b"_counted_share", "baseline", b"baseline", "baselines", b"baselines", "burst", b"burst", "comparison", b"comparison", "counted_share", b"counted_share", "data", b"data", "hand_over", b"hand_over", "hand_over_plan", b"hand_over_plan", "plan", b"plan", "renewal", b"renewal", "samples", b"samples", "spec", b"spec", "sums", b"sums", "sums_round", b"sums_round"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_counted_share", b"_counted_share", "baseline", b"baseline", "baseline_scores", b"baseline_scores", "baselines", b"baselines", "best_rounds", b"best_rounds", "burst", b"burst", "bursts", b"bursts", "classes", b"classes", "commit", b"commit", "comparison", b"comparison", "confusion", b"confusion", "confusion_round", b"confusion_round", "counted_share", b"counted_share", "data", b"data", "default_rounds", b"default_rounds", "examples_differ", b"examples_differ", "exit_code", b"exit_code", "expects_no_score", b"expects_no_score", "failed_attempts", b"failed_attempts", "fault", b"fault", "frozen_bytes_down", b"frozen_bytes_down", "frozen_files", b"frozen_files", "hand_over", b"hand_over", "hand_over_plan", b"hand_over_plan", "initial_metrics", b"initial_metrics", "initial_sums", b"initial_sums", "model_bytes", b"model_bytes", "model_round", b"model_round", "model_since_unix_s", b"model_since_unix_s", "models_refused", b"models_refused", "notes", b"notes", "parameters", b"parameters", "plan", b"plan", "preparing_file", b"preparing_file", "reason", b"reason", "renewal", b"renewal", "rounds", b"rounds", "run_id", b"run_id", "samples", b"samples", "scored_round", b"scored_round", "seq", b"seq", "spec", b"spec", "started_unix_s", b"started_unix_s", "state", b"state", "sums", b"sums", "sums_note", b"sums_note", "sums_round", b"sums_round", "uncounted_layers", b"uncounted_layers", "undone", b"undone", "unfinished_round", b"unfinished_round", "unknown_test_classes", b"unknown_test_classes", "until_examples", b"until_examples", "until_unix_s", b"until_unix_s", "until_workers", b"until_workers", "updated_unix_s", b"updated_unix_s", "version", b"version", "workers", b"workers"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_counted_share", b"_counted_share", "baseline", b"baseline", "baseline_scores", b"baseline_scores", "baselines", b"baselines", "best_rounds", b"best_rounds", "burst", b"burst", "bursts", b"bursts", "classes", b"classes", "commit", b"commit", "comparison", b"comparison", "confusion", b"confusion", "confusion_round", b"confusion_round", "counted_share", b"counted_share", "data", b"data", "default_rounds", b"default_rounds", "examples_differ", b"examples_differ", "exit_code", b"exit_code", "expects_no_score", b"expects_no_score", "failed_attempts", b"failed_attempts", "fault", b"fault", "frozen_bytes_down", b"frozen_bytes_down", "frozen_files", b"frozen_files", "hand_over", b"hand_over", "hand_over_plan", b"hand_over_plan", "initial_metrics", b"initial_metrics", "initial_sums", b"initial_sums", "model_bytes", b"model_bytes", "model_round", b"model_round", "model_since_unix_s", b"model_since_unix_s", "models_refused", b"models_refused", "notes", b"notes", "parameters", b"parameters", "plan", b"plan", "preparing_download", b"preparing_download", "preparing_file", b"preparing_file", "reason", b"reason", "renewal", b"renewal", "rounds", b"rounds", "run_id", b"run_id", "samples", b"samples", "scored_round", b"scored_round", "seq", b"seq", "spec", b"spec", "started_unix_s", b"started_unix_s", "state", b"state", "sums", b"sums", "sums_note", b"sums_note", "sums_round", b"sums_round", "uncounted_layers", b"uncounted_layers", "undone", b"undone", "unfinished_round", b"unfinished_round", "unknown_test_classes", b"unknown_test_classes", "until_examples", b"until_examples", "until_unix_s", b"until_unix_s", "until_workers", b"until_workers", "updated_unix_s", b"updated_unix_s", "version", b"version", "workers", b"workers"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__counted_share: _TypeAlias = _typing.Literal["counted_share"]  # noqa: Y015
     _WhichOneofArgType__counted_share: _TypeAlias = _typing.Literal["_counted_share", b"_counted_share"]  # noqa: Y015

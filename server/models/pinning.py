@@ -4,10 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 
 from google.protobuf.message import Message as Payload
 
+from neuro_engine.models.pretrained.downloads import watch_downloads
 from neurofed.errors import ConfigError, DataError
 from neurofed.storage.frozen_store import FrozenStore
 from neurofed.v1.control_pb2 import RunSpec
@@ -38,13 +40,18 @@ def pin_files(run: RunSpec, folder: Path, emit: Callable[[Payload], object], rec
         if name not in recorded:
             emit(FrozenFileRequested(setting=name))
         store = FrozenStore(folder)
-        value = frozen.pin(settings, name)
+        with watch_downloads(partial(_emit_download, emit, name)):
+            value = frozen.pin(settings, name)
         digest = frozen.split_pin(value)[1]
         _store_file(store, settings, name, digest)
         run.settings[name] = value
         if name not in recorded:
             size_bytes = store.get_path(digest).stat().st_size
             emit(FrozenFilePinned(setting=name, value=value, sha256=digest, size_bytes=size_bytes))
+
+
+def _emit_download(emit: Callable[[Payload], object], setting: str, file: str, size_bytes: int) -> None:
+    emit(FrozenFileRequested(setting=setting, download=file, size_bytes=size_bytes))
 
 
 def _store_file(store: FrozenStore, settings: object, name: str, digest: str) -> None:

@@ -13,6 +13,7 @@ from pathlib import Path
 
 from safetensors import SafetensorError, safe_open
 
+from neuro_engine.models.pretrained.downloads import announce_download
 from neuro_engine.models.pretrained.header import MAX_FILE_BYTES
 
 WEIGHTS_FILE = "model.safetensors"
@@ -46,6 +47,8 @@ def fetch_file(name: str, file: str, weights_file: str = WEIGHTS_FILE, max_file_
             # `hf_hub_download` alone would retry for long without a network, and would take a file of any size.
             if (size_bytes := hub.get_hf_file_metadata(hub.hf_hub_url(name, file)).size or 0) > max_file_bytes:
                 break
+            if file.endswith(".safetensors"):  # the others take a moment
+                announce_download(f"{name}/{file}", size_bytes)
             path = Path(hub.hf_hub_download(name, file, force_download=bool(damage)))
             if not _is_intact(path):  # the client reuses a file to which only the reference was lost
                 path = Path(hub.hf_hub_download(name, file, force_download=True))

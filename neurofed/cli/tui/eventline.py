@@ -7,6 +7,7 @@ from collections.abc import Callable, Mapping
 from typing import Any, Final
 
 from neurofed import metrics, units
+from neurofed.events.preparation import describe_download
 from neurofed.events.summary import one_line, run_state_name
 from neurofed.options.standing import format_wait_condition
 from neurofed.scoring.best import DECIBEL_SCORES, format_score, get_score_title
@@ -68,7 +69,9 @@ _EVENT_FORMATTERS: Final[Mapping[str, Callable[[Any], str]]] = {
         f"round {e.round}: {e.purpose} scores of {e.worker}", _format_scores(e.metrics)
     ),
     "data_agreed": lambda e: f"data {e.name} of {len(e.offers)} workers, {len(e.classes)} classes",
-    "frozen_file_requested": lambda e: f"downloading or converting the {e.setting}",
+    "frozen_file_requested": lambda e: (
+        f"downloading {describe_download(e)}" if e.download else f"downloading or converting the {e.setting}"
+    ),
     "frozen_file_pinned": lambda e: f"{e.setting} is {e.value}, {units.data(e.size_bytes)}",
     "frozen_file_sent": lambda e: f"{e.worker} has {units.data(e.offset)} of {units.data(e.size_bytes)} frozen weights",
     "run_noted": lambda e: str(e.text),

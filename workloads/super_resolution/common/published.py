@@ -5,7 +5,6 @@ from __future__ import annotations
 import hashlib
 import http.client
 import io
-import logging
 import urllib.error
 import urllib.request
 from collections.abc import Mapping
@@ -16,21 +15,23 @@ from safetensors import SafetensorError
 from safetensors.torch import load
 from torch import Tensor
 
+from neuro_engine.models.pretrained.downloads import announce_download
+
 _MAX_BYTES, _TIMEOUT_S = 64 << 20, 30.0
 _CHECKPOINT_STARTS = (b"PK\x03\x04", b"\x80\x02\x8a\x0a")
 """Of a ZIP archive, and of torch's older format."""
 _WEIGHT_KEYS = ("params_ema", "params", "state_dict")
 _SAFE_TORCH = "2.10"
 """Earlier restricted loaders have a known hole (CVE-2026-24747)."""
-_LOG = logging.getLogger(__name__)
 
 
 def download(url: str, sha256: str, instead: str) -> bytes:
     """The content of an address, if it has this digest. `instead` is what a user without access can give."""
     advice = f"fetch it on another machine, copy it here, and give {instead} instead of the name"
-    _LOG.info("downloading %s", url)
     try:
         with urllib.request.urlopen(url, timeout=_TIMEOUT_S) as response:  # noqa: S310 (only the owner sets it)
+            size = response.headers.get("Content-Length", "")
+            announce_download(url.rpartition("/")[2], min(int(size), _MAX_BYTES) if size.isdecimal() else 0)
             content: bytes = response.read(_MAX_BYTES)
     except (OSError, ValueError, http.client.HTTPException) as error:
         if isinstance(error, urllib.error.HTTPError):

@@ -23,6 +23,17 @@ def test_a_download_is_named_and_no_worker_is_missed_meanwhile():
     assert count_missing_workers(snapshot) == spec.DEFAULT_WORKERS
 
 
+def test_each_download_gets_one_line_with_its_file_and_size():
+    snapshot, changes, lines = Snapshot(), SnapshotChanges(), []
+    download = {"download": "timm/net/model.safetensors", "size_bytes": 46_800_000}
+    for more in ({}, download, download):
+        add(snapshot, 1, frozen_file_requested={"setting": "frozen_backbone", **more})
+        lines += changes.preparation(snapshot)
+    assert lines[1:] == [
+        "the aggregator downloads timm/net/model.safetensors (46.8 MB), and converts it to the frozen backbone"
+    ]
+
+
 def test_the_slowest_worker_is_shown_with_its_remaining_time_until_its_task_ends():
     snapshot, changes, lines = Snapshot(), SnapshotChanges(), []
     for time_unix_s, worker, done in ((100, "a", 0), (100, "b", 0), (105, "a", 50), (120, "b", 10)):
