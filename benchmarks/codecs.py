@@ -196,7 +196,7 @@ def _set_tracing(records: RecordDict, wanted: bool) -> RecordDict:
 
 def _chunk_bytes(kind: Any, blob: Any) -> int:
     """Bytes of the frames that carry the chunks of a blob."""
-    return sum(len(serialize_chunk_frame(kind, blob, offset)) for offset in range(0, len(blob), CHUNK_BYTES))
+    return sum(len(serialize_chunk_frame(kind, blob, at, at + CHUNK_BYTES)) for at in range(0, len(blob), CHUNK_BYTES))
 
 
 @dataclass(frozen=True, slots=True)

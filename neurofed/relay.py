@@ -73,7 +73,7 @@ async def _serve(options: RelayOptions) -> None:
     access = AggregatorPorts(options.listen, options.listen_security)
     fleet = FleetService(certificates=access.certificates)
     access.log_expiries(fleet)
-    server = grpc.aio.server(interceptors=access.interceptors, options=channels.OPTIONS)
+    server = grpc.aio.server(interceptors=access.interceptors, options=channels.AGGREGATOR_OPTIONS)
     fleet.add_to(server)
     address = access.open(server)
     await server.start()
@@ -125,6 +125,7 @@ class _RelayExecutor:
         """Report progress after an event of the relay's workers."""
         if self._running:
             self._events += 1
+            self._running.transfers = self.relay.has_transfers()
             try:
                 self._running.report_features(self.relay.find_slowest_features())
                 self._running.report(self._events, self._events + 1, {})

@@ -118,7 +118,7 @@ async def serve(options: ServerOptions) -> None:
         runs.recover()
     if options.resume is not None:
         runs.resume(options.resume)
-    server = grpc.aio.server(interceptors=ports.interceptors, options=channels.OPTIONS)
+    server = grpc.aio.server(interceptors=ports.interceptors, options=channels.AGGREGATOR_OPTIONS)
     address = ports.open(server)
     inviter = await _create_inviter(options, address, ports.certificates, fleet)
     fleet.add_to(server)

@@ -43,6 +43,7 @@ from neurofed.v1.control_pb2 import RunSpec
 from neurofed.v1.fleet_pb2 import DataOffer, FeatureProgress
 from server.aggregation import tree
 from server.fleet.service import FleetService
+from server.fleet.task_times import Phase
 from server.own_data import CLASSES_SETTING, Participants, merge_offers
 from server.rounds.admission import StepPlan
 from server.rounds.evaluation import MIN_WAIT_S, combine_scores
@@ -176,6 +177,11 @@ class Relay:
         reports = [one.features or FeatureProgress() for one in assignments if one and one.preparing]
         positions = [(report.done, report.total) for report in reports]
         return min(positions, key=lambda one: one[0] / one[1] if one[1] else math.inf, default=None)
+
+    def has_transfers(self) -> bool:
+        """Whether a worker downloads or uploads. The default time limit of the relay's own task does not count that."""
+        assignments = [worker.assignment for worker in self._fleet.workers()]
+        return any(one.times.phase is not Phase.WORK for one in assignments if one)
 
     def run_task(self, records: RecordDict, run_id: str, kind: str = MessageType.TRAIN) -> RecordDict:
         """Carry out a task with the relay's workers.

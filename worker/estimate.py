@@ -47,6 +47,7 @@ class Estimate:
         traffic_bytes: all models and updates that are sent.
         energy_j: energy of all chips and their DRAM.
         emulated_s: time that the chips need, with their links. The emulation takes longer.
+        link_s: the part of that time that the links need.
     """
 
     rounds: int
@@ -55,9 +56,25 @@ class Estimate:
     traffic_bytes: int
     energy_j: float
     emulated_s: float
+    link_s: float
 
 
-def estimate(run: RunSpec) -> Estimate:
+@dataclass(frozen=True, slots=True)
+class LinkRates:
+    """The link between a worker and the aggregator.
+
+    Attributes:
+        up_bytes_per_s: its rate to the aggregator; None for that of the chip's link.
+        down_bytes_per_s: the same for the other direction.
+        is_shared: True if all workers share one such link.
+    """
+
+    up_bytes_per_s: float | None = None
+    down_bytes_per_s: float | None = None
+    is_shared: bool = False
+
+
+def estimate(run: RunSpec, rates: LinkRates = LinkRates()) -> Estimate:
     """Estimate the cost of a run. All workers take part in each round, with a chip of the same kind.
 
     Raises:
@@ -82,13 +99,15 @@ def estimate(run: RunSpec) -> Estimate:
     if trace is None:
         raise ConfigError(f"cannot estimate workload {run.workload!r}: its model does not count operations")
     cost = group.compute_cost(trace)
-    sent_bytes = _sent_bytes(
+    down_bytes, up_bytes = _sent_bytes(
         run, before, _shared_arrays(task, network), estimate_activity(compute_trace_metrics(trace), before)
     )
     sizes = task.partition_sizes(run.workers)
     relative = [1.0 if run.local_steps else size / sizes[0] for size in sizes]  # steps, compared with the first worker
     rounds = run.rounds or settings.rounds
-    link = group.chip.link.bandwidth_bytes_per_s
+    chip_rate = group.chip.link.bandwidth_bytes_per_s
+    transfers_s = down_bytes / (rates.down_bytes_per_s or chip_rate) + up_bytes / (rates.up_bytes_per_s or chip_rate)
+    link_s = rounds * transfers_s * (run.workers if rates.is_shared else 1)
     backbone_j = backbone_s = 0.0
     if (passes := task.trace_backbone(0, run.workers)) and passes.samples:
         once = prediction_cost(passes, group.chip)
@@ -98,9 +117,10 @@ def estimate(run: RunSpec) -> Estimate:
         rounds,
         run.workers,
         sum(array.nbytes for array in before.values()),
-        rounds * run.workers * sent_bytes,
+        rounds * run.workers * (down_bytes + up_bytes),
         rounds * steps * sum(relative) * cost.energy_j + backbone_j,
-        rounds * (steps * max(relative) * cost.seconds(group.chip) + sent_bytes / link) + backbone_s,
+        rounds * steps * max(relative) * cost.seconds(group.chip) + link_s + backbone_s,
+        link_s,
     )
 
 
@@ -119,12 +139,12 @@ def _shared_arrays(task: AnyTask, network: SpikingNetwork) -> Model:
     return {name: array for name, array in state_arrays(network).items() if name not in personal}
 
 
-def _sent_bytes(run: RunSpec, before: Model, after: Model, rates: Mapping[str, float]) -> int:
-    """The bytes of a model and an update, with the run's codecs."""
+def _sent_bytes(run: RunSpec, before: Model, after: Model, rates: Mapping[str, float]) -> tuple[int, int]:
+    """The bytes of a model and of an update, with the run's codecs."""
     whole = sum(array.nbytes for array in before.values())
     codecs = choose(run.codec, spec.settings_of(run, "codec"), run.workers)
     if codecs.plain:
-        return 2 * (whole + _ENVELOPE_BYTES)
+        return whole + _ENVELOPE_BYTES, whole + _ENVELOPE_BYTES
     context = Context(key=(run.seed, 1, 0), activity=rates)
     up = UpdateEncoder(codecs.up, 0.0, _EmptyCodecState()).encode(after, before, 1, context).nbytes
     down = (
@@ -132,7 +152,7 @@ def _sent_bytes(run: RunSpec, before: Model, after: Model, rates: Mapping[str, f
         if codecs.down
         else whole
     )
-    return down + up + 2 * _ENVELOPE_BYTES
+    return down + _ENVELOPE_BYTES, up + _ENVELOPE_BYTES
 
 
 def main() -> None:

@@ -38,7 +38,7 @@ from neurofed.storage.frozen_store import FrozenStore
 from neurofed.system.sdnotify import notify
 from neurofed.transport import protocol
 from neurofed.transport.buffers import as_rope
-from neurofed.transport.framing import Chunk, Frame, read_frame, serialize_chunk_frame
+from neurofed.transport.framing import CHUNK_BYTES, MIN_CHUNK_BYTES, Chunk, Frame, read_frame, serialize_chunk_frame
 from neurofed.transport.record_names import EVALUATE
 from neurofed.transport.transfer import MAX_BLOB_BYTES, WINDOW_BYTES, BlobReceiver, Outbox, SendWindow
 from neurofed.v1 import fleet_pb2
@@ -122,6 +122,11 @@ class _Stream:
         """Report that the first `offset` bytes of the task's blob have arrived, and ask for more."""
         received = fleet_pb2.Received(task_id=self.announced_task_id, offset=offset, limit=offset + WINDOW_BYTES)
         self.send(fleet_pb2.WorkRequest(received=received))
+
+    def grant(self, received: fleet_pb2.Received) -> None:
+        """Send as much of the result as the aggregator asks for, in chunks of the size that it has chosen."""
+        self.outbox.set_sizes(min(max(received.chunk_bytes or CHUNK_BYTES, MIN_CHUNK_BYTES), CHUNK_BYTES))
+        self.outbox.acknowledge(received)
 
     def offer(self, finished: FinishedTask) -> None:
         """Announce a result. Its chunks are sent when the aggregator asks for them."""
@@ -297,6 +302,8 @@ class FleetClient:
         call: Any = channel.stream_stream(
             _WORK_METHOD, response_deserializer=partial(read_frame, fleet_pb2.WorkResponse)
         )()
+        if protocol.SMALL_CHUNKS not in joined.capabilities and self._blob and self._blob.received_bytes % CHUNK_BYTES:
+            self._blob = self._blob if self._blob.complete else None  # an older aggregator cannot go on from there
         stream = self._stream = _Stream(joined.node_id, joined.session, channel)
         stream.send(fleet_pb2.WorkRequest(hello=fleet_pb2.Hello(session=joined.session)))
         reports = self._report(call, stream, joined.heartbeat_s)
@@ -395,7 +402,7 @@ class FleetClient:
             case "task":
                 self._accept_task(stream, response.task)
             case "received":
-                stream.outbox.acknowledge(response.received)
+                stream.grant(response.received)
             case "verdict":
                 stream.outbox.withdraw(response.verdict.task_id)
                 self._jobs.forget(response.verdict.task_id)
@@ -470,9 +477,14 @@ class FleetClient:
             self._blob = stream.incoming = None
 
     async def _fetch_files(self, running: RunningTask) -> None:
-        await fetch_files(running.task, self._frozen_store, self._identity.name, partial(self._read_piece, running))
+        read_piece = partial(self._read_piece, running)
+        has_fetched = await fetch_files(running.task, self._frozen_store, self._identity.name, read_piece)
+        if has_fetched and self._stream and self._stream.announced_task_id == running.task.task_id:
+            self._stream.received(running.task.content.blob.size_bytes)  # the end of the download's measured time
 
-    async def _read_piece(self, running: RunningTask, digest: str, offset: int) -> fleet_pb2.ReadFrozenFileResponse:
+    async def _read_piece(
+        self, running: RunningTask, request: fleet_pb2.ReadFrozenFileRequest
+    ) -> fleet_pb2.ReadFrozenFileResponse:
         """Ask for a piece of a frozen file. After a lost connection, ask again when the task is announced again.
 
         Raises:
@@ -481,10 +493,13 @@ class FleetClient:
         """
         while not running.cancelled:
             if (stream := self._stream) and stream.announced_task_id == running.task.task_id:
-                request = fleet_pb2.ReadFrozenFileRequest(session=stream.session, sha256=digest, offset=offset)
+                request.session = stream.session
                 stub: Any = FleetServiceStub(stream.channel)
                 call = asyncio.ensure_future(stub.ReadFrozenFile(request))
-                await asyncio.wait([call])  # closing the channel cancels the call, which must not cancel this task
+                try:
+                    await asyncio.wait([call])  # closing the channel cancels the call, which must not cancel this task
+                finally:
+                    call.cancel()
                 error = None if call.cancelled() else call.exception()
                 if isinstance(error, grpc.aio.AioRpcError) and error.code() not in _RETRIED_CODES:
                     if self._stream is stream:

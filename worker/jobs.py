@@ -31,6 +31,7 @@ class RunningTask:
         node_id: Flower's number of this worker.
         cancelled: True after the aggregator has withdrawn the task.
         progress: the newest progress that has not been sent yet.
+        transfers: set by a relay while it exchanges data with its own workers. Each report says so.
     """
 
     task: fleet_pb2.Task
@@ -38,6 +39,7 @@ class RunningTask:
     node_id: int
     cancelled: bool = False
     progress: fleet_pb2.Progress | None = None
+    transfers: bool = False
     _reported_s: float = 0.0
     _steps: tuple[int, int, Mapping[str, float]] = field(default_factory=lambda: (0, 0, {}))
     _features: tuple[int, int] | None = None
@@ -72,6 +74,7 @@ class RunningTask:
             done, steps, metrics = self._steps
             self._reported_s = now_s
             progress = fleet_pb2.Progress(task_id=self.task.task_id, step=done, steps=steps, values=metrics)
+            progress.transfers = self.transfers
             if position := self._features:
                 progress.features.CopyFrom(fleet_pb2.FeatureProgress(done=position[0], total=position[1]))
             self.progress = progress

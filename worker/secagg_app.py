@@ -66,15 +66,18 @@ def mask_vector(context: Context, config: _Config, vector: Words, metrics: Mappi
         metrics: the metrics that the aggregator may see.
 
     Raises:
-        UpdateError: if the letters belong to another round, or the values are too large for `messages.SHORT`.
+        UpdateError: if the letters belong to another round, or the values are too large for short words.
     """
-    is_short = messages.SHORT in config
+    word_bytes = short_words.read_word_bytes(config)
+    is_short = word_bytes < short_words.WHOLE_BYTES
     with _advance_worker(context, config) as worker:
-        if is_short and not short_words.fit(vector, worker.workers):
+        if is_short and not short_words.fit(vector, worker.workers, word_bytes):
             raise UpdateError(messages.TOO_LARGE)
         masked = worker.mask(messages.unpack(_read_bytes(config, messages.LETTERS), messages.SEALED_BYTES), vector)
     context.state[_METRICS_RECORD] = MetricRecord(dict(metrics))
-    array = flower.to_record({messages.MASKED: short_words.pack(masked) if is_short else masked.view("<i8")})
+    array = flower.to_record(
+        {messages.MASKED: short_words.pack(masked, word_bytes) if is_short else masked.view("<i8")}
+    )
     return {messages.MASKED: array, METRICS: MetricRecord(dict(metrics))}
 
 
@@ -99,7 +102,7 @@ def _create_keys(node_id: int, context: Context, config: _Config) -> dict[str, b
     context.state[_SECRETS_RECORD] = ConfigRecord(worker.state)
     context.state[_METRICS_RECORD] = MetricRecord()
     answers = {messages.KEYS: keys.to_bytes()}
-    answers |= {name: b"" for name in (messages.LARGE, messages.SHORT) if name in config}
+    answers |= {name: b"" for name in (messages.LARGE, *short_words.ENTRIES.values()) if name in config}
     if trusts_aggregator(context.node_config):
         answers[messages.TRUSTS] = b""
     return answers

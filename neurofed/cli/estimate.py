@@ -12,6 +12,7 @@ from neurofed import units
 from neurofed.api.memory_check import require_memory
 from neurofed.cli.data.choice import choose_workload_of_preset
 from neurofed.cli.ignored import warn_of_no_effect, warn_of_settings
+from neurofed.cli.numbers import FloatRange
 from neurofed.cli.options import RunCommand, json_option, pop_chip, run_option, run_options, to_spec
 from neurofed.cli.run_file import merge_settings, run_file_argument
 from neurofed.errors import ConfigError
@@ -19,6 +20,8 @@ from neurofed.options import spec
 from neurofed.v1.control_pb2 import RunSpec
 
 _MODELLED = ("workload", "preset", "workers", "rounds", "seed", "chip", "codec", "local_steps")
+_RATE = FloatRange(0.001, 1e6)
+_BYTES_PER_MBIT = 125_000
 
 
 @click.command(cls=RunCommand)
@@ -26,8 +29,18 @@ _MODELLED = ("workload", "preset", "workers", "rounds", "seed", "chip", "codec",
 @run_options
 @run_option("chip", help="Chip to emulate, or its TOML file.")
 @run_option("data", help="Private data cannot be estimated; the error says how to measure their cost.")
+@click.option("--upload-mbit-s", type=_RATE, help="Rate of a worker's link to the aggregator. Default: the chip's.")
+@click.option("--download-mbit-s", type=_RATE, help="Rate in the other direction. Default: the chip's.")
+@click.option("--shared-link", is_flag=True, help="All workers share one such link, such as a DSL line.")
 @json_option
-def estimate(run_file: dict[str, str], as_json: bool, **options: Any) -> None:
+def estimate(
+    run_file: dict[str, str],
+    upload_mbit_s: float | None,
+    download_mbit_s: float | None,
+    shared_link: bool,
+    as_json: bool,
+    **options: Any,
+) -> None:
     """Model the traffic, chip time and energy of a run before it starts.
 
     Takes the options and run files of `neurofed submit`. Does one training step on this machine. All workers train all
@@ -44,15 +57,18 @@ def estimate(run_file: dict[str, str], as_json: bool, **options: Any) -> None:
     run = to_spec(options)
     _warn_of_unmodelled(run)
     require_memory(run, 1, ("cpu",))
+    from worker.estimate import LinkRates
     from worker.estimate import estimate as compute
 
-    cost = compute(run)
+    up, down = (rate and rate * _BYTES_PER_MBIT for rate in (upload_mbit_s, download_mbit_s))
+    cost = compute(run, LinkRates(up, down, shared_link))
     if as_json:
         click.echo(json.dumps(asdict(cost)))
         return
     click.echo(f"{cost.rounds} rounds of {cost.workers} workers, modelled")
     click.echo(f"traffic    {units.data(cost.traffic_bytes)}, model {units.data(cost.model_bytes)}")
     click.echo(f"chip time  {units.duration(cost.emulated_s)}, with the boards' links; the emulation takes longer")
+    click.echo(f"link time  {units.duration(cost.link_s)}, without the first download of a backbone")
     click.echo(f"energy     {units.energy(cost.energy_j)}, chips and DRAM")
 
 

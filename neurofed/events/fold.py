@@ -68,19 +68,29 @@ def fold_all(events: Iterable[Event]) -> Snapshot:
 
 
 def _end_preparation(snapshot: Snapshot, kind: str, event: Any) -> None:
-    """Forget the progress of features and frozen files if the event ends their task."""
+    """Forget the progress of features, frozen files and transfers if the event ends their task."""
     if kind in _ENDS_OF_PREPARATION:
         snapshot.preparing_file = ""
         snapshot.preparing_download = ""
         for worker in snapshot.workers:
             worker.ClearField("features")
+            worker.ClearField("transfer")
     elif kind in _ENDS_OF_TASK:
-        _clear_features(snapshot, event.name if kind == "worker_lost" else event.worker)
+        _clear_progress(snapshot, event.name if kind == "worker_lost" else event.worker)
 
 
-def _clear_features(snapshot: Snapshot, name: str) -> None:
+def _clear_progress(snapshot: Snapshot, name: str) -> None:
     if worker := next((worker for worker in snapshot.workers if worker.name == name), None):
         worker.ClearField("features")
+        worker.ClearField("transfer")
+
+
+def _add_seconds(worker_round: WorkerRound | None, event: Any) -> None:
+    """Add the measured times of the task that an event ends."""
+    if worker_round is not None and event.HasField("seconds"):
+        worker_round.seconds.download_s += event.seconds.download_s
+        worker_round.seconds.work_s += event.seconds.work_s
+        worker_round.seconds.upload_s += event.seconds.upload_s
 
 
 def _record_features(snapshot: Snapshot, event: monitor_pb2.TaskProgress) -> None:
@@ -204,7 +214,7 @@ def _on_task_progress(snapshot: Snapshot, event: monitor_pb2.TaskProgress) -> No
     if event.HasField("features"):
         _record_features(snapshot, event)
     else:
-        _clear_features(snapshot, event.worker)
+        _clear_progress(snapshot, event.worker)
     if not event.steps:  # it is only about features, and its task may be an evaluation
         return
     worker_round = _get_or_add_worker_round(snapshot, event.round, event.worker)
@@ -219,6 +229,12 @@ def _on_task_progress(snapshot: Snapshot, event: monitor_pb2.TaskProgress) -> No
     _set_metrics(worker_round.metrics, event.values)
 
 
+def _on_transfer_progress(snapshot: Snapshot, event: monitor_pb2.TransferProgress) -> None:
+    _clear_progress(snapshot, event.worker)
+    if event.transfer.size_bytes:
+        _get_or_add_worker(snapshot, event.worker).transfer.CopyFrom(event.transfer)
+
+
 def _on_result_received(snapshot: Snapshot, event: monitor_pb2.ResultReceived) -> None:
     worker_round = _get_or_add_worker_round(snapshot, event.round, event.worker)
     if worker_round is None:
@@ -226,6 +242,7 @@ def _on_result_received(snapshot: Snapshot, event: monitor_pb2.ResultReceived) -
     worker_round.state = monitor_pb2.WORKER_STATE_DONE
     worker_round.step = worker_round.steps
     worker_round.bytes_up += event.bytes_up
+    _add_seconds(worker_round, event)
     worker_round.examples = event.examples
     worker_round.ClearField("reason")
     _set_metrics(worker_round.metrics, event.metrics)
@@ -260,6 +277,7 @@ def _on_worker_quarantined(snapshot: Snapshot, event: monitor_pb2.WorkerQuaranti
 
 def _on_task_failed(snapshot: Snapshot, event: monitor_pb2.TaskFailed) -> None:
     worker_round = _get_or_add_worker_round(snapshot, event.round, event.worker)
+    _add_seconds(worker_round, event)
     # A failure after the update, such as in an evaluation, does not undo the training.
     if worker_round is not None and worker_round.state != monitor_pb2.WORKER_STATE_DONE:
         worker_round.state = monitor_pb2.WORKER_STATE_FAILED
@@ -331,6 +349,7 @@ def _on_scores_received(snapshot: Snapshot, event: monitor_pb2.ScoresReceived) -
     worker_round = _get_or_add_worker_round(snapshot, event.round, event.worker)
     if worker_round is not None:
         worker_round.bytes_up += event.bytes_up
+        _add_seconds(worker_round, event)
         if not event.purpose:
             worker_round.held_out = event.examples
             _set_metrics(worker_round.scores, metrics.omit_burst_scores(event.metrics))

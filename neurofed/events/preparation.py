@@ -7,6 +7,7 @@ from typing import Final
 
 from neurofed import units
 from neurofed.events.summary import MAX_MESSAGE_CHARS, one_line
+from neurofed.events.transfers import describe_transfer
 from neurofed.options.standing import MIN_NEW_EXAMPLES, is_standing
 from neurofed.v1.monitor_pb2 import FeatureView, FrozenFileRequested, Snapshot, SumsFinished
 
@@ -21,18 +22,23 @@ _NAME_CHARS: Final = 24
 
 
 def describe_preparation(snapshot: Snapshot) -> str:
-    """The preparation that the run waits for, as one line; empty if there is none."""
+    """The preparation or the long transfer that the run waits for, as one line; empty if there is none."""
     if snapshot.preparing_file:
         purpose = snapshot.preparing_file.replace("_", " ")
         if snapshot.preparing_download:
             return f"the aggregator downloads {snapshot.preparing_download}, and converts it to the {purpose}"
         return f"the aggregator downloads or converts the {purpose}"
     workers = [worker for worker in snapshot.workers if worker.HasField("features")]
-    if not workers:
+    if workers:
+        slowest = max(workers, key=lambda one: (estimate_left_s(one.features) or 0, -compute_fraction(one.features)))
+        activity = describe_features(slowest.features)
+    elif workers := [worker for worker in snapshot.workers if worker.HasField("transfer")]:
+        slowest = max(workers, key=lambda one: one.transfer.size_bytes - one.transfer.done_bytes)
+        activity = describe_transfer(slowest.transfer)
+    else:
         return ""
-    slowest = max(workers, key=lambda one: (estimate_left_s(one.features) or 0, -compute_fraction(one.features)))
     others = f" (the slowest of {len(workers)} workers)" if len(workers) > 1 else ""
-    return f"{one_line(slowest.name, _NAME_CHARS)} {describe_features(slowest.features)}{others}"
+    return f"{one_line(slowest.name, _NAME_CHARS)} {activity}{others}"
 
 
 def describe_download(event: FrozenFileRequested) -> str:

@@ -18,6 +18,7 @@ WORKER_SYMBOLS: Final = {
     "idle": "·",
     "receiving": "↓",
     "training": "◐",
+    "sending": "↑",
     "done": "✓",
     "failed": "!",
     "rejected": "⊘",
@@ -194,7 +195,9 @@ def _find_worker_state(worker: WorkerView, in_round: str, run_state: int) -> str
     if not worker.present:
         return "away" if run_state == control_pb2.RUN_STATE_WAITING else "lost"
     state = "training" if worker.HasField("features") else in_round
-    return "idle" if is_over(run_state) and state in ("receiving", "training") else state
+    if worker.HasField("transfer"):
+        state = "sending" if worker.transfer.is_upload else "receiving"
+    return "idle" if is_over(run_state) and state in ("receiving", "training", "sending") else state
 
 
 def worker_condition(entry: WorkerEntry) -> str:

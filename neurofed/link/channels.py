@@ -32,11 +32,16 @@ OPTIONS: tuple[tuple[str, Any], ...] = (
     ("grpc.initial_reconnect_backoff_ms", 200),
     ("grpc.max_reconnect_backoff_ms", 5_000),
     ("grpc.http2.bdp_probe", 0),
+    ("grpc.http2.lookahead_bytes", (4 << 20) - 1),
     ("grpc.so_reuseport", 0),
     ("grpc.enable_http_proxy", 0),
 )
-"""Without bandwidth probing, HTTP/2 buffers only the current message; the fleet protocol has its own flow control.
+"""HTTP/2's window is fixed, and as large as that of a transfer: the fleet protocol has its own flow control.
 Without SO_REUSEPORT, a second aggregator on the same port fails instead of taking half of the workers."""
+
+AGGREGATOR_OPTIONS = tuple((dict(OPTIONS) | {"grpc.keepalive_time_ms": 6_000}).items())
+"""An aggregator pings a worker as soon as a heartbeat is overdue. gRPC counts every byte as a sign of life, so this
+notices a dead worker within 16 s even in the middle of a chunk that may take longer."""
 
 EXIT_CODE_KEY = "exit-code"
 """Metadata key of a failed call with the exit code of the aggregator's `NeuroFedError`."""

@@ -24,6 +24,7 @@ from neurofed.report.best import summarize_best_round
 from neurofed.report.cost_remark import describe_cost
 from neurofed.report.cost_rules import list_cost_rules
 from neurofed.report.gain import summarize_bursts, summarize_gain
+from neurofed.report.links import find_awaited, read_phases, summarize_links
 from neurofed.report.own_data import count_trained_examples, summarize_private_data, summarize_standing_run
 from neurofed.report.privacy import summarize_guarantee
 from neurofed.report.quality import assess_model, compute_interval, find_warnings
@@ -50,6 +51,10 @@ PROVENANCE: Final[Mapping[str, str]] = {
     "bytes_down": "measured",
     "frozen_bytes_down": "measured",
     "wall_s": "measured",
+    "download_s": "measured",
+    "work_s": "measured",
+    "upload_s": "measured",
+    "waited_for": "measured",
     "scores": "measured",
     "examples": "counted",
     "held_out": "counted",
@@ -97,7 +102,7 @@ def report_data(snapshot: Snapshot) -> JsonObject:
     in `initial`. In `final`, `link_j` covers all bytes, but `emulated_s` only the rounds.
 
     `neurofed.report.gain` describes `gain` and `bursts`, and `neurofed.report.quality` describes `quality`.
-    `neurofed.report.summary` describes `summary`.
+    `neurofed.report.summary` describes `summary`, and `neurofed.report.links` describes `links`.
 
     Args:
         snapshot: the folded events.
@@ -133,6 +138,7 @@ def report_data(snapshot: Snapshot) -> JsonObject:
             **_break_down_costs(snapshot),
             "workers": _total_by_worker(rounds),
         },
+        "links": summarize_links(snapshot),
         "step": step,
         "operation_energy": summarize_operation_energy(step),
         "fleet": [
@@ -169,6 +175,7 @@ def report_data(snapshot: Snapshot) -> JsonObject:
 def round_data(view: RoundView) -> JsonObject:
     """One round: the metrics of its new global model, its totals, and the part of each worker."""
     worker_rounds = [worker_data(worker_round) for worker_round in view.workers]
+    awaited = find_awaited(view)
     aggregated = metrics.parts(view.train_metrics, metrics.STRATEGY)
     return {
         "round": view.round,
@@ -179,6 +186,7 @@ def round_data(view: RoundView) -> JsonObject:
         "train_loss": _get_finite(view.train_metrics, metrics.LOSS),
         **_compute_totals(worker_rounds, together=max),
         "straggler": find_straggler(worker_rounds),
+        "waited_for": awaited.name if awaited else None,
         "wall_s": view.wall_s if is_finished(view) else None,
         "updates": view.updates,
         "privacy": _drop_non_finite(metrics.parts(view.train_metrics, metrics.PRIVACY)),
@@ -221,6 +229,7 @@ def worker_data(worker_round: WorkerRound) -> JsonObject:
         "link_s": link_s,
         "link_j": None if link_pj is None else finite(8e-12 * moved_bytes * link_pj),
         "emulated_s": None if chip_s is None or link_s is None else finite(chip_s + link_s),
+        **read_phases(worker_round),
         "metrics": _drop_non_finite(worker_round.metrics),
         "held_out": worker_round.held_out or None,
         "scores": _drop_non_finite(worker_round.scores),

@@ -40,7 +40,7 @@ class SnapshotChanges:
         return new
 
     def preparation(self, snapshot: Snapshot) -> list[str]:
-        """A line about the backbone and each download at once, and about features every ten seconds."""
+        """A line about the backbone and each download at once, and about features or transfers every ten seconds."""
         line, now_s = describe_preparation(snapshot), snapshot.updated_unix_s
         if not line:
             self._preparation_unix_s = 0.0

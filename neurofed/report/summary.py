@@ -52,8 +52,8 @@ def summarize_run(
 ) -> dict[str, Any]:
     """The key `summary` of `report.json` and of the page's view.
 
-    `headline`, `uncertainty`, `energy`, `next_step` and `warnings` belong in plain sight, and `notes` can be folded
-    away. `advice` repeats those notes that suggest an action. The `totals` include features and backbones.
+    `headline`, `uncertainty`, `energy`, `links`, `next_step` and `warnings` belong in plain sight, and `notes` can be
+    folded away. `advice` repeats those notes that suggest an action. The `totals` include features and backbones.
 
     Args:
         snapshot: the folded events.
@@ -77,6 +77,7 @@ def summarize_run(
         "uncertainty": _describe_interval(counts) if counts else _describe_references(scores, name),
         "energy": _describe_energy(figures["energy_j"], figures["backbone_j"]),
         "traffic": _describe_traffic(traffic_bytes, snapshot.frozen_bytes_down),
+        "links": report["links"]["text"] if report["links"] else "",
         "totals": {
             "energy_j": figures["energy_j"],
             "features_j": figures["backbone_j"],
@@ -272,5 +273,5 @@ def _list_notes(report: Mapping[str, Any], figures: Mapping[str, Any], advice: l
 def list_summary_lines(summary: Mapping[str, Any]) -> list[str]:
     """The headline of a summary, and the sentences below it, as plain text."""
     cost = "; ".join(filter(None, (summary["energy"], summary["traffic"])))
-    lines = (f"{summary['headline']}.", summary["uncertainty"], f"{cost}." if cost else "")
+    lines = (f"{summary['headline']}.", summary["uncertainty"], f"{cost}." if cost else "", summary.get("links"))
     return [line for line in lines if line]

@@ -13,6 +13,7 @@ from neurofed import metrics, units
 from neurofed.events.summary import WORKER_SYMBOLS
 from neurofed.report.charts import sparkline
 from neurofed.report.data import JsonObject
+from neurofed.report.links import PHASES
 from neurofed.scoring.best import DECIBEL_SCORES, format_score, get_score_title
 
 _TEXT_CELL: Final = ' class="text"'
@@ -141,6 +142,7 @@ def render_rounds(report: JsonObject) -> str:
         ("updates", "counted"),
         *_COST_COLUMNS,
     ]
+    is_timed = bool(report.get("links"))
     rows = [
         [
             str(row["round"]),
@@ -148,7 +150,7 @@ def render_rounds(report: JsonObject) -> str:
             units.number(row["loss"]),
             str(row["updates"]),
             *_format_cost_cells(row),
-            escape(row["straggler"] or units.MISSING),
+            escape(row["waited_for" if is_timed else "straggler"] or units.MISSING),
             units.duration(row["wall_s"]),
             f'<code title="{escape(row["model_sha256"])}">{escape(row["model_sha256"][:8]) or units.MISSING}</code>',
         ]
@@ -164,7 +166,11 @@ def render_rounds(report: JsonObject) -> str:
         units.duration(final["wall_s"]),
         "",
     ]
-    head += [("slowest", ""), ("wall time", "measured"), ("model", "")]
+    head += [
+        ("waited for", "measured") if is_timed else ("slowest chip", "modelled"),
+        ("wall time", "measured"),
+        ("model", ""),
+    ]
     start_db = report["initial"]["metrics"].get(headline)
     if headline in DECIBEL_SCORES and start_db is not None:  # such a score says little by itself
         head.insert(2, ("gain over round 0", "measured"))
@@ -179,6 +185,8 @@ def render_rounds(report: JsonObject) -> str:
 def render_round_details(report: JsonObject) -> str:
     """The parts of all workers in every round, in a closed `<details>`."""
     head = [("worker", ""), ("state", ""), ("examples", "counted"), ("loss", "measured"), ("rate", "measured")]
+    phases = PHASES if report.get("links") else ()
+    head += [(name.removesuffix("_s"), "measured") for name in phases]
     shown = []
     for row in report["rounds"]:
         worker_rows = [
@@ -188,6 +196,7 @@ def render_round_details(report: JsonObject) -> str:
                 units.count(worker["examples"]),
                 units.number(worker["loss"]),
                 units.percent(worker["spike_rate"]),
+                *(units.duration(worker[name]) for name in phases),
                 *_format_cost_cells(worker),
             ]
             for worker in row["workers"]

@@ -19,8 +19,9 @@ SESSION, THRESHOLD, ROSTER, ARRIVED = "secagg_session", "secagg_threshold", "sec
 LARGE = "secagg_large"
 """In a training task, the names of the large tensors of `neurofed.secagg.fixed_point`, with a zero between them.
 A worker that can encode them repeats this entry of a request for keys. Older workers do not."""
-SHORT = "secagg_short"
-"""In a task of sums: the vector is wanted as `neurofed.secagg.short_words`. It is negotiated as `LARGE` is."""
+SHORT, SHORTEST = "secagg_short", "secagg_shortest"
+"""In a task of sums: the vector is wanted as `neurofed.secagg.short_words` of 48 or of 40 bits. Each is negotiated as
+`LARGE` is."""
 KEY_SHARES = "secagg_key_shares"
 """Shares of masking keys. `SHARES` has the shares of seeds."""
 TRUSTS = "trusts"
@@ -30,7 +31,7 @@ MASKED = "masked"
 RESTARTED = "secure aggregation: this worker has no keys for the round, because it restarted"
 """The error of a worker that can take part in the next session."""
 TOO_LARGE = "secure aggregation: this worker's sums need 64 bits, so they are requested again"
-"""The error of a worker that can take part in a session without `SHORT`."""
+"""The error of a worker that can take part in a session without short words."""
 MIN_WORKERS = 3
 """With two workers, each could compute the other's vector from the sum."""
 

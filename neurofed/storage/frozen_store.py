@@ -37,7 +37,6 @@ _opened: dict[Path, None] = {}
 """The folders of the stores that this process has opened, in order."""
 _intact: dict[tuple[Path, int, int], bytes] = {}
 """A quick hash of each file whose digest was right. It shows later damage, and SHA-256 takes ten times as long."""
-"""Path, inode and size of the files whose digest this process has checked."""
 
 
 def require_digest(text: object) -> str:
@@ -114,6 +113,14 @@ class FrozenStore:
                 return
         self.add(read(digest))
 
+    def list_recent(self, count: int) -> list[Path]:
+        """So many of the files that were used last, the newest first."""
+        try:
+            files = [path for path in self.folder.iterdir() if _DIGEST.fullmatch(path.name)]
+            return sorted(files, key=lambda path: path.stat().st_mtime, reverse=True)[:count]
+        except OSError:  # there is no folder yet, or another process prunes it
+            return []
+
     def prune(self, in_use: Collection[str]) -> None:
         """Delete the files that were used longest ago, until `KEEP_BYTES` are left. Those `in_use` stay."""
         with contextlib.suppress(OSError):  # another process may prune too
@@ -164,10 +171,10 @@ def read(digest: str) -> bytes:
     )
 
 
-def read_piece(path: Path, offset: int) -> tuple[bytes, int]:
-    """The bytes of a file from `offset` on that fit into one message, and the size of the file."""
+def read_piece(path: Path, offset: int, max_bytes: int) -> tuple[bytes, int]:
+    """At most `max_bytes` of a file from `offset` on, and the size of the file."""
     with path.open("rb") as file:
-        return os.pread(file.fileno(), CHUNK_BYTES, offset), os.fstat(file.fileno()).st_size
+        return os.pread(file.fileno(), max_bytes, offset), os.fstat(file.fileno()).st_size
 
 
 def _list_candidates(digest: str) -> Iterator[Path]:

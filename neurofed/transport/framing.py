@@ -15,7 +15,9 @@ from neurofed.transport.buffers import Buffer, Rope, crc32c
 from neurofed.v1 import fleet_pb2
 
 CHUNK_BYTES = 1 << 20
-"""Length of every chunk. Only the last chunk of a blob may be shorter."""
+"""Length of the largest chunk. Versions up to 0.8 allow a shorter one only at the end of a blob."""
+MIN_CHUNK_BYTES = 16 << 10
+"""Length of the chunks on the slowest links."""
 Direction = type[fleet_pb2.WorkRequest | fleet_pb2.WorkResponse]
 Message = TypeVar("Message", fleet_pb2.WorkRequest, fleet_pb2.WorkResponse)
 
@@ -115,18 +117,23 @@ def _read_varint(data: bytes, at: int) -> tuple[int, int]:
     raise IndexError
 
 
-def serialize_chunk_frame(kind: Direction, blob: Rope, offset: int) -> bytes:
-    """The serialised frame with the chunk of `blob` that begins at `offset`.
+def find_chunk_end(offset: int, chunk_bytes: int) -> int:
+    """The end of the chunk that begins at `offset`. After a change of the size, the first chunk may be shorter."""
+    return (offset // chunk_bytes + 1) * chunk_bytes
+
+
+def serialize_chunk_frame(kind: Direction, blob: Rope, offset: int, end: int) -> bytes:
+    """The serialised frame with the chunk of `blob` from `offset` to `end`, or to the end of the blob.
 
     The bytes are those of `kind(chunk=...).SerializeToString()`.
     """
-    head, tail = serialize_chunk_envelope(kind, blob, offset)
-    return b"".join((head, *blob.views(offset, offset + CHUNK_BYTES), tail))
+    head, tail = serialize_chunk_envelope(kind, blob, offset, end)
+    return b"".join((head, *blob.views(offset, end), tail))
 
 
-def serialize_chunk_envelope(kind: Direction, blob: Rope, offset: int) -> tuple[bytes, bytes]:
+def serialize_chunk_envelope(kind: Direction, blob: Rope, offset: int, end: int) -> tuple[bytes, bytes]:
     """The bytes before and after the chunk's data in the frame of `serialize_chunk_frame`."""
-    views = blob.views(offset, offset + CHUNK_BYTES)
+    views = blob.views(offset, end)
     size = sum(map(len, views))
     head = fleet_pb2.Chunk(offset=offset).SerializeToString() + _length_prefix(_DATA_TAG, size)
     tail = fleet_pb2.Chunk(crc32c=crc32c(views)).SerializeToString()

@@ -64,12 +64,14 @@ STATED_RULES = "stated-rules/1"
 """Each task on private data states the reading rules of its run, and the worker follows them."""
 LOCAL_TEXTS = "local-texts/1"
 """The worker keeps the text settings of a plug-in's preset, with any Python."""
+SMALL_CHUNKS = "small-chunks/1"
+"""The worker receives and sends chunks of the size that the aggregator chooses for its link."""
 CAPABILITIES = frozenset(
     {NUMERICS, OWN_DATA, ROUND_STATE, CLASS_SCORES, FROZEN_FILES, *(f"codec/{name}" for name in spec.CODECS)}
     | {FEATURE_PROGRESS, LATER_SUMS, MODEL_FOR_EACH_DATA, NOISY_SUMS, VALIDATED_SUMS, MODEL_BASES}
     | {INTEGER_UPSCALERS, BINARY_BLOCKS, SIGNED_SPIKES, TRAINED_SUMS, PLAIN_RECIPE, PRESET_VALUES, COUNTS_RESNET}
     | {STATED_RULES, LOOSE_CLIPS, LOOSE_SPANS, PARTITION_SIZES, XCLIP}
-    | {LAST_SUMS, MEASURED_NORMS, LOCAL_TEXTS}
+    | {LAST_SUMS, MEASURED_NORMS, LOCAL_TEXTS, SMALL_CHUNKS}
 )
 REQUIRED = frozenset({NUMERICS})
 _MAX_CHARS = 40

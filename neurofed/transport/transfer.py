@@ -23,7 +23,7 @@ import numpy.typing as npt
 from neurofed.errors import DamagedError, DataError
 from neurofed.transport import pages
 from neurofed.transport.buffers import CHECKSUM_BYTES, Buffer, Checksum, crc32c
-from neurofed.transport.framing import CHUNK_BYTES, Chunk
+from neurofed.transport.framing import CHUNK_BYTES, Chunk, find_chunk_end
 from neurofed.v1 import fleet_pb2, records_pb2
 
 WINDOW_BYTES = 8 << 20
@@ -39,10 +39,15 @@ class SendWindow:
     Args:
         task_id: id of the task that the blob belongs to.
         size_bytes: length of the blob.
+
+    Attributes:
+        chunk_bytes: size of the next chunks.
+        window_bytes: no further chunk is sent while so many bytes are not acknowledged.
     """
 
     def __init__(self, task_id: str, size_bytes: int) -> None:
         self.task_id, self._size_bytes = task_id, size_bytes
+        self.chunk_bytes, self.window_bytes = CHUNK_BYTES, WINDOW_BYTES
         self._acknowledged: int | None = None
         self._next = self._limit = 0
 
@@ -63,23 +68,23 @@ class SendWindow:
         """
         first = self._acknowledged is None
         lowest, highest = self._acknowledged or 0, self._size_bytes if first else self._next
-        if not lowest <= offset <= highest or (offset % CHUNK_BYTES and offset != self._size_bytes):
-            raise DataError(f"expected an acknowledgement of whole chunks from {lowest} to {highest}, got {offset}")
+        if not lowest <= offset <= highest:
+            raise DataError(f"expected an acknowledgement of {lowest} to {highest} bytes, got {offset}")
         self._acknowledged = offset
         self._limit = max(self._limit, limit)
         if first:
             self._next = offset
 
-    def take(self) -> int | None:
-        """The offset of the next chunk, which then counts as sent. None if no chunk may be sent yet."""
+    def take(self) -> tuple[int, int] | None:
+        """The offset and the end of the next chunk, which then counts as sent. None if no chunk may be sent yet."""
         offset = self._next
-        if self._acknowledged is None or offset >= self._size_bytes:
+        if self._acknowledged is None or offset - self._acknowledged >= self.window_bytes:
             return None
-        end = min(offset + CHUNK_BYTES, self._size_bytes)
-        if end > min(self._limit, self._acknowledged + WINDOW_BYTES):
+        limit = min(self._size_bytes, self._limit, self._acknowledged + WINDOW_BYTES)
+        if offset >= limit:
             return None
-        self._next = end
-        return offset
+        self._next = min(find_chunk_end(offset, self.chunk_bytes), limit)
+        return offset, self._next
 
 
 class Outbox(Generic[Frame]):
@@ -91,7 +96,7 @@ class Outbox(Generic[Frame]):
     def __init__(self) -> None:
         self._frames: deque[Frame] = deque()
         self._sending: SendWindow | None = None
-        self._chunk: Callable[[int], Frame] | None = None
+        self._chunk: Callable[[int, int], Frame] | None = None
         self._changed = asyncio.Event()
 
     def __len__(self) -> int:
@@ -102,16 +107,21 @@ class Outbox(Generic[Frame]):
         self._frames.append(frame)
         self._changed.set()
 
-    def announce(self, frame: Frame, sending: SendWindow, chunk: Callable[[int], Frame]) -> None:
+    def announce(self, frame: Frame, sending: SendWindow, chunk: Callable[[int, int], Frame]) -> None:
         """Announce a blob, and send its chunks when the receiver asks for them. It replaces an earlier blob.
 
         Args:
             frame: the frame that announces the blob.
             sending: the state of the transfer.
-            chunk: creates the frame with the chunk at an offset.
+            chunk: creates the frame with a chunk, from its offset and its end.
         """
         self._sending, self._chunk = sending, chunk
         self.put(frame)
+
+    def set_sizes(self, chunk_bytes: int, window_bytes: int = WINDOW_BYTES) -> None:
+        """Set the sizes for the rest of the announced blob, see `SendWindow`."""
+        if self._sending:
+            self._sending.chunk_bytes, self._sending.window_bytes = chunk_bytes, window_bytes
 
     def withdraw(self, task_id: str) -> None:
         """Send no more chunks of this task's blob."""
@@ -138,8 +148,8 @@ class Outbox(Generic[Frame]):
         while True:
             if self._frames:
                 return self._frames.popleft()
-            if self._sending and self._chunk and (offset := self._sending.take()) is not None:
-                return self._chunk(offset)
+            if self._sending and self._chunk and (place := self._sending.take()):
+                return self._chunk(*place)
             self._changed.clear()
             await self._changed.wait()
 
@@ -182,11 +192,12 @@ class BlobReceiver:
             OSError: if there is no space for it.
         """
         data = chunk.data
-        size = min(CHUNK_BYTES, self.announced.size_bytes - self.received_bytes)
-        if chunk.offset != self.received_bytes or len(data) != size or not size:
+        size = len(data)
+        max_bytes = min(CHUNK_BYTES, self.announced.size_bytes - self.received_bytes)
+        if chunk.offset != self.received_bytes or not 0 < size <= max_bytes:
             raise DataError(
-                f"expected a chunk of {size} bytes at {self.received_bytes} of {self.announced.size_bytes}, "
-                f"got {len(data)} bytes at {chunk.offset}"
+                f"expected a chunk of up to {max_bytes} bytes at {self.received_bytes} of {self.announced.size_bytes}, "
+                f"got {size} bytes at {chunk.offset}"
             )
         if crc32c([data]) != chunk.crc32c:
             raise DamagedError(f"the chunk at {chunk.offset} was damaged on the way: its CRC-32C differs")

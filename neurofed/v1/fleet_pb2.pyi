@@ -382,22 +382,30 @@ class ReadFrozenFileRequest(_message.Message):
     SESSION_FIELD_NUMBER: _builtins.int
     SHA256_FIELD_NUMBER: _builtins.int
     OFFSET_FIELD_NUMBER: _builtins.int
+    MAX_BYTES_FIELD_NUMBER: _builtins.int
+    LISTS_TENSORS_FIELD_NUMBER: _builtins.int
     session: _builtins.str
     """session is the value that Join returned."""
     sha256: _builtins.str
     """sha256 is the SHA-256 digest of the whole file, in hexadecimal."""
     offset: _builtins.int
-    """offset is the number of bytes that the worker already has."""
+    """offset is the position of the piece in the file. A worker may ask for several pieces at once."""
+    max_bytes: _builtins.int
+    """max_bytes is the size of the piece, if the file is long enough; 0 means 1 MiB. Older aggregators ignore it."""
+    lists_tensors: _builtins.bool
+    """lists_tensors asks for `tensors` in the response."""
     def __init__(
         self,
         *,
         session: _builtins.str = ...,
         sha256: _builtins.str = ...,
         offset: _builtins.int = ...,
+        max_bytes: _builtins.int = ...,
+        lists_tensors: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["offset", b"offset", "session", b"session", "sha256", b"sha256"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["lists_tensors", b"lists_tensors", "max_bytes", b"max_bytes", "offset", b"offset", "session", b"session", "sha256", b"sha256"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -411,23 +419,59 @@ class ReadFrozenFileResponse(_message.Message):
 
     SIZE_BYTES_FIELD_NUMBER: _builtins.int
     DATA_FIELD_NUMBER: _builtins.int
+    TENSORS_FIELD_NUMBER: _builtins.int
     size_bytes: _builtins.int
     """size_bytes is the size of the whole file."""
     data: _builtins.bytes
     """data are the bytes from the offset on, at most 1 MiB."""
+    @_builtins.property
+    def tensors(self) -> _containers.RepeatedCompositeFieldContainer[Global___FileTensor]:
+        """tensors are the file's large tensors, if they were requested. A worker copies those that it has in other files."""
+
     def __init__(
         self,
         *,
         size_bytes: _builtins.int = ...,
         data: _builtins.bytes = ...,
+        tensors: _abc.Iterable[Global___FileTensor] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["data", b"data", "size_bytes", b"size_bytes"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["data", b"data", "size_bytes", b"size_bytes", "tensors", b"tensors"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___ReadFrozenFileResponse: _TypeAlias = ReadFrozenFileResponse  # noqa: Y015
+
+@_typing.final
+class FileTensor(_message.Message):
+    """FileTensor is a tensor in a frozen file."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    OFFSET_FIELD_NUMBER: _builtins.int
+    SIZE_BYTES_FIELD_NUMBER: _builtins.int
+    XXH3_128_FIELD_NUMBER: _builtins.int
+    offset: _builtins.int
+    """offset is the position of its first byte in the file."""
+    size_bytes: _builtins.int
+    """size_bytes is its size."""
+    xxh3_128: _builtins.bytes
+    """xxh3_128 is the checksum of its bytes."""
+    def __init__(
+        self,
+        *,
+        offset: _builtins.int = ...,
+        size_bytes: _builtins.int = ...,
+        xxh3_128: _builtins.bytes = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["offset", b"offset", "size_bytes", b"size_bytes", "xxh3_128", b"xxh3_128"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___FileTensor: _TypeAlias = FileTensor  # noqa: Y015
 
 @_typing.final
 class WorkRequest(_message.Message):
@@ -871,12 +915,15 @@ class Progress(_message.Message):
     STEPS_FIELD_NUMBER: _builtins.int
     VALUES_FIELD_NUMBER: _builtins.int
     FEATURES_FIELD_NUMBER: _builtins.int
+    TRANSFERS_FIELD_NUMBER: _builtins.int
     task_id: _builtins.str
     """task_id names the task."""
     step: _builtins.int
     """step is the number of finished training steps."""
     steps: _builtins.int
     """steps is the number of all training steps of the task."""
+    transfers: _builtins.bool
+    """transfers is true while a relay exchanges data with one of its own workers."""
     @_builtins.property
     def values(self) -> _containers.ScalarMap[_builtins.str, _builtins.float]:
         """values are the current metrics, such as loss and spike rate."""
@@ -893,10 +940,11 @@ class Progress(_message.Message):
         steps: _builtins.int = ...,
         values: _abc.Mapping[_builtins.str, _builtins.float] | None = ...,
         features: Global___FeatureProgress | None = ...,
+        transfers: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["features", b"features"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["features", b"features", "step", b"step", "steps", b"steps", "task_id", b"task_id", "values", b"values"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["features", b"features", "step", b"step", "steps", b"steps", "task_id", b"task_id", "transfers", b"transfers", "values", b"values"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -1036,8 +1084,8 @@ Global___TaskError: _TypeAlias = TaskError  # noqa: Y015
 
 @_typing.final
 class Chunk(_message.Message):
-    """Chunk is a part of the blob that was announced last on this stream in this direction. Every chunk has 1 MiB; only the
-    last chunk of a blob may be shorter.
+    """Chunk is a part of the blob that was announced last on this stream in this direction. A chunk has at most 1 MiB.
+    Without the capability `small-chunks/1`, only the last chunk of a blob may be shorter.
     """
 
     DESCRIPTOR: _descriptor.Descriptor
@@ -1068,13 +1116,16 @@ Global___Chunk: _TypeAlias = Chunk  # noqa: Y015
 
 @_typing.final
 class Received(_message.Message):
-    """Received acknowledges the first bytes of a blob, and asks for more."""
+    """Received acknowledges the first bytes of a blob, and asks for more. The aggregator repeats it during a slow upload,
+    as a sign of life. A worker repeats it when it has fetched a task's frozen files.
+    """
 
     DESCRIPTOR: _descriptor.Descriptor
 
     TASK_ID_FIELD_NUMBER: _builtins.int
     OFFSET_FIELD_NUMBER: _builtins.int
     LIMIT_FIELD_NUMBER: _builtins.int
+    CHUNK_BYTES_FIELD_NUMBER: _builtins.int
     task_id: _builtins.str
     """task_id names the task that the blob belongs to."""
     offset: _builtins.int
@@ -1083,16 +1134,19 @@ class Received(_message.Message):
     """limit is the position up to which the sender may send chunks. The sender never sends more than 8 MiB beyond
     `offset`.
     """
+    chunk_bytes: _builtins.int
+    """chunk_bytes is the size of the worker's next chunks, from 16 KiB to 1 MiB; 0 means 1 MiB. Workers leave it out."""
     def __init__(
         self,
         *,
         task_id: _builtins.str = ...,
         offset: _builtins.int = ...,
         limit: _builtins.int = ...,
+        chunk_bytes: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["limit", b"limit", "offset", b"offset", "task_id", b"task_id"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["chunk_bytes", b"chunk_bytes", "limit", b"limit", "offset", b"offset", "task_id", b"task_id"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

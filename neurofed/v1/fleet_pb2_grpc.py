@@ -31,7 +31,8 @@ class FleetServiceStub:
     Transfers work the same way in both directions. The sender announces a blob (in Task or Result). The receiver answers
     with Received: how many bytes it already has, perhaps from an earlier stream, and how far the sender may send. It
     sends more of these messages as chunks arrive. So nothing is sent that was not requested, and after a lost connection
-    only the chunks in transit are sent again.
+    only the chunks in transit are sent again. With the capability `small-chunks/1`, the aggregator measures each link
+    and chooses the size of the chunks in both directions.
     """
 
     def __init__(self, channel):
@@ -68,7 +69,8 @@ class FleetServiceServicer:
     Transfers work the same way in both directions. The sender announces a blob (in Task or Result). The receiver answers
     with Received: how many bytes it already has, perhaps from an earlier stream, and how far the sender may send. It
     sends more of these messages as chunks arrive. So nothing is sent that was not requested, and after a lost connection
-    only the chunks in transit are sent again.
+    only the chunks in transit are sent again. With the capability `small-chunks/1`, the aggregator measures each link
+    and chooses the size of the chunks in both directions.
     """
 
     def Join(self, request, context):
@@ -142,7 +144,8 @@ class FleetService:
     Transfers work the same way in both directions. The sender announces a blob (in Task or Result). The receiver answers
     with Received: how many bytes it already has, perhaps from an earlier stream, and how far the sender may send. It
     sends more of these messages as chunks arrive. So nothing is sent that was not requested, and after a lost connection
-    only the chunks in transit are sent again.
+    only the chunks in transit are sent again. With the capability `small-chunks/1`, the aggregator measures each link
+    and chooses the size of the chunks in both directions.
     """
 
     @staticmethod

@@ -32,7 +32,8 @@ class FleetServiceStub:
     Transfers work the same way in both directions. The sender announces a blob (in Task or Result). The receiver answers
     with Received: how many bytes it already has, perhaps from an earlier stream, and how far the sender may send. It
     sends more of these messages as chunks arrive. So nothing is sent that was not requested, and after a lost connection
-    only the chunks in transit are sent again.
+    only the chunks in transit are sent again. With the capability `small-chunks/1`, the aggregator measures each link
+    and chooses the size of the chunks in both directions.
     """
 
     @_typing.overload
@@ -65,7 +66,8 @@ class FleetServiceAsyncStub(FleetServiceStub):
     Transfers work the same way in both directions. The sender announces a blob (in Task or Result). The receiver answers
     with Received: how many bytes it already has, perhaps from an earlier stream, and how far the sender may send. It
     sends more of these messages as chunks arrive. So nothing is sent that was not requested, and after a lost connection
-    only the chunks in transit are sent again.
+    only the chunks in transit are sent again. With the capability `small-chunks/1`, the aggregator measures each link
+    and chooses the size of the chunks in both directions.
     """
 
     def __init__(self, channel: _aio.Channel) -> None: ...
@@ -94,7 +96,8 @@ class FleetServiceServicer(metaclass=_abc_1.ABCMeta):
     Transfers work the same way in both directions. The sender announces a blob (in Task or Result). The receiver answers
     with Received: how many bytes it already has, perhaps from an earlier stream, and how far the sender may send. It
     sends more of these messages as chunks arrive. So nothing is sent that was not requested, and after a lost connection
-    only the chunks in transit are sent again.
+    only the chunks in transit are sent again. With the capability `small-chunks/1`, the aggregator measures each link
+    and chooses the size of the chunks in both directions.
     """
 
     @_abc_1.abstractmethod

@@ -464,6 +464,7 @@ class Event(_message.Message):
     SUMS_FINISHED_FIELD_NUMBER: _builtins.int
     MODELS_COMPARED_FIELD_NUMBER: _builtins.int
     REFIT_COST_RECEIVED_FIELD_NUMBER: _builtins.int
+    TRANSFER_PROGRESS_FIELD_NUMBER: _builtins.int
     seq: _builtins.int
     """seq is the number of the event, from 1 without gaps."""
     time_unix_s: _builtins.float
@@ -620,6 +621,10 @@ class Event(_message.Message):
     def refit_cost_received(self) -> Global___RefitCostReceived:
         """refit_cost_received has what a worker has spent on a final head refit."""
 
+    @_builtins.property
+    def transfer_progress(self) -> Global___TransferProgress:
+        """transfer_progress reports a long download or upload of a worker."""
+
     def __init__(
         self,
         *,
@@ -663,12 +668,13 @@ class Event(_message.Message):
         sums_finished: Global___SumsFinished | None = ...,
         models_compared: Global___ModelsCompared | None = ...,
         refit_cost_received: Global___RefitCostReceived | None = ...,
+        transfer_progress: Global___TransferProgress | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["baseline_evaluated", b"baseline_evaluated", "baselines_planned", b"baselines_planned", "burst_started", b"burst_started", "checkpoint_skipped", b"checkpoint_skipped", "checkpoint_written", b"checkpoint_written", "data_agreed", b"data_agreed", "frozen_file_pinned", b"frozen_file_pinned", "frozen_file_requested", b"frozen_file_requested", "frozen_file_sent", b"frozen_file_sent", "hand_over_planned", b"hand_over_planned", "model_chosen", b"model_chosen", "model_evaluated", b"model_evaluated", "models_compared", b"models_compared", "pause_requested", b"pause_requested", "payload", b"payload", "refit_cost_received", b"refit_cost_received", "result_received", b"result_received", "result_rejected", b"result_rejected", "round_aggregated", b"round_aggregated", "round_started", b"round_started", "run_finished", b"run_finished", "run_noted", b"run_noted", "run_paused", b"run_paused", "run_planned", b"run_planned", "run_resumed", b"run_resumed", "run_started", b"run_started", "run_submitted", b"run_submitted", "samples_published", b"samples_published", "scores_received", b"scores_received", "sums_finished", b"sums_finished", "task_failed", b"task_failed", "task_progress", b"task_progress", "task_sent", b"task_sent", "task_withdrawn", b"task_withdrawn", "worker_drained", b"worker_drained", "worker_joined", b"worker_joined", "worker_lost", b"worker_lost", "worker_quarantined", b"worker_quarantined", "workers_awaited", b"workers_awaited"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["baseline_evaluated", b"baseline_evaluated", "baselines_planned", b"baselines_planned", "burst_started", b"burst_started", "checkpoint_skipped", b"checkpoint_skipped", "checkpoint_written", b"checkpoint_written", "data_agreed", b"data_agreed", "frozen_file_pinned", b"frozen_file_pinned", "frozen_file_requested", b"frozen_file_requested", "frozen_file_sent", b"frozen_file_sent", "hand_over_planned", b"hand_over_planned", "model_chosen", b"model_chosen", "model_evaluated", b"model_evaluated", "models_compared", b"models_compared", "pause_requested", b"pause_requested", "payload", b"payload", "refit_cost_received", b"refit_cost_received", "result_received", b"result_received", "result_rejected", b"result_rejected", "round_aggregated", b"round_aggregated", "round_started", b"round_started", "run_finished", b"run_finished", "run_noted", b"run_noted", "run_paused", b"run_paused", "run_planned", b"run_planned", "run_resumed", b"run_resumed", "run_started", b"run_started", "run_submitted", b"run_submitted", "samples_published", b"samples_published", "scores_received", b"scores_received", "sums_finished", b"sums_finished", "task_failed", b"task_failed", "task_progress", b"task_progress", "task_sent", b"task_sent", "task_withdrawn", b"task_withdrawn", "transfer_progress", b"transfer_progress", "worker_drained", b"worker_drained", "worker_joined", b"worker_joined", "worker_lost", b"worker_lost", "worker_quarantined", b"worker_quarantined", "workers_awaited", b"workers_awaited"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["baseline_evaluated", b"baseline_evaluated", "baselines_planned", b"baselines_planned", "burst_started", b"burst_started", "checkpoint_skipped", b"checkpoint_skipped", "checkpoint_written", b"checkpoint_written", "data_agreed", b"data_agreed", "frozen_file_pinned", b"frozen_file_pinned", "frozen_file_requested", b"frozen_file_requested", "frozen_file_sent", b"frozen_file_sent", "hand_over_planned", b"hand_over_planned", "model_chosen", b"model_chosen", "model_evaluated", b"model_evaluated", "models_compared", b"models_compared", "pause_requested", b"pause_requested", "payload", b"payload", "refit_cost_received", b"refit_cost_received", "result_received", b"result_received", "result_rejected", b"result_rejected", "round_aggregated", b"round_aggregated", "round_started", b"round_started", "run_finished", b"run_finished", "run_noted", b"run_noted", "run_paused", b"run_paused", "run_planned", b"run_planned", "run_resumed", b"run_resumed", "run_started", b"run_started", "run_submitted", b"run_submitted", "samples_published", b"samples_published", "scores_received", b"scores_received", "seq", b"seq", "sums_finished", b"sums_finished", "task_failed", b"task_failed", "task_progress", b"task_progress", "task_sent", b"task_sent", "task_withdrawn", b"task_withdrawn", "time_unix_s", b"time_unix_s", "worker_drained", b"worker_drained", "worker_joined", b"worker_joined", "worker_lost", b"worker_lost", "worker_quarantined", b"worker_quarantined", "workers_awaited", b"workers_awaited"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["baseline_evaluated", b"baseline_evaluated", "baselines_planned", b"baselines_planned", "burst_started", b"burst_started", "checkpoint_skipped", b"checkpoint_skipped", "checkpoint_written", b"checkpoint_written", "data_agreed", b"data_agreed", "frozen_file_pinned", b"frozen_file_pinned", "frozen_file_requested", b"frozen_file_requested", "frozen_file_sent", b"frozen_file_sent", "hand_over_planned", b"hand_over_planned", "model_chosen", b"model_chosen", "model_evaluated", b"model_evaluated", "models_compared", b"models_compared", "pause_requested", b"pause_requested", "payload", b"payload", "refit_cost_received", b"refit_cost_received", "result_received", b"result_received", "result_rejected", b"result_rejected", "round_aggregated", b"round_aggregated", "round_started", b"round_started", "run_finished", b"run_finished", "run_noted", b"run_noted", "run_paused", b"run_paused", "run_planned", b"run_planned", "run_resumed", b"run_resumed", "run_started", b"run_started", "run_submitted", b"run_submitted", "samples_published", b"samples_published", "scores_received", b"scores_received", "seq", b"seq", "sums_finished", b"sums_finished", "task_failed", b"task_failed", "task_progress", b"task_progress", "task_sent", b"task_sent", "task_withdrawn", b"task_withdrawn", "time_unix_s", b"time_unix_s", "transfer_progress", b"transfer_progress", "worker_drained", b"worker_drained", "worker_joined", b"worker_joined", "worker_lost", b"worker_lost", "worker_quarantined", b"worker_quarantined", "workers_awaited", b"workers_awaited"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType_payload: _TypeAlias = _typing.Literal["run_submitted", "workers_awaited", "run_started", "worker_joined", "worker_lost", "round_started", "task_sent", "task_progress", "result_received", "result_rejected", "task_failed", "round_aggregated", "model_evaluated", "checkpoint_written", "run_finished", "checkpoint_skipped", "pause_requested", "run_paused", "run_resumed", "worker_quarantined", "task_withdrawn", "worker_drained", "samples_published", "scores_received", "data_agreed", "run_noted", "burst_started", "model_chosen", "baselines_planned", "baseline_evaluated", "frozen_file_pinned", "frozen_file_sent", "frozen_file_requested", "hand_over_planned", "run_planned", "sums_finished", "models_compared", "refit_cost_received"]  # noqa: Y015
+    _WhichOneofReturnType_payload: _TypeAlias = _typing.Literal["run_submitted", "workers_awaited", "run_started", "worker_joined", "worker_lost", "round_started", "task_sent", "task_progress", "result_received", "result_rejected", "task_failed", "round_aggregated", "model_evaluated", "checkpoint_written", "run_finished", "checkpoint_skipped", "pause_requested", "run_paused", "run_resumed", "worker_quarantined", "task_withdrawn", "worker_drained", "samples_published", "scores_received", "data_agreed", "run_noted", "burst_started", "model_chosen", "baselines_planned", "baseline_evaluated", "frozen_file_pinned", "frozen_file_sent", "frozen_file_requested", "hand_over_planned", "run_planned", "sums_finished", "models_compared", "refit_cost_received", "transfer_progress"]  # noqa: Y015
     _WhichOneofArgType_payload: _TypeAlias = _typing.Literal["payload", b"payload"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType_payload) -> _WhichOneofReturnType_payload | None: ...
 
@@ -969,6 +975,98 @@ class TaskSent(_message.Message):
 Global___TaskSent: _TypeAlias = TaskSent  # noqa: Y015
 
 @_typing.final
+class TransferProgress(_message.Message):
+    """TransferProgress reports a worker's download or upload every few seconds. A shorter one has no such event."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    WORKER_FIELD_NUMBER: _builtins.int
+    ROUND_FIELD_NUMBER: _builtins.int
+    TRANSFER_FIELD_NUMBER: _builtins.int
+    worker: _builtins.str
+    """worker identifies the worker."""
+    round: _builtins.int
+    """round is the round."""
+    @_builtins.property
+    def transfer(self) -> Global___Transfer:
+        """transfer is the position. It is empty when a download is over, and the worker's work begins."""
+
+    def __init__(
+        self,
+        *,
+        worker: _builtins.str = ...,
+        round: _builtins.int = ...,
+        transfer: Global___Transfer | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["transfer", b"transfer"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["round", b"round", "transfer", b"transfer", "worker", b"worker"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___TransferProgress: _TypeAlias = TransferProgress  # noqa: Y015
+
+@_typing.final
+class Transfer(_message.Message):
+    """Transfer is the position of a download or an upload."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    IS_UPLOAD_FIELD_NUMBER: _builtins.int
+    DONE_BYTES_FIELD_NUMBER: _builtins.int
+    SIZE_BYTES_FIELD_NUMBER: _builtins.int
+    is_upload: _builtins.bool
+    """is_upload is true for a result, and false for a task's arrays or one of its frozen files."""
+    done_bytes: _builtins.int
+    """done_bytes is the number of bytes that have arrived."""
+    size_bytes: _builtins.int
+    """size_bytes is the number of all bytes."""
+    def __init__(
+        self,
+        *,
+        is_upload: _builtins.bool = ...,
+        done_bytes: _builtins.int = ...,
+        size_bytes: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["done_bytes", b"done_bytes", "is_upload", b"is_upload", "size_bytes", b"size_bytes"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___Transfer: _TypeAlias = Transfer  # noqa: Y015
+
+@_typing.final
+class TaskSeconds(_message.Message):
+    """TaskSeconds divides the time from sending a task to the arrival of its result. The aggregator measures it."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    DOWNLOAD_S_FIELD_NUMBER: _builtins.int
+    WORK_S_FIELD_NUMBER: _builtins.int
+    UPLOAD_S_FIELD_NUMBER: _builtins.int
+    download_s: _builtins.float
+    """download_s is the time until the worker had the task's arrays and frozen files."""
+    work_s: _builtins.float
+    """work_s is the time from then until it announced its result. That of a relay includes its own workers' links."""
+    upload_s: _builtins.float
+    """upload_s is the time from then until the result had arrived."""
+    def __init__(
+        self,
+        *,
+        download_s: _builtins.float = ...,
+        work_s: _builtins.float = ...,
+        upload_s: _builtins.float = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["download_s", b"download_s", "upload_s", b"upload_s", "work_s", b"work_s"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___TaskSeconds: _TypeAlias = TaskSeconds  # noqa: Y015
+
+@_typing.final
 class TaskProgress(_message.Message):
     """TaskProgress reports the progress of a worker's task."""
 
@@ -1065,6 +1163,7 @@ class ResultReceived(_message.Message):
     BYTES_UP_FIELD_NUMBER: _builtins.int
     EXAMPLES_FIELD_NUMBER: _builtins.int
     METRICS_FIELD_NUMBER: _builtins.int
+    SECONDS_FIELD_NUMBER: _builtins.int
     worker: _builtins.str
     """worker identifies the worker."""
     round: _builtins.int
@@ -1077,6 +1176,10 @@ class ResultReceived(_message.Message):
     def metrics(self) -> _containers.ScalarMap[_builtins.str, _builtins.float]:
         """metrics are the metrics that the worker reported, see `docs/metrics.md`."""
 
+    @_builtins.property
+    def seconds(self) -> Global___TaskSeconds:
+        """seconds are the times of the task. Simulations and Flower's engines have none."""
+
     def __init__(
         self,
         *,
@@ -1085,10 +1188,11 @@ class ResultReceived(_message.Message):
         bytes_up: _builtins.int = ...,
         examples: _builtins.int = ...,
         metrics: _abc.Mapping[_builtins.str, _builtins.float] | None = ...,
+        seconds: Global___TaskSeconds | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["seconds", b"seconds"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["bytes_up", b"bytes_up", "examples", b"examples", "metrics", b"metrics", "round", b"round", "worker", b"worker"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["bytes_up", b"bytes_up", "examples", b"examples", "metrics", b"metrics", "round", b"round", "seconds", b"seconds", "worker", b"worker"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -1133,22 +1237,28 @@ class TaskFailed(_message.Message):
     WORKER_FIELD_NUMBER: _builtins.int
     ROUND_FIELD_NUMBER: _builtins.int
     REASON_FIELD_NUMBER: _builtins.int
+    SECONDS_FIELD_NUMBER: _builtins.int
     worker: _builtins.str
     """worker identifies the worker."""
     round: _builtins.int
     """round is the round."""
     reason: _builtins.str
     """reason explains this in one line."""
+    @_builtins.property
+    def seconds(self) -> Global___TaskSeconds:
+        """seconds are the times of the task until it failed. Simulations and Flower's engines have none."""
+
     def __init__(
         self,
         *,
         worker: _builtins.str = ...,
         round: _builtins.int = ...,
         reason: _builtins.str = ...,
+        seconds: Global___TaskSeconds | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["seconds", b"seconds"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["reason", b"reason", "round", b"round", "worker", b"worker"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["reason", b"reason", "round", b"round", "seconds", b"seconds", "worker", b"worker"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -2288,6 +2398,7 @@ class ScoresReceived(_message.Message):
     EXAMPLES_FIELD_NUMBER: _builtins.int
     METRICS_FIELD_NUMBER: _builtins.int
     PURPOSE_FIELD_NUMBER: _builtins.int
+    SECONDS_FIELD_NUMBER: _builtins.int
     worker: _builtins.str
     """worker identifies the worker."""
     round: _builtins.int
@@ -2304,6 +2415,10 @@ class ScoresReceived(_message.Message):
     def metrics(self) -> _containers.ScalarMap[_builtins.str, _builtins.float]:
         """metrics are the scores by name."""
 
+    @_builtins.property
+    def seconds(self) -> Global___TaskSeconds:
+        """seconds are the times of the task. Simulations and Flower's engines have none."""
+
     def __init__(
         self,
         *,
@@ -2313,10 +2428,11 @@ class ScoresReceived(_message.Message):
         examples: _builtins.int = ...,
         metrics: _abc.Mapping[_builtins.str, _builtins.float] | None = ...,
         purpose: _builtins.str = ...,
+        seconds: Global___TaskSeconds | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["seconds", b"seconds"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["bytes_up", b"bytes_up", "examples", b"examples", "metrics", b"metrics", "purpose", b"purpose", "round", b"round", "worker", b"worker"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["bytes_up", b"bytes_up", "examples", b"examples", "metrics", b"metrics", "purpose", b"purpose", "round", b"round", "seconds", b"seconds", "worker", b"worker"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -3134,6 +3250,7 @@ class WorkerRound(_message.Message):
     SCORES_FIELD_NUMBER: _builtins.int
     HELD_OUT_FIELD_NUMBER: _builtins.int
     GROUPS_FIELD_NUMBER: _builtins.int
+    SECONDS_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     """name identifies the worker."""
     state: Global___WorkerState.ValueType
@@ -3170,6 +3287,10 @@ class WorkerRound(_message.Message):
     def groups(self) -> _containers.MessageMap[_builtins.str, Global___GroupScore]:
         """groups are its scores on old and on new examples, in a standing run."""
 
+    @_builtins.property
+    def seconds(self) -> Global___TaskSeconds:
+        """seconds are the times of all the worker's tasks in this round that have a result, or have failed."""
+
     def __init__(
         self,
         *,
@@ -3188,10 +3309,11 @@ class WorkerRound(_message.Message):
         scores: _abc.Mapping[_builtins.str, _builtins.float] | None = ...,
         held_out: _builtins.int = ...,
         groups: _abc.Mapping[_builtins.str, Global___GroupScore] | None = ...,
+        seconds: Global___TaskSeconds | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["seconds", b"seconds"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["began_step", b"began_step", "began_unix_s", b"began_unix_s", "bytes_down", b"bytes_down", "bytes_up", b"bytes_up", "examples", b"examples", "groups", b"groups", "held_out", b"held_out", "metrics", b"metrics", "moved_unix_s", b"moved_unix_s", "name", b"name", "reason", b"reason", "scores", b"scores", "state", b"state", "step", b"step", "steps", b"steps"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["began_step", b"began_step", "began_unix_s", b"began_unix_s", "bytes_down", b"bytes_down", "bytes_up", b"bytes_up", "examples", b"examples", "groups", b"groups", "held_out", b"held_out", "metrics", b"metrics", "moved_unix_s", b"moved_unix_s", "name", b"name", "reason", b"reason", "scores", b"scores", "seconds", b"seconds", "state", b"state", "step", b"step", "steps", b"steps"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -3317,6 +3439,7 @@ class WorkerView(_message.Message):
     BURST_START_FIELD_NUMBER: _builtins.int
     FEATURES_FIELD_NUMBER: _builtins.int
     COST_RULES_FIELD_NUMBER: _builtins.int
+    TRANSFER_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     """name identifies the worker."""
     chip: _builtins.str
@@ -3357,6 +3480,10 @@ class WorkerView(_message.Message):
     def cost_rules(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """cost_rules has the cost rule of each version with which the worker has sent a result."""
 
+    @_builtins.property
+    def transfer(self) -> Global___Transfer:
+        """transfer is set during a long download or upload."""
+
     def __init__(
         self,
         *,
@@ -3375,10 +3502,11 @@ class WorkerView(_message.Message):
         burst_start: _abc.Mapping[_builtins.str, Global___GroupScore] | None = ...,
         features: Global___FeatureView | None = ...,
         cost_rules: _abc.Iterable[_builtins.str] | None = ...,
+        transfer: Global___Transfer | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["features", b"features"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["features", b"features", "transfer", b"transfer"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["burst_start", b"burst_start", "chip", b"chip", "cores", b"cores", "cost_rules", b"cost_rules", "device", b"device", "drained", b"drained", "drift", b"drift", "features", b"features", "lacks_data", b"lacks_data", "name", b"name", "present", b"present", "quarantined", b"quarantined", "refused", b"refused", "scores", b"scores", "version", b"version"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["burst_start", b"burst_start", "chip", b"chip", "cores", b"cores", "cost_rules", b"cost_rules", "device", b"device", "drained", b"drained", "drift", b"drift", "features", b"features", "lacks_data", b"lacks_data", "name", b"name", "present", b"present", "quarantined", b"quarantined", "refused", b"refused", "scores", b"scores", "transfer", b"transfer", "version", b"version"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

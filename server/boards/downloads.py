@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import re
+import socket
 
 from neurofed.errors import CredentialsError
 from neurofed.security.tokens import describe_uses
@@ -22,6 +23,7 @@ _MAX_CONNECTIONS = 32
 _REQUEST_S = 10.0
 _CHUNK_BYTES = 1 << 16
 _CHUNK_S = 60.0
+"""A download ends if a chunk takes longer. That is below 0.01 Mbit/s."""
 
 
 class _RefusalError(Exception):
@@ -65,7 +67,11 @@ class DownloadServer:
             await _respond(writer, str(refusal), b"")
             return
         self._registry.note_contact(token_hash, address)
-        await _respond(writer, "200 OK", installer.content)
+        try:
+            await _respond(writer, "200 OK", installer.content)
+        except TimeoutError:
+            self._registry.note_contact(token_hash, address, "The download has stalled. Check the board's link")
+            raise
         _LOG.info("%s has downloaded the installer", address)
 
     def _find_installer(self, token_hash: str) -> Installer:
@@ -92,6 +98,8 @@ class DownloadServer:
 async def _respond(writer: asyncio.StreamWriter, status: str, body: bytes) -> None:
     """Send a response, and return when the kernel has all of it."""
     writer.transport.set_write_buffer_limits(0)
+    if hasattr(socket, "TCP_NOTSENT_LOWAT"):  # else the kernel takes megabytes, and then nothing for minutes
+        writer.get_extra_info("socket").setsockopt(socket.IPPROTO_TCP, socket.TCP_NOTSENT_LOWAT, _CHUNK_BYTES)
     writer.write(f"HTTP/1.1 {status}\r\nContent-Length: {len(body)}\r\nConnection: close\r\n\r\n".encode())
     for start in range(0, len(body), _CHUNK_BYTES):
         writer.write(body[start : start + _CHUNK_BYTES])

@@ -1,11 +1,12 @@
-"""Limits the chunks in transit, so that memory does not grow with the number of workers.
+"""Limits the bytes in transit, so that memory does not grow with the number of workers.
 
 One limit holds for all uploads together, another for all downloads. A worker may only send chunks that the aggregator
 has granted. Workers take turns. On a fast link, a turn is long enough for a whole model, so the aggregator adds the
 first update while the next one arrives. A chunk to a worker counts until the worker acknowledges it, because gRPC keeps
 it in memory until then.
 
-A chunk that takes longer than `_SLOW_S` does not count, so that slow links do not delay other workers.
+A chunk that takes longer than `_SLOW_S` does not count, so that slow links do not delay other workers. Such a chunk
+waits in the network. The link's `Pace` keeps it small, so the aggregator's own link bounds the sum of them.
 """
 
 from __future__ import annotations
@@ -13,23 +14,88 @@ from __future__ import annotations
 import asyncio
 from collections import deque
 from collections.abc import Callable
+from typing import NamedTuple
 
 from neurofed.errors import DataError
-from neurofed.transport.framing import CHUNK_BYTES
+from neurofed.transport.framing import find_chunk_end
+from neurofed.transport.pace import Departure, Pace
 
-_MAX_CHUNKS = 2
-"""The most chunks in transit in each direction, for all workers together. Slow chunks do not count."""
-_MAX_CHUNKS_PER_WORKER = 4
+_MAX_BYTES = 8 << 20
+"""No further chunk starts while so many bytes are in transit in its direction, for all workers together."""
 _TURN_S = 0.25
 """The length of a turn. It is short, because an upload that waits too long for its turn counts as stalled."""
 _SLOW_S = 0.25
 
+Release = Callable[[], None]
+"""Lets a chunk no longer count. Only the first call has an effect."""
 
-class _Permit:
-    """A chunk in transit. It counts towards the limit while `counts` is True."""
 
-    counts = True
-    timer: asyncio.TimerHandle
+class _Budget:
+    """The bytes in transit in one direction.
+
+    Args:
+        on_release: called after bytes have ceased to count.
+    """
+
+    def __init__(self, on_release: Callable[[], None]) -> None:
+        self._on_release = on_release
+        self._used_bytes = 0
+
+    @property
+    def has_room(self) -> bool:
+        return self._used_bytes < _MAX_BYTES
+
+    def take(self, size_bytes: int) -> Release:
+        """Count a chunk until it is released, or turns out to be slow."""
+
+        def release() -> None:
+            if not timer.cancelled():
+                timer.cancel()
+                self._used_bytes -= size_bytes
+                self._on_release()
+
+        self._used_bytes += size_bytes
+        timer = asyncio.get_running_loop().call_later(_SLOW_S, release)
+        return release
+
+
+class _Transit(NamedTuple):
+    start: int
+    end: int
+    departure: Departure
+    release: Release
+
+
+class ChunksInTransit:
+    """The chunks of one blob that were sent or requested, but have not arrived. Their times set the link's pace."""
+
+    def __init__(self, pace: Pace) -> None:
+        self.pace = pace
+        self._chunks: deque[_Transit] = deque()
+
+    @property
+    def largest_bytes(self) -> int:
+        """The size of the largest chunk; 0 if there is none."""
+        return max((chunk.end - chunk.start for chunk in self._chunks), default=0)
+
+    def add(self, start: int, end: int, release: Release) -> None:
+        """Add the chunk that starts now."""
+        self._chunks.append(_Transit(start, end, self.pace.depart(), release))
+
+    def arrive(self, offset: int) -> int:
+        """Remove the chunks before `offset`, because they have arrived. Returns their size."""
+        arrived_bytes = 0
+        while self._chunks and self._chunks[0].end <= offset:
+            chunk = self._chunks.popleft()
+            arrived_bytes += chunk.end - chunk.start
+            self.pace.arrive(chunk.departure, chunk.end - chunk.start)
+            chunk.release()
+        return arrived_bytes
+
+    def clear(self) -> None:
+        """Remove all chunks, because nobody waits for them any more."""
+        while self._chunks:
+            self._chunks.popleft().release()
 
 
 class UploadWindow:
@@ -38,53 +104,65 @@ class UploadWindow:
     Args:
         arrived_bytes: the number of bytes that have arrived.
         size_bytes: the size of the blob.
-        send_offsets: sends two offsets to the worker: how much has arrived, and how far the worker may send.
+        pace: that of the worker's link to the aggregator.
+        send: tells the worker how much has arrived, how far it may send, and the size of its chunks.
     """
 
-    def __init__(self, arrived_bytes: int, size_bytes: int, send_offsets: Callable[[int, int], None]) -> None:
+    def __init__(self, arrived_bytes: int, size_bytes: int, pace: Pace, send: Callable[[int, int, int], None]) -> None:
         self._arrived_bytes = self._granted_bytes = arrived_bytes
-        self._size_bytes, self._send_offsets = size_bytes, send_offsets
-        self.in_transit: deque[_Permit] = deque()
+        self._size_bytes, self._send = size_bytes, send
+        self._chunk_bytes = pace.chunk_bytes
+        self.in_transit = ChunksInTransit(pace)
         self.queued = False
         self.turn_ends_s = 0.0
         """The end of its turn, on the event loop's clock. 0 before its first turn."""
 
     @property
+    def open_bytes(self) -> int:
+        """The number of bytes that are granted, but have not arrived."""
+        return self._granted_bytes - self._arrived_bytes
+
+    @property
     def needs_grant(self) -> bool:
         """True if the worker may be granted another chunk."""
-        return self._granted_bytes < self._size_bytes and len(self.in_transit) < _MAX_CHUNKS_PER_WORKER
+        return self._granted_bytes < self._size_bytes and self.open_bytes < self.in_transit.pace.window_bytes
 
-    def grant(self, permit: _Permit) -> None:
-        """Grant one more chunk. The worker learns it from the next call of `send_grant`."""
-        self.in_transit.append(permit)
-        self._granted_bytes = min(self._granted_bytes + CHUNK_BYTES, self._size_bytes)
+    def grant(self, take: Callable[[int], Release]) -> None:
+        """Grant one more chunk, and count it with `take`. The worker learns it from the next call of `send_grant`."""
+        start = self._granted_bytes
+        self._chunk_bytes = self.in_transit.pace.chunk_bytes
+        self._granted_bytes = min(find_chunk_end(start, self._chunk_bytes), self._size_bytes)
+        self.in_transit.add(start, self._granted_bytes, take(self._granted_bytes - start))
 
     def send_grant(self) -> None:
         """Send the current grant to the worker."""
-        self._send_offsets(self._arrived_bytes, self._granted_bytes)
+        self._send(self._arrived_bytes, self._granted_bytes, self._chunk_bytes)
 
-    def arrive(self, size_bytes: int) -> _Permit:
-        """Record that a chunk has arrived, and return its permit.
+    def arrive(self, size_bytes: int) -> None:
+        """Record that a chunk has arrived.
 
         Raises:
             DataError: if the chunk was not granted.
         """
-        if not self.in_transit:
+        if size_bytes > self.open_bytes:
             raise DataError("the worker sent a chunk before it was requested")
         self._arrived_bytes += size_bytes
-        return self.in_transit.popleft()
+        self.in_transit.arrive(self._arrived_bytes)
 
     def close(self) -> None:
         """Request no more chunks."""
-        self._granted_bytes = self._size_bytes
+        self._arrived_bytes = self._granted_bytes = self._size_bytes
+        self.in_transit.clear()
 
 
 class FlowControl:
     """Decides when the next chunk may be sent, for all workers. Call it from one event loop only."""
 
     def __init__(self) -> None:
-        self._downloads = asyncio.Semaphore(_MAX_CHUNKS)
-        self._free = _MAX_CHUNKS
+        self._download_released = asyncio.Event()
+        self._download_turn = asyncio.Lock()
+        self._downloads = _Budget(self._download_released.set)
+        self._uploads = _Budget(self._grant_free)
         self._queue: deque[UploadWindow] = deque()
 
     def open(self, upload: UploadWindow) -> None:
@@ -98,37 +176,25 @@ class FlowControl:
         Raises:
             DataError: if the chunk was not granted.
         """
-        self._release(upload.arrive(size_bytes))
+        self._enqueue(upload)  # before the chunk's room is given away, which is still its own during its turn
+        upload.arrive(size_bytes)
         self._enqueue(upload)
         self._grant_free()
 
-    def close(self, upload: UploadWindow) -> None:
-        """End an upload that is complete or was given up."""
-        upload.close()
-        while upload.in_transit:
-            self._release(upload.in_transit.popleft())
-        self._grant_free()
-
-    async def acquire_download(self) -> Callable[[], None]:
+    async def acquire_download(self, size_bytes: int) -> Release:
         """Wait until another chunk may be sent to a worker.
 
         Returns:
             A function. Call it when the chunk has arrived or can no longer arrive.
         """
-        await self._downloads.acquire()
-        permit = _Permit()
-
-        def release() -> None:
-            permit.timer.cancel()
-            if permit.counts:
-                permit.counts = False
-                self._downloads.release()
-
-        permit.timer = asyncio.get_running_loop().call_later(_SLOW_S, release)
-        return release
+        async with self._download_turn:
+            while not self._downloads.has_room:
+                self._download_released.clear()
+                await self._download_released.wait()
+            return self._downloads.take(size_bytes)
 
     def _enqueue(self, upload: UploadWindow) -> None:
-        if upload.needs_grant and not upload.queued:
+        if not upload.queued:
             upload.queued = True
             if asyncio.get_running_loop().time() < upload.turn_ends_s:
                 self._queue.appendleft(upload)
@@ -138,26 +204,13 @@ class FlowControl:
 
     def _grant_free(self) -> None:
         granted: dict[UploadWindow, None] = {}
-        while self._free > 0 and self._queue:
+        while self._uploads.has_room and self._queue:
             upload = self._queue.popleft()
             upload.queued = False
             if upload.needs_grant:
                 upload.turn_ends_s = upload.turn_ends_s or asyncio.get_running_loop().time() + _TURN_S
-                permit = _Permit()
-                permit.timer = asyncio.get_running_loop().call_later(_SLOW_S, self._expire, permit)
-                self._free -= 1
-                upload.grant(permit)
+                upload.grant(self._uploads.take)
                 granted[upload] = None
-            self._enqueue(upload)
+                self._enqueue(upload)
         for upload in granted:
             upload.send_grant()
-
-    def _expire(self, permit: _Permit) -> None:
-        self._release(permit)
-        self._grant_free()
-
-    def _release(self, permit: _Permit) -> None:
-        permit.timer.cancel()
-        if permit.counts:
-            permit.counts = False
-            self._free += 1

@@ -10,7 +10,6 @@ import asyncio
 import logging
 import secrets
 import threading
-import time
 from collections.abc import Callable, Iterable
 from functools import partial
 from pathlib import Path
@@ -36,7 +35,7 @@ from server.fleet.frozen_files import send_piece
 from server.fleet.quarantine import Quarantine
 from server.fleet.roster_file import encode_roster, load_forgotten, load_removed, load_roster, save_roster
 from server.fleet.stream import Context, WorkStream
-from server.fleet.tasks import announce, emit_task_sent, finish_task, handle_frame
+from server.fleet.tasks import announce, emit_task_sent, emit_transfer_progress, finish_task, handle_frame
 from server.fleet.uploads import UploadReceiver
 from server.fleet.workers import WORKER_NAME, Assignment, TaskOutcome, Worker, hash_node_id, is_hand_out, joined_event
 
@@ -222,14 +221,16 @@ class FleetService(FleetServiceServicer):
         # Else the first write sends the headers. If it is cancelled, `abort` fails, and the stream never ends.
         await context.send_initial_metadata(())
         worker = await self._identify(context)
-        stream = WorkStream(context, self._flow_control, SILENCE_S)
+        small_chunks = protocol.SMALL_CHUNKS in worker.capabilities
+        stream = WorkStream(context, self._flow_control, SILENCE_S, small_chunks=small_chunks)
         self._attach(worker, stream)
         writer = asyncio.create_task(stream.write())
         stream_error: DataError | None = None
         try:
             await self._serve(worker, stream)
         except TimeoutError:
-            _LOG.warning("worker %s: silent for %g s, closing its stream", worker.name, SILENCE_S)
+            silent_s = self._loop.time() - worker.last_seen_s
+            _LOG.warning("worker %s: silent for %.0f s, closing its stream", worker.name, silent_s)
         except DataError as error:
             _LOG.warning("worker %s: %s, closing its stream", worker.name, error)
             worker.note_error(str(error))
@@ -248,7 +249,9 @@ class FleetService(FleetServiceServicer):
     ) -> fleet_pb2.ReadFrozenFileResponse:
         """Send a piece of a frozen file. `fleet.proto` describes the call."""
         worker = await self._find_session(request.session, context)
-        return await send_piece(worker, request, context, self._flow_control, self.emit)
+        piece = await send_piece(worker, request, context, self._flow_control, self.emit)
+        emit_transfer_progress(self, worker)
+        return piece
 
     async def RenewCertificate(  # noqa: N802
         self, request: fleet_pb2.RenewCertificateRequest, context: Context
@@ -404,6 +407,8 @@ class FleetService(FleetServiceServicer):
                 worker.note_error(request.last_crash)
                 _LOG.warning("worker %s: %s", name, worker.last_error)
                 self.emit(monitor_pb2.RunNoted(text=f"{name}: {worker.last_error}"))
+            if worker.assignment:
+                worker.assignment.times.restart()
         worker.instance, worker.session = request.instance, secrets.token_hex(16)
         worker.chip, worker.cores, worker.version = request.chip, request.cores, request.version
         worker.device, worker.serves = request.device, request.serves
@@ -423,7 +428,6 @@ class FleetService(FleetServiceServicer):
         if worker.reconnect_timer:
             worker.reconnect_timer.cancel()
         if worker.assignment:
-            worker.assignment.moved_s = time.monotonic()
             announce(stream, worker.assignment)
         _LOG.info("worker %s %s (neurofed %s)", worker.name, "is back" if rejoined else "joined", worker.version)
         self.emit(joined_event(worker, rejoined=rejoined))
@@ -490,7 +494,7 @@ class FleetService(FleetServiceServicer):
             self._cancel(earlier.task.task_id)
             earlier.deliver(TaskOutcome(earlier.task.task_id, error="another task has replaced it", lost=True))
         worker.assignment = assignment
-        worker.uploads.drop()
+        worker.uploads.drop(unless_for=assignment.task.task_id)
         if worker.stream:
             announce(worker.stream, assignment)
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import enum
-from collections import deque
 from collections.abc import AsyncIterator, Callable
 from dataclasses import dataclass
 from functools import partial
@@ -14,9 +13,10 @@ import grpc
 
 from neurofed.errors import DataError
 from neurofed.transport.framing import Frame
+from neurofed.transport.pace import SLOWEST_BYTES_PER_S, Pace
 from neurofed.transport.transfer import WINDOW_BYTES, Outbox, SendWindow
 from neurofed.v1 import fleet_pb2
-from server.fleet.flow_control import FlowControl, UploadWindow
+from server.fleet.flow_control import ChunksInTransit, FlowControl, UploadWindow
 
 WorkerFrame = Frame[fleet_pb2.WorkRequest]
 Context = grpc.aio.ServicerContext[Any, Any]
@@ -25,6 +25,10 @@ Context = grpc.aio.ServicerContext[Any, Any]
 _MAX_QUEUED_FRAMES = 1000
 """The most frames that may wait for a worker that does not read its stream."""
 _MAX_REMEMBERED_TASKS = 16
+_CHUNK_PATIENCE = 1.25
+"""A chunk may take this many times as long as on the slowest link, which also carries headers."""
+_SIGN_OF_LIFE_S = 5.0
+"""An uploading worker gets a message this often. Else it pings, and gives up because the ping waits behind a chunk."""
 
 
 class ResultState(enum.Enum):
@@ -53,11 +57,13 @@ class _PendingChunk:
 
     Attributes:
         offset: the position of the chunk in the blob.
-        make: makes the frame of the chunk at an offset.
+        end: the position after it.
+        make: makes the frame from both.
     """
 
     offset: int
-    make: Callable[[int], bytes]
+    end: int
+    make: Callable[[int, int], bytes]
 
 
 class WorkStream:
@@ -67,9 +73,10 @@ class WorkStream:
         context: gRPC's context of the stream.
         flow_control: limits the chunks in transit.
         silence_s: the stream is dead after this time without a frame from the worker.
+        small_chunks: whether the worker has that capability.
     """
 
-    def __init__(self, context: Context, flow_control: FlowControl, silence_s: float) -> None:
+    def __init__(self, context: Context, flow_control: FlowControl, silence_s: float, *, small_chunks: bool) -> None:
         self._context, self._flow_control, self._silence_s = context, flow_control, silence_s
         self._outbox: Outbox[bytes | _PendingChunk] = Outbox()
         self._tasks: dict[str, _AnnouncedTask] = {}
@@ -77,8 +84,14 @@ class WorkStream:
         self.uploading = ""
         """The task whose result is being uploaded on this stream, or an empty string."""
         self._upload: UploadWindow | None = None
-        self._in_transit: deque[tuple[int, Callable[[], None]]] = deque()
-        """Chunks on their way to the worker: the offset of each, and a function to call when it has arrived."""
+        self._upload_pace = Pace(small_chunks=small_chunks)
+        self._sign_of_life: asyncio.TimerHandle | None = None
+        self._heard_s = 0.0
+        self._patience: asyncio.Timeout | None = None
+        """The time limit of the next frame, while the stream waits for it."""
+        self._download = ChunksInTransit(Pace(small_chunks=small_chunks))
+        self._downloading = ""
+        """The task that was announced last."""
 
     # -- out
 
@@ -86,13 +99,13 @@ class WorkStream:
         """Send a frame. It goes before all chunks that wait."""
         self._outbox.put(frame.SerializeToString())
 
-    def announce(self, task: fleet_pb2.Task, size_bytes: int, chunk: Callable[[int], bytes]) -> int:
+    def announce(self, task: fleet_pb2.Task, size_bytes: int, chunk: Callable[[int, int], bytes]) -> int:
         """Announce a task to the worker. The task's chunks are sent when the worker requests them.
 
         Args:
             task: the task.
             size_bytes: the size of its blob.
-            chunk: makes the frame of the chunk at an offset.
+            chunk: makes the frame of a chunk, from its offset and its end.
 
         Returns:
             The size of the announcement in bytes.
@@ -102,28 +115,26 @@ class WorkStream:
         self._tasks[task.task_id] = _AnnouncedTask(task.run_id, task.round, ResultState.AWAITED)
         while len(self._tasks) > _MAX_REMEMBERED_TASKS:
             self._tasks.pop(next(iter(self._tasks)))
-        self._release_chunks()
-        self._outbox.announce(frame, SendWindow(task.task_id, size_bytes), lambda offset: _PendingChunk(offset, chunk))
+        self._download.clear()
+        self._downloading = task.task_id
+        self._outbox.announce(frame, SendWindow(task.task_id, size_bytes), partial(_PendingChunk, make=chunk))
         return len(frame)
 
-    def acknowledge(self, received: fleet_pb2.Received) -> bool:
+    def acknowledge(self, received: fleet_pb2.Received) -> int:
         """Record how much of the task's blob the worker has received.
 
         Returns:
-            True if the worker has the whole blob.
+            The number of bytes that this stream has brought since the last acknowledgement.
 
         Raises:
             DataError: if the worker cannot have received that much.
         """
-        complete = self._outbox.acknowledge(received)
-        self._release_chunks(received.offset)
-        return complete
-
-    def _release_chunks(self, offset: int | None = None) -> None:
-        """Release the chunks before `offset`, because they have arrived. Without an offset, release all chunks."""
-        while self._in_transit and (offset is None or self._in_transit[0][0] < offset):
-            _, release = self._in_transit.popleft()
-            release()
+        self._outbox.acknowledge(received)
+        if received.task_id != self._downloading:
+            return 0
+        new_bytes = self._download.arrive(received.offset)
+        self._outbox.set_sizes(self._download.pace.chunk_bytes, self._download.pace.window_bytes)
+        return new_bytes
 
     def withdraw(self, task_id: str) -> None:
         """Withdraw a task."""
@@ -142,12 +153,13 @@ class WorkStream:
             while True:
                 frame = await self._outbox.get()
                 if isinstance(frame, _PendingChunk):
-                    self._in_transit.append((frame.offset, await self._flow_control.acquire_download()))
-                    frame = frame.make(frame.offset)
+                    release = await self._flow_control.acquire_download(frame.end - frame.offset)
+                    self._download.add(frame.offset, frame.end, release)
+                    frame = frame.make(frame.offset, frame.end)
                 await self._context.write(frame)
                 del frame  # else a chunk of each worker stays in memory while there is nothing to send
         finally:
-            self._release_chunks()
+            self._download.clear()
 
     # -- in
 
@@ -155,17 +167,35 @@ class WorkStream:
         """Yield the worker's frames until it ends the stream.
 
         Raises:
-            TimeoutError: if no frame arrives for `silence_s` seconds.
+            TimeoutError: if no frame arrives in time.
             DataError: if the worker does not read its stream, so that too many frames wait for it.
         """
         while True:
-            frame: object = await asyncio.wait_for(self._context.read(), self._silence_s)
+            frame = await self._read()
             if not isinstance(frame, Frame):  # grpc.aio.EOF
                 return
             yield frame
             del frame  # else a chunk of each worker stays in memory until the next frame arrives
             if len(self._outbox) > _MAX_QUEUED_FRAMES:
                 raise DataError(f"the worker does not read its stream: {len(self._outbox)} frames are unread")
+
+    async def _read(self) -> object:
+        self._heard_s = asyncio.get_running_loop().time()
+        try:
+            async with asyncio.timeout(self._silence_s) as self._patience:
+                self._extend_patience()
+                return await self._context.read()
+        finally:
+            self._patience = None
+
+    def _extend_patience(self) -> None:
+        """Heartbeats wait behind a chunk, so allow the time that the granted chunks need on the slowest link.
+
+        That is longer only for older workers, and for a fast link, which may suddenly become slow.
+        """
+        if self._upload and self._patience and not self._patience.expired():
+            chunk_s = _CHUNK_PATIENCE * self._upload.in_transit.largest_bytes / SLOWEST_BYTES_PER_S
+            self._patience.reschedule(max(self._patience.when() or 0.0, self._heard_s + chunk_s))
 
     def origin(self, task_id: str) -> tuple[str, int]:
         """The run and round of a task. If the task was not announced on this stream: an empty name and round 0."""
@@ -185,7 +215,8 @@ class WorkStream:
 
     def await_blob(self, arrived_bytes: int, size_bytes: int) -> None:
         """Request the announced result, beginning with the first byte that has not arrived yet."""
-        self._upload = UploadWindow(arrived_bytes, size_bytes, partial(self._send_grant, self.uploading))
+        send_grant = partial(self._send_grant, self.uploading)
+        self._upload = UploadWindow(arrived_bytes, size_bytes, self._upload_pace, send_grant)
         self._flow_control.open(self._upload)
 
     def arrive(self, size_bytes: int) -> None:
@@ -201,7 +232,9 @@ class WorkStream:
     def close(self) -> None:
         """End the upload: the result has arrived, its task was withdrawn, or the stream has ended."""
         if self._upload:
-            self._flow_control.close(self._upload)
+            self._upload.close()
+        if self._sign_of_life:
+            self._sign_of_life.cancel()
         self._upload, self.uploading = None, ""
 
     def discard_chunk(self, size_bytes: int) -> None:
@@ -221,6 +254,11 @@ class WorkStream:
         if self.uploading == task_id:
             self.close()
 
-    def _send_grant(self, task_id: str, offset: int, limit: int) -> None:
-        received = fleet_pb2.Received(task_id=task_id, offset=offset, limit=limit)
+    def _send_grant(self, task_id: str, offset: int, limit: int, chunk_bytes: int) -> None:
+        received = fleet_pb2.Received(task_id=task_id, offset=offset, limit=limit, chunk_bytes=chunk_bytes)
         self.send(fleet_pb2.WorkResponse(received=received))
+        self._extend_patience()
+        if self._sign_of_life:
+            self._sign_of_life.cancel()
+        if self._upload:
+            self._sign_of_life = asyncio.get_running_loop().call_later(_SIGN_OF_LIFE_S, self._upload.send_grant)

@@ -11,12 +11,14 @@ from google.protobuf.message import Message as Payload
 
 from neurofed.errors import DamagedError, DataError, StorageError
 from neurofed.events.summary import MAX_MESSAGE_CHARS, one_line
+from neurofed.transport.framing import Chunk
 from neurofed.transport.protocol import FEATURE_PROGRESS
 from neurofed.transport.record_names import SUMS_QUERY
 from neurofed.v1 import fleet_pb2, monitor_pb2
 from server.fleet.frozen_files import emit_files_sent
 from server.fleet.quarantine import Quarantine
 from server.fleet.stream import ResultState, WorkerFrame, WorkStream
+from server.fleet.task_times import Phase
 from server.fleet.workers import Assignment, TaskOutcome, Worker, is_hand_out
 
 _MAX_VALUES, _MAX_NAME = 64, 100
@@ -41,8 +43,8 @@ def announce(stream: WorkStream, assignment: Assignment) -> None:
     assignment.bytes_down += stream.announce(task, parcel.size_bytes, partial(_make_counted_chunk, assignment))
 
 
-def _make_counted_chunk(assignment: Assignment, offset: int) -> bytes:
-    frame = assignment.blob.frame(offset)
+def _make_counted_chunk(assignment: Assignment, offset: int, end: int) -> bytes:
+    frame = assignment.blob.frame(offset, end)
     assignment.bytes_down += len(frame)
     return frame
 
@@ -56,8 +58,6 @@ def handle_frame(fleet: FleetEvents, worker: Worker, stream: WorkStream, frame: 
             way when the same task was announced again.
     """
     request, kind = frame.message, frame.kind
-    if worker.assignment and kind != "heartbeat":
-        worker.assignment.moved_s = worker.last_seen_s
     match kind:
         case "heartbeat":
             # The total grows during a pause. The first heartbeat of a process has no earlier one to compare with.
@@ -72,6 +72,17 @@ def handle_frame(fleet: FleetEvents, worker: Worker, stream: WorkStream, frame: 
             _handle_acknowledgement(fleet, worker, stream, request.received)
         case "result" | "chunk":
             _handle_upload(fleet, worker, stream, frame)
+    if kind != "heartbeat":
+        emit_transfer_progress(fleet, worker)
+
+
+def emit_transfer_progress(fleet: FleetEvents, worker: Worker) -> None:
+    """Emit `TransferProgress`, if one is due."""
+    assignment = worker.assignment
+    if assignment is None or is_hand_out(assignment.task.task_id):
+        return
+    if (transfer := assignment.times.take_report()) is not None:
+        fleet.emit(monitor_pb2.TransferProgress(worker=worker.name, round=assignment.task.round, transfer=transfer))
 
 
 def emit_task_sent(fleet: FleetEvents, worker: Worker) -> None:
@@ -90,6 +101,9 @@ def _handle_progress(fleet: FleetEvents, worker: Worker, progress: fleet_pb2.Pro
     assignment = worker.assignment
     if assignment is None or assignment.task.task_id != progress.task_id or not 0 <= progress.step <= progress.steps:
         return
+    assignment.times.record_work()
+    if progress.transfers:
+        assignment.times.transferred_s = assignment.times.moved_s
     if len(progress.values) > _MAX_VALUES or any(len(name) > _MAX_NAME for name in progress.values):
         return
     if not 0 <= progress.features.done <= progress.features.total:
@@ -128,14 +142,22 @@ def _handle_acknowledgement(
     fleet: FleetEvents, worker: Worker, stream: WorkStream, received: fleet_pb2.Received
 ) -> None:
     try:
-        complete = stream.acknowledge(received)
+        new_bytes = stream.acknowledge(received)
     except DataError as error:
         if worker.assignment and not worker.assignment.had_bad_acknowledgement:
             worker.assignment.had_bad_acknowledgement = True
             raise
         refuse_result(fleet, worker, stream, received.task_id, str(error))
         return
-    if complete:
+    assignment = worker.assignment
+    if assignment is None or assignment.task.task_id != received.task_id:
+        return
+    times, size_bytes = assignment.times, assignment.blob.size_bytes
+    if new_bytes or received.offset < size_bytes:
+        times.record_transfer(Phase.DOWNLOAD, new_bytes, received.offset, size_bytes)
+    if received.offset == size_bytes:
+        if times.phase is Phase.DOWNLOAD:
+            times.enter(Phase.WORK)
         emit_task_sent(fleet, worker)
 
 
@@ -147,11 +169,12 @@ def _handle_upload(fleet: FleetEvents, worker: Worker, stream: WorkStream, frame
         if request.HasField("result"):
             _start_upload(fleet, worker, stream, frame)
         elif frame.chunk and stream.uploading:
-            stream.arrive(worker.uploads.add(frame.chunk, frame.size_bytes))
+            _add_chunk(worker, stream, frame.chunk, frame.size_bytes)
         elif frame.chunk:
             stream.discard_chunk(len(frame.chunk.data))
-        if delivery := worker.uploads.take():
-            finish_task(worker, TaskOutcome(task_id, delivery.result.content, delivery.blob, delivery.bytes_up))
+        if worker.assignment and (delivery := worker.uploads.take()):
+            content, seconds = delivery.result.content, worker.assignment.times.measure()
+            finish_task(worker, TaskOutcome(task_id, content, delivery.blob, delivery.bytes_up, seconds))
     except DamagedError:
         raise
     except DataError as error:
@@ -161,6 +184,13 @@ def _handle_upload(fleet: FleetEvents, worker: Worker, stream: WorkStream, frame
             f"cannot store the update of {worker.name}: {error.strerror}; free disk space, then resume the run"
         )
         finish_task(worker, TaskOutcome(task_id, error="the aggregator has no room for the update", fault=fault))
+
+
+def _add_chunk(worker: Worker, stream: WorkStream, chunk: Chunk, frame_bytes: int) -> None:
+    new_bytes = worker.uploads.add(chunk, frame_bytes)
+    stream.arrive(new_bytes)
+    if worker.assignment:
+        worker.assignment.times.record_transfer(Phase.UPLOAD, new_bytes, *worker.uploads.position)
 
 
 def _start_upload(fleet: FleetEvents, worker: Worker, stream: WorkStream, frame: WorkerFrame) -> None:
@@ -188,6 +218,8 @@ def _start_upload(fleet: FleetEvents, worker: Worker, stream: WorkStream, frame:
         finish_task(worker, TaskOutcome(result.task_id, error=reason))
         return
     arrived_bytes = worker.uploads.open(assignment.task, result, frame.size_bytes)
+    assignment.times.record_work()
+    assignment.times.record_transfer(Phase.UPLOAD, 0, *worker.uploads.position)
     stream.await_blob(arrived_bytes, result.content.blob.size_bytes)
 
 
@@ -203,7 +235,8 @@ def _update_last_error(worker: Worker, task: fleet_pb2.Task, error: str) -> None
 def finish_task(worker: Worker, outcome: TaskOutcome) -> None:
     """End a worker's task: send the worker a verdict, and deliver the outcome to the caller of `assign`."""
     assignment, worker.assignment = worker.assignment, None
-    worker.uploads.drop()
+    # A lost worker keeps its result. If the round is repeated, its upload goes on where it was
+    worker.uploads.drop(unless_for=outcome.task_id if outcome.lost else "")
     _update_last_error(worker, assignment.task if assignment else fleet_pb2.Task(), outcome.error)
     if worker.stream:
         worker.stream.send_verdict(outcome.task_id, accepted=not outcome.rejected, reason=outcome.error)

@@ -143,9 +143,16 @@ class UploadReceiver:
             self._require_new(upload.task, upload.result.content.blob.xxh3_128)
         return CompleteUpload(upload.result, blob, upload.bytes_up)
 
-    def drop(self) -> None:
-        """Delete the partial upload, because its task has ended or was withdrawn."""
-        self._upload = None
+    @property
+    def position(self) -> tuple[int, int]:
+        """The bytes of the announced blob that have arrived, and its size."""
+        receiver = self._upload.receiver if self._upload else None
+        return (receiver.received_bytes, receiver.announced.size_bytes) if receiver else (0, 0)
+
+    def drop(self, unless_for: str = "") -> None:
+        """Delete the partial upload, because its task has ended or was withdrawn. Keep that of the named task."""
+        if self._upload and self._upload.task.task_id != unless_for:
+            self._upload = None
 
     def _check(self, task: fleet_pb2.Task, result: fleet_pb2.Result) -> None:
         content, limit = result.content, max_result_bytes(task)

@@ -18,12 +18,13 @@ from neurofed.events.summary import MAX_MESSAGE_CHARS, one_line
 from neurofed.link.addresses import to_page_origin
 from neurofed.options.own_data import MAX_OFFERS
 from neurofed.transport.buffers import Buffer, Rope, as_rope
-from neurofed.transport.framing import CHUNK_BYTES, serialize_chunk_envelope
+from neurofed.transport.framing import serialize_chunk_envelope
 from neurofed.transport.protocol import MODEL_FOR_EACH_DATA
 from neurofed.transport.record_names import HAND_OUT
 from neurofed.v1 import fleet_pb2, monitor_pb2, records_pb2
 from neurofed.v1.monitor_pb2 import WorkerEntry, WorkerState
 from server.fleet.stream import WorkStream
+from server.fleet.task_times import TaskTimes
 from server.fleet.uploads import UploadReceiver
 
 WORKER_NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,63}")
@@ -42,20 +43,21 @@ class SharedBlob:
     def __init__(self, blob: Buffer | Rope) -> None:
         self._blob = as_rope(blob)
         self.size_bytes = len(self._blob)
-        self._ends: dict[int, tuple[bytes, bytes]] = {}
-        self._newest = -1, b""
-        """The offset and the frame that were asked for last: workers take turns, so several need the same frame."""
+        self._envelopes: dict[tuple[int, int], tuple[bytes, bytes]] = {}
+        self._newest = (0, 0), b""
+        """The chunk and the frame that were asked for last: workers take turns, so several need the same frame."""
 
-    def frame(self, offset: int) -> bytes:
-        """The frame with the chunk at `offset`."""
-        if self._newest[0] == offset:
+    def frame(self, offset: int, end: int) -> bytes:
+        """The frame with the chunk from `offset` to `end`."""
+        place = offset, end
+        if self._newest[0] == place:
             return self._newest[1]
-        if offset not in self._ends:
-            self._ends[offset] = serialize_chunk_envelope(fleet_pb2.WorkResponse, self._blob, offset)
-        head, tail = self._ends[offset]
-        frame = b"".join((head, *self._blob.views(offset, offset + CHUNK_BYTES), tail))
-        is_last = offset + CHUNK_BYTES >= self.size_bytes
-        self._newest = (-1, b"") if is_last else (offset, frame)  # nothing stays in memory during the training
+        if place not in self._envelopes:
+            self._envelopes[place] = serialize_chunk_envelope(fleet_pb2.WorkResponse, self._blob, offset, end)
+        head, tail = self._envelopes[place]
+        frame = b"".join((head, *self._blob.views(offset, end), tail))
+        is_last = end >= self.size_bytes
+        self._newest = ((0, 0), b"") if is_last else (place, frame)  # nothing stays in memory during the training
         return frame
 
 
@@ -68,6 +70,7 @@ class TaskOutcome:
         content: the records of the result, or None if there is no result.
         blob: the bytes of the records' arrays.
         bytes_up: the size of all frames received for the result. Measured.
+        seconds: the times of a task that has a result. Measured.
         error: why there is no result, in one line.
         rejected: True if the aggregator refused the result.
         lost: True if the worker is lost.
@@ -79,6 +82,7 @@ class TaskOutcome:
     content: records_pb2.Content | None = None
     blob: Buffer = b""
     bytes_up: int = 0
+    seconds: monitor_pb2.TaskSeconds | None = None
     error: str = ""
     rejected: bool = False
     lost: bool = False
@@ -92,7 +96,7 @@ class FileTransfer:
 
     Attributes:
         size_bytes: the size of the file.
-        offset: the end of the piece that was sent last.
+        offset: the end of the furthest piece that was sent.
         sent_bytes: the size of all messages with its pieces.
         reported_bytes: how much of that is in `FrozenFileSent` events.
         reported_s: the time of the last such event, on the monotonic clock.
@@ -116,8 +120,7 @@ class Assignment:
         blob: the bytes of the task's arrays. All workers that get the same model share it.
         deliver: called once with the outcome, in the event loop's thread.
         bytes_down: the size of the frames sent for the task since the last `TaskSent` event.
-        moved_s: the time of the last progress, on the monotonic clock. Progress is a finished training step, or the
-            arrival of a part of the task or its result.
+        times: where its time goes, and its last progress.
         preparing: True while the worker fetches frozen files or computes features.
         prepared_s: when that last ended, on the monotonic clock; 0 if it never has.
         features: the worker's last report, while it computes features.
@@ -129,7 +132,7 @@ class Assignment:
     blob: SharedBlob
     deliver: Callable[[TaskOutcome], None]
     bytes_down: int = 0
-    moved_s: float = field(default_factory=time.monotonic)
+    times: TaskTimes = field(default_factory=TaskTimes)
     preparing: bool = False
     prepared_s: float = 0.0
     features: fleet_pb2.FeatureProgress | None = None

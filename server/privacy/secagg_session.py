@@ -45,14 +45,18 @@ class SecAggSession:
         self._session = round_number.to_bytes(8) + secrets.token_bytes(16)
         self._sum = MaskedSum(threshold, self._session, size, failures)
         self._older_nodes: set[int] = set()
-        self._all_know_short = True
-        self._is_short = False
+        self._known_word_bytes = set(short_words.ENTRIES)
+        self._word_bytes = 0
+        """The bytes of a short word; 0 for whole words."""
         self.trusting_nodes: set[int] = set()
         """Those with `--trust-aggregator`, once they have sent their keys."""
 
     def exchange_keys(self, nodes: Iterable[int]) -> dict[int, dict[str, bytes]]:
         """Exchange keys and letters. Returns the entries of a masked task, for each node that is left."""
-        request = {messages.THRESHOLD: self._threshold, messages.LARGE: b"", messages.SHORT: b""}
+        request = {
+            messages.THRESHOLD: self._threshold,
+            **dict.fromkeys((messages.LARGE, *short_words.ENTRIES.values()), b""),
+        }
         self._query(messages.KEYS, nodes, request, self._add_keys)
         roster = self._sum.finish_keys()
         table = messages.pack({node_id: keys.to_bytes() for node_id, keys in roster.items()})
@@ -68,10 +72,10 @@ class SecAggSession:
             self._sum.resize(size)
         return not self._older_nodes
 
-    def shorten(self) -> bool:
-        """Expect vectors of `short_words`. Returns False, and does not, if a worker is too old."""
-        self._is_short = self._all_know_short
-        return self._is_short
+    def shorten(self, min_word_bytes: int) -> dict[str, bytes]:
+        """Expect the shortest `short_words` of at least this size that all workers know. Returns the task's entries."""
+        self._word_bytes = min((known for known in self._known_word_bytes if known >= min_word_bytes), default=0)
+        return {short_words.ENTRIES[self._word_bytes]: b""} if self._word_bytes else {}
 
     def add(self, reply: Message) -> bool:
         """Add the masked vector of a reply. Returns False if it has none."""
@@ -86,7 +90,7 @@ class SecAggSession:
         table = messages.pack(dict.fromkeys(arrived, b""))
         self._query(messages.SHARES, arrived, {messages.ARRIVED: table}, self._add_shares)
         total = self._sum.unmask()
-        return short_words.extend_sign(total) if self._is_short else total
+        return short_words.extend_sign(total, self._word_bytes) if self._word_bytes else total
 
     def _query(self, step: str, nodes: Iterable[int], entries: Mapping[str, Any], handle: ReplyHandler) -> None:
         """Send a step of the protocol to workers, and pass each reply to `handle`."""
@@ -106,8 +110,7 @@ class SecAggSession:
         entries = {name for record in flower.config_records(records).values() for name in record}
         if messages.LARGE not in entries:
             self._older_nodes.add(node_id)
-        if messages.SHORT not in entries:
-            self._all_know_short = False
+        self._known_word_bytes &= {size for size, entry in short_words.ENTRIES.items() if entry in entries}
         if messages.TRUSTS in entries:
             self.trusting_nodes.add(node_id)
 
@@ -116,7 +119,7 @@ class SecAggSession:
 
     def _add_masked(self, node_id: int, records: RecordDict) -> None:
         vector = read_vector(records, messages.MASKED)
-        self._sum.add_vector(node_id, short_words.unpack(vector) if self._is_short else vector)
+        self._sum.add_vector(node_id, short_words.unpack(vector, self._word_bytes) if self._word_bytes else vector)
 
     def _add_shares(self, node_id: int, records: RecordDict) -> None:
         seeds = _read_bytes(records, messages.SHARES)

@@ -107,13 +107,13 @@ class FleetGrid(BaseGrid):
     A task has two time limits, one for the whole task and one for the time without progress. The first is the message's
     time to live or the caller's timeout, whichever is shorter. When a limit is reached, the task is withdrawn and an
     error takes the place of the reply. The first limit begins anew when a worker has its frozen files and features, and
-    does not run while it prepares them.
+    does not run while it prepares them, or while a download or an upload makes progress.
 
     Args:
         fleet: the fleet service.
         run_id: the run. It is part of each task's name.
         stall_timeout_s: the limit for the time without progress. Infinity means no limit.
-        total_timeout_s: a task is not waited for beyond this time because of its preparation.
+        total_timeout_s: a task is not waited for beyond this time because of its preparation or transfers.
         earlier_attempts: how often each round was started before and interrupted, by round.
         takes_part: returns whether a worker gets tasks of this run.
         may_train: returns whether such a worker can start to train now.
@@ -184,6 +184,11 @@ class FleetGrid(BaseGrid):
         """The workers of the run that are too old to have a capability."""
         return sorted(w.name for w in self._fleet.workers() if self._takes_part(w) and capability not in w.capabilities)
 
+    def count_most_examples(self) -> int | None:
+        """The most examples that a worker of the run offers under one name; None if one does not tell."""
+        offered = [[offer.examples for offer in w.data.values()] for w in self._fleet.workers() if self._takes_part(w)]
+        return max(map(max, offered)) if offered and all(counts and all(counts) for counts in offered) else None
+
     def list_off_duty(self) -> set[str]:
         """The workers that only evaluate for now."""
         return {worker.name for worker in self._fleet.workers() if not self._may_train(worker)}
@@ -226,7 +231,7 @@ class FleetGrid(BaseGrid):
             message.metadata.__dict__["_message_id"] = task_id
             now_s = time.monotonic()
             limit_s = min(timeout_s, message.metadata.ttl)
-            assignment = Assignment(task, shared_blob, self._outcomes.put, moved_s=now_s)
+            assignment = Assignment(task, shared_blob, self._outcomes.put)
             self._open[task_id] = task_sent = _OpenTask(message, name, assignment, limit_s, now_s)
             self._next_check_s = min(self._next_check_s, self._compute_expiry_s(task_sent, now_s))
             self._fleet.assign(node_id, assignment)
@@ -297,18 +302,19 @@ class FleetGrid(BaseGrid):
             if self._compute_expiry_s(task, now_s) <= now_s:
                 late = self._compute_deadline_s(task, now_s) <= now_s
                 slow = f"{LATE} {task.timeout_s:g} s"
-                stuck = f"no progress for {self._stall_timeout_s:g} s"
+                stuck = task.assignment.times.explain_stall(self._stall_timeout_s)
                 self._fleet.cancel(task_id)
                 self._handle_outcome(TaskOutcome(task_id, error=slow if late else stuck, late=late))
         self._next_check_s = min((self._compute_expiry_s(t, now_s) for t in self._open.values()), default=math.inf)
 
     def _compute_expiry_s(self, task: _OpenTask, now_s: float) -> float:
-        return min(self._compute_deadline_s(task, now_s), task.assignment.moved_s + self._stall_timeout_s)
+        return min(self._compute_deadline_s(task, now_s), task.assignment.times.moved_s + self._stall_timeout_s)
 
     def _compute_deadline_s(self, task: _OpenTask, now_s: float) -> float:
         """The earliest time at which a task can be late."""
         prepared_s = now_s if task.assignment.preparing else task.assignment.prepared_s
-        extended_s = min(prepared_s + task.timeout_s, task.began_s + self._total_timeout_s)
+        restarted_s = max(prepared_s, task.assignment.times.transferred_s)
+        extended_s = min(restarted_s + task.timeout_s, task.began_s + self._total_timeout_s)
         return max(task.began_s + task.timeout_s, extended_s)
 
     def _handle_outcome(self, outcome: TaskOutcome | None) -> None:
@@ -336,13 +342,14 @@ class FleetGrid(BaseGrid):
                 rejected = True
                 self.quarantine.add(worker, round_number, reason)
         if records is not None:
-            self._fleet.emit(create_received_event(message, worker, outcome.bytes_up, records))
+            self._fleet.emit(create_received_event(message, worker, outcome.bytes_up, records, outcome.seconds))
         elif rejected:
             self._fleet.emit(monitor_pb2.ResultRejected(worker=worker, round=round_number, reason=reason))
         elif outcome.late and message.metadata.message_type == EVALUATE:  # a missing score is no failure
             self._fleet.emit(monitor_pb2.TaskWithdrawn(worker=worker, round=round_number, reason=reason))
         elif not outcome.lost:
-            self._fleet.emit(monitor_pb2.TaskFailed(worker=worker, round=round_number, reason=reason))
+            seconds = task.assignment.times.measure()
+            self._fleet.emit(monitor_pb2.TaskFailed(worker=worker, round=round_number, reason=reason, seconds=seconds))
         self._replies[outcome.task_id] = flower.reply_message(message, records, reason, _choose_error_code(outcome))
 
 
@@ -409,7 +416,7 @@ def _serialize_records(records: RecordDict, shared: _SerializedArrays) -> tuple[
 
 
 def create_received_event(
-    request: Message, worker: str, bytes_up: int, records: RecordDict
+    request: Message, worker: str, bytes_up: int, records: RecordDict, seconds: monitor_pb2.TaskSeconds | None = None
 ) -> monitor_pb2.ResultReceived | monitor_pb2.ScoresReceived:
     """The event for a reply, with the numbers that the worker has reported.
 
@@ -418,6 +425,7 @@ def create_received_event(
         worker: the name of the worker.
         bytes_up: the size of the reply on the network.
         records: the reply.
+        seconds: the measured times of the task, if there are any.
 
     Returns:
         `ScoresReceived` after an evaluation, otherwise `ResultReceived`.
@@ -430,6 +438,7 @@ def create_received_event(
         "worker": worker,
         "round": read_round(request),
         "bytes_up": bytes_up,
+        "seconds": seconds,
         "examples": examples if isinstance(examples, int) else 0,
     }
     if request.metadata.message_type != EVALUATE:

@@ -74,7 +74,7 @@ class ModelDistributor:
                 w for w in self._fleet.workers() if w.connected and (not run.spec.data or run.spec.data in w.data)
             )
             tasks = filter(None, (self._open.get(worker.name) for worker in members))
-            if not any(time.monotonic() - task.moved_s < _STALL_S for task in tasks) and not self._ended.is_set():
+            if not any(time.monotonic() - task.times.moved_s < _STALL_S for task in tasks) and not self._ended.is_set():
                 return
             self._ended.wait(0.2)
 

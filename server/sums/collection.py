@@ -47,6 +47,8 @@ MAX_GROUP: Final = 20
 _ROUND: Final = 0
 _MIN_SHORT_SIZE: Final = 100_000
 """From so many sums on, fewer bytes are worth a second attempt if the values are too large for them."""
+_MAX_EXAMPLES_IN_40_BITS: Final = 256
+"""An example adds up to 2^30 to a sum of products. This leaves one bit in reserve."""
 _WORKERS_RECORD: Final = "sums-workers"
 """The record of a relay's reply that has one of these states for each worker. Relays of version 0.4 send none."""
 _SUMMED, _TRUSTING, _ABSENT = "summed", "trusting", "absent"
@@ -224,8 +226,8 @@ class SumsCollector:
             session = SecAggSession(self._pool, _ROUND, threshold, config[SUMS_SIZE], self._failures)
             with contextlib.suppress(NotEnoughWorkersError):  # `_keep_members` decides whether enough are left
                 own_entries = session.exchange_keys(group)
-                is_short = self._may_shorten and config[SUMS_SIZE] >= _MIN_SHORT_SIZE and session.shorten()
-                extra = {messages.SHORT: b""} if is_short else {}
+                is_short = self._may_shorten and config[SUMS_SIZE] >= _MIN_SHORT_SIZE
+                extra = session.shorten(self._choose_word_bytes(len(group))) if is_short else {}
                 entries |= {node_id: own | extra for node_id, own in own_entries.items()}
                 by_node |= dict.fromkeys(group, session)
                 sessions.append(session)
@@ -253,6 +255,12 @@ class SumsCollector:
         cost = {name: value for name, value in reported.items() if isinstance(value, float) and 0 <= value < math.inf}
         if cost:
             self._pool.emit(RefitCostReceived(worker=self._members[node_id].name, round=round_number, metrics=cost))
+
+    def _choose_word_bytes(self, workers: int) -> int:
+        """A word that is too short costs a second upload, so 40 bits need known and few examples."""
+        grid = self._pool.grid
+        examples = grid.count_most_examples() if isinstance(grid, FleetGrid) else None
+        return 5 if examples and examples * workers <= _MAX_EXAMPLES_IN_40_BITS else 6
 
     def _form_groups(self, nodes: list[int]) -> list[tuple[list[int], int]]:
         """The workers of each secure sum, and its threshold."""

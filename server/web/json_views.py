@@ -14,6 +14,7 @@ from google.protobuf.message import Message
 from neurofed import metrics
 from neurofed.events.preparation import compute_fraction, describe_features, describe_preparation
 from neurofed.events.summary import WORKER_SYMBOLS, find_worker_states, samples_per_s, steps_per_s, worker_condition
+from neurofed.events.transfers import compute_transferred_fraction, describe_transfer
 from neurofed.options.data_faults import find_data_faults
 from neurofed.report.data import (
     JsonObject,
@@ -129,6 +130,11 @@ def workers_view(snapshot: Snapshot) -> dict[str, JsonObject]:
                 if worker.HasField("features")
                 else None
             ),
+            "transfer": (
+                {"done": compute_transferred_fraction(worker.transfer), "text": describe_transfer(worker.transfer)}
+                if worker.HasField("transfer")
+                else None
+            ),
         }
         for worker in snapshot.workers
     }
@@ -163,6 +169,8 @@ def event_view(event: Event) -> JsonObject:
     payload: Message | None = getattr(event, kind, None)
     fields: dict[str, Any] = MessageToDict(payload, preserving_proto_field_name=True) if payload else {}
     plain = {name: value for name, value in fields.items() if not isinstance(value, dict) and name not in _BULK_FIELDS}
+    if kind == "transfer_progress":
+        plain |= fields.get("transfer", {})
     return {**plain, "seq": event.seq, "time_unix_s": event.time_unix_s, "kind": kind}
 
 

@@ -36,7 +36,7 @@ RING_FRAMES: Final = 512
 """Number of frames in the buffer."""
 _RECENT_EVENTS: Final = 200
 _BATCH_EVENTS: Final = 500
-_FREQUENT_EVENTS: Final = frozenset({"task_progress", "task_sent", "scores_received"})
+_FREQUENT_EVENTS: Final = frozenset({"task_progress", "transfer_progress", "task_sent", "scores_received"})
 
 
 @dataclass(frozen=True, slots=True)

@@ -24,6 +24,7 @@ NEEDS = {
     "interoperability": "snntorch spikingjelly peers data",
     "maintenance": "engine",
     "monitor": "chromium playwright",
+    "slow_line": "root ip tc nft",
     "soak": "",
     "upgrade": "engine disk",
 }
@@ -40,6 +41,9 @@ def need_all(needs, folder):
     for name in needs:
         if name == "engine":
             need_engine().close()
+        elif name == "root":
+            if os.geteuid():
+                pytest.skip("needs root, for network namespaces")
         elif name == "disk":
             with mount_small_disk(folder / "disk") as is_mounted:
                 if not is_mounted:

@@ -79,7 +79,7 @@ def test_fields_in_another_order_are_a_chunk_all_the_same(kind):
 @pytest.mark.parametrize("kind", [fleet_pb2.WorkRequest, fleet_pb2.WorkResponse])
 def test_our_own_frames_are_not_parsed_as_a_whole(kind, monkeypatch):
     blob = Rope([bytes(range(256)) * (framing.CHUNK_BYTES // 128)])
-    frame = serialize_chunk_frame(kind, blob, framing.CHUNK_BYTES)
+    frame = serialize_chunk_frame(kind, blob, framing.CHUNK_BYTES, 2 * framing.CHUNK_BYTES)
     parsed = framing._parse_chunk(kind, frame)
     assert parsed is not None
     assert (parsed.offset, parsed.data) == (framing.CHUNK_BYTES, b"".join(blob.views(1 << 20, 2 << 20)))

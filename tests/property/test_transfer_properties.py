@@ -25,7 +25,7 @@ class Link:
     def __init__(self, blob, receiver, order):
         self.outbox, self.receiver, self.order = Outbox(), receiver, order
         self.under_way, self.acknowledgements, self.sent = [], [], 0
-        self.outbox.announce("announced", SendWindow("t", len(blob)), lambda offset: build_chunk(blob, offset))
+        self.outbox.announce("announced", SendWindow("t", len(blob)), lambda *place: build_chunk(blob, *place))
 
     def write(self):
         """Take one frame from the sender, if it has any."""
@@ -52,6 +52,7 @@ class Link:
         """Give the sender the next acknowledgement, which asks for more or less."""
         offset = self.acknowledgements.pop(0)
         limit = offset + self.order.randint(CHUNK, 2 * WINDOW)
+        self.outbox.set_sizes(self.order.randint(1, CHUNK), self.order.randint(1, WINDOW))
         self.outbox.acknowledge(Received(task_id="t", offset=offset, limit=limit))
 
 

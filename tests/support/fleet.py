@@ -31,9 +31,9 @@ GRACE_S = 1.5
 """A worker must also open its first stream within this time, which a busy machine delays."""
 
 
-def build_chunk(blob: Buffer | Rope, offset: int) -> fleet_pb2.Chunk:
-    """The chunk of `blob` that begins at `offset`."""
-    data = b"".join(as_rope(blob).views(offset, offset + framing.CHUNK_BYTES))  # tests make it smaller
+def build_chunk(blob: Buffer | Rope, offset: int, end: int | None = None) -> fleet_pb2.Chunk:
+    """The chunk of `blob` that begins at `offset`. Without an end, it is as large as it may be."""
+    data = b"".join(as_rope(blob).views(offset, end or offset + framing.CHUNK_BYTES))  # tests make it smaller
     return fleet_pb2.Chunk(offset=offset, data=data, crc32c=crc32c([data]))
 
 
@@ -59,9 +59,13 @@ def model_of(size: int) -> dict[str, tensors.Array]:
 
 
 class ScriptedWorker:
-    """Speaks the fleet protocol, honestly unless told otherwise, in blocking calls."""
+    """Speaks the fleet protocol, honestly unless told otherwise, in blocking calls.
 
-    def __init__(self, address: str, name: str) -> None:
+    Unless it has `small_chunks`, all its chunks have 1 MiB, so that a test knows where they begin.
+    """
+
+    def __init__(self, address: str, name: str, *, small_chunks: bool = False) -> None:
+        self._capabilities = protocol.CAPABILITIES - (set() if small_chunks else {protocol.SMALL_CHUNKS})
         self.name, self.instance = name, f"instance of {name}"
         self._channel = grpc.insecure_channel(address, options=channels.OPTIONS)
         self._stub: Any = FleetServiceStub(self._channel)
@@ -82,7 +86,7 @@ class ScriptedWorker:
             "version": neurofed.__version__,
             "oldest_protocol": protocol.OLDEST_REVISION,
             "newest_protocol": protocol.NEWEST_REVISION,
-            "capabilities": sorted(protocol.CAPABILITIES),
+            "capabilities": sorted(self._capabilities),
             "chip": "none",
         }
         response: fleet_pb2.JoinResponse = self._stub.Join(
@@ -157,10 +161,13 @@ class ScriptedWorker:
         """Wait to be asked for the announced blob and send it, or a part of it; returns where it was asked to begin."""
         allowed = self.receive("received")
         asked: int = allowed.offset
-        for offset in range(asked, len(blob) if until is None else until, CHUNK_BYTES):
+        offset = asked
+        while offset < (len(blob) if until is None else until):
             while allowed.limit <= offset:
                 allowed = self.receive("received")
-            self.send(chunk=build_chunk(blob, offset))
+            end = min(framing.find_chunk_end(offset, allowed.chunk_bytes or CHUNK_BYTES), allowed.limit)
+            self.send(chunk=build_chunk(blob, offset, end))
+            offset = end
         return asked
 
     def answer(self, task: fleet_pb2.Task, arrays: Mapping[str, tensors.Array], **numbers: float) -> fleet_pb2.Verdict:
@@ -198,7 +205,7 @@ class Aggregator:
         self.fleet = FleetService(grace_s=self._grace_s, folder=self._folder, roster_file=self._memory)
         self.fleet.emit = self.events.append
         self.fleet.start_run("run")
-        self._server = grpc.aio.server(options=channels.OPTIONS)
+        self._server = grpc.aio.server(options=channels.AGGREGATOR_OPTIONS)
         self.fleet.add_to(self._server)
         port = self._server.add_insecure_port("127.0.0.1:0")
         await self._server.start()

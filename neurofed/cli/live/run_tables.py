@@ -43,6 +43,7 @@ STATE_STYLES: Final = {
     "done": "green",
     "training": "cyan",
     "receiving": "cyan",
+    "sending": "cyan",
     "idle": "dim",
     "waiting": "dim",
     "lost": "yellow",
@@ -235,7 +236,7 @@ def render_warning_titles(snapshot: Snapshot) -> Text:
 
 
 def render_preparation(snapshot: Snapshot) -> Text:
-    """The progress of the backbone or of the slowest worker's features. Empty if nothing is being prepared."""
+    """The progress of the backbone, or of the slowest worker's features or transfer. Empty if there is none."""
     return _make_clipped_text(describe_preparation(snapshot), "cyan")
 
 

@@ -9,6 +9,7 @@ from typing import Any, Final
 from neurofed import metrics, units
 from neurofed.events.preparation import describe_download
 from neurofed.events.summary import one_line, run_state_name
+from neurofed.events.transfers import describe_transfer
 from neurofed.options.standing import format_wait_condition
 from neurofed.scoring.best import DECIBEL_SCORES, format_score, get_score_title
 from neurofed.v1.monitor_pb2 import Event
@@ -59,6 +60,9 @@ _EVENT_FORMATTERS: Final[Mapping[str, Callable[[Any], str]]] = {
     "task_sent": lambda e: f"round {e.round}: {e.kind} sent to {e.worker}, {units.data(e.bytes_down)}",
     "task_progress": lambda e: (
         f"round {e.round}: {e.worker} " + (f"at step {e.step} of {e.steps}" if e.steps else "prepares features")
+    ),
+    "transfer_progress": lambda e: (
+        f"round {e.round}: {e.worker} " + (describe_transfer(e.transfer) if e.transfer.size_bytes else "has its task")
     ),
     "result_received": lambda e: f"round {e.round}: update of {e.worker}, {units.data(e.bytes_up)}",
     "result_rejected": lambda e: _append_reason(f"round {e.round}: update of {e.worker} rejected", e.reason),

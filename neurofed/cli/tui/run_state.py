@@ -77,7 +77,7 @@ class MonitoredRun:
             fold(self.snapshot, event)
             if late:
                 self._add(late, before)
-            if event.HasField("task_progress"):
+            if event.WhichOneof("payload") in ("task_progress", "transfer_progress"):
                 return
             if line := format_event(event):
                 self.tail.append(line)

@@ -19,6 +19,7 @@ export function describeActivity(member, state) {
   const { board, invitation, inRun, state: now } = member, { worker, part, billed } = inRun ?? {};
   if (invitation) return { words: `expires in ${timeLeft(invitation)}` };
   if (inRun && state.training && !GONE.has(now)) {
+    if (worker.transfer) return { words: worker.transfer.text, done: worker.transfer.done };
     if (worker.features) return { words: worker.features.text, done: worker.features.done };
     if (part?.steps) return { words: `step ${part.step} of ${part.steps}`, done: part.step / part.steps };
   }
@@ -107,6 +108,7 @@ function runFigures({ inRun: { worker, part, billed, up, down }, state: now }) {
     ["training loss", number(newest.loss), "measured"], [samples ? "samples/s" : "steps/s", number(samples || steps), "measured"],
     ["round’s energy", joules(billed?.energy_j), "modelled"], ["firing rate", percent(newest.spike_rate), "measured"],
     ["sent", bytes(up), "measured"], ["received", bytes(down), "measured"],
+    ...["download", "work", "upload"].map((phase) => [`round’s ${phase}`, duration(billed?.[`${phase}_s`]), "measured"]),
   ];
 }
 

@@ -5,7 +5,7 @@ import { bytes, clock, duration } from "./shared/format.js";
 import { until } from "./own.js";
 
 const MAX_LINES = 300;
-const NOISE = new Set(["task_progress", "task_sent", "scores_received"]);
+const NOISE = new Set(["task_progress", "transfer_progress", "task_sent", "scores_received"]);
 const because = (event) => (event.reason ? `: ${event.reason}` : "");
 const many = (n, noun) => `${n ?? 0} ${noun}${n === 1 ? "" : "s"}`;
 
@@ -20,6 +20,7 @@ const WORDS = {
   round_started: (e) => `round ${e.round} starts with ${many(e.workers?.length, "worker")}`,
   task_sent: (e) => `round ${e.round}: ${bytes(Number(e.bytes_down ?? 0))} to ${e.worker}`,
   task_progress: (e) => `round ${e.round ?? 0}: ${e.worker} ${e.steps ? `at step ${e.step ?? 0} of ${e.steps}` : "prepares features"}`,
+  transfer_progress: (e) => `round ${e.round ?? 0}: ${e.worker} ${e.size_bytes ? `${e.is_upload ? "uploads" : "downloads"}: ${bytes(Number(e.done_bytes ?? 0))} of ${bytes(Number(e.size_bytes))}` : "has its task"}`,
   result_received: (e) => `round ${e.round}: update of ${e.worker}, ${bytes(Number(e.bytes_up ?? 0))}`,
   result_rejected: (e) => `round ${e.round}: update of ${e.worker} rejected${because(e)}`,
   task_failed: (e) => `round ${e.round}: ${e.worker} failed${because(e)}`,

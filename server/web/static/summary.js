@@ -13,6 +13,8 @@ export function drawSummary({ summary, guarantee }) {
   const { headline, score, uncertainty, warnings, notes, next_step: next } = summary;
   redraw(at("headline"), [headline, score], () => emphasize(bindUnits(headline), bindUnits(score)));
   text(at("uncertainty"), bindUnits(uncertainty));
+  show(at("links"), Boolean(summary.links));
+  redraw(at("links"), summary.links, () => marked(bindUnits(summary.links ?? "")));
   show(at("warnings"), warnings.length > 0);
   redraw(at("warnings"), warnings, () => warnings.map(drawWarning));
   text(at("run-privacy"), guarantee ? `Privacy: ${guarantee.meaning} ${guarantee.condition}` : "");

@@ -6,12 +6,15 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import sys
+import threading
+from collections.abc import Iterator
 from typing import Any
 
 from neurofed.v1 import records_pb2
 from worker.fleet_client import FleetClient, WorkerIdentity
-from worker.jobs import RunningTask
+from worker.jobs import Execute, RunningTask
 
 
 def echo(running: RunningTask) -> tuple[records_pb2.Content, Any]:
@@ -22,6 +25,21 @@ def echo(running: RunningTask) -> tuple[records_pb2.Content, Any]:
         content.arrays[name].CopyFrom(manifest)
     content.metrics["metrics"].values["num-examples"].integer = 1
     return content, running.blob
+
+
+@contextlib.contextmanager
+def run_worker(address: str, name: str, execute: Execute = echo) -> Iterator[None]:
+    """A worker in a thread of this process."""
+    loop = asyncio.new_event_loop()
+    serving = loop.create_task(FleetClient(address, WorkerIdentity(name, "none", 1, ()), execute).serve())
+    thread = threading.Thread(target=loop.run_until_complete, args=[asyncio.wait([serving])], daemon=True)
+    thread.start()
+    try:
+        yield
+    finally:
+        loop.call_soon_threadsafe(serving.cancel)
+        thread.join()
+        loop.close()
 
 
 async def _serve(address: str, count: int) -> None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import threading
+import time
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from types import TracebackType
@@ -14,6 +15,24 @@ Direction = Literal["up", "down"]
 _BLOCK_BYTES = 1 << 16
 _BLOCKS_IN_FLIGHT = 64
 """Number of blocks that a slow link stores before it stops reading: 4 MiB."""
+_SLICE_S = 0.02
+"""A slow link forwards a block in slices that take this long, so that its bytes trickle as on a wire."""
+_SLACK_S = 0.05
+"""A busy wire may catch up by this much, so that a late timer does not lower its rate."""
+
+
+class _Wire:
+    """One direction of a line. Its connections take turns, also those of links in other threads."""
+
+    def __init__(self) -> None:
+        self._free_s = 0.0
+        self._lock = threading.Lock()
+
+    def reserve(self, ready_s: float, duration_s: float) -> float:
+        """The time at which bytes have passed that are ready at `ready_s`, and take so long."""
+        with self._lock:
+            self._free_s = max(self._free_s, ready_s, time.monotonic() - _SLACK_S) + duration_s
+            return self._free_s
 
 
 @dataclass(slots=True)
@@ -21,11 +40,13 @@ class _Flow:
     """One direction of the link, over all its connections.
 
     Attributes:
+        wire: limits its speed.
         passed: number of bytes forwarded.
         cut_at: value of `passed` at which the link is cut; None for never.
         kept: the forwarded bytes, if they are to be kept.
     """
 
+    wire: _Wire
     passed: int = 0
     cut_at: int | None = None
     kept: bytearray | None = None
@@ -67,19 +88,29 @@ class Link:
         upstream: `HOST:PORT` of the aggregator. It does not have to run yet.
         delay_s: delay of each byte, in both directions.
         bytes_per_s: highest speed in each direction; None for no limit.
+        up_bytes_per_s: another speed for the direction to the aggregator.
+        shares: a link with the same speeds, which both then have only together.
         keeps: whether to keep everything that the worker sends, for a later check.
     """
 
     def __init__(
-        self, upstream: str, *, delay_s: float = 0.0, bytes_per_s: float | None = None, keeps: bool = False
+        self,
+        upstream: str,
+        *,
+        delay_s: float = 0.0,
+        bytes_per_s: float | None = None,
+        up_bytes_per_s: float | None = None,
+        shares: Link | None = None,
+        keeps: bool = False,
     ) -> None:
         host, _, port = upstream.rpartition(":")
         self._upstream = (host, int(port))
-        self.delay_s, self.bytes_per_s = delay_s, bytes_per_s
+        self.delay_s, self.bytes_per_s, self.up_bytes_per_s = delay_s, bytes_per_s, up_bytes_per_s
         self.address = ""
         self.cuts = 0
         self._open = True
-        self._up, self._down = _Flow(kept=bytearray() if keeps else None), _Flow()
+        self._up: _Flow = _Flow(shares._up.wire if shares else _Wire(), kept=bytearray() if keeps else None)
+        self._down: _Flow = _Flow(shares._down.wire if shares else _Wire())
         self._connections: list[_Connection] = []
         self._loop = asyncio.new_event_loop()
         self._thread = threading.Thread(target=self._loop.run_forever, name="link", daemon=True)
@@ -196,18 +227,19 @@ class Link:
     async def _land(
         self, flying: asyncio.Queue[tuple[float, bytes]], writer: asyncio.StreamWriter, flow: _Flow
     ) -> None:
-        free_s = 0.0
         while True:
             due_s, data = await flying.get()
             if not data:
                 return
-            free_s = max(free_s, due_s)
-            if (wait_s := free_s - self._loop.time()) > 0:
-                await asyncio.sleep(wait_s)
-            if self.bytes_per_s:
-                free_s += len(data) / self.bytes_per_s
-            writer.write(flow.admit(data))
-            await writer.drain()
-            if flow.is_due:
-                self._cut()
-                return
+            while data:
+                rate = (self.up_bytes_per_s if flow is self._up else None) or self.bytes_per_s
+                size = max(1, int(rate * _SLICE_S)) if rate else len(data)
+                part, data = data[:size], data[size:]
+                passed_s = flow.wire.reserve(due_s, len(part) / rate) if rate else due_s
+                if (wait_s := passed_s - self._loop.time()) > 0:
+                    await asyncio.sleep(wait_s)
+                writer.write(flow.admit(part))
+                await writer.drain()
+                if flow.is_due:
+                    self._cut()
+                    return

@@ -95,17 +95,26 @@ class Fleet:
         workers: number of workers.
         linked: whether each worker is behind a link that can be slowed down and cut.
         grace_s: how long the aggregator waits for a worker that is away.
+        environment: that of its processes; by default, one with this checkout and the stub workload.
 
     Attributes:
         runs: folder of the runs.
         links: links between the workers and the aggregator.
     """
 
-    def __init__(self, folder: Path, workers: int, *, linked: bool = True, grace_s: float = _GRACE_S) -> None:
+    def __init__(
+        self,
+        folder: Path,
+        workers: int,
+        *,
+        linked: bool = True,
+        grace_s: float = _GRACE_S,
+        environment: Mapping[str, str] | None = None,
+    ) -> None:
         self.folder, self.runs = folder, folder / "runs"
         self.runs.mkdir(parents=True, exist_ok=True)
         self._address_file = folder / "address"
-        self._environment = plugin.environment(folder / "plugin")
+        self._environment = environment or plugin.environment(folder / "plugin")
         self.address = f"127.0.0.1:{free_port()}"
         self.links = [Link(self.address) for _ in range(workers if linked else 0)]
         self._count, self._grace_s = workers, grace_s

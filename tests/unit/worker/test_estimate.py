@@ -8,7 +8,7 @@ from neurofed import metrics
 from neurofed.errors import ConfigError
 from neurofed.options import spec
 from neurofed.v1.control_pb2 import RunSpec
-from worker.estimate import estimate
+from worker.estimate import LinkRates, estimate
 from worker.trainer import Trainer
 
 
@@ -35,6 +35,15 @@ def test_an_estimate_is_near_what_the_workers_report() -> None:
 @pytest.mark.slow
 def test_a_codec_saves_bytes() -> None:
     assert estimate(run(codec="int8")).traffic_bytes < 0.8 * estimate(run()).traffic_bytes
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("is_shared", "sharers"), [(False, 1), (True, 2)])
+def test_the_links_rates_replace_those_of_the_chip(is_shared: bool, sharers: int) -> None:
+    usual, slow = estimate(run()), estimate(run(), LinkRates(1000, 4000, is_shared))
+    one_way_bytes = usual.traffic_bytes / 2 / 2
+    assert slow.link_s == pytest.approx(sharers * (one_way_bytes / 1000 + one_way_bytes / 4000))
+    assert slow.emulated_s - slow.link_s == pytest.approx(usual.emulated_s - usual.link_s)
 
 
 def test_no_estimate_for_data_that_only_the_workers_have() -> None:

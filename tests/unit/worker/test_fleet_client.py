@@ -225,8 +225,8 @@ def test_a_damaged_chunk_costs_a_reconnect_and_not_the_transfer(aggregator, work
     class Damaged(SharedBlob):
         """One frame is damaged the first time it is sent."""
 
-        def frame(self, offset):
-            frame = bytearray(super().frame(offset))
+        def frame(self, offset, end):
+            frame = bytearray(super().frame(offset, end))
             if offset == 5 * CHUNK_BYTES and not self.sent:
                 self.sent = True
                 frame[len(frame) // 2] ^= 4

@@ -117,6 +117,7 @@ def test_a_round_sums_its_workers_but_takes_the_slowest_ones_cycles(snapshot: m.
     assert (row["spike_rates"], row["model_sha256"]) == ({"conv1": 0.2}, f"{1:064x}")
     worker = row["workers"][1]
     assert {k: v for k, v in worker.items() if k not in {"metrics", "step", "steps", "reason"}} == {
+        **dict.fromkeys(("download_s", "work_s", "upload_s")),
         "name": "b",
         "state": "done",
         "examples": 10,

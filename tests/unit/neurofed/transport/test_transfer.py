@@ -76,7 +76,7 @@ def test_the_checksum_is_the_one_of_rfc_3720():
 def test_a_frame_has_the_bytes_that_protocol_buffers_give_it(kind, size):
     blob = bytes(range(1, 252)) * (size // 251 + 1)
     for offset in range(0, size, CHUNK_BYTES):
-        frame = serialize_chunk_frame(kind, Rope([blob[:size]]), offset)
+        frame = serialize_chunk_frame(kind, Rope([blob[:size]]), offset, offset + CHUNK_BYTES)
         assert frame == kind(chunk=build_chunk(blob[:size], offset)).SerializeToString()
 
 
@@ -105,13 +105,13 @@ def test_a_malformed_checksum_is_refused(checksum):
 @pytest.mark.usefixtures("small")
 @pytest.mark.parametrize(
     ("offset", "length"),
-    [(200, 100), (101, 100), (99, 100), (0, 100), (-100, 100), (100, 0), (100, 99), (100, 101)],
-    ids=["gap", "late", "overlap", "again", "before", "empty", "short", "long"],
+    [(200, 100), (101, 100), (99, 100), (0, 100), (-100, 100), (100, 0), (100, 101)],
+    ids=["gap", "late", "overlap", "again", "before", "empty", "long"],
 )
 def test_a_chunk_that_is_not_the_next_is_refused_and_the_rest_still_fits(offset, length):
     receiver = BlobReceiver(_announce(BLOB), limit_bytes=len(BLOB))
     receiver.add(build_chunk(BLOB, 0))
-    with pytest.raises(DataError, match="a chunk of 100 bytes at 100 of 1024"):
+    with pytest.raises(DataError, match="a chunk of up to 100 bytes at 100 of 1024"):
         receiver.add(_chunk(offset, BLOB[100 : 100 + length]))
     for rest in range(100, len(BLOB), 100):
         receiver.add(build_chunk(BLOB, rest))
@@ -157,16 +157,20 @@ def test_bytes_of_another_blob_are_noticed(position):
         receiver.finish()
 
 
+def _take_all(sending):
+    return list(iter(sending.take, None))
+
+
 @pytest.mark.usefixtures("small")
 def test_nothing_goes_before_it_is_asked_for_and_no_more_than_the_window():
     sending = SendWindow("t", len(BLOB))
     assert sending.take() is None
     sending.acknowledge(200, 1024)
-    assert [sending.take() for _ in range(5)] == [200, 300, 400, 500, None]
+    assert _take_all(sending) == [(200, 300), (300, 400), (400, 500), (500, 600)]
     sending.acknowledge(300, 1024)
-    assert [sending.take(), sending.take()] == [600, None]
+    assert _take_all(sending) == [(600, 700)]
     sending.acknowledge(700, 1024)
-    assert [sending.take() for _ in range(5)] == [700, 800, 900, 1000, None]
+    assert _take_all(sending) == [(700, 800), (800, 900), (900, 1000), (1000, 1024)]
     assert not sending.complete
     sending.acknowledge(1024, 1024)
     assert sending.complete
@@ -178,15 +182,25 @@ def test_nothing_goes_beyond_what_was_asked_for():
     sending.acknowledge(0, 0)
     assert sending.take() is None
     sending.acknowledge(0, 250)
-    assert [sending.take() for _ in range(3)] == [0, 100, None]
+    assert _take_all(sending) == [(0, 100), (100, 200), (200, 250)]
     sending.acknowledge(100, 0)  # what was asked for stays asked for
     assert sending.take() is None
     sending.acknowledge(200, 1 << 62)
-    assert [sending.take() for _ in range(5)] == [200, 300, 400, 500, None]
+    assert _take_all(sending) == [(250, 300), (300, 400), (400, 500), (500, 600)]
 
 
 @pytest.mark.usefixtures("small")
-@pytest.mark.parametrize("offset", [-1, 0, 50, 100, 250, 700, 1024, 2000])
+def test_larger_chunks_begin_at_multiples_of_their_size():
+    sending = SendWindow("t", len(BLOB))
+    sending.chunk_bytes, sending.window_bytes = 25, 60
+    sending.acknowledge(0, 1024)
+    assert _take_all(sending) == [(0, 25), (25, 50), (50, 75)]
+    sending.chunk_bytes, sending.window_bytes = 100, 200
+    assert _take_all(sending) == [(75, 100), (100, 200)]
+
+
+@pytest.mark.usefixtures("small")
+@pytest.mark.parametrize("offset", [-1, 0, 50, 100, 601, 700, 1024, 2000])
 def test_an_acknowledgement_that_cannot_be_true_is_refused(offset):
     sending = SendWindow("t", len(BLOB))
     sending.acknowledge(200, 1024)
@@ -196,7 +210,7 @@ def test_an_acknowledgement_that_cannot_be_true_is_refused(offset):
         sending.acknowledge(offset, 1024)
 
 
-@pytest.mark.parametrize("offset", [-1, 1, 1025])
+@pytest.mark.parametrize("offset", [-1, 1025])
 def test_nobody_can_ask_for_bytes_that_are_not_there(offset):
     with pytest.raises(DataError):
         SendWindow("t", len(BLOB)).acknowledge(offset, 1024)
@@ -206,7 +220,7 @@ def test_nobody_can_ask_for_bytes_that_are_not_there(offset):
 def test_small_frames_overtake_chunks_and_a_withdrawn_blob_is_not_sent():
     async def main():
         outbox = Outbox()
-        outbox.announce("task", SendWindow("t", 1000), lambda offset: offset)
+        outbox.announce("task", SendWindow("t", 1000), lambda offset, _end: offset)
         assert await outbox.get() == "task"
         assert not outbox.acknowledge(Received(task_id="another", offset=0, limit=1000))
         assert not outbox.acknowledge(Received(task_id="t", offset=0, limit=1000))

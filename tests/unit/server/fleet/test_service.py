@@ -191,8 +191,8 @@ def test_no_more_than_the_window_is_sent_to_a_worker_that_does_not_acknowledge(a
     task = aggregator.assign("w", BIG)
     assert worker.receive("task") == task
     worker.acknowledge(task, 0)
-    got = [worker.receive("chunk").offset for _ in range(WINDOW_BYTES // CHUNK_BYTES)]
-    assert got == list(range(0, WINDOW_BYTES, CHUNK_BYTES))
+    got = [worker.receive("chunk").offset for _ in range(2)]
+    assert got == [0, CHUNK_BYTES]
     aggregator.fleet.cancel(task.task_id)
     kinds = [next(worker.frames()).WhichOneof("frame")]
     assert kinds == ["cancel"], "small frames overtake chunks, and a withdrawn blob is not sent"
@@ -269,19 +269,25 @@ def test_a_restarted_worker_goes_on_with_the_upload_of_the_same_bits(aggregator,
     assert outcome.content == content
 
 
-def test_a_partial_upload_is_dropped_when_the_worker_stays_away(aggregator, join, tmp_path):
+@pytest.mark.parametrize(("number", "kept_bytes"), [(1, 2 * CHUNK_BYTES), (2, 0)])
+def test_a_lost_workers_upload_goes_on_only_if_its_task_is_repeated(aggregator, join, tmp_path, number, kept_bytes):
     worker = join()
     aggregator.assign("w", model_of(4 * CHUNK_BYTES))
     task, model = worker.task()
     content, blob = content_of(model, num_examples=3)
     worker.offer(task.task_id, content)
     worker.upload(blob, until=2 * CHUNK_BYTES)
-    aggregator.wait_until(lambda: _arrived_bytes(aggregator))
+    aggregator.wait_until(lambda: _arrived_bytes(aggregator) == 2 * CHUNK_BYTES)
     worker.cut()
     assert aggregator.outcome().lost
-    assert _arrived_bytes(aggregator) == 0
     assert aggregator.fleet.workers() == []
     assert list(tmp_path.iterdir()) == []
+    again = join()
+    aggregator.wait_until(aggregator.fleet.workers)
+    aggregator.assign("w", model_of(4 * CHUNK_BYTES), number)
+    again.offer(again.task()[0].task_id, content)
+    assert again.upload(blob) == kept_bytes
+    assert bytes(aggregator.outcome().blob) == blob
 
 
 def test_a_damaged_chunk_costs_a_reconnect_and_not_the_transfer(aggregator, join):
@@ -519,7 +525,7 @@ def test_a_chunk_that_does_not_fit_is_refused(aggregator, join, changes):
     worker.offer(task.task_id, content)
     worker.receive("received")
     worker.send(chunk=fleet_pb2.Chunk(**{"data": bytes(8), **changes}))
-    assert "expected a chunk of 8 bytes at 0 of 8" in worker.receive("verdict").reason
+    assert "expected a chunk of up to 8 bytes at 0 of 8" in worker.receive("verdict").reason
 
 
 def test_a_result_twice_is_refused_whole_and_counted_never(aggregator, join):
@@ -609,7 +615,7 @@ def test_a_new_run_trusts_everybody_again(aggregator, join):
     assert "w" not in aggregator.fleet.quarantine
 
 
-@pytest.mark.parametrize("offset", [-1, 1, 9])
+@pytest.mark.parametrize("offset", [-1, 9])
 def test_an_acknowledgement_that_cannot_be_ends_the_stream_and_then_the_trust(aggregator, join, offset):
     worker = join()
     task = aggregator.assign("w", W8)

@@ -10,7 +10,9 @@ from support.fleet import Aggregator, ScriptedWorker, content_of, model_of
 from neurofed import flower
 from neurofed.errors import StoppedError, StorageError
 from neurofed.v1 import fleet_pb2, monitor_pb2
+from server.fleet import task_times
 from server.fleet.quarantine import Quarantine
+from server.fleet.task_times import Phase
 from server.fleet.workers import TaskOutcome
 from server.rounds import grid as grid_module
 from server.rounds.grid import FleetGrid
@@ -67,6 +69,7 @@ class Fleet:
 def clock(monkeypatch):
     clock = Clock()
     monkeypatch.setattr(grid_module, "time", clock)
+    monkeypatch.setattr(task_times, "time", clock)
     return clock
 
 
@@ -91,7 +94,7 @@ def _messages(fleet, number=1, ttl=None):
 def _at(fleet, moved_s):
     """Let each worker's task have moved last at a time."""
     for name, when_s in moved_s.items():
-        fleet.tasks[name].moved_s = when_s
+        fleet.tasks[name].times.moved_s = when_s
 
 
 def test_a_task_without_progress_is_given_up_and_a_slow_one_is_not(clock):
@@ -223,13 +226,13 @@ def test_progress_counts_as_a_sign_and_a_heartbeat_does_not():
         task, model = worker.task()
         aggregator.wait_for(monitor_pb2.TaskSent)
         (known,) = aggregator.fleet.roster()
-        before_s = known.assignment.moved_s
+        before_s = known.assignment.times.moved_s
         worker.send(heartbeat=fleet_pb2.Heartbeat(cpu_s=7.0))
         aggregator.wait_until(lambda: known.heartbeat.cpu_s == 7.0)
-        assert known.assignment.moved_s == before_s
+        assert known.assignment.times.moved_s == before_s
         worker.send(progress=fleet_pb2.Progress(task_id=task.task_id, step=1, steps=2))
         aggregator.wait_for(monitor_pb2.TaskProgress)
-        assert known.assignment.moved_s > before_s
+        assert known.assignment.times.moved_s > before_s
         worker.answer(task, model)
 
 
@@ -263,6 +266,38 @@ def test_the_default_limit_begins_after_the_features_and_the_users_limit_holds(c
         fleet.tasks["a"].preparing, fleet.tasks["a"].prepared_s = clock.now_s < 1200, min(clock.now_s, 1200)
         grid._expire_tasks(clock.now_s)
     assert clock.now_s == expected_s
+
+
+def _transfer_until_cancelled(clock, phase, bytes_per_s, size_bytes, **limits):
+    """The seconds after which the task was given up, and the reason; None if the transfer came to its end."""
+    fleet = Fleet("a")
+    grid = _grid(fleet, stall_timeout_s=300, **limits)
+    grid.send_and_receive(_messages(fleet), timeout=600)
+    for offset in range(10 * bytes_per_s, size_bytes, 10 * bytes_per_s):
+        clock.now_s += 10
+        fleet.tasks["a"].times.record_transfer(phase, 10 * bytes_per_s, offset, size_bytes)
+        grid._expire_tasks(clock.now_s)
+        if fleet.cancelled:
+            return clock.now_s - 1000, fleet.of(monitor_pb2.TaskFailed)[0].reason
+    return None
+
+
+@pytest.mark.parametrize("phase", [Phase.DOWNLOAD, Phase.UPLOAD])
+def test_no_default_limit_ends_a_transfer_of_an_hour_on_the_slowest_link(clock, phase):
+    assert _transfer_until_cancelled(clock, phase, 12_500, 45_000_000) is None
+
+
+def test_the_users_limit_counts_a_transfer(clock):
+    found = _transfer_until_cancelled(clock, Phase.UPLOAD, 12_500, 45_000_000, total_timeout_s=600)
+    assert found == (600, "no result within 600 s")
+
+
+@pytest.mark.parametrize("phase", [Phase.DOWNLOAD, Phase.UPLOAD])
+def test_a_trickle_ends_with_the_link_as_its_reason(clock, phase):
+    """At a quarter of 0.02 Mbit/s, the transfer falls behind by 3 s in 4."""
+    after_s, reason = _transfer_until_cancelled(clock, phase, 625, 4_000_000)
+    assert after_s == 400
+    assert f"its {phase.value} has stalled at 250 kB of 4.00 MB, or is slower than 0.02 Mbit/s" in reason
 
 
 def test_a_worker_whose_features_stall_is_dropped(clock):

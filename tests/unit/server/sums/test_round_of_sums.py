@@ -13,7 +13,7 @@ from neurofed import flower
 from neurofed.cli.live.run_tables import render_final_table
 from neurofed.options import spec
 from neurofed.report.quality import find_warnings
-from neurofed.secagg import messages
+from neurofed.secagg import messages, short_words
 from neurofed.transport.record_names import SUMS_QUERY
 from neurofed.v1.control_pb2 import RunState
 from server.flower_runtime.app import new_run, run_app
@@ -21,6 +21,7 @@ from server.flower_runtime.grid import ObservedGrid
 from server.models.lineage import Lineage
 from server.runs.run import Run
 from server.sums import collection as sums
+from server.sums.collection import SumsCollector
 from worker.client_app import build_app
 from workloads.image_classification.task import ImageClassification
 
@@ -116,11 +117,18 @@ def test_the_aggregator_gets_only_masked_sums_and_constants_travel_in_no_round(s
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    ("largest", "knows_short", "bytes_per_sum"),
-    [(((1 << 47) - 1) // 3, True, [6] * 3), (1 << 47, True, [6, 6, 8, 8, 8]), (5, False, [8] * 3)],
+    ("largest", "known_words", "wanted_bytes", "bytes_per_sum"),
+    [
+        (((1 << 47) - 1) // 3, (5, 6), 6, [6] * 3),
+        (1 << 47, (5, 6), 6, [6, 6, 8, 8, 8]),
+        (((1 << 39) - 1) // 3, (5, 6), 5, [5] * 3),
+        (1 << 47, (5, 6), 5, [5, 5, 8, 8, 8]),
+        (5, (6,), 5, [6] * 3),
+        (5, (), 5, [8] * 3),
+    ],
 )
-def test_many_sums_have_48_bits_if_that_is_enough_for_all_workers(
-    start, monkeypatch, largest, knows_short, bytes_per_sum
+def test_many_sums_have_fewer_bits_if_that_is_enough_for_all_workers(
+    start, monkeypatch, largest, known_words, wanted_bytes, bytes_per_sum
 ):
     size, found = 100_000, []
 
@@ -130,8 +138,9 @@ def test_many_sums_have_48_bits_if_that_is_enough_for_all_workers(
     monkeypatch.setattr(ImageClassification, "sum_sizes", lambda *_: (size,))
     monkeypatch.setattr(ImageClassification, "compute_sums", compute_sums)
     monkeypatch.setattr(ImageClassification, "apply_totals", lambda *arguments: found.append(arguments[-1]))
-    if not knows_short:
-        monkeypatch.setattr("worker.secagg_app.messages", SimpleNamespace(**{**vars(messages), "SHORT": "unknown"}))
+    monkeypatch.setattr(SumsCollector, "_choose_word_bytes", lambda *_: wanted_bytes)
+    known = {size: short_words.ENTRIES[size] for size in known_words}
+    monkeypatch.setattr("worker.secagg_app.short_words", SimpleNamespace(**{**vars(short_words), "ENTRIES": known}))
     run = start(workers=3)
     train(run, grid := create_grid(run))
     np.testing.assert_equal(found, [np.resize([1, -1, 0], size) * (3 * largest if largest < 1 << 47 else largest + 2)])

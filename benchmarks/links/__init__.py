@@ -1,0 +1,1 @@
+"""Rounds over slow and distant links."""

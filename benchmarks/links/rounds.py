@@ -1,0 +1,86 @@
+"""Rounds of pure transfers with NeuroFed: a real aggregator, and real clients that send back the model."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import NamedTuple
+
+from support.testbed import plugin
+from support.testbed.processes import ChildProcess, Fleet, stub_run
+
+_WORKERS_MODULE = "echo_workers"
+_WORKERS_SCRIPT = """
+import asyncio, sys
+from neurofed.link import channels
+from support.testbed.crowd import echo
+from worker.fleet_client import FleetClient, WorkerIdentity
+
+async def serve():
+    channels.OPTIONS += (("grpc.use_local_subchannel_pool", 1),)  # else workers with one address share a connection
+    identities = (WorkerIdentity(f"worker-{number}", "none", 1, ()) for number in range(len(sys.argv)))
+    await asyncio.gather(*(FleetClient(address, next(identities), echo).serve() for address in sys.argv[1:]))
+
+asyncio.run(serve())
+"""
+"""It is text, because it also runs with the code of an earlier version."""
+
+
+class RoundTimes(NamedTuple):
+    """The seconds from the start of a round to its last result, and the longest download and upload in it."""
+
+    round_s: float
+    download_s: float
+    upload_s: float
+
+
+@dataclass(slots=True)
+class EchoFleet:
+    """An aggregator, and the environment of its workers."""
+
+    fleet: Fleet
+    environment: dict[str, str]
+    workers: int = 0
+    runs: int = 0
+
+    @contextlib.contextmanager
+    def join(self, addresses: Sequence[str]) -> Iterator[None]:
+        """One process with a worker for each address."""
+        (self.fleet.folder / "plugin" / f"{_WORKERS_MODULE}.py").write_text(_WORKERS_SCRIPT)
+        process = ChildProcess([_WORKERS_MODULE, *addresses], self.fleet.folder / "workers.log", self.environment)
+        self.workers = len(addresses)
+        try:
+            yield
+        finally:
+            process.kill()
+
+    def time_rounds(self, size_bytes: int, rounds: int = 1) -> list[RoundTimes]:
+        """A run with a model of this size. Version 0.8 measures no downloads and uploads, so they are NaN there."""
+        self.runs += 1
+        run_id = f"run-{self.runs}"
+        self.fleet.submit(run_id, stub_run(self.workers, rounds, model_bytes=size_bytes))
+        if not self.fleet.finish(run_id):
+            raise RuntimeError(f"the run has failed: {self.fleet.aggregator.last_words()}")
+        found = []
+        for start in self.fleet.events(run_id, "round_started"):
+            results = [
+                e for e in self.fleet.events(run_id, "result_received") if e.body["round"] == start.body["round"]
+            ]
+            seconds = [result.body.get("seconds", {}) for result in results]
+            longest_s = (max(one.get(name, float("nan")) for one in seconds) for name in ("download_s", "upload_s"))
+            found.append(RoundTimes(results[-1].time_s - start.time_s, *longest_s))
+        return found
+
+
+@contextlib.contextmanager
+def start_aggregator(folder: Path, source: Path | None = None) -> Iterator[EchoFleet]:
+    """An aggregator of this checkout, or of the code in `source`."""
+    environment = plugin.environment(folder / "plugin")
+    if source:
+        paths = (source, source / "tests", folder / "plugin")
+        environment |= {"PYTHONPATH": os.pathsep.join(map(str, paths)), "PYTHONSAFEPATH": "1"}
+    with Fleet(folder, 0, linked=False, environment=environment) as fleet:
+        yield EchoFleet(fleet, environment)
