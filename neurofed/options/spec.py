@@ -219,7 +219,7 @@ OPTIONS: Mapping[str, RunOption] = {option.name: option for option in (
               "Longest wait for the workers to join, or to return for the last sums, in seconds.", _TIMEOUT_LIMIT),
     RunOption("round_timeout_s", 0.0, HelpSection.ROUNDS,
               "Longest wait for the updates of a round, in seconds. "
-              f"Default: {DEFAULT_ROUND_TIMEOUT_S:g}, after any time that a worker needs to prepare features.",
+              f"Default: {DEFAULT_ROUND_TIMEOUT_S:g}, without the time for transfers and features.",
               _OPTIONAL_TIMEOUT_LIMIT, omit_default=True),  # workers of 0.3 refuse 0
     RunOption("stall_timeout_s", 300.0, HelpSection.ROUNDS,
               "Cancel a worker's task after this many seconds without progress; 0 for no limit.",

@@ -56,7 +56,8 @@ GRACE_S = 5.0
 REMOVED_REASON = "an operator has removed it"
 _MAX_TEXT_CHARS = 200
 _SIGN_OF_LIFE_S = 8.0
-"""How long a join waits to hear from a worker of the same name: over `HEARTBEAT_S`, and below the join's limit."""
+"""A worker is overdue after this time. A join waits so long to hear from a worker of the same name, so it must be over
+`HEARTBEAT_S`, and below the join's limit."""
 
 
 def _ignore(_: Payload) -> None:
@@ -76,7 +77,8 @@ class FleetService(FleetServiceServicer):
         certificates: renews the workers' certificates; None without TLS.
 
     Attributes:
-        absence_s: the same time for a worker that has announced the end of its process. The active run sets it.
+        absence_s: the same time for a worker that has announced the end of its process, or has fallen silent together
+            with most others. The active run sets it.
         workers_return: whether somebody starts absent workers again. Nobody does in a run with workers of its own.
         forgotten: the workers that are off the list but have a certificate, by name.
         removed: the names of the workers that an operator has removed, and that have not joined since.
@@ -437,6 +439,7 @@ class FleetService(FleetServiceServicer):
     def _detach(self, worker: Worker, stream: WorkStream) -> None:
         if worker.stream is stream:
             worker.stream = None
+            worker.fell_silent = self._is_overdue(worker)
             self._save_soon()
             if worker.leaving:
                 reason = f"its process ends, and its task waits {self.absence_s:g} s for its return"
@@ -454,11 +457,26 @@ class FleetService(FleetServiceServicer):
     def _give_up(self, worker: Worker, timeout_s: float) -> None:
         if worker.connected or worker.lost:
             return
+        if timeout_s < self.absence_s and self._is_in_outage(worker):
+            text = f"{worker.name} is silent, as most workers are: the run waits {self.absence_s:g} s for their link"
+            _LOG.warning("worker %s", text)
+            self.emit(monitor_pb2.RunNoted(text=text))
+            worker.reconnect_timer = self._loop.call_later(self.absence_s, self._give_up, worker, self.absence_s)
+            return
         cause = "its process ended" if worker.leaving else "its stream broke"
         reason = f"{cause} and it did not come back within {timeout_s:g} s"
         if worker.draining and not worker.assignment:
             reason = "it was drained, and has left"
         self._lose(worker, REMOVED_REASON if self._is_revoked(worker) else reason)
+
+    def _is_overdue(self, worker: Worker) -> bool:
+        return self._loop.time() - worker.last_seen_s > _SIGN_OF_LIFE_S
+
+    def _is_in_outage(self, worker: Worker) -> bool:
+        """Whether a worker has fallen silent with most others. That is rather their link, and losing all ends a run."""
+        workers = self.workers()
+        silent = [one for one in workers if (self._is_overdue(one) if one.connected else one.fell_silent)]
+        return worker.fell_silent and 2 * len(silent) > len(workers)
 
     def _lose(self, worker: Worker, reason: str) -> None:
         emit_task_sent(self, worker)

@@ -152,6 +152,7 @@ class Worker:
         stream: its open stream, or None.
         assignment: its current task, or None.
         lost: True if it did not reconnect in time. It may still return.
+        fell_silent: True if its last stream ended in silence, as after a cut of its link. A crash closes the stream.
         draining: True after it was asked to leave.
         leaving: True after it announced that its process ends.
         left_earlier: True if it left an earlier aggregator in an orderly way. No task waits for it.
@@ -184,6 +185,7 @@ class Worker:
     stream: WorkStream | None = None
     assignment: Assignment | None = None
     lost: bool = False
+    fell_silent: bool = False
     draining: bool = False
     leaving: bool = False
     left_earlier: bool = False

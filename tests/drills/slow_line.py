@@ -2,7 +2,7 @@
 
 The aggregator and the workers are in two network namespaces of their own, so the kernel's TCP carries the traffic. The
 line has 2 Mbit/s up and 16 down, a queue of 200 ms, and drops 1 % of the packets in each direction. It goes dead during
-two rounds: for 6 s, which a connection survives, and for 30 s, after which the workers count as lost. The run must end
+two rounds: for 6 s, which a connection survives, and for 30 s, which breaks all connections. The run must end
 with the weights that it has on loopback. Needs root, iproute2 and nftables. With --quick, the run has three rounds.
 """
 
@@ -144,25 +144,25 @@ def _read_report(folder: Path) -> Any:
 def main() -> None:
     """Run the drill."""
     options = parse_arguments(__doc__)
-    run = [f"--workers={WORKERS}", f"--min-workers={WORKERS}", *(["--rounds=3"] if options.quick else [])]
+    run = [f"--workers={WORKERS}", *(["--rounds=3"] if options.quick else [])]
     with tempfile.TemporaryDirectory() as temporary:
         folder = Path(temporary)
         _call(sys.executable, "-m", "neurofed", "run", *run, f"--out={folder}/runs", "--run-id=loopback", "--http=off")
-        kinds = [entry.kind for entry in run_behind_line(folder, run).entries()]
+        events = run_behind_line(folder, run).entries()
         expected, found = _read_report(folder / "runs/loopback"), _read_report(folder / "runs/line")
     digests = [[row["model_sha256"] for row in report["rounds"]] for report in (expected, found)]
     row = {
         "state": found["state"],
         "reason": found["reason"],
         "rounds": len(digests[1]),
-        "lost_workers": kinds.count("worker_lost"),
+        "reconnections": sum(entry.kind == "worker_joined" and "rejoined" in entry.body for entry in events),
         "wall_s": found["updated_unix_s"] - found["started_unix_s"],
         "summary": found["summary"]["links"],
     }
     musts = [
         must("the run behind the line has completed", found["state"] == "completed", "==", True),
         must("each round has the weights that it has on loopback", digests[0] == digests[1], "==", True),
-        must("workers that the long interruption has cut off", row["lost_workers"], ">=", 1),
+        must("connections that the long interruption has broken", row["reconnections"], ">=", WORKERS),
     ]
     finish("slow_line", options, [0], [row], musts)
 

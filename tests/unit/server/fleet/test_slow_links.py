@@ -1,5 +1,7 @@
 """Real workers behind slow links. The aggregator's patience is shortened, and the links are as much faster."""
 
+import contextlib
+
 import pytest
 from support.fleet import Aggregator, ScriptedWorker, content_of, model_of
 from support.testbed.crowd import echo, run_worker
@@ -55,6 +57,24 @@ def test_an_upload_in_the_largest_chunks_is_not_cut_off(aggregator, monkeypatch,
         exchange(aggregator, model_of(20_000_000))
         link.up_bytes_per_s = SLOWEST
         assert exchange(aggregator, model_of(700_000), 2).upload_s > service.SILENCE_S
+
+
+@pytest.mark.parametrize(("heard", "is_outage"), [(1, True), (2, False)])
+def test_a_silent_worker_keeps_its_task_if_most_are_silent(monkeypatch, heard, is_outage):
+    monkeypatch.setattr(service, "HEARTBEAT_S", 0.2)
+    monkeypatch.setattr(service, "SILENCE_S", 3.0)
+    monkeypatch.setattr(service, "_SIGN_OF_LIFE_S", 2.0)
+    with Aggregator() as aggregator, contextlib.ExitStack() as stack:
+        for number in range(heard):
+            stack.enter_context(run_worker(aggregator.address, f"heard-{number}"))
+        for name in ("w", "neighbour"):
+            stack.enter_context(ScriptedWorker(aggregator.address, name)).open()
+        aggregator.wait_until(lambda: len(aggregator.of(monitor_pb2.WorkerJoined)) == heard + 2)
+        aggregator.assign("w", model_of(8))
+        aggregator.wait_until(lambda: aggregator.of(monitor_pb2.RunNoted) or aggregator.of(monitor_pb2.WorkerLost))
+        if is_outage:
+            stack.enter_context(run_worker(aggregator.address, "w"))
+        assert aggregator.outcome().lost is not is_outage
 
 
 def test_a_new_connection_is_no_progress(aggregator):
