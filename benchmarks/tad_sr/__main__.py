@@ -1,9 +1,12 @@
 """TAD-SR on noisy JPEGs: does each of its losses bring a spiking student closer to the original in a ResNet's features?
 
-`--train` is the folder of `python -m workloads.super_resolution collect`. `--held-out` has the 200 JPEG files of
+`--photos` has the JPEG files of BSD200. DIR keeps the teacher, the students' start and the finished rows, and a
+benchmark that was stopped continues there.
+
+python -m workloads.super_resolution collect`. `--held-out` has the 200 JPEG files of
 BSD200. DIR keeps all networks and finished rows, and a benchmark that was stopped continues there.
 
-python -m benchmarks.tad_sr DIR --train FOLDER --held-out FOLDER [--quick] [--json FILE]
+python -m benchmarks.tad_sr DIR --photos FOLDER [--quick] [--json FILE]
 """
 
 from __future__ import annotations
@@ -31,11 +34,11 @@ from workloads.super_resolution.distilled.photo_student import load_student
 SEEDS, _TUNING_SEED = (1, 2, 3), 0
 BICUBIC, SHIPPED, FIRST_STEP, TEACHER = "bicubic", "shipped student", "teacher, first step", "teacher, all steps"
 REGRESSION, SCORE, FULL = "regression", "regression + HSD", "regression + HSD + discriminator"
-CONTROL = "more regression + discriminator"
+CONTROL = "regression + discriminator"
 COMPARISONS = (TEACHER, FIRST_STEP), (SCORE, REGRESSION), (FULL, REGRESSION), (FULL, CONTROL), (FULL, SHIPPED)
 """If TAD-SR works, the first of each pair has the lower distance."""
 _OTHER_COMPARISONS = ((REGRESSION, SHIPPED),)
-_DISTILLATION_WEIGHTS, _ADVERSARIAL_WEIGHTS = (1.0, 4.0), (0.03, 0.1, 0.3)
+_DISTILLATION_WEIGHTS, _ADVERSARIAL_WEIGHTS = (1.0, 4.0), (0.1, 0.3)
 _QUICK = StudySizes(patches=4, patch_size=32, examples=4, teacher_steps=2, start_steps=1, student_steps=2, crop_size=32)
 
 
@@ -46,17 +49,14 @@ def choose_weights(study: DistillationStudy, ledger: Ledger) -> dict[str, LossWe
         name = f"validation: HSD {weights.distillation:g}, discriminator {weights.adversarial:g}"
 
         def measure() -> Row:
-            return study.validation.score(study.train_variant(name, weights, _TUNING_SEED).enlarge)
+            return study.validation.score(study.train_variant(weights, _TUNING_SEED).enlarge)
 
         row = ledger.once({"variant": name, "seed": _TUNING_SEED}, measure, needed=True)
         return float(statistics.mean(row["distance"]))
 
     score = min((replace(REGRESSION_ALONE, distillation=weight) for weight in _DISTILLATION_WEIGHTS), key=validate)
     full = min((replace(score, adversarial=weight) for weight in _ADVERSARIAL_WEIGHTS), key=validate)
-    # If the teacher returned its input, HSD would have half the regression's gradient. The control needs the
-    # discriminator: a factor on the only loss would change nothing for Muon and Adam.
-    control = replace(full, regression=1 + full.distillation / 2, distillation=0.0)
-    return {REGRESSION: REGRESSION_ALONE, SCORE: score, FULL: full, CONTROL: control}
+    return {REGRESSION: REGRESSION_ALONE, SCORE: score, FULL: full, CONTROL: replace(full, distillation=0.0)}
 
 
 def measure_students(
@@ -65,7 +65,7 @@ def measure_students(
     """Add a row for each student and seed."""
 
     def measure(name: str, seed: int) -> Row:
-        return study.test.score(study.train_variant(name, variants[name], seed).enlarge)
+        return study.test.score(study.train_variant(variants[name], seed).enlarge)
 
     for name in variants:
         for seed in seeds:
@@ -113,14 +113,13 @@ def main() -> None:
     """Run the benchmark."""
     options = make_parser(__doc__)
     options.add_argument("folder", type=Path, metavar="DIR")
-    options.add_argument("--train", type=Path, required=True, help="folder of the images for training")
-    options.add_argument("--held-out", type=Path, required=True, help="folder of the photos for validation and test")
+    options.add_argument("--photos", type=Path, required=True, help="folder of the photos")
     options.add_argument("--loss-network", default="timm/resnet18.a1_in1k", help="name on the hub, or file")
     options.add_argument("--judge-network", default="timm/resnet50.a1_in1k", help="name on the hub, or file")
     given = options.parse_args()
     torch.set_num_threads(1)
     sizes, seeds = (_QUICK, SEEDS[:1]) if given.quick else (StudySizes(), SEEDS)
-    study = DistillationStudy(given.folder, given.train, given.held_out, given.loss_network, given.judge_network, sizes)
+    study = DistillationStudy(given.folder, given.photos, given.loss_network, given.judge_network, sizes)
     ledger = Ledger.open(given.folder / "rows.json")
     setup = {**asdict(sizes), "loss_network": given.loss_network, "judge_network": given.judge_network}
     began = ledger.once({"variant": "setup", "seed": 0}, lambda: setup, needed=True)

@@ -44,8 +44,10 @@ class ImageJudge:
 
     @torch.no_grad()
     def enlarge(self, network: Enlarge) -> list[Image]:
-        """A method's result for each image."""
-        return [to_bytes(to_image(network(torch.zeros_like(y), y))) for y in self._inputs.split(1)]
+        """A method's result for each image. All methods get the same noise."""
+        noise = torch.randn(self._inputs.shape, generator=torch.Generator().manual_seed(0))
+        pairs = zip(noise.split(1), self._inputs.split(1), strict=True)
+        return [to_bytes(to_image(network(*pair))) for pair in pairs]
 
     def score(self, network: Enlarge) -> Row:
         """A list for each of `MEASURES`, with a value for each image."""

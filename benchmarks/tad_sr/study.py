@@ -13,7 +13,7 @@ from safetensors.torch import load_file, save
 from benchmarks.tad_sr.feature_distance import FeatureDistance
 from benchmarks.tad_sr.judge import ImageJudge
 from benchmarks.tad_sr.pairs import draw_pairs
-from benchmarks.tad_sr.students import distil_student
+from benchmarks.tad_sr.students import NoisyStudent, distil_student
 from benchmarks.tad_sr.teacher import fine_tune_teacher
 from neurofed.storage.files import write_atomically
 from workloads.data.images import read_image
@@ -22,14 +22,13 @@ from workloads.super_resolution.common.pretrained import PHOTOS, resolve_path
 from workloads.super_resolution.distilled.denoiser import Teacher
 from workloads.super_resolution.distilled.distillation import make_targets
 from workloads.super_resolution.distilled.losses import DistillationTargets, LossWeights
-from workloads.super_resolution.distilled.photo_student import PhotoStudent, load_student, save_student
+from workloads.super_resolution.distilled.photo_student import load_student
 from workloads.super_resolution.distilled.teacher import load_teacher
 from workloads.super_resolution.photos.images import Image
 from workloads.super_resolution.photos.patch_dataset import PatchDataset
 
 REGRESSION_ALONE = LossWeights(distillation=0.0, adversarial=0.0, small_steps=1)
 """Of the teacher's four steps, only the last has little noise."""
-_DRAWINGS = "openclipart"
 _START_LR, _STUDENT_LR = 2e-3, 1e-3
 
 
@@ -39,9 +38,9 @@ class StudySizes:
 
     patches: int = 4000
     patch_size: int = 96
-    examples: int = 1024
-    teacher_steps: int = 1200
-    start_steps: int = 1000
+    examples: int = 768
+    teacher_steps: int = 800
+    start_steps: int = 800
     student_steps: int = 160
     crop_size: int = 128
 
@@ -52,26 +51,25 @@ class DistillationStudy:
 
     Attributes:
         folder: for patches, the teacher's results and all networks.
-        train: folder of the images for training. Drawings are left out, because they have no texture.
-        held_out: folder of photos. The last quarter by name is for the test, every fifth of the others for validation.
+        photos: folder of photos. The last quarter by name is for the test. Every fifth of the others is for
+            validation, and the rest for training.
         loss_network: the ResNet in the loss.
         judge_network: the ResNet that judges.
         sizes: how much is computed.
     """
 
     folder: Path
-    train: Path
-    held_out: Path
+    photos: Path
     loss_network: str
     judge_network: str
     sizes: StudySizes
 
     def __post_init__(self) -> None:
-        require(self.train.is_dir(), f"{self.train} is not a folder of images for training")
-        files = sorted(self.held_out.glob("*.jpg"))
-        require(len(files) >= 8, f"{self.held_out}: expected the JPEG files of BSD200, found {len(files)}")
+        files = sorted(self.photos.glob("*.jpg"))
+        require(len(files) >= 8, f"{self.photos}: expected the JPEG files of BSD200, found {len(files)}")
         first_test = len(files) - len(files) // 4
         self._validation_files, self._test_files = files[:first_test:5], files[first_test:]
+        self._train_files = [file for file in files[:first_test] if file not in self._validation_files]
         self.folder.mkdir(parents=True, exist_ok=True)
 
     @cached_property
@@ -79,7 +77,7 @@ class DistillationStudy:
         """Patches of the photos for training."""
         path = self.folder / "patches.npy"
         if not path.is_file():
-            photos = (read_image(file) for file in sorted(self.train.iterdir()) if _DRAWINGS not in file.name)
+            photos = map(read_image, self._train_files)
             dataset, stream = PatchDataset(photos, self.sizes.patch_size, self.folder), io.BytesIO()
             np.save(stream, dataset.draw(self.sizes.patches, np.random.default_rng(0)))
             write_atomically(path, stream.getvalue())
@@ -112,28 +110,26 @@ class DistillationStudy:
         path = self.folder / "examples.safetensors"
         if not path.is_file():
             x0, y, _ = draw_pairs(self.patches, self.sizes.examples, [1])
-            results = make_targets(self.teacher, x0, y, 0).teacher.contiguous()
-            write_atomically(path, save({"teacher": results, "truth": x0.contiguous(), "y": y.contiguous()}))
-        tensors = load_file(path)
-        return DistillationTargets(**tensors, start=tensors["y"])
+            made = make_targets(self.teacher, x0, y, 0)
+            tensors = {"teacher": made.teacher, "truth": made.truth, "y": made.y, "start": made.start}
+            write_atomically(path, save({name: tensor.contiguous() for name, tensor in tensors.items()}))
+        return DistillationTargets(**load_file(path))
 
-    def load_start(self) -> PhotoStudent:
+    def load_start(self) -> NoisyStudent:
         """The start of all students: the one for clean photos, after regression on the new teacher."""
-        path = self.folder / "start.safetensors"
+        path, student = self.folder / "start.safetensors", NoisyStudent(load_student(resolve_path(PHOTOS, "student")))
         if not path.is_file():
-            student = load_student(resolve_path(PHOTOS, "student"))
             steps = self.sizes.start_steps
             distil_student(student, self.teacher, self.examples, REGRESSION_ALONE, steps=steps, lr=_START_LR, seed=0)
-            save_student(path, student, {})
-        return load_student(path)
+            write_atomically(path, save({name: tensor.contiguous() for name, tensor in student.state_dict().items()}))
+        student.load_state_dict(load_file(path))
+        return student
 
-    def train_variant(self, name: str, weights: LossWeights, seed: int) -> PhotoStudent:
-        """Train a student from the common start. Its file in the folder suits `neurofed upscale --student`."""
-        student, path = self.load_start(), self.folder / f"{name}, seed {seed}.safetensors"
-        steps = self.sizes.student_steps
+    def train_variant(self, weights: LossWeights, seed: int) -> NoisyStudent:
+        """Train a student from the common start."""
+        student, steps = self.load_start(), self.sizes.student_steps
         distil_student(student, self.teacher, self.examples, weights, steps=steps, lr=_STUDENT_LR, seed=seed)
-        save_student(path, student, {"variant": name, "seed": seed})
-        return load_student(path)
+        return student
 
     def _make_judge(self, files: list[Path]) -> ImageJudge:
         photos = [read_image(file) for file in files]

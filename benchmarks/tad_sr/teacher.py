@@ -22,8 +22,8 @@ from workloads.super_resolution.photos.latent import BLOCK, decode, encode
 from workloads.super_resolution.training.loop import TrainingLoop
 from workloads.super_resolution.training.objectives import rmse_loss
 
-PROCESS = DiffusionProcess(steps=4, kappa=0.25, first=0.2, temperature=0.0)
-"""The schedule that ResShift uses with a perceptual loss. It starts without noise, which the student cannot see."""
+PROCESS = DiffusionProcess(steps=4, kappa=0.25, first=0.2, temperature=1.0)
+"""The schedule that ResShift uses with a perceptual loss. Sampling starts with the full noise, as in the paper."""
 _BATCH, _DENOISED, _LR = 4, 2, 2e-3
 _FEATURE_WEIGHT, _GRID_WEIGHT, _GRID_BLOCKS = 15.0, 30.0, 8
 
@@ -56,7 +56,7 @@ def fine_tune_teacher(path: Path, patches: Image, distance: FeatureDistance, ste
 
     def loss(step: int) -> Tensor:
         x0, y, generator = draw_pairs(patches, _BATCH, [0, step])
-        z = sample(predict, PROCESS, y, torch.zeros_like(y))
+        z = sample(predict, PROCESS, y, torch.randn(y.shape, generator=generator))
         perceptual = perceptual_loss(z, x0, y, distance, generator)
         x0, y = x0[:_DENOISED], y[:_DENOISED]
         t = torch.randint(1, PROCESS.steps, (_DENOISED,), generator=generator)

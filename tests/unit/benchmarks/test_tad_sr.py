@@ -45,7 +45,7 @@ def test_a_quick_study_continues_with_the_same_results_and_only_with_the_same_op
     resnet = write_tiny_resnet(tmp_path / "tiny.safetensors")
 
     def run(*options):
-        folders = [str(rows.parent), f"--train={photos}", f"--held-out={photos}", f"--json={result}"]
+        folders = [str(rows.parent), f"--photos={photos}", f"--json={result}"]
         networks = [f"--loss-network={resnet}", f"--judge-network={resnet}"]
         monkeypatch.setattr(sys, "argv", ["tad_sr", *folders, *networks, *options])
         main()

@@ -25,7 +25,7 @@ from workloads.super_resolution.distilled.discriminator import Discriminator
 from workloads.super_resolution.photos.latent import RESIDUAL_VARIANCE
 
 Reference: TypeAlias = Literal["teacher", "student"]
-"""What score distillation compares phi(q(z)) with: phi(q(z')) as in TAD-SR, or z as in plain score distillation."""
+"""`teacher` subtracts the score of z' from that of z, as TAD-SR does. `student` is plain score distillation."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -91,11 +91,13 @@ def score_distillation_loss(
     noise: Tensor,
     reference: Reference,
 ) -> Tensor:
-    """A loss whose gradient in z is omega (phi(q(z)) - phi(q(z'))) / v, omega = 1 / (C S), mean over the batch.
+    """A loss whose gradient in z is omega (r(z) - r(z')) / v, omega = 1 / (C S), mean over the batch.
 
-    The value of this loss has no meaning. Both results get the same noise, so that the teacher's own bias cancels out.
-    Nothing is back-propagated through the teacher. With the reference "student" the gradient is omega (z - phi(q(z))) /
-    v. That is score distillation sampling (Poole et al. 2023) with a prediction of x0.
+    r(x) = x - phi(q(x)) is the error of the noise that the teacher finds in q(x), up to a positive factor. Both results
+    get the same noise, so r(z) - r(z') is the negative difference of their scores, and the teacher's bias cancels out.
+    With the reference "student", r(z') is left out. That is score distillation sampling (Poole et al. 2023).
+
+    The value of this loss has no meaning. Nothing is back-propagated through the teacher.
 
     Args:
         z: the student's result.
@@ -104,15 +106,16 @@ def score_distillation_loss(
         process: q.
         t: step of each example, (B,).
         noise: noise of z's shape.
-        reference: what phi(q(z)) is compared with.
+        reference: see `Reference`.
     """
+
+    def subtract_prediction(x: Tensor) -> Tensor:
+        return x - predict(process.diffuse(x, targets.y, t, noise), targets.y, t)
+
     with torch.no_grad():
-        student_prediction = predict(process.diffuse(z, targets.y, t, noise), targets.y, t)
+        direction = subtract_prediction(z)
         if reference == "teacher":
-            diffused = process.diffuse(targets.teacher, targets.y, t, noise)
-            direction = student_prediction - predict(diffused, targets.y, t)
-        else:
-            direction = z - student_prediction
+            direction = direction - subtract_prediction(targets.teacher)
     return (z * direction).mean() / RESIDUAL_VARIANCE
 
 

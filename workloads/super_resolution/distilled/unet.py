@@ -52,12 +52,13 @@ class UNet(Teacher):
     Args:
         process: the schedule for `forward`. Training may use others.
         width: channels at the latent's resolution. At half of it there are twice as many.
+        channels: those of the latent. A grey image has a third of the usual ones.
     """
 
-    def __init__(self, process: DiffusionProcess, width: int = 48) -> None:
+    def __init__(self, process: DiffusionProcess, width: int = 48, channels: int = CHANNELS) -> None:
         super().__init__(process, width)
         time = 2 * width
-        self.entry = nn.Conv2d(2 * CHANNELS, width, 3, padding=1)
+        self.entry = nn.Conv2d(2 * channels, width, 3, padding=1)
         self.down1 = ResidualBlock(width, width, time)
         self.shrink = nn.Conv2d(width, 2 * width, 3, stride=2, padding=1)
         self.down2 = ResidualBlock(2 * width, 2 * width, time)
@@ -65,7 +66,7 @@ class UNet(Teacher):
         self.grow = nn.Conv2d(2 * width, width, 3, padding=1)
         self.up1 = ResidualBlock(2 * width, width, time)
         self.exit_norm = nn.GroupNorm(_GROUPS, width)
-        self.exit = nn.Conv2d(width, CHANNELS, 3, padding=1)
+        self.exit = nn.Conv2d(width, channels, 3, padding=1)
         for parameter in self.exit.parameters():
             nn.init.zeros_(parameter)
 

@@ -36,25 +36,29 @@ def test_regression_by_hand() -> None:
     )
 
 
-def doubling(x: Tensor, y: Tensor, t: Tensor) -> Tensor:
-    return 2 * x + t.view(-1, 1, 1, 1)
-
-
 @pytest.mark.parametrize("reference", ["teacher", "student"])
-def test_the_gradient_of_score_distillation_by_hand(reference: str) -> None:
-    process, t = DiffusionProcess(kappa=0.3), torch.tensor([1, 4])
+@pytest.mark.parametrize("step", [1, 4, 12])
+def test_score_distillation_follows_the_scores_of_a_known_distribution(reference: str, step: int) -> None:
+    """For Gaussian originals, the best teacher has a closed form, and autograd gives the scores from the density."""
+    process, t = DiffusionProcess(kappa=0.3), torch.tensor([step, step])
     z, example = some_example()
-    noise = torch.randn(z.shape, generator=torch.Generator().manual_seed(4))
-    term = score_distillation_loss(z, example, doubling, process, t, noise, reference)  # type: ignore[arg-type]
-    term.backward()  # type: ignore[no-untyped-call]
-    keep = 1 - process.eta(t)
-    if reference == "teacher":  # the same noise cancels, and so does all that the predictor adds
-        direction = 2 * keep * (z - example.teacher)
-    else:
-        direction = z - doubling(process.diffuse(z, example.y, t, noise), example.y, t)
-    wanted = direction.detach() / (RESIDUAL_VARIANCE * z.numel())
-    assert z.grad is not None
-    assert torch.allclose(z.grad, wanted, rtol=1e-4, atol=1e-6)
+    generator = torch.Generator().manual_seed(4)
+    noise, variance = torch.randn(z.shape, generator=generator), 0.01 * torch.rand(z.shape[1:], generator=generator)
+    keep, noise_variance = 1 - process.eta(t), process.kappa**2 * process.eta(t)
+    diffused = torch.distributions.Normal(example.y, (keep**2 * variance + noise_variance).sqrt())
+
+    def predict(x, y, _t):
+        return y + keep * variance / diffused.variance * (x - y)
+
+    def find_score(image):
+        x = process.diffuse(image.detach(), example.y, t, noise).requires_grad_()
+        return torch.autograd.grad(diffused.log_prob(x).sum(), x)[0]
+
+    score_distillation_loss(z, example, predict, process, t, noise, reference).backward()
+    # Plain score distillation compares with the score of the noise that it has added
+    other = find_score(example.teacher) if reference == "teacher" else -noise / noise_variance.sqrt()
+    wanted = (other - find_score(z)) * noise_variance / keep
+    torch.testing.assert_close(z.grad * RESIDUAL_VARIANCE * z.numel(), wanted, rtol=1e-3, atol=1e-5)
 
 
 def test_nothing_is_left_to_distil_where_student_and_teacher_agree(teacher: UNet) -> None:
