@@ -66,11 +66,20 @@ LOCAL_TEXTS = "local-texts/1"
 """The worker keeps the text settings of a plug-in's preset, with any Python."""
 SMALL_CHUNKS = "small-chunks/1"
 """The worker receives and sends chunks of the size that the aggregator chooses for its link."""
+SCORE_DIFFERENCE = "score-difference/1"
+"""The worker's score distillation is the difference of two scores."""
+FUSION_RATE = "fusion-rate/1"
+"""The worker trains the fusion weights of TCLSTA at their own learning rate."""
+TEXT_PAGES = "text-pages/1"
+"""The worker has the preset `text` of super-resolution, and generates its pages."""
+MOVEMENT_GAIN = "movement-gain/1"
+"""The worker knows the setting `movement_gain`."""
 CAPABILITIES = frozenset(
     {NUMERICS, OWN_DATA, ROUND_STATE, CLASS_SCORES, FROZEN_FILES, *(f"codec/{name}" for name in spec.CODECS)}
     | {FEATURE_PROGRESS, LATER_SUMS, MODEL_FOR_EACH_DATA, NOISY_SUMS, VALIDATED_SUMS, MODEL_BASES}
     | {INTEGER_UPSCALERS, BINARY_BLOCKS, SIGNED_SPIKES, TRAINED_SUMS, PLAIN_RECIPE, PRESET_VALUES, COUNTS_RESNET}
     | {STATED_RULES, LOOSE_CLIPS, LOOSE_SPANS, PARTITION_SIZES, XCLIP}
+    | {SCORE_DIFFERENCE, FUSION_RATE, TEXT_PAGES, MOVEMENT_GAIN}
     | {LAST_SUMS, MEASURED_NORMS, LOCAL_TEXTS, SMALL_CHUNKS}
 )
 REQUIRED = frozenset({NUMERICS})
