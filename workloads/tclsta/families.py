@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Final
 from neuro_engine.models.pretrained import DEFAULT_SPIKES
 from neuro_engine.models.topology import output_shape
 from neurofed.options.earlier_presets import EarlierPreset
-from neurofed.transport.protocol import LATER_SUMS, LOOSE_CLIPS, LOOSE_SPANS, VALIDATED_SUMS, XCLIP
+from neurofed.transport.protocol import FUSION_RATE, LATER_SUMS, LOOSE_CLIPS, LOOSE_SPANS, VALIDATED_SUMS, XCLIP
 from workloads.backbone_constants import COLOURS, HOG
 from workloads.backbones import choose_width
 from workloads.data.videos import is_video
@@ -104,6 +104,13 @@ TWO_STREAMS: ModelFamily[Settings] = ModelFamily(
             lambda run, settings, _: "norm" in run.settings and settings.norm == "batch" and settings.model == "conv3",
             "workload.norm has no effect on the model conv3 of tclsta: choose another workload.model",
             refused=False,
+        ),
+    ),
+    worker_needs=(
+        WorkerNeed(
+            FUSION_RATE,
+            lambda _, settings: settings.collaboration in ("global", "per-class", "both"),
+            "hardly adapts the fusion weights",
         ),
     ),
 )

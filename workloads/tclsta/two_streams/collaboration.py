@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 import torch
 import torch.nn.functional as F
@@ -14,6 +14,8 @@ from workloads.tclsta.two_streams.heads import create_output_layer
 from workloads.tclsta.two_streams.stages import StageClock
 
 _KEEP_PROBABILITY = 0.5
+_FUSION_LR_FACTOR = 10.0
+"""A fusion weight is a single logit, which must move by about 3 in a hundred steps to silence a stream."""
 
 
 @mark_workload_module
@@ -121,6 +123,14 @@ class Fusion(nn.Module):
         """Combine the probabilities (B, K) of both streams."""
         mixed = torch.lerp(motion, static, self.static_weight)
         return mixed / mixed.sum(1, keepdim=True)
+
+
+def group_parameters(network: nn.Module, lr: float) -> list[dict[str, Any]]:
+    """An optimizer's groups of parameters. The first has `lr`, and the logits of a `Fusion` have a higher rate."""
+    logits = [p for module in network.modules() if isinstance(module, Fusion) for p in module.parameters()]
+    others = [p for p in network.parameters() if all(p is not one for one in logits)]
+    groups = [{"params": others, "lr": lr}, {"params": logits, "lr": _FUSION_LR_FACTOR * lr}]
+    return groups if logits else groups[:1]
 
 
 class CollaborationOutput(NamedTuple):

@@ -28,6 +28,7 @@ from workloads.tclsta.data import videos
 from workloads.tclsta.data.datasets import GeneratedClips, load_splits
 from workloads.tclsta.data.decoding import DECODED_SIDE
 from workloads.tclsta.settings import Settings
+from workloads.tclsta.two_streams.collaboration import group_parameters
 from workloads.tclsta.two_streams.inference import describe_clips, describe_file_input
 from workloads.tclsta.two_streams.model import TwoStreams, build
 from workloads.tclsta.two_streams.plots import plot_attention, plot_clips, plot_confusion, plot_fusion
@@ -112,10 +113,11 @@ class StreamsTask(ClipClassifier[S]):
         model.clock.noise.manual_seed(context.torch_seed(_DROPOUT_STREAM))
 
     def create_optimizer(self, model: TwoStreams, context: RoundContext) -> torch.optim.Optimizer:
-        """The optimizer of the settings. Its learning rate is lower in the joint stage."""
+        """The optimizer of the settings. Its learning rate is lower in the joint stage, and higher for the fusion."""
         s = self.settings
         factor = s.joint_lr_factor if stage_in_round(s, context.round_number) is Stage.JOINT else 1.0
-        return create_optimizer(model.parameters(), s, s.lr_in_round(context.round_number) * factor)
+        lr = s.lr_in_round(context.round_number) * factor
+        return create_optimizer(group_parameters(model, lr), s, lr)
 
     def evaluate(self, model: TwoStreams) -> dict[str, float]:
         """Scores of the final result, and of each part that it is made of, as `accuracy/PART`. Empty without clips."""
