@@ -27,6 +27,7 @@ class EarlierPreset:
         only_with: if not empty, the values concern only the runs that set this setting.
         added: as `implied`, for settings that came after version 0.7, and whose value here is their default. A task
             states them among its preset's values, where any worker may ignore a default.
+        inherited: the numbers among them that a run takes from an `initial` model, whose weights fit only its own.
     """
 
     name: str
@@ -35,6 +36,7 @@ class EarlierPreset:
     implied: tuple[str, ...] = ()
     only_with: str = ""
     added: tuple[str, ...] = ()
+    inherited: tuple[str, ...] = ()
 
 
 def is_earlier_default_timeout(version: str, round_timeout_s: float) -> bool:
@@ -61,9 +63,12 @@ def find_reset_settings(workload: str, settings: Mapping[str, str]) -> set[str]:
 
 
 def find_inherited_values(workload: str, preset: str, initial: object, settings: Mapping[str, str]) -> dict[str, str]:
-    """The settings that a run of a preset takes from those of its `initial` model, if that has the implied values."""
+    """The settings that a run of a preset takes from those of its `initial` model, if that has the earlier values."""
     given = set(map(key_to_field, settings))
     for earlier in _list_presets(workload):
+        names = [name for name in earlier.inherited if getattr(initial, name, None) == float(earlier.values[name])]
+        if earlier.name == preset and names:
+            return {name: earlier.values[name] for name in names if name not in given}
         if earlier.name != preset or not earlier.implied or given.intersection(earlier.implied):
             continue
         if all(getattr(initial, name, None) == earlier.values[name] for name in earlier.implied):

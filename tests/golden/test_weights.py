@@ -97,6 +97,8 @@ def digest_family(case, folder):
     stored = {"measure_norms": "false"} if "resnet18" in case else {}  # a stored run must get its earlier bits
     if case == "tclsta loose":
         stored["span_s"] = "0"
+    if case in ("video-captioning pretrained", "video-captioning clip"):
+        stored["movement_gain"] = "1"
     return digest_weights(train_one_round(create_trainer(case, folder, **stored)))
 
 

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Final
 
 from neurofed.options.compatibility import find_sums_obstacle
 from neurofed.options.earlier_presets import EarlierPreset
-from neurofed.transport.protocol import ROUND_STATE
+from neurofed.transport.protocol import MOVEMENT_GAIN, ROUND_STATE
 from neurofed.v1.control_pb2 import RunSpec
 from workloads.backbones import choose_width
 from workloads.family import ModelFamily, collect_conflicts, collect_worker_needs, list_settings
@@ -71,6 +71,7 @@ FROM_SCRATCH: ModelFamily[Settings] = ModelFamily(
         *(*_CLIPS, *_WORDS, *_GRAPH, *_LAYERS),
         *("digits", "colour", "seen", "crop", "regions", "model", "width", "norm", "carry_state", "leak", "embedding"),
     ),
+    tolerates=("movement_gain",),
     estimate_footprint=_estimate_from_scratch,
     advise_on_files=_advise_on_vocabulary,
 )
@@ -119,7 +120,7 @@ PRETRAINED: ModelFamily[Settings] = ModelFamily(
     reader=_READER,
     reads=(
         *(*_CLIPS, *_WORDS, *_GRAPH, *_LAYERS),
-        *("backbone", "spikes", "vocabulary_size", "vlad", "attend", "word_prior"),
+        *("backbone", "spikes", "vocabulary_size", "vlad", "attend", "movement_gain", "word_prior"),
     ),
     estimate_footprint=_estimate_pretrained,
     check=_check_pretrained,
@@ -161,6 +162,13 @@ WORKER_NEEDS: tuple[WorkerNeed[Settings], ...] = (
         lambda _run, settings: settings.precision not in ("fp32", "bf16"),
         "clips and corrects gradients that still have their loss scale",
     ),
+    WorkerNeed(
+        MOVEMENT_GAIN,
+        lambda _run, settings: settings.movement_gain != 1,
+        "does not know workload.movement_gain, and cannot tell a clip from its reverse",
+        refused=True,
+        fallback={"movement_gain": "1"},
+    ),
     *collect_worker_needs(FAMILIES),
 )
 EARLIER_PRESETS = tuple(
@@ -170,4 +178,9 @@ EARLIER_PRESETS = tuple(
 )
 EARLIER_PRESETS += tuple(
     EarlierPreset(name, (0, minor), {"min_count": "5"}) for name in ("pretrained", "clip") for minor in range(3, 7)
+)
+EARLIER_PRESETS += tuple(
+    EarlierPreset(name, (0, minor), {"movement_gain": "1"}, added=("movement_gain",), inherited=("movement_gain",))
+    for name in ("pretrained", "clip")
+    for minor in range(3, 9)
 )

@@ -20,6 +20,8 @@ from workloads.video_captioning.text.vocabulary import BLANK
 
 GEOMETRY_COLUMNS = 8
 """Number of columns of `regions.describe_geometry`. The last one says whether a region is present."""
+STEP_COLUMNS = (4, 5)
+"""Those with the step since the frame before, to the right and downwards."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -145,6 +145,9 @@ class Settings(FamilySettings, DatasetSettings):
     """With a `backbone`: whether descriptors are aggregated by VLAD, beside their mean."""
     attend: bool = True
     """With a `backbone`: whether each word attends to frames and objects, or gets their mean."""
+    movement_gain: NonNegative = 1.0
+    """With a `backbone`: factor on the steps of the trajectories, which tell a clip from its reverse. With 1, as up to
+    version 0.8, the objects' appearance drowns them."""
     word_prior: NonNegative = 5.0
     """With a `backbone`: weight in the search of the words that a ridge regression expects for the clip."""
     text_tower: str = ""
@@ -218,6 +221,7 @@ _PRETRAINED = Settings(
     max_words=16,
     min_count=0,
     beam=5,
+    movement_gain=100.0,
     clip=0.0,
     lr=2e-2,
     lr_schedule="cosine",

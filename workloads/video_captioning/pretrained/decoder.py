@@ -13,7 +13,7 @@ from torch import Tensor, nn
 
 from neuro_engine.built_in import mark_workload_module
 from workloads.video_captioning.decoder import GEOMETRY_SCALE, Attention, CaptionDecoder, EncodedClips
-from workloads.video_captioning.layout import GEOMETRY_COLUMNS
+from workloads.video_captioning.layout import GEOMETRY_COLUMNS, STEP_COLUMNS
 from workloads.video_captioning.pretrained.lexicon import Lexicon
 from workloads.video_captioning.settings import Settings
 from workloads.video_captioning.text.vocabulary import BLANK
@@ -23,7 +23,8 @@ _WORD_DROPOUT, _OUTPUT_DROPOUT = 0.1, 0.3
 _WORD_GAIN = 10.0
 """Factor on the embeddings, so that they learn as fast as the other weights."""
 _SIDE_GAIN = 0.1
-"""Factor on VLAD and geometry. They have many weights, whose steps would otherwise drown the mean."""
+"""Factor on VLAD and geometry. They have many weights, whose updates would otherwise drown the mean. The
+setting `movement_gain` raises only the two columns with an object's step, which show the order of frames."""
 _EMBEDDING_GAIN, _GAIN_BESIDE_EMBEDDING = 8.0, 0.1
 """Factors on an embedding of length 1, and on frames and objects beside it. Those have no noise to hide a clip."""
 
@@ -65,6 +66,7 @@ class GatedBranch(CaptionDecoder):
         s, has_objects = settings, settings.order != "frames"
         self._lexicon, self._noise = (lexicon,), noise  # in a tuple, so that it is in `state_dict` only once
         self._attends = s.attend
+        self._geometry_scale = _scale_geometry(s.movement_gain)
         self.frame_features = _Aggregation(s)
         self.object_features = _Aggregation(s) if has_objects else None
         self.place_features = nn.Linear(GEOMETRY_COLUMNS, s.hidden, bias=False) if has_objects and s.geometry else None
@@ -91,7 +93,9 @@ class GatedBranch(CaptionDecoder):
         if self.object_features:
             objects = self.object_features(object_maps).unflatten(1, geometry.shape[1:3])
             if self.place_features:
-                objects = objects + _SIDE_GAIN * self.place_features(geometry * geometry.new_tensor(GEOMETRY_SCALE))
+                objects = objects + _SIDE_GAIN * self.place_features(
+                    geometry * geometry.new_tensor(self._geometry_scale)
+                )
             objects = objects.transpose(0, 1)
         frames, objects = _normalise(frames), _normalise(objects)
         frame_keys = self.over_frames.key(frames) if self._attends else frames[..., :0]
@@ -118,6 +122,10 @@ class GatedBranch(CaptionDecoder):
 
     def _drop(self, x: Tensor, rate: float) -> Tensor:
         return drop_out(x, rate, self._noise) if self.training else x
+
+
+def _scale_geometry(movement_gain: float) -> list[float]:
+    return [scale * (movement_gain if n in STEP_COLUMNS else 1.0) for n, scale in enumerate(GEOMETRY_SCALE)]
 
 
 def _summarise(encoded: EncodedClips) -> Tensor:
