@@ -6,6 +6,7 @@ import os
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
 
@@ -23,6 +24,7 @@ if TYPE_CHECKING:
 SCALES = (2, 4)
 FORMATS = {"png": ".png", "jpeg": ".jpg", "webp": ".webp", "tiff": ".tif"}
 """The formats that can be chosen by name, with the endings of their files."""
+_DENOISED = "-denoised"
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,6 +55,7 @@ class ScaledModel(NamedTuple):
     scale: int
     student: Any
     digest: str = ""
+    denoises: bool = False
 
 
 class _LoadedModel(NamedTuple):
@@ -80,6 +83,7 @@ def upscale(
     student: StrPath = "",
     out: StrPath = "runs",
     overwrite: bool = False,
+    denoise: bool = False,
 ) -> list[UpscaledImage]:
     """Enlarge image files, as `neurofed upscale` does. Grey, alpha, colour profile, EXIF data and DPI are kept.
 
@@ -96,6 +100,7 @@ def upscale(
         student: another name for `model`.
         out: folder of the runs, for a name.
         overwrite: replace earlier results of another image or model. Without it, such an image has an `error`.
+        denoise: remove noise first. It helps on noisy photos, and costs fine texture on clean ones.
 
     Returns:
         An entry for each image, in order. One that cannot be enlarged has an `error`.
@@ -110,13 +115,15 @@ def upscale(
     if model and student:
         raise ConfigError("`student` is another name for `model`: give only one of them")
     with provide_workload(run):
-        scaled = load_scaled_model(scale, str(getattr(run, "folder", run)), str(model or student), Path(out))
+        scaled = load_scaled_model(
+            scale, str(getattr(run, "folder", run)), str(model or student), Path(out), denoise=denoise
+        )
     given = [images] if isinstance(images, str | os.PathLike) else images
     jobs = list_jobs([*map(Path, given)], Path(output) if output else None, scaled.scale, file_format)
     return [upscale_one(scaled, job, overwrite=overwrite) for job in jobs]
 
 
-def load_scaled_model(scale: int | None, run: str, student: str, out: Path) -> ScaledModel:
+def load_scaled_model(scale: int | None, run: str, student: str, out: Path, *, denoise: bool = False) -> ScaledModel:
     """The model for the arguments of `upscale`. The log says if a model of the factor 4 has to serve for 2."""
     from neurofed.transport.tensors import model_digest
     from workloads.notices import warn_once
@@ -127,12 +134,18 @@ def load_scaled_model(scale: int | None, run: str, student: str, out: Path) -> S
         raise ConfigError("give either a run or a model, not both")
     model, weights, own_scale = _load_from_run(run, out) if run else _load_from_file(student, scale or 4)
     digest = model_digest(weights) if model.records_origin else ""
+    if denoise and not model.handles_noise:
+        raise ConfigError(f"denoise: the workload of {run or student} cannot remove noise: leave this option out")
     if scale in (None, own_scale):
-        return ScaledModel(model.enlarge, own_scale, model.student, digest)
-    if model.enlarge_and_halve is None:
+        scaled = ScaledModel(model.enlarge, own_scale, model.student, digest, denoise)
+    elif model.enlarge_and_halve is None:
         raise ConfigError(f"scale: {run or student} enlarges only by {own_scale}, got {scale}: leave the scale out")
-    warn_once(f"{run or student} enlarges by 4, so its results are halved: this takes as long as a scale of 4")
-    return ScaledModel(model.enlarge_and_halve, 2, None, digest)
+    else:
+        warn_once(f"{run or student} enlarges by 4, so its results are halved: this takes as long as a scale of 4")
+        scaled = ScaledModel(model.enlarge_and_halve, 2, None, digest, denoise)
+    if denoise or not (run or student):  # another model may have learned to remove noise itself
+        return scaled._replace(enlarge=partial(scaled.enlarge, noise="remove" if denoise else "report"))
+    return scaled
 
 
 def list_jobs(images: Sequence[Path], output: Path | None, scale: int, file_format: str) -> list[UpscalingJob]:
@@ -159,7 +172,8 @@ def upscale_one(
     from workloads.data.image_origin import ImageOrigin
 
     try:
-        origin = ImageOrigin.of_source(job.source, f"{model.digest}-x{model.scale}")
+        suffix = _DENOISED if model.denoises else ""
+        origin = ImageOrigin.of_source(job.source, f"{model.digest}-x{model.scale}{suffix}")
         if job.target.exists() and not job.replaces and _keeps_result(job, origin, overwrite=overwrite):
             return UpscaledImage(job.source, job.target)
         record = {"origin": origin} if model.digest else {}
@@ -184,6 +198,8 @@ def _keeps_result(job: UpscalingJob, origin: ImageOrigin, *, overwrite: bool) ->
     if overwrite:
         return False
     other = "model" if recorded.image == origin.image else "image"
+    if other == "model" and recorded.model.removesuffix(_DENOISED) == origin.model.removesuffix(_DENOISED):
+        other = "choice of --denoise"
     raise ConfigError(
         f"{job.source}: {job.target} is the result of another {other}: replace it with --overwrite, or choose another "
         "place with -o"

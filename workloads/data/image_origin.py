@@ -15,11 +15,14 @@ _PACKET: Final = (
     '<rdf:Description rdf:about="" xmlns:neurofed="urn:neurofed:upscale:1" neurofed:image="{}" neurofed:model="{}"/>'
     "</rdf:RDF></x:xmpmeta>"
 )
-_VALUES: Final = re.compile(rb'neurofed:image="([0-9a-f]{64})"\s+neurofed:model="([0-9a-f]{64}-x[0-9])"')
+_VALUES: Final = re.compile(rb'neurofed:image="([0-9a-f]{64})"\s+neurofed:model="([0-9a-f]{64}-x[0-9](?:-denoised)?)"')
 
 
 class ImageOrigin(NamedTuple):
-    """The SHA-256 of the original's file, and that of the model's weights with the factor, such as `...-x4`."""
+    """The SHA-256 of the original's file, and that of the model's weights with the factor, such as `...-x4`.
+
+    `-denoised` follows if the original was denoised first.
+    """
 
     image: str
     model: str

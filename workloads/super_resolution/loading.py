@@ -39,9 +39,12 @@ def load_network(name: str) -> IntegerUpscaler | PhotoStudent:
     if is_fast_network(path):
         return load_fast_network(path)
     open_backbone: Callable[[Settings], IntegerUpscaler]
-    preset = _find_preset(name, path)
+    preset, edge_padding = _find_preset(name, path), 0
     if preset == "perceptual":
+        from workloads.super_resolution.esrgan.model import EDGE_PADDING
         from workloads.super_resolution.esrgan.source import open_backbone
+
+        edge_padding = EDGE_PADDING
     elif preset == "pretrained":
         from workloads.super_resolution.integer.source import open_backbone
     else:
@@ -49,9 +52,11 @@ def load_network(name: str) -> IntegerUpscaler | PhotoStudent:
 
         return load_student(path)
     try:
-        return open_backbone(replace(PRESETS[preset], backbone=name)).eval()
+        network = open_backbone(replace(PRESETS[preset], backbone=name)).eval()
     except ConfigError as error:
         raise ConfigError(str(error).replace("setting 'backbone'", "model", 1)) from None
+    network.edge_padding = edge_padding
+    return network
 
 
 def _find_preset(name: str, path: Path) -> str:

@@ -54,6 +54,8 @@ class FileUpscaler(NamedTuple):
     """As `enlarge`, but a factor of 4 is reduced to 2; None if the model cannot do that."""
     records_origin: bool = False
     """Whether both functions take the keyword `origin`, a `workloads.data.image_origin.ImageOrigin` for the result."""
+    handles_noise: bool = False
+    """Whether they take the keyword `noise`: `keep`, `report` or `remove`."""
 
 
 def adapt_upscale(upscale: Callable[[Mapping[str, Any], Path, Path], tuple[int, int]]) -> Upscaler:

@@ -67,6 +67,11 @@ _FILE_TYPE = click.Path(dir_okay=False, path_type=Path)
     "for measurements or evidence. Without internet, give the folder with their files. Other networks of "
     "Real-ESRGAN's compact kind work too, as .pth or .safetensors.",
 )
+@click.option(
+    "--denoise",
+    is_flag=True,
+    help="Remove noise first. It helps on noisy photos, and costs fine texture on clean ones.",
+)
 @out_option
 @click.option(
     "-o",
@@ -82,6 +87,7 @@ def upscale(
     file_format: str | None,
     run_id: str,
     model_name: str,
+    denoise: bool,
     out: Path,
     output: Path | None,
     overwrite: bool,
@@ -96,12 +102,16 @@ def upscale(
         raise click.UsageError("no input: give an image or a folder")
     if run_id and model_name:
         raise click.UsageError("--run and --model cannot be used together: remove one")
+    if denoise and onnx:
+        raise click.UsageError(
+            "--denoise and --onnx cannot be used together, because the file has only the network: remove one"
+        )
     if not run_id:
         warn_of_options("out", reason="without --run, because it is the folder of the runs: -o names the result")
     if not images:
         warn_of_options("output", "file_format", "overwrite", reason="without an image")
     with pause_garbage_collection():
-        model = load_scaled_model(int(scale) if scale else None, run_id, model_name, out)
+        model = load_scaled_model(int(scale) if scale else None, run_id, model_name, out, denoise=denoise)
     jobs = list_jobs(images, output, model.scale, file_format or "")
     if onnx:
         _export(model, onnx, run_id or model_name)

@@ -20,6 +20,8 @@ from workloads.super_resolution.photos.latent import BLOCK, CHANNELS, MID_GREY
 
 MAX_SPIKES = 255
 MAX_WIDTH, MAX_LAYERS = 64, 64
+EDGE_PADDING = 8
+"""The published network takes the zeros around an image for a black frame, and shifts the colours beside it."""
 _WHITE = 255
 _TILE = 336
 

@@ -31,11 +31,15 @@ class IntegerUpscaler(SpikingNetwork):
         scale: the factor on height and width.
         reach: how many pixels of the input far it sees.
         tile: rows and columns of the parts in which it enlarges an image, without that margin.
+
+    Attributes:
+        edge_padding: how often an image's outermost pixels are repeated before it is enlarged. Training has none.
     """
 
     def __init__(self, graph: ConvGraph, scale: int, reach: int, tile: int) -> None:
         super().__init__({"graph": graph})
         self.scale = scale
+        self.edge_padding = 0
         self._reach = reach
         self._tile = tile
 
@@ -62,7 +66,9 @@ class IntegerUpscaler(SpikingNetwork):
 
     @torch.no_grad()
     def _enlarge_tile(self, low: Image) -> npt.NDArray[np.float32]:
-        blocks = self(to_pixels(low)[None]).add_(1).mul_(MID_GREY)
+        padding, (rows, columns) = self.edge_padding, low.shape[:2]
+        padded = F.pad(to_pixels(low), (padding,) * 4, mode="replicate") if padding else to_pixels(low)
+        blocks = self(padded[None])[..., padding : padding + rows, padding : padding + columns].add_(1).mul_(MID_GREY)
         pixels: npt.NDArray[np.float32] = F.pixel_shuffle(blocks, self.scale)[0].movedim(0, 2).numpy()
         return pixels
 

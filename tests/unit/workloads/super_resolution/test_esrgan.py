@@ -58,9 +58,15 @@ def kernel():
 
 @pytest.mark.slow
 def test_the_conversion_is_close_to_its_source(network, weights):
-    expected = 255 * SourceEsrgan(weights)(torch.tensor(LOW).movedim(2, 0)[None] / 255)[0].movedim(0, 2).numpy()
+    framed = torch.tensor(np.pad(LOW, ((8, 8), (8, 8), (0, 0)), mode="edge"))
+    expected = 255 * SourceEsrgan(weights)(framed.movedim(2, 0)[None] / 255)[0, :, 32:-32, 32:-32].movedim(0, 2).numpy()
     added = expected - LOW.repeat(4, 0).repeat(4, 1)
     assert (network.build_enlarger()(LOW) - expected).std() < 0.02 * added.std()
+
+
+def test_a_plain_colour_is_the_same_at_the_border_as_in_the_middle(network):
+    large = network.build_enlarger()(np.full((12, 12, 3), (200, 30, 30), np.uint8))
+    np.testing.assert_allclose(large, np.tile(large[24:28, 24:28], (12, 12, 1)), atol=1e-3)
 
 
 @pytest.mark.slow
