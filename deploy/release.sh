@@ -8,7 +8,7 @@
 #   --only aarch64           the folder for one kind: aarch64 or x86_64
 #
 # The folders are build/release/VERSION/board-x86_64 and board-aarch64. Needs gcc and gcc-aarch64-linux-gnu. Images are
-# made of the same wheels, and `privacy` and `video`. Docker needs BuildKit, and QEMU for the other kind.
+# made of the same wheels, and `images`, `privacy` and `video`. Docker needs BuildKit, and QEMU for the other kind.
 #
 #   PYTHON_VERSION=3.11      Python of the boards and the images
 #   TORCH_BACKEND=cpu        uv knows where this torch is. Empty: the usual index, with the last torch for ARM without CUDA
@@ -82,7 +82,7 @@ context() { # MACHINE BOARDS FOLDER
   cp deploy/edge/slim.sh "$3/deploy/edge"
   cp pyproject.toml hatch_build.py README.md LICENSE "$3"
   cp -l "$2/board-$1"/*.whl "$wheels/dependencies"
-  dependencies "$1" "$wheels/dependencies" "privacy,video,$extras"
+  dependencies "$1" "$wheels/dependencies" "images,privacy,video,$extras"
   cp "$work/found-$1.txt" "$3/constraints.txt"
   mv "$wheels"/dependencies/neurofed-*.whl "$wheels/package"
   printf '[pip]\nno-index = true\nfind-links = ["."]\npython-platform = "%s-manylinux_2_34"\n' "$1" >"$wheels/dependencies/uv.toml"

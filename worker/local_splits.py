@@ -1,4 +1,4 @@
-"""Continues held-out sets in a run on one machine, whose workers begin with empty states in the run's folder."""
+"""The held-out sets of a run on one machine, whose workers begin with empty states in the run's folder."""
 
 from __future__ import annotations
 
@@ -9,15 +9,18 @@ from pathlib import Path
 
 from neurofed.errors import ConfigError
 from neurofed.options.model_choice import split_model_choice
-from neurofed.options.reading_rules import NEWEST_RULES
+from neurofed.options.reading_rules import NEWEST_RULES, ReadingRules
 from neurofed.storage.run_folder import STATE_FOLDER
 from neurofed.v1.control_pb2 import RunSpec
+from neurofed.v1.monitor_pb2 import Snapshot
 from worker.own_data import choose_examples, describe_poor_split
 from worker.run_listing import read_run_listing
 from worker.split_history import STATE_PREFIX, find_history
 from worker.state import State, StateStore
 from workloads import registry
+from workloads.data.private.held_out import shares_groups
 from workloads.data.private.listing import Layout
+from workloads.own_data import DecodeCache, OwnData
 
 _LOG = logging.getLogger(__name__)
 
@@ -50,3 +53,27 @@ def continue_splits(folder: Path, run: RunSpec, parts: Sequence[Path], *, resume
             examples, _ = choose_examples(part, listing, store, folder.name, run.data, initial, is_late=False)
             if warning := describe_poor_split(listing, examples):
                 _LOG.warning("%s: %s", part.name, warning)
+
+
+def read_worker_data(folder: Path, beginning: Snapshot, worker: str, part: Path, cache: DecodeCache) -> OwnData:
+    """A worker's private data after a run. The examples have the sides that they had in it.
+
+    Args:
+        folder: folder of the run.
+        beginning: its first events.
+        worker: the worker's name.
+        part: its private folder.
+        cache: for the decoded examples.
+    """
+    run, store = beginning.spec, StateStore(folder / STATE_FOLDER / worker)
+    states = store.folder / beginning.run_id / f"{STATE_PREFIX}{run.data}"
+    layout = registry.find_layout(registry.resolve_settings(run)) or Layout(())
+    listing = read_run_listing(part, layout, states, ReadingRules.from_version(beginning.version))
+    initial, _ = split_model_choice(run.initial)
+    examples, _ = choose_examples(
+        part, listing, store, beginning.run_id, run.data, initial, is_late=True, holds_out=True, needs_score=True
+    )
+    own = OwnData(part, examples, cache)
+    own.only_chooses = not listing.divided and shares_groups(examples)
+    own.captions = listing.captions
+    return own

@@ -35,6 +35,7 @@ class Plugin(Generic[S]):
         descriptions: a sentence or two that help to choose a preset, by preset.
         suggested: the preset that suits private data of a kind (`images`, `clips` or `recordings`), by kind. The
             default is `small`.
+        demo_preset: the preset of a command that names neither a preset, nor a setting, nor data.
         conflicts: the options of a run that do not work with some of its settings.
         worker_needs: what workers of older versions lack for it.
         earlier_presets: the values that its presets had in earlier versions, which stored runs keep.
@@ -54,6 +55,7 @@ class Plugin(Generic[S]):
     worker_needs: Sequence[WorkerNeed[S]] = field(default=(), kw_only=True, hash=False)
     earlier_presets: Sequence[EarlierPreset] = field(default=(), kw_only=True, hash=False)
     host_parts: str = field(default="", kw_only=True)
+    demo_preset: str = field(default="small", kw_only=True)
 
     def settings(self, preset: str, overrides: Mapping[str, str]) -> S:
         """The settings of a preset, with some values replaced. Errors are as in `workloads.base.Workload`."""

@@ -209,6 +209,11 @@ def describe_preset(workload: Workload[Any], preset: str) -> str:
     return str(getattr(workload, "descriptions", {}).get(preset, ""))
 
 
+def find_demo_preset(name: str) -> str:
+    """The preset of a command that names only this workload, which need not be installed on this machine."""
+    return str(getattr(plugins.find_workload(name), "demo_preset", "small"))
+
+
 def suggest_preset(workload: Workload[Any], kind: str) -> str:
     """The preset that suits private data of a kind, such as `images`."""
     return str(getattr(workload, "suggested", {}).get(kind, "small"))

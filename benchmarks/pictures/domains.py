@@ -18,6 +18,7 @@ from support.places import data_folder
 
 from benchmarks.pictures.shipped import read_photos
 from workloads.super_resolution.photos.degradation import blur_kernel, compress_jpeg
+from workloads.super_resolution.photos.pages import draw_word
 from workloads.super_resolution.photos.resize import resize, to_bytes
 
 WORKERS = 5
@@ -33,8 +34,6 @@ _TEST_FONTS = (
     *("DejaVuSans-Oblique", "DejaVuSerif-Bold", "DejaVuSansMono-BoldOblique"),
     *("STIXGeneralItalic", "STIXGeneralBol", "cmtt10"),
 )
-_LETTERS = list("eeeeeeeetttttaaaaaoooooiiiinnnnsssshhhrrrrdddlllccuummwwffggyyppbvkjxqz")
-"""About as frequent as in English."""
 _PAGE_SIDE, _FONT_PIXELS = 256, (20, 36)
 _TRAIN_IMAGES, _HELD_OUT_IMAGES = 20, 1
 """Of each worker."""
@@ -63,14 +62,8 @@ def _render_page(font_name: str, rng: np.random.Generator) -> Image.Image:
     paper, ink = (tuple(rng.integers(low, high, 3).tolist()) for low, high in ((225, 256), (0, 60)))
     page = Image.new("RGB", (_PAGE_SIDE, _PAGE_SIDE), paper)
     for top in range(0, _PAGE_SIDE, round(1.3 * pixels)):
-        ImageDraw.Draw(page).text((2, top), " ".join(_draw_word(rng) for _ in range(12)), ink, font)
+        ImageDraw.Draw(page).text((2, top), " ".join(draw_word(rng) for _ in range(12)), ink, font)
     return page
-
-
-def _draw_word(rng: np.random.Generator) -> str:
-    word = "".join(rng.choice(_LETTERS, rng.integers(2, 9)))
-    forms = word, word.capitalize(), f"{word},", f"{word}.", str(rng.integers(10_000))
-    return forms[rng.choice(len(forms), p=(0.65, 0.15, 0.07, 0.07, 0.06))]
 
 
 def write_blood(folder: Path) -> None:

@@ -11,7 +11,7 @@ export DOCKER_HOST=unix://$DIR/docker.sock DOCKER_CONFIG=$DIR/config
 
 # Dependencies again only when they change
 mkdir -p "$DIR/wheels"
-"$PYTHON" deploy/docker/requirements.py pyproject.toml privacy,video "${NEUROFED_EXTRAS:-}" >"$DIR/requirements.txt"
+"$PYTHON" deploy/docker/requirements.py pyproject.toml images,privacy,video "${NEUROFED_EXTRAS:-}" >"$DIR/requirements.txt"
 echo hatchling >>"$DIR/requirements.txt"
 key=$(cat "$DIR/requirements.txt" constraints.txt | sha256sum | cut -c1-16)
 if [ ! -d "$DIR/wheels/$key" ]; then

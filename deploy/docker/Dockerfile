@@ -8,7 +8,7 @@ FROM ${BASE} AS requirements
 WORKDIR /build
 COPY pyproject.toml deploy/docker/requirements.py ./
 ARG EXTRAS=""
-RUN python requirements.py pyproject.toml privacy,video "$EXTRAS" > /requirements.txt
+RUN python requirements.py pyproject.toml images,privacy,video "$EXTRAS" > /requirements.txt
 
 FROM ${BASE} AS dependencies
 # gcc compiles the kernels in the next stage, and brings `strip` for this one

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any, TypeAlias, Unpack
 
 from neurofed import errors
 from neurofed.api.baselines import train_with_progress
+from neurofed.api.held_out_samples import add_held_out_samples
 from neurofed.api.ignored import warn_of_no_effect, warn_of_settings
 from neurofed.api.interrupts import stop_on_interrupt
 from neurofed.api.local_run import LocalRun, prepare_local_run
@@ -176,6 +177,7 @@ def run(
             if not (local_run.folder / EVENTS_FILE).exists():  # it had not begun
                 raise
             raise KeyboardInterrupt(f"the run was stopped; {_format_resume_hint(local_run, provided)}") from None
+        add_held_out_samples(local_run)
     return _open_finished_run(local_run, provided, progress)
 
 

@@ -16,6 +16,7 @@ from neuro_engine.extras import install_command
 from neurofed.api.options import require_portable_chip
 from neurofed.api.run_folder import list_runs
 from neurofed.cli.data.choice import (
+    choose_demo_preset,
     choose_options_for_boards,
     choose_workload_of_preset,
     needs_workload,
@@ -86,6 +87,7 @@ def submit(
             raise ConfigError(f"--data: {explain_missing_data(data_name, entries)}")
         options |= choose_options_for_boards(options, entries)
     options |= choose_workload_of_preset(options)
+    options |= choose_demo_preset(options)
     options["chip"] = pop_chip(options)
     run_spec = to_spec(options)
     require_portable_chip(run_spec.chip)

@@ -10,7 +10,7 @@ import click
 
 from neurofed import units
 from neurofed.api.memory_check import require_memory
-from neurofed.cli.data.choice import choose_workload_of_preset
+from neurofed.cli.data.choice import choose_demo_preset, choose_workload_of_preset
 from neurofed.cli.ignored import warn_of_no_effect, warn_of_settings
 from neurofed.cli.numbers import FloatRange
 from neurofed.cli.options import RunCommand, json_option, pop_chip, run_option, run_options, to_spec
@@ -48,6 +48,7 @@ def estimate(
     """
     options["settings"] = merge_settings(run_file, options["settings"])
     options |= choose_workload_of_preset(options)
+    options |= choose_demo_preset(options)
     options["chip"] = pop_chip(options)
     if options["data"]:
         raise ConfigError(

@@ -11,17 +11,18 @@ from typing import Any, NoReturn
 
 import click
 
+from neurofed.api.held_out_samples import add_held_out_samples
 from neurofed.api.local_run import LocalRun
 from neurofed.api.run_folder import open_stored_run
 from neurofed.cli.baselines import run_baselines
-from neurofed.cli.data.choice import choose_options, choose_workload_of_preset
+from neurofed.cli.data.choice import choose_demo_preset, choose_options, choose_workload_of_preset
 from neurofed.cli.data.options import split_local_data_option
 from neurofed.cli.options import is_default, pop_chip, split_chips
 from neurofed.cli.run_file import merge_settings
 from neurofed.errors import NeuroFedError, StoppedError, StorageError, UnfinishedModelError
-from neurofed.events.log import fold_beginning
+from neurofed.events.log import fold_beginning, fold_log
 from neurofed.options.own_data import derive_data_name
-from neurofed.report.summary import MODEL_COMMANDS, PREDICT, UPSCALE
+from neurofed.report.summary import MODEL_COMMANDS, PREDICT, UPSCALE, is_below_shipped, name_domain
 from neurofed.storage.run_folder import EVENTS_FILE, REPORT_FILE, REPORT_PAGE
 from neurofed.system.commands import adapt_commands, format_command
 from neurofed.units import format_quantity
@@ -46,6 +47,8 @@ def split_options(
     if folder and not resumed:
         of_run |= choose_options(of_run, folder, named=bool(name), counts_workers=counts_workers)
     of_run |= choose_workload_of_preset(of_run)
+    if not resumed:
+        of_run |= choose_demo_preset(of_run)
     chips = split_chips(pop_chip(of_run))
     return {**of_run, "chip": chips[0] if len(chips) == 1 else ""}, chips, folder
 
@@ -65,19 +68,21 @@ def describe_training(run: RunSpec) -> str:
     return f"training {run.workload}, preset {run.preset}, with {format_quantity(run.workers, 'worker')}: {subject}"
 
 
-def _list_next_steps(local_run: LocalRun) -> list[str]:
+def _list_next_steps(local_run: LocalRun, snapshot: Snapshot) -> list[str]:
     """The last one uses the model, if any command can."""
     steps = []
     if not local_run.data:
         commands = format_command("data split FOLDER parts"), format_command("run --data parts")
         steps.append(f"to train on your own files: {' && '.join(commands)}")
+    if is_below_shipped(fold_log(local_run.folder / EVENTS_FILE) if local_run.completed else snapshot):
+        return [*steps, f"to use the shipped network, which is better than this model: {format_command(UPSCALE)}"]
     if sample := _write_demo_clip(local_run):
         command = f"predict {shlex.quote(str(sample))}"
     else:
         command = MODEL_COMMANDS.get(local_run.spec.workload) or _find_plugin_command(local_run.folder)
     if command:
         command = format_command(f"{command} --run {local_run.run_id}{_format_out(local_run)}")
-        steps.append(f"to use the model: {command}")
+        steps.append(f"to use the model{name_domain(local_run.spec)}: {command}")
     return steps
 
 
@@ -144,6 +149,8 @@ def finish_and_exit(
         simulation: the results of a simulation, which are printed with the report.
     """
     folder = local_run.folder
+    if not snapshot.exit_code:
+        add_held_out_samples(local_run)
     if local_run.baselines and not (snapshot.exit_code or snapshot.unfinished_round):
         verdict = run_baselines(folder, local_run.data, devices, processes)
         if not as_json:
@@ -157,7 +164,7 @@ def finish_and_exit(
         click.echo(f"report: {folder / REPORT_PAGE}  ({folder / REPORT_FILE})")
         if snapshot.exit_code in (0, UnfinishedModelError.exit_code) and snapshot.unfinished_round:
             click.echo(f"next, to finish the model: {_format_resume_command(local_run)}")
-        elif not snapshot.exit_code and (steps := _list_next_steps(local_run)):
+        elif not snapshot.exit_code and (steps := _list_next_steps(local_run, snapshot)):
             click.echo("next, " + "\nor, ".join(steps))
         if snapshot.exit_code == StoppedError.exit_code:
             click.echo(f"next, to continue the run: {_format_resume_command(local_run)}")

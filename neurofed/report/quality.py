@@ -168,6 +168,8 @@ def find_warnings(snapshot: Snapshot) -> list[ScoreWarning]:
 
 def _describe_silent_layers(snapshot: Snapshot) -> str:
     """The layers without a spike on any worker, in the newest round that has firing rates."""
+    if read_plan(snapshot).start == "shipped":  # a trained network may have an idle block beside a shortcut
+        return ""
     by_round = (metrics.parts(view.train_metrics, metrics.SPIKE_RATE) for view in reversed(snapshot.rounds))
     rates = next(filter(None, by_round), {})
     silent = sorted(name for name, rate in rates.items() if rate == 0)

@@ -18,21 +18,22 @@ from neurofed.options.standing import is_standing
 from neurofed.plugins import find_workload, is_built_in_workload
 from neurofed.report.gain import name_scored_examples
 from neurofed.report.quality import WARNING_TITLES, assess_model, describe_slight_rise
-from neurofed.scoring.best import format_references, format_score, get_score_title
+from neurofed.scoring.best import choose_score, format_references, format_score, get_score_title
 from neurofed.scoring.scores import MAX_INTERVAL_WIDTH, Scores
 from neurofed.system.commands import adapt_commands, format_command
 from neurofed.system.deployment import read_deployment
 from neurofed.units import format_quantity
-from neurofed.v1.control_pb2 import RunState
+from neurofed.v1.control_pb2 import RunSpec, RunState
 from neurofed.v1.monitor_pb2 import RoundView, Snapshot
 
 PREDICT: Final = "predict FILE_OR_FOLDER"
 UPSCALE: Final = "upscale IMAGE_OR_FOLDER"
+UPSCALING: Final = "super-resolution"
 MODEL_COMMANDS: Final = {
     "changing-world": PREDICT,
     "image-classification": PREDICT,
     "interpolation": "predict IMAGE_OR_FOLDER",  # `interpolate` takes no run, so it would not use the dictionaries
-    "super-resolution": UPSCALE,
+    UPSCALING: UPSCALE,
     "tclsta": PREDICT,
     "video-captioning": "caption VIDEO",
     "video-classification": PREDICT,
@@ -67,6 +68,7 @@ def summarize_run(
     counts = quality.scores if quality else None
     score = format_score(name, scores[name]) if finite(scores.get(name)) is not None else ""
     chance = 1 / len(snapshot.classes) if name == metrics.ACCURACY and len(snapshot.classes) > 1 else None
+    pictures = _advise_on_pictures(snapshot)
     traffic_bytes = figures["bytes_up"] + figures["bytes_down"] + snapshot.frozen_bytes_down
     advice = _list_advice(snapshot, report, counts.examples if counts else 0)
     return {
@@ -90,8 +92,8 @@ def summarize_run(
             for warning in report["warnings"]
             if warning["kind"] != _FEW_EXAMPLES
         ],
-        "advice": advice,
-        "notes": _list_notes(report, figures, advice),
+        "advice": [*advice, pictures] if pictures else advice,
+        "notes": _list_notes(report, figures, advice, pictures),
     }
 
 
@@ -224,22 +226,47 @@ def _find_next_step(snapshot: Snapshot, out: Path | None) -> dict[str, str] | No
         return {"text": "Resume the run to finish its model", "command": ""}
     if not has_finished_model(snapshot):
         return {"text": "Resume the run to get a model", "command": ""}
-    return _describe_use(one_line(snapshot.run_id), MODEL_COMMANDS.get(snapshot.spec.workload, ""), out)
+    return _describe_use(snapshot, out)
 
 
-def _describe_use(run_id: str, command: str, out: Path | None) -> dict[str, str]:
+def _describe_use(snapshot: Snapshot, out: Path | None) -> dict[str, str]:
     """The step that uses a run's model with one of `MODEL_COMMANDS`, or that saves it if there is none."""
+    if is_below_shipped(snapshot):
+        return {"text": "Use the shipped network, which is better than this model", "command": format_command(UPSCALE)}
+    run_id, command = one_line(snapshot.run_id), MODEL_COMMANDS.get(snapshot.spec.workload, "")
     deployment = read_deployment()
     if deployment == "kubernetes":  # the user's files cannot reach the pod's volume
         use = format_command(f"{command} --model {run_id}.safetensors") if command else ""
         return {"text": f"Download the model from the dashboard{', and use it' if use else ''}", "command": use}
-    text = "Use the model" if command else "Save the model"
+    text = f"Use the model{name_domain(snapshot.spec)}" if command else "Save the model"
     arguments = f"{command} --run {run_id}" if command else f"export {run_id} --model model.safetensors"
     if deployment == "compose":
         text += f" {'on files ' if command else ''}in the folder that NEUROFED_FILES names in deploy/.env"
     elif out:
         arguments += f" --out {shlex.quote(str(out.absolute()))}"
     return {"text": text, "command": format_command(arguments)}
+
+
+def name_domain(run: RunSpec) -> str:
+    """The words that follow "use the model" if it suits only some files. The demo's model harms photos."""
+    return " for images of text" if (run.workload, run.preset, run.data) == (UPSCALING, "text", "") else ""
+
+
+def is_below_shipped(snapshot: Snapshot) -> bool:
+    """Whether the run's model has a lower score than the network that `upscale` uses without a run."""
+    scores = _get_model_scores(snapshot)
+    name = choose_score(snapshot.spec, scores)
+    shipped = scores.get(f"{name}/{metrics.SHIPPED}")
+    return shipped is not None and not scores[name] >= shipped
+
+
+def _advise_on_pictures(snapshot: Snapshot) -> str:
+    """Workers send no images, so only a machine that has some can show the result."""
+    run = snapshot.spec
+    if run.workload != UPSCALING or not run.data or snapshot.state != RunState.RUN_STATE_COMPLETED:
+        return ""
+    command = format_command(f"evaluate FOLDER --run {one_line(snapshot.run_id)} --html page.html")
+    return f"To see your images before and after, run `{command}`."
 
 
 def _list_advice(snapshot: Snapshot, report: Mapping[str, Any], examples: int) -> list[str]:
@@ -252,7 +279,9 @@ def _list_advice(snapshot: Snapshot, report: Mapping[str, Any], examples: int) -
     return advice
 
 
-def _list_notes(report: Mapping[str, Any], figures: Mapping[str, Any], advice: list[str]) -> list[dict[str, str]]:
+def _list_notes(
+    report: Mapping[str, Any], figures: Mapping[str, Any], advice: list[str], pictures: str
+) -> list[dict[str, str]]:
     texts = {}
     if gain := report["gain"]:
         title = "What training has added" if gain["kept_round"] is None else f"Why round {gain['kept_round']}?"
@@ -264,6 +293,7 @@ def _list_notes(report: Mapping[str, Any], figures: Mapping[str, Any], advice: l
         caveats.append("The same examples had a say in the choice of the model, so expect less on new data.")
     texts["How sure is the score?"] = " ".join(caveats)
     texts["How to get a better model"] = " ".join(advice)
+    texts["How does the result look?"] = pictures
     if report["baselines"]:
         texts["Is the federation better than one worker?"] = report["baselines"]["verdict"]
     texts["What the cost includes"] = figures["cost_remark"]

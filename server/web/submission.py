@@ -100,7 +100,14 @@ def list_workloads() -> list[JsonObject]:
         except NeuroFedError:  # of another package, and broken
             continue
         presets = {preset: _describe_preset(workload, preset) for preset in workload.presets}
-        found.append({"name": name, "summary": workload.summary, "presets": presets})
+        found.append(
+            {
+                "name": name,
+                "summary": workload.summary,
+                "presets": presets,
+                "demo_preset": registry.find_demo_preset(name),
+            }
+        )
     return found
 
 

@@ -23,6 +23,7 @@ WORKLOAD: Workload[Settings] = Plugin(
         "full": "Like small, with the distillation and adversarial losses of TAD-SR.",
         "photos": "Like fast, with single spikes in four time steps.",
         "fast": "For photos and pairs: fine-tunes the network of `neurofed upscale`, which also knows noise and JPEG.",
+        "text": "A demo without a download: fine-tunes the network of `neurofed upscale` on generated pages of text.",
         "perceptual": "For real, noisy photos and a camera's pairs: fine-tunes the small Real-ESRGAN, which is "
         "downloaded once. It looks sharpest, but invents texture, so it does not suit measurements or evidence.",
         "pretrained": "The highest PSNR: fine-tunes a published IMDN with integer spikes. It is downloaded once, and "
@@ -30,6 +31,7 @@ WORKLOAD: Workload[Settings] = Plugin(
         "leaves": "Like small, on generated images.",
         "tiny": "For a quick test. It takes seconds, and learns little.",
     },
+    demo_preset="text",
     suggested={"images": "fast"},
     conflicts=CONFLICTS,
     worker_needs=WORKER_NEEDS,

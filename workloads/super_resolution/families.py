@@ -6,7 +6,7 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
 from neurofed.options.earlier_presets import EarlierPreset
-from neurofed.transport.protocol import FROZEN_FILES, INTEGER_UPSCALERS, SIGNED_SPIKES
+from neurofed.transport.protocol import FROZEN_FILES, INTEGER_UPSCALERS, SCORE_DIFFERENCE, SIGNED_SPIKES, TEXT_PAGES
 from workloads.backbone_constants import IMDN, REAL_ESRGAN
 from workloads.family import ModelFamily, collect_conflicts, collect_worker_needs, list_settings
 from workloads.pretrained.frozen import split_pin
@@ -44,11 +44,11 @@ def _never_trust(_settings: Settings) -> bool:
 def _estimate(settings: Settings, *, layers: int, width: int, maps: int) -> Footprint:
     """Of a network with so many convolutions, which compute so many maps for a patch."""
     s = settings
-    leaves = s.images if s.data == "leaves" else 0
-    data_bytes = 3 * leaves * 160**2
+    generated = s.images if s.data in ("leaves", "text") else 0
+    data_bytes = 3 * generated * (192 if s.data == "text" else 160) ** 2
     if s.data != "own":
         data_bytes += 3 * s.patches * s.size**2
-    return Footprint(9 * layers * width**2, maps * width * (s.size // 4) ** 2, data_bytes, leaves * s.patches)
+    return Footprint(9 * layers * width**2, maps * width * (s.size // 4) ** 2, data_bytes, generated * s.patches)
 
 
 # -- students with single spikes, which have a teacher
@@ -66,6 +66,12 @@ UNET: ModelFamily[Settings] = ModelFamily(
     trusts_training=_never_trust,
     worker_needs=(
         WorkerNeed(INTEGER_UPSCALERS, lambda run, _: run.data, "would take the small images of pairs for originals"),
+        WorkerNeed(
+            SCORE_DIFFERENCE,
+            lambda _, s: s.distillation and s.reference == "teacher",
+            "has a wrong formula for score distillation",
+            refused=True,
+        ),
     ),
 )
 
@@ -167,7 +173,15 @@ CONFLICTS: tuple[WorkloadConflict[Settings], ...] = (
     ),
     *collect_conflicts(FAMILIES),
 )
-WORKER_NEEDS = collect_worker_needs(FAMILIES)
+WORKER_NEEDS: tuple[WorkerNeed[Settings], ...] = (
+    *collect_worker_needs(FAMILIES),
+    WorkerNeed(
+        TEXT_PAGES,
+        lambda run, s: s.data == "text" or run.preset == "text",
+        "cannot generate pages of text (--preset fast needs none)",
+        refused=True,
+    ),
+)
 EARLIER_PRESETS = (
     EarlierPreset(
         "photos",

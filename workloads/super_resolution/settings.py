@@ -36,13 +36,13 @@ class Settings(FamilySettings):
 
     rounds: Rounds = 8
     """Number of federated rounds, unless the run sets another."""
-    data: Literal["photos", "folder", "leaves", "own"] = "photos"
+    data: Literal["photos", "folder", "leaves", "text", "own"] = "photos"
     """`photos`: images in the packages scikit-image and scikit-learn (extra `images`). `folder`: those in `folder`.
-    `leaves`: generated images. `own`: each worker's own photos (`--data`)."""
+    `leaves`: generated images. `text`: generated pages. `own`: each worker's own photos (`--data`)."""
     folder: str = ""
     """For data `folder`: a folder with the folders `train` and `test`."""
     images: Count = 12
-    """For data `leaves`: number of training images."""
+    """For data `leaves` and `text`: number of training images."""
     patches: Count = 64
     """Number of training patches that are cut from each image."""
     own_patches: Count = 8
@@ -144,6 +144,11 @@ PRESETS: Mapping[str, Settings] = MappingProxyType(
             optimizer="muon", lr=8e-3, degradation="some-jpeg", augment=False, size=96, batch_size=1, patches=8,
             own_patches=1, rounds=20, local_epochs=1,
         ),
+        "text": Settings(
+            data="text", images=40, integer_spikes=True, student=FAST_NETWORKS[4], width=48, blocks=4,
+            optimizer="muon", lr=8e-3, augment=False, size=96, batch_size=1, patches=3, own_patches=1, rounds=12,
+            local_epochs=1,
+        ),
         "pretrained": Settings(
             integer_spikes=True, backbone=IMDN,
             optimizer="muon", lr=8e-4, augment=False, size=96, batch_size=1, patches=8,
@@ -161,5 +166,5 @@ PRESETS: Mapping[str, Settings] = MappingProxyType(
         ),
     }
 )  # fmt: skip
-"""`small` is the default. `full` adds the terms of TAD-SR. `photos`, `fast`, `pretrained` and `perceptual`
-fine-tune. `tiny` is for tests: it takes seconds and learns little."""
+"""`small` distils a teacher, and `full` adds the terms of TAD-SR. `photos`, `fast`, `text`, `pretrained` and
+`perceptual` fine-tune. `tiny` is for tests: it takes seconds and learns little."""

@@ -39,6 +39,21 @@ def choose_workload_of_preset(options: Mapping[str, Any]) -> dict[str, Any]:
     return {"workload": workload}
 
 
+def choose_demo_preset(options: Mapping[str, Any]) -> dict[str, Any]:
+    """The preset, if the workload has one for a first try, and the user has chosen nothing that depends on `small`."""
+    from workloads import registry
+
+    if not is_default("preset") or options["data"] or options["initial"]:
+        return {}
+    if _select_workload_settings(options["settings"]):
+        return {}
+    preset = registry.find_demo_preset(options["workload"])
+    if preset == options["preset"]:
+        return {}
+    click.echo(f"using --preset {preset}, the demo of {options['workload']}", err=True)
+    return {"preset": preset}
+
+
 def _prefer_owner(workload: str, preset: str) -> str:
     from workloads import registry
 

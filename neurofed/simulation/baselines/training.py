@@ -18,9 +18,7 @@ from neurofed.events.log import fold_beginning
 from neurofed.events.summary import one_line
 from neurofed.local_fleet import LocalData
 from neurofed.options import spec
-from neurofed.options.model_choice import split_model_choice
 from neurofed.options.plan import read_plan
-from neurofed.options.reading_rules import ReadingRules
 from neurofed.report.baselines import ACCURACY_HIGH, ACCURACY_LOW, FEDERATED, POOLED
 from neurofed.scoring.best import choose_score, rate
 from neurofed.scoring.scores import Evaluation
@@ -38,12 +36,9 @@ from server.rounds.evaluation import WorkerScores, combine_scores, read_scores
 from server.sums.steps import apply_steps
 from worker.continual.replay import ReplayMemory
 from worker.disclosure import disclose_scores
-from worker.own_data import choose_examples
-from worker.run_listing import read_run_listing
-from worker.split_history import STATE_PREFIX
+from worker.local_splits import read_worker_data
 from worker.state import StateStore
 from worker.trainer import Arrays, LocalOptions, Trainer
-from workloads.data.private.held_out import shares_groups
 from workloads.data.private.pooled import PooledData
 from workloads.own_data import DecodeCache, OwnData
 from workloads.training import device
@@ -257,32 +252,12 @@ class BaselineTrainer:
         assert self._data
         try:
             names = (f"worker-{index}" for index in range(self._run.workers))
-            return {name: self._read_worker_folder(name, self._data.find_folder(name)) for name in names}
+            return {
+                name: read_worker_data(self._folder, self._beginning, name, self._data.find_folder(name), self._cache)
+                for name in names
+            }
         except OSError as error:
             raise ConfigError(f"--baselines: cannot read {error.filename}: {error.strerror}") from None
-
-    def _read_worker_folder(self, worker: str, path: Path) -> OwnData:
-        """The examples have the sides that they had in the run."""
-        store = StateStore(self._folder / STATE_FOLDER / worker)
-        states = store.folder / self._beginning.run_id / f"{STATE_PREFIX}{self._run.data}"
-        rules = ReadingRules.from_version(self._beginning.version)
-        listing = read_run_listing(path, self._trainer.layout, states, rules)
-        initial, _ = split_model_choice(self._run.initial)
-        examples, _ = choose_examples(
-            path,
-            listing,
-            store,
-            self._beginning.run_id,
-            self._run.data,
-            initial,
-            is_late=True,
-            holds_out=True,
-            needs_score=True,
-        )
-        own = OwnData(path, examples, self._cache)
-        own.only_chooses = not listing.divided and shares_groups(examples)
-        own.captions = listing.captions
-        return own
 
     @functools.cached_property
     def _pooled(self) -> OwnData:

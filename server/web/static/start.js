@@ -120,7 +120,7 @@ function chooseData() {
   const choice = choices.find((one) => one.workload === workload().name && one.data === data);
   const suggested = choice?.preset || (data && names.filter(suits).sort((a, b) => suits(b) - suits(a))[0]) || "";
   field("preset").replaceChildren(...names.map((name) => h("option", { value: name, title: presets[name].description || null }, name === suggested ? `${name} (suggested)` : name)));
-  field("preset").value = [picked, suggested, "small", names[0]].find((name) => names.includes(name));
+  field("preset").value = [picked, suggested, !data && workload().demo_preset, "small", names[0]].find((name) => names.includes(name));
   choosePreset();
 }
 

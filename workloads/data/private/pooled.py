@@ -17,11 +17,12 @@ class PooledData(OwnData):
     """
 
     def __init__(self, folder: Path, parts: Sequence[OwnData], decoded: DecodeCache | None = None) -> None:
-        examples = (_move_into(part.folder.name, example) for part in parts for example in part.train)
+        examples = (move_into(part.folder.name, example) for part in parts for example in part.train)
         super().__init__(folder, examples, decoded)
         self.parts = parts
 
 
-def _move_into(folder: str, example: Example) -> Example:
+def move_into(folder: str, example: Example) -> Example:
+    """The example of a subfolder, as one of the folder above it."""
     moved = example._replace(path=f"{folder}/{example.path}", unit=type(example.unit)(f"{folder}/{example.unit}"))
     return add_partner(moved, f"{folder}/{example.partner}") if example.partner else moved

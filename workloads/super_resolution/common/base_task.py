@@ -9,6 +9,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from functools import cached_property
 from pathlib import Path
+from pkgutil import resolve_name
 from statistics import fmean
 from typing import Any, ClassVar, TypeVar
 
@@ -45,15 +46,15 @@ from workloads.super_resolution.photos.patches import downsample_bicubic
 from workloads.super_resolution.photos.quality import MIN_TEST_SIDE, mean_scores, measure_psnr, score_image
 from workloads.super_resolution.photos.resize import to_bytes
 from workloads.super_resolution.photos.upsampling import Upsampler, upsample_bicubic
-from workloads.super_resolution.settings import Settings
+from workloads.super_resolution.settings import FAST_NETWORKS, Settings
 from workloads.task import BaseTask, FileUpscaler, LocalTraining, RoundContext, Upscaler
 from workloads.training.optimizers import create_optimizer
 from workloads.training.parameters import load_state
 
 PSNR, QUALITY = "psnr-db", "quality"
 """Mean scores of super-resolution on the test images: `psnr-db` of the luma, and `quality/NAME` for others. Scores of
-the baselines end with `/bicubic`, with `/shipped` or `/pretrained` for the network that a preset fine-tunes, and with
-`/teacher` if a loss uses its result. Measured."""
+the baselines end with `/bicubic`, with `/shipped` for the default network of `upscale`, with `/pretrained` for a
+backbone before its fine-tuning, and with `/teacher` if a loss uses its result. Measured."""
 GAIN = "psnr-db/gain"
 """The model's PSNR minus that of bicubic, in dB. Measured."""
 _METHODS = {
@@ -61,6 +62,7 @@ _METHODS = {
     metrics.TEXTURE: "The texture score compares the local strength of fine detail, and higher is better.",
 }
 _MAX_SAMPLES = 6
+_LOAD_NETWORK = "workloads.super_resolution.loading:load_network"
 M = TypeVar("M", bound=SpikingNetwork)
 
 
@@ -94,8 +96,14 @@ class UpscalingTask(BaseTask[Settings, M]):
 
     @cached_property
     def _references(self) -> dict[str, Upsampler]:
-        """The network that the preset fine-tunes, by its name in scores. Training is only worth it if it beats this."""
-        return {}
+        """The network that pictures show beside the model, by its name in scores. Training should beat it."""
+        return {metrics.SHIPPED: self._shipped}
+
+    @cached_property
+    def _shipped(self) -> Upsampler:
+        """The default network of `neurofed upscale`. Its family builds on this module, so it is imported by name."""
+        enlarger: Upsampler = resolve_name(_LOAD_NETWORK)(FAST_NETWORKS[BLOCK]).build_enlarger()
+        return enlarger
 
     def use_own_data(self, own: OwnData) -> None:
         """Train and evaluate on these photos."""
@@ -192,6 +200,7 @@ class UpscalingTask(BaseTask[Settings, M]):
     def _compare(self, model: M, scan: FileScan) -> Comparison:
         """Score whole images, as the literature does. They are enlarged as in a prediction."""
         enlarge = self.enlarger(model)
+        (reference,) = self._references
         partners = {scan.folder / one.path: scan.folder / one.partner for one in scan.examples if one.partner}
 
         def restore(path: Path) -> Restoration:
@@ -202,21 +211,19 @@ class UpscalingTask(BaseTask[Settings, M]):
                 self.measure_main_score(ours, pair.original),
                 self.measure_main_score(upsample_bicubic(pair.low), pair.original),
                 plot_comparison(pair, ours, **before),
-                next((self.measure_main_score(result, pair.original) for result in before.values()), None),
+                self.measure_main_score(before[reference], pair.original),
             )
 
-        reference = next(iter(self._references), "")
-        shown = f"bicubic, the {reference} model, this model" if reference else "bicubic, the model"
         if partners:
             inputs = "The small image of each pair is enlarged."
         else:
             inputs = "Each image is reduced bicubically to a quarter and enlarged again."
         method = (
-            f"{inputs} {_METHODS[self.main_score]} "
-            f"The page's images show a detail of the input, {shown}, and the original."
+            f"{inputs} {_METHODS[self.main_score]} The page's images show a detail of the input, "
+            f"bicubic, the {reference} model, this model, and the original."
         )
         comparison = compare_with_bicubic(scan, restore, method)
-        return replace(comparison, metric=self.main_score, shipped_name=reference or metrics.SHIPPED)
+        return replace(comparison, metric=self.main_score, shipped_name=reference)
 
     def _score_baselines(self, pair: EvaluationPair) -> dict[str, dict[str, float]]:
         """Scores of the baselines for an image. They are the same in every round."""
@@ -227,7 +234,7 @@ class UpscalingTask(BaseTask[Settings, M]):
         return self._baselines[key]
 
     def _list_baselines(self) -> dict[str, Upsampler]:
-        return {metrics.BICUBIC: upsample_bicubic, **self._references}
+        return {metrics.BICUBIC: upsample_bicubic, metrics.SHIPPED: self._shipped, **self._references}
 
     def _build_test_enlarger(self, model: M) -> Upsampler:
         return self.enlarger(model)

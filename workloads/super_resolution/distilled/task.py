@@ -13,7 +13,6 @@ import torch
 from torch import Tensor
 
 from neuro_engine.regularisation import rate_penalty
-from neurofed import metrics
 from workloads.base import Batch
 from workloads.family import create_task as create_task  # noqa: PLC0414 (a released path)
 from workloads.prediction import FileAnswer
@@ -28,7 +27,7 @@ from workloads.super_resolution.common.inference import (
     TiledEnlarger,
     suppress_grain,
 )
-from workloads.super_resolution.common.pretrained import STUDENTS, resolve_path
+from workloads.super_resolution.common.pretrained import resolve_path
 from workloads.super_resolution.common.weight_file import is_fast_network
 from workloads.super_resolution.distilled.datasets import TeacherTargets
 from workloads.super_resolution.distilled.denoiser import Teacher
@@ -39,7 +38,6 @@ from workloads.super_resolution.distilled.model import Student, student_input
 from workloads.super_resolution.distilled.photo_student import PhotoStudent, add_band_weights, load_student
 from workloads.super_resolution.distilled.teacher import load_teacher
 from workloads.super_resolution.photos.images import generate_leaves
-from workloads.super_resolution.photos.latent import BLOCK
 from workloads.super_resolution.photos.patches import make_latent_pairs, random_crops
 from workloads.super_resolution.photos.upsampling import UPSAMPLERS, Upsampler
 from workloads.task import Loss, RoundContext, Upscaler, adapt_upscale
@@ -157,12 +155,6 @@ class SuperResolution(UpscalingTask[Student]):
         teacher = self.settings.teacher
         files = {"teacher": resolve_path(teacher, "teacher").read_bytes()} if teacher else {}
         return replace(super().file_answer(scores), files=files)
-
-    @cached_property
-    def _references(self) -> dict[str, Upsampler]:
-        if not self.settings.blocks:
-            return {}
-        return {metrics.SHIPPED: load_student(resolve_path(STUDENTS[BLOCK], "student")).build_enlarger()}
 
     def _list_baselines(self) -> dict[str, Upsampler]:
         baselines = super()._list_baselines()

@@ -14,7 +14,7 @@ from workloads.progress import Progress, ignore_progress
 from workloads.super_resolution.common.base_task import UpscalingTask
 from workloads.super_resolution.common.inference import PixelEnlarger
 from workloads.super_resolution.common.losses import luma_psnr_loss
-from workloads.super_resolution.common.pretrained import FAST_NETWORKS, resolve_path
+from workloads.super_resolution.common.pretrained import resolve_path
 from workloads.super_resolution.integer.fast import FastUpscaler, load_fast_network
 from workloads.super_resolution.integer.model import IntegerUpscaler
 from workloads.super_resolution.integer.source import open_backbone
@@ -56,4 +56,4 @@ class IntegerSuperResolution(UpscalingTask[IntegerUpscaler]):
     def _references(self) -> dict[str, Upsampler]:
         if self.settings.backbone:
             return {metrics.PRETRAINED: self.create_model().build_enlarger()}
-        return {metrics.SHIPPED: load_fast_network(resolve_path(FAST_NETWORKS[BLOCK], "student")).build_enlarger()}
+        return super()._references

@@ -22,6 +22,7 @@ from workloads.super_resolution.photos import images
 from workloads.super_resolution.photos.degradation import MILD, REAL_ESRGAN, degrade_mildly, draw_worker_pipeline
 from workloads.super_resolution.photos.images import Image, Split
 from workloads.super_resolution.photos.latent import BLOCK
+from workloads.super_resolution.photos.pages import generate_page
 from workloads.super_resolution.photos.pairs import (
     PAIR_READER,
     ImagePair,
@@ -45,6 +46,7 @@ _CROP_STREAM, _DEGRADATION_STREAM, _PARTITION_STREAM = 411, 412, 414
 _TEST_STREAM, _PRIVATE_STREAM, _ORDER_STREAM = 415, 416, 422
 _PYRAMID_LEVELS = 3
 _LEAF_SIZE, _TEST_LEAVES, _FIRST_TEST_LEAF = 160, 4, 10_000
+_PAGE_SIZE, _TEST_PAGES, _FIRST_TEST_PAGE = 192, 8, 10**9
 _MIN_TEST_STD = 1.0
 """In grey levels. An image of one colour is enlarged without error and has no PSNR."""
 _JPEG_SHARE = 0.25
@@ -140,6 +142,10 @@ class SharedPatches(PatchSource):
             yield from images.iter_package_photos(split)
         elif s.data == "folder":
             yield from images.iter_folder(folder / split)
+        elif s.data == "text":
+            first, count = (0, s.images) if split == "train" else (_FIRST_TEST_PAGE, _TEST_PAGES)
+            for index in range(count):
+                yield f"page {index}", generate_page(self._seed, first + index, _PAGE_SIZE)
         else:
             first, count = (0, s.images) if split == "train" else (_FIRST_TEST_LEAF, _TEST_LEAVES)
             for index in range(count):

@@ -174,9 +174,8 @@ def test_enlarged_images_get_psnr_beside_bicubic(workload):
     task = stored.task()
     task.use_own_data(OwnData(Path("data"), list_examples(Path("data"), Layout(("images",), by_class=False))))
     in_training = task.evaluate(stored.model())
-    assert result.metrics == pytest.approx(
-        {name: in_training[name] for name in ("psnr-db", "psnr-db/bicubic")}, abs=0.01
-    )
+    names = ["psnr-db", "psnr-db/bicubic", *(["psnr-db/shipped"] if workload == "super-resolution" else [])]
+    assert result.metrics == pytest.approx({name: in_training[name] for name in names}, abs=0.01)
     assert result.accuracy is None
     assert Path("page.html").read_text().count("<img") == 1
     assert " dB, bicubic " in run("data", "--run", "r").stdout

@@ -7,7 +7,7 @@ import pytest
 
 import neurofed
 from neurofed.options import spec
-from neurofed.options.earlier_presets import add_earlier_values
+from neurofed.options.earlier_presets import add_earlier_values, find_inherited_values
 from neurofed.transport import protocol
 from neurofed.v1.control_pb2 import RunSpec
 from neurofed.v1.fleet_pb2 import DataOffer
@@ -157,3 +157,24 @@ def test_a_worker_is_named_if_its_costs_follow_another_rule(version, chip, run_r
 def test_a_worker_follows_the_cost_rule_of_an_earlier_run_or_aggregator(entries, policy):
     config = spec.to_task_config(neurofed.run_spec("image-classification", preset="tiny"))
     assert Trainer(config | entries, "core20_28nm").chip.policy.activations == policy
+
+
+@pytest.mark.parametrize("preset", ["pretrained", "clip"])
+def test_captioners_of_0_8_keep_their_movement_gain(preset):
+    earlier, old = {"movement_gain": "1"}, create_worker("0.8.0", protocol.CAPABILITIES - {protocol.MOVEMENT_GAIN})
+    run = neurofed.run_spec("video-captioning", preset=preset, data="own")
+    assert "movement_gain" in find_refusal(run, old)
+    assert find_fallback(run, old) == add_earlier_values(run.workload, preset, "0.8.0", {}) == earlier
+    assert not find_inherited_values(run.workload, preset, registry.resolve_settings(run), {})
+    run.settings.update(earlier)
+    assert find_inherited_values(run.workload, preset, registry.resolve_settings(run), {}) == earlier
+    assert not find_refusal(run, old)
+    task = spec.to_task_config(run)
+    _, chosen = json.loads(task.pop(spec.PRESET_VALUES_KEY))
+    assert "movement_gain" not in json.dumps([task, chosen]), "0.8 would refuse this name"
+
+
+@pytest.mark.parametrize(("preset", "is_fit"), [("small", True), ("fast", True), ("full", False), ("text", False)])
+def test_a_worker_of_0_8_is_refused_where_it_would_enlarge_otherwise(preset, is_fit):
+    old = create_worker("0.8.0", protocol.CAPABILITIES - {protocol.SCORE_DIFFERENCE, protocol.TEXT_PAGES})
+    assert is_refused(neurofed.run_spec("super-resolution", preset=preset), old) != is_fit
