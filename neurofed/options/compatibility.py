@@ -178,7 +178,8 @@ CONFLICTS: Final = (
              "--max-drop cannot be used with --buffer: the other workers train on while a model is judged"),
     Conflict(lambda run, setup: run.buffer and run.data and not setup.test_data,
              "--buffer needs test data on the aggregator, because workers have no time to evaluate: start it with "
-             "`neurofed server --data {run.data}=FOLDER`, or give the folder of `neurofed run` a folder `test`"),
+             "`neurofed server --data {run.data}=FOLDER`, put a folder `test` beside the workers' folders of "
+             "--data, or under Compose set NEUROFED_TEST_DATA"),
     Conflict(lambda run, _: not run.buffer and run.max_staleness not in (0, DEFAULT_MAX_STALENESS),
              "--max-staleness has no effect without --buffer", refused=False),
 

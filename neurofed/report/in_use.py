@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from neurofed.events.summary import finite, one_line
+from neurofed.system.commands import adapt_commands
 from neurofed.v1.control_pb2 import ModelEntry, ModelInUse
 from neurofed.v1.monitor_pb2 import WorkerEntry
 
@@ -43,7 +44,7 @@ def model_entry_to_dict(entry: ModelEntry) -> dict[str, Any]:
 
 def describe_missing(run_id: str) -> str:
     """What it means that the run of a model in use has no folder."""
-    return (
+    return adapt_commands(
         f"the folder of run {run_id} is missing, so its model reaches no further boards; restore the folder, or choose "
         "another model with `neurofed use`"
     )

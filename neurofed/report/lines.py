@@ -17,6 +17,7 @@ from neurofed.report.unfinished import UNFINISHED
 from neurofed.report.unscored import NO_SCORE, describe_unscored_run
 from neurofed.scoring.best import DECIBEL_SCORES, choose_score, format_references, format_score, get_score_title
 from neurofed.scoring.scores import ScoreWarning, format_interval
+from neurofed.system.commands import adapt_commands
 from neurofed.v1.monitor_pb2 import RoundView, Snapshot
 
 _PREPARATION_INTERVAL_S = 10.0
@@ -130,7 +131,7 @@ def format_scores(quality: ModelQuality) -> str:
 
 def format_warning(warning: ScoreWarning) -> str:
     """A warning as one line."""
-    return f"warning: {warning.text}"
+    return f"warning: {adapt_commands(warning.text)}"
 
 
 def format_standing_run(snapshot: Snapshot) -> list[str]:

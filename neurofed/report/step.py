@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from neurofed import metrics
 from neurofed.options.cost_rule import CostRule, apply_cost_rule
+from neurofed.system.commands import adapt_commands
 from neurofed.units import format_quantity
 from neurofed.v1.monitor_pb2 import RoundView, Snapshot
 
@@ -106,7 +107,9 @@ def draw_step(step: Mapping[str, Any] | None) -> DrawnStep:
 
     reason = "The run has not stored the shape of its network."
     if step["counts"] and not step["chip"]:
-        reason = "The workers' chip is a file of their own; use `neurofed profile RUN --chip FILE --out FOLDER`."
+        reason = adapt_commands(
+            "The workers' chip is a file of their own; use `neurofed profile RUN --chip FILE --out FOLDER`."
+        )
     elif step["counts"]:
         try:
             return _draw_schedule(step)

@@ -13,6 +13,7 @@ from neurofed.system.deployment import read_deployment
 
 _PROGRAM: Final = "neurofed"
 _QUOTED_COMMAND: Final = re.compile(r"`neurofed ([^`]+)`")
+_PKI_FOLDER: Final = re.compile(r" pki(?= |$)")
 _HOST_COMMANDS: Final = ("server", "worker", "relay", "cluster")
 """These start processes of a federation, which Compose's service `cli` cannot do."""
 _BOARD_COMMANDS: Final = ("caption", "chips", "data", "doctor", "evaluate", "predict", "upscale", "workloads")
@@ -23,9 +24,10 @@ def format_command(arguments: str) -> str:
     """The shell command that runs `neurofed` with some arguments, which are already quoted."""
     deployment = read_deployment()
     name = arguments.partition(" ")[0]
-    if deployment == "compose" and name not in _HOST_COMMANDS:
-        service = "provision" if name == "provision" else "cli"
-        return f"docker compose run --rm {service} {arguments}"
+    if deployment == "compose" and name == "provision":  # its entry point adds the folder
+        return f"docker compose run --rm provision {_PKI_FOLDER.sub('', arguments)}"
+    if deployment == "compose" and name not in _HOST_COMMANDS:  # the federation runs already
+        return f"docker compose run --rm cli {'submit' if arguments == 'run' else arguments}"
     if deployment == "board" and name in _BOARD_COMMANDS:
         return f"sudo /opt/neurofed/bin/neurofed {arguments}"
     return f"{_find_program() if deployment == 'manual' else _PROGRAM} {arguments}"
@@ -39,7 +41,8 @@ def adapt_commands(text: str) -> str:
 def explain_missing_file(text: str) -> str:
     """An error, with a hint if it is about a missing file and the user's files are outside of this container."""
     is_missing = re.search("No such file|does not exist|is not a folder|there is no file", text)
-    if not is_missing or read_deployment() != "compose":
+    is_service = any(name in _HOST_COMMANDS for name in sys.argv[1:2])
+    if not is_missing or is_service or read_deployment() != "compose":
         return text
     return f"{text} (Compose gives a command only the files in the folder that NEUROFED_FILES names in deploy/.env)"
 

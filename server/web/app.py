@@ -164,6 +164,8 @@ class _Handlers:
     async def list_runs(self, _: Request) -> Response:
         """The runs, newest first."""
         entries = [run_entry_to_dict(entry) for entry in self._runs.entries()]
+        for entry in entries:
+            entry["reason"] = adapt_commands(entry["reason"])
         return JSONResponse({"active": self._feeds.active(), "runs": entries})
 
     async def list_workloads(self, _: Request) -> Response:
@@ -342,4 +344,4 @@ class _Handlers:
 
 def _format_invitation(invitation: InviteBoardResponse) -> Response:
     steps = [{"words": step.words, "command": step.command} for step in invitation.steps]
-    return JSONResponse({"steps": steps, "problem": invitation.problem})
+    return JSONResponse({"steps": steps, "problem": adapt_commands(invitation.problem)})

@@ -18,6 +18,8 @@ from server.web.json_views import run_view
         ("", "runs", "neurofed runs"),
         ("compose", "resume a", "docker compose run --rm cli resume a"),
         ("compose", "provision renew", "docker compose run --rm provision provision renew"),
+        ("compose", "provision issue pki server", "docker compose run --rm provision provision issue server"),
+        ("compose", "run", "docker compose run --rm cli submit"),
         ("compose", "worker join HOST", "neurofed worker join HOST"),
         ("board", "data check FOLDER", "sudo /opt/neurofed/bin/neurofed data check FOLDER"),
         ("board", "invite NAME", "neurofed invite NAME"),
