@@ -19,7 +19,7 @@ _CAPTIONS_PER_CLIP = 20  # as in MSR-VTT
 _PROGRAM = """
 import json, sys, time, timeit
 from pathlib import Path
-from worker.own_data import OwnFolder
+from worker.data.own_data import OwnFolder
 from worker.state import StateStore
 from workloads.data.captions import read_captions
 from workloads.own_data import Layout, list_examples

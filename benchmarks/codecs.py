@@ -48,7 +48,7 @@ from server.rounds.scoring import Scorer
 from server.rounds.stages import StageContext
 from server.rounds.strategy import RoundPolicy, RuleStrategy
 from worker.client_app import build_app
-from worker.measured_step import is_described
+from worker.training.measured_step import is_described
 from workloads import registry
 from workloads.training.parameters import load_state, state_arrays
 

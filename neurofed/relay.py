@@ -24,8 +24,8 @@ from neurofed.v1 import records_pb2
 from server.access import AggregatorPorts
 from server.fleet.service import FleetService
 from server.relay_app import Relay
-from worker.fleet_client import FleetClient, WorkerIdentity
-from worker.jobs import RunningTask, TaskCancelled
+from worker.link.fleet_client import FleetClient, WorkerIdentity
+from worker.link.jobs import RunningTask, TaskCancelled
 from worker.state import default_folder
 from workloads import registry
 

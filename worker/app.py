@@ -26,12 +26,12 @@ from neurofed.v1.fleet_pb2 import Heartbeat, WorkerStorage
 from worker import board, memory
 from worker.board import Cooling
 from worker.continual.hours import TrainingHours
-from worker.crashes import CrashRecord
+from worker.data.offers import Disclosure, FolderWatch
 from worker.executor import create_executor
-from worker.fleet_client import FleetClient, WorkerIdentity
 from worker.handlers.trainers import ignore_model
-from worker.jobs import Execute
-from worker.offers import Disclosure, FolderWatch
+from worker.link.crashes import CrashRecord
+from worker.link.fleet_client import FleetClient, WorkerIdentity
+from worker.link.jobs import Execute
 from worker.privacy.budget import log_budgets
 from worker.state import default_folder
 from worker.trainer import ReceivedModel, load_chip

@@ -15,17 +15,17 @@ from flwr.clientapp.typing import Mod
 
 from neurofed.options.spec import DEFAULT_CHIP
 from neurofed.transport.record_names import FROZEN_PIECE, SUMS
-from worker.frozen_files_app import receive_piece
 from worker.handlers.evaluation import evaluate
 from worker.handlers.sums import add_up
 from worker.handlers.trainers import ModelCallback, Trainers, ignore_model
 from worker.handlers.training import train
+from worker.link.frozen_files_app import receive_piece
 from worker.mods.codec import apply_codec
 from worker.mods.masking import mask_model, mask_sums
 from worker.mods.plain_flower import adapt_plain_flower
 from worker.mods.privacy import guard_privacy, hide_errors, working_on
 from worker.privacy.app import PrivateTasks
-from worker.secagg_app import add_secagg_queries
+from worker.privacy.secagg_app import add_secagg_queries
 from worker.trainer import ProgressCallback
 from workloads.pretrained.progress import FeatureCallback
 

@@ -23,7 +23,7 @@ from neurofed.options import spec
 from neurofed.transport.tensors import Array
 from neurofed.v1.control_pb2 import RunSpec
 from worker.trainer import compute_trace_metrics, load_chip, train_batch
-from worker.update_codec import UpdateEncoder, estimate_activity
+from worker.training.update_codec import UpdateEncoder, estimate_activity
 from workloads import registry
 from workloads.prediction.chip_cost import prediction_cost
 from workloads.task import AnyTask, as_task

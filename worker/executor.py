@@ -13,14 +13,14 @@ from neurofed.flower import LOCAL_RUN_NUMBER
 from neurofed.transport.buffers import Rope
 from neurofed.v1 import records_pb2
 from worker.client_app import build_app
-from worker.disclosure import (
+from worker.data.own_data import FOLDER_PREFIX
+from worker.handlers.trainers import ModelCallback, ignore_model
+from worker.link.jobs import RunningTask
+from worker.privacy.budget import BUDGET
+from worker.privacy.disclosure import (
     CLASS_COUNTS,
     TRUSTS_AGGREGATOR,
 )
-from worker.handlers.trainers import ModelCallback, ignore_model
-from worker.jobs import RunningTask
-from worker.own_data import FOLDER_PREFIX
-from worker.privacy.budget import BUDGET
 
 
 def create_executor(

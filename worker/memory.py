@@ -8,7 +8,7 @@ from pathlib import Path
 from neurofed.errors import ConfigError, UnfitError
 from neurofed.system.memory import SMALLER_SETTINGS, is_gpu_shortage, is_shortage
 from neurofed.transport import heap
-from worker.jobs import Execute, RunningTask, TaskReply
+from worker.link.jobs import Execute, RunningTask, TaskReply
 
 _MIB = 1 << 20
 _SPARE_BYTES = 8 * _MIB

@@ -24,7 +24,7 @@ from neurofed.transport.record_names import EVALUATE
 from neurofed.v1 import records_pb2
 from neurofed.web.connections import serve_in_thread
 from worker import board
-from worker.jobs import Execute, RunningTask, TaskCancelled, TaskReply
+from worker.link.jobs import Execute, RunningTask, TaskCancelled, TaskReply
 
 _LOG = logging.getLogger(__name__)
 _SUMMED_METRICS = (metrics.STEPS, metrics.TRAIN_S, metrics.ENERGY_J, metrics.DRAM_BYTES, metrics.CYCLES)

@@ -39,9 +39,9 @@ from neurofed.scoring.scores import Evaluation
 from neurofed.transport.record_names import QUERY_PREFIX, VALIDATION_STEP
 from neurofed.transport.tensors import select_prefixed
 from worker.continual.replay import ReplayMemory
-from worker.cores import core_busy
-from worker.measured_step import compute_step_metrics
 from worker.memory import trim_heap
+from worker.training.cores import core_busy
+from worker.training.measured_step import compute_step_metrics
 from workloads import registry
 from workloads.base import Batch
 from workloads.notices import warn_once
@@ -63,7 +63,7 @@ raise an exception to end the task."""
 Arrays = dict[str, npt.NDArray[Any]]
 PrepareCallback = Callable[[SpikingNetwork, Optimizer], object]
 """Called before the first step with the network and its new optimizer. The network has the values of the global model.
-`worker.gradient_correction` uses this."""
+`worker.training.gradient_correction` uses this."""
 _MAX_SUM = 1 << 52
 """The sums of 2047 workers then fit into 64 bits."""
 ADDITIVE = (

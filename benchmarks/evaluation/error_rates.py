@@ -22,7 +22,7 @@ from neurofed.scoring.scores import Evaluation, PairedSums
 from neurofed.v1.control_pb2 import RunSpec
 from neurofed.v1.monitor_pb2 import ModelsCompared
 from server.rounds.evaluation import WorkerScores
-from worker.disclosure import disclose_scores
+from worker.privacy.disclosure import disclose_scores
 
 _WORKERS = 5
 _MANY_EXAMPLES = 300

@@ -17,7 +17,7 @@ _WORKERS_SCRIPT = """
 import asyncio, sys
 from neurofed.link import channels
 from support.testbed.crowd import echo
-from worker.fleet_client import FleetClient, WorkerIdentity
+from worker.link.fleet_client import FleetClient, WorkerIdentity
 
 async def serve():
     channels.OPTIONS += (("grpc.use_local_subchannel_pool", 1),)  # else workers with one address share a connection

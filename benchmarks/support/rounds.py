@@ -15,8 +15,8 @@ from neurofed.transport.record_names import PROXIMAL_MU
 from neurofed.v1.control_pb2 import RunSpec
 from server.aggregation.base import NOTHING, Model, Rule, Update
 from server.aggregation.fedavg import FEDAVG
-from worker.gradient_correction import ScaffoldCorrection, add_proximal_term
 from worker.trainer import LocalOptions, Trainer
+from worker.training.gradient_correction import ScaffoldCorrection, add_proximal_term
 from workloads.base import FederatedTask
 from workloads.task import AnyTask
 from workloads.training.parameters import state_arrays

@@ -41,7 +41,7 @@ def add_held_out_samples(local_run: LocalRun) -> None:
 
 def _publish(folder: Path, data: LocalData, log: EventLog) -> None:
     from server.rounds.samples import publish_samples
-    from worker.local_splits import read_worker_data
+    from worker.data.local_splits import read_worker_data
     from workloads import registry
     from workloads.data.private.pooled import move_into
     from workloads.own_data import DecodeCache, OwnData

@@ -87,7 +87,7 @@ class LocalRun:
         """
         continues = self.resumed or (self.spec.initial and not (self.folder / EVENTS_FILE).exists())
         if self.data and continues and not protects_examples(self.spec):
-            from worker.local_splits import continue_splits
+            from worker.data.local_splits import continue_splits
 
             continue_splits(self.folder, self.spec, self.data.list_folders(self.spec.workers), resumed=self.resumed)
         worker_chips = tuple(itertools.islice(itertools.cycle(self.chips), self.spec.workers))

@@ -292,7 +292,7 @@ def join(
         serves = any(options[option] for option in ("serve", "camera", "page"))
         enrolment.prepare(options["give_up_after_s"], accept_expired=serves)
     from worker.app import WorkerOptions, main
-    from worker.default_name import load_default_name
+    from worker.link.default_name import load_default_name
 
     name = name or security.read_certificate_name() or load_default_name(options["state_dir"])
     main(WorkerOptions(name=name, security=security, enrolment=enrolment, **options))
@@ -304,7 +304,7 @@ def join(
 @json_option
 def budget(name: str | None, state_dir: Path | None, as_json: bool) -> None:
     """Show the epsilon that runs with --privacy dp-examples have spent on the data of a worker on this machine."""
-    from worker.default_name import load_default_name
+    from worker.link.default_name import load_default_name
     from worker.privacy.budget import list_budgets
     from worker.state import default_folder
 

@@ -19,6 +19,7 @@ secrets of the same worker.
     messages     the messages, as values and as bytes
     fixed_point  models as vectors of integers
 
-The two sides are `worker.secagg` and `server.privacy.secagg`. `worker.secagg_app` and `server.privacy.secagg_session`
-connect them by Flower's messages. `docs/privacy.md` describes the protection and its limits.
+The two sides are `worker.privacy.secagg` and `server.privacy.secagg`. `worker.privacy.secagg_app` and
+`server.privacy.secagg_session` connect them by Flower's messages. `docs/privacy.md` describes the protection and its
+limits.
 """

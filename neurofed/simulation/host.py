@@ -15,8 +15,8 @@ from neurofed.simulation.progress import ProgressLines
 from neurofed.storage import frozen_store
 from neurofed.storage.run_folder import STATE_FOLDER
 from worker.client_app import build_app
-from worker.disclosure import CLASS_COUNTS, TRUSTS_AGGREGATOR
-from worker.own_data import FOLDER_PREFIX
+from worker.data.own_data import FOLDER_PREFIX
+from worker.privacy.disclosure import CLASS_COUNTS, TRUSTS_AGGREGATOR
 
 
 def state_folder(folder: Path, client: Client) -> Path:

@@ -35,8 +35,8 @@ from server.rounds.evaluation import InlineWork
 from server.runs.joining import describe_device_change
 from server.runs.run import Run
 from server.training_app import run_app
-from worker.local_splits import continue_splits
-from worker.offers import FolderWatch
+from worker.data.local_splits import continue_splits
+from worker.data.offers import FolderWatch
 from workloads.training import device
 
 __all__ = ["Run", "SimulationOptions", "begin", "check", "most_processes", "resume", "train"]

@@ -3,7 +3,7 @@
 Model x, global control c, and a worker's control c_i are arrays with the same names. A worker starts with c_i = 0 and
 
     trains from x to y, and adds c - c_i to each gradient
-    then computes c_i', the mean of its gradients, see `worker.gradient_correction`
+    then computes c_i', the mean of its gradients, see `worker.training.gradient_correction`
     returns y and the change c_i' - c_i, and keeps c_i'.
 
 The aggregator averages the models, and adds (sum of changes) / (number of all workers) to c. The number includes

@@ -35,7 +35,7 @@ from server.rounds.checkpoint import CheckpointStore
 from server.runs.index import RunStore
 from server.runs.models_in_use import ModelsInUse
 from worker.continual.turnover import DeletionCounter
-from worker.own_data import compute_data_metrics
+from worker.data.own_data import compute_data_metrics
 from worker.state import StateStore
 from worker.trainer import Trainer
 from workloads import registry

@@ -4,7 +4,7 @@ import random
 
 import pytest
 
-from worker.own_data import OwnFolder
+from worker.data.own_data import OwnFolder
 from worker.page.labels import Labeller
 from worker.state import StateStore
 from workloads.data.private.renames import apply_renames

@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 import pytest
 
-from worker.own_data import OwnFolder
+from worker.data.own_data import OwnFolder
 from worker.state import StateStore
 from workloads.data.clip_paths import ClipPath
 from workloads.data.frame_folders import list_source_files

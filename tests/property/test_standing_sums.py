@@ -13,7 +13,7 @@ from neurofed.events.preparation import find_sums_warnings
 from neurofed.transport.record_names import SUMS_STEP
 from server.sums.collection import SumsCollector
 from worker import client_app
-from worker.summed_examples import SumsSelection, find_pending
+from worker.sums.summed_examples import SumsSelection, find_pending
 from workloads.own_data import Example, OwnData
 
 pytestmark = pytest.mark.slow

@@ -5,7 +5,7 @@ from neurofed.v1 import control_pb2 as c
 from neurofed.v1 import monitor_pb2 as m
 from server.rounds.evaluation import combine_scores, create_evaluated_event, filter_scores, read_scores
 from support.monitor import a_spec
-from worker.disclosure import disclose_scores
+from worker.privacy.disclosure import disclose_scores
 
 ANIMALS = ("deer", "dog")
 ALL_DEER, GOOD = [[160, 0], [8, 0]], [[158, 2], [3, 97]]

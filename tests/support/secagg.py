@@ -7,7 +7,7 @@ import numpy as np
 from neurofed.secagg import fixed_point, messages
 from neurofed.secagg.messages import Keys, Shares
 from server.privacy.secagg import MaskedSum
-from worker.secagg import MaskedWorker
+from worker.privacy.secagg import MaskedWorker
 
 SESSION = b"run/1"
 STEPS = ("keys", "letters", "vector", "shares")

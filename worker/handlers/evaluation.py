@@ -16,19 +16,19 @@ from neurofed.transport.record_names import (
     IN_USE,
     METRICS,
 )
-from worker.burst_scores import find_first_rounds, find_new_labels, score_groups, score_new_labels
-from worker.comparison import pair_scores
-from worker.disclosure import (
+from worker.continual.burst_scores import find_first_rounds, find_new_labels, score_groups, score_new_labels
+from worker.handlers.messages import read_inputs
+from worker.handlers.trainers import PERSONAL, ModelCallback, Trainers, pass_on_model
+from worker.privacy.disclosure import (
     CLASS_COUNTS,
     disclose_scores,
 )
-from worker.handlers.messages import read_inputs
-from worker.handlers.trainers import PERSONAL, ModelCallback, Trainers, pass_on_model
 from worker.task import (
     RoundState,
     TaskConfig,
 )
 from worker.trainer import Trainer
+from worker.training.comparison import pair_scores
 from workloads.own_data import OwnData
 from workloads.training.constants import load_constants
 

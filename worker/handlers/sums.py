@@ -14,20 +14,20 @@ from neurofed.transport.record_names import (
     SUMS,
 )
 from neurofed.transport.tensors import Array
-from worker.backbone_cost import compute_refit_cost, compute_sums_cost
-from worker.disclosure import (
+from worker.handlers.messages import read_config
+from worker.handlers.trainers import Trainers
+from worker.privacy.disclosure import (
     disclose_progress,
     disclose_training,
     trusts_aggregator,
 )
-from worker.handlers.messages import read_config
-from worker.handlers.trainers import Trainers
-from worker.summed_examples import SumsSelection
+from worker.sums.summed_examples import SumsSelection
 from worker.task import (
     RoundState,
     TaskConfig,
 )
 from worker.trainer import ProgressCallback
+from worker.training.backbone_cost import compute_refit_cost, compute_sums_cost
 from workloads.training.constants import load_base, load_constants
 
 

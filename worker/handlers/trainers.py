@@ -9,9 +9,9 @@ from flwr.app import Context
 
 from neurofed.codecs.base import Model
 from neurofed.options import spec
-from worker.frozen_files_app import open_store
-from worker.own_data import FOLDER_PREFIX, OwnFolder
-from worker.summed_examples import store_obstacle
+from worker.data.own_data import FOLDER_PREFIX, OwnFolder
+from worker.link.frozen_files_app import open_store
+from worker.sums.summed_examples import store_obstacle
 from worker.task import (
     RoundState,
     TaskConfig,

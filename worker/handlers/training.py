@@ -17,21 +17,21 @@ from neurofed.transport.record_names import (
     METRICS,
 )
 from neurofed.v1.control_pb2 import RunSpec
-from worker.backbone_cost import add_backbone_cost, add_last_sums_cost
 from worker.continual.replay import ReplayMemory
-from worker.disclosure import (
-    disclose_training,
-)
-from worker.gradient_correction import ScaffoldCorrection, add_proximal_term
+from worker.data.own_data import compute_data_metrics
 from worker.handlers.messages import read_inputs
 from worker.handlers.trainers import PERSONAL, ModelCallback, Trainers, pass_on_model
-from worker.measured_step import is_described
-from worker.own_data import compute_data_metrics
+from worker.privacy.disclosure import (
+    disclose_training,
+)
 from worker.task import (
     RoundState,
     TaskConfig,
 )
 from worker.trainer import LocalOptions, ProgressCallback
+from worker.training.backbone_cost import add_backbone_cost, add_last_sums_cost
+from worker.training.gradient_correction import ScaffoldCorrection, add_proximal_term
+from worker.training.measured_step import is_described
 from workloads.training.constants import load_constants, omit_tensors
 
 _REPLAY = "replay"

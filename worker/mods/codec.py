@@ -30,7 +30,7 @@ from worker.task import (
     TaskConfig,
 )
 from worker.trainer import Arrays, run_key
-from worker.update_codec import DownloadDecoder, UpdateEncoder, estimate_activity
+from worker.training.update_codec import DownloadDecoder, UpdateEncoder, estimate_activity
 from workloads.training.constants import load_base, load_constants, omit_tensors
 
 

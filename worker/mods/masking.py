@@ -15,14 +15,14 @@ from neurofed.transport.record_names import (
     METRICS,
     SUMS,
 )
-from worker.disclosure import (
+from worker.data.own_data import reveal_errors
+from worker.handlers.messages import read_config, read_update, select_control
+from worker.privacy.disclosure import (
     disclose_training,
     require_masked_sums,
     trusts_aggregator,
 )
-from worker.handlers.messages import read_config, read_update, select_control
-from worker.own_data import reveal_errors
-from worker.secagg_app import mask_update, mask_vector, restore_worker
+from worker.privacy.secagg_app import mask_update, mask_vector, restore_worker
 
 
 def mask_model(message: Message, context: Context, call_next: ClientAppCallable) -> Message:

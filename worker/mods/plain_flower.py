@@ -16,7 +16,6 @@ from neurofed.transport.record_names import (
 from worker.handlers.messages import read_inputs, read_update, replace_inputs
 from worker.handlers.trainers import Trainers
 from worker.mods.codec import has_codec
-from worker.module_names import ModuleState
 from worker.task import (
     OMITS_STEP,
     TaskConfig,
@@ -24,6 +23,7 @@ from worker.task import (
     complete_flower_evaluation,
 )
 from worker.trainer import Arrays, Trainer
+from worker.training.module_names import ModuleState
 
 
 def adapt_plain_flower(trainers: Trainers, message: Message, context: Context, call_next: ClientAppCallable) -> Message:

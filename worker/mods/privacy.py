@@ -18,12 +18,12 @@ from neurofed.transport.record_names import (
     NOISY_SUM,
     PREPARE,
 )
-from worker.disclosure import (
+from worker.data.own_data import hide_private_errors
+from worker.handlers.messages import read_config
+from worker.privacy.budget import allow_plain_task
+from worker.privacy.disclosure import (
     disclose_progress,
 )
-from worker.handlers.messages import read_config
-from worker.own_data import hide_private_errors
-from worker.privacy.budget import allow_plain_task
 from worker.task import (
     is_private_hand_out,
     uses_private_data,

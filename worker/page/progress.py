@@ -9,9 +9,9 @@ from typing import Any
 
 from neurofed.errors import DataError
 from neurofed.options.standing import MIN_NEW_EXAMPLES
-from worker.example_digests import hash_contents
-from worker.split_history import STATE_PREFIX, SplitHistory, read_history
-from worker.summed_examples import find_pending
+from worker.data.split_history import STATE_PREFIX, SplitHistory, read_history
+from worker.sums.example_digests import hash_contents
+from worker.sums.summed_examples import find_pending
 from workloads.data.private.listing import Listing
 from workloads.data.private.renames import apply_renames
 

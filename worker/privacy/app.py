@@ -32,9 +32,9 @@ from neurofed.transport.record_names import (
     PREPARE,
     SUMS_STEP,
 )
-from worker.own_data import OwnFolder
+from worker.data.own_data import OwnFolder
 from worker.privacy.budget import Budget, read_limit
-from worker.secagg_app import mask_vector, restore_worker
+from worker.privacy.secagg_app import mask_vector, restore_worker
 from worker.task import RoundState, TaskConfig
 from worker.trainer import Trainer, run_key
 from workloads import registry

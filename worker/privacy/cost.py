@@ -15,8 +15,8 @@ from neuro_engine.chip import Chip
 from neuro_engine.cost import cost
 from neuro_engine.trace import Trace
 from neurofed import metrics
-from worker.backbone_cost import compute_backbone_metrics
 from worker.trainer import ADDITIVE, compute_cost_metrics, compute_trace_metrics
+from worker.training.backbone_cost import compute_backbone_metrics
 from workloads.pretrained.private.sums import Query, compute_sums
 from workloads.task import AnyTask
 from workloads.task.private_head import require_private_head

@@ -11,7 +11,7 @@ from typing import Final, NamedTuple
 from neurofed.link.addresses import to_page_origin
 from neurofed.scoring.unknown_answers import has_many_unknown
 from neurofed.v1.fleet_pb2 import BoardActivity
-from worker.offers import Disclosure
+from worker.data.offers import Disclosure
 from workloads.prediction import Prediction
 
 RECENT_ANSWERS, RECENT_S = 100, 3600.0

@@ -163,7 +163,7 @@ class BaseTask(ABC, Generic[S, M]):
     def trace_backbone(self, partition: int, partitions: int) -> Trace | None:
         """Count one batch of a partition in a frozen network that runs before the model, without any cache.
 
-        The trace needs its `steps` and `samples`. `worker.backbone_cost` scales it to all examples.
+        The trace needs its `steps` and `samples`. `worker.training.backbone_cost` scales it to all examples.
         """
         return None
 

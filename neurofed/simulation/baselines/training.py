@@ -35,8 +35,8 @@ from server.rounds.checkpoint import SUMS_KEY, CheckpointStore
 from server.rounds.evaluation import WorkerScores, combine_scores, read_scores
 from server.sums.steps import apply_steps
 from worker.continual.replay import ReplayMemory
-from worker.disclosure import disclose_scores
-from worker.local_splits import read_worker_data
+from worker.data.local_splits import read_worker_data
+from worker.privacy.disclosure import disclose_scores
 from worker.state import StateStore
 from worker.trainer import Arrays, LocalOptions, Trainer
 from workloads.data.private.pooled import PooledData

@@ -16,8 +16,8 @@ import numpy as np
 from neurofed.transport import tensors
 from neurofed.transport.buffers import Checksum
 from neurofed.v1 import fleet_pb2, records_pb2
-from worker.fleet_client import FleetClient, WorkerIdentity
-from worker.jobs import FinishedTask, RunningTask
+from worker.link.fleet_client import FleetClient, WorkerIdentity
+from worker.link.jobs import FinishedTask, RunningTask
 
 LATE_S = 6.0
 """Delay of the worker that answers too late, in seconds."""

@@ -14,8 +14,8 @@ from typing import Any
 from support.testbed.crowd import echo
 
 from neurofed.v1 import records_pb2
-from worker.fleet_client import FleetClient, WorkerIdentity
-from worker.jobs import RunningTask
+from worker.link.fleet_client import FleetClient, WorkerIdentity
+from worker.link.jobs import RunningTask
 
 
 def make_paced_task(steps: int, step_s: float) -> Callable[[RunningTask], tuple[records_pb2.Content, Any]]:

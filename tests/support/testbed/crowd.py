@@ -13,8 +13,8 @@ from collections.abc import Iterator
 from typing import Any
 
 from neurofed.v1 import records_pb2
-from worker.fleet_client import FleetClient, WorkerIdentity
-from worker.jobs import Execute, RunningTask
+from worker.link.fleet_client import FleetClient, WorkerIdentity
+from worker.link.jobs import Execute, RunningTask
 
 
 def echo(running: RunningTask) -> tuple[records_pb2.Content, Any]:

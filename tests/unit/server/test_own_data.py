@@ -16,7 +16,7 @@ from server.fleet.workers import Worker
 from server.own_data import NON_IID_ADVICE, ImbalanceMonitor, Participants, advise_on_data, agree_on_data, merge_offers
 from server.rounds.evaluation import WorkerScores, combine_scores, read_scores
 from server.rounds.scheduling import GrowingPartitions
-from worker.offers import FolderWatch
+from worker.data.offers import FolderWatch
 
 
 def _worker(name, *offers):

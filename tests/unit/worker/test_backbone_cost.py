@@ -16,8 +16,8 @@ from neurofed.report.html import render_html
 from neurofed.v1.monitor_pb2 import RoundView, Snapshot, WorkerRound
 from server.rounds.scheduling import EpochTimeScaler, StepTimeScaler
 from worker.client_app import build_app
-from worker.disclosure import disclose_training
-from worker.own_data import FOLDER_PREFIX
+from worker.data.own_data import FOLDER_PREFIX
+from worker.privacy.disclosure import disclose_training
 from worker.trainer import Trainer
 from workloads.image_classification.task import ImageClassification
 from workloads.prediction.chip_cost import prediction_cost

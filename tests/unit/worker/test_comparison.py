@@ -7,8 +7,8 @@ import pytest
 from neurofed.scoring.scores import Evaluation, Tally
 from neurofed.v1.control_pb2 import RunSpec
 from server.rounds.evaluation import read_scores
-from worker.comparison import pair_scores
 from worker.state import StateStore
+from worker.training.comparison import pair_scores
 from workloads.own_data import Example, OwnData
 
 LABELS, GROUPS = [0, 0, 0, 1], "aabb"

@@ -11,7 +11,7 @@ from neurofed.v1 import fleet_pb2
 from worker import board
 from worker.board import POLL_S, Cooling
 from worker.executor import create_executor
-from worker.jobs import RunningTask, TaskCancelled
+from worker.link.jobs import RunningTask, TaskCancelled
 from workloads import registry
 from workloads.training.parameters import state_arrays
 

@@ -7,7 +7,7 @@ from neuro_engine.cost import Cost, cost
 from neuro_engine.cost.networks import network
 from neuro_engine.studies.profile import profile
 from neuro_engine.trace import Engine
-from worker.cores import core_busy
+from worker.training.cores import core_busy
 
 CHIP = Chip.load("core20_28nm")
 

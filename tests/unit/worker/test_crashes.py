@@ -7,8 +7,8 @@ import pytest
 from neurofed.errors import UnfitError
 from neurofed.system.memory import read_limit_bytes
 from neurofed.v1.fleet_pb2 import Task
-from worker.crashes import MAX_CRASHES, CrashRecord
-from worker.jobs import RunningTask
+from worker.link.crashes import MAX_CRASHES, CrashRecord
+from worker.link.jobs import RunningTask
 
 TASK = RunningTask(Task(task_id="big/1/train/board"), b"", 2)
 

@@ -13,7 +13,7 @@ from neurofed.v1 import fleet_pb2
 from neurofed.v1 import monitor_pb2 as m
 from server.web.attention import find_alerts
 from server.web.json_views import board_view
-from worker.offers import FolderWatch
+from worker.data.offers import FolderWatch
 
 NOBODY = 65534
 

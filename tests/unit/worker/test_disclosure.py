@@ -9,7 +9,7 @@ from support.scores import evaluate
 from neurofed import metrics, run_spec
 from neurofed.options import spec
 from neurofed.scoring.scores import Evaluation
-from worker.disclosure import disclose_scores, disclose_training
+from worker.privacy.disclosure import disclose_scores, disclose_training
 from worker.trainer import Trainer
 from workloads.own_data import OwnData, listed
 from workloads.training.parameters import state_arrays

@@ -13,8 +13,8 @@ from neurofed.transport import tensors
 from neurofed.transport.transfer import CHUNK_BYTES, WINDOW_BYTES
 from neurofed.v1 import monitor_pb2
 from server.fleet.workers import SharedBlob
-from worker.fleet_client import FleetClient, WorkerIdentity
-from worker.jobs import TaskCancelled
+from worker.link.fleet_client import FleetClient, WorkerIdentity
+from worker.link.jobs import TaskCancelled
 
 MODEL = model_of(20 * CHUNK_BYTES)
 

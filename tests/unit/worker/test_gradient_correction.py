@@ -6,7 +6,7 @@ import torch
 from torch import nn
 
 from neuro_engine.precision import FP16, LossScaler
-from worker.gradient_correction import MAX_CONTROL, ScaffoldCorrection, add_proximal_term
+from worker.training.gradient_correction import MAX_CONTROL, ScaffoldCorrection, add_proximal_term
 
 
 class Point(nn.Module):

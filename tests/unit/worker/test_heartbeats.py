@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 
-from worker.fleet_client import FleetClient, WorkerIdentity, _Stream
+from worker.link.fleet_client import FleetClient, WorkerIdentity, _Stream
 
 
 def test_heartbeats_end_if_the_stream_breaks_just_as_a_task_arrives() -> None:

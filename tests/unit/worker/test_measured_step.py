@@ -14,8 +14,8 @@ from neuro_engine.surrogate_density import measure_surrogate_densities
 from neurofed import metrics
 from neurofed.options import spec
 from neurofed.v1.control_pb2 import RunSpec
-from worker.measured_step import is_described
 from worker.trainer import Trainer
+from worker.training.measured_step import is_described
 
 
 def test_few_rounds_describe_their_step():

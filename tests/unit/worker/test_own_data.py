@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from neurofed.errors import PrivateError
-from worker.offers import FolderWatch
-from worker.own_data import OwnFolder, compute_data_metrics, hide_private_errors
+from worker.data.offers import FolderWatch
+from worker.data.own_data import OwnFolder, compute_data_metrics, hide_private_errors
 from worker.state import StateStore
 from workloads.own_data import Layout
 

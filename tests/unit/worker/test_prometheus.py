@@ -17,7 +17,7 @@ from neurofed.security.options import Security
 from neurofed.security.pki import Pki
 from neurofed.transport.tensors import Buffer
 from neurofed.v1 import fleet_pb2, records_pb2
-from worker.jobs import RunningTask, TaskCancelled
+from worker.link.jobs import RunningTask, TaskCancelled
 from worker.prometheus import WorkerCollector, serve
 
 REPORTED = {"steps": 4, "train-s": 2.0, "loss": 0.5, "energy-j": 3.0, "energy-j/fp/mac": 3.0, "cycles/fp": 10.0}

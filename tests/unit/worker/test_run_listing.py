@@ -8,8 +8,8 @@ from neurofed.errors import PrivateError
 from neurofed.options import spec
 from neurofed.options.reading_rules import NEWEST_RULES, ReadingRules
 from neurofed.version import __version__
-from worker.offers import FolderWatch
-from worker.own_data import OwnFolder
+from worker.data.offers import FolderWatch
+from worker.data.own_data import OwnFolder
 from worker.state import StateStore
 from workloads.data.private.held_out import is_held_out
 from workloads.data.private.listing import Layout

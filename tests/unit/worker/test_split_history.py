@@ -17,10 +17,10 @@ from neurofed.options.earlier_presets import add_earlier_values
 from neurofed.v1.control_pb2 import RunSpec
 from server.models.lineage import Lineage
 from server.own_data import load_test_data
-from worker.local_splits import continue_splits
-from worker.offers import FolderWatch
-from worker.own_data import OwnFolder
-from worker.split_history import _hash_units, pack_paths
+from worker.data.local_splits import continue_splits
+from worker.data.offers import FolderWatch
+from worker.data.own_data import OwnFolder
+from worker.data.split_history import _hash_units, pack_paths
 from worker.state import State, StateStore
 from workloads import registry
 from workloads.data.private.held_out import SIDES_FILE

@@ -7,11 +7,11 @@ import pytest
 
 from neurofed.errors import UpdateError
 from neurofed.options.standing import MIN_NEW_EXAMPLES
-from worker.disclosure import require_masked_sums
-from worker.example_digests import ExampleDigest, hash_examples, hash_path
+from worker.privacy.disclosure import require_masked_sums
 from worker.state import State, StateStore
-from worker.summed_examples import SumsSelection, find_pending
-from worker.sums_history import SumsHistory, list_contents
+from worker.sums.example_digests import ExampleDigest, hash_examples, hash_path
+from worker.sums.summed_examples import SumsSelection, find_pending
+from worker.sums.sums_history import SumsHistory, list_contents
 from workloads.own_data import Example, OwnData
 
 

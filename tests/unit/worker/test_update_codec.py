@@ -6,7 +6,7 @@ import pytest
 from neurofed import codecs
 from neurofed.codecs.base import apply_change, subtract_models
 from worker.state import State, StateStore
-from worker.update_codec import UpdateEncoder
+from worker.training.update_codec import UpdateEncoder
 
 
 class Kept:

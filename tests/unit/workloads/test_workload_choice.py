@@ -5,7 +5,7 @@ import pytest
 from neurofed.errors import ConfigError
 from neurofed.v1.monitor_pb2 import WorkerEntry
 from server.web.submission import list_choices, read_spec
-from worker.offers import FolderWatch
+from worker.data.offers import FolderWatch
 from workloads.choice import choose_workload
 
 

@@ -20,7 +20,7 @@ from neurofed.link.channels import join_address, split_address
 from neurofed.link.enrolment import EnrolmentClient
 from neurofed.security.options import Security
 from neurofed.security.pki import Pki
-from worker.fleet_client import FleetClient, WorkerIdentity
+from worker.link.fleet_client import FleetClient, WorkerIdentity
 
 
 @pytest.mark.parametrize(
@@ -69,7 +69,8 @@ def test_the_port_may_be_another_by_default() -> None:
 def silent(monkeypatch: pytest.MonkeyPatch) -> Iterator[str]:
     """An address where connections are accepted and nothing is answered, as by an aggregator that hangs."""
     for limit in (
-        "neurofed.client._CALL_TIMEOUT_S", "neurofed.link.enrolment._TIMEOUT_S", "worker.fleet_client._JOIN_TIMEOUT_S"
+        "neurofed.client._CALL_TIMEOUT_S", "neurofed.link.enrolment._TIMEOUT_S",
+        "worker.link.fleet_client._JOIN_TIMEOUT_S",
     ):  # fmt: skip
         monkeypatch.setattr(limit, 0.3)
     with socket.socket() as listener:

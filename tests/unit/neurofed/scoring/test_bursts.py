@@ -14,7 +14,7 @@ from neurofed.scoring.best import find_best_round
 from neurofed.scoring.scores import Evaluation
 from neurofed.v1 import monitor_pb2 as m
 from neurofed.v1.control_pb2 import RunSpec
-from worker.burst_scores import find_first_rounds, score_groups
+from worker.continual.burst_scores import find_first_rounds, score_groups
 from worker.state import StateStore
 
 RUN = RunSpec(data="gate", rounds=10**6, new_examples=10)

@@ -12,7 +12,7 @@ from neurofed.storage.frozen_store import FrozenStore
 from neurofed.transport.framing import CHUNK_BYTES
 from neurofed.transport.record_names import CONFIG, FROZEN_FILE
 from neurofed.v1 import fleet_pb2
-from worker.frozen_files import fetch_files
+from worker.link.frozen_files import fetch_files
 
 RANDOM = np.random.default_rng(0)
 MATRIX, OTHER = RANDOM.bytes(2_500_000), RANDOM.bytes(2_500_000)

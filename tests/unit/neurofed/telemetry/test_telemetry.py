@@ -184,7 +184,7 @@ def test_a_collector_that_is_not_there_is_said(monkeypatch: pytest.MonkeyPatch) 
 
 
 class Running:
-    """A task on a chip, as `worker.jobs.RunningTask` is one."""
+    """A task on a chip, as `worker.link.jobs.RunningTask` is one."""
 
     def __init__(self) -> None:
         self.task = fleet_pb2.Task(task_id="r/1/train/a", run_id="r", round=1, kind="train")

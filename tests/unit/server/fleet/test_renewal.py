@@ -44,8 +44,8 @@ from server.boards.registry import BoardRegistry
 from server.fleet.roster_file import encode_roster, load_roster
 from server.fleet.service import FleetService
 from server.web.attention import find_alerts
-from worker.default_name import load_default_name
-from worker.fleet_client import FleetClient, WorkerIdentity
+from worker.link.default_name import load_default_name
+from worker.link.fleet_client import FleetClient, WorkerIdentity
 
 SECOND = 1 / 86400
 HOST = "agg.invalid"
@@ -55,8 +55,8 @@ HOST = "agg.invalid"
 @pytest.fixture(autouse=True)
 def _quick_intervals(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("server.fleet.service.HEARTBEAT_S", 0.2)
-    monkeypatch.setattr("worker.fleet_client._FILES_INTERVAL_S", 0.1)
-    monkeypatch.setattr("worker.fleet_client._REFUSED_BACKOFF_S", 0.2)
+    monkeypatch.setattr("worker.link.fleet_client._FILES_INTERVAL_S", 0.1)
+    monkeypatch.setattr("worker.link.fleet_client._REFUSED_BACKOFF_S", 0.2)
     monkeypatch.setattr("neurofed.link.renewal._RETRY_S", 0.1)
 
 
@@ -406,7 +406,7 @@ def test_a_board_keeps_its_name_when_its_host_name_changes(
         monkeypatch.setattr("socket.gethostname", lambda name=host_name: name)
         assert load_default_name(tmp_path / "state" if own_folder else None) == "raspberry-pi"
     (tmp_path / "machine-id").write_text("another machine with the same home folder")
-    monkeypatch.setattr("worker.default_name._MACHINE_ID_FILE", tmp_path / "machine-id")
+    monkeypatch.setattr("worker.link.default_name._MACHINE_ID_FILE", tmp_path / "machine-id")
     assert load_default_name(None) == "gate"
 
 

@@ -17,7 +17,7 @@ from server.fleet.quarantine import Quarantine
 from server.privacy.secagg_strategy import SecAggStrategy
 from server.rounds.checkpoint import Checkpoint
 from server.rounds.strategy import RoundPolicy
-from worker.secagg_app import add_secagg_queries, mask_update
+from worker.privacy.secagg_app import add_secagg_queries, mask_update
 
 STEP = {number: 0.1 * number for number in range(1, 6)}
 EXAMPLES = {number: 10 + number for number in STEP}

@@ -30,7 +30,7 @@ from server.runs import validation
 from server.runs.run import Run
 from server.web.json_views import run_view
 from worker.client_app import build_app
-from worker.own_data import OwnFolder
+from worker.data.own_data import OwnFolder
 from worker.privacy.budget import BUDGET, Budget
 from worker.state import StateStore
 from workloads.own_data import Layout

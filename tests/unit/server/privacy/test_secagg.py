@@ -15,7 +15,7 @@ from server.aggregation import base, exact
 from server.aggregation.base import Update
 from server.aggregation.fedavg import FEDAVG
 from server.privacy.secagg import MaskedSum, compute_mean, compute_threshold
-from worker.secagg import MaskedWorker
+from worker.privacy.secagg import MaskedWorker
 
 rng = np.random.default_rng(3)
 

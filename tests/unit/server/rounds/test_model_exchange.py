@@ -22,7 +22,7 @@ from server.rounds.checkpoint import Checkpoint
 from server.rounds.downloads import DownloadEncoder
 from server.rounds.model_exchange import ModelExchange
 from server.rounds.strategy import BufferedStrategy, RoundPolicy, RuleStrategy
-from worker.update_codec import DownloadDecoder, UpdateEncoder, estimate_activity
+from worker.training.update_codec import DownloadDecoder, UpdateEncoder, estimate_activity
 
 TOP_K = {"down": "top-k", "down-fraction": "0.25", "down-whole": "0"}
 

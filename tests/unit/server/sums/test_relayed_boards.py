@@ -21,7 +21,7 @@ from server.fleet.quarantine import Quarantine
 from server.rounds.checkpoint import Checkpoint
 from server.sums import collection
 from server.sums.head_refit import HeadRefit, describe_first_sums
-from worker.secagg_app import add_secagg_queries, mask_vector
+from worker.privacy.secagg_app import add_secagg_queries, mask_vector
 
 RUN = spec.default_spec()
 RUN.strategy, RUN.data, RUN.every_s = "tree", "c", 1

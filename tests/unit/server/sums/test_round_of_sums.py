@@ -140,7 +140,9 @@ def test_many_sums_have_fewer_bits_if_that_is_enough_for_all_workers(
     monkeypatch.setattr(ImageClassification, "apply_totals", lambda *arguments: found.append(arguments[-1]))
     monkeypatch.setattr(SumsCollector, "_choose_word_bytes", lambda *_: wanted_bytes)
     known = {size: short_words.ENTRIES[size] for size in known_words}
-    monkeypatch.setattr("worker.secagg_app.short_words", SimpleNamespace(**{**vars(short_words), "ENTRIES": known}))
+    monkeypatch.setattr(
+        "worker.privacy.secagg_app.short_words", SimpleNamespace(**{**vars(short_words), "ENTRIES": known})
+    )
     run = start(workers=3)
     train(run, grid := create_grid(run))
     np.testing.assert_equal(found, [np.resize([1, -1, 0], size) * (3 * largest if largest < 1 << 47 else largest + 2)])

@@ -14,7 +14,7 @@ from neurofed.errors import ConfigError, PrivateError
 from neurofed.options import spec
 from worker.continual.hours import TrainingHours
 from worker.continual.replay import ReplayMemory
-from worker.offers import FolderWatch
+from worker.data.offers import FolderWatch
 from worker.trainer import LocalOptions, Trainer
 from workloads.base import Batch
 from workloads.training.parameters import state_arrays

@@ -7,7 +7,7 @@ from support.published import UCF_CLASSES, list_ucf_clips, write_hmdb51, write_u
 
 from neurofed.errors import ConfigError
 from neurofed.options.reading_rules import ReadingRules
-from worker.own_data import OwnFolder
+from worker.data.own_data import OwnFolder
 from worker.state import StateStore
 from workloads.data.private.listing import Layout, read_folder
 from workloads.data.private.split import partition_folder, write_partition

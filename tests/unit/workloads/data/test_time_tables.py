@@ -10,9 +10,9 @@ from support.numbered_videos import draw_number, read_numbers, write_numbered
 
 from neurofed.cli import cli
 from neurofed.errors import ConfigError
-from worker.offers import FolderWatch
-from worker.own_data import OwnFolder
-from worker.split_history import SplitHistory, pack_paths
+from worker.data.offers import FolderWatch
+from worker.data.own_data import OwnFolder
+from worker.data.split_history import SplitHistory, pack_paths
 from worker.state import State, StateStore
 from workloads.data.private.labels import survey
 from workloads.data.private.listing import Layout, read_folder, read_for_run

@@ -8,7 +8,14 @@ from pathlib import Path
 from neurofed.errors import ConfigError, PrivateError
 from neurofed.options.reading_rules import NEWEST_RULES, ReadingRules
 from neurofed.version import __version__
-from worker.split_history import FILE_LIST, HELD_OUT_LIST, SplitHistory, list_possible_rules, read_state, unpack_paths
+from worker.data.split_history import (
+    FILE_LIST,
+    HELD_OUT_LIST,
+    SplitHistory,
+    list_possible_rules,
+    read_state,
+    unpack_paths,
+)
 from worker.state import State
 from workloads.data.private.listing import Layout, Listing, read_folder
 from workloads.data.private.walk import Reason

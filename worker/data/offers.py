@@ -17,8 +17,8 @@ from neurofed.options.reading_rules import NEWEST_RULES, ReadingRules
 from neurofed.v1 import fleet_pb2
 from neurofed.v1.fleet_pb2 import DataFault, DataOffer
 from worker.continual.turnover import DeletionCounter
-from worker.data_faults import count_unreadable, has_closed_folders, leave_out_unreadable
-from worker.split_history import STATE_PREFIX, list_possible_rules, read_state
+from worker.data.data_faults import count_unreadable, has_closed_folders, leave_out_unreadable
+from worker.data.split_history import STATE_PREFIX, list_possible_rules, read_state
 from workloads.data.camera.limits import UNLABELLED_FOLDER
 from workloads.data.camera.unlabelled import list_unlabelled
 from workloads.data.private.listing import FolderContent, Listing, read_content
@@ -26,7 +26,8 @@ from workloads.offer import create_offer_of_all_kinds
 
 Disclosure = Literal["counts", "classes", "size", "name"]
 """What the aggregator learns: only the name (`name`), also the number of examples (`size`), also the names of the
-classes (`classes`), or also the confusion matrix of the held-out examples (`counts`, see `worker.disclosure`)."""
+classes (`classes`), or also the confusion matrix of the held-out examples (`counts`, see
+`worker.privacy.disclosure`)."""
 _MIN_PAUSE_S: Final = 10.0
 _PAUSE_FACTOR: Final = 500
 """The pause between two scans is this many times as long as a scan, and at least `_MIN_PAUSE_S`."""

@@ -10,8 +10,8 @@ from dataclasses import dataclass, replace
 import numpy as np
 
 from neurofed.options.standing import MIN_NEW_EXAMPLES
-from worker.example_digests import ExampleDigest
 from worker.state import State
+from worker.sums.example_digests import ExampleDigest
 
 Examples = frozenset[ExampleDigest]
 

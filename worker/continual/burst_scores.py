@@ -17,8 +17,8 @@ import xxhash
 from neurofed import metrics
 from neurofed.scoring.bursts import LABELS, NEW, OLD, choose_burst_score
 from neurofed.scoring.scores import Evaluation
-from worker.example_digests import hash_examples
 from worker.state import State
+from worker.sums.example_digests import hash_examples
 from worker.task import RoundState
 from worker.trainer import Trainer
 from workloads.own_data import Example, OwnData

@@ -44,8 +44,8 @@ from neurofed.transport.transfer import MAX_BLOB_BYTES, WINDOW_BYTES, BlobReceiv
 from neurofed.v1 import fleet_pb2
 from neurofed.v1.fleet_pb2_grpc import FleetServiceStub
 from worker import board
-from worker.frozen_files import fetch_files
-from worker.jobs import Execute, FinishedTask, RunningTask, TaskCancelled, TaskRunner
+from worker.link.frozen_files import fetch_files
+from worker.link.jobs import Execute, FinishedTask, RunningTask, TaskCancelled, TaskRunner
 
 if TYPE_CHECKING:
     from neurofed.link.enrolment import EnrolmentClient

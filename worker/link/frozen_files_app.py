@@ -10,7 +10,7 @@ from neurofed import flower
 from neurofed.storage import frozen_store
 from neurofed.storage.frozen_store import Download, FrozenStore
 from neurofed.transport.record_names import ARRAYS, CONFIG
-from worker.frozen_files import require_cache
+from worker.link.frozen_files import require_cache
 
 
 def open_store(context: Context) -> FrozenStore | None:

@@ -19,8 +19,8 @@ from neurofed.secagg import fixed_point, messages, short_words
 from neurofed.secagg.keystream import Words
 from neurofed.secagg.messages import Keys
 from neurofed.transport.record_names import CONFIG, METRICS
-from worker.disclosure import trusts_aggregator
-from worker.secagg import MaskedWorker
+from worker.privacy.disclosure import trusts_aggregator
+from worker.privacy.secagg import MaskedWorker
 from worker.trainer import Arrays
 
 _Config = Mapping[str, Any]

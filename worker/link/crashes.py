@@ -11,7 +11,7 @@ from typing import Final
 from neurofed.errors import UnfitError
 from neurofed.system.deployment import read_deployment
 from neurofed.system.memory import SMALLER_SETTINGS, read_limit_bytes
-from worker.jobs import Execute, RunningTask, TaskReply
+from worker.link.jobs import Execute, RunningTask, TaskReply
 
 _LOG = logging.getLogger(__name__)
 _FILE: Final = ".running-task.json"

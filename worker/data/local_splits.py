@@ -13,9 +13,9 @@ from neurofed.options.reading_rules import NEWEST_RULES, ReadingRules
 from neurofed.storage.run_folder import STATE_FOLDER
 from neurofed.v1.control_pb2 import RunSpec
 from neurofed.v1.monitor_pb2 import Snapshot
-from worker.own_data import choose_examples, describe_poor_split
-from worker.run_listing import read_run_listing
-from worker.split_history import STATE_PREFIX, find_history
+from worker.data.own_data import choose_examples, describe_poor_split
+from worker.data.run_listing import read_run_listing
+from worker.data.split_history import STATE_PREFIX, find_history
 from worker.state import State, StateStore
 from workloads import registry
 from workloads.data.private.held_out import shares_groups

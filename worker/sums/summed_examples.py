@@ -20,9 +20,9 @@ import xxhash
 from neurofed.options.standing import MIN_NEW_EXAMPLES
 from neurofed.storage import state_file
 from neurofed.transport.record_names import POLL_WAITING_UNIT
-from worker.example_digests import ExampleDigest, hash_examples, hash_path
 from worker.state import State, StateStore
-from worker.sums_history import SumsHistory, list_contents
+from worker.sums.example_digests import ExampleDigest, hash_examples, hash_path
+from worker.sums.sums_history import SumsHistory, list_contents
 from workloads.own_data import Example, OwnData
 
 _LOG = logging.getLogger(__name__)

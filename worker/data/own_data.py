@@ -1,7 +1,7 @@
 """Selects the examples of a task that trains on the worker's private data.
 
 The worker stores the list of files of each round. If the round is repeated, it uses the same files again. New files
-count from the next round on. With the list, it stores which examples are held out, see `worker.split_history`.
+count from the next round on. With the list, it stores which examples are held out, see `worker.data.split_history`.
 
 The list never leaves the worker. The worker only reports a keyed digest of it. Two equal digests show that a repeated
 round had the same files.
@@ -23,10 +23,8 @@ from neurofed.errors import ConfigError, NeuroFedError, PrivateError, StoppedErr
 from neurofed.options.reading_rules import NEWEST_RULES, ReadingRules
 from neurofed.storage.files import write_atomically
 from neurofed.system.memory import is_shortage
-from worker.example_digests import hash_contents
-from worker.jobs import TaskCancelled
-from worker.run_listing import read_run_listing
-from worker.split_history import (
+from worker.data.run_listing import read_run_listing
+from worker.data.split_history import (
     FILE_LIST,
     HELD_OUT_LIST,
     STATE_PREFIX,
@@ -37,7 +35,9 @@ from worker.split_history import (
     read_state,
     unpack_paths,
 )
+from worker.link.jobs import TaskCancelled
 from worker.state import State, StateStore
+from worker.sums.example_digests import hash_contents
 from workloads.data.frame_folders import list_source_files
 from workloads.data.private.groups import find_private_group
 from workloads.data.private.held_out import describe_imbalance, is_held_out, set_sides, shares_groups, spare_units

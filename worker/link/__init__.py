@@ -1,0 +1,1 @@
+"""The connection to the aggregator: joining, tasks, and frozen files."""

@@ -1,0 +1,1 @@
+"""Chooses and remembers the examples whose feature statistics a head refit adds up."""

@@ -1,0 +1,1 @@
+"""The parts of local training and scoring that the trainer and the handlers use."""
