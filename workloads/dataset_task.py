@@ -61,6 +61,16 @@ class AugmentedBatch(Batch):
         return originals if originals and originals.size == self.size else self
 
 
+@dataclass(frozen=True, slots=True)
+class _Division:
+    """The partitions of a training set, and all else that they depend on."""
+
+    train: object
+    arguments: object
+    indices: list[Indices]
+    sizes: list[int]
+
+
 class DatasetTask(BaseTask[S, M], Generic[S, M, E]):
     """A task whose examples have the type `E`.
 
@@ -72,6 +82,7 @@ class DatasetTask(BaseTask[S, M], Generic[S, M, E]):
     test_batch_size = 120
     _own_data: OwnData | None = None
     _test_indices: Sequence[int] | None = None
+    _division: _Division | None = None
 
     def __init__(self, settings: S, seed: int) -> None:
         super().__init__(settings, seed)
@@ -140,8 +151,17 @@ class DatasetTask(BaseTask[S, M], Generic[S, M, E]):
             raise ConfigError("setting 'partition': these examples have no groups; set workload.partition=iid")
         return partition.by_group(train.groups, partitions, rng)
 
+    def _divide_once(self, partitions: int) -> _Division:
+        """`partition_indices`. A simulation asks for them for each client, so the last result is kept."""
+        train, kept = self.data.train, self._division
+        arguments = partitions, len(train), self.data.partitioned, self.seed, self.settings
+        if not (kept and kept.train is train and kept.arguments == arguments):
+            indices = self.partition_indices(partitions)
+            kept = self._division = _Division(train, arguments, indices, list(map(len, indices)))
+        return kept
+
     def partition_sizes(self, partitions: int) -> list[int]:
-        return [len(indices) for indices in self.partition_indices(partitions)]
+        return self._divide_once(partitions).sizes.copy()
 
     def batches_in_pass(self, partition: int, partitions: int) -> int | None:
         return math.ceil(self.partition_sizes(partitions)[partition] / self.settings.batch_size)
@@ -149,7 +169,7 @@ class DatasetTask(BaseTask[S, M], Generic[S, M, E]):
     def epoch_batches(self, context: RoundContext, epoch: int) -> Iterator[Batch]:
         """The partition in random order. With the setting `augment`, each epoch reads another variation."""
         s, rng = self.settings, context.rng(self.streams.order, epoch)
-        order = rng.permutation(self.partition_indices(context.partitions)[context.partition]).tolist()
+        order = rng.permutation(self._divide_once(context.partitions).indices[context.partition]).tolist()
         if self.streams.collate is not None:
             rng = context.rng(self.streams.collate, epoch)
         variation = context.round_number * s.local_epochs + epoch if s.augment else 0
@@ -237,7 +257,7 @@ class ClassificationTask(DatasetTask[C, M, Labelled]):
         """`loss`. With the setting `balance_classes`, it is adjusted to the classes of the worker's partition."""
         if not self.settings.balance_classes:
             return self.loss
-        labels = self.data.train.labels[self.partition_indices(context.partitions)[context.partition]]
+        labels = self.data.train.labels[self._divide_once(context.partitions).indices[context.partition]]
         if len(np.unique(labels)) == 1:
             warn_once(
                 "workload.balance_classes: a worker with examples of only one class changes nothing in the model; "

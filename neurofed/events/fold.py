@@ -5,7 +5,9 @@ Terminal, report, web page and metrics all use the snapshot, so they always agre
 
 from __future__ import annotations
 
+import bisect
 from collections.abc import Callable, Iterable, Mapping
+from operator import attrgetter
 from typing import Any, Final
 
 from neurofed import metrics
@@ -80,7 +82,7 @@ def _end_preparation(snapshot: Snapshot, kind: str, event: Any) -> None:
 
 
 def _clear_progress(snapshot: Snapshot, name: str) -> None:
-    if worker := next((worker for worker in snapshot.workers if worker.name == name), None):
+    if worker := _find_worker(snapshot, name):
         worker.ClearField("features")
         worker.ClearField("transfer")
 
@@ -121,7 +123,7 @@ def _on_workers_awaited(snapshot: Snapshot, event: monitor_pb2.WorkersAwaited) -
         snapshot.reason = event.reason
         _add_note(snapshot, "waiting", event.reason)
     for worker in snapshot.workers:
-        worker.present = worker.name in event.joined
+        worker.present = False
     for name in event.joined:
         _get_or_add_worker(snapshot, name).present = True
 
@@ -246,10 +248,8 @@ def _on_result_received(snapshot: Snapshot, event: monitor_pb2.ResultReceived) -
     worker_round.examples = event.examples
     worker_round.ClearField("reason")
     _set_metrics(worker_round.metrics, event.metrics)
-    for worker in snapshot.workers:
-        if worker.name == event.worker:  # its version can change during a run
-            worker.cost_rules[:] = sorted({*worker.cost_rules, CostRule.from_version(worker.version).value})
-            break
+    if worker := _find_worker(snapshot, event.worker):  # its version can change during a run
+        worker.cost_rules[:] = sorted({*worker.cost_rules, CostRule.from_version(worker.version).value})
 
 
 def _on_refit_cost_received(snapshot: Snapshot, event: monitor_pb2.RefitCostReceived) -> None:
@@ -528,13 +528,21 @@ def _on_run_finished(snapshot: Snapshot, event: monitor_pb2.RunFinished) -> None
     snapshot.exit_code = event.exit_code
 
 
+def _find_worker(snapshot: Snapshot, name: str) -> WorkerView | None:
+    place = _find_place(snapshot, name)
+    return snapshot.workers[place] if place < len(snapshot.workers) and snapshot.workers[place].name == name else None
+
+
+def _find_place(snapshot: Snapshot, name: str) -> int:
+    """The workers are sorted by name. A simulation has thousands, so no event of one worker may visit all."""
+    return bisect.bisect_left(snapshot.workers, name, key=attrgetter("name"))
+
+
 def _get_or_add_worker(snapshot: Snapshot, name: str) -> WorkerView:
-    for worker in snapshot.workers:
-        if worker.name == name:
-            return worker
-    snapshot.workers.add(name=name)
-    snapshot.workers.sort(key=lambda worker: worker.name)
-    return next(worker for worker in snapshot.workers if worker.name == name)
+    place, workers = _find_place(snapshot, name), snapshot.workers
+    if place == len(workers) or workers[place].name != name:
+        workers.insert(place, WorkerView(name=name))
+    return workers[place]
 
 
 def _find_round(snapshot: Snapshot, round_number: int) -> RoundView | None:

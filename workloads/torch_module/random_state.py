@@ -33,7 +33,10 @@ def preserve_random_state(seed: int | None = None) -> Iterator[None]:
 
 def seed_globally(seed: int) -> None:
     """Seed the generators of torch, numpy and Python."""
-    torch.manual_seed(seed)
+    if torch.accelerator.is_available():
+        torch.manual_seed(seed)
+    else:  # for each kind of GPU, that function would format and keep the call stack: longer than a tiny client trains
+        torch.default_generator.manual_seed(seed)
     np.random.seed(seed % 2**32)
     random.seed(seed)
 

@@ -7,7 +7,7 @@ import itertools
 import math
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import replace
-from functools import cached_property, partial
+from functools import cached_property, lru_cache, partial
 from pathlib import Path
 from typing import Any, TypeVar
 
@@ -172,9 +172,11 @@ class ModuleTask(DatasetTask[ModuleSettings, SpikingNetwork, Pair]):
         parts = data.train.list_parts()
         return [parts[client] for client in self._list_clients(partitions)]
 
-    def _list_clients(self, partitions: int) -> list[int]:
+    @staticmethod
+    @lru_cache(maxsize=4)
+    def _list_clients(partitions: int) -> tuple[int, ...]:
         """The client of each partition. The aggregator assigns them by name, so worker-10 comes before worker-2."""
-        return sorted(range(partitions), key=str)
+        return tuple(sorted(range(partitions), key=str))
 
     def batches_in_pass(self, partition: int, partitions: int) -> int:
         """Number of batches of an epoch."""
@@ -391,7 +393,7 @@ class ModuleTask(DatasetTask[ModuleSettings, SpikingNetwork, Pair]):
     def create_loss(self, model: SpikingNetwork, context: RoundContext) -> Loss:
         if not self.settings.balance_classes:
             return partial(self.prepared.compute_loss, model)
-        labels = self.data.train.labels[self.partition_indices(context.partitions)[context.partition]]
+        labels = self.data.train.labels[self._divide_once(context.partitions).indices[context.partition]]
         return BalancedLoss(self.loss, labels, len(self.classes))
 
     def create_optimizer(self, model: SpikingNetwork, context: RoundContext) -> torch.optim.Optimizer:

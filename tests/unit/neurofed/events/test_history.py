@@ -79,3 +79,12 @@ def test_an_event_twice_changes_nothing() -> None:
 
 def test_each_reducer_is_named_after_a_kind_of_event():
     assert _REDUCERS.keys() <= {field.name for field in Event.DESCRIPTOR.oneofs_by_name["payload"].fields}
+
+
+def test_workers_are_listed_once_and_by_name_whatever_the_order_of_their_events() -> None:
+    names = [f"worker-{number * 37 % 101}" for number in range(150)]
+    joins = [m.WorkerJoined(name=name, chip=f"chip of {name}") for name in names]
+    snapshot = fold_all(events([*joins, m.WorkerLost(name="worker-10"), m.WorkerLost(name="a stranger")]))
+    assert [worker.name for worker in snapshot.workers] == sorted({*names, "a stranger"})
+    assert all(worker.chip == f"chip of {worker.name}" for worker in snapshot.workers[1:])
+    assert [worker.name for worker in snapshot.workers if not worker.present] == ["a stranger", "worker-10"]
