@@ -20,14 +20,16 @@ from neuro_engine.layers import engine_layers
 from neuro_engine.meter.coverage import Coverage
 from neuro_engine.meter.forward_pass import BatchSize
 from neuro_engine.meter.recorder import record_module
+from neuro_engine.module_snapshot import read_once
 from neuro_engine.network import SpikingNetwork
 from neuro_engine.norm_statistics import measure_norms
+from neuro_engine.optimizer_calls import clear_gradients
 from neuro_engine.precision import FP16, LossScaler
 from neuro_engine.precision import precision as precision_of
 from neuro_engine.replay import Graphs
 from neuro_engine.step_state import StepState
 from neuro_engine.trace import Trace
-from neuro_engine.updates import LayerUpdate, Update
+from neuro_engine.updates import LayerUpdate, RepeatedUpdate, Update
 
 _MAX_REPEATS = 8
 """The repeats of a step divide the loss scale by 2, 4, 8 and so on: by 2^36 in all."""
@@ -56,6 +58,10 @@ class Step:
     repeats: int = 0
     last_trace: Trace | None = None
     metrics: Mapping[str, float] = field(default_factory=dict)
+
+
+def _prepare_update(network: SpikingNetwork) -> RepeatedUpdate:
+    return RepeatedUpdate(network.engine_layers())
 
 
 class CoreGroup:
@@ -200,7 +206,7 @@ class CoreGroup:
         state, first_scale, traces = self._save_state(), self.scaler.get_scale(), []
         for repeats in range(_MAX_REPEATS + 1):
             trace = Trace() if self.tracing else None
-            optimizer.zero_grad(set_to_none=True)
+            clear_gradients(optimizer)
             with self._record(trace, self.graphs):
                 value, outputs = compute_gradients()
             if trace is not None:
@@ -215,7 +221,10 @@ class CoreGroup:
                 break
             state.restore_generators()
             self.scaler.set_scale(self.scaler.get_scale() / 2**repeats)
-        if trace is not None and applied:
+        if trace is not None and applied and self.coverage is None:
+            counted = read_once(cast("SpikingNetwork", self.network), _prepare_update).count(optimizer)
+            trace.record_later(Update(trace.steps, counted))
+        elif trace is not None and applied:
             self._count_update(trace, optimizer, lambda p: p.grad is not None)
         total = reduce(iadd, traces, Trace()) if len(traces) > 1 else trace
         return Step(loss, outputs, total, applied, repeats, trace)

@@ -15,12 +15,17 @@ from neuro_engine.layers import Chain, EngineLayer, engine_layers
 from neuro_engine.layers.base import counting_into
 from neuro_engine.layers.spike_counts import follow_spike_counts
 from neuro_engine.meter.coverage import Coverage
+from neuro_engine.module_snapshot import read_once
 from neuro_engine.plain_chain import predict_at_once
 from neuro_engine.precision import FP32, Precision, precision
 from neuro_engine.replay import Graphs
 from neuro_engine.trace import Trace
 from neuro_engine.trained_chain import train_at_once
 from neuro_engine.uncounted import find_uncounted_layers, has_foreign_layers
+
+
+def _list_engine_layers(network: SpikingNetwork) -> list[tuple[str, EngineLayer]]:
+    return list(network.engine_layers())
 
 
 @mark_engine_module
@@ -92,12 +97,13 @@ class SpikingNetwork(nn.Module):
             with record_module(self, trace, self.coverage, self._precision):
                 yield
             return
+        chain: Chain = self._modules["layers"]  # type: ignore[assignment]  # a module's attributes are slow
         deferred = DeferredReads()
-        with counting_into(self.engine_layers(), trace, deferred):
+        with counting_into(read_once(self, _list_engine_layers), trace, deferred):
             if graphs:
-                self.layers._replay = partial(graphs.run, self.layers, trace=trace, deferred=deferred)
+                vars(chain)["_replay"] = partial(graphs.run, chain, trace=trace, deferred=deferred)
             try:
                 yield
             finally:
-                self.layers._replay = None
+                vars(chain)["_replay"] = None
             deferred.read()

@@ -152,14 +152,21 @@ def _are_unwatched(weighted: list[Any]) -> bool:
     return not [layer for layer in weighted if layer.trace is not trace or layer._watched or layer._mask is not None]
 
 
+def can_skip_call(chain: layers.Chain, x: Tensor) -> bool:
+    """Whether nothing watches the call of the chain itself, and the kernels can take this input."""
+    if torch.compiler.is_compiling() or is_exporting() or type(chain) is not layers.Chain or any(_GLOBAL_HOOKS):
+        return False
+    if not isinstance(x, Tensor) or x.dim() < 3 or not x.numel() or x.dtype == torch.float64:
+        return False
+    return kernels_of(x) is native and not is_changed(chain)
+
+
 def list_plain_modules(chain: layers.Chain, x: Tensor) -> list[Any]:
     """The modules of a chain; none if something watches their calls, or if the kernels cannot take this input."""
-    if torch.compiler.is_compiling() or is_exporting() or type(chain) is not layers.Chain or any(_GLOBAL_HOOKS):
-        return []
-    if not isinstance(x, Tensor) or x.dim() < 3 or not x.numel() or x.dtype == torch.float64:
+    if not can_skip_call(chain, x):
         return []
     modules = list(chain._modules.values())
-    return [] if kernels_of(x) is not native or any(map(is_changed, (chain, *modules))) else modules
+    return [] if any(map(is_changed, modules)) else modules
 
 
 def is_changed(module: nn.Module) -> bool:

@@ -23,6 +23,7 @@ from torch.optim import Optimizer
 from neuro_engine.kernels import native
 from neuro_engine.kernels.choice import kernels_of
 from neuro_engine.kernels.native.weights import can_unscale, unscale
+from neuro_engine.optimizer_calls import step_optimizer
 
 _FIRST_SCALE = 2.0**12
 _MIN_SCALE = 2.0**-100  # its inverse must fit binary32
@@ -106,7 +107,7 @@ class LossScaler:
         if self._enabled and not self._unscale(optimizer):
             self._scale, self._good_steps = max(self._scale / 2, _MIN_SCALE), 0
             return False
-        optimizer.step()
+        step_optimizer(optimizer)
         self._good_steps += 1
         if self._enabled and self._good_steps == _GROWTH_STEPS:
             self._scale, self._good_steps = self._scale * 2, 0
@@ -114,13 +115,13 @@ class LossScaler:
 
     def _unscale(self, optimizer: Optimizer) -> bool:
         """Divide the gradients by the scale. Returns whether all are finite, and waits once for each device."""
-        groups: dict[tuple[torch.device, torch.dtype], list[Tensor]] = {}
-        for gradient in (p.grad for group in optimizer.param_groups for p in group["params"] if p.grad is not None):
-            values = gradient._values() if gradient.is_sparse else gradient
-            groups.setdefault((values.device, values.dtype), []).append(values)
-        everything = [x for gradients in groups.values() for x in gradients]
+        found = [p.grad for group in optimizer.param_groups for p in group["params"]]
+        everything = [x._values() if x.is_sparse else x for x in found if x is not None]
         if everything and kernels_of(everything[0]) is native and all(map(can_unscale, everything)):
             return unscale(everything, 1 / self._scale)
+        groups: dict[tuple[torch.device, torch.dtype], list[Tensor]] = {}
+        for values in everything:
+            groups.setdefault((values.device, values.dtype), []).append(values)
         overflows = {device: torch.zeros((), dtype=torch.float32, device=device) for device, _ in groups}
         for (device, _), gradients in groups.items():
             inverse = torch.full_like(overflows[device], 1 / self._scale)

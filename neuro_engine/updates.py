@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+import weakref
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from typing import NamedTuple
 
-from torch import Tensor
+from torch import Tensor, nn
 from torch.optim import Optimizer
 
 from neuro_engine.trace import Engine, TensorClass, TensorCount, Trace, gradients_written, weights_updated
@@ -28,6 +29,28 @@ class LayerUpdate(NamedTuple):
             weights += parameter.numel()
             moments += parameter.numel() * shapes.count(parameter.shape)
         return cls(name, weights, moments)
+
+
+class RepeatedUpdate:
+    """Counts the updates of some layers. It counts again only if a step differs from the one before."""
+
+    def __init__(self, layers: Iterable[tuple[str, nn.Module]]) -> None:
+        self._layers = {name: list(layer.parameters()) for name, layer in layers}
+        self._parameters = [parameter for own in self._layers.values() for parameter in own]
+        self._step_form: object = None
+        self._counted: tuple[LayerUpdate, ...] = ()
+
+    def count(self, optimizer: Optimizer) -> tuple[LayerUpdate, ...]:
+        """The update of the parameters that have a gradient, after the optimizer's step."""
+        state = optimizer.state
+        kinds = [p.grad is not None and (p.shape, *map(type, state.get(p, {}).values())) for p in self._parameters]
+        if (form := (weakref.ref(optimizer), kinds)) != self._step_form:
+            self._step_form = form
+            self._counted = tuple(
+                LayerUpdate.of(name, [p for p in own if p.grad is not None], optimizer)
+                for name, own in self._layers.items()
+            )
+        return self._counted
 
 
 @dataclass(frozen=True, slots=True)

@@ -48,7 +48,9 @@ class _NormalisedLayer(torch.autograd.Function):
                 **({"keep": False} if recompute else {}),
             )  # fmt: skip
         else:
-            spikes, membrane, fired = native.neuron_forward(_add_skip(current, scale, shift, skip), *neurons)
+            spikes, membrane, fired = native.neuron_forward(
+                current, *neurons, scale=scale, shift=shift, skip=skip.flatten(0, 1)
+            )
         if spec.trace is not None:
             count_synapse(operand, weight, spec)
             elements = spikes.numel()
@@ -89,14 +91,6 @@ class _NormalisedLayer(torch.autograd.Function):
         grad_x = synapse_backward(grad, weight, operand, spec, propagate=ctx.needs_input_grad[0])
         grad_weight, _ = weight_gradient(grad, operand, weight.shape, spec, wanted=(ctx.needs_input_grad[1], False))
         return grad_x, grad_weight, grad_gamma.to(gamma.dtype), grad_beta.to(gamma.dtype), None, None, grad_skip
-
-
-def _add_skip(current: Tensor, scale: Tensor, shift: Tensor, skip: Tensor) -> Tensor:
-    """The normalised current (N, O, ...) plus the skip (T, B, O, ...), in float32."""
-    total = buffers.empty(current.shape, torch.float32).copy_(current)
-    channels_last = total.movedim(1, -1)
-    torch.addcmul(shift, channels_last, scale, out=channels_last)
-    return total.add_(skip.flatten(0, 1))
 
 
 def can_run(x: Tensor, weight: Tensor, spec: LayerSpec, *, with_skip: bool = False) -> bool:

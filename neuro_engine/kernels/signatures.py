@@ -40,7 +40,7 @@ SIGNATURES: Final = {
     "round_half": ("PqIPi", "i"),
     "count_planes": ("PqqqqfPPi", "i"),
     # neuron.c
-    "neuron_forward": ("PPiiPPPPiPqqqi", "i"),
+    "neuron_forward": ("PPiiPPPiPPiPqqqi", "i"),
     "neuron_backward": ("PPPPiiPPPPPqqqi", "i"),
     "integrate": ("PffiqqPi", "i"),
     # norm.c
@@ -62,7 +62,7 @@ SIGNATURES: Final = {
     # training.c
     "measure_training": ("PqP", "i"),
     "train_forward": ("PqPPPPPPPi", "i"),
-    "train_backward": ("PqPPPPPPPii", "i"),
+    "train_backward": ("PqPPPPPiPPiPi", "i"),
     # transpose.c
     "transpose_maps": ("PPiqqqi", "i"),
     # weights.c

@@ -155,8 +155,8 @@ def _operands():
     def layer(events, weights, bias):
         return native.layer_forward(events, weights, bias, geometry, shape, 2, NEURON, SURROGATE, half)
 
-    def neurons(current, scale, shift):
-        return native.neuron_forward(current, 2, NEURON, SURROGATE, half, scale=scale, shift=shift)
+    def neurons(current, scale, shift, skip):
+        return native.neuron_forward(current, 2, NEURON, SURROGATE, half, scale=scale, shift=shift, skip=skip)
 
     def backward(gradient, membrane, current):
         return native.neuron_backward(gradient, membrane, 2, NEURON, SURROGATE, current=current)
@@ -182,7 +182,7 @@ def _operands():
         "scatter": (lambda x, grad: native.scatter(x, grad, geometry, weight.shape), [maps, out]),
         "count_pairs": (lambda *both: native.count_pairs(geometry, *both), [counts, counts]),
         "tally": (lambda counts, *weights: native.tally(counts, 2, *weights), [counts, five, five]),
-        "neuron_forward": (neurons, [maps, three, three]),
+        "neuron_forward": (neurons, [maps, three, three, maps]),
         "neuron_backward": (backward, [maps, maps, maps]),
         "channel_statistics": (native.channel_statistics, [maps]),
         "norm_backward_": (native.norm_backward_, [dense, dense, three, three, three]),

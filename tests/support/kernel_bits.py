@@ -107,6 +107,30 @@ def _chain(draw, neuron, norm, number_format):
             "readout": layers.Readout(21, 5, mean=False),
         }
     )
+    return _train_chain(draw, network, number_format, (STEPS, BATCH, 2, SIDE, SIDE))
+
+
+def _blocks(draw, neuron, norm, number_format):
+    """The same with residual blocks. In fp16, the first two layers are computed together with their pools."""
+    options = {"norm": norm, "neuron": neuron[0], "surrogate": neuron[1]}
+
+    def conv(inputs, outputs, kernel, stride=1):
+        return layers.SpikingConv2d(inputs, outputs, kernel, stride, kernel // 2, **options)
+
+    parts = {
+        "first": layers.SpikingConv2d(2, 16, 5, 1, 2),
+        "pool1": layers.MaxPool2d(2),
+        "second": layers.SpikingConv2d(16, 48, 3, 1, 1),
+        "pool2": layers.MaxPool2d(2),
+        "identity": layers.BinaryResidual([conv(48, 24, 3), conv(24, 48, 3)]),
+        "shortcut": layers.BinaryResidual([conv(48, 70, 3, 2), conv(70, 70, 3)], conv(48, 70, 1, 2)),
+        "mean": layers.GlobalAvgPool2d(),
+        "readout": layers.Readout(70, 5, mean=False),
+    }
+    return _train_chain(draw, SpikingNetwork(parts), number_format, (STEPS, BATCH, 2, 12, 16), spikes=True)
+
+
+def _train_chain(draw, network, number_format, input_shape, *, spikes=False):
     network.set_precision(number_format.name)
 
     def draw_like(shape):
@@ -115,7 +139,8 @@ def _chain(draw, neuron, norm, number_format):
     for name, parameter in network.named_parameters():  # torch's sigmoid has other bits on another processor, but at 0
         parameter.data = torch.zeros_like(parameter) if "leak" in name else draw_like(parameter.shape)
     with network.recording(trace := Trace()):
-        output = train_at_once(network.layers, draw_like((STEPS, BATCH, 2, SIDE, SIDE)))
+        x = draw_like(input_shape)
+        output = train_at_once(network.layers, (x > 0.5).float() if spikes else x)
         output.backward(draw_like(output.shape))
     return [output, *(p.grad for p in network.parameters()), *network.buffers()], repr(list(trace))
 
@@ -165,6 +190,9 @@ def main():
     ):
         os.environ["NEUROFED_CROSSOVER"] = crossover
         _print_digest(number, *_chain(np.random.RandomState(number), *case))
+    soft = LIF(1.0, reset="soft", detach_reset=False), Surrogate("triangle", 1.0)
+    for number, case in enumerate(itertools.product((soft, MORE_STATE[1]), ("weight", "batch"), formats)):
+        _print_digest(number, *_blocks(np.random.RandomState(number), *case))
     for number in range(40):
         network, x = draw_chain(number)
         with torch.no_grad(), network.recording(trace := Trace()):

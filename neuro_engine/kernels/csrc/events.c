@@ -1,7 +1,5 @@
 #include "kernels.h"
 
-enum { MAX_LINE = 512 }; /* pixels of a line for `slide_words`, with its borders */
-
 uint64_t *find_events(const geometry *g, const void *x, int is_half, int threads) {
     int64_t pixels = g->n * g->h * g->w;
     int32_t graded;
@@ -10,9 +8,78 @@ uint64_t *find_events(const geometry *g, const void *x, int is_half, int threads
     return bits;
 }
 
+/* Images [n][lines][pixels][c / 8] with their padding. There, a row of a receptive field is consecutive bytes. */
+typedef struct {
+    int64_t top, lines, pixel_bytes, line_bytes;
+} frame;
+
+INLINE int can_frame(const geometry *g) {
+    return !g->transposed && g->c && g->c % 8 == 0 && g->kw > 1 && g->padding >= 0 && g->padding + g->more_above >= 0;
+}
+
+INLINE frame measure_frame(const geometry *g) {
+    const int64_t top = g->padding + g->more_above, pixels = maximum((g->ow - 1) * g->stride + g->kw, g->padding + g->w);
+    return (frame){top, maximum((g->oh - 1) * g->stride + g->kh, top + g->h), g->c / 8, pixels * (g->c / 8)};
+}
+
+/* NULL if there is not enough memory. Whole words are written and read, so one more follows the last image. */
+static uint8_t *frame_bits(const geometry *g, const uint64_t *bits) {
+    const frame f = measure_frame(g);
+    const int64_t wide = words(g->c), w = g->w;
+    uint8_t *framed = calloc(g->n * f.lines * f.line_bytes + sizeof(uint64_t), 1);
+    for (int64_t image = 0; framed && image < g->n; image++)
+        for (int64_t y = 0; y < g->h; y++, bits += w * wide) {
+            uint8_t *line = framed + (image * f.lines + f.top + y) * f.line_bytes + g->padding * f.pixel_bytes;
+            if (wide == 1) /* a word's bytes after the last channel are 0, and the next pixel overwrites them */
+                for (int64_t x = 0; x < w; x++) memcpy(line + x * f.pixel_bytes, bits + x, sizeof(uint64_t));
+            else
+                for (int64_t x = 0; x < w; x++) memcpy(line + x * f.pixel_bytes, bits + x * wide, f.pixel_bytes);
+        }
+    return framed;
+}
+
+/* True for a large kernel whose whole field fits a word. */
+INLINE int can_slide(const geometry *g) {
+    const int64_t taps = g->kh * g->kw;
+    return !g->transposed && taps > 9 && g->c && taps * g->c <= 64 && g->padding >= 0 && g->oh && g->ow;
+}
+
+/* out[i] = the words x[i + k distance] for k < terms, side by side, each of `length` bits. */
+INLINE void join_words(const uint64_t *restrict x, int64_t terms, int64_t distance, int64_t length, int64_t count,
+                       uint64_t *restrict out) {
+    for (int64_t i = 0; i < count; i++) out[i] = x[i];
+    for (int64_t k = 1; k < terms; k++)
+        for (int64_t i = 0; i < count; i++) out[i] |= x[i + k * distance] << k * length;
+}
+
+/* The fields of all target pixels, or NULL if there is not enough memory. An image with its borders is one long row. Its
+ * words are joined to the rows of a window, and those that begin a field to the field. */
+static uint64_t *slide_words(const geometry *g, const uint64_t *bits, int threads) {
+    const int64_t stride = g->stride, ow = g->ow, top = g->padding + g->more_above, lines = (g->oh - 1) * stride + g->kh;
+    const int64_t line = maximum((ow - 1) * stride + g->kw, g->padding + g->w), length = g->kw * g->c;
+    uint64_t *fields = scratch(g->n * g->oh * ow * sizeof(uint64_t));
+    TEAM {
+        uint64_t *framed = calloc(2 * lines * line, sizeof(uint64_t));
+        failed = !fields || !framed;
+        for (int64_t image; !failed && (image = take(&counter)) < g->n;) {
+            uint64_t *rows = framed + lines * line;
+            for (int64_t y = maximum(0, -top); y < minimum(g->h, lines - top); y++)
+                copy_bytes(framed + (top + y) * line + g->padding, bits + (image * g->h + y) * g->w, g->w * sizeof(uint64_t));
+            join_words(framed, g->kw, 1, g->c, lines * line - g->kw + 1, rows);
+            for (int64_t y = 0; y < lines; y++)
+                for (int64_t x = 0; x < ow; x++) rows[y * ow + x] = rows[y * line + x * stride];
+            for (int64_t y = 0; y < g->oh; y++)
+                join_words(rows + y * stride * ow, g->kh, ow, length, ow, fields + (image * g->oh + y) * ow);
+        }
+        free(framed);
+    }
+    if (failed) free(fields);
+    return failed ? NULL : fields;
+}
+
 int events_open(events *e, const geometry *g, int kind, const void *source, int threads) {
     int64_t area = g->oh * g->ow;
-    *e = (events){g, kind, kind == BITS ? NULL : source, kind == BITS ? source : NULL, NULL, NULL};
+    *e = (events){g, kind, kind == BITS ? NULL : source, kind == BITS ? source : NULL, NULL, NULL, NULL, NULL};
     int32_t *met = e->meetings = scratch((g->kh * g->kw * area + g->ow) * sizeof(int32_t));
     if (!met) return 0;
     int32_t *columns = met + g->kh * g->kw * area; /* of one tap; all rows share them */
@@ -24,12 +91,16 @@ int events_open(events *e, const geometry *g, int kind, const void *source, int 
                 for (int64_t x = 0; x < g->ow; x++) met[x] = (first | columns[x]) < 0 ? -1 : first + columns[x];
             }
         }
+    if (kind == BITS && can_slide(g)) return (e->fields = slide_words(g, source, threads)) != NULL;
+    if (kind == BITS && can_frame(g)) return (e->framed = frame_bits(g, source)) != NULL;
     return kind == BITS || (e->bits = e->own_bits = find_events(g, source, kind == HALVES, threads));
 }
 
 void events_close(events *e) {
     free(e->meetings);
     free(e->own_bits);
+    free(e->framed);
+    free(e->fields);
 }
 
 int fields_open(fields *f, const events *e, int64_t capacity) {
@@ -70,42 +141,73 @@ INLINE void put(fields *f, const events *e, const int32_t *met, int64_t word, in
         }
 }
 
-/* `fill_words` for line y of a convolution with a large kernel: each column of its windows is read only once. */
-INLINE void slide_words(const geometry *g, const uint64_t *bits, int64_t y, uint64_t *out) {
-    const int64_t top = y * g->stride - g->padding - g->more_above, c = g->c, length = g->kw * c;
-    const int64_t width = maximum((g->ow - 1) * g->stride + g->kw, g->padding + g->w), w = g->w, ow = g->ow;
-    uint64_t columns[MAX_LINE];
-    memset(columns, 0, width * sizeof(uint64_t));
-    uint64_t *restrict inside = columns + g->padding;
-    for (int64_t ky = maximum(0, -top); ky < minimum(g->kh, g->h - top); ky++)
-        for (int64_t x = 0; x < w; x++) inside[x] |= bits[(top + ky) * w + x] << ky * length;
-    uint64_t windows[MAX_LINE];
-    const int64_t stride = g->stride, count = (ow - 1) * stride + 1;
-    memcpy(windows, columns, count * sizeof(uint64_t));
-    for (int64_t kx = 1; kx < g->kw; kx++)
-        for (int64_t x = 0; x < count; x++) windows[x] |= columns[x + kx] << kx * c;
-    for (int64_t x = 0; x < ow; x++) out[x] = windows[x * stride];
-}
-
 /* Fills in the fields of pixels begin..end of one image where all of a field fits a word. */
 INLINE void fill_words(const events *e, int64_t begin, int64_t end, int32_t base, uint64_t *out) {
     const geometry *g = e->g;
     int64_t area = g->oh * g->ow, taps = g->kh * g->kw, c = g->c;
     const uint64_t *bits = e->bits;
-    const int is_short = maximum(g->ow * g->stride + g->kw, g->padding + g->w) <= MAX_LINE;
-    if (taps > 9 && is_short && !g->transposed && g->padding >= 0 && begin % g->ow == 0)
-        for (; begin + g->ow <= end; begin += g->ow, out += g->ow) slide_words(g, bits + base, begin / g->ow, out);
     memset(out, 0, (end - begin) * sizeof(uint64_t));
-    for (int64_t tap = 0; begin < end && tap < taps; tap++) {
+    for (int64_t tap = 0; tap < taps; tap++) {
         const int32_t *from = e->meetings + tap * area + begin;
         for (int64_t p = 0; p < end - begin; p++)
             out[p] |= seen(bits, 1, (from[p] + base) | from[p] >> 31) << tap * c;
     }
 }
 
+INLINE uint64_t load_word(const uint8_t *bytes) {
+    uint64_t word;
+    memcpy(&word, bytes, sizeof(word));
+    return word;
+}
+
+/* Fills in the fields of `count` pixels, whose first bytes in the frame are `corners`. A word of a field is made of
+ * pieces of its rows. */
+INLINE void join_rows(const geometry *g, int64_t line_bytes, const uint8_t *const *corners, int64_t count,
+                      int64_t capacity, uint64_t *bits) {
+    const int64_t row_bytes = g->kw * (g->c / 8), rows = g->kh;
+    for (int64_t ky = 0, filled = 0; ky < rows; ky++)
+        for (int64_t byte = 0, length; byte < row_bytes; byte += length, filled += length) {
+            length = minimum(row_bytes - byte, 8 - filled % 8);
+            const int64_t from = ky * line_bytes + byte, shift = filled % 8 * 8;
+            const uint64_t piece = ~0ull >> (64 - 8 * length);
+            uint64_t *restrict out = bits + filled / 8 * capacity;
+            if (shift)
+                for (int64_t p = 0; p < count; p++) out[p] |= (load_word(corners[p] + from) & piece) << shift;
+            else
+                for (int64_t p = 0; p < count; p++) out[p] = load_word(corners[p] + from) & piece;
+        }
+}
+
+/* `fields_fill` from framed bits. */
+static void fill_framed(fields *f, const events *e, int64_t begin, int64_t end, int64_t to) {
+    enum { PIXELS = 64 };
+    const geometry g = *e->g;
+    const frame k = measure_frame(&g);
+    if (begin == end) return; /* there may be no pixels to divide by */
+    int64_t x = begin % g.ow, y = begin / g.ow % g.oh, image = begin / (g.ow * g.oh);
+    for (; begin < end; begin += PIXELS, to += PIXELS) {
+        const uint8_t *corners[PIXELS];
+        const int64_t count = minimum(PIXELS, end - begin);
+        for (int64_t p = 0; p < count; p++) {
+            corners[p] = e->framed + (image * k.lines + y * g.stride) * k.line_bytes + x * g.stride * k.pixel_bytes;
+            if (++x == g.ow) x = 0, y++;
+            if (y == g.oh) y = 0, image++;
+        }
+        join_rows(&g, k.line_bytes, corners, count, f->capacity, f->bits + to);
+    }
+}
+
 void fields_fill(fields *f, const events *e, int64_t begin, int64_t end, int64_t to) {
     const geometry *g = e->g;
     int64_t area = g->oh * g->ow, count = end - begin, wide = words(g->c);
+    if (e->fields) {
+        memcpy(f->bits + to, e->fields + begin, count * sizeof(uint64_t));
+        return;
+    }
+    if (e->framed) {
+        fill_framed(f, e, begin, end, to);
+        return;
+    }
     if (e->kind == BITS && f->panels == 1) { /* faster for few channels */
         for (int64_t p = begin; p < end;) {
             int64_t first = p / area * area, stop = first + area < end ? first + area : end;

@@ -57,6 +57,8 @@ typedef struct {
     const uint64_t *bits;
     uint64_t *own_bits;
     int32_t *meetings;
+    uint8_t *framed;  /* the bits of spikes as whole bytes, with zeros around each image; or NULL */
+    uint64_t *fields; /* of all target pixels, if each is one word; or NULL */
 } events;
 
 /* The bits of a source of values, which the caller frees. NULL if there is not enough memory. */

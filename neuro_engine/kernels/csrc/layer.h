@@ -43,8 +43,12 @@ int channel_sums(const void *y, int is_half, int64_t pixels, int64_t c, float *s
 int norm_backward(void *grad, const void *y, int is_half, const float *a, const float *b, const float *d,
                   int64_t pixels, int64_t c, int32_t *nonzeros, int threads);
 int neuron_forward(const neuron *n, const void *current, int current_is_half, int constant, const float *scale,
-                   const float *shift, void *spikes, void *membrane, int is_half, int64_t *fired, int64_t steps,
-                   int64_t pixels, int64_t c, int threads);
+                   const float *shift, const void *skip, int skip_is_half, void *spikes, void *membrane, int is_half,
+                   int64_t *fired, int64_t steps, int64_t pixels, int64_t c, int threads);
+finisher fire_bits;
+int pool_bits(const geometry *g, uint16_t *bits, half *out, uint64_t *packed, int32_t *counts, int threads);
+int pooled_backward(const layer *l, const half *grad, const uint16_t *winners, const half *membrane, half *grad_current,
+                    float *sums, int32_t *nonzeros, int threads);
 int sequence_tasks(const sequence *s);
 int fire_sequence(const sequence *given, const float *rows, const float *current, int constant, float *after,
                   int64_t *fired, int threads);

@@ -40,8 +40,27 @@ INLINE int pack_few(const void *x, int is_half, int64_t begin, int64_t end, int6
     return any(other);
 }
 
+/* The same for halves with one or two channels, as of a grey camera or an event camera. The compiler vectorises it. */
+INLINE int pack_halves(const half *restrict x, int64_t begin, int64_t end, int64_t c, uint64_t *restrict bits,
+                       int32_t *restrict counts) {
+    const half one = 0x3c00, magnitude = 0x7fff;
+    int other = 0;
+    for (int64_t p = begin; p < end; p++) {
+        int32_t word = 0, count = 0;
+        for (int i = 0; i < c; i++) {
+            const int is_event = (x[p * c + i] & magnitude) != 0;
+            word |= is_event << i, count += is_event;
+            other |= is_event & (x[p * c + i] != one);
+        }
+        bits[p] = (uint64_t)word, counts[p] = count;
+    }
+    return other;
+}
+
 /* `pack_pixels` in the fastest way. */
 int pack_range(const void *x, int is_half, int64_t begin, int64_t end, int64_t c, uint64_t *bits, int32_t *counts) {
+    if (is_half && c == 1) return pack_halves(x, begin, end, 1, bits, counts);
+    if (is_half && c == 2) return pack_halves(x, begin, end, 2, bits, counts);
     if (c && c < LANES) return pack_few(x, is_half, begin, end, c, bits, counts);
     if (is_half && c % LANES == 0) return pack_pixels(x, 1, 1, begin, end, c, bits, counts);
     if (is_half) return pack_pixels(x, 1, 0, begin, end, c, bits, counts);
@@ -76,33 +95,45 @@ int unpack(const uint64_t *bits, int64_t pixels, int64_t c, void *x, int is_half
     return failed;
 }
 
+/* out[i] = the sum over k < terms of x[i + k distance], for i < count. */
+INLINE void add_shifted(const int32_t *restrict x, int64_t terms, int64_t distance, int64_t count, int32_t *restrict out) {
+    for (int64_t i = 0; i < count; i++) out[i] = x[i];
+    for (int64_t k = 1; k < terms; k++)
+        for (int64_t i = 0; i < count; i++) out[i] += x[i + k * distance];
+}
+
 /* ops[image] = sum over connected pixels of count[source] x grad[target]. Pixel i of a convolution's output is connected
  * with pixels i * stride + tap - padding of its input; where transposed, the input is the target. */
 int count_pairs(const geometry *g, const int32_t *count, const int32_t *grad, int64_t *ops, int threads) {
     const int32_t *inputs = g->transposed ? grad : count, *outputs = g->transposed ? count : grad;
     int64_t h = g->transposed ? g->oh : g->h, w = g->transposed ? g->ow : g->w;
     int64_t oh = g->transposed ? g->h : g->oh, ow = g->transposed ? g->w : g->ow;
-    int64_t line = maximum((ow - 1) * g->stride + g->kw, g->padding + w);
-    TEAM {
-        int32_t *seen = scratch(line * sizeof(int32_t)); /* the counts of a row of windows, with their borders */
-        failed = !seen;
+    const int64_t kh = g->kh, kw = g->kw, stride = g->stride, left = g->padding, top = left + g->more_above;
+    const int64_t line = maximum((ow - 1) * stride + kw, left + w), lines = (oh - 1) * stride + kh;
+    const int64_t corners = (oh - 1) * stride * line + (ow - 1) * stride + 1; /* up to that of the last window */
+    if (minimum(minimum(oh, ow), minimum(kh, kw)) < 1) {
+        clear_bytes(ops, g->n * sizeof(int64_t));
+        return 0;
+    }
+    TEAM { /* An image with its borders is one long row, because its own rows may be shorter than a register. */
+        int32_t *framed = calloc(3 * lines * line, sizeof(int32_t));
+        failed = !framed;
         for (int64_t image; !failed && (image = take(&counter)) < g->n;) {
+            int32_t *columns = framed + lines * line, *windows = columns + lines * line;
+            for (int64_t y = maximum(0, -top); y < minimum(h, lines - top); y++)
+                copy_bytes(framed + (top + y) * line + left, inputs + (image * h + y) * w, w * sizeof(int32_t));
+            add_shifted(framed, kh, line, corners + kw - 1, columns);
+            add_shifted(columns, kw, 1, corners, windows);
+            const int32_t *output = outputs + image * oh * ow, *seen = windows;
             int64_t total = 0;
-            for (int64_t y = 0; y < oh; y++) {
-                int64_t top = y * g->stride - g->padding - g->more_above;
-                const int32_t *output = outputs + (image * oh + y) * ow;
-                memset(seen, 0, line * sizeof(int32_t));
-                for (int64_t from = maximum(top, 0); from < minimum(top + g->kh, h); from++)
-                    for (int64_t x = 0; x < w; x++) seen[g->padding + x] += inputs[(image * h + from) * w + x];
-                for (int64_t kx = 0; kx < g->kw; kx++)
-                    if (g->stride == 1) /* faster for the common case */
-                        for (int64_t x = 0; x < ow; x++) total += (int64_t)output[x] * seen[x + kx];
-                    else
-                        for (int64_t x = 0; x < ow; x++) total += (int64_t)output[x] * seen[x * g->stride + kx];
-            }
+            for (int64_t y = 0; y < oh; y++, output += ow, seen += stride * line)
+                if (stride == 1) /* faster for the common case */
+                    for (int64_t x = 0; x < ow; x++) total += (int64_t)output[x] * seen[x];
+                else
+                    for (int64_t x = 0; x < ow; x++) total += (int64_t)output[x] * seen[x * stride];
             ops[image] = total;
         }
-        free(seen);
+        free(framed);
     }
     return failed;
 }

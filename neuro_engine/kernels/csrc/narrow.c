@@ -4,23 +4,43 @@
 
 enum {
     GROUP = 6,         /* sums that are in registers at once */
+    LONG_GROUP = 9,    /* if each is one register: with fewer, an addition would wait for the one before */
     LEAST_PIXELS = 96, /* of a band, if the image has as many */
     VECTORS = UNIT / LANES
 };
 
 /* `multiply` for a group of sums, and as many vectors of channels from `column` on as the registers hold. */
-INLINE void multiply_tile(int64_t vectors, const float *const *from, const int32_t *terms, int64_t count, const float *row,
-                          int64_t width, int add, float *const *to, int64_t column) {
-    vec sum[GROUP][4];
-    UNROLLED for (int64_t q = 0; q < GROUP; q++)
+INLINE void multiply_tile(int group, int64_t vectors, const float *const *from, const int32_t *terms, int64_t count,
+                          const float *row, int64_t width, int add, float *const *to, int64_t column) {
+    vec sum[LONG_GROUP][4];
+    UNROLLED for (int64_t q = 0; q < group; q++)
         for (int64_t v = 0; v < vectors; v++) sum[q][v] = add ? load_float(to[q] + column + v * LANES) : splat(0.f);
     for (const int32_t *term = terms; term < terms + count; term++, row += width)
-        UNROLLED for (int64_t q = 0; q < GROUP; q++) {
+        UNROLLED for (int64_t q = 0; q < group; q++) {
             vec factor = splat(from[q][*term]);
             for (int64_t v = 0; v < vectors; v++) sum[q][v] += factor * load_float(row + v * LANES);
         }
-    UNROLLED for (int64_t q = 0; q < GROUP; q++)
+    UNROLLED for (int64_t q = 0; q < group; q++)
         for (int64_t v = 0; v < vectors; v++) store_float(to[q] + column + v * LANES, sum[q][v]);
+}
+
+INLINE void multiply_groups(int group, const float *x, const int32_t *starts, int64_t sums, const int32_t *terms,
+                            int64_t count, const float *rows, int64_t width, int add, float *out) {
+    for (int64_t first = 0; first < sums; first += group) {
+        const float *from[LONG_GROUP];
+        float *to[LONG_GROUP];
+        for (int64_t q = 0; q < group; q++) { /* a group that is not full repeats its last sum */
+            int64_t sum = minimum(first + q, sums - 1);
+            from[q] = x + starts[sum], to[q] = out + sum * width;
+        }
+        int64_t column = 0;
+        for (; LANES == 16 && column + 4 * LANES <= width; column += 4 * LANES)
+            multiply_tile(group, 4, from, terms, count, rows + column, width, add, to, column);
+        for (; LANES == 16 && column + 2 * LANES <= width; column += 2 * LANES)
+            multiply_tile(group, 2, from, terms, count, rows + column, width, add, to, column);
+        for (; column < width; column += UNIT)
+            multiply_tile(group, VECTORS, from, terms, count, rows + column, width, add, to, column);
+    }
 }
 
 /* out [sums][width] = the sum over k < count of x[starts[sum] + terms[k]] times rows[k][width]. With `add`, it begins at
@@ -28,20 +48,8 @@ INLINE void multiply_tile(int64_t vectors, const float *const *from, const int32
 UNSCHEDULED
 void multiply(const float *x, const int32_t *starts, int64_t sums, const int32_t *terms, int64_t count,
               const float *rows, int64_t width, int add, float *out) {
-    for (int64_t first = 0; first < sums; first += GROUP) {
-        const float *from[GROUP];
-        float *to[GROUP];
-        for (int64_t q = 0; q < GROUP; q++) { /* a group that is not full repeats its last sum */
-            int64_t sum = minimum(first + q, sums - 1);
-            from[q] = x + starts[sum], to[q] = out + sum * width;
-        }
-        int64_t column = 0;
-        for (; LANES == 16 && column + 4 * LANES <= width; column += 4 * LANES)
-            multiply_tile(4, from, terms, count, rows + column, width, add, to, column);
-        for (; LANES == 16 && column + 2 * LANES <= width; column += 2 * LANES)
-            multiply_tile(2, from, terms, count, rows + column, width, add, to, column);
-        for (; column < width; column += UNIT) multiply_tile(VECTORS, from, terms, count, rows + column, width, add, to, column);
-    }
+    if (LANES == 16 && width == UNIT) multiply_groups(LONG_GROUP, x, starts, sums, terms, count, rows, UNIT, add, out);
+    else multiply_groups(GROUP, x, starts, sums, terms, count, rows, width, add, out);
 }
 
 /* An image is cut into bands of lines. A band reads `from_lines` of the input, which have `from_width` floats with their

@@ -1,20 +1,16 @@
 /* Multi-step leaky integrate-and-fire neurons: all time steps of a block of neurons while it is in the cache. Maps are
  * [steps][pixels][channels]. */
-#include "layer.h"
-
-enum { NEURONS = 2048 }; /* approximate number of neurons in a block */
-
-INLINE int64_t block_pixels(int64_t channels) {
-    return channels >= NEURONS ? 1 : channels ? NEURONS / channels : NEURONS;
-}
+#include "default_neuron.h"
 
 int64_t neuron_tasks(int64_t pixels, int64_t c) { return (pixels + block_pixels(c) - 1) / block_pixels(c); }
 
-/* A current as it is stored, and what normalises it: scale[c] current + shift[c], or NULL. */
+/* A current as it is stored, what normalises it (scale[c] current + shift[c]) or NULL, and what is added then or NULL. */
 typedef struct {
     const void *values;
     int is_half, constant;
     const float *scale, *shift;
+    const void *skip;
+    int skip_is_half;
 } currents;
 
 INLINE vec normalised(const currents *x, int64_t at, int64_t i, int64_t left) {
@@ -30,6 +26,7 @@ INLINE void forward(const neuron *n, const currents *x, void *spikes, void *memb
             for (int64_t i = 0; i < c; i += LANES) {
                 int64_t at = p * c + i, left = c - i;
                 vec now = normalised(x, (x->constant ? 0 : t * pixels * c) + at, i, left);
+                if (x->skip) now += load(x->skip, t * pixels * c + at, x->skip_is_half, left);
                 count += fire(n, now, state + (p - begin) * (c + LANES) + i, !t, spikes, membrane,
                               t * pixels * c + at, is_half, left);
             }
@@ -37,12 +34,13 @@ INLINE void forward(const neuron *n, const currents *x, void *spikes, void *memb
     }
 }
 
-/* current [steps or 1][pixels][c] -> spikes, membrane [steps][pixels][c]; fired[task][steps] counts who fired. */
+/* current [steps or 1][pixels][c], skip [steps][pixels][c] or NULL -> spikes, membrane [steps][pixels][c];
+ * fired[task][steps] counts who fired. */
 int neuron_forward(const neuron *n, const void *current, int current_is_half, int constant, const float *scale,
-                   const float *shift, void *spikes, void *membrane, int is_half, int64_t *fired, int64_t steps,
-                   int64_t pixels, int64_t c, int threads) {
+                   const float *shift, const void *skip, int skip_is_half, void *spikes, void *membrane, int is_half,
+                   int64_t *fired, int64_t steps, int64_t pixels, int64_t c, int threads) {
     int64_t block = block_pixels(c), tasks = neuron_tasks(pixels, c);
-    const currents given = {current, current_is_half, constant, scale, shift};
+    const currents given = {current, current_is_half, constant, scale, shift, skip, skip_is_half};
     TEAM {
         float *state = scratch(block * (c + LANES) * sizeof(float));
         failed = !state;
@@ -135,46 +133,12 @@ INLINE void backward(const neuron *n, const void *grad, const void *membrane, vo
         }
 }
 
-/* `backward` for the default neuron in half precision, where the channels fill their registers. */
-INLINE void backward_default(const neuron *given, const half *grad, const half *membrane, half *grad_current,
-                             int constant, float *sums, int32_t *nonzeros, int64_t steps, int64_t pixels, int64_t c,
-                             int64_t begin, int64_t end, float *state, float *total) {
-    neuron n = *given;
-    n.surrogate = TRIANGLE;
-    int64_t count = end - begin;
-    memset(state, 0, count * c * sizeof(float));
-    if (constant) memset(total, 0, count * c * sizeof(float));
-    for (int64_t t = steps - 1; t >= 0; t--) {
-        int64_t from = (t * pixels + begin) * c, first = (constant ? 0 : t * pixels) + begin;
-        int last = !constant || !t;
-        int64_t ahead = t ? -pixels * c : (steps - 1) * pixels * c + count * c; /* what is read next lies far away */
-        for (int64_t p = 0, k = 0; p < count; p++) {
-            int32_t found = 0;
-            for (int64_t i = 0; i < c; i += LANES, k += LANES) {
-                __builtin_prefetch(membrane + from + k + ahead);
-                __builtin_prefetch(grad + from + k + ahead);
-                vec h = load_half(membrane + from + k);
-                vec dh = load_half(grad + from + k) * surrogate(h - n.threshold, &n);
-                dh = unfused(dh) + blend(h >= n.threshold, splat(0.f), load_float(state + k));
-                store_float(state + k, n.leak * dh);
-                vec g = unfused(dh * n.gain);
-                if (constant) store_float(total + k, g = g + load_float(total + k));
-                if (!last) continue;
-                g = store_rounded(grad_current, first * c + k, 1, LANES, g);
-                store_float(sums + i, load_float(sums + i) + g);
-                found += __builtin_popcount(nonzero_bits(g));
-            }
-            if (last) nonzeros[first + p] = found;
-        }
-    }
-}
-
 #define BACKWARD(NAME, CONSTANT)                                                                                 \
     SEPARATE void NAME(const neuron *n, const half *grad, const half *membrane, half *grad_current, float *sums, \
                        int32_t *nonzeros, int64_t steps, int64_t pixels, int64_t c, int64_t begin, int64_t end,  \
                        float *state, float *total) {                                                             \
-        backward_default(n, grad, membrane, grad_current, CONSTANT, sums, nonzeros, steps, pixels, c, begin, end, \
-                         state, total);                                                                          \
+        backward_default(n, grad, NULL, membrane, grad_current, CONSTANT, sums, nonzeros, steps, pixels, c, begin, \
+                         end, state, total);                                                                     \
     }
 BACKWARD(backward_stepwise, 0)
 BACKWARD(backward_constant, 1)
@@ -191,7 +155,7 @@ int neuron_backward(const neuron *n, const void *grad, const void *membrane, voi
             int64_t begin = task * block, end = minimum(begin + block, pixels);
             neuron k = *n;
             memset(sum, 0, 2 * (c + LANES) * sizeof(float));
-            int usual = k.reset == HARD && k.detach && k.surrogate == TRIANGLE; /* faster for the common cases */
+            int usual = is_default(&k); /* faster for the common cases */
             if (usual && is_half && c % LANES == 0 && !current && !uses) {
                 (constant ? backward_constant : backward_stepwise)(
                     &k, grad, membrane, grad_current, sum, nonzeros, steps, pixels, c, begin, end, state, state + size);
@@ -206,6 +170,10 @@ int neuron_backward(const neuron *n, const void *grad, const void *membrane, voi
             } else if (k.reset == SOFT && k.max_spikes == 1 && k.detach && k.surrogate == TRIANGLE && is_half && current) {
                 k.reset = SOFT, k.max_spikes = 1, k.detach = 1, k.surrogate = TRIANGLE;
                 backward(&k, grad, membrane, grad_current, 1, constant, current, uses, sum, nonzeros, steps, pixels,
+                         c, begin, end, state, state + size);
+            } else if (k.reset == SOFT && k.max_spikes == 1 && k.surrogate == TRIANGLE && is_half && current && !uses) {
+                k.reset = SOFT, k.max_spikes = 1, k.detach = 0, k.surrogate = TRIANGLE;
+                backward(&k, grad, membrane, grad_current, 1, constant, current, NULL, sum, nonzeros, steps, pixels,
                          c, begin, end, state, state + size);
             } else if (fires_several(&k)) {
                 backward(&k, grad, membrane, grad_current, is_half, constant, current, uses, sum, nonzeros, steps, pixels,

@@ -27,19 +27,26 @@ INLINE vec rounded(vec x, int is_half) {
     return load_half(stored);
 }
 
+INLINE int is_default(const neuron *n) { return n->reset == HARD && n->detach && n->surrogate == TRIANGLE; }
 INLINE int fires_several(const neuron *n) { return n->reset == SOFT && n->max_spikes > 1; }
 
 /* A neuron with several spikes in a step has thresholds that are `drop` apart. This is the place of `h` among them. */
 INLINE vec level_of(vec h, const neuron *n) { return (h - n->threshold) / n->drop; }
 INLINE vec clamp_level(vec level, const neuron *n) { return at_most(positive(level), (float)(n->max_spikes - 1)); }
 
-/* Integrates current `x` on membrane `v` (of the step before; 0 at first), stores membrane and spikes of the first `left`
- * lanes at element `at`, updates `v` and returns how many fired. */
-INLINE int fire(const neuron *n, vec x, float *v, int first, void *spikes, void *membrane, int64_t at, int is_half,
-                int64_t left) {
+/* Integrates current `x` on membrane `v` (of the step before; 0 at first). Stores the first `left` lanes of the result at
+ * element `at`, and returns it as it is stored. */
+INLINE vec charge(const neuron *n, vec x, const float *v, int first, void *membrane, int64_t at, int is_half,
+                  int64_t left) {
     vec h = x * n->gain;
     if (!first) h = unfused(h) + n->leak * load_float(v);
-    h = store_rounded(membrane, at, is_half, left, h);
+    return store_rounded(membrane, at, is_half, left, h);
+}
+
+/* `charge`, and then stores the spikes, updates `v` and returns how many fired. */
+INLINE int fire(const neuron *n, vec x, float *v, int first, void *spikes, void *membrane, int64_t at, int is_half,
+                int64_t left) {
+    const vec h = charge(n, x, v, first, membrane, at, is_half, left);
     mask fires = h >= n->threshold;
     if (fires_several(n)) {
         mask passed = __builtin_convertvector(clamp_level(level_of(h, n), n), mask) + 1;

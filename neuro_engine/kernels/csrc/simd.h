@@ -6,6 +6,9 @@
 #include <stdint.h>
 #include <stdlib.h>
 #include <string.h>
+#ifdef _OPENMP
+#include <omp.h>
+#endif
 
 #if defined(__AVX512F__)
 #include <immintrin.h>
@@ -22,7 +25,7 @@
 
 #define INLINE static inline __attribute__((always_inline))
 #define SEPARATE static __attribute__((noinline)) /* an inner loop that needs all registers */
-#define UNROLLED _Pragma("GCC unroll 8")          /* a loop over sums that must stay in registers */
+#define UNROLLED _Pragma("GCC unroll 9")          /* a loop over sums that must stay in registers */
 
 /* For a tile that fills ARM's registers. GCC would move all its loads to the start, and spill sums. The loops over events
  * gain by that order, so this is no option of the whole build. */
@@ -139,6 +142,35 @@ INLINE uint32_t set_bits(mask m) {
 }
 
 INLINE int any(mask m) { return set_bits(m) != 0; }
+
+/* One bit for each lane that is at least `limit`. */
+INLINE uint32_t reaching_bits(vec x, float limit) {
+#if LANES == 16
+    return _mm512_cmp_ps_mask((__m512)x, _mm512_set1_ps(limit), _CMP_GE_OQ);
+#else
+    return set_bits(x >= limit);
+#endif
+}
+
+/* The lanes of x whose bits are set, and 0 in the others. Bits beyond the lanes are ignored. */
+INLINE vec select_lanes(uint32_t bits, vec x) {
+#if LANES == 16
+    return (vec)_mm512_maskz_mov_ps((__mmask16)bits, (__m512)x);
+#else
+    mask lane_bits;
+    for (int lane = 0; lane < LANES; lane++) lane_bits[lane] = 1 << lane;
+    return (vec)((mask)x & ((lane_bits & (int32_t)bits) == lane_bits));
+#endif
+}
+
+/* 0 in the lanes where x is at least `limit`, and y in the others. */
+INLINE vec unless_reaching(vec x, float limit, vec y) {
+#if LANES == 16
+    return (vec)_mm512_maskz_mov_ps(_mm512_cmp_ps_mask((__m512)x, _mm512_set1_ps(limit), _CMP_NGE_UQ), (__m512)y);
+#else
+    return blend(x >= limit, splat(0.f), y);
+#endif
+}
 
 #if LANES == 16
 INLINE __mmask16 mask_lanes(int64_t n) { return (__mmask16)((1u << minimum(n, LANES)) - 1); }
@@ -286,6 +318,14 @@ INLINE int64_t lowest(uint64_t bits) {
 #endif
 }
 
+/* Makes the compiler compute an address once. On Intel, an index would split each operation that reads from it in two. */
+INLINE const float *as_base(const float *address) {
+#if !defined(__aarch64__)
+    __asm__("" : "+r"(address));
+#endif
+    return address;
+}
+
 /* A kernel's threads: OpenMP's, which are torch's own where torch brings the same runtime; without OpenMP, one. They
  * share a counter and take the next task from it until none is left. `failed` is set where memory ran out. */
 #define TEAM                                                                                                     \
@@ -294,6 +334,17 @@ INLINE int64_t lowest(uint64_t bits) {
     (void)threads;                                                                                               \
     _Pragma("omp parallel num_threads(threads) reduction(| : failed)")
 INLINE int64_t take(int64_t *counter) { return __atomic_fetch_add(counter, 1, __ATOMIC_RELAXED); }
+
+/* Adds to a number that the threads share. One thread needs no atomic addition, which waits for all earlier stores. */
+INLINE void add_shared(int64_t *number, int64_t more) {
+#ifdef _OPENMP
+    if (omp_get_num_threads() > 1) {
+        __atomic_fetch_add(number, more, __ATOMIC_RELAXED);
+        return;
+    }
+#endif
+    *number += more;
+}
 
 INLINE void *scratch(size_t bytes) { return aligned_alloc(64, (bytes + 63) / 64 * 64 + 64); }
 

@@ -26,6 +26,54 @@ INLINE void add_spikes(int64_t units, int64_t count, const uint64_t *selected, u
     for (int64_t v = 0; v < count * vectors; v++) store_float(out + v * LANES, sum[v]);
 }
 
+/* Sums that go side by side in `add_sorted`: as many as the registers hold, and at most four. */
+enum { MOST_SUMS = 4, SUM_REGISTERS = LANES == 16 ? 16 : LANES == 8 ? 12 : 24, LEAST_SORTED = 32 };
+
+/* order[] = the sums 0..count, by their number of events. Returns how many have none. */
+INLINE int64_t sort_sums(const uint64_t *selected, uint64_t live, int64_t count, uint8_t *order) {
+    uint8_t events[LONGEST_RUN];
+    uint16_t places[PANEL + 1] = {0};
+    uint64_t all = 0;
+    for (int64_t p = 0; p < count; p++) all |= events[p] = (uint8_t)__builtin_popcountll(selected[p] & live), places[events[p]]++;
+    const int64_t empty = places[0], most = minimum((int64_t)all, PANEL);
+    for (int64_t k = 0, before = 0; k <= most; k++) {
+        const int64_t equal = places[k];
+        places[k] = (uint16_t)before;
+        before += equal;
+    }
+    for (int64_t p = 0; p < count; p++) order[places[events[p]]++] = (uint8_t)p;
+    return empty;
+}
+
+/* `add_spikes` for at most LONGEST_RUN sums, in the order of their numbers of events. So neighbours add hardly any rows of
+ * zeros, and most loops are as long as the one before, which the processor predicts. Each sum keeps its own order. */
+INLINE void add_sorted(int64_t units, int64_t count, const uint64_t *selected, uint64_t live, const float *rows,
+                       float *out) {
+    const int width = (int)units * UNIT, vectors = width / LANES;
+    const int together = (int)minimum(MOST_SUMS, SUM_REGISTERS / vectors);
+    uint8_t order[LONGEST_RUN];
+    int64_t p = sort_sums(selected, live, count, order);
+    for (; (count - p) % together; p++) add_spikes(units, 1, selected + order[p], live, rows, out + order[p] * width);
+    for (; p < count; p += together) {
+        uint64_t bits[MOST_SUMS];
+        vec sum[MOST_SUMS][BLOCK / LANES];
+        UNROLLED for (int q = 0; q < together; q++) {
+            bits[q] = selected[order[p + q]] & live;
+            for (int v = 0; v < vectors; v++) sum[q][v] = load_float(out + order[p + q] * width + v * LANES);
+        }
+        int left = __builtin_popcountll(bits[together - 1]);
+        do {
+            UNROLLED for (int q = 0; q < together; q++) {
+                const float *row = as_base(rows + lowest(bits[q]) * width);
+                bits[q] &= bits[q] - 1;
+                for (int v = 0; v < vectors; v++) sum[q][v] += load_float(row + v * LANES);
+            }
+        } while (--left);
+        UNROLLED for (int q = 0; q < together; q++)
+            for (int v = 0; v < vectors; v++) store_float(out + order[p + q] * width + v * LANES, sum[q][v]);
+    }
+}
+
 /* The values of a panel's events. For FP and BP, those of pixel p begin at first + met[p] c. For WG, they are
  * floats [pixels][PANEL]. */
 typedef struct {
@@ -42,7 +90,8 @@ INLINE void add_values(int64_t units, int kind, uint64_t bits, const float *rows
     do {
         int64_t j = lowest(bits);
         vec value = kind == HALVES ? splat_half((const half *)x + j * stride) : splat(((const float *)x)[j * stride]);
-        for (int64_t v = 0; v < vectors; v++) sum[v] += value * load_float(rows + j * width + v * LANES);
+        const float *row = as_base(rows + j * width);
+        for (int64_t v = 0; v < vectors; v++) sum[v] += value * load_float(row + v * LANES);
     } while (bits &= bits - 1);
     for (int64_t v = 0; v < vectors; v++) store_float(out + v * LANES, sum[v]);
 }
@@ -120,6 +169,8 @@ INLINE void add_panel(int64_t units, int kind, int is_scatter, const uint64_t *b
     const int64_t together = units < 4 ? 2 : 1, width = units * UNIT;
     int64_t p = 0;
     if (kind == BITS) {
+        for (int64_t run; (run = minimum(count - p, LONGEST_RUN)) >= LEAST_SORTED; p += run)
+            add_sorted(units, run, bits + p, live, rows, out + p * width);
         for (; p + together <= count; p += together) add_spikes(units, together, bits + p, live, rows, out + p * width);
         for (; p < count; p++) add_spikes(units, 1, bits + p, live, rows, out + p * width);
         return;
@@ -253,7 +304,7 @@ void finish_block(const geometry *g, const target *to, int64_t step, int64_t beg
     for (int64_t t = step * to->repeats; to->n && t < (step + 1) * to->repeats; t++) {
         int64_t fired = fire_block(to->n, pixels, g->oc, acc, width, to->bias, column, state, !t, to->values,
                                    to->membrane, to->is_half, t * of_step + begin);
-        __atomic_fetch_add(to->fired + t, fired, __ATOMIC_RELAXED);
+        add_shared(to->fired + t, fired);
     }
 }
 
@@ -306,22 +357,34 @@ int synapse_gather(const geometry *g, int kind, const void *source, const void *
     return gather(g, kind, source, (weights){rows, rows_are_half}, &to, threads);
 }
 
-/* One block of a gradient as floats [pixels][width]. Returns a bit for each of the first 64 pixels where any of it is not
- * 0. */
-uint64_t read_gradient(const geometry *g, const void *grad, int is_half, int64_t width, int64_t column, int64_t begin,
-                       int64_t pixels, float *out) {
+/* `read_gradient` for `left` channels of c, from element `at` on. */
+INLINE uint64_t read_block(const void *grad, int is_half, int64_t width, int64_t left, int64_t c, int64_t at,
+                           int64_t pixels, float *out) {
     uint64_t live = 0;
-    int whole_halves = is_half && g->oc - column >= width; /* faster for the common case */
-    for (int64_t p = 0, at = begin * g->oc + column; p < pixels; p++, at += g->oc) {
+    for (int64_t p = 0; p < pixels; p++, at += c, out += width) {
         mask found = {0};
         for (int64_t v = 0; v < width; v += LANES) {
-            vec x = whole_halves ? load(grad, at + v, 1, LANES) : load(grad, at + v, is_half, g->oc - column - v);
+            vec x = load(grad, at + v, is_half, left - v);
             found |= (mask)x;
-            store_float(out + p * width + v, x);
+            store_float(out + v, x);
         }
-        live |= (uint64_t)(p < 64 && any((found & 0x7fffffff) != 0)) << p % 64;
+        live |= (uint64_t)any((found & 0x7fffffff) != 0) << p % 64;
     }
     return live;
+}
+
+/* One block of a gradient as floats [pixels][width]. For at most 64 pixels, it returns a bit for each where any of it is
+ * not 0. */
+uint64_t read_gradient(const geometry *g, const void *grad, int is_half, int64_t width, int64_t column, int64_t begin,
+                       int64_t pixels, float *out) {
+    const int64_t c = g->oc, at = begin * c + column;
+    if (!is_half || c - column < width) return read_block(grad, is_half, width, c - column, c, at, pixels, out);
+    switch (width / UNIT) { /* faster for the common cases */
+    case 1: return read_block(grad, 1, UNIT, UNIT, c, at, pixels, out);
+    case 2: return read_block(grad, 1, 2 * UNIT, 2 * UNIT, c, at, pixels, out);
+    case 3: return read_block(grad, 1, 3 * UNIT, 3 * UNIT, c, at, pixels, out);
+    default: return read_block(grad, 1, BLOCK, BLOCK, c, at, pixels, out);
+    }
 }
 
 typedef uint64_t quad __attribute__((vector_size(32)));

@@ -1,12 +1,17 @@
-/* All of FP, or all of BP and WG, of a small chain of layers in one call. The layers' kernels do the work. */
+/* All of FP, or all of BP and WG, of a chain of layers and residual blocks in one call. The layers' kernels do the work. */
 #include "training.h"
 
-enum { LAYER, MAX_POOL, FLATTEN, READOUT, MEAN_POOL, JOIN_STEPS };
+#include <time.h>
+
+enum { LAYER, MAX_POOL, FLATTEN, READOUT, MEAN_POOL, JOIN_STEPS, SHORTCUT };
 enum { NO_NORM, WEIGHT_NORM, BATCH_NORM };
 /* A layer's tensors. With a batch norm, gain and bias are gamma and beta. */
 enum { WEIGHT, GAIN, BIAS, LEAK, THRESHOLD, RECURRENT, RUNNING_MEAN, RUNNING_VARIANCE, TENSORS };
 
-/* Matches `TrainingStage` in native/training.py. A stage without weights has only `l.forward` and `l.is_half`. */
+/* Matches `TrainingStage` in native/training.py. A stage without weights has only `l.forward` and `l.is_half`.
+ *
+ * A residual block is its layers but the last, its shortcut if it has one, and its last layer. A shortcut has no
+ * neurons: its output is its current, as floats. Map 0 is the chain's input, and map k + 1 is the output of stage k. */
 typedef struct {
     int64_t kind, norm, has_state; /* with more state than a membrane, `s` describes the neurons */
     layer l, loop;                 /* the latter is the recurrent synapse, from the second step on */
@@ -15,6 +20,9 @@ typedef struct {
     float factor, momentum, epsilon;
     int64_t leaks;                 /* learned ones: one, or one for each channel */
     int64_t places[TENSORS];       /* in the list of all tensors, or -1 */
+    int64_t source, skip;          /* the map that it reads, and the one that is added to its current or -1 */
+    int64_t opens_block;
+    int64_t first_number;          /* of its synapse in the list of all numbers */
 } stage;
 
 /* What FP keeps of a synapse. */
@@ -24,28 +32,54 @@ typedef struct {
     int32_t *counts, *graded;
 } operands;
 
-/* What FP keeps of a stage. A pool's winners are its `membrane`. */
+/* What FP keeps of a stage. A pool's winners are its `membrane`, which first holds the bits of a pooled layer. */
 typedef struct {
     operands synapse, loop;
     void *out, *membrane, *current;
     float *adapted, *learned, *standardised; /* the last two are [2][channels] */
     double *statistics;                      /* mean and inverse deviation [2][channels] */
+    int is_packed;                           /* the pool before it writes the bits and counts of its input */
 } record;
 
 /* Memory that all stages use in turn. */
 typedef struct {
     void *maps[2], *stored, *rows, *sums;
+    void *bypass; /* the gradient that goes around the body of a block */
     float *wide[2], *weight, *factors;
     double *totals;
     int32_t *nonzeros;
+    int64_t *wg_ns; /* the time of WG is added to it; or NULL */
     int threads;
 } workspace;
 
-INLINE int has_weights(const stage *s) { return s->kind == LAYER || s->kind == READOUT; }
+INLINE int has_weights(const stage *s) { return s->kind == LAYER || s->kind == READOUT || s->kind == SHORTCUT; }
 INLINE int64_t count_weights(const geometry *g) { return g->kh * g->kw * g->c * g->oc; }
 INLINE int64_t value_bytes(const layer *l) { return l->is_half ? sizeof(half) : sizeof(float); }
 INLINE float *find(const stage *s, float *const *all, int which) {
     return s->places[which] < 0 ? NULL : all[s->places[which]];
+}
+
+/* True if the current before the neurons or the norm is kept as floats. */
+INLINE int has_wide_current(const stage *s) { return s->has_state || s->kind == SHORTCUT; }
+
+/* True if pooled.c runs the stage's neurons together with the next stage. */
+INLINE int is_pooled(const stage *s) {
+    if (s->kind != LAYER || s[1].kind != MAX_POOL || s->has_state || s->norm == BATCH_NORM || s->skip >= 0) return 0;
+    const geometry *pool = &s[1].l.forward;
+    return s->l.is_half && is_default(&s->l.neuron) && pool->kh == 2 && pool->c % UNIT == 0 && pool->h % 2 == 0 &&
+           pool->w % 2 == 0;
+}
+
+/* A map that a layer reads. */
+typedef struct {
+    const void *values;
+    int is_half;
+} map;
+
+/* Its values are NULL for the number -1. */
+static map find_map(const stage *stages, const record *records, const void *x, int64_t number) {
+    if (number <= 0) return (map){number ? NULL : x, (int)stages->l.is_half};
+    return (map){records[number - 1].out, stages->l.is_half && stages[number - 1].kind != SHORTCUT};
 }
 
 static operands reserve_operands(uintptr_t *end, const layer *l) {
@@ -60,19 +94,23 @@ static operands reserve_operands(uintptr_t *end, const layer *l) {
 
 /* Divides two blocks of memory, and moves their addresses to their ends. */
 static workspace lay_out(const stage *stages, int64_t count, uintptr_t *kept, uintptr_t *shared, record *records) {
-    int64_t values = 0, pixels = 0, channels = 0, weights = 0, rows = 0, size = value_bytes(&stages->l);
+    int64_t values = 0, pixels = 0, channels = 0, weights = 0, rows = 0, bypass = 0, size = value_bytes(&stages->l);
     for (const stage *s = stages; s < stages + count; s++) {
         const geometry *g = &s->l.forward;
         int64_t places = count_outputs(g) * maximum(1, s->l.repeats), outputs = places * g->oc;
         record *r = records + (s - stages);
         values = maximum(values, outputs), pixels = maximum(pixels, places), channels = maximum(channels, g->oc);
         *r = (record){0};
-        if (s->has_state || (s->kind != READOUT && has_weights(s + 1))) r->out = reserve(kept, outputs * size);
+        if (s->opens_block) bypass = maximum(bypass, count_inputs(g) * g->c);
+        if (s->skip >= 0) bypass = maximum(bypass, outputs);
+        if (s->kind == SHORTCUT) r->out = reserve(kept, outputs * sizeof(float));
+        else if (s->has_state || (s->kind != READOUT && has_weights(s + 1))) r->out = reserve(kept, outputs * size);
         if (s->kind == LAYER || s->kind == MAX_POOL) r->membrane = reserve(kept, outputs * (s->kind == LAYER ? size : 1));
         if (!has_weights(s)) continue;
         r->synapse = reserve_operands(kept, &s->l);
+        r->is_packed = s - stages > 1 && is_pooled(s - 2);
         if (s->places[RECURRENT] >= 0) r->loop = reserve_operands(kept, &s->loop);
-        if (s->norm == BATCH_NORM) r->current = reserve(kept, outputs * (s->has_state ? 4 : size));
+        if (s->norm == BATCH_NORM) r->current = reserve(kept, outputs * (has_wide_current(s) ? 4 : size));
         if (s->s.adaptation) r->adapted = reserve(kept, outputs * sizeof(float));
         r->learned = reserve(kept, 2 * g->oc * sizeof(float));
         r->standardised = reserve(kept, 2 * g->oc * sizeof(float));
@@ -81,9 +119,10 @@ static workspace lay_out(const stage *stages, int64_t count, uintptr_t *kept, ui
         rows = maximum(rows, s->l.chunks * g->kh * g->kw * padded(g->c) * padded(g->oc));
         rows = maximum(rows, s->loop.chunks * g->oc * padded(g->oc));
     }
-    workspace w;
+    workspace w = {0};
     for (int k = 0; k < 2; k++) w.maps[k] = reserve(shared, values * size);
     w.stored = reserve(shared, values * size);
+    w.bypass = reserve(shared, bypass * size);
     w.rows = reserve(shared, rows * sizeof(float));
     w.weight = reserve(shared, weights * sizeof(float));
     w.factors = reserve(shared, 3 * channels * sizeof(float));
@@ -116,11 +155,11 @@ static void store_weights(const layer *l, const float *weight, void *out, int32_
     memcpy(out, weight, count * sizeof(float));
 }
 
-/* Packs and counts a synapse's input. Returns its non-zeros. */
+/* Packs a synapse's input, unless it is NULL because that is done. Counts it, and returns its non-zeros. */
 static int64_t read_input(const layer *l, const void *x, const operands *o, int64_t *numbers, int64_t steps, int threads) {
     const geometry *g = &l->forward;
     *o->graded = 0;
-    pack(x, (int)l->is_half, count_inputs(g), g->c, o->bits, o->counts, o->graded, threads);
+    if (x) pack(x, (int)l->is_half, count_inputs(g), g->c, o->bits, o->counts, o->graded, threads);
     return tallied(o->counts, l->steps, g, l->input_rows, l->input_columns, l->input_factor, numbers + EVENTS * steps,
                    numbers + FP_OPS * steps);
 }
@@ -160,6 +199,22 @@ static void normalise(const stage *s, const record *r, int is_half, float *const
     }
 }
 
+/* out = a layer's current as floats, after the batch norm whose scale and shift are the factors. */
+static void apply_norm(const geometry *g, const float *current, const float *factors, float *out) {
+    const int64_t c = g->oc;
+    for (int64_t p = 0; p < count_outputs(g); p++)
+        for (int64_t i = 0, left = c; left > 0; i += LANES, left -= LANES) {
+            vec scaled = load(current, p * c + i, 0, left) * load(factors, i, 0, left);
+            store(out, p * c + i, 0, left, unfused(scaled) + load(factors, c + i, 0, left));
+        }
+}
+
+/* sum += x, for so many values. */
+static void add_map(void *sum, int is_half, map x, int64_t count) {
+    for (int64_t i = 0; i < count; i += LANES)
+        store(sum, i, is_half, count - i, load(sum, i, is_half, count - i) + load(x.values, i, x.is_half, count - i));
+}
+
 static sequence describe_neurons(const stage *s, const record *r) {
     sequence q = s->s;
     q.leak = s->places[LEAK] < 0 ? NULL : r->learned;
@@ -168,24 +223,20 @@ static sequence describe_neurons(const stage *s, const record *r) {
     return q;
 }
 
-/* FP of neurons with more state than a membrane, from their current before the norm. */
-static int run_sequence(const stage *s, const record *r, const float *current, float *const *all, const workspace *w,
+/* FP of neurons with more state than a membrane, from their current in `wide[0]`. */
+static int run_sequence(const stage *s, const record *r, map skip, float *const *all, const workspace *w,
                         int64_t *numbers, int32_t *invalid) {
     const sequence q = describe_neurons(s, r);
     for (int64_t i = 0; q.leak && i < q.c; i++) r->learned[i] = find(s, all, LEAK)[i % s->leaks];
     for (int64_t i = 0; q.threshold && i < q.c; i++) r->learned[q.c + i] = *find(s, all, THRESHOLD);
     if (q.recurrent) store_weights(&s->loop, find(s, all, RECURRENT), r->loop.weight, invalid, w->threads);
-    for (int64_t p = 0; s->norm == BATCH_NORM && p < count_outputs(&s->l.forward); p++)
-        for (int64_t i = 0, left = q.c; left > 0; i += LANES, left -= LANES) {
-            vec scaled = load(current, p * q.c + i, 0, left) * load(w->factors, i, 0, left);
-            store(w->wide[0], p * q.c + i, 0, left, unfused(scaled) + load(w->factors, q.c + i, 0, left));
-        }
+    if (skip.values) add_map(w->wide[0], 0, skip, count_outputs(&s->l.forward) * q.c);
     if (sequence_forward(&q, w->wide[0], s->l.repeats > 1, NULL, numbers + FIRED * q.steps, w->threads)) return 1;
     if (q.recurrent) read_input(&s->loop, r->out, &r->loop, numbers + NUMBERS * q.steps, q.steps, w->threads);
     return 0;
 }
 
-static int forward_layer(const stage *s, const record *r, const void *x, void *out, float *const *all,
+static int forward_layer(const stage *s, const record *r, const void *x, map skip, void *out, float *const *all,
                          const workspace *w, int64_t *numbers, int32_t *invalid) {
     const layer *l = &s->l;
     const geometry *g = &l->forward;
@@ -200,26 +251,33 @@ static int forward_layer(const stage *s, const record *r, const void *x, void *o
     store_weights(l, weight, r->synapse.weight, invalid, threads);
     if (arranged(l, r->synapse.weight, 0, w->rows, threads)) return 1;
 
-    const int64_t events = read_input(l, x, &r->synapse, numbers, steps, threads), graded = *r->synapse.graded;
-    const int fires = s->kind == LAYER && !s->has_state && !has_batch_norm;
-    const target neurons = {bias, &l->neuron, l->steps, l->repeats, out, r->membrane, is_half, numbers + FIRED * steps, NULL, NULL};
-    const target current = {bias, NULL, 1, 1, has_batch_norm ? r->current : w->wide[0], NULL,
-                            has_batch_norm && !s->has_state && is_half, NULL, NULL, NULL};
+    const int64_t events = read_input(l, r->is_packed ? NULL : x, &r->synapse, numbers, steps, threads);
+    const int64_t graded = *r->synapse.graded;
+    const int fires = s->kind == LAYER && !s->has_state && !has_batch_norm && !skip.values;
+    float *wide = s->kind == SHORTCUT ? out : w->wide[0];
+    const target neurons = {bias, &l->neuron, l->steps, l->repeats, is_pooled(s) ? r[1].membrane : out, r->membrane,
+                            is_half, numbers + FIRED * steps, is_pooled(s) ? fire_bits : NULL, NULL};
+    const target current = {bias, NULL, 1, 1, has_batch_norm ? r->current : wide, NULL,
+                            has_batch_norm && !has_wide_current(s) && is_half, NULL, NULL, NULL};
     const target *to = fires ? &neurons : &current;
     const geometry images = as_images(g, to->steps);
     const weights rows = {w->rows, is_half};
+    const int kind = !graded ? BITS : is_half ? HALVES : FLOATS;
     if (is_sparse(events, g, graded ? l->values_limit : l->spikes_limit)
-            ? gather(g, !graded ? BITS : is_half ? HALVES : FLOATS, graded ? x : r->synapse.bits, rows, to, threads)
+            ? gather_blocks(g, kind, graded ? x : r->synapse.bits, rows, to, 1, threads)
             : narrow_gather(&images, x, is_half, rows, to, threads))
         return 1;
 
     if (fires) return 0;
-    if (s->kind == READOUT) return integrate(w->wide[0], l->neuron.leak, l->neuron.gain, 0, steps, pixels * g->oc, out, 1);
+    if (s->kind == READOUT) return integrate(wide, l->neuron.leak, l->neuron.gain, 0, steps, pixels * g->oc, out, 1);
     if (has_batch_norm) normalise(s, r, current.is_half, all, w);
-    if (s->has_state) return run_sequence(s, r, current.values, all, w, numbers, invalid);
+    if (has_batch_norm && has_wide_current(s)) apply_norm(g, r->current, w->factors, wide);
+    if (s->kind == SHORTCUT) return 0;
+    if (s->has_state) return run_sequence(s, r, skip, all, w, numbers, invalid);
     int64_t *fired = w->sums, count = neuron_tasks(pixels, g->oc) * steps;
     memset(fired, 0, count * sizeof(int64_t));
-    int failed = neuron_forward(&l->neuron, r->current, is_half, l->repeats > 1, w->factors, w->factors + g->oc, out,
+    int failed = neuron_forward(&l->neuron, current.values, current.is_half, l->repeats > 1,
+                                has_batch_norm ? w->factors : NULL, w->factors + g->oc, skip.values, skip.is_half, out,
                                 r->membrane, is_half, fired, steps, pixels, g->oc, threads);
     for (int64_t i = 0; i < count; i++) numbers[FIRED * steps + i % steps] += fired[i];
     return failed;
@@ -227,18 +285,19 @@ static int forward_layer(const stage *s, const record *r, const void *x, void *o
 
 /* The mean over windows, or `backward` its transpose. */
 static int pool_means(const geometry *g, const void *x, int is_half, int backward, void *out) {
-    const int64_t k = g->kh, c = g->c;
-    if (backward && (g->h % k || g->w % k)) memset(out, 0, count_inputs(g) * c * (is_half ? 2 : 4));
+    const int64_t kh = g->kh, kw = g->kw, c = g->c;
+    const float area = (float)(kh * kw);
+    if (backward && (g->h % kh || g->w % kw)) memset(out, 0, count_inputs(g) * c * (is_half ? 2 : 4));
     for (int64_t row = 0, at = 0; row < g->n * g->oh; row++) {
-        int64_t corner = (row / g->oh * g->h + row % g->oh * k) * g->w * c;
-        for (int64_t column = 0; column < g->ow; column++, at += c, corner += k * c)
+        int64_t corner = (row / g->oh * g->h + row % g->oh * kh) * g->w * c;
+        for (int64_t column = 0; column < g->ow; column++, at += c, corner += kw * c)
             for (int64_t i = 0; i < c; i += LANES) {
-                vec sum = backward ? load(x, at + i, is_half, c - i) / (float)(k * k) : splat(0.f);
-                for (int64_t y = 0; y < k; y++)
-                    for (int64_t from = corner + y * g->w * c + i, j = 0; j < k; j++, from += c)
+                vec sum = backward ? load(x, at + i, is_half, c - i) / area : splat(0.f);
+                for (int64_t y = 0; y < kh; y++)
+                    for (int64_t from = corner + y * g->w * c + i, j = 0; j < kw; j++, from += c)
                         if (backward) store(out, from, is_half, c - i, sum);
                         else sum += load(x, from, is_half, c - i);
-                if (!backward) store(out, at + i, is_half, c - i, sum / (float)(k * k));
+                if (!backward) store(out, at + i, is_half, c - i, sum / area);
             }
     }
     return 0;
@@ -250,23 +309,29 @@ static int swap_axes(const char *x, char *out, int64_t a, int64_t b, int64_t byt
     return 0;
 }
 
-/* x -> the membranes of the last stage, a readout. `numbers` [count][2][NUMBERS][steps] begin as zeros: those of a
- * stage's synapse, then of its recurrent one. *invalid is set where weights are not finite. */
-int train_forward(const stage *stages, int64_t count, float *const *all, const void *x, uintptr_t kept, uintptr_t shared,
-                  float *out, int64_t *numbers, int32_t *invalid, int threads) {
+/* input -> the membranes of the last stage, a readout. `numbers` begin as zeros. Each synapse has
+ * [NUMBERS][steps] of them, and a recurrent one follows that of its stage. *invalid is set where weights are not finite. */
+int train_forward(const stage *stages, int64_t count, float *const *all, const void *input, uintptr_t kept,
+                  uintptr_t shared, float *out, int64_t *numbers, int32_t *invalid, int threads) {
     record records[count];
     workspace w = lay_out(stages, count, &kept, &shared, records);
-    const int64_t per_stage = 2 * NUMBERS * stages->l.steps * stages->l.repeats;
     int failed = 0, is_half = (int)stages->l.is_half;
+    const void *x = input;
     w.threads = threads;
     for (int64_t k = 0; !failed && !*invalid && k < count; k++) {
         const stage *s = stages + k;
         const geometry *g = &s->l.forward;
         void *next = s->kind == READOUT ? out : records[k].out ? records[k].out : w.maps[x == w.maps[0]];
-        if (has_weights(s)) failed = forward_layer(s, records + k, x, next, all, &w, numbers + k * per_stage, invalid);
+        if (has_weights(s))
+            failed = forward_layer(s, records + k, find_map(stages, records, input, s->source).values,
+                                   find_map(stages, records, input, s->skip), next, all, &w, numbers + s->first_number,
+                                   invalid);
         else if (s->kind == FLATTEN) failed = transpose_maps(x, next, is_half, g->n, g->h * g->w, g->c, threads);
         else if (s->kind == MEAN_POOL) failed = pool_means(g, x, is_half, 0, next);
         else if (s->kind == JOIN_STEPS) failed = swap_axes(x, next, g->h, g->n, g->c * value_bytes(&stages->l));
+        else if (is_pooled(s - 1))
+            failed = pool_bits(g, records[k].membrane, next, records[k + 1].synapse.bits, records[k + 1].synapse.counts,
+                               threads);
         else failed = pool_forward(x, is_half, g->n, g->h, g->w, g->c, g->kh, next, records[k].membrane, threads);
         x = next;
     }
@@ -288,6 +353,20 @@ static void normalise_backward(const stage *s, const record *r, void *grad, int 
     }
     norm_backward(grad, r->current, is_half, w->factors, w->factors + c, w->factors + 2 * c, pixels, c, w->nonzeros,
                   w->threads);
+}
+
+/* `normalise_backward` for a gradient in `wide[0]`, and a current that was kept as floats. */
+static void normalise_wide_backward(const stage *s, const record *r, float *const *all, float *const *grads,
+                                    const workspace *w) {
+    const int64_t c = s->l.forward.oc, count = count_outputs(&s->l.forward) * c;
+    const float *grad = w->wide[0], *current = r->current;
+    double *restrict totals = memset(w->totals, 0, 2 * c * sizeof(double));
+    for (int64_t at = 0; at < count; at += c)
+        for (int64_t i = 0; i < c; i++) {
+            totals[i] += grad[at + i];
+            totals[c + i] += (double)grad[at + i] * current[at + i];
+        }
+    normalise_backward(s, r, w->wide[0], 0, all, grads, w);
 }
 
 /* Rounds a gradient [pixels][c] to `stored`, and in place. Counts its non-zeros, and sums it by channel. */
@@ -324,9 +403,9 @@ static int learn(const layer *l, const double *limits, const void *x, const oper
            collect(w->rows, l->chunks, g->oc, g->c, g->kh * g->kw, weight_grad, w->threads);
 }
 
-/* BP of neurons with more state than a membrane, up to the current before the norm, in `wide[0]`. */
-static int sequence_gradient(const stage *s, const record *r, const void *grad, float *const *all, float *const *grads,
-                             const workspace *w, int64_t *numbers, int counting) {
+/* BP of neurons with more state than a membrane, up to their current, in `wide[0]`. */
+static int sequence_gradient(const stage *s, const record *r, const void *grad, float *const *grads, const workspace *w,
+                             int64_t *numbers, int counting) {
     const sequence q = describe_neurons(s, r);
     const int64_t c = q.c, step = q.pixels * c;
     float *current = w->wide[0];
@@ -350,14 +429,6 @@ static int sequence_gradient(const stage *s, const record *r, const void *grad, 
     }
     for (int64_t t = 1; t < s->l.repeats; t++)
         for (int64_t i = 0; i < step; i++) current[i] += current[t * step + i];
-    if (s->norm != BATCH_NORM) return 0;
-    double *restrict totals = memset(w->totals, 0, 2 * c * sizeof(double));
-    for (int64_t at = 0; at < s->l.steps * step; at += c)
-        for (int64_t i = 0; i < c; i++) {
-            totals[i] += current[at + i];
-            totals[c + i] += (double)current[at + i] * ((const float *)r->current)[at + i];
-        }
-    normalise_backward(s, r, current, 0, all, grads, w);
     return 0;
 }
 
@@ -390,28 +461,62 @@ static int propagate(const layer *l, const void *weight, int64_t live, void *err
     return narrow_gather(&flipped, w->stored, to.is_half, rows, &to, w->threads);
 }
 
-/* Without `error`, the layer is the first. */
+/* BP up to the current before the norm, where that has to be computed as floats. See `backward_layer`. */
+static int wide_gradient(const stage *s, const record *r, const void *grad, float *const *all, float *const *grads,
+                         const workspace *w, int64_t *numbers, int counting) {
+    const layer *l = &s->l;
+    const geometry *g = &l->forward;
+    const int is_half = (int)l->is_half;
+    const int64_t count = count_outputs(g) * g->oc;
+    float *current = w->wide[0];
+    if (s->kind == READOUT) integrate(grad, l->neuron.leak, l->neuron.gain, 1, l->steps, count / l->steps, current, 1);
+    else if (s->kind == SHORTCUT) widen(grad, is_half, 0, count, current);
+    else if (sequence_gradient(s, r, grad, grads, w, numbers, counting)) return 1;
+    for (int64_t i = 0; s->skip >= 0 && i < count; i += LANES)
+        store(w->bypass, i, is_half, count - i, load(current, i, 0, count - i));
+    if (s->norm == BATCH_NORM) normalise_wide_backward(s, r, all, grads, w);
+    store_gradient(current, is_half, count_outputs(g), g->oc, w);
+    return 0;
+}
+
+/* The same for neurons that have only a membrane. A pooled layer gets the gradient of the pool's output. */
+static int membrane_gradient(const stage *s, const record *r, const void *grad, float *const *all, float *const *grads,
+                             const workspace *w) {
+    const layer *l = &s->l;
+    const geometry *g = &l->forward;
+    const int is_half = (int)l->is_half;
+    const int64_t pixels = count_outputs(g) / l->steps;
+    if (is_pooled(s) ? pooled_backward(l, grad, r[1].membrane, r->membrane, w->stored, w->sums, w->nonzeros, w->threads)
+                     : neuron_backward(&l->neuron, grad, r->membrane, w->stored, is_half, l->repeats > 1, r->current, NULL,
+                                       NULL, w->sums, w->nonzeros, l->steps * l->repeats, pixels, g->oc, w->threads))
+        return 1;
+    add_tasks(w->sums, neuron_tasks(pixels, g->oc), g->oc, w->totals);
+    if (s->skip >= 0) memcpy(w->bypass, w->stored, count_outputs(g) * g->oc * value_bytes(l));
+    if (s->norm == BATCH_NORM) normalise_backward(s, r, w->stored, is_half, all, grads, w);
+    return 0;
+}
+
+static int64_t read_thread_time_ns(void) {
+    struct timespec now;
+    clock_gettime(CLOCK_THREAD_CPUTIME_ID, &now);
+    return now.tv_sec * 1000000000ll + now.tv_nsec;
+}
+
+/* Without `error`, the layer reads the chain's input. The gradient of its current goes to `stored`, and that of its skip
+ * to `bypass`. `error` may be `grad`. */
 static int backward_layer(const stage *s, const record *r, const void *x, const void *grad, void *error,
                           float *const *all, float *const *grads, const workspace *w, int64_t *numbers, int counting) {
     const layer *l = &s->l;
     const geometry *g = &l->forward;
-    const int is_half = (int)l->is_half;
-    const int64_t steps = l->steps * l->repeats, pixels = count_outputs(g) / l->steps;
-    if (s->kind == READOUT) integrate(grad, l->neuron.leak, l->neuron.gain, 1, steps, pixels * g->oc, w->wide[0], 1);
-    if (s->has_state && sequence_gradient(s, r, grad, all, grads, w, numbers, counting)) return 1;
-    if (s->kind == READOUT || s->has_state) {
-        store_gradient(w->wide[0], is_half, count_outputs(g), g->oc, w);
-    } else {
-        if (neuron_backward(&l->neuron, grad, r->membrane, w->stored, is_half, l->repeats > 1, r->current, NULL, NULL,
-                            w->sums, w->nonzeros, steps, pixels, g->oc, w->threads))
-            return 1;
-        add_tasks(w->sums, neuron_tasks(pixels, g->oc), g->oc, w->totals);
-        if (s->norm == BATCH_NORM) normalise_backward(s, r, w->stored, is_half, all, grads, w);
-    }
+    const int64_t steps = l->steps * l->repeats;
+    if (s->kind == READOUT || has_wide_current(s) ? wide_gradient(s, r, grad, all, grads, w, numbers, counting)
+                                                  : membrane_gradient(s, r, grad, all, grads, w))
+        return 1;
     for (int64_t i = 0; s->norm != BATCH_NORM && i < g->oc; i++) find(s, grads, BIAS)[i] = (float)w->totals[i];
 
     int64_t live;
     float *weight_grad = find(s, grads, WEIGHT);
+    if (w->wg_ns) *w->wg_ns -= read_thread_time_ns();
     if (learn(l, s->scatter_limits[0], x, &r->synapse, w->stored, w->nonzeros, weight_grad, w, numbers, steps, counting,
               &live))
         return 1;
@@ -419,30 +524,43 @@ static int backward_layer(const stage *s, const record *r, const void *x, const 
         standardise_backward(weight_grad, find(s, all, WEIGHT), find(s, all, GAIN), r->standardised,
                              r->standardised + g->oc, g->oc, count_weights(g) / g->oc, weight_grad, find(s, grads, GAIN),
                              w->threads);
+    if (w->wg_ns) *w->wg_ns += read_thread_time_ns();
     return error && propagate(l, r->synapse.weight, live, error, w);
 }
 
-/* The gradient of the readout's membranes -> `grads`, those of the tensors. x, `kept` and `numbers` are those of
- * `train_forward`; only the last changes. */
+/* The gradient of a readout's membranes, from that of their mean over time. */
+static float *share_mean(const layer *l, const float *grad, float *out) {
+    const int64_t count = count_outputs(&l->forward) / l->steps * l->forward.oc;
+    for (int64_t t = 0; t < l->steps; t++)
+        for (int64_t i = 0; i < count; i++) out[t * count + i] = grad[i] / (float)l->steps;
+    return out;
+}
+
+/* The gradient of the readout's membranes, or of their mean -> `grads`, those of the tensors. x, `kept` and `numbers` are
+ * those of `train_forward`; only the last changes. */
 int train_backward(const stage *stages, int64_t count, float *const *all, const void *x, uintptr_t kept, uintptr_t shared,
-                   const void *grad, float *const *grads, int64_t *numbers, int counting, int threads) {
+                   const void *grad, int is_mean, float *const *grads, int64_t *numbers, int counting, int64_t *wg_ns,
+                   int threads) {
     record records[count];
     workspace w = lay_out(stages, count, &kept, &shared, records);
-    const int64_t per_stage = 2 * NUMBERS * stages->l.steps * stages->l.repeats;
     int failed = 0, is_half = (int)stages->l.is_half;
-    w.threads = threads;
+    w.threads = threads, w.wg_ns = wg_ns;
+    if (is_mean) grad = share_mean(&stages[count - 1].l, grad, w.wide[1]);
     for (int64_t k = count - 1; !failed && k >= 0; k--) {
         const stage *s = stages + k;
         const geometry *g = &s->l.forward;
-        void *error = k ? w.maps[grad == w.maps[0]] : NULL;
+        if (k && is_pooled(s - 1)) continue;
+        void *error = !s->source ? NULL : s->kind == SHORTCUT ? w.bypass : w.maps[grad == w.maps[0]];
         if (has_weights(s))
-            failed = backward_layer(s, records + k, k ? records[k - 1].out : x, grad, error, all, grads, &w,
-                                    numbers + k * per_stage, counting);
+            failed = backward_layer(s, records + k, find_map(stages, records, x, s->source).values,
+                                    s->kind == SHORTCUT ? w.bypass : grad, error, all, grads, &w, numbers + s->first_number,
+                                    counting);
         else if (s->kind == FLATTEN) failed = transpose_maps(grad, error, is_half, g->n, g->c, g->h * g->w, threads);
         else if (s->kind == MEAN_POOL) failed = pool_means(g, grad, is_half, 1, error);
         else if (s->kind == JOIN_STEPS) failed = swap_axes(grad, error, g->n, g->h, g->c * value_bytes(&stages->l));
         else failed = pool_backward(grad, records[k].membrane, is_half, g->n, g->h, g->w, g->c, g->kh, error, threads);
-        grad = error;
+        if (s->kind != SHORTCUT) grad = error;
+        if (s->opens_block && s->source) add_map((void *)grad, is_half, (map){w.bypass, is_half}, count_inputs(g) * g->c);
     }
     return failed;
 }

@@ -31,6 +31,8 @@ class StageKind(IntEnum):
     READOUT = 3
     MEAN_POOL = 4
     JOIN_STEPS = 5
+    SHORTCUT = 6
+    """The current of a layer, which the last neurons of a residual block receive. Only in training."""
 
 
 class ChainStage(ctypes.Structure):

@@ -67,6 +67,7 @@ def neuron_forward(
     constant: bool = False,
     scale: Tensor | None = None,
     shift: Tensor | None = None,
+    skip: Tensor | None = None,
 ) -> tuple[Tensor, Tensor, Tensor]:
     """Run spiking neurons over all time steps.
 
@@ -79,6 +80,7 @@ def neuron_forward(
         constant: True if the current is the same at each step.
         scale: factor on each channel of the current (C,), or None.
         shift: added to each channel afterwards (C,). Give it together with `scale`.
+        skip: added last (steps N, C, ...), or None.
 
     Returns:
         Spikes, membrane before the reset (both (steps N, C, ...)), and the number of neurons that fired at each step
@@ -88,12 +90,15 @@ def neuron_forward(
     shape = (current.shape[0] * steps, *current.shape[1:]) if constant else tuple(current.shape)
     count, c, blocks = step_blocks(shape, steps)
     scale, shift = (check_per_channel(name, x, c) for name, x in (("scale", scale), ("shift", shift)))
+    if skip is not None and (skip := check_map("skip", skip)).shape != shape:
+        raise ValueError(f"skip: expected the shape of the spikes {shape}, got {tuple(skip.shape)}")
     spikes, membrane = buffers.empty(shape, dtype), buffers.empty(shape, dtype)
     fired = torch.zeros(blocks, steps, dtype=torch.int64)
     call(
         kernel("neuron_forward"), ctypes.byref(neuron_struct(neuron, surrogate)), pointer("current", current, *VALUES),
         current.dtype == torch.float16, constant, pointer("scale", scale, torch.float32),
-        pointer("shift", shift, torch.float32), pointer("spikes", spikes, *VALUES),
+        pointer("shift", shift, torch.float32), pointer("skip", skip, *VALUES),
+        skip is not None and skip.dtype == torch.float16, pointer("spikes", spikes, *VALUES),
         pointer("membrane", membrane, *VALUES), dtype == torch.float16, pointer("fired", fired, torch.int64),
         steps, count, c, tasks=blocks,
     )  # fmt: skip

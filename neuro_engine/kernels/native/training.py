@@ -1,11 +1,11 @@
-"""A training step of a small chain of layers as one call for each direction."""
+"""A training step of a chain of layers and residual blocks as one call for each direction."""
 
 from __future__ import annotations
 
 import ctypes
 import math
-from collections.abc import Sequence
-from typing import NamedTuple
+from collections.abc import Iterable, Sequence
+from typing import ClassVar, NamedTuple
 
 import torch
 from torch import Tensor
@@ -22,6 +22,8 @@ TENSORS = ("weight", "gain", "bias", "leak", "threshold", "recurrent", "running_
 LEARNED = 6
 """So many of the first of these have gradients."""
 NO_NORM, WEIGHT_NORM, BATCH_NORM = range(3)
+NO_MAP = -1
+"""The skip of a stage that has none. Map 0 is the input, and map k + 1 is the output of stage k."""
 _VALUES_OF_TASK = 1 << 19
 """With fewer outputs and weights for each thread, waking it for every kernel takes as long as it saves."""
 
@@ -38,6 +40,7 @@ class TrainingStage(ctypes.Structure):
         *((name, ctypes.c_float) for name in ("factor", "momentum", "epsilon")),
         ("leaks", ctypes.c_int64),
         ("places", ctypes.c_int64 * len(TENSORS)),
+        *((name, ctypes.c_int64) for name in ("source", "skip", "opens_block", "first_number")),
     )
 
 
@@ -62,7 +65,7 @@ class ForwardPass(NamedTuple):
 
 
 class TrainingChain:
-    """Stages that each take the output of the one before. They begin with a layer, and end with a readout.
+    """Stages from a layer to a readout. Each takes the output of the one before, except in a residual block.
 
     Args:
         stages: the stages. What their addresses point at must outlive this object.
@@ -73,19 +76,19 @@ class TrainingChain:
         ValueError: if the stages are no such chain.
     """
 
+    wg_ns: ClassVar[ctypes.Array[ctypes.c_int64] | None] = None
+    """A profiler may set an array of one number. Each backward pass adds the calling thread's CPU time in WG to it."""
+
     def __init__(self, stages: Sequence[TrainingStage], shapes: Sequence[torch.Size], dtype: torch.dtype) -> None:
-        geometries, kinds = [stage.layer.forward for stage in stages], [stage.kind for stage in stages]
-        inputs = [g.n * g.h * g.w * g.c for g in geometries]
+        geometries = [stage.layer.forward for stage in stages]
         outputs = [max(1, s.layer.repeats) * g.n * g.oh * g.ow * g.oc for s, g in zip(stages, geometries, strict=True)]
-        if inputs[1:] != outputs[:-1] or (kinds[0], kinds[-1]) != (StageKind.LAYER, StageKind.READOUT):
-            raise ValueError(f"stages: expected a chain from a layer to a readout, got maps of {inputs} and {outputs}")
+        _check_maps(stages, outputs)
         self._stages, self._count = (TrainingStage * len(stages))(*stages), len(stages)
         self._shapes, self._dtype, self._first = list(shapes), dtype, self._stages[0].layer.forward
         self._learned = sum(place >= 0 for stage in stages for place in stage.places[:LEARNED])
         self._strides = [torch.empty(shape, device="meta").stride() for shape in shapes[: self._learned]]
-        self._steps = stages[0].layer.steps * stages[0].layer.repeats
         self._output_shape = stages[-1].layer.steps, geometries[-1].n // stages[-1].layer.steps, geometries[-1].oc
-        self._new_numbers = ctypes.c_int64 * (len(stages) * 2 * len(SynapseCounts._fields) * self._steps)
+        self._new_numbers = ctypes.c_int64 * _place_numbers(self._stages)
         self._new_addresses = ctypes.c_void_p * len(shapes)
         self._values = sum(outputs) + sum(map(math.prod, shapes))
         sizes = (ctypes.c_int64 * 2)()
@@ -93,14 +96,19 @@ class TrainingChain:
         self._record_shape, self._shared_shape = ((size,) for size in sizes)
 
     def forward(self, x: Tensor, tensors: Sequence[Tensor]) -> ForwardPass | None:
-        """FP of the input (N, C, ...). It updates the running statistics. None if weights are not finite."""
+        """FP of the input (N, C, ...). It updates the running statistics.
+
+        Returns None if the tensors are not contiguous float32 of the chain's shapes, or if weights are not finite.
+        """
+        if (addresses := self._point(tensors, len(self._shapes))) is None:
+            return None
         g, x = self._first, check_map("input", x.to(self._dtype))
         check_shape("input", x.shape, g.n, g.c, g.h, g.w)
         record, shared = buffers.empty(self._record_shape, torch.uint8), buffers.empty(self._shared_shape, torch.uint8)
         out = torch.empty(self._output_shape, dtype=torch.float32, device="cpu")
         numbers, invalid = self._new_numbers(), ctypes.c_int32(0)
         call(
-            kernel("train_forward"), self._stages, self._count, self._point(tensors, len(self._shapes)),
+            kernel("train_forward"), self._stages, self._count, addresses,
             pointer("input", x, self._dtype), address(record), address(shared), address(out), numbers,
             ctypes.byref(invalid), tasks=self._values // _VALUES_OF_TASK,
         )  # fmt: skip
@@ -109,18 +117,27 @@ class TrainingChain:
     def backward(
         self, grad: Tensor, done: ForwardPass, learned: Sequence[Tensor], *, counting: bool
     ) -> tuple[list[Tensor], list[int]]:
-        """BP and WG, from the gradient of the membranes: the gradients of `learned`, and all numbers of the step."""
-        if grad.shape != self._output_shape or done.record.shape != self._record_shape:
+        """BP and WG: the gradients of `learned`, and all numbers of the step.
+
+        `grad` is the gradient of the membranes (T, B, O), or of their mean over time (B, O).
+        """
+        is_mean = grad.shape == self._output_shape[1:]
+        if not (is_mean or grad.shape == self._output_shape) or done.record.shape != self._record_shape:
             raise ValueError(f"gradient: expected {self._output_shape} of this chain's pass, got {tuple(grad.shape)}")
+        if (addresses := self._point(learned, self._learned)) is None:
+            raise ValueError(
+                f"tensors: expected contiguous float32 of the shapes of the forward pass on the CPU, got "
+                f"{[(x.dtype, tuple(x.shape), x.device.type) for x in learned]}"
+            )
         grad, shared = grad.contiguous(), buffers.empty(self._shared_shape, torch.uint8)
         layouts = zip(self._shapes, self._strides, strict=False)
         grads = [buffers.empty_strided(shape, strides, torch.float32) for shape, strides in layouts]
         numbers = self._new_numbers()
         numbers[:] = done.numbers
         call(
-            kernel("train_backward"), self._stages, self._count, self._point(learned, self._learned),
+            kernel("train_backward"), self._stages, self._count, addresses,
             address(done.input), address(done.record), address(shared), pointer("gradient", grad, torch.float32),
-            self._new_addresses(*[x.data_ptr() for x in grads]), numbers, counting,
+            is_mean, self._new_addresses(*[x.data_ptr() for x in grads]), numbers, counting, self.wg_ns,
             tasks=self._values // _VALUES_OF_TASK,
         )  # fmt: skip
         return grads, numbers[:]
@@ -130,17 +147,41 @@ class TrainingChain:
         rows, described = len(SynapseCounts._fields), self._stages[stage]
         steps = (described.loop if recurrent else described.layer).steps
         length = described.layer.steps * described.layer.repeats
-        begin = (2 * stage * self._steps + recurrent * length) * rows
+        begin = described.first_number + recurrent * length * rows
         found = [tuple(numbers[start : start + length]) for start in range(begin, begin + rows * length, length)]
         return SynapseCounts(*(row[:steps] for row in found))._replace(fired=SynapseCounts(*found).fired)
 
-    def _point(self, tensors: Sequence[Tensor], count: int) -> ctypes.Array[ctypes.c_void_p]:
+    def _point(self, tensors: Sequence[Tensor], count: int) -> ctypes.Array[ctypes.c_void_p] | None:
         if [x.shape for x in tensors] != self._shapes[:count] or not all(map(is_readable, tensors)):
-            raise ValueError(
-                f"tensors: expected contiguous float32 of the sizes {list(map(math.prod, self._shapes[:count]))} on "
-                f"the CPU, got {[(x.dtype, tuple(x.shape), x.device.type) for x in tensors]}"
-            )
+            return None
         return self._new_addresses(*[x.data_ptr() for x in tensors])
+
+
+def _place_numbers(stages: Iterable[TrainingStage]) -> int:
+    """Give each stage the place of its numbers. Returns how many there are."""
+    count = 0
+    for stage in stages:
+        stage.first_number, synapses = count, 2 if stage.loop.steps else 1
+        count += synapses * len(SynapseCounts._fields) * stage.layer.steps * stage.layer.repeats
+    return count
+
+
+def _check_maps(stages: Sequence[TrainingStage], outputs: list[int]) -> None:
+    """Raise a ValueError unless each stage reads earlier maps of its size."""
+    inputs = [g.n * g.h * g.w * g.c for g in (stage.layer.forward for stage in stages)]
+    maps = [inputs[0], *outputs]
+    fit = [
+        0 <= stage.source <= k
+        and maps[stage.source] == inputs[k]
+        and (stage.skip == NO_MAP or (0 <= stage.skip <= k and maps[stage.skip] == outputs[k]))
+        for k, stage in enumerate(stages)
+    ]
+    if (
+        not all(fit)
+        or stages[0].kind not in (StageKind.LAYER, StageKind.SHORTCUT)
+        or stages[-1].kind != StageKind.READOUT
+    ):
+        raise ValueError(f"stages: expected a chain from a layer to a readout, got maps of {inputs} and {outputs}")
 
 
 def is_readable(x: Tensor) -> bool:

@@ -36,7 +36,7 @@ from neuro_engine.spike_units import rounding_neuron
 from neuro_engine.surrogate import Surrogate, rectangle
 from neuro_engine.synapse import ConvSynapse
 from neuro_engine.trace import Trace
-from neuro_engine.trained_chain import count_learning
+from neuro_engine.training_plan import count_learning
 
 
 class _ConvSettings(NamedTuple):

@@ -1,8 +1,11 @@
-"""A small chain trains in one kernel call for each direction. Its reference is the same layers, one by one."""
+"""A chain trains in one kernel call for each direction. Its reference is the same layers, one by one."""
 
 import copy
+import gc
 import pickle
 import random
+import weakref
+from dataclasses import replace
 
 import pytest
 import torch
@@ -15,8 +18,9 @@ from neuro_engine.kernels import native
 from neuro_engine.layers.shaping import JoinSteps
 from neuro_engine.network import SpikingNetwork
 from neuro_engine.neuron import LIF, alif
+from neuro_engine.precision import FP32
 from neuro_engine.surrogate import atan, rectangle, triangle
-from neuro_engine.trace import Trace
+from neuro_engine.trace import Engine, TensorClass, Trace
 from neuro_engine.trained_chain import train_at_once
 
 pytestmark = pytest.mark.skipif(native.library() is None, reason="needs the compiled kernels")
@@ -70,6 +74,64 @@ def draw_network(seed):
     return SpikingNetwork({**parts, "readout": readout}), x
 
 
+def draw_blocks(seed):
+    """Blocks of one to three layers, with and without a shortcut. A block may also be first, or fully connected."""
+    torch.manual_seed(seed)
+    draw = random.Random(seed)
+    is_conv, channels, parts = seed % 4 != 3, draw.choice((5, 16)), {}
+    shape = draw.randint(1, 3), draw.randint(3, 5), channels, *([draw.randint(5, 8), draw.randint(5, 8)] * is_conv)
+    x = (torch.rand(shape) < 0.4).float()
+
+    def make_layer(inputs, outputs, kernel, stride=1):
+        options = {"neuron": draw.choice((*NEURONS[:3], *NEURONS)), "norm": draw.choice(("batch", "weight", "none"))}
+        if is_conv:
+            return layers.SpikingConv2d(inputs, outputs, kernel, stride, kernel // 2, **options)
+        return layers.SpikingLinear(inputs, outputs, **options)
+
+    if draw.random() < 0.6:
+        parts["stem"] = make_layer(channels, channels, 3)
+        x = x[:1].expand(shape) if draw.random() < 0.5 else x
+    for number in range(draw.randint(1, 2)):
+        has_shortcut = draw.random() < 0.5
+        outputs, stride = (draw.choice((7, 32, 70)), draw.choice((1, 2))) if has_shortcut else (channels, 1)
+        widths = [channels, *(draw.choice((6, 24)) for _ in range(draw.randrange(3))), outputs]
+        body = [make_layer(*widths[k : k + 2], draw.choice((1, 3)), 1 if k else stride) for k in range(len(widths) - 1)]
+        shortcut = make_layer(channels, outputs, 1, stride) if has_shortcut else None
+        parts[f"block{number}"], channels = layers.BinaryResidual(body, shortcut), outputs
+    if is_conv and draw.random() < 0.5:
+        parts["pool"] = layers.MaxPool2d(2)
+    if is_conv:
+        parts |= {"mean": layers.GlobalAvgPool2d(keepdim=draw.random() < 0.5), "flatten": layers.Flatten()}
+    parts["readout"] = layers.Readout(channels, 5, mean=seed % 5 > 0)
+    if seed % 5 == 0:
+        parts["sum"] = layers.OverTime("sum")
+    return SpikingNetwork(parts), x
+
+
+def draw_pooled(seed):
+    """Default neurons in whole units of channels before pools, which the chain computes together."""
+    torch.manual_seed(seed)
+    draw = random.Random(seed)
+    shape = (
+        draw.randint(1, 4),
+        draw.randint(1, 3),
+        draw.choice((1, 2, 8)),
+        4 * draw.randint(1, 4),
+        4 * draw.randint(1, 5),
+    )
+    x = (torch.rand(shape) < 0.4).float()
+    first, second = (draw.choice((16, 32, 48, 80)) for _ in range(2))
+    parts = {
+        "conv1": layers.SpikingConv2d(shape[2], first, 5, 1, 2, neuron=NEURONS[0]),
+        "pool1": layers.MaxPool2d(2),
+        "conv2": layers.SpikingConv2d(first, second, 3, 1, 1, neuron=NEURONS[0]),
+        "pool2": layers.MaxPool2d(2),
+        "flatten": layers.Flatten(),
+        "readout": layers.Readout(second * shape[3] * shape[4] // 16, 5),
+    }
+    return SpikingNetwork(parts), x[:1].expand(shape) if seed % 3 == 0 else x
+
+
 def one_by_one(network):
     """A copy with a hook, which a chain must not pass over."""
     other = copy.deepcopy(network)
@@ -86,9 +148,10 @@ def run_passes(network, x, trace):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(60))
-def test_results_and_counts_are_those_of_the_layers(seed, monkeypatch):
+@pytest.mark.parametrize("draw", [draw_network, draw_blocks])
+def test_results_and_counts_are_those_of_the_layers(draw, seed, monkeypatch):
     monkeypatch.setenv("NEUROFED_CROSSOVER", ("2", "0", "0.3")[seed % 3])
-    network, x = draw_network(seed)
+    network, x = draw(seed)
     network.set_precision(("fp16", "fp32")[seed % 2])
     ours, theirs = Trace(), Trace()
     wanted_output, wanted = run_passes(one_by_one(network), x, theirs)
@@ -102,10 +165,24 @@ def test_results_and_counts_are_those_of_the_layers(seed, monkeypatch):
     assert list(ours) == list(theirs)
 
 
+@pytest.mark.parametrize("seed", range(12))
+def test_neurons_with_their_pool_give_the_bits_of_the_layers(seed, monkeypatch):
+    monkeypatch.setenv("NEUROFED_CROSSOVER", "2")  # the layers then leave nothing to torch
+    network, x = draw_pooled(seed)
+    network.set_precision("fp16")
+    ours, theirs = Trace(), Trace()
+    assert train_at_once(copy.deepcopy(network).layers, x) is not None
+    wanted = run_passes(one_by_one(network), x, theirs)
+    torch.testing.assert_close(run_passes(network, x, ours), wanted, rtol=0, atol=0)
+    assert list(ours) == list(theirs)
+    assert 0 < ours.spike_rate("conv2") < 1
+
+
 @pytest.mark.parametrize("seed", range(6))
-def test_bits_depend_neither_on_threads_nor_on_counting(seed, monkeypatch):
+@pytest.mark.parametrize("draw", [draw_network, draw_blocks, draw_pooled])
+def test_bits_depend_neither_on_threads_nor_on_counting(draw, seed, monkeypatch):
     monkeypatch.setattr("neuro_engine.kernels.native.training._VALUES_OF_TASK", 1)
-    (network, x), before, results = draw_network(seed), torch.get_num_threads(), []
+    (network, x), before, results = draw(seed), torch.get_num_threads(), []
     network.set_precision("fp16")
     try:
         for threads, trace in ((1, Trace()), (3, None)):
@@ -165,3 +242,75 @@ def test_the_layers_run_what_the_chain_cannot():
         network(x[..., :8])
     network.layers["hidden"].weight.requires_grad_(False)
     assert train_at_once(network.layers, x) is None
+
+
+def test_the_layers_refuse_a_skip_of_another_shape():
+    block = layers.BinaryResidual([layers.SpikingLinear(9, 4)])
+    network = SpikingNetwork({"block": block, "readout": layers.Readout(4, 3)})
+    with pytest.raises(ValueError, match="expected a skip like its current"):
+        network(torch.ones(2, 3, 9))
+
+
+def widen_readout(parts):
+    parts["readout"].weight.data, parts["readout"].bias.data = torch.ones(4, 20), torch.ones(4)
+
+
+CHANGES = {
+    "neuron": lambda parts: setattr(parts["hidden"], "neuron", replace(NEURONS[0], threshold=0.1)),
+    "mean": lambda parts: setattr(parts["readout"], "mean", False),
+    "norm": lambda parts: setattr(parts["hidden"].norm, "factor", 2.0),
+    "evaluation": lambda parts: parts.eval(),
+    "parameter": lambda parts: setattr(parts["readout"], "bias", torch.nn.Parameter(torch.ones(3))),
+    "shape of data": widen_readout,
+    "strides of data": lambda parts: setattr(parts["readout"].weight, "data", torch.ones(20, 3).T),
+    "layer": lambda parts: parts.update({"readout": layers.Readout(20, 7)}),
+    "hook": lambda parts: parts["hidden"].register_forward_hook(lambda *seen: 1 - seen[2]),
+    "hook of the chain": lambda parts: parts.register_forward_hook(lambda *seen: -seen[2]),
+    "hook of a weight": lambda parts: parts["readout"].weight.register_hook(lambda grad: 2 * grad),
+    "frozen weight": lambda parts: parts["hidden"].weight.requires_grad_(False),
+    "precision": lambda parts: [setattr(layer, "precision", FP32) for layer in parts.values()],
+}
+
+
+@pytest.mark.parametrize("change", CHANGES)
+def test_a_change_between_steps_acts_as_in_a_new_network(change):
+    results = []
+    for earlier_steps in (0, 3):
+        torch.manual_seed(0)
+        hidden = layers.SpikingLinear(9, 20, norm="batch", neuron=NEURONS[0])
+        network = SpikingNetwork({"hidden": hidden, "readout": layers.Readout(20, 3)})
+        hidden.norm.momentum, x = 0.0, (torch.rand(3, 6, 9) < 0.5).float()
+        group, optimizer = CoreGroup(network, Chip.load("single_core")), torch.optim.SGD(network.parameters(), 0.0)
+        for _ in range(earlier_steps):
+            group.train_step(x, torch.arange(6), lambda output, _: output.square().mean(), optimizer)
+        CHANGES[change](network.layers)
+        network.zero_grad()
+        step = group.train_step(x, torch.arange(6), lambda output, _: output.square().mean(), optimizer)
+        results.append(([step.outputs, *(p.grad for p in network.parameters())], list(step.trace)))
+    torch.testing.assert_close(results[0][0], results[1][0], rtol=0, atol=0)
+    assert results[0][1] == results[1][1]
+
+
+def test_the_update_is_counted_again_for_another_optimizer():
+    network, x = make_small_network()
+    group, state_sizes = CoreGroup(network, Chip.load("single_core")), []
+    for kind in (torch.optim.Adam, torch.optim.SGD, torch.optim.Adam):
+        step = group.train_step(x, torch.arange(6) % 3, F.cross_entropy, kind(network.parameters(), 0.01))
+        state_sizes.append(step.trace.count("readout", Engine.UPDATE).reads[TensorClass.OPTIMIZER].elements)
+    assert state_sizes == [3 * 63, 63, 3 * 63]
+
+
+def test_a_trained_network_is_copied_and_freed_like_any_other():
+    network, x = make_small_network()
+    optimizer = torch.optim.Adam(network.parameters())
+    CoreGroup(network, Chip.load("single_core")).train_step(x, torch.arange(6) % 3, F.cross_entropy, optimizer)
+    for other in (copy.deepcopy(network), pickle.loads(pickle.dumps(network))):
+        other.layers["readout"].bias.data += 1
+        assert not torch.equal(other(x), network(x))
+    weight = weakref.ref(network.layers["hidden"].weight)
+    gc.disable()
+    try:
+        del network, optimizer
+        assert weight() is None
+    finally:
+        gc.enable()
