@@ -171,12 +171,14 @@ def evaluate_classifier(
     """
     import torch
 
+    from neuro_engine.batch_prediction import predict_batch
+
     training = model.training
     model.eval()
     correct, total, loss_sum, classes, tally = 0, 0, 0.0, 0, tally or Tally()
     with torch.no_grad():
         for batch in batches:
-            outputs = model(batch.inputs)
+            outputs = predict_batch(model, batch.inputs)
             loss_sum += float(loss(outputs, batch.targets)) * batch.size
             predicted, classes = outputs.argmax(dim=1), outputs.shape[1]
             correct += int((predicted == batch.targets).sum())

@@ -14,6 +14,9 @@ from workloads.tclsta import settings as tclsta
 from workloads.training.footprint import BYTES_PER_LABEL, count_network
 from workloads.traits import Footprint
 
+KEPT_CLIP_BYTES = 16 << 20
+"""Most memory for the generated clips of one split that a process keeps between rounds."""
+
 
 @dataclass(frozen=True, kw_only=True)
 class Settings(ClassificationSettings):
@@ -39,9 +42,15 @@ class Settings(ClassificationSettings):
     leak: Annotated[float, Range(0.0, 1.0)] = 0.5
     """Fraction of a membrane's potential that is left after one frame."""
 
+    @property
+    def clip_bytes(self) -> int:
+        """Size of one clip, in float32."""
+        return 4 * self.frames * self.size**2
+
     def estimate_footprint(self) -> Footprint:
         parameters, activations = count_network("conv3", choose_width("conv3", self.channels), self.size)
         data_bytes = BYTES_PER_LABEL * (self.train_clips + self.test_clips)
+        data_bytes += min(KEPT_CLIP_BYTES, self.test_clips * self.clip_bytes)
         return Footprint(parameters, self.frames * activations, data_bytes, self.train_clips, calibration_examples=48)
 
 

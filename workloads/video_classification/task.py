@@ -14,7 +14,7 @@ from neuro_engine.models import BuildOptions, build_classifier
 from neuro_engine.network import SpikingNetwork
 from workloads.backbones import choose_width
 from workloads.data.dataset import Dataset, Labelled, Splits
-from workloads.data.synthetic.moving_actions import CLASSES, MovingActions, Split, labels
+from workloads.data.synthetic.moving_actions import CLASSES, Floats, MovingActions, Split, labels
 from workloads.data.transforms import as_tensor
 from workloads.data.videos import ENDINGS, FrameFormat, VideoWindow
 from workloads.dataset_task import ClassificationTask
@@ -26,7 +26,7 @@ from workloads.samples import Sample
 from workloads.task import AnyTask
 from workloads.tclsta.settings import Settings as TclstaSettings
 from workloads.video_classification.sample_clip import SAMPLE_ENDING, read_sample_clip
-from workloads.video_classification.settings import Settings
+from workloads.video_classification.settings import KEPT_CLIP_BYTES, Settings
 
 _CALIBRATION_CLIPS = 4 * len(CLASSES)
 _SAMPLES = 6
@@ -48,9 +48,20 @@ class MovingDigits(Dataset[Labelled]):
     def __init__(self, settings: Settings, seed: int, split: Split, count: int) -> None:
         self._generator, self._split = MovingActions(seed, settings.frames, settings.size), split
         self.labels = labels(range(count))
+        self._originals: dict[int, Floats] = {}
+        self._most_originals = KEPT_CLIP_BYTES // settings.clip_bytes
 
     def read(self, indices: Sequence[int], variation: int = 0) -> list[Labelled]:
-        return list(zip(self._generator.clips(self._split, indices, variation), labels(indices).tolist(), strict=True))
+        clips = self._generator.clips(self._split, indices, variation) if variation else self._read_originals(indices)
+        return list(zip(clips, labels(indices).tolist(), strict=True))
+
+    def _read_originals(self, indices: Sequence[int]) -> list[Floats]:
+        """Copies of the clips without a variation. Each round reads them again, so the first ones are kept."""
+        missing = [index for index in indices if index not in self._originals]
+        new = dict(zip(missing, self._generator.clips(self._split, missing), strict=True)) if missing else {}
+        for index in list(new)[: max(0, self._most_originals - len(self._originals))]:
+            self._originals[index] = new[index].copy()
+        return [new[index] if index in new else self._originals[index].copy() for index in indices]
 
 
 class VideoClassification(ClassificationTask[Settings, SpikingNetwork]):

@@ -62,6 +62,13 @@ def select_scans(split: Split, group: int) -> NDArray[np.int64]:
     return scan_indices
 
 
+@functools.lru_cache(maxsize=1 << 13)
+def _choose_scan(seed: int, split: Split, index: int) -> int:
+    """The number of the scan that all takes of a clip show."""
+    group = int(labels([index])[0]) // len(MOTIONS)
+    return int(np.random.default_rng([seed, _SPLITS.index(split), index]).choice(select_scans(split, group)))
+
+
 @functools.cache
 def load_digit_scans() -> tuple[Floats, NDArray[np.int64]]:
     """scikit-learn's scans (N, 8, 8) in [0, 1], as a read-only array, and the digit of each.
@@ -162,7 +169,7 @@ class MovingActions:
         uniform = np.empty((len(label), 4), dtype=np.float32)
         noise = np.empty((len(label), self.frames + 1, self.size, self.size), dtype=np.float32)
         for n, index in enumerate(indices):
-            scan_indices[n] = np.random.default_rng([*key, index]).choice(select_scans(split, label[n] // len(MOTIONS)))
+            scan_indices[n] = _choose_scan(self.seed, split, int(index))
             # numpy extends a seed with zeros, so a fourth number of 0 would repeat the random numbers above.
             rng = np.random.default_rng([*key, index, take + 1])
             rng.random(out=uniform[n], dtype=np.float32)

@@ -10,6 +10,7 @@ from support.random_chains import draw_chain
 from torch.nn.utils import prune
 
 from neuro_engine import layers
+from neuro_engine.batch_prediction import predict_batch
 from neuro_engine.calibration import calibrate
 from neuro_engine.engines import prepared
 from neuro_engine.kernels import native
@@ -263,3 +264,21 @@ def test_each_kernel_for_dense_values_has_the_bits_of_the_layers(steps):
     network.set_precision("fp16")
     x = 5 * torch.randn(steps, 1, 150)
     assert torch.equal(predict_at_once(network.layers, x), network.layers(x))
+
+
+@pytest.mark.parametrize("mean", [True, False])
+def test_a_large_batch_in_parts_gives_the_outputs_and_counts_of_the_whole(mean):
+    torch.manual_seed(0)
+    parts = {"conv": layers.SpikingConv2d(2, 8, 3), "flatten": layers.Flatten()}
+    network = SpikingNetwork({**parts, "readout": layers.Readout(72, 3, mean=mean)})
+    x, ours, theirs = (torch.rand(3, 11, 2, 5, 5) < 0.5).float(), Trace(), Trace()
+    with torch.no_grad(), network.recording(theirs):
+        wanted = network(x)
+    torch.testing.assert_close(predict_batch(network, x), wanted)
+    with network.recording(ours):
+        predict_batch(network, x)
+    assert list(ours) == list(theirs)
+    network.layers["readout"].bias.data += 1
+    assert (predict_batch(network, x) > wanted).all()
+    network.register_forward_hook(lambda *seen: 0 * seen[2])
+    assert not predict_batch(network, x).any()

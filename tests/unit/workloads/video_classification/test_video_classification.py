@@ -9,10 +9,12 @@ from neuro_engine.layers import Readout, SpikingLayer
 from neurofed import metrics
 from neurofed.errors import ConfigError, UnknownNameError, UnknownSettingError
 from workloads.base import Batch, evaluate_classifier
+from workloads.data.synthetic.moving_actions import MovingActions
 from workloads.settings import override
 from workloads.tclsta.two_streams.task import Tclsta
 from workloads.video_classification import WORKLOAD
 from workloads.video_classification.settings import PRESETS, Settings
+from workloads.video_classification.task import MovingDigits
 
 
 def prepare(seed=0, **overrides):
@@ -236,3 +238,14 @@ def test_evaluation_weighs_batches_by_their_size():
 def test_an_empty_test_set_is_told():
     with pytest.raises(ConfigError, match="the test set is empty"):
         evaluate_classifier(torch.nn.Identity(), [], lambda outputs, targets: targets.float().mean())
+
+
+def test_kept_clips_equal_new_ones_whatever_their_readers_do(monkeypatch):
+    settings = Settings(frames=2, size=16)
+    monkeypatch.setattr("workloads.video_classification.task.KEPT_CLIP_BYTES", 3 * settings.clip_bytes)
+    clips, generator = MovingDigits(settings, 4, "test", 9), MovingActions(4, 2, 16)
+    for indices in ([5, 1], [1, 7, 7, 2, 5], range(9)):
+        read = [clip for clip, _ in clips.read(indices)]
+        assert np.array_equal(read, generator.clips("test", indices))
+        for clip in read:
+            clip.fill(0)
