@@ -16,12 +16,19 @@ import neurofed
 ROOT = Path(__file__).parents[2]
 
 
-def unpack_release(commit: str, work: Path) -> Path:
-    """The files of a commit, in a folder of `work`, with its own PyAV: up to version 0.6, today's opens no video."""
+def unpack_commit(commit: str, work: Path) -> Path:
+    """The files of a commit, in a folder of `work`."""
     if not (folder := work / commit).exists():
         archive = subprocess.check_output(["git", "-C", ROOT, "archive", commit])
         folder.mkdir()
         subprocess.run(["tar", "-x", "-C", folder], input=archive, check=True)
+    return folder
+
+
+def unpack_release(commit: str, work: Path) -> Path:
+    """The files of a commit, in a folder of `work`, with its own PyAV: up to version 0.6, today's opens no video."""
+    if not (folder := work / commit).exists():
+        unpack_commit(commit, work)
         install = [sys.executable, "-m", "pip", "install", "--quiet", "--no-deps", "--target", str(folder)]
         subprocess.run([*install, "--constraint", str(folder / "constraints.txt"), "av"], check=True)
     return folder
