@@ -71,14 +71,12 @@ def _describe_speeds(results: Mapping[str, Result]) -> str:
     peers = ResultRows(steps["rows"]).select(contestant="torch").rows
     training = [row["our_speed"] for row in peers if row["net"] != "depthwise"]  # that one is no preset
     prediction = [row["with_cost_over_onnx"] for row in results["inference"]["rows"]]
-    (cold_start,) = (row["speed_over_onnx"] for row in results["first_runs"]["rows"] if "speed_over_onnx" in row)
     return (
         f"On one {get_processor(steps, steps['commit'])} core, [training](benchmarks/report.md#preset_step) is "
         f"typically {median(training):.1f} times as fast as with ReLUs in torch, "
         f"and at worst takes {1 / min(training):.1f} times as long.\n"
         f"[Prediction](benchmarks/report.md#inference) is typically {median(prediction):.1f} times as fast as in "
-        f"ONNX Runtime, and at worst takes {1 / min(prediction):.1f} times as long, "
-        f"or {1 / cold_start:.0f} times from a cold start (measured)."
+        f"ONNX Runtime, and at worst takes {1 / min(prediction):.1f} times as long (measured)."
     )
 
 
