@@ -111,6 +111,7 @@ def test_a_missing_folder_and_a_workload_that_takes_none_end_with_10(
 def test_the_commands_of_the_page_run_as_written(digits: Path, tmp_path: Path) -> None:
     page = Path(__file__).resolve().parents[2] / "docs" / "data.md"
     found = re.findall(r"^neurofed (data [^#\n]+)", page.read_text(), re.MULTILINE)
+    found = [command for command in found if "ucf" not in command]  # test_published.py follows these
     commands = list(dict.fromkeys(map(str.strip, found)))  # one of them stands twice
     assert [command.split()[1] for command in commands] == ["check", "split"]
     (tmp_path / "my-videos").symlink_to(digits)
