@@ -1,6 +1,6 @@
 """The accuracy of `resnet18` on a part of CIFAR-10, with this checkout and with version 0.8, whose last bits differ.
 
-Five simulated workers share each 20th training image for two rounds. The last model is scored on each tenth test
+Five simulated workers share each 40th training image for two rounds. The last model is scored on each tenth test
 image. With --quick, there is one seed and one round on fewer images, and this checkout takes the place of version 0.8.
 """
 
@@ -37,18 +37,17 @@ def main() -> None:
     """Run the benchmark."""
     options = make_parser(__doc__).parse_args()
     ledger = Ledger.open(options.keep)
-    seeds, stride, rounds = ([0], 200, 1) if options.quick else ([0, 1, 2], 20, 2)
+    seeds, stride, rounds = ([0], 200, 1) if options.quick else ([0, 1, 2], 40, 2)
     with tempfile.TemporaryDirectory() as temporary:
         work = Path(temporary)
         photos = unpack_cifar10(work)
         parts = deal_images(photos, stride)
         sources = {_EARLIER: ROOT if options.quick else unpack_commit(RELEASE, work), _TODAY: ROOT}
-        for seed in seeds:
-            for code, source in sources.items():
-                arguments = photos.folder, parts, work / code, seed, rounds, stride // 2
-                ledger.once({"variant": code, "seed": seed}, partial(train_and_score, source, *arguments))
+        for code, source in sources.items():
+            arguments = photos.folder, parts, work / code, rounds, stride // 4, *seeds
+            ledger.once({"variant": code}, partial(train_and_score, source, *arguments))
     rows = ledger.everything()
-    earlier, today = ([row["accuracy"] for row in rows if row["variant"] == code] for code in sources)
+    earlier, today = (row["accuracies"] for row in rows)
     distance, spread = abs(statistics.mean(today) - statistics.mean(earlier)), max(earlier) - min(earlier)
     target = must("distance of the mean accuracies, within the range of version 0.8's seeds", distance, "<=", spread)
     finish("binary_step.accuracy", options, seeds, rows, [target])

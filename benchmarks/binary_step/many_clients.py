@@ -8,6 +8,7 @@ import tempfile
 import time
 import warnings
 from collections.abc import Callable
+from typing import cast
 
 import torch
 from support.results import Row
@@ -32,11 +33,10 @@ class TinyNetwork(nn.Module):
 
     def forward(self, x: Tensor) -> Tensor:
         """The sum of the outputs of all time steps."""
-        membrane, total = self.neurons.init_leaky(), 0
+        membrane, total = self.neurons.init_leaky(), cast(Tensor, 0)
         for _ in range(_STEPS):
             spikes, membrane = self.neurons(self.hidden(x), membrane)
             total = total + self.readout(spikes)
-        assert isinstance(total, Tensor)
         return total
 
 

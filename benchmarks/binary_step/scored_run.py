@@ -1,7 +1,7 @@
 """A program that trains `resnet18` and prints its scores as JSON. It runs with this checkout's code, or with 0.8's.
 
-Its arguments are the folder of CIFAR-10, the workers' folders, a folder for the run, the seed, the rounds, and the
-distance between the test images that are used.
+Its arguments are the folder of CIFAR-10, the workers' folders, a folder for the run, the rounds, the distance between
+the test images that are used, and the seeds.
 """
 
 from __future__ import annotations
@@ -20,13 +20,17 @@ from benchmarks.pretrained.photos import Photos, PhotoSet
 def main() -> None:
     """Train and score."""
     photos, parts, work = map(Path, sys.argv[1:4])
-    seed, rounds, stride = map(int, sys.argv[4:])
+    rounds, stride, *seeds = map(int, sys.argv[4:])
     work.mkdir(exist_ok=True)
-    federation = Federation(BINARY, {"rounds": str(rounds)}, parts, work, seed=seed)
-    trained = federation.validate()
-    run, test = neurofed.open_run(federation._folder), PhotoSet(photos).list_test()
-    accuracy = score_model(run.task(), run.model(), Photos(test.files[::stride], test.labels[::stride]))
-    print(json.dumps({"accuracy": accuracy, **{key: trained[key] for key in ("training_j_modelled", "run_cpu_s")}}))
+    files, labels = PhotoSet(photos).list_test()
+    accuracies, energies_j = [], []
+    for seed in seeds:
+        federation = Federation(BINARY, {"rounds": str(rounds)}, parts, work, seed=seed)
+        energies_j.append(federation.validate()["training_j_modelled"])
+        run = neurofed.open_run(federation._folder)
+        accuracies.append(score_model(run.task(), run.model(), Photos(files[::stride], labels[::stride])))
+        print(f"seed {seed}: accuracy {accuracies[-1]:.3f}", file=sys.stderr, flush=True)
+    print(json.dumps({"accuracies": accuracies, "training_j_modelled": energies_j}))
 
 
 if __name__ == "__main__":

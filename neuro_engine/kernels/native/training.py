@@ -133,7 +133,7 @@ class TrainingChain:
         layouts = zip(self._shapes, self._strides, strict=False)
         grads = [buffers.empty_strided(shape, strides, torch.float32) for shape, strides in layouts]
         numbers = self._new_numbers()
-        numbers[:] = done.numbers
+        numbers[:] = done.numbers  # type: ignore[assignment]
         call(
             kernel("train_backward"), self._stages, self._count, addresses,
             address(done.input), address(done.record), address(shared), pointer("gradient", grad, torch.float32),
