@@ -18,6 +18,7 @@ from neurofed.errors import CheckpointError, StoppedError, UnfinishedModelError
 from neurofed.options.plan import read_plan
 from neurofed.report.data import report_data
 from neurofed.v1.control_pb2 import RunSpec
+from server.choice.max_drop import ScoreComparison
 from server.flower_runtime.app import new_run, run_app
 from server.flower_runtime.grid import ObservedGrid
 from server.runs.run import Run
@@ -29,7 +30,7 @@ from workloads.training.parameters import load_state
 pytestmark = pytest.mark.slow
 WORKERS, LAST_NODE, ROUNDS = 4, 5, 4
 ABSENCES = ("away", "forgotten", "quarantined", "removed")
-FAULTS = ("stop", "two stops", "crash", *ABSENCES)
+FAULTS = ("stop", "stop", "two stops", "crash", *ABSENCES)
 CONTINUAL = {"every_s": 1, "burst": 2}
 RUNS = [
     ("last sums", {}),
@@ -152,8 +153,9 @@ class Federation:
 
 
 @pytest.mark.parametrize("seed", [pytest.param(n, marks=[pytest.mark.drill] * (n >= CI_SEEDS)) for n in range(SEEDS)])
-def test_the_kept_model_is_usable_whole_and_scored(seed, tmp_path):
+def test_the_kept_model_is_usable_whole_and_scored(seed, tmp_path, monkeypatch):
     rng = random.Random(seed)
+    monkeypatch.setattr(ScoreComparison, "is_worse", lambda *_: rng.random() < 0.5)  # one step makes no model worse
     kind, options = RUNS[seed % len(RUNS)]
     federation = Federation(tmp_path, describe(kind, tmp_path, options))
     for step in range(5):
