@@ -5,11 +5,11 @@ from __future__ import annotations
 import json
 import os
 import shlex
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import replace
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 import click
 
@@ -23,7 +23,8 @@ from neurofed.system.deployment import read_deployment
 from neurofed.system.terminal import show_progress
 
 if TYPE_CHECKING:
-    from workloads.data.private.check import Finding
+    from neurofed.v1.control_pb2 import RunSpec
+    from workloads.data.private.check import Finding, FolderReport
     from workloads.data.private.listing import Listing
     from workloads.partition import Scheme
 
@@ -77,13 +78,12 @@ def check(
     Small copies of the examples stay in the cache for the run; NEUROFED_EXAMPLE_CACHE_MIB=0 prevents that.
     The exit code is 0 if the workload can train on the folder, else 10.
     """
-    from neurofed.cli.data.choice import choose_for_check, list_other_kinds
+    from neurofed.cli.data.choice import choose_for_check
     from neurofed.cli.data.tables import print_report, report_json
+    from neurofed.local_fleet import LocalData
     from neurofed.v1.control_pb2 import RunSpec
     from workloads import registry
-    from workloads.data.private.check import FolderReport, check_folder
-    from workloads.data.private.inspection import inspect_files
-    from workloads.data.private.listing import Layout, read_content, read_folder
+    from workloads.data.private.check import join_reports
     from workloads.data.private.reading_options import parse_options
 
     stated = parse_options(read_pairs)
@@ -96,23 +96,12 @@ def check(
     run = RunSpec(workload=workload, preset=preset, data=registry.OWN)
     run.settings.update(spec.settings_by_field(changed)["settings"])
     settings = registry.resolve_settings(run)
-    layout = registry.find_layout(settings) or Layout(())
-    classes = _parse_classes(run.settings.get("classes", ""))
-    with _convert_read_errors(folder):
-        try:
-            listing = read_folder(folder, layout, stated).balance()
-            if not layout.by_class and not listing.captions.problem:
-                read_content(folder, stated).find_usable_kind()  # a worker offers no folder whose labels it must refuse
-        except ConfigError as error:  # such as an ambiguous layout
-            report = FolderReport(obstacle=str(error))
-        else:
-            listing = replace(listing, examples=[*listing.examples, *listing.validation])
-            read = registry.create_file_reader(workload, settings)
-            with show_progress(len(listing.examples), "opening files") as step:
-                inspections = inspect_files(folder, listing.examples, read, step)
-            other_kinds = list_other_kinds(folder, stated, layout.kinds) if _has_other_kinds(listing) else {}
-            report = check_folder(folder, layout, listing, inspections, classes, other_kinds)
-            report = replace(report, findings={**report.findings, **_list_advice(settings, preset, folder, listing)})
+    parts = LocalData(registry.OWN, folder)
+    reports = {
+        part.name: _check_one_folder(part, run, settings, stated)
+        for part in parts.list_folders(parts.count_workers()) or [folder]
+    }
+    report = join_reports(reports) if parts.count_workers() else reports[folder.name]
     if as_json:
         click.echo(json.dumps(report_json(report)))
     else:
@@ -124,6 +113,35 @@ def check(
         click.echo(f"the workload {workload} can train on this folder{remark}")
         run_options = ["--workload", workload, "--preset", preset, *(f"--set={pair}" for pair in pairs)]
         click.echo(_describe_next_step(folder, run_options, read_pairs))
+
+
+def _check_one_folder(folder: Path, run: RunSpec, settings: object, stated: Mapping[str, Any]) -> FolderReport:
+    from neurofed.cli.data.choice import list_other_kinds
+    from workloads import registry
+    from workloads.data.private.check import FolderReport, check_folder
+    from workloads.data.private.inspection import inspect_files
+    from workloads.data.private.listing import Layout, read_content, read_folder
+
+    layout = registry.find_layout(settings) or Layout(())
+    classes = _parse_classes(run.settings.get("classes", ""))
+    with _convert_read_errors(folder):
+        try:
+            listing = read_folder(folder, layout, stated).balance()
+            if not layout.by_class and not listing.captions.problem:
+                read_content(folder, stated).find_usable_kind()  # a worker offers no folder whose labels it must refuse
+        except ConfigError as error:  # such as an ambiguous layout
+            report = FolderReport(obstacle=str(error))
+        else:
+            listing = replace(listing, examples=[*listing.examples, *listing.validation])
+            read = registry.create_file_reader(run.workload, settings)
+            with show_progress(len(listing.examples), "opening files") as step:
+                inspections = inspect_files(folder, listing.examples, read, step)
+            other_kinds = list_other_kinds(folder, stated, layout.kinds) if _has_other_kinds(listing) else {}
+            report = check_folder(folder, layout, listing, inspections, classes, other_kinds)
+            report = replace(
+                report, findings={**report.findings, **_list_advice(settings, run.preset, folder, listing)}
+            )
+    return report
 
 
 def _has_other_kinds(listing: Listing) -> bool:

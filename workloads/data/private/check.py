@@ -201,6 +201,30 @@ def check_folder(
     )
 
 
+def join_reports(reports: Mapping[str, FolderReport]) -> FolderReport:
+    """One report for the folders of several workers, by their names. Each item of a finding begins with its folder."""
+    classes: dict[str, list[SplitSizes]] = {}
+    findings: dict[str, Finding] = {}
+    for name, report in reports.items():
+        for label, sizes in report.classes.items():
+            classes.setdefault(label, []).append(sizes)
+        for title, (advice, items) in report.findings.items():
+            earlier = findings[title].items if title in findings else ()
+            findings[title] = Finding(advice, [*earlier, *((name, *item) for item in items)])
+    return FolderReport(
+        f"a folder for each worker ({len(reports)}); any other folder, such as test, needs a check of its own",
+        _add_sizes([report.total for report in reports.values()]),
+        {label: _add_sizes(sizes) for label, sizes in sorted(classes.items())},
+        {f"{name}/{path}": why for name, report in reports.items() for path, why in report.left_out.items()},
+        findings,
+        next((f"{name}: {report.obstacle}" for name, report in reports.items() if report.obstacle), ""),
+    )
+
+
+def _add_sizes(sizes: Sequence[SplitSizes]) -> SplitSizes:
+    return SplitSizes(sum(one.training for one in sizes), sum(one.held_out for one in sizes))
+
+
 def _find_near_spellings(classes: Iterable[str]) -> Items:
     """Names that differ only in a full stop at the end, or in the form of their letters, such as full width."""
     spellings = group_by(sorted(classes), lambda name: unicodedata.normalize("NFKC", name).rstrip(".").casefold())

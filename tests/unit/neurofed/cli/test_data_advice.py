@@ -276,6 +276,15 @@ def test_the_next_command_keeps_the_options_of_the_check():
     assert parts == {f"{'test' if name < '2' else 'worker-0'}/{label}/{name}" for name, label in PETS.items()}
 
 
+def test_the_check_of_a_split_takes_no_worker_for_a_class():
+    draw(f"{label}/{name}" for name, label in PETS.items())
+    say("split", DATA, "parts", "--workers", 2)
+    Path("parts/worker-1/notes.pdf").write_text("notes")
+    report = json.loads(say("check", "parts", "--json").splitlines()[-1])
+    assert {name: sum(sizes.values()) for name, sizes in report["classes"].items()} == {"cat": 4, "dog": 4}
+    assert report["left_out"]["other files"] == ["worker-1/notes.pdf"]
+
+
 def test_under_compose_the_parts_become_mounts(monkeypatch):
     monkeypatch.setenv("NEUROFED_DEPLOYMENT", "compose")
     draw(f"{'test' if name < '2' else 'train'}/{label}/{name}" for name, label in PETS.items())
