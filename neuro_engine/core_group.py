@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Iterable, Mapping
-from contextlib import AbstractContextManager
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from contextlib import AbstractContextManager, contextmanager
 from dataclasses import dataclass, field
 from functools import reduce
 from operator import iadd
@@ -62,6 +62,19 @@ class Step:
 
 def _prepare_update(network: SpikingNetwork) -> RepeatedUpdate:
     return RepeatedUpdate(network.engine_layers())
+
+
+@dataclass(slots=True)
+class OwnWork:
+    """What `CoreGroup.count_own_work` has seen, once it has ended.
+
+    Attributes:
+        trace: as in `Step`.
+        has_trained: whether there was an update. If it is set within the block, at least one is counted.
+    """
+
+    trace: Trace | None
+    has_trained: bool = False
 
 
 class CoreGroup:
@@ -177,20 +190,34 @@ class CoreGroup:
             examples: size of the batch.
             time_steps: of each example, for a network that the meter counts. With 0 it guesses them.
         """
-        trace, updates = Trace() if self.tracing else None, list[set[Tensor]]()
+        with self.count_own_work(optimizer, examples, time_steps) as work:
+            numbers = dict(step())
+            work.has_trained = True
+        trace = work.trace
+        return Step(numbers.pop("loss"), torch.empty(examples, 0), trace, last_trace=trace, metrics=numbers)
+
+    @contextmanager
+    def count_own_work(self, optimizer: Optimizer, examples: int, time_steps: int = 0) -> Iterator[OwnWork]:
+        """Context manager: count the passes and updates of one batch. The arguments are those of `run_own_step`."""
+        work, updates = OwnWork(Trace() if self.tracing else None), list[set[Tensor]]()
         trained: set[Tensor] = {p for p in self.network.parameters() if p.requires_grad}
+        versions = {p: p._version for p in trained}
         hook = optimizer.register_step_post_hook(lambda *_: updates.append({p for p in trained if p.grad is not None}))
-        recording = self._record(trace)
+        recording = self._record(work.trace)
         if time_steps and self.coverage is not None:
             size = BatchSize(examples, time_steps)
-            recording = record_module(self.network, trace, self.coverage, self.precision, size)
+            recording = record_module(self.network, work.trace, self.coverage, self.precision, size)
         with hook, recording:
-            numbers = dict(step())
-        if trace is not None:
-            trace.steps, trace.samples = 1, examples
-            for updated in updates or [trained]:
-                self._count_update(trace, optimizer, updated.__contains__)
-        return Step(numbers.pop("loss"), torch.empty(examples, 0), trace, last_trace=trace, metrics=numbers)
+            yield work
+        if not updates and work.has_trained:
+            updates.append(trained)
+        elif not updates and (written := {p for p in trained if p._version != versions[p] and p.grad is not None}):
+            updates.append(written)  # by another optimizer, or by hand
+        work.has_trained = bool(updates)
+        if work.trace is not None:
+            work.trace.steps, work.trace.samples = 1, examples
+            for updated in updates:
+                self._count_update(work.trace, optimizer, updated.__contains__)
 
     def _run_step(
         self, compute_gradients: Callable[[], tuple[Tensor, Tensor]], optimizer: Optimizer, batches: int, examples: int

@@ -20,7 +20,7 @@ from neurofed.v1.monitor_pb2 import DataAgreed
 from workloads import registry
 from workloads.data.private.class_names import create_class_matcher
 from workloads.data.private.inspection import inspect_file
-from workloads.data.private.listing import Listing, read_for_run
+from workloads.data.private.listing import WHOLE_FOLDER, Listing, read_for_run
 from workloads.data.private.split import VALIDATION
 from workloads.data.private.walk import Reason
 from workloads.own_data import (
@@ -102,6 +102,8 @@ class Participants:
 
     def _find_offer(self, worker: DataOwner) -> DataOffer | None:
         offer = worker.data.get(self.data)
+        if offer is not None and WHOLE_FOLDER in self.kinds:  # the files say nothing about the examples
+            return DataOffer(name=offer.name, kind=WHOLE_FOLDER)
         if offer is None or not offer.kind or not self.kinds or offer.kind in self.kinds:
             return offer
         for other in offer.others:
@@ -276,14 +278,15 @@ class EvaluationData(OwnData):
     """
 
     def __init__(
-        self, folder: Path, listing: Listing, classes: Collection[str], examples: Sequence[Example] = ()
+        self, folder: Path, listing: Listing | None, classes: Collection[str], examples: Sequence[Example] = ()
     ) -> None:
-        super().__init__(folder, examples or listing.test_examples())
-        self.captions = listing.captions
+        super().__init__(folder, examples or (listing.test_examples() if listing else ()))
+        self.captions = listing.captions if listing else None
         match_class = create_class_matcher(classes)
         labels = Counter(match_class(example.label) for example in self.test)
         self.unknown_classes = {label: n for label, n in sorted(labels.items()) if classes and label not in classes}
-        self.notes = [f"test data left out: {line}" for line in listing.describe_left_out(_NOTED_REASONS)]
+        left_out = listing.describe_left_out(_NOTED_REASONS) if listing else ()
+        self.notes = [f"test data left out: {line}" for line in left_out]
 
 
 def load_test_data(folder: Path, run: RunSpec, version: str = "") -> EvaluationData:
@@ -294,6 +297,11 @@ def load_test_data(folder: Path, run: RunSpec, version: str = "") -> EvaluationD
     Raises:
         ConfigError: if the layout is ambiguous, or there is no readable example of the run's classes.
     """
+    if loader := _get_layout(run).loader:
+        loaded = loader.load(folder, for_test=True)
+        data = EvaluationData(folder, None, (), loaded.test)
+        data.rows = loaded.rows
+        return data
     try:
         listing = read_for_run(folder, _get_layout(run), version)
     except (OSError, ConfigError) as error:
@@ -323,8 +331,9 @@ def load_validation_data(test_folder: Path, run: RunSpec, version: str = "") -> 
 
     Arguments and errors are those of `load_test_data`.
     """
-    listing = read_for_run(test_folder, _get_layout(run), version)
-    if listing.validation:
+    layout = _get_layout(run)
+    listing = None if layout.loader else read_for_run(test_folder, layout, version)
+    if listing and listing.validation:
         classes = parse_class_names(run.settings.get(CLASSES_SETTING, ""))
         return EvaluationData(test_folder, listing, classes, listing.validation)
     beside = test_folder.parent / VALIDATION

@@ -22,14 +22,14 @@ from neurofed.codecs import choose
 from neurofed.errors import ConfigError
 from neurofed.events.summary import one_line
 from neurofed.options import spec
-from neurofed.options.compatibility import RunSetup, protects_examples
+from neurofed.options.compatibility import RunSetup, is_strategy_object, protects_examples
 from neurofed.options.own_data import MAX_CLASSES
 from neurofed.options.plan import RunPlan, StageName
 from neurofed.options.reading_rules import ReadingRules
 from neurofed.options.standing import ends_burst
 from neurofed.report.uncounted import MAX_UNCOUNTED_LAYERS, describe_counted_share, describe_uncounted
 from neurofed.scoring.best import find_best_round
-from neurofed.transport.record_names import HOLD_OUT, NEEDS_SCORE
+from neurofed.transport.record_names import DATA_FINGERPRINT, HOLD_OUT, MAY_OMIT, NEEDS_SCORE
 from neurofed.transport.tensors import require_aggregable
 from neurofed.v1 import monitor_pb2
 from neurofed.v1.control_pb2 import RunSpec
@@ -86,20 +86,9 @@ from workloads.traits import describe_settings
 
 if TYPE_CHECKING:
     from neuro_engine.network import SpikingNetwork
+    from server.strategy_objects.parts import StrategyParts
 
 _UNCOUNTED_IN_NOTE = 5
-
-
-@dataclass(frozen=True, slots=True)
-class StrategyParts:
-    """What `AppServices.create_strategy` gets: the run, its task, and the arguments of a `RuleStrategy`."""
-
-    run: RunSpec
-    task: AnyTask
-    policy: RoundPolicy
-    quarantine: Quarantine
-    emit: Callable[[Payload], object]
-    exchange: ModelExchange
 
 
 @dataclass(frozen=True, slots=True)
@@ -257,6 +246,10 @@ def _lacks_classes(run: RunSpec, stored: Checkpoint, task: AnyTask) -> bool:
 
 def _create_task_config(inputs: PlanInputs, origin: Lineage, services: AppServices) -> dict[str, Any]:
     config = {**origin.task_config(inputs.run, services.begun_unix_s), "num-server-rounds": inputs.rounds}
+    if inputs.traits.is_users_module and inputs.run.strategy != TREE.name:  # an older relay would pass it on
+        config[MAY_OMIT] = True
+    if fingerprint := registry.compute_data_fingerprint(inputs.run):
+        config[DATA_FINGERPRINT] = fingerprint
     if needs_held_out(inputs):
         config[HOLD_OUT] = True
     if not inputs.has_test_data and services.read_snapshot().data.held_out == HeldOut.HELD_OUT_ON_REQUEST:
@@ -406,6 +399,7 @@ def _create_policy(run: RunSpec, task: AnyTask, services: AppServices, frozen: f
         max_staleness=run.max_staleness,
         timeout_s=spec.get_round_timeout_s(run),
         private_data=bool(run.data),
+        has_local_layers=describe_settings(registry.resolve_settings(run)).has_local_layers,
         fixed_workers=takes_turns or run.privacy not in ("", "none"),
         equal_weights=run.equal_weights,
         scale_work=run.scale_work,
@@ -435,8 +429,11 @@ def _create_strategy(
         return PrivateStrategy(run, task, rounds, services.checkpoints.folder.parent, policy, quarantine, services.emit)
     initial = partial(_build_initial_parameters, task)
     exchange = ModelExchange(run.codec, spec.settings_of(run, "codec"), run.seed, run.workers, initial)
-    if services.create_strategy:
-        return services.create_strategy(StrategyParts(run, task, policy, quarantine, services.emit, exchange))
+    if services.create_strategy or is_strategy_object(run):
+        from server.strategy_objects.parts import StrategyParts  # it imports torch
+
+        parts = StrategyParts(run, task, policy, quarantine, services.emit, exchange, services.evaluation_thread.wait)
+        return (services.create_strategy or partial(_create_carried_strategy, services))(parts)
     spent = lineage.inherited_cost(run)
     protection = resolve_protection(run, rounds, spent)
     plain_rule = rule(run.strategy, spec.settings_of(run, "strategy"))
@@ -445,6 +442,22 @@ def _create_strategy(
         return SecAggStrategy(protection.threshold, protected_rule, policy, quarantine, services.emit)
     strategy_class = BufferedStrategy if run.buffer else RuleStrategy
     return strategy_class(protected_rule, policy, quarantine, services.emit, exchange)
+
+
+def _create_carried_strategy(services: AppServices, parts: StrategyParts) -> RuleStrategy:
+    from server.strategy_objects import find_carried  # it imports torch
+
+    run = parts.run
+    if (carried := find_carried(run)) is None:
+        raise ConfigError(
+            f"this run has the strategy {run.strategy}, which the workload {run.workload!r} no longer carries: install "
+            "its earlier version, or start a new run with --initial"
+        )
+    carried.require_resumable(services.checkpoints.folder.parent)
+    if not services.read_snapshot().rounds:
+        text = f"the run has its workload's strategy {run.strategy}; for fedavg, set workload.own_strategy=false"
+        _emit_notes([text], services)
+    return carried.create(parts)
 
 
 def _create_selector(run: RunSpec, task: AnyTask, worker_examples: Mapping[str, int]) -> WorkerSelector | None:

@@ -24,6 +24,7 @@ from worker.mods.codec import apply_codec
 from worker.mods.masking import mask_model, mask_sums
 from worker.mods.plain_flower import adapt_plain_flower
 from worker.mods.privacy import guard_privacy, hide_errors, working_on
+from worker.mods.unchanged import leave_out_unchanged
 from worker.privacy.app import PrivateTasks
 from worker.privacy.secagg_app import add_secagg_queries
 from worker.trainer import ProgressCallback
@@ -49,7 +50,7 @@ def build_app(
     app = ClientApp(mods=[partial(guard_privacy, noisy_tasks.forget), partial(hide_errors, report_features)])
 
     model_mods: list[Mod] = [partial(adapt_plain_flower, trainers), partial(apply_codec, trainers)]
-    app.train(mods=[*model_mods, mask_model])(partial(train, trainers, on_model, report))
+    app.train(mods=[*model_mods, leave_out_unchanged, mask_model])(partial(train, trainers, on_model, report))
     app.evaluate(mods=model_mods)(partial(evaluate, trainers, on_model))
     app.query(SUMS, mods=[mask_sums])(partial(add_up, trainers, report))
 

@@ -6,6 +6,7 @@ arguments of `Trainer.train`. The optimizer is new in each round, and the traine
 
 from __future__ import annotations
 
+import contextlib
 import json
 import math
 import statistics
@@ -19,12 +20,12 @@ from typing import Any
 
 import numpy as np
 import numpy.typing as npt
+import torch
 from torch.optim import Optimizer
 
 from neuro_engine.chip import Chip, ChipError
 from neuro_engine.core_group import CoreGroup, Step
 from neuro_engine.cost import Cost
-from neuro_engine.interop.adapted_module import OwnForwardNetwork
 from neuro_engine.kernels import buffers
 from neuro_engine.network import SpikingNetwork
 from neuro_engine.norm_statistics import are_norms_stale
@@ -42,6 +43,7 @@ from worker.continual.replay import ReplayMemory
 from worker.memory import trim_heap
 from worker.training.cores import core_busy
 from worker.training.measured_step import compute_step_metrics
+from worker.training.own_round import OwnRoundHost, count_time_steps
 from workloads import registry
 from workloads.base import Batch
 from workloads.notices import warn_once
@@ -50,6 +52,7 @@ from workloads.prediction.chip_cost import compute_forward_cost, drop_membrane_w
 from workloads.pretrained.progress import set_position
 from workloads.settings import DatasetSettings
 from workloads.task import LocalTraining, RoundContext, as_task, evaluation_mode
+from workloads.task.round import OwnResult, find_client
 from workloads.training import device
 from workloads.training.footprint import describe_shortage
 from workloads.training.late_layers import freeze_early_layers
@@ -85,11 +88,13 @@ class LocalResult:
         arrays: the trained model without its personal parts.
         metrics: the metrics to report, by their names in `neurofed.metrics`.
         personal: the personal parts of the model. The worker keeps them for its next round.
+        state: what a user's `train` keeps for its next round.
     """
 
     arrays: Arrays
     metrics: dict[str, float | int]
     personal: Arrays = field(default_factory=dict)
+    state: Arrays = field(default_factory=dict)
 
 
 @dataclass(frozen=True, slots=True)
@@ -102,6 +107,7 @@ class LocalOptions:
         replay: the memory of earlier examples, which the round changes.
         steps: number of steps of the round; 0 means as many as the run says.
         describes_step: True to add the metrics `step/...`.
+        state: `LocalResult.state` of this worker's last round.
     """
 
     work: float = 1.0
@@ -109,6 +115,7 @@ class LocalOptions:
     replay: ReplayMemory | None = None
     steps: int = 0
     describes_step: bool = False
+    state: Mapping[str, npt.NDArray[Any]] = field(default_factory=dict)
 
 
 class Trainer:
@@ -120,6 +127,7 @@ class Trainer:
 
     Attributes:
         initial_personal: the initial values of the model's personal parts; empty if the whole model is shared.
+        keeps_state: whether a round may return a state.
         layout: the kind of private data that the workload uses.
         run: the options of the run.
         task: what is trained.
@@ -138,6 +146,7 @@ class Trainer:
         self.task = as_task(registry.load(run.workload).prepare(settings, run.seed))
         # Generated data are the same on all workers. Folders can differ, so the worker reports the size of its own
         self._reports_size = not run.data and bool(describe_settings(settings).folder)
+        self.keeps_state = describe_settings(settings).has_own_round
         self.layout = registry.find_layout(settings) or Layout(())
         network = self.task.build_model()
         if not isinstance(network, SpikingNetwork):
@@ -266,26 +275,35 @@ class Trainer:
             network, partition, partitions, round_number, local_steps=local_steps, work=options.work
         )
         prepare(network, training.optimizer)
-        stats, inputs = _TrainingStats(), None
+        stats, inputs, own = _TrainingStats(), None, OwnResult({}, {})
         last_batches = deque[Batch](maxlen=_NORM_BATCHES if task.measures_norms else 0)
+        is_own = bool(training.own_step or training.own_round)
+        mix = partial(self._prepare_batch, options.replay)
+
+        def report_own(step: Step, examples: int) -> None:
+            stats.add_own(step, examples)
+            total = training.steps * max(1, math.ceil(stats.batches / training.steps))  # it may read them again
+            report(stats.batches, total, stats.compute_progress(exact=stats.batches == total))
+
         with freeze_early_layers(network, self.run.late_layers if round_number > self.run.warm_up else 0):
-            for fresh in (batch for batch in training.batches if batch.size):
-                batch = options.replay.mix(fresh) if options.replay else fresh
-                if not self._has_checked_batch and device.is_cpu():
-                    self._require_memory(batch.size)
+            if training.own_round:
+                client = find_client(partition, self.run.workers if self.run.data else partitions)
+                own = OwnRoundHost(self._group, training, report_own, client, options.state, mix).run()
+            for fresh in () if training.own_round else (batch for batch in training.batches if batch.size):
+                batch = mix(fresh)
                 step = train_batch(self._group, training, batch)
                 stats.add(step, fresh.size)
                 if step.applied:
                     last_batches.append(batch)
-                inputs = None if training.own_step else batch.inputs
+                inputs = None if is_own else batch.inputs
                 report(stats.steps, training.steps, stats.compute_progress(exact=stats.steps == training.steps))
             norm_metrics = self._measure_norms(last_batches, stats.steps)
-            if round_number == self.run.rounds and not training.own_step:
+            if round_number == self.run.rounds and not is_own:
                 self._warn_of_stale_norms(round_number * stats.steps)
-        if not stats.steps:
+        if not (stats.steps or training.own_round):
             raise ConfigError(f"no training examples in partition {partition} (of {partitions}): use fewer workers")
         sizes = task.partition_sizes(partitions)
-        task_metrics = stats.compute_metrics(self._group, sizes[partition])
+        task_metrics = stats.compute_metrics(self._group, sizes[partition], own.metrics)
         add_metrics(task_metrics, norm_metrics)
         if options.describes_step and stats.trace is not None:
             task_metrics.update(compute_step_metrics(stats.trace, self._group, inputs))
@@ -294,7 +312,14 @@ class Trainer:
         task_metrics[metrics.TRAIN_S] = time.perf_counter() - began_s
         trained = state_arrays(network)
         trim_heap()
-        return LocalResult(trained, task_metrics, {name: trained.pop(name) for name in self.initial_personal})
+        personal = {name: trained.pop(name) for name in self.initial_personal}
+        return LocalResult(trained, task_metrics, personal, dict(own.state))
+
+    def _prepare_batch(self, replay: ReplayMemory | None, fresh: Batch) -> Batch:
+        batch = replay.mix(fresh) if replay else fresh
+        if not self._has_checked_batch and device.is_cpu():
+            self._require_memory(batch.size)
+        return batch
 
     def _measure_norms(self, batches: Sequence[Batch], steps: int) -> dict[str, float]:
         """Returns the cost. The statistics are part of the update, so the run's privacy covers them."""
@@ -347,11 +372,30 @@ def _release_memory() -> None:
 
 def train_batch(group: CoreGroup, training: LocalTraining, batch: Batch) -> Step:
     """Do one step: the task's own, or else forward pass, backward pass and update."""
+    if training.own_round is not None:
+        return _run_until_update(group, training)
     if training.own_step is not None:
-        network = group.network
-        steps = network.call.measure_batch(batch.inputs)[1] if isinstance(network, OwnForwardNetwork) else 0
+        steps = count_time_steps(group, batch)
         return group.run_own_step(partial(training.own_step, batch), training.optimizer, batch.size, steps)
     return group.train_step(batch.inputs, batch.targets, training.loss, training.optimizer)
+
+
+class _UpdatedError(Exception):
+    """Ends an own round."""
+
+
+def _run_until_update(group: CoreGroup, training: LocalTraining) -> Step:
+    """The first step of an own round that trains, or else its last."""
+    steps = [Step(math.nan, torch.empty(0), None, applied=False)]
+
+    def keep(step: Step, _examples: int) -> None:
+        steps.append(step)
+        if step.applied:
+            raise _UpdatedError
+
+    with contextlib.suppress(_UpdatedError):
+        OwnRoundHost(group, training, keep, 0, {}).run()
+    return steps[-1]
 
 
 @dataclass(frozen=True, slots=True)
@@ -377,7 +421,7 @@ class _TrainingStats:
     """Adds up loss, examples and traces over the steps of a task."""
 
     def __init__(self) -> None:
-        self.steps = self._examples = self._examples_with_loss = 0
+        self.steps = self.batches = self._examples = self._examples_with_loss = 0
         self._overflows = Counter[str]()
         self._loss = 0.0
         self._own_metrics: dict[str, list[tuple[float, int]]] = {}
@@ -394,8 +438,22 @@ class _TrainingStats:
             self._loss += step.loss * examples
         if step.repeats or not step.applied:
             self._overflows[metrics.REPEATED_STEPS if step.applied else metrics.SKIPPED_STEPS] += 1
+        self._add_counts(step, examples)
+
+    def add_own(self, step: Step, examples: int) -> None:
+        """Add a batch of an own round. One without an update is no step, but has a cost."""
+        self.batches += examples > 0
+        if step.applied:
+            self.steps += 1
+            self._examples += examples
+        if metrics.LOSS in step.metrics:
+            self._examples_with_loss += examples
+            self._loss += step.loss * examples
+        self._add_counts(step, examples)
+
+    def _add_counts(self, step: Step, examples: int) -> None:
         for name, value in step.metrics.items():
-            self._own_metrics.setdefault(name, []).append((value, examples))
+            self._own_metrics.setdefault(name, []).append((value, examples or 1))
         if step.trace is not None:
             self.trace = self.trace or Trace()
             self.trace += step.trace
@@ -411,12 +469,17 @@ class _TrainingStats:
                 task_metrics[metrics.SPIKE_RATE] = self._spike_rate
         return task_metrics
 
-    def compute_metrics(self, group: CoreGroup, partition_size: int) -> dict[str, float | int]:
-        """The metrics of the update. Its weight, `num-examples`, counts each example of the partition once."""
-        examples = min(self._examples, partition_size)
+    def compute_metrics(
+        self, group: CoreGroup, partition_size: int, of_round: Mapping[str, float]
+    ) -> dict[str, float | int]:
+        """The metrics of the update. Its weight, `num-examples`, counts each example of the partition once.
+
+        `of_round` has the numbers that an own round has returned.
+        """
+        examples = min(self._examples, partition_size) or partition_size
         own = {name: statistics.fmean(*zip(*values, strict=True)) for name, values in self._own_metrics.items()}
         task_metrics = {**own, metrics.NUM_EXAMPLES: examples, **self.compute_progress(), metrics.STEPS: self.steps}
-        task_metrics.update(self._overflows)
+        task_metrics.update({**of_round, **self._overflows})
         if self.trace is not None:
             task_metrics.update(compute_trace_metrics(self.trace))
             task_metrics.update(compute_cost_metrics(group.compute_cost(self.trace), group.chip))

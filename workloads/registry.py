@@ -14,6 +14,7 @@ from contextlib import contextmanager, suppress
 from contextvars import ContextVar
 from dataclasses import replace
 from importlib.metadata import EntryPoint
+from itertools import filterfalse
 from pathlib import Path
 from pkgutil import resolve_name
 from typing import TYPE_CHECKING, Any
@@ -25,7 +26,7 @@ from neurofed.options.compatibility import EXAMPLE_PRIVACY_ROUNDS, RunSetup, fin
 from neurofed.options.settings import key_to_field
 from workloads.base import Workload
 from workloads.own_data import Decode, Example, Layout
-from workloads.rules import WorkerNeed, WorkloadConflict
+from workloads.rules import SharesData, WorkerNeed, WorkloadConflict
 from workloads.traits import describe_settings
 
 if TYPE_CHECKING:
@@ -160,6 +161,33 @@ def require_no_conflict(run: RunSpec, setup: RunSetup) -> None:
 def list_worker_needs(workload: str) -> Sequence[WorkerNeed[Any]]:
     """See `Plugin.worker_needs`. A relay need not have the workload."""
     return getattr(plugins.find_workload(workload), "worker_needs", ())
+
+
+def find_strategy(run: RunSpec) -> object | None:
+    """The strategy object that a run's workload carries, unless the run's settings switch it off."""
+    carried: object | None = getattr(load(run.workload), "strategy", None)
+    return carried if carried is not None and describe_settings(resolve_settings(run)).own_strategy else None
+
+
+def compute_data_fingerprint(run: RunSpec) -> str:
+    """Describes the Datasets that each machine of a run loads for itself, and then divides. Empty if there are none."""
+    workload = load(run.workload)
+    if run.data or workload is _PROVIDED.get() or not isinstance(workload, SharesData):
+        return ""
+    return workload.compute_data_fingerprint()
+
+
+def require_same_data(run: RunSpec, fingerprint: str) -> None:
+    """Raise `ConfigError` unless this machine has the Datasets that the aggregator has described."""
+    if isinstance(workload := load(run.workload), SharesData):
+        workload.require_same_data(fingerprint)
+
+
+def has_folder_loader() -> bool:
+    """Whether a workload of this machine takes a private folder as a whole, whatever files it has."""
+    workloads = [_PROVIDED.get(), *map(plugins.find_workload, filterfalse(plugins.is_built_in_workload, available()))]
+    layouts = (find_layout(preset) for one in workloads if isinstance(one, Workload) for preset in one.presets.values())
+    return any(layout and layout.loader for layout in layouts)
 
 
 def find_default_chip(workload: str, preset: str) -> str:

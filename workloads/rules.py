@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Generic, TypeVar
+from typing import TYPE_CHECKING, Generic, Protocol, TypeVar, runtime_checkable
 
 if TYPE_CHECKING:
     from neurofed.options.compatibility import RunSetup
@@ -45,3 +45,14 @@ class WorkerNeed(Generic[S]):
     fault: str
     refused: bool = False
     fallback: Mapping[str, str] = field(default_factory=dict, hash=False)
+
+
+@runtime_checkable
+class SharesData(Protocol):
+    """A workload whose data every machine loads for itself. They must be the same everywhere."""
+
+    def compute_data_fingerprint(self) -> str:
+        """A short description of this machine's data."""
+
+    def require_same_data(self, fingerprint: str) -> None:
+        """Raise `ConfigError` if this machine has other data than the one that made the description."""

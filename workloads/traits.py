@@ -70,6 +70,14 @@ class WorkloadTraits:
     """None if there is no such setting."""
     is_users_module: bool = False
     """Whether `define_workload` has made the settings."""
+    has_own_optimizer: bool = False
+    """Whether a user's function makes the optimizer, so that `lr` is not its learning rate."""
+    has_own_round: bool = False
+    """Whether a user's function owns a client's round, and may keep a state."""
+    has_local_layers: bool = False
+    """Whether a model is whole only on its workers. They score it in place of the aggregator."""
+    own_strategy: bool = False
+    """Whether the workload's `strategy` replaces the default one."""
     last_sums: bool | None = None
     """Whether a run ends with optional sums. None if there is no such setting."""
     clients: int = 0

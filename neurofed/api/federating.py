@@ -42,7 +42,7 @@ def federate(model: nn.Module | Callable[..., nn.Module], clients: Any, test: An
         clients: a Dataset of torch, Tonic or flwr-datasets for each client, or arrays (X, y); or one, which is divided
             among `workers`.
         test: the Dataset on which each round's model is scored, or one for each client.
-        options: the other arguments of `define_workload`, such as `loss`, `step` and `metrics`; training settings, such
+        options: the other arguments of `define_workload`, such as `loss`, `train` and `local`; training settings, such
             as `lr`, `batch_size` and `steps`; and the options of `run`, such as `rounds`, `strategy`, `per_round`,
             `client_dropout` and `baselines`.
 
@@ -57,6 +57,7 @@ def federate(model: nn.Module | Callable[..., nn.Module], clients: Any, test: An
     from neurofed.api.training import run
 
     arguments = _list_keywords(define_workload)
+    arguments.remove("strategy")  # the run takes the object itself, and not a copy
     if isinstance(options.get("optimizer"), str):  # a setting, which the run records
         arguments.remove("optimizer")
     workload = define_workload(model, clients, test, **_pop_all(options, arguments))
@@ -65,7 +66,7 @@ def federate(model: nn.Module | Callable[..., nn.Module], clients: Any, test: An
     # A model's function keeps its own argument of such a name, as for a population code
     of_model = {"client_dropout", "deadline_s", "population"}.intersection(names)
     chosen = _pop_all(options, [name for name in run_options if name not in of_model])
-    settings = {f"workload.{name}": format_setting(value) for name, value in _pop_all(options, names).items()}
+    settings = {f"workload.{name}": format_setting(name, value) for name, value in _pop_all(options, names).items()}
     if options:
         name = next(iter(options))
         raise UnknownNameError(f"federate has no option {name!r}: {nearest(name, [*arguments, *run_options, *names])}")

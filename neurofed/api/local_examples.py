@@ -15,7 +15,7 @@ from neurofed.options.compatibility import protects_examples
 from neurofed.v1.control_pb2 import RunSpec
 from workloads import registry
 from workloads.data.private.groups import describe_groups, find_private_group
-from workloads.data.private.listing import KINDS, Layout, Listing, read_content, read_folder
+from workloads.data.private.listing import KINDS, FolderLoader, Layout, Listing, read_content, read_folder
 from workloads.data.private.walk import Reason
 from workloads.data.videos import is_video
 
@@ -32,6 +32,12 @@ def check_examples(data: LocalData, run_spec: RunSpec) -> list[str]:
     """
     settings = registry.resolve_settings(run_spec)
     layout = registry.find_layout(settings) or Layout(())
+    if layout.loader:
+        return [_describe_loaded(layout.loader, data.list_folders(run_spec.workers)[0])]
+    return _check_listings(data, run_spec, settings, layout)
+
+
+def _check_listings(data: LocalData, run_spec: RunSpec, settings: object, layout: Layout) -> list[str]:
     listings: dict[Path, Listing] = {}
     unusable = []
     for folder in data.list_folders(run_spec.workers):
@@ -63,6 +69,12 @@ def check_examples(data: LocalData, run_spec: RunSpec) -> list[str]:
     if protects_examples(run_spec):
         _warn_of_shared_groups(listings)
     return _describe_reading(listings)
+
+
+def _describe_loaded(loader: FolderLoader, folder: Path) -> str:
+    """Load one folder here, where the user sees the errors of the workload's function."""
+    own = loader.load(folder)
+    return f"{folder.name}: {len(own.train)} examples for training, {len(own.test)} held out"
 
 
 def _require_video_decoder(workload: str, settings: object, path: Path) -> None:

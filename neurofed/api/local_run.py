@@ -24,7 +24,7 @@ from neurofed.v1.monitor_pb2 import Snapshot
 
 if TYPE_CHECKING:
     from neurofed.simulation.run import Run, SimulationOptions
-    from neurofed.simulation.strategies import StrategyObject
+    from server.strategy_objects import StrategyObject
 
 
 @dataclass(frozen=True, slots=True)
@@ -164,7 +164,7 @@ def prepare_local_run(
         recorded = _read_snapshot(out / resume)
         require_same_data(recorded.spec, run_spec.data)
         if strategy or is_strategy_object(recorded.spec):
-            from neurofed.simulation.strategies import require_same_strategy  # it imports Flower
+            from server.strategy_objects import require_same_strategy  # it imports Flower
 
             require_same_strategy(recorded.spec, strategy)
         run_spec = recorded.spec
@@ -174,6 +174,8 @@ def prepare_local_run(
         completed = has_final_model(recorded)
     elif run_id and (out / spec.require_run_id(run_id) / EVENTS_FILE).exists() and simulation_processes:
         raise RunStateError(f"the run {run_id!r} already exists in {out}: choose another name, or resume it")
+    if not resume:
+        validation.choose_strategy(run_spec)
     setup = RunSetup(baselines=baselines, has_strategy_object=bool(strategy))
     settings = validation.check(run_spec, chips, replace(setup, engine="simulation") if simulation_processes else setup)
     require_memory(run_spec, min(simulation_processes or run_spec.workers, run_spec.workers), devices, data_folder)

@@ -49,7 +49,7 @@ def _count_examples(settings: object, workers: int, data_folder: Path | None) ->
         return math.ceil(total / workers)
     own = data_folder and LocalData("", data_folder).find_folder("worker-0")
     folder = own or (expand_home(traits.folder) if shared else None)
-    if folder is None or layout is None or not folder.is_dir():
+    if folder is None or layout is None or layout.loader or not folder.is_dir():
         return 1
     try:
         examples = list_examples(folder, layout)

@@ -87,7 +87,7 @@ def run_spec(
     if not isinstance(strategy, str):
         raise ConfigError(
             f"strategy: expected a name, got {type(strategy).__name__}: no object is sent to an aggregator; pass it to "
-            "neurofed.federate or neurofed.run, or install a rule by the entry point neurofed.strategies"
+            "neurofed.federate or neurofed.run, or to define_workload in an installed package"
         )
     run = build_spec(
         {

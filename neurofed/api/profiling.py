@@ -102,7 +102,7 @@ def profile(
     from worker.trainer import load_chip
     from workloads.task import RoundContext
     from workloads.torch_module import define_workload
-    from workloads.torch_module.random_state import preserve_random_state
+    from workloads.training.random_state import preserve_random_state
 
     if not isinstance(model, nn.Module):
         raise ConfigError(f"model: expected a torch module, got {type(model).__name__}")

@@ -28,8 +28,8 @@ from neurofed.v1.monitor_pb2 import Event, Snapshot
 from workloads import registry
 from workloads.base import Workload
 from workloads.torch_module import ModuleWorkload
-from workloads.torch_module.random_state import preserve_random_state
 from workloads.training import device
+from workloads.training.random_state import preserve_random_state
 
 
 def check_workload(workload: Workload[Any], run_spec: RunSpec) -> None:

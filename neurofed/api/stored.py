@@ -207,7 +207,7 @@ class Run:
         path, trained, given = Path(file), self._load_model(version), None
         from workloads import registry
         from workloads.torch_module.example_input import describe_example_input
-        from workloads.torch_module.random_state import preserve_random_state
+        from workloads.training.random_state import preserve_random_state
 
         with provide_workload(self), preserve_random_state():
             if self._workload is not None and not registry.is_installed(self._workload):

@@ -38,8 +38,8 @@ from neurofed.v1.monitor_pb2 import Snapshot
 if TYPE_CHECKING:
     from flwr.serverapp.strategy import Strategy
 
-    from neurofed.simulation.strategies import StrategyObject
-    from neurofed.simulation.strategies.own_rule import OwnRule
+    from server.strategy_objects import StrategyObject
+    from server.strategy_objects.own_rule import OwnRule, OwnSelection
     from workloads.base import Workload
 
 Progress: TypeAlias = bool | Callable[[dict[str, Any]], object]
@@ -54,7 +54,7 @@ def run(
     seed: int = 0,
     chip: StrPath | Sequence[StrPath] | None = None,
     codec: str | None = None,
-    strategy: str | OwnRule | Strategy = spec.STRATEGIES[0],
+    strategy: str | OwnRule | OwnSelection | Strategy = spec.STRATEGIES[0],
     settings: Settings | None = None,
     data: Mapping[str, StrPath] | None = None,
     out: StrPath = "runs",
@@ -84,8 +84,8 @@ def run(
         chip: whose cost is written: a shipped chip or a file; a list gives the workers different ones, in turn.
             None is the preset's chip.
         codec: how updates are encoded. None is the preset's codec.
-        strategy: the aggregation rule: a name, an object with a method `aggregate(model, updates)`, or a strategy of
-            `flwr.serverapp.strategy`. An object trains in this process, as a workload object does.
+        strategy: the aggregation rule: a name, or an object as for `define_workload`. An object trains in this
+            process, as a workload object does.
         settings: of what was chosen, by `KIND.KEY`, as `{"workload.frames": 8, "strategy.lr": 0.1}`.
         data: train on private data, as `{"camera": "parts"}`: the folder has worker-0, worker-1 and so on.
         out: folder of the runs.
@@ -237,7 +237,7 @@ def _count_clients(workload: object) -> int | None:
 def _wrap_strategy(strategy: object) -> StrategyObject | None:
     if strategy is None or isinstance(strategy, str):
         return None
-    from neurofed.simulation.strategies import StrategyObject
+    from server.strategy_objects import StrategyObject
 
     return StrategyObject(strategy)
 

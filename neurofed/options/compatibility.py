@@ -20,7 +20,7 @@ MEAN_RULES: Final = ("fedavg", "fedprox", "fedavgm", "fedadam", "fedyogi", "feda
 _COMPARING_RULES: Final = ("median", "trimmed-mean", "geometric-median", "krum", "multi-krum", "bulyan")
 ADAPTIVE_RULES: Final = ("fedadam", "fedyogi", "fedadagrad")
 OBJECT_PREFIXES = OWN_PREFIX, FLOWER_PREFIX = "own:", "flower:"
-"""A strategy that is an object in the user's script has one of these before the name of its class."""
+"""A strategy that is an object has one of these before the name of its class."""
 DEFAULT_MAX_STALENESS: Final = 20
 EXAMPLE_PRIVACY, EXAMPLE_PRIVACY_ROUNDS = "dp-examples", 40
 """The value of `--privacy` that protects single examples, and its default number of rounds."""
@@ -99,7 +99,7 @@ def _sets_training(run: RunSpec) -> bool:
 
 
 def is_strategy_object(run: RunSpec) -> bool:
-    """Whether the strategy of a run is an object in the user's script."""
+    """Whether the strategy of a run is an object in the user's script or package."""
     return run.strategy.startswith(OBJECT_PREFIXES)
 
 
@@ -118,8 +118,8 @@ CONFLICTS: Final = (
              "the strategy {run.strategy} sees each update, which --privacy {run.privacy} rules out: leave it out, or "
              f"choose one of {', '.join(MEAN_RULES)}"),
     Conflict(lambda run, _: is_strategy_object(run) and (run.buffer or is_standing(run)),
-             "the strategy {run.strategy} has simulated clients, but --buffer, --new-examples and --every-s need real "
-             "workers: leave them out"),
+             "the strategy {run.strategy} is an object, but --buffer, --new-examples and --every-s need real "
+             "workers and a rule with a name: leave them out"),
     Conflict(lambda run, _: is_strategy_object(run) and run.strategy_settings,
              "the strategy {run.strategy} has no settings: pass the values to its constructor"),
     Conflict(lambda run, _: is_strategy_object(run) and run.max_drop,

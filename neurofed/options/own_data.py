@@ -119,5 +119,7 @@ def format_offer(offer: fleet_pb2.DataOffer) -> str:
     """A worker's data set as text: `camera: 1203 images, 4 classes`."""
     if not offer.kind:
         return offer.name
+    if not offer.examples:
+        return f"{offer.name}: {offer.kind}"
     classes = f", {len(offer.classes)} classes" if offer.classes else ""
     return f"{offer.name}: {offer.examples} {offer.kind}{classes}"

@@ -20,7 +20,6 @@ from neurofed.simulation.clock import ClockStore, SimulatedClock
 from neurofed.simulation.grid import SimulatedGrid
 from neurofed.simulation.pool import InProcessExecutor, ProcessExecutor, TaskExecutor
 from neurofed.simulation.population import Client, Population
-from neurofed.simulation.strategies import StrategyObject, require_same_strategy
 from neurofed.storage.files import write_atomically
 from neurofed.storage.run_folder import CHECKPOINTS_FOLDER, SIMULATION_FILE
 from neurofed.system.processors import count_cores
@@ -34,6 +33,7 @@ from server.rounds.checkpoint import CheckpointStore
 from server.rounds.evaluation import InlineWork
 from server.runs.joining import describe_device_change
 from server.runs.run import Run
+from server.strategy_objects import StrategyObject, require_same_strategy
 from server.training_app import run_app
 from worker.data.local_splits import continue_splits
 from worker.data.offers import FolderWatch

@@ -43,6 +43,10 @@ PROXIMAL_MU = "proximal-mu"
 """Entry: FedProx's mu, under Flower's name."""
 LEARNING_RATE = "lr"
 """Entry: a learning rate from one of Flower's strategies, in place of the run's."""
+MAY_OMIT = "may-omit"
+"""Entry: an update without a codec may have an empty array in place of each tensor that it has not changed."""
+DATA_FINGERPRINT = "data-fingerprint"
+"""Entry: describes the Datasets that all machines must share. A worker with others refuses the task."""
 UPDATE, CHANGE, LACKS, NUMBERS = "update", "change", "lacks", "numbers"
 """Records that replace ARRAYS and METRICS if the run has a codec:
 

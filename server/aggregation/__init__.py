@@ -84,7 +84,9 @@ def rule(name: str, settings: Mapping[str, object] | None = None) -> Rule[Any]:
         ConfigError: if a value has the wrong type or is out of range, or an entry point is not a rule.
     """
     if name.startswith(OBJECT_PREFIXES):
-        raise ConfigError(f"{name} names an object in a script: pass it as strategy= to neurofed.federate or run")
+        raise ConfigError(
+            f"{name} names an object in a script: pass it as strategy= to neurofed.federate, run or define_workload"
+        )
     family = BUILT_IN.get(name) or plugins.load(STRATEGY_GROUP, "strategy", name, Family, BUILT_IN)
     made: Rule[Any] = family.make(override(family.defaults, settings or {}))
     return made

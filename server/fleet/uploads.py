@@ -13,8 +13,9 @@ from neurofed.errors import DamagedError, DataError
 from neurofed.transport import tensors
 from neurofed.transport.buffers import Buffer
 from neurofed.transport.framing import Chunk
-from neurofed.transport.record_names import CONFIG, MODEL_BYTES
+from neurofed.transport.record_names import CONFIG, MAY_OMIT, MODEL_BYTES
 from neurofed.transport.transfer import MAX_BLOB_BYTES, BlobReceiver
+from neurofed.transport.unchanged import has_omissions, restore_manifest
 from neurofed.v1 import fleet_pb2
 
 MAX_HEADER_BYTES = 1 << 20
@@ -33,6 +34,11 @@ def max_result_bytes(task: fleet_pb2.Task) -> int:
     if CONFIG in configs and MODEL_BYTES in configs[CONFIG].values:  # without this check, protobuf would add the entry
         sent_bytes = max(sent_bytes, configs[CONFIG].values[MODEL_BYTES].integer)
     return min(MAX_BLOB_BYTES, _BUDGET_FACTOR * sent_bytes + _BUDGET_BYTES)
+
+
+def _may_omit(task: fleet_pb2.Task) -> bool:
+    configs = task.content.configs
+    return CONFIG in configs and MAY_OMIT in configs[CONFIG].values
 
 
 @dataclass(slots=True)
@@ -139,8 +145,10 @@ class UploadReceiver:
             return None
         self._upload = None
         blob = upload.receiver.finish()
-        if upload.result.content.blob.size_bytes:  # results without arrays are scores, which may repeat
-            self._require_new(upload.task, upload.result.content.blob.xxh3_128)
+        content = upload.result.content
+        is_part = _may_omit(upload.task) and any(map(has_omissions, content.arrays.values()))
+        if content.blob.size_bytes and not is_part:  # scores, which have no arrays, and parts of a model may repeat
+            self._require_new(upload.task, content.blob.xxh3_128)
         return CompleteUpload(upload.result, blob, upload.bytes_up)
 
     @property
@@ -162,7 +170,9 @@ class UploadReceiver:
         for name, manifest in content.arrays.items():
             declared += tensors.size_bytes(manifest, limit)
             if name in task.content.arrays:
-                tensors.require_same_tensors(manifest, task.content.arrays[name], f"worker {self._worker}")
+                expected = task.content.arrays[name]
+                whole = restore_manifest(manifest, expected) if _may_omit(task) else manifest
+                tensors.require_same_tensors(whole, expected, f"worker {self._worker}")
         if declared > limit:
             raise DataError(f"expected at most {limit} bytes of tensors, got {declared} declared")
         if declared != content.blob.size_bytes:

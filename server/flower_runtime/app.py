@@ -63,6 +63,7 @@ def new_run(
         RunStateError: if another process is writing to the run.
         StorageError: if the folder cannot be written.
     """
+    validation.choose_strategy(run_spec)
     settings = validation.check(run_spec, setup=RunSetup(has_strategy_object=has_strategy_object))
     default_rounds = spec.has_default_rounds(run_spec)
     run_spec.rounds = run_spec.rounds or settings.rounds

@@ -16,8 +16,10 @@ from neurofed.v1.control_pb2 import RunSpec
 from server.own_data import EvaluationData, load_test_data, load_validation_data
 from server.rounds.evaluation import BackgroundThread, Evaluator, GlobalModel, Scores, WorkerScores
 from server.rounds.samples import publish_samples
+from workloads import registry
 from workloads.task import AnyTask
 from workloads.training.parameters import loaded_state
+from workloads.traits import describe_settings
 
 if TYPE_CHECKING:
     from neuro_engine.network import SpikingNetwork
@@ -39,7 +41,10 @@ class AggregatorData:
         self.has_test_data = bool(test_folder or not run.data)
         self.unknown_classes: Mapping[str, int] = {}
         self.notes: list[str] = []
-        if run.data and test_folder and task.takes_own_data:
+        if describe_settings(registry.resolve_settings(run)).has_local_layers:
+            self.has_test_data = False
+            self.notes += ["the aggregator's test data are not used: it lacks the local layers"] if test_folder else []
+        elif run.data and test_folder and task.takes_own_data:
             self._test = load_test_data(test_folder, run, version)
             task.use_own_data(self._test)
             self.unknown_classes = self._test.unknown_classes

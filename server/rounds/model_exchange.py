@@ -14,6 +14,7 @@ from neurofed.codecs.base import Model, apply_change
 from neurofed.errors import DataError, UpdateError
 from neurofed.transport.record_names import ARRAYS, CHANGE, DIGEST, LACKS, MODEL_BYTES, UPDATE
 from neurofed.transport.tensors import Array
+from neurofed.transport.unchanged import restore_unchanged
 from server.aggregation.base import Update
 from server.rounds.downloads import SENT_PREFIX, DownloadEncoder
 from server.rounds.model_bases import ModelBases
@@ -144,7 +145,7 @@ class ModelExchange:
             UpdateError: if the update is malformed.
         """
         if self._codecs.plain:
-            return update
+            return replace(update, model=restore_unchanged(update.model, base))
         if list(update.model) != [UPDATE]:
             raise UpdateError(f"the update has {len(update.model)} tensors, but is not encoded with the run's codec")
         codec = self._codecs.up

@@ -48,6 +48,7 @@ class RoundPolicy:
         max_staleness: how many rounds late an update can be, if rounds overlap.
         timeout_s: the time limit of a task.
         private_data: whether each worker has its own data. Then any number of workers can join, and they evaluate too.
+        has_local_layers: whether only the workers have a whole model. Then they evaluate, also on shared data.
         fixed_workers: whether the computation depends on the number of workers. A run on private data then has
             `partitions` workers, and all others are in standby.
         equal_weights: whether all updates have the same weight, whatever their number of examples.
@@ -65,6 +66,7 @@ class RoundPolicy:
     max_staleness: int = 0
     timeout_s: float = 3600.0
     private_data: bool = False
+    has_local_layers: bool = False
     fixed_workers: bool = False
     equal_weights: bool = False
     scale_work: bool = False
@@ -305,7 +307,7 @@ class RuleStrategy(Strategy):
     @property
     def workers_evaluate(self) -> bool:
         """Whether the workers score each new model on their held-out examples."""
-        return self._policy.private_data
+        return self._policy.private_data or self._policy.has_local_layers
 
     def configure_evaluate(
         self, server_round: int, arrays: ArrayRecord, config: ConfigRecord, grid: Grid

@@ -114,6 +114,7 @@ class RunManager:
             StorageError: if the run cannot be written to the disk.
         """
         spec.validate(run_spec)
+        validation.choose_strategy(run_spec)
         settings = validation.check(run_spec, setup=RunSetup(test_data=run_spec.data in self._test_folders))
         default_rounds = spec.has_default_rounds(run_spec)
         run_spec.rounds = run_spec.rounds or settings.rounds

@@ -9,7 +9,7 @@ from neuro_engine.chip import Chip, ChipError, available
 from neurofed.codecs import choose
 from neurofed.errors import ConfigError, UnknownChipError, nearest
 from neurofed.options import spec
-from neurofed.options.compatibility import RunSetup, protects_examples, require_compatible
+from neurofed.options.compatibility import RunSetup, is_strategy_object, protects_examples, require_compatible
 from neurofed.privacy.guarantee import Guarantee
 from neurofed.v1.control_pb2 import RunSpec
 from server.aggregation import BUILT_IN, rule
@@ -20,6 +20,18 @@ from workloads import registry
 from workloads.base import HasRounds
 from workloads.training.footprint import describe_shortage
 from workloads.traits import describe_settings
+
+
+def choose_strategy(run: RunSpec) -> None:
+    """Give a new run the strategy that its workload carries, in place of the default one.
+
+    Raises:
+        ConfigError: if the workload or a setting is unknown, or the object is no strategy.
+    """
+    if run.strategy in ("", spec.STRATEGIES[0]) and (carried := registry.find_strategy(run)) is not None:
+        from server.strategy_objects import StrategyObject  # it imports torch
+
+        run.strategy = StrategyObject(carried).name
 
 
 def check(run: RunSpec, chips: Iterable[str] = (), setup: RunSetup = RunSetup()) -> HasRounds:  # noqa: B008 (frozen)
@@ -38,7 +50,7 @@ def check(run: RunSpec, chips: Iterable[str] = (), setup: RunSetup = RunSetup())
             cannot hold the model.
     """
     for kind, make in _FACTORIES.items():
-        if kind == "strategy" and setup.has_strategy_object:
+        if kind == "strategy" and (setup.has_strategy_object or _check_carried_strategy(run)):
             continue
         name = getattr(run, kind) or spec.CHOICES[kind].names[0]
         try:
@@ -66,6 +78,17 @@ def check(run: RunSpec, chips: Iterable[str] = (), setup: RunSetup = RunSetup())
             raise UnknownChipError(f"chip: {error}") from None
     _require_updates(run)
     return settings
+
+
+def _check_carried_strategy(run: RunSpec) -> bool:
+    """Whether the run's strategy is an object of its workload."""
+    if not is_strategy_object(run):
+        return False
+    from server.strategy_objects import find_carried  # it imports torch
+
+    if carried := find_carried(run):
+        carried.check(run)
+    return carried is not None
 
 
 def _require_updates(run: RunSpec) -> None:

@@ -31,6 +31,7 @@ def test_a_new_project_trains_with_its_workload_and_its_chip(tmp_path: Path) -> 
         "bird_songs/__init__.py",
         "bird_songs/data.py",
         "bird_songs/model.py",
+        "make_sites.py",
         "my_chip.toml",
         "pyproject.toml",
         "run.toml",
@@ -50,31 +51,24 @@ def test_a_new_project_trains_with_its_workload_and_its_chip(tmp_path: Path) -> 
 
 
 @pytest.mark.slow
-def test_a_new_project_trains_on_folders_and_passes_its_tests(tmp_path: Path) -> None:
+def test_a_new_project_trains_on_each_sites_file_and_passes_its_tests(tmp_path: Path) -> None:
     project = tmp_path / "bird-songs"
     _init(str(project))
-    rng = np.random.default_rng(0)
-    for worker, classes in enumerate((("dark", "light"), ("dark", "grey"))):
-        for name in classes:
-            folder = tmp_path / "parts" / f"worker-{worker}" / name
-            folder.mkdir(parents=True)
-            for number in range(30):
-                level = {"dark": 40, "grey": 128, "light": 210}[name]
-                pixels = np.clip(rng.normal(level, 20, (20, 24)), 0, 255).astype(np.uint8)
-                Image.fromarray(pixels).save(folder / f"{number}.png")
     environment = as_installed(project, tmp_path / "site")
     tests = run("-q", "-p", "no:cacheprovider", module="pytest", folder=project, environment=environment)
     assert tests.returncode == 0, tests.stdout + tests.stderr
-    command = ("run", "--workload", "bird-songs", "--rounds", "2", "--workers", "2", "--http", "off", "--json")
-    done = run(*command, "--data", "camera=../parts", folder=project, environment=environment)
+    assert run(module="make_sites", folder=project, environment=environment).returncode == 0
+    command = ("run", "--workload", "bird-songs", "--rounds", "3", "--workers", "2", "--http", "off", "--json")
+    done = run(*command, "--data", "site=parts", folder=project, environment=environment)
     assert done.returncode == 0, done.stderr
     report = json.loads(done.stdout)
-    assert report["data"]["classes"] == ["dark", "grey", "light"]
-    assert report["final"]["accuracy"] > 0.4  # three classes
-    command = ("predict", "../parts/worker-0/dark/0.png", "--run", report["run_id"], "--top", "9", "--json")
+    assert [one["examples"] for one in report["data"]["workers"]] == [288, 288]
+    assert report["final"]["accuracy"] > 0.3  # ten classes
+    Image.fromarray(np.eye(20, dtype=np.uint8) * 255).save(project / "stroke.png")
+    command = ("predict", "stroke.png", "--run", report["run_id"], "--top", "10", "--json")
     done = run(*command, folder=project, environment=environment)
     assert done.returncode == 0, done.stderr
-    assert {entry["class"] for entry in json.loads(done.stdout)["classes"]} == {"dark", "grey", "light"}
+    assert {entry["class"] for entry in json.loads(done.stdout)["classes"]} == set("0123456789")
 
 
 @pytest.mark.parametrize("name", ["1st", "schön!"])

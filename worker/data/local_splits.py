@@ -46,6 +46,8 @@ def continue_splits(folder: Path, run: RunSpec, parts: Sequence[Path], *, resume
         for store in stores:
             store.save(initial, f"{STATE_PREFIX}{run.data}", state)
     layout = registry.find_layout(registry.resolve_settings(run)) or Layout(())
+    if layout.loader:  # it holds the same examples out in every run
+        return
     for store, part in zip(stores, parts, strict=True):
         with contextlib.suppress(OSError, ConfigError):  # the worker reports these
             states = store.folder / folder.name / f"{STATE_PREFIX}{run.data}"
@@ -68,6 +70,8 @@ def read_worker_data(folder: Path, beginning: Snapshot, worker: str, part: Path,
     run, store = beginning.spec, StateStore(folder / STATE_FOLDER / worker)
     states = store.folder / beginning.run_id / f"{STATE_PREFIX}{run.data}"
     layout = registry.find_layout(registry.resolve_settings(run)) or Layout(())
+    if layout.loader:
+        return layout.loader.load(part)
     listing = read_run_listing(part, layout, states, ReadingRules.from_version(beginning.version))
     initial, _ = split_model_choice(run.initial)
     examples, _ = choose_examples(

@@ -19,9 +19,10 @@ from neurofed.v1.fleet_pb2 import DataFault, DataOffer
 from worker.continual.turnover import DeletionCounter
 from worker.data.data_faults import count_unreadable, has_closed_folders, leave_out_unreadable
 from worker.data.split_history import STATE_PREFIX, list_possible_rules, read_state
+from workloads import registry
 from workloads.data.camera.limits import UNLABELLED_FOLDER
 from workloads.data.camera.unlabelled import list_unlabelled
-from workloads.data.private.listing import FolderContent, Listing, read_content
+from workloads.data.private.listing import WHOLE_FOLDER, FolderContent, Listing, read_content
 from workloads.offer import create_offer_of_all_kinds
 
 Disclosure = Literal["counts", "classes", "size", "name"]
@@ -70,6 +71,7 @@ class FolderWatch:
         self._state = state
         self._logged: dict[str, str] = {}
         self._kinds: dict[str, str] = {}
+        self._has_only_arrays: dict[str, bool] = {}
         self._changed = threading.Event()
         self.offers: tuple[DataOffer, ...] = ()
         self.faults: tuple[DataFault, ...] = ()
@@ -112,35 +114,48 @@ class FolderWatch:
             self._changed.clear()
 
     def _scan_folder(self, name: str, folder: Path) -> tuple[DataOffer | None, DataFault | None]:
+        """Files in which NeuroFed finds no examples may be meant for a workload that loads them itself."""
+        offer, fault, text = self._read_folder(name, folder)
+        is_unusable = offer is None or self._has_only_arrays.get(name, False)
+        if is_unusable and _has_files(folder) and registry.has_folder_loader():
+            whole = self._disclose(DataOffer(name=name, kind=WHOLE_FOLDER), 0)
+            whole.others.extend([offer] if offer and offer.kind else [])
+            offer, fault = whole, None
+            text = f"data {name}: {folder} is offered to workloads that load it themselves"
+        self._log(name, text)
+        return offer, fault
+
+    def _read_folder(self, name: str, folder: Path) -> tuple[DataOffer | None, DataFault | None, str]:
+        """Also returns a line for the log."""
         try:
             content, kind = self._read_content(name, folder)
         except ConfigError as error:
-            self._log(name, f"data {name}: {folder} is not offered, because {error}")
-            return None, DataFault(data=name, kind=fleet_pb2.DATA_FAULT_KIND_LAYOUT)
+            text = f"data {name}: {folder} is not offered, because {error}"
+            return None, DataFault(data=name, kind=fleet_pb2.DATA_FAULT_KIND_LAYOUT), text
         except OSError as error:
-            self._log(name, f"data {name}: {folder} cannot be read ({error.strerror}), so it is not offered")
+            text = f"data {name}: {folder} cannot be read ({error.strerror}), so it is not offered"
             if isinstance(error, PermissionError):
-                return None, DataFault(data=name, kind=fleet_pb2.DATA_FAULT_KIND_UNREADABLE)
-            return None, DataFault(data=name, kind=fleet_pb2.DATA_FAULT_KIND_MISSING)
+                return None, DataFault(data=name, kind=fleet_pb2.DATA_FAULT_KIND_UNREADABLE), text
+            return None, DataFault(data=name, kind=fleet_pb2.DATA_FAULT_KIND_MISSING), text
         found = content.summarize(kind)
         listing = content.listings[kind]
         self._kinds[name] = kind
+        self._has_only_arrays[name] = kind == "recordings" and not found.classes
         unusable = [
             f"the class {label!r}, whose name is unusable" for label in found.classes if not is_class_name(label)
         ]
         left_out = "".join(f"; left out: {line}" for line in (*listing.describe_left_out(), *unusable))
         if not found.examples:
-            self._log(name, f"data {name}: {folder} has no examples yet{left_out}")
-            return None, self._find_fault(name, listing)
+            return None, self._find_fault(name, listing), f"data {name}: {folder} has no examples yet{left_out}"
         lines = [f"{found.examples} {kind}, {len(found.classes)} classes in {folder}", f"layout: {listing.description}"]
         if groups := listing.describe_groups():
             lines.append(f"groups: {groups}")
         lines += listing.list_warnings()
         lines += [f"its {other} are not offered, because {error}" for other, error in content.errors.items()]
-        self._log(name, f"data {name}: {'; '.join(lines)}{left_out}")
+        text = f"data {name}: {'; '.join(lines)}{left_out}"
         files = [f"{entry.label}/{entry.name}".lstrip("/") for entry in listing.entries.values()]
         offer = create_offer_of_all_kinds(name, folder, content)
-        return self._disclose(offer, self._turnover[name].count_deleted(files)), self._find_fault(name, listing)
+        return self._disclose(offer, self._turnover[name].count_deleted(files)), self._find_fault(name, listing), text
 
     def _find_fault(self, name: str, listing: Listing) -> DataFault | None:
         unreadable = count_unreadable(listing)
@@ -198,3 +213,11 @@ class FolderWatch:
         if self._logged.get(name) != text:
             self._logged[name] = text
             _LOG.info(text)
+
+
+def _has_files(folder: Path) -> bool:
+    """Hidden files and a camera's unlabelled frames do not count."""
+    paths = (path.relative_to(folder) for path in folder.rglob("*") if path.is_file())
+    with contextlib.suppress(OSError):
+        return any(path.parts[0] != UNLABELLED_FOLDER and not path.parts[0].startswith(".") for path in paths)
+    return False

@@ -41,7 +41,7 @@ from worker.sums.example_digests import hash_contents
 from workloads.data.frame_folders import list_source_files
 from workloads.data.private.groups import find_private_group
 from workloads.data.private.held_out import describe_imbalance, is_held_out, set_sides, shares_groups, spare_units
-from workloads.data.private.listing import Listing
+from workloads.data.private.listing import FolderLoader, Listing
 from workloads.data.private.reading_options import advise_option
 from workloads.notices import warn_once
 from workloads.own_data import DecodeCache, Example, Layout, OwnData
@@ -91,8 +91,10 @@ class OwnFolder:
 
         The first time, these are all examples in the folder, and their list is stored. If the round is repeated, files
         that are not in the list are left out. For `holds_out` and `needs_score`, see `SplitHistory.choose_sides`, and
-        for the run's `rules`, see `read_run_listing`.
+        for the run's `rules`, see `read_run_listing`. A layout's loader gets the folder as it is now.
         """
+        if layout.loader:
+            return self._load_whole(layout.loader)
         states = store.folder / run_id / f"{STATE_PREFIX}{self._name}"
         listing = self._read_listing(layout, states, rules)
         state = store.load(run_id, f"{STATE_PREFIX}{self._name}", round_number + 1)
@@ -125,6 +127,15 @@ class OwnFolder:
         own_data.only_chooses = not listing.divided and shares_groups(examples)
         own_data.captions = listing.captions
         return own_data
+
+    def _load_whole(self, loader: FolderLoader) -> OwnData:
+        try:
+            return loader.load(self._folder)
+        except (OSError, ConfigError) as error:
+            _LOG.exception("%s cannot be loaded", self._folder)
+            raise PrivateError(
+                f"the workload's load= failed on the data {self._name!r}: see this worker's log"
+            ) from error
 
     def load_units(
         self, layout: Layout, store: StateStore, run_id: str, rules: int = NEWEST_RULES
@@ -263,6 +274,9 @@ def _hash_file_list(own_data: OwnData, folder: Path) -> int:
     """Digest of the paths and sizes of a task's files. Without the worker's key, nobody can test which files it has."""
     digest = hashlib.blake2b(key=_load_or_create_key(folder / _KEY_FILE), digest_size=_DIGEST_BYTES)
     for example in (*own_data.train, *own_data.test):
+        if own_data.rows:
+            digest.update(f"{example.path}\0{example.label}\0".encode())
+            continue
         with contextlib.suppress(OSError):
             size_bytes = sum(file.stat().st_size for file in list_source_files(own_data.folder / example.path))
             digest.update(f"{example.path}\0{size_bytes}\0".encode(errors="surrogateescape"))

@@ -9,6 +9,7 @@ from flwr.app import Context
 
 from neurofed.codecs.base import Model
 from neurofed.options import spec
+from neurofed.transport.record_names import DATA_FINGERPRINT
 from worker.data.own_data import FOLDER_PREFIX, OwnFolder
 from worker.link.frozen_files_app import open_store
 from worker.sums.summed_examples import store_obstacle
@@ -62,6 +63,8 @@ class Trainers:
                 self._folders.clear()
                 self._decode_cache = DecodeCache()
             self._trainers[key] = Trainer(config, key[1])
+        if DATA_FINGERPRINT in config:
+            registry.require_same_data(self._trainers[key].run, str(config[DATA_FINGERPRINT]))
         return self._trainers[key]
 
     def use_own_data(

@@ -36,6 +36,8 @@ from workloads.training.constants import load_constants, omit_tensors
 
 _REPLAY = "replay"
 """The name under which the worker stores its replay memory."""
+_USER_STATE = "user-state"
+"""Likewise, the state of a user's `train`."""
 
 
 def train(
@@ -61,7 +63,8 @@ def train(
 
     replay = _create_replay_memory(run, state, task)
     describes_step = is_described(task.round_number, run.rounds) and task.wants_step_description
-    options = LocalOptions(task.work, personal, replay, describes_step=describes_step)
+    user_state = state.load(_USER_STATE) if trainer.keeps_state else {}
+    options = LocalOptions(task.work, personal, replay, describes_step=describes_step, state=user_state)
     prepare = partial(_prepare_optimizer, task, scaffold)
     result = trainer.train(model, task.partition, task.partitions, task.round_number, on_step, prepare, options)
 
@@ -77,6 +80,8 @@ def train(
         change, own_control = scaffold.result()
         state.save(CONTROL, own_control)
         records[CONTROL] = flower.to_record(change)
+    if result.state:
+        state.save(_USER_STATE, result.state)
     if result.personal:
         state.save(PERSONAL, result.personal)
     return Message(records, reply_to=message)

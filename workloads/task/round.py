@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping
+import functools
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, TypeAlias
+from typing import TYPE_CHECKING, NamedTuple, Protocol, TypeAlias
 
 import numpy as np
 
@@ -12,6 +13,7 @@ if TYPE_CHECKING:
     from torch import Tensor
     from torch.optim import Optimizer
 
+    from neurofed.transport.tensors import Array
     from workloads.base import Batch
 
 Loss: TypeAlias = "Callable[[Tensor, Tensor], Tensor]"
@@ -46,11 +48,50 @@ class RoundContext:
         return int(np.random.SeedSequence(key).generate_state(1)[0])
 
 
+def find_client(partition: int, workers: int) -> int:
+    """The number of a partition's client, in a run that began with so many workers.
+
+    The aggregator assigns partitions by name, so worker-10 comes before worker-2.
+    """
+    return _sort_as_names(workers)[partition] if partition < workers else partition
+
+
+@functools.lru_cache(maxsize=4)
+def _sort_as_names(count: int) -> list[int]:
+    return sorted(range(count), key=str)
+
+
+class RoundHost(Protocol):
+    """What a worker offers to a function that owns its round."""
+
+    @property
+    def client(self) -> int:
+        """The worker's number, see `find_client`."""
+
+    @property
+    def state(self) -> Mapping[str, Array]:
+        """The `OwnResult.state` of its last accepted round; empty at first."""
+
+    def count(self, batches: Iterable[Batch]) -> Iterator[Batch]:
+        """The batches to train on. All passes and updates until the next one count as its step."""
+
+    def log(self, numbers: Mapping[str, float]) -> None:
+        """Report numbers of the current step, such as `loss`. The round has their means."""
+
+
+class OwnResult(NamedTuple):
+    """The numbers of a whole round, and what the worker keeps for its next one."""
+
+    metrics: Mapping[str, float]
+    state: Mapping[str, Array]
+
+
 @dataclass(frozen=True, slots=True)
 class LocalTraining:
     """What a worker trains with in one round. There are `steps` batches, or fewer if examples cannot be read.
 
     `own_step` replaces the forward pass, the backward pass and the update. It returns `loss` and other numbers.
+    `own_round` replaces the whole loop over the batches.
     """
 
     optimizer: Optimizer
@@ -58,3 +99,4 @@ class LocalTraining:
     steps: int
     batches: Iterable[Batch]
     own_step: Callable[[Batch], Mapping[str, float]] | None = None
+    own_round: Callable[[RoundHost], OwnResult] | None = None

@@ -2,17 +2,26 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
-from dataclasses import dataclass
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, cast
 
 from neurofed.errors import ConfigError
+from workloads.data.private.listing import WHOLE_FOLDER
 from workloads.own_data import KINDS, Layout
-from workloads.registry import SCRIPT_WORKLOAD
+from workloads.registry import OWN, SCRIPT_WORKLOAD
 from workloads.settings import from_preset, override, require
+from workloads.torch_module.conflicts import CONFLICTS
 from workloads.torch_module.definition import ModuleDefinition
-from workloads.torch_module.settings import ModuleSettings, create_settings_class, format_setting, is_module
+from workloads.torch_module.settings import (
+    ModuleSettings,
+    create_settings_class,
+    format_setting,
+    is_module,
+    list_model_settings,
+)
+from workloads.torch_module.site_loader import SiteLoader
 
 if TYPE_CHECKING:
     from torch import Tensor, nn
@@ -32,6 +41,7 @@ class ModuleWorkload(ModuleDefinition):
     name: str
     summary: str
     presets: Mapping[str, ModuleSettings]
+    conflicts = CONFLICTS
 
     def __repr__(self) -> str:
         return f"<Workload {self.name!r}: {self.summary}>"
@@ -52,9 +62,11 @@ class ModuleWorkload(ModuleDefinition):
 
 def define_workload(
     model: nn.Module | Callable[..., nn.Module],
-    clients: Any,
-    test: Any,
+    clients: Any = None,
+    test: Any = None,
     *,
+    load: Callable[[Path], Any] | None = None,
+    input_shape: Sequence[int] | None = None,
     name: str = DEFAULT_NAME,
     summary: str = "",
     loss: Callable[[Tensor, Tensor], Tensor] | None = None,
@@ -64,6 +76,9 @@ def define_workload(
     output: Callable[[Any], Any] | None = None,
     collate: Callable[[list[Any]], Any] | None = None,
     step: Callable[..., Any] | None = None,
+    train: Callable[..., Any] | None = None,
+    local: Sequence[str | type] = (),
+    strategy: object = None,
     metrics: Callable[[Any, Any], Mapping[str, Any]] | None = None,
     read: Callable[[Path], Any] | None = None,
     files: str = "images",
@@ -84,7 +99,7 @@ def define_workload(
 
     Before each batch, each layer's `reset`, `reset_mem`, `reset_state` or `reset_states` is called. Only parameters and
     the floating-point buffers that training writes are averaged. A run reports an accuracy only if the loss treats each
-    output as the score of one class. Two trial steps precede the run; in them, the `round` of a step's `context` is 0.
+    output as the score of one class. Two trial steps precede the run; in them, the `round` of a `context` is 0.
 
     Args:
         model: a torch module, which is copied now; or a function that makes it, which is called with the run's seed.
@@ -92,7 +107,12 @@ def define_workload(
             with a number or a text as their default become settings.
         clients: a Dataset for each client, as a list or as a partitioner of flwr-datasets; or one Dataset, which the
             setting `partition` divides; or a function that returns one of these. A tuple of arrays (X, y) is a Dataset.
+            All machines must get the same data; for each site's own, use `load`.
         test: the Dataset on which each round's model is scored, or one for each client; or a function that returns it.
+            With `--data`, it serves only to try and calibrate the module.
+        load: `load(folder)` makes a Dataset of a worker's private folder, for runs with `--data`. A tenth of it is held
+            out; return a pair (train, test) to choose. It needs neither `clients` nor `test`.
+        input_shape: of one example, if there is no `test`. Each machine then tries the module on random inputs.
         name: the name in reports. In a package, it is the name of the entry point.
         summary: one line for the list of workloads.
         loss: the mean loss of a batch, from the module's output and the targets. By default it is the cross-entropy of
@@ -108,18 +128,41 @@ def define_workload(
         step: `step(model, inputs, targets, optimizer)` trains on one batch, as the body of a torch loop does. It
             returns the loss, or a dictionary with `loss` and other numbers. An argument `context` gets `client`,
             `round` and `step`. It trains in fp32.
+        train: `train(model, batches, optimizer, context)` owns a client's round, in place of `step`. It can loop over
+            the pairs (inputs, targets) repeatedly, and may return numbers by name. `context` has `client`, `round`,
+            `global_model`, `label_counts`, `state`, and `log(loss=...)`, which reports a batch. It trains in fp32.
+        local: the layers that stay on their client, by class or by name, as `[nn.BatchNorm2d]` in FedBN.
+        strategy: an object with a method `aggregate(model, updates)` or `select_clients(clients, round)` or both, or a
+            strategy of `flwr.serverapp.strategy`. It replaces `fedavg`, unless the setting `own_strategy` is false.
         metrics: `metrics(model, batches)` returns scores by name. It can iterate once over pairs (inputs, targets).
         read: reads a file as the input of an example. With it, workers can train on private folders (`--data`), and
-            `neurofed predict` classifies files.
+            `neurofed predict` classifies files. With `load`, it serves only the latter.
         files: what `read` reads: `images`, `clips` or `recordings`.
         settings: defaults of the training settings, such as `rounds`, `lr` and `batch_size`. `steps=N` repeats
             examples without time for N time steps. `last_sums=True` refits the last linear layer after training.
+            `classes` is the number of classes, or their names.
 
     Raises:
         ConfigError: naming the argument that is wrong.
     """
     require(callable(model), f"model: expected a torch module or a function, got {type(model).__name__}")
+    new: dict[str, Any] = {
+        "load": load,
+        "input_shape": input_shape,
+        "train": train,
+        "local": local,
+        "strategy": strategy,
+    }
+    for key in new.keys() & list_model_settings(model).keys():
+        if type(new[key]) in (bool, int, float, str):  # up to version 0.8, a model's setting could have this name
+            settings[key], new[key] = new[key], None
     functions = {"loss": loss, "output": output, "read": read, "collate": collate, "step": step, "metrics": metrics}
+    functions |= {"load": new["load"], "train": new["train"]}
+    load, train, strategy = new["load"], new["train"], new["strategy"]
+    input_shape = _check_sites(load, new["input_shape"], clients, test)
+    local = _check_local(new["local"] or ())
+    require(not (step and train), "train: replaces step=, so remove one")
+    require(not isinstance(strategy, str), f"strategy: expected an object, got {strategy!r}: a run chooses a name")
     for key, function in functions.items():
         require(function is None or callable(function), f"{key}: expected a function, got {function!r:.60}")
     require(
@@ -135,7 +178,9 @@ def define_workload(
             "optimizer: pass lambda parameters: torch.optim.AdamW(parameters, lr=1e-3)"
         )
     require(not (read and collate), "collate: cannot be used with read=, whose files are single inputs: remove one")
-    if step:
+    if load and clients is None:
+        settings.setdefault("data", OWN)
+    if step or train:
         settings.setdefault("precision", "fp32")
     original = None
     if is_module(model):
@@ -145,15 +190,58 @@ def define_workload(
         original, model = OriginalModule(module), copy_module(module)
         if any(hasattr(x, "grad_sample") for x in module.parameters()):  # Opacus would clip scaled gradients
             settings.setdefault("precision", "fp32")
-    defaults = create_settings_class(model, Layout((files,)) if read else None)()
-    presets = {"small": override(defaults, {key: format_setting(value) for key, value in settings.items()})}
+    traits = {
+        "takes": _describe_folders(SiteLoader(load, collate)) if load else Layout((files,)) if read else None,
+        "has_own_optimizer": not isinstance(optimizer, str),
+        "has_own_round": bool(train),
+        "has_local_layers": bool(local),
+    }
+    defaults = create_settings_class(model, traits, has_strategy=strategy is not None)()
+    presets = {"small": override(defaults, {key: format_setting(key, value) for key, value in settings.items()})}
     summary = summary or f"the module {getattr(model, '__name__', type(model).__name__)}"
     create_optimizer = None if isinstance(optimizer, str) else optimizer
     return ModuleWorkload(
         *(model, clients, test, loss, create_optimizer, layout, output, read, name, summary, presets),
         collate=collate,
         step=step,
+        train=train,
+        local=tuple(local),
+        strategy=strategy,
+        load=load,
+        input_shape=input_shape,
+        files=files,
         metrics=metrics,
         module_steps=module_steps,
         original=original,
     )
+
+
+def _check_sites(load: object, input_shape: Any, clients: Any, test: Any) -> tuple[int, ...] | None:
+    """Check the arguments that say where the data are. Returns `input_shape`."""
+    require(clients is not None or load is not None, "clients: expected Datasets, or load= for each site's own")
+    if input_shape is None:
+        require(test is not None or clients is None, "test: expected the Dataset on which each model is scored")
+        require(test is not None, "input_shape: is missing: pass the shape of one example, or some examples as test=")
+        return None
+    require(clients is None and test is None, "input_shape: has no effect with clients= or test=: remove it")
+    is_shape = isinstance(input_shape, Sequence) and all(type(size) is int and size > 0 for size in input_shape)
+    require(is_shape, f"input_shape: expected the sizes of one example, such as (25, 700), got {input_shape!r:.60}")
+    return tuple(input_shape)
+
+
+def _check_local(local: Any) -> tuple[str | type, ...]:
+    entries = tuple(local) if isinstance(local, list | tuple | set) else (local,)
+    require(
+        all(isinstance(entry, str | type) for entry in entries),
+        f"local: expected names or classes of layers, such as [nn.BatchNorm2d], got {local!r:.60}",
+    )
+    return entries
+
+
+def _describe_folders(loader: SiteLoader) -> property:
+    """The trait `takes` of settings whose workload has `load`."""
+
+    def describe(settings: ModuleSettings) -> Layout:
+        return Layout((WHOLE_FOLDER,), by_class=False, loader=replace(loader, classes=settings.classes))
+
+    return property(describe)

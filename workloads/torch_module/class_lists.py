@@ -10,7 +10,7 @@ from torch.utils.data import ConcatDataset, Subset
 
 from neurofed.errors import ConfigError
 from workloads.data.torch_datasets import find_class_numbers, find_target_key, is_class, spread_indices
-from workloads.torch_module.random_state import preserve_random_state
+from workloads.training.random_state import preserve_random_state
 
 _SAMPLED_EXAMPLES = 32
 _CLASSES_SHOWN = 10
@@ -49,6 +49,28 @@ def match_classes(parts: Mapping[str, Any]) -> MatchedClasses:
         note = f"{conflict}. The targets train as they are: make sure that a number means one class in all Datasets"
         return MatchedClasses(parts, note=note)
     return MatchedClasses(parts, _find_complete_list(sources) if sources[0].numbers else ())
+
+
+def number_classes(part: str, dataset: Any, names: Sequence[str]) -> Any:
+    """A site's Dataset, whose targets are indices into the run's classes `names`.
+
+    Raises:
+        ConfigError: if it names classes, and their numbers may mean other classes at another site.
+    """
+    sources = [source for source in _list_sources({part: dataset}) if source.numbers and _uses_its_numbers(source)]
+    common = {name: number for number, name in enumerate(names)}
+    if all(source.numbers.items() <= common.items() for source in sources):
+        return dataset
+    found = {name for source in sources for name in source.numbers}
+    if found <= common.keys() and all(map(_can_renumber, _list_sources({part: dataset}))):
+        return _renumber(part, dataset, names)
+    are_numbers = list(names) == list(map(str, range(len(names))))
+    if are_numbers and all(len(source.numbers) == len(names) for source in sources):  # it has all classes
+        return dataset
+    raise ConfigError(
+        f"{part}: its classes are {', '.join(sorted(found)[:_CLASSES_SHOWN])}, whose numbers may differ at other "
+        "sites: pass the names of all classes as classes=, in the order of the outputs"
+    )
 
 
 def _list_sources(parts: Mapping[str, Any]) -> list[_Source]:

@@ -7,6 +7,7 @@ from typing import Any, NamedTuple
 from neurofed.errors import ConfigError
 from workloads.data.torch_datasets import Collate, TorchDataset, list_clients, to_dataset
 from workloads.torch_module.class_lists import match_classes
+from workloads.torch_module.overlap import describe_overlap
 from workloads.torch_module.pixel_scale import PixelScale
 
 
@@ -21,6 +22,7 @@ class ModuleData(NamedTuple):
         class_names: the class of each number; empty if the Datasets name none.
         class_note: how the classes of the Datasets differ; empty if they agree.
         pixel_scale: scales their images.
+        overlap_note: says that test examples are training examples too; empty if none is known to be.
     """
 
     train: TorchDataset
@@ -30,6 +32,7 @@ class ModuleData(NamedTuple):
     class_names: tuple[str, ...]
     class_note: str
     pixel_scale: PixelScale
+    overlap_note: str = ""
 
     def list_notes(self) -> list[str]:
         """How the examples that were read differ from those of the Datasets."""
@@ -37,8 +40,13 @@ class ModuleData(NamedTuple):
 
 
 def load_data(clients: Any, test: Any, collate: Collate | None = None) -> ModuleData:
-    """Load the arguments of `define_workload`. Raises `ConfigError` if they are no Datasets."""
+    """Load the arguments of `define_workload`. Raises `ConfigError` if they are no Datasets.
+
+    Without `clients`, each worker loads its own, and the test examples stand in for them.
+    """
+    has_clients = clients is not None
     clients, test = (x() if callable(x) and not hasattr(x, "__len__") else x for x in (clients, test))
+    clients = clients if has_clients else test
     if isinstance(clients, dict) and isinstance(test, dict):
         if clients.keys() != test.keys():
             raise ConfigError(f"test: expected the keys of `clients`, {list(clients)}, got {list(test)}")
@@ -57,7 +65,8 @@ def load_data(clients: Any, test: Any, collate: Collate | None = None) -> Module
     test_set = TorchDataset({name: matched.parts[name] for name in test_parts}, collate, scale.find_white)
     train.has_length_last = test_set.has_length_last = test_set.ends_in_length()
     names = matched.names or train.class_names
-    return ModuleData(train, test_set, len(parts or ()), tests is not None, names, matched.note, scale)
+    overlap = describe_overlap(parts or [clients], tests or [test]) if has_clients else ""
+    return ModuleData(train, test_set, len(parts or ()), tests is not None, names, matched.note, scale, overlap)
 
 
 def _list_tests(test: Any, clients: list[Any] | None) -> list[Any] | None:

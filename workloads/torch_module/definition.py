@@ -36,17 +36,49 @@ class ModuleDefinition:
     read: Callable[[Path], Any] | None
     collate: Callable[[list[Any]], Any] | None = field(default=None, kw_only=True)
     step: Callable[..., Any] | None = field(default=None, kw_only=True)
+    train: Callable[..., Any] | None = field(default=None, kw_only=True)
+    local: tuple[str | type, ...] = field(default=(), kw_only=True)
+    strategy: object = field(default=None, kw_only=True)
+    load: Callable[[Path], Any] | None = field(default=None, kw_only=True)
+    input_shape: tuple[int, ...] | None = field(default=None, kw_only=True)
+    files: str = field(default="images", kw_only=True)
     metrics: Callable[[Any, Any], Mapping[str, Any]] | None = field(default=None, kw_only=True)
     module_steps: int = field(default=0, kw_only=True)
     original: OriginalModule | None = field(default=None, kw_only=True)
     check_training: bool = field(default=True, kw_only=True)
+
+    @property
+    def own_loop(self) -> str:
+        """The argument that has the user's loop or its body; empty if NeuroFed's loop trains."""
+        return "train" if self.train else "step" if self.step else ""
 
     @cached_property
     def data(self) -> ModuleData:
         """The Datasets. Functions that load them are called now, and only once."""
         from workloads.torch_module.datasets import load_data
 
-        return load_data(self.clients, self.test, self.collate)
+        test = self.test
+        if test is None:
+            from workloads.torch_module.site_data import make_up_examples
+
+            test = make_up_examples(self.input_shape or ())
+        return load_data(self.clients, test, self.collate)
+
+    @cached_property
+    def _fingerprint(self) -> str:
+        from workloads.torch_module.fingerprint import compute_fingerprint
+
+        return compute_fingerprint(self.data.train, self.collate)
+
+    def compute_data_fingerprint(self) -> str:
+        """See `workloads.rules.SharesData`."""
+        return self._fingerprint
+
+    def require_same_data(self, fingerprint: str) -> None:
+        """See `workloads.rules.SharesData`."""
+        from workloads.torch_module.fingerprint import require_same_data
+
+        require_same_data(self._fingerprint, fingerprint)
 
     @cached_property
     def findings(self) -> dict[object, dict[str, Any]]:

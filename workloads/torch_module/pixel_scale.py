@@ -10,7 +10,7 @@ from torch.utils._pytree import tree_leaves
 
 from workloads.data.pil_inputs import choose_white, get_nominal_white, is_deep
 from workloads.data.torch_datasets import spread_indices
-from workloads.torch_module.random_state import preserve_random_state
+from workloads.training.random_state import preserve_random_state
 
 _SAMPLED_PARTS = 32
 _SAMPLED_EXAMPLES = 16

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import contextlib
-import inspect
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, NamedTuple
 
+import numpy as np
 import torch
 from torch import Tensor, nn
 from torch.nn.parameter import is_lazy
@@ -20,7 +20,6 @@ from neuro_engine.interop.module_call import ModuleCall
 from neuro_engine.interop.module_copy import OriginalModule, copy_module
 from neuro_engine.interop.module_layout import AmbiguousLayoutError
 from neuro_engine.network import SpikingNetwork
-from neurofed import metrics
 from neurofed.errors import ConfigError
 from workloads.base import Batch
 from workloads.data.torch_datasets import Pair
@@ -85,6 +84,12 @@ class PreparedModule:
         """A batch of the sample's examples, which repeat if they are too few."""
         return self.collate(_repeat_examples(self.sample, range(size)))
 
+    def count_labels(self, labels: np.ndarray[Any, Any]) -> Tensor:
+        """The number of examples of each class, with an entry for each output. Negative labels are no classes."""
+        if labels.ndim != 1 or labels.dtype.kind not in "biu":
+            raise ConfigError("train: context.label_counts needs targets that are classes")
+        return torch.from_numpy(np.bincount(labels[labels >= 0], minlength=self.adapted.outputs))
+
     def compute_loss(self, network: SpikingNetwork, scores: Tensor, targets: Tensor) -> Tensor:
         """The cross-entropy of the scores, or the user's loss of what the module has just returned."""
         if self.workload.loss is None:
@@ -111,21 +116,6 @@ class PreparedModule:
         adapt_optimizer(optimizer)
         return optimizer
 
-    def call_step(
-        self, network: SpikingNetwork, batch: Batch, optimizer: Optimizer, context: StepContext
-    ) -> dict[str, float]:
-        """Do the user's step. Returns its loss and its other numbers, or raises `ConfigError` if there is no loss."""
-        step, call = self.workload.step, self.adapted.restore_call(network)
-        assert step is not None
-        more = {"context": context} if "context" in inspect.signature(step).parameters else {}
-        call.reset()
-        with _redirect(network):
-            result = step(call.module, *self._restore(call, batch), optimizer, **more)
-        numbers = _read_numbers("step", result if isinstance(result, Mapping) else {metrics.LOSS: result})
-        if metrics.LOSS not in numbers:
-            raise ConfigError(f"step: expected the loss, or a dictionary with the key 'loss', got {list(numbers)}")
-        return numbers
-
     def call_metrics(self, network: SpikingNetwork, batches: Iterable[Batch]) -> dict[str, float]:
         """The user's scores. Raises `ConfigError` unless they are numbers by name."""
         assert self.workload.metrics is not None
@@ -134,12 +124,12 @@ class PreparedModule:
         def feed() -> Iterator[tuple[Any, Tensor]]:
             for batch in batches:
                 call.reset()
-                yield self._restore(call, batch, call.fixed_batch)
+                yield self.restore_batch(call, batch, call.fixed_batch)
 
         with call.original.redirect(call.module):
-            return _read_numbers("metrics", self.workload.metrics(call.module, feed()))
+            return read_numbers("metrics", self.workload.metrics(call.module, feed()))
 
-    def _restore(self, call: ModuleCall, batch: Batch, size: int = 0) -> tuple[Any, Tensor]:
+    def restore_batch(self, call: ModuleCall, batch: Batch, size: int = 0) -> tuple[Any, Tensor]:
         """A batch of `collate` as a DataLoader gives it, on the module's device. Repetitions fill it to `size`."""
         device = next(call.parameters()).device
         inputs, targets = self.adapted.restore_batch(batch.inputs), batch.targets
@@ -172,7 +162,7 @@ def prepare_module(
 
     for collator in list_collators(module, sample, workload.collate, settings.steps):
         try:
-            prepared = adapt(collator, "step= calls it" if workload.step else "")
+            prepared = adapt(collator, _explain_own_forward(workload))
         except ValueError as error:
             errors.append(error)
             continue
@@ -183,6 +173,13 @@ def prepare_module(
     raise ConfigError(f"model: {cause}")
 
 
+def _explain_own_forward(workload: ModuleDefinition) -> str:
+    """Why the module is not converted, as far as the arguments show it; empty if it may be."""
+    if workload.own_loop:
+        return f"{workload.own_loop}= calls it"
+    return "local= names its layers" if workload.local else ""
+
+
 def _describe_module_steps(workload: ModuleDefinition, adapted: AdaptedModule) -> Iterator[str]:
     """A note if the declared time steps are not used, or seem wrong. A user's step may call the module many times."""
     if not workload.module_steps:
@@ -190,7 +187,7 @@ def _describe_module_steps(workload: ModuleDefinition, adapted: AdaptedModule) -
     network, name = adapted.network, type(adapted.call.module).__name__
     if adapted.layout != "batch-first" or not isinstance(network, OwnForwardNetwork):
         yield f"module_steps has no effect, because the time steps of {name} are known: remove it"
-    elif workload.step is None and network.coverage is not None and not network.coverage.fits_steps:
+    elif not workload.own_loop and network.coverage is not None and not network.coverage.fits_steps:
         yield f"the tensors of {name} do not fit module_steps={workload.module_steps}: check this number"
 
 
@@ -263,7 +260,8 @@ def _repeat_examples(sample: Sequence[Pair], numbers: Iterable[int]) -> list[Pai
     return [sample[number % len(sample)] for number in numbers]
 
 
-def _read_numbers(argument: str, result: object) -> dict[str, float]:
+def read_numbers(argument: str, result: object) -> dict[str, float]:
+    """What the user's function `argument` has returned. Raises `ConfigError` unless it is numbers by name."""
     try:
         if isinstance(result, Mapping) and all(isinstance(name, str) for name in result):
             return {name: float(x.detach() if isinstance(x, Tensor) else x) for name, x in result.items()}

@@ -3,11 +3,10 @@
 from __future__ import annotations
 
 import inspect
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, fields, make_dataclass
 from typing import Annotated, ClassVar, Literal
 
-from workloads.own_data import Layout
 from workloads.settings import ClassificationSettings, Count, Range, require
 from workloads.torch_module.definition import ModuleDefinition
 
@@ -44,8 +43,10 @@ def is_module(model: object) -> bool:
     return hasattr(type(model), "state_dict")
 
 
-def format_setting(value: object) -> str:
+def format_setting(name: str, value: object) -> str:
     """A Python value as the text of a setting. A list, as for `classes` or `lr_drops`, has commas."""
+    if name == CLASSES and type(value) is int:
+        value = list(range(value))
     return ",".join(map(str, value)) if isinstance(value, list | tuple) else str(value)
 
 
@@ -60,19 +61,21 @@ def list_model_settings(model: Callable[..., object]) -> dict[str, bool | int | 
     }
 
 
-def create_settings_class(model: Callable[..., object], takes: Layout | None) -> type[ModuleSettings]:
-    """The settings for a model. `takes` is the kind of private data that its workload reads."""
+def create_settings_class(
+    model: Callable[..., object], traits: Mapping[str, object], *, has_strategy: bool = False
+) -> type[ModuleSettings]:
+    """The settings for a model. `traits` are attributes of its class, see `workloads.traits`."""
     added = [(name, type(default), field(default=default)) for name, default in list_model_settings(model).items()]
-    return make_dataclass(
-        "Settings", added, bases=(ModuleSettings,), namespace={"takes": takes}, frozen=True, kw_only=True
-    )
+    if has_strategy:
+        added.append(("own_strategy", bool, field(default=True)))
+    return make_dataclass("Settings", added, bases=(ModuleSettings,), namespace=dict(traits), frozen=True, kw_only=True)
 
 
 def check_settings(workload: ModuleDefinition, settings: ModuleSettings) -> None:
     """Refuse the settings that the user's objects would leave without effect, with a `ConfigError`."""
     require(
-        not settings.balance_classes or not (workload.loss or workload.step),
-        "setting 'balance_classes' adjusts the default loss: remove it, or loss= and step=",
+        not settings.balance_classes or not (workload.loss or workload.own_loop),
+        "setting 'balance_classes' adjusts the default loss: remove it, or loss=, step= and train=",
     )
     require(
         settings.partition == "iid" or not workload.data.clients,
@@ -84,10 +87,10 @@ def check_settings(workload: ModuleDefinition, settings: ModuleSettings) -> None
                 getattr(settings, name) == getattr(ModuleSettings, name),
                 f"setting {name!r} has no effect, because a function makes the optimizer: set it in that function",
             )
-    if workload.step:
-        require(not settings.measure_norms, "setting 'measure_norms': only step= can call the module: remove it")
-        require(not settings.micro_batch, "setting 'micro_batch': step= gets whole batches: divide them in the step")
+    if loop := workload.own_loop:
+        require(not settings.measure_norms, f"setting 'measure_norms': only {loop}= can call the module: remove it")
+        require(not settings.micro_batch, f"setting 'micro_batch': {loop}= gets whole batches: divide them there")
         require(
             "fp16" not in settings.precision,
-            f"setting 'precision': {settings.precision} needs a loss scale, which step= does not have: remove it",
+            f"setting 'precision': {settings.precision} needs a loss scale, which {loop}= does not have: remove it",
         )

@@ -6,8 +6,9 @@ import inspect
 import itertools
 import math
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import contextmanager
 from dataclasses import replace
-from functools import cached_property, lru_cache, partial
+from functools import cached_property, partial
 from pathlib import Path
 from typing import Any, TypeVar
 
@@ -32,18 +33,23 @@ from workloads.own_data import KINDS, Array, OwnData
 from workloads.prediction import FileInput, TensorInput
 from workloads.settings import require
 from workloads.task import LocalTraining, Loss, RoundContext, SumsMethod
+from workloads.task.round import OwnResult, RoundHost, find_client
 from workloads.torch_module.batches import Collator, repeat_steps
 from workloads.torch_module.definition import ModuleDefinition
 from workloads.torch_module.last_layer import find_head
-from workloads.torch_module.prepared import PreparedModule, StepContext, list_names, prepare_module
-from workloads.torch_module.random_state import preserve_random_state, seed_globally
+from workloads.torch_module.local_layers import find_local_names
+from workloads.torch_module.own_round import OwnRound
+from workloads.torch_module.prepared import PreparedModule, list_names, prepare_module
 from workloads.torch_module.scoring import loss_ranks_classes, score_module
 from workloads.torch_module.settings import CLASSES, ModuleSettings, check_settings, is_module, list_model_settings
+from workloads.torch_module.site_data import create_site_splits
 from workloads.torch_module.trial import TrialResult, are_identical, run_trial
 from workloads.torch_module.unused_outputs import UnusedOutput, find_unused_outputs
 from workloads.torch_module.wrapped_optimizers import is_private
 from workloads.training.balancing import BalancedLoss
 from workloads.training.last_sums import Progress, create_last_sums
+from workloads.training.personal import personal_names
+from workloads.training.random_state import preserve_random_state, seed_globally
 
 T = TypeVar("T")
 _SAMPLE_EXAMPLES = 32
@@ -70,7 +76,7 @@ class ModuleTask(DatasetTask[ModuleSettings, SpikingNetwork, Pair]):
         if settings.data == registry.OWN and self.data.classes:  # private folders may have fewer classes
             self._sample = [(x, np.asarray(n % len(self.data.classes))) for n, (x, _) in enumerate(self._sample)]
         require(
-            self._has_class_targets or workload.loss is not None or bool(workload.step and workload.metrics),
+            self._has_class_targets or workload.loss is not None or bool(workload.own_loop and workload.metrics),
             f"the targets are {str(target.dtype).removeprefix('torch.')} of the shape {tuple(target.shape)}: pass "
             "loss=, or make them whole class numbers",
         )
@@ -108,6 +114,7 @@ class ModuleTask(DatasetTask[ModuleSettings, SpikingNetwork, Pair]):
             "batch at least two, and micro_batch at least three",
         )
         self._refuse_features_as_scores()
+        personal_names(self, self.adapted.network)  # refuses a wrong `local`
         if sums := self.sums():
             sums.list_sizes(self.adapted.network)  # refuses too wide a layer
 
@@ -129,7 +136,7 @@ class ModuleTask(DatasetTask[ModuleSettings, SpikingNetwork, Pair]):
 
     def _refuse_features_as_scores(self) -> None:
         """Refuse a classifier whose first output does not fit the classes, if an unused one does."""
-        if not (self._unused_outputs and self._ranks_classes) or self.workload.step:
+        if not (self._unused_outputs and self._ranks_classes) or self.workload.own_loop:
             return
         classes = self._find_once("classes", self._count_classes)
         for unused in self._unused_outputs:
@@ -144,6 +151,8 @@ class ModuleTask(DatasetTask[ModuleSettings, SpikingNetwork, Pair]):
 
     def datasets(self, own: OwnData | None) -> Splits[Pair]:
         classes = parse_classes(self.settings.classes)
+        if self.settings.data == registry.OWN and self.workload.load:
+            return create_site_splits(own, classes)
         if self.settings.data == registry.OWN:
             return file_splits(own, classes, self._read_file)
         return Splits(self.workload.data.train, self.workload.data.test, classes)
@@ -156,7 +165,7 @@ class ModuleTask(DatasetTask[ModuleSettings, SpikingNetwork, Pair]):
 
     @property
     def takes_own_data(self) -> bool:
-        return self.workload.read is not None
+        return bool(self.workload.read or self.workload.load)
 
     def partition_indices(self, partitions: int) -> list[Indices]:
         """See `DatasetTask`. With a Dataset for each client, one partition has the examples of all."""
@@ -170,13 +179,7 @@ class ModuleTask(DatasetTask[ModuleSettings, SpikingNetwork, Pair]):
         if partitions == 1:
             return [np.arange(len(data.train))]
         parts = data.train.list_parts()
-        return [parts[client] for client in self._list_clients(partitions)]
-
-    @staticmethod
-    @lru_cache(maxsize=4)
-    def _list_clients(partitions: int) -> tuple[int, ...]:
-        """The client of each partition. The aggregator assigns them by name, so worker-10 comes before worker-2."""
-        return tuple(sorted(range(partitions), key=str))
+        return [parts[find_client(partition, partitions)] for partition in range(partitions)]
 
     def batches_in_pass(self, partition: int, partitions: int) -> int:
         """Number of batches of an epoch."""
@@ -225,12 +228,12 @@ class ModuleTask(DatasetTask[ModuleSettings, SpikingNetwork, Pair]):
             prepared = prepare_module(workload, module, self._sample, self.settings)
         outputs = prepared.adapted.outputs
         require(
-            outputs > 1 or workload.loss is not None or bool(workload.step and workload.metrics),
+            outputs > 1 or workload.loss is not None or bool(workload.own_loop and workload.metrics),
             "model: expected an output (B, classes) or (T, B, classes) with at least two classes; for other outputs, "
             "choose the scores with output=, or pass loss=",
         )
         require(
-            prepared.adapted.has_clear_time or workload.loss is not None or workload.step is not None,
+            prepared.adapted.has_clear_time or workload.loss is not None or bool(workload.own_loop),
             f"model: cannot tell which axis of the output {prepared.adapted.output_shape} has the time steps: reduce "
             "them yourself, as with output=lambda x: x.sum(1)",
         )
@@ -260,7 +263,7 @@ class ModuleTask(DatasetTask[ModuleSettings, SpikingNetwork, Pair]):
         if not (self._has_class_targets and self.adapted.outputs > 1):
             return False
         if self.workload.loss is None:
-            return None if self.workload.step else True
+            return None if self.workload.own_loop else True
         return self._find_once("ranks", lambda: loss_ranks_classes(self.prepared, self._trial_size))
 
     @property
@@ -277,6 +280,10 @@ class ModuleTask(DatasetTask[ModuleSettings, SpikingNetwork, Pair]):
     def _count_classes(self) -> int:
         data = self.workload.data
         names = self.data.classes or data.class_names
+        require(
+            bool(names) or self.data.partitioned or not self.workload.load,
+            f"model: takes the argument `{CLASSES}`, but only the workers have data: pass classes=, a number or names",
+        )
         return len(names) or int(max(data.train.labels.max(), data.test.labels.max())) + 1
 
     @property
@@ -300,10 +307,17 @@ class ModuleTask(DatasetTask[ModuleSettings, SpikingNetwork, Pair]):
         """How the run differs from a plain loop over the module, and what its accuracy means."""
         notes, name = [*self.prepared.notes, *self._trial.notes], self.prepared.name
         notes += self.workload.data.list_notes()
+        if self.data.partitioned and self.workload.data.overlap_note:
+            notes.append(self.workload.data.overlap_note)
+        if self.workload.local:
+            notes.append(
+                "each client scores the model with its own local layers; the stored model has their first values"
+            )
         notes += self._describe_unused_outputs()
         notes += self._describe_scores()
         if needs_calibration(self.adapted.network):
-            notes.append("the gains of the new spiking layers are calibrated first")
+            inputs = ", on random inputs: pass some public examples as test=" if self.workload.test is None else ""
+            notes.append(f"the gains of the new spiking layers are calibrated first{inputs}")
         if size := self.adapted.call.fixed_batch:
             notes.append(f"{name} takes only batches of {size}: repeated examples fill the last one")
         elif not self._trial.takes_one_example:
@@ -320,13 +334,15 @@ class ModuleTask(DatasetTask[ModuleSettings, SpikingNetwork, Pair]):
         takes = _LAYOUT_WORDS[self.adapted.layout]
         where = "" if self.adapted.layout == "step" else f", and returns its time steps on axis {network.time_axis}"
         scores = "the spike counts" if network.counts_spikes else "the mean over time, because the output is no spikes"
-        use = "the accuracy takes" if self.workload.loss or self.workload.step else "the loss is the cross-entropy of"
+        use = (
+            "the accuracy takes" if self.workload.loss or self.workload.own_loop else "the loss is the cross-entropy of"
+        )
         yield f"{name} takes {takes}{where}; {use} {scores}"
 
     def _describe_unused_outputs(self) -> Iterator[str]:
         names = list(dict.fromkeys(name for unused in self._unused_outputs for name in unused.parameters))
         if names:
-            use = "scores" if self.workload.step else "trains and scores"
+            use = "scores" if self.workload.own_loop else "trains and scores"
             yield (
                 f"the run {use} the first output of {self.prepared.name}, which does not depend on "
                 f"{list_names(names)}: to choose another, pass output="
@@ -335,11 +351,21 @@ class ModuleTask(DatasetTask[ModuleSettings, SpikingNetwork, Pair]):
     def _describe_accuracy(self) -> Iterator[str]:
         if self._ranks_classes is False:
             yield "loss= does not take each output for a class, so the run has no accuracy: compute one in metrics="
-        elif self._ranks_classes is None and self.adapted.outputs > self.workload.data.test.labels.max() + 1:
+        elif self._ranks_classes is None and self.adapted.outputs > self._count_test_classes():
             yield (
                 f"the accuracy takes each of the {self.adapted.outputs} outputs for a class, but the test set has "
                 "fewer classes: for a population code, compute it in metrics="
             )
+
+    def _count_test_classes(self) -> int:
+        if self.workload.test is None:  # made-up examples tell nothing
+            return self.adapted.outputs
+        return int(self.workload.data.test.labels.max()) + 1
+
+    def personal(self, model: SpikingNetwork) -> list[str]:
+        """The tensors of the workload's `local`."""
+        local = self.workload.local
+        return find_local_names(model, self.adapted.restore_call(model).module, local) if local else []
 
     def head_names(self, model: SpikingNetwork) -> list[str]:
         """Those of a final `Readout`, under the names that they have in this network."""
@@ -363,22 +389,40 @@ class ModuleTask(DatasetTask[ModuleSettings, SpikingNetwork, Pair]):
     def start_round(
         self, model: SpikingNetwork, partition: int, partitions: int, round_number: int, **options: Any
     ) -> LocalTraining:
-        """Prepare a round, with the user's step if there is one."""
+        """Prepare a round, with the user's loop if there is one."""
         training = super().start_round(model, partition, partitions, round_number, **options)
-        client, numbers = self._list_clients(partitions)[partition], itertools.count()
+        if not self.workload.own_loop:
+            return replace(training, batches=self._guard_batches(model, training.batches))
 
-        def step(batch: Batch) -> dict[str, float]:
-            context = StepContext(client, round_number, next(numbers))
-            return self.prepared.call_step(model, batch, training.optimizer, context)
+        def read_batches() -> Iterator[Batch]:
+            context = RoundContext(self.seed, partition, partitions, round_number)
+            epochs = range(math.ceil(training.steps / (self.batches_in_pass(partition, partitions) or 1)))
+            batches = (batch for epoch in epochs for batch in self.epoch_batches(context, epoch))
+            return itertools.islice(batches, training.steps)
 
-        batches = self._guard_constants(model, training.batches)
-        return replace(training, batches=batches, own_step=step if self.workload.step else None)
+        def count_labels() -> Tensor:
+            return self.prepared.count_labels(self.data.train.labels[self.partition_indices(partitions)[partition]])
 
-    def _guard_constants(self, model: SpikingNetwork, batches: Iterable[Batch]) -> Iterator[Batch]:
-        """The batches. After the last, fail if a tensor has changed whose change would be lost."""
-        state = model.state_dict()
-        before = {name: state[name].clone() for name in self._trial.constant_names}
-        yield from batches
+        own_round = OwnRound(
+            self.prepared, model, training.optimizer, round_number, read_batches, training.steps, count_labels
+        )
+
+        def run(host: RoundHost) -> OwnResult:
+            with self._guard_constants(model):
+                return own_round(host)
+
+        return replace(training, own_round=run)
+
+    def _guard_batches(self, model: SpikingNetwork, batches: Iterable[Batch]) -> Iterator[Batch]:
+        with self._guard_constants(model):
+            yield from batches
+
+    @contextmanager
+    def _guard_constants(self, model: SpikingNetwork) -> Iterator[None]:
+        """Context manager: at its end, fail if a tensor has changed whose change would be lost."""
+        state, local = model.state_dict(), set(self.personal(model))
+        before = {name: state[name].clone() for name in self._trial.constant_names if name not in local}
+        yield
         state = model.state_dict()
         if changed := [format_tensor_name(name) for name, x in before.items() if not are_identical(x, state[name])]:
             raise ConfigError(
@@ -454,14 +498,13 @@ class ModuleTask(DatasetTask[ModuleSettings, SpikingNetwork, Pair]):
         data = self.workload.data
         if not (data.has_client_tests and self.data.test is data.test and partitions == data.clients):
             return super().list_test_partition(partition, partitions)
-        indices: list[int] = data.test.list_parts()[self._list_clients(partitions)[partition]].tolist()
+        indices: list[int] = data.test.list_parts()[find_client(partition, partitions)].tolist()
         return indices
 
     def file_input(self) -> FileInput | None:
         """See `BaseTask`. It needs the workload's `read`."""
         if not (self.workload.read and self._classifies):
             return None
-        (kind,) = registry.find_layout(self.settings).kinds  # type: ignore[union-attr]
         fit = self.prepared.collator.fit_channels
         description = "examples as the workload's `read` returns them"
         tensor = TensorInput("inputs", fit(self._sample[0][0]).shape, description, encode=self._encode)
@@ -469,7 +512,7 @@ class ModuleTask(DatasetTask[ModuleSettings, SpikingNetwork, Pair]):
         def read(path: Path) -> Tensor:
             return self._encode(stack_inputs([fit(self._read_file(path))]))
 
-        return FileInput(self.classes, KINDS[kind], read, tensor=tensor)
+        return FileInput(self.classes, KINDS[self.workload.files], read, tensor=tensor)
 
     def _encode(self, examples: Tensor) -> Tensor:
         inputs: Tensor = self.adapted.arrange(repeat_steps(examples, self.settings.steps))

@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass
+from types import MappingProxyType
+from typing import Any
 
+import numpy as np
 import torch
 from torch import Tensor, nn
 from torch.optim import Optimizer
@@ -15,17 +18,17 @@ from neuro_engine.interop.module_copy import find_reached_parameters, preserve_h
 from neuro_engine.layer_names import format_tensor_name
 from neuro_engine.network import SpikingNetwork
 from neuro_engine.uncounted import is_library_neuron
-from neurofed import metrics
 from neurofed.errors import ConfigError, NeuroFedError
+from neurofed.transport.tensors import is_statistic
 from workloads.base import Batch
-from workloads.torch_module.prepared import PreparedModule, StepContext, list_names
-from workloads.torch_module.random_state import preserve_random_state
+from workloads.torch_module.own_round import OwnRound
+from workloads.torch_module.prepared import PreparedModule, list_names
 from workloads.torch_module.wrapped_optimizers import PRIVATE_OPTIMIZER_NOTE, is_private
+from workloads.training.random_state import preserve_random_state
 
 _STEPS = 2
 """A state that is never reset fails only in the second."""
 _LOSS_SCALE = 4096.0
-_RESERVED_METRICS = (metrics.NUM_EXAMPLES, metrics.STEPS)
 
 
 @dataclass(frozen=True, slots=True)
@@ -69,9 +72,9 @@ def run_trial(
     if is_private(optimizer):
         notes.append(PRIVATE_OPTIMIZER_NOTE)
     watch = _WriteWatch(network)
+    own_round = _create_own_round(prepared, network, batch, optimizer) if prepared.workload.own_loop else None
     try:
-        for number in range(_STEPS):
-            _do_step(prepared, network, batch, optimizer, number)
+        _train(prepared, network, batch, optimizer, own_round)
         if is_private(optimizer):
             create_optimizer(network)  # as in the next round. Opacus refuses to wrap a module again
         if scales_loss and not _is_backward_linear(prepared, batch):
@@ -92,14 +95,39 @@ def run_trial(
     return TrialResult(watch.list_constants(), takes_one_example, tuple(notes))
 
 
-def _do_step(
-    prepared: PreparedModule, network: SpikingNetwork, batch: Batch, optimizer: Optimizer, number: int
+class _TrialHost:
+    """A `RoundHost` that counts nothing."""
+
+    client = 0
+    state: Mapping[str, Any] = MappingProxyType({})
+
+    def count(self, batches: Iterable[Batch]) -> Iterator[Batch]:
+        return iter(batches)
+
+    def log(self, numbers: Mapping[str, float]) -> None:
+        pass
+
+
+def _create_own_round(
+    prepared: PreparedModule, network: SpikingNetwork, batch: Batch, optimizer: Optimizer
+) -> OwnRound:
+    def count_labels() -> Tensor:
+        return prepared.count_labels(np.concatenate([batch.targets.numpy()] * _STEPS))
+
+    return OwnRound(prepared, network, optimizer, 0, lambda: [batch] * _STEPS, _STEPS, count_labels)
+
+
+def _train(
+    prepared: PreparedModule, network: SpikingNetwork, batch: Batch, optimizer: Optimizer, own_round: OwnRound | None
 ) -> None:
-    if prepared.workload.step is not None:
-        numbers = prepared.call_step(network, batch, optimizer, StepContext(0, 0, number))
-        if reserved := numbers.keys() & _RESERVED_METRICS:
-            raise ConfigError(f"step: NeuroFed reports {min(reserved)!r} itself: give your number another name")
+    if own_round:
+        own_round(_TrialHost())
         return
+    for _ in range(_STEPS):
+        _do_step(prepared, network, batch, optimizer)
+
+
+def _do_step(prepared: PreparedModule, network: SpikingNetwork, batch: Batch, optimizer: Optimizer) -> None:
     optimizer.zero_grad()
     loss = prepared.compute_loss(network, network(batch.inputs), batch.targets)
     if not isinstance(loss, Tensor) or loss.numel() != 1:
@@ -190,6 +218,11 @@ class _WriteWatch:
         self._shapes = {name: x.shape for name, x in network.state_dict().items()}
         self._tensors = {name: (x, x._version, x.detach().clone()) for name, x in self._list_untrained().items()}
         self._counters = self._read_counters()
+        self._norms = {
+            path
+            for path, part in self._module.named_modules(remove_duplicate=False)
+            if part.training and any(is_statistic(name) for name, _ in part.named_buffers(recurse=False))
+        }
 
     def _list_untrained(self) -> dict[str, Tensor]:
         parameters = self._module.named_parameters(remove_duplicate=False)
@@ -209,10 +242,13 @@ class _WriteWatch:
         return [key for key, value in self._counters.items() if after.get(key) != value]
 
     def list_constants(self) -> tuple[str, ...]:
-        """The names in the network's `state_dict`. A layer that counts its calls may write its buffers later."""
+        """The names in the network's `state_dict`.
+
+        A layer that counts its calls may write its buffers later. So may a batch norm that the trial has not reached.
+        """
         untrained = self._list_untrained()
         written = {name for name, x in untrained.items() if self._is_written(name, x)}
-        counting = {path for path, _ in self._list_changed_counters()}
+        counting = self._norms | {path for path, _ in self._list_changed_counters()}
         counting |= {name.rpartition(".")[0] for name in written if not untrained[name].dim()}
         constants = {
             id(x)

@@ -7,7 +7,7 @@ from typing import Any
 import torch
 from torch.optim import Optimizer
 
-from workloads.torch_module.random_state import seed_secretly
+from workloads.training.random_state import seed_secretly
 
 _STEP_HOOKS = ("_optimizer_step_pre_hooks", "_optimizer_step_post_hooks")
 PRIVATE_OPTIMIZER_NOTE = (

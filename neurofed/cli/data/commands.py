@@ -25,7 +25,7 @@ from neurofed.system.terminal import show_progress
 if TYPE_CHECKING:
     from neurofed.v1.control_pb2 import RunSpec
     from workloads.data.private.check import Finding, FolderReport
-    from workloads.data.private.listing import Listing
+    from workloads.data.private.listing import FolderLoader, Listing
     from workloads.partition import Scheme
 
 _FOLDER_ARGUMENT = click.argument("folder", type=click.Path(path_type=Path))
@@ -97,6 +97,9 @@ def check(
     run.settings.update(spec.settings_by_field(changed)["settings"])
     settings = registry.resolve_settings(run)
     parts = LocalData(registry.OWN, folder)
+    if (layout := registry.find_layout(settings)) and layout.loader:
+        _check_loaded(layout.loader, parts.list_folders(parts.count_workers()) or [folder], as_json=as_json)
+        return
     reports = {
         part.name: _check_one_folder(part, run, settings, stated)
         for part in parts.list_folders(parts.count_workers()) or [folder]
@@ -142,6 +145,15 @@ def _check_one_folder(folder: Path, run: RunSpec, settings: object, stated: Mapp
                 report, findings={**report.findings, **_list_advice(settings, run.preset, folder, listing)}
             )
     return report
+
+
+def _check_loaded(loader: FolderLoader, folders: list[Path], *, as_json: bool) -> None:
+    """The check of a workload that loads a worker's folder itself."""
+    loaded = [loader.load(folder) for folder in folders]
+    held_out = sum(len(own.test) for own in loaded)
+    examples = held_out + sum(len(own.train) for own in loaded)
+    counts = {"examples": examples, "held_out": held_out}
+    click.echo(json.dumps(counts) if as_json else f"{examples} examples, of which {held_out} are held out")
 
 
 def _has_other_kinds(listing: Listing) -> bool:

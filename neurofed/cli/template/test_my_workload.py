@@ -6,10 +6,9 @@ from pathlib import Path
 
 import numpy as np
 import torch
-from PIL import Image
 
 from my_workload import WORKLOAD
-from workloads.own_data import Layout, OwnData, list_examples
+from my_workload.data import load_site, load_test, load_train
 
 
 def test_all_workers_make_the_same_model_and_the_same_batches() -> None:
@@ -21,17 +20,9 @@ def test_all_workers_make_the_same_model_and_the_same_batches() -> None:
         assert torch.equal(batch.targets, other_batch.targets)
 
 
-def test_a_worker_trains_on_its_own_folder(tmp_path: Path) -> None:
-    for name, grey in (("dark", 50), ("light", 200)):
-        (tmp_path / name).mkdir()
-        for round_number in range(30):
-            Image.fromarray(np.full((20, 30), grey + round_number, np.uint8)).save(
-                tmp_path / name / f"{round_number}.png"
-            )
-    settings = WORKLOAD.settings("small", {"data": "own", "classes": "dark,light"})
-    task = WORKLOAD.prepare(settings, seed=0)
-    own = OwnData(tmp_path, list_examples(tmp_path, Layout(("images",))))
-    task.use_own_data(own)
-    assert task.partition_sizes(2) == [len(own.train)] * 2
-    assert sum(batch.size for batch in task.train_batches(0, 2, 1, 0)) == len(own.train)
-    assert task.evaluate(task.build_model()).keys() == {"accuracy", "loss"}
+def test_a_sites_file_has_examples_like_the_public_ones(tmp_path: Path) -> None:
+    images, labels = load_train()
+    np.savez(tmp_path / "data.npz", x=images[:100], y=labels[:100])
+    inputs, targets = load_site(tmp_path)
+    assert inputs.shape == (100, *load_test()[0].shape[1:])
+    assert set(targets) <= set(range(10))

@@ -39,11 +39,13 @@ from worker.data.local_splits import read_worker_data
 from worker.privacy.disclosure import disclose_scores
 from worker.state import StateStore
 from worker.trainer import Arrays, LocalOptions, Trainer
+from workloads import registry
 from workloads.data.private.pooled import PooledData
 from workloads.own_data import DecodeCache, OwnData
 from workloads.training import device
 from workloads.training.constants import omit_tensors
 from workloads.training.parameters import load_state, state_arrays
+from workloads.traits import describe_settings
 
 MAX_EVALUATIONS: Final = 8
 """Most rounds after which a baseline is scored. With large test data, every round would cost more than the training."""
@@ -53,7 +55,7 @@ _WORST_RATING: Final = -1e300
 """Stands for a score that is not finite, which JSON cannot store."""
 _CACHE_BYTES: Final = 256 << 20
 _PROGRESS_INTERVAL_S: Final = 1.0
-_ARRAY_GROUPS: Final = ("model", "personal", "replay")
+_ARRAY_GROUPS: Final = ("model", "personal", "replay", "user_state")
 _LOG = logging.getLogger(__name__)
 
 
@@ -64,6 +66,7 @@ class _State:
     model: Arrays
     personal: Arrays = field(default_factory=dict)
     replay: Arrays = field(default_factory=dict)
+    user_state: Arrays = field(default_factory=dict)
     round: int = 0
     curve: list[tuple[int, Mapping[str, float]]] = field(default_factory=list)
     ratings: list[Rating] = field(default_factory=list)
@@ -82,10 +85,10 @@ class _State:
             if path.exists():
                 _LOG.warning("a baseline starts again: %s", error)
             return None
-        model, personal, replay = (dict(select_prefixed(arrays, f"{group}/")) for group in _ARRAY_GROUPS)
+        model, personal, replay, user_state = (dict(select_prefixed(arrays, f"{group}/")) for group in _ARRAY_GROUPS)
         ratings = facts.get("ratings", [])
         best_scores = facts.get("best-scores", {})
-        return cls(model, personal, replay, facts["round"], facts["curve"], ratings, best_scores)
+        return cls(model, personal, replay, user_state, facts["round"], facts["curve"], ratings, best_scores)
 
 
 class BaselineTrainer:
@@ -183,11 +186,12 @@ class BaselineTrainer:
         if run.replay:
             key = run.seed, baseline.partition, state.round
             replay = ReplayMemory(run.replay, state.replay, key, replays=state.round > run.warm_up)
-        options = LocalOptions(personal=state.personal, replay=replay, steps=steps)
+        options = LocalOptions(personal=state.personal, replay=replay, steps=steps, state=state.user_state)
         result = self._trainer.train(
             state.model, baseline.partition, baseline.partitions, state.round, on_step, options=options
         )
         state.model, state.personal, state.replay = result.arrays, result.personal, replay.arrays if replay else {}
+        state.user_state = result.state
 
     def _use_data_of(self, baseline: Baseline) -> None:
         if self._data:
@@ -267,16 +271,21 @@ class BaselineTrainer:
     @functools.cached_property
     def _test_data(self) -> OwnData | None:
         """The aggregator's test data in a run on private data, if it has any."""
-        folder = self._data.tests.get(self._data.name) if self._data else None
+        folder = self._find_test_folder()
         return load_test_data(folder, self._run, self._beginning.version) if folder else None
 
     @functools.cached_property
     def _validation_data(self) -> OwnData | None:
-        folder = self._data.tests.get(self._data.name) if self._data else None
+        folder = self._find_test_folder()
         try:
             return load_validation_data(folder, self._run, self._beginning.version) if folder else None
         except ConfigError:  # the run has noted it
             return None
+
+    def _find_test_folder(self) -> Path | None:
+        """As in the run, a model with local layers is scored on its workers."""
+        has_local_layers = describe_settings(registry.resolve_settings(self._run)).has_local_layers
+        return self._data.tests.get(self._data.name) if self._data and not has_local_layers else None
 
     # -- scores
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import hashlib
 import logging
 import mmap
-from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from itertools import islice
 from pathlib import Path
@@ -75,6 +75,13 @@ class TakesOwnData(Protocol):
         """Train and evaluate on these examples."""
 
 
+class LoadedRow(NamedTuple):
+    """Where an example is that is no file: a `workloads.data.dataset.Dataset`, and the index into it."""
+
+    dataset: Any
+    position: int
+
+
 class OwnData:
     """The examples of one task.
 
@@ -92,6 +99,7 @@ class OwnData:
         other_classes: number of examples whose class the run does not have.
         only_chooses: whether the held-out examples are of groups that also train. Their scores are not shown.
         captions: those of the folder, as the run reads them; None if they are not read yet.
+        rows: if a `FolderLoader` has made the examples, the place of each. Their paths then name their content.
     """
 
     def __init__(self, folder: Path, examples: Iterable[Example], decoded: DecodeCache | None = None) -> None:
@@ -104,6 +112,7 @@ class OwnData:
         self.other_classes = 0
         self.only_chooses = False
         self.captions: CaptionTable | None = None
+        self.rows: Mapping[str, LoadedRow] = {}
         self._has_run_labels = False
 
     def keep_classes(self, classes: Collection[str]) -> None:

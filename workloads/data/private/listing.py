@@ -24,7 +24,7 @@ from collections.abc import Callable, Collection, Container, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import lru_cache, partial
 from pathlib import Path
-from typing import Any, Final, NamedTuple
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol
 
 from neurofed.errors import ConfigError
 from neurofed.options.reading_rules import NEWEST_RULES, ReadingRules
@@ -66,6 +66,11 @@ from workloads.data.private.walk import (
     walk_folder,
 )
 
+if TYPE_CHECKING:
+    from workloads.data.private.examples import OwnData
+
+WHOLE_FOLDER: Final = "files"
+"""The kind of data that only a `FolderLoader` can read."""
 KINDS: Final[Mapping[str, frozenset[str]]] = {
     "images": frozenset(images.ENDINGS),
     "clips": frozenset(videos.ENDINGS),
@@ -78,6 +83,17 @@ _MAX_NAMES: Final = 3
 """Number of names that a summary gives for each reason."""
 
 
+class FolderLoader(Protocol):
+    """Makes the examples of a folder in a workload's own way, whatever files it has."""
+
+    def load(self, folder: Path, *, for_test: bool = False) -> OwnData:
+        """The examples, with their `rows`. `for_test` holds all of them out, unless the owner has divided them.
+
+        Raises:
+            ConfigError: if the folder cannot be loaded.
+        """
+
+
 @dataclass(frozen=True, slots=True)
 class Layout:
     """The kind of data that a workload uses.
@@ -86,11 +102,13 @@ class Layout:
         kinds: some of the keys of `KINDS`.
         by_class: True if examples need classes.
         captioned: True if a table of captions is needed.
+        loader: replaces the listing of files.
     """
 
     kinds: tuple[str, ...]
     by_class: bool = True
     captioned: bool = False
+    loader: FolderLoader | None = field(default=None, compare=False)
 
 
 @dataclass(frozen=True, slots=True)

@@ -20,6 +20,7 @@ class PooledData(OwnData):
         examples = (move_into(part.folder.name, example) for part in parts for example in part.train)
         super().__init__(folder, examples, decoded)
         self.parts = parts
+        self.rows = {f"{part.folder.name}/{path}": row for part in parts for path, row in part.rows.items()}
 
 
 def move_into(folder: str, example: Example) -> Example:

@@ -451,9 +451,11 @@ def test_the_weights_are_those_of_a_plain_loop(name) -> None:
 
 
 def select_differences(notes):
-    """Without the notes that each run has, on its cost and its scores."""
+    """Without the notes that each run has, on its cost, its scores and its test set."""
     return [
-        note for note in notes if not re.search("modelled cost|the cost includes|; the (loss is|accuracy takes)", note)
+        note
+        for note in notes
+        if not re.search("modelled cost|the cost includes|; the (loss is|accuracy takes)|examples too", note)
     ]
 
 

@@ -12,7 +12,7 @@ from torch import nn
 
 import neurofed
 from neurofed.errors import ConfigError
-from workloads.torch_module.random_state import seed_secretly
+from workloads.training.random_state import seed_secretly
 
 pytestmark = pytest.mark.filterwarnings("ignore:Full backward hook is firing")
 NORM = 0.2

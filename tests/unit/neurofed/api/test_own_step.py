@@ -146,7 +146,7 @@ def test_a_population_code_has_no_accuracy_unless_the_metrics_give_one() -> None
     without = neurofed.federate(net, CLIENTS, DATA, **options)
     assert (without.accuracy, list(without.metrics)) == (None, ["loss"])
     assert "has no accuracy" in " ".join(without.report["notes"])
-    run = neurofed.federate(net, CLIENTS, DATA, metrics=score, **options)
+    run = neurofed.federate(net, CLIENTS, (INPUTS.clone(), LABELS), metrics=score, **options)
     assert run.report["notes"] == []  # it is converted
     run.load_into(net)[1].reset_mem()
     assert run.accuracy == score(net, [(INPUTS, LABELS)])["accuracy"]

@@ -21,8 +21,8 @@ import neurofed
 from neurofed import flower
 from neurofed.errors import ConfigError, RunFailedError
 from neurofed.options import spec
-from neurofed.simulation.strategies.attributes import restore_attributes, store_attributes
 from server.rounds.grid import BaseGrid
+from server.strategy_objects.attributes import restore_attributes, store_attributes
 from worker.client_app import build_app
 from workloads import registry
 

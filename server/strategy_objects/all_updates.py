@@ -2,25 +2,24 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 
 import numpy as np
 
 from neurofed.errors import UpdateError
-from neurofed.simulation.strategies.names import find_client
 from neurofed.transport.tensors import select_float_tensors
 from server.aggregation.base import NOTHING, Memory, Model, Update, require_fit
 
 
 @dataclass(slots=True)
 class AllUpdates:
-    """The state of a round: the global model, and the updates so far by client."""
+    """The state of a round: the global model, and the updates so far by worker."""
 
     model: Model
     workers: int
     memory: Memory = field(default_factory=lambda: NOTHING)
-    by_client: dict[int, Update] = field(default_factory=dict)
+    by_worker: dict[str, Update] = field(default_factory=dict)
 
     def add(self, update: Update) -> AllUpdates:
         """Keep an update. Its size is not limited, because the user's object judges it.
@@ -31,10 +30,10 @@ class AllUpdates:
         require_fit(update, self.model, self.workers)
         if not all(np.isfinite(array).all() for array in select_float_tensors(update.model).values()):
             raise UpdateError("the update contains NaN or infinity")
-        self.by_client[find_client(update.worker)] = update
+        self.by_worker[update.worker] = update
         return self
 
-    def drain(self) -> Iterator[tuple[int, Update]]:
+    def drain(self, find_client: Callable[[str], int]) -> Iterator[tuple[int, Update]]:
         """Remove and yield each client with its update. They are sorted, so the order of arrival does not matter."""
-        for client in sorted(self.by_client):
-            yield client, self.by_client.pop(client)
+        for worker in sorted(self.by_worker, key=find_client):
+            yield find_client(worker), self.by_worker.pop(worker)

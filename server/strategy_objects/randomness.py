@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import contextlib
 import random
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Iterable, Iterator
 
 import numpy as np
 import torch
 
 from neurofed.v1.monitor_pb2 import RunNoted
-from workloads.torch_module.random_state import preserve_random_state, seed_globally, seed_globally_in_secret
+from server.strategy_objects.parts import StrategyParts
+from workloads.training.random_state import preserve_random_state, seed_globally, seed_globally_in_secret
 
 
 class StrategyRandomness:
@@ -18,13 +19,13 @@ class StrategyRandomness:
 
     Args:
         objects: the strategy, and those that it wraps. If one has a `noise_multiplier`, all numbers are secret.
-        seed: the run's seed.
-        emit: gets the notes.
+        parts: of the run.
     """
 
-    def __init__(self, objects: Iterable[object], seed: int, emit: Callable[[RunNoted], object]) -> None:
-        self._seed = seed
-        self._emit = emit
+    def __init__(self, objects: Iterable[object], parts: StrategyParts) -> None:
+        self._seed = parts.run.seed
+        self._emit = parts.emit
+        self._await_scoring = parts.await_scoring
         self._is_secret = any(hasattr(part, "noise_multiplier") for part in objects)
         self._has_noted = False
         if self._is_secret:
@@ -33,6 +34,7 @@ class StrategyRandomness:
     @contextlib.contextmanager
     def seed_call(self, *key: int) -> Iterator[None]:
         """Context manager: seeds the global generators for the call `key`. Afterwards they continue where they were."""
+        self._await_scoring()
         with preserve_random_state():
             if self._is_secret:
                 seed_globally_in_secret()

@@ -20,19 +20,19 @@ from flwr.serverapp.strategy import Strategy
 from neurofed import flower, metrics
 from neurofed.errors import ConfigError, RunFailedError
 from neurofed.scoring.scores import Evaluation
-from neurofed.simulation.strategies.all_updates import AllUpdates
-from neurofed.simulation.strategies.names import ModuleNames, find_client
-from neurofed.simulation.strategies.randomness import StrategyRandomness
-from neurofed.transport.record_names import ARRAYS, CONFIG, LEARNING_RATE, METRICS, PROXIMAL_MU
+from neurofed.transport.record_names import ARRAYS, CONFIG, LEARNING_RATE, MAY_OMIT, METRICS, PROXIMAL_MU
 from neurofed.v1.monitor_pb2 import RunNoted
 from server.aggregation.base import Array, Model, Rule
 from server.rounds.collection import RoundResult
 from server.rounds.evaluation import combine_scores
 from server.rounds.grid import BaseGrid
 from server.rounds.strategy import RuleStrategy
-from server.training_app import StrategyParts
+from server.strategy_objects.all_updates import AllUpdates
+from server.strategy_objects.names import ModuleNames
+from server.strategy_objects.parts import StrategyParts
+from server.strategy_objects.randomness import StrategyRandomness
 from workloads import registry
-from workloads.torch_module.task import ModuleTask
+from workloads.task.round import find_client
 from workloads.traits import describe_settings
 
 _CLIENT = "partition-id"
@@ -47,7 +47,7 @@ _CONFIGURE_TRAIN, _AGGREGATE_TRAIN, _CONFIGURE_EVALUATE, _AGGREGATE_EVALUATE = r
 
 
 def require_clients(strategy: Strategy, available: int) -> None:
-    """Raise `ConfigError` if the strategy would wait for more clients, because none can join a simulation."""
+    """Raise `ConfigError` if the strategy would wait for more clients. Its own waiting has no time limit."""
     for name in _MINIMA:
         for part in _unwrap(strategy):
             if (wanted := getattr(part, name, 0)) > available:
@@ -65,8 +65,8 @@ class FlowerStrategy(RuleStrategy):
         super().__init__(rule, parts.policy, parts.quarantine, parts.emit, parts.exchange)
         self._strategy, self._run, self._names = strategy, parts.run, ModuleNames(parts.task)
         self._title = type(strategy).__name__
-        has_own_optimizer = isinstance(parts.task, ModuleTask) and parts.task.workload.optimizer
-        self._lr = None if has_own_optimizer else describe_settings(registry.resolve_settings(parts.run)).lr
+        traits = describe_settings(registry.resolve_settings(parts.run))
+        self._lr = None if traits.has_own_optimizer else traits.lr
         # As in Flower, what a strategy writes into its configuration stays there for later rounds
         self._train_config = ConfigRecord({} if self._lr is None else {LEARNING_RATE: self._lr})
         self._evaluate_config = ConfigRecord()
@@ -75,7 +75,7 @@ class FlowerStrategy(RuleStrategy):
         self._requested_round = 0
         self._shown: Model = {}
         self._train_metrics: dict[str, float] = {}
-        self._randomness = StrategyRandomness(_unwrap(strategy), parts.run.seed, self._emit)
+        self._randomness = StrategyRandomness(_unwrap(strategy), parts)
         for text in self._list_notes():
             self._emit(RunNoted(text=text))
 
@@ -117,7 +117,7 @@ class FlowerStrategy(RuleStrategy):
         loss_key = getattr(list(_unwrap(self._strategy))[-1], "train_loss_key", metrics.TRAIN_LOSS)
         requests = {self._find_client(node): message.content for node, message in self._requests.items()}
         contents = {}
-        for client, update in state.drain():
+        for client, update in state.drain(self._find_client_of_worker):
             reported = metrics.complete_for_flower(update.metrics, loss_key) | {metrics.NUM_EXAMPLES: update.examples}
             trained = self._names.to_module(update.model)
             trained = {name: trained[name] for name in self._shown}  # Flower pairs tensors by their order
@@ -166,7 +166,10 @@ class FlowerStrategy(RuleStrategy):
 
     def _ask(self, kind: str, round_number: int, model: Model, grid: Grid) -> None:
         """Get the strategy's messages for training or evaluation."""
-        nodes = [node for node in grid.get_nodes() if node.name not in self._quarantine]
+        connected, partitions = self._assigner.assign_partitions(grid)
+        available = {connected[name] for name in partitions}  # neither in standby nor in quarantine
+        nodes = [node for node in grid.get_nodes() if node.node_id in available]
+        nodes.sort(key=lambda node: self._find_client(node.node_id))  # real workers join in any order
         require_clients(self._strategy, len(nodes))
         configure, config, call = self._strategy.configure_train, self._train_config, _CONFIGURE_TRAIN
         if kind == MessageType.EVALUATE:
@@ -191,11 +194,12 @@ class FlowerStrategy(RuleStrategy):
         arrays = list(flower.array_records(content).values())
         if len(arrays) != 1 or flower.metric_records(content):
             raise RunFailedError(f"{source}: clients read one ArrayRecord and ConfigRecords, got {', '.join(content)}")
+        config = flower.config_records(task.content)[CONFIG]
         if not _are_equal(sent := flower.to_numpy(arrays[0]), self._shown):
             if self._run.codec != "dense" or self._run.codec_settings:
                 raise RunFailedError(f"{source} sends another model than the global one: leave out the codec")
             task.content[ARRAYS] = flower.to_record(self._names.to_network(sent, model, source))
-        config = flower.config_records(task.content)[CONFIG]
+            config.pop(MAY_OMIT, None)  # what an update leaves out is taken from the global model
         for key, value in _read_config(content).items():
             if key == "server-round" or (key, value) == (LEARNING_RATE, self._lr):  # the run's schedule holds
                 continue
@@ -231,7 +235,10 @@ class FlowerStrategy(RuleStrategy):
         return replies
 
     def _find_client(self, node: int) -> int:
-        return find_client(self._assigner.worker_name(node))
+        return self._find_client_of_worker(self._assigner.worker_name(node))
+
+    def _find_client_of_worker(self, worker: str) -> int:
+        return find_client(self._assigner.partitions.by_worker[worker], self._run.workers)
 
 
 class _NodeList(BaseGrid):

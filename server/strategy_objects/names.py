@@ -1,4 +1,4 @@
-"""The tensors and clients of a run, named as in the user's script."""
+"""The tensors of a run, named as in the user's script."""
 
 from __future__ import annotations
 
@@ -15,11 +15,6 @@ from neurofed.errors import RunFailedError
 from neurofed.transport.tensors import select_float_tensors
 from server.aggregation.base import Array, Model
 from workloads.task import AnyTask
-
-
-def find_client(worker: str) -> int:
-    """The index of a simulated client, from its name."""
-    return int(worker.rpartition("-")[2])
 
 
 class ModuleNames:

@@ -1,0 +1,189 @@
+"""The arguments `train`, `local` and `strategy` of a workload, and the note on tests with training examples."""
+
+import copy
+
+import numpy as np
+import pytest
+import torch
+import torch.nn.functional as F
+from torch import nn
+from torch.utils.data import ConcatDataset, Subset, TensorDataset
+
+import neurofed
+from neurofed.errors import ConfigError, RunError
+from neurofed.transport.unchanged import omit_unchanged, restore_unchanged
+from workloads.torch_module.overlap import describe_overlap
+
+INPUTS = torch.rand(60, 8, generator=torch.Generator().manual_seed(0))
+LABELS = INPUTS[:, :3].argmax(1)
+CLIENTS = [(INPUTS[:16], LABELS[:16]), (INPUTS[16:40], LABELS[16:40])]
+TEST = INPUTS[40:], LABELS[40:]
+OPTIONS = {"rounds": 2, "batch_size": 8, "precision": "fp32", "progress": False}
+
+
+@pytest.fixture(autouse=True)
+def _in_empty_folder(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+
+
+def create_net():
+    return nn.Sequential(nn.Linear(8, 6), nn.BatchNorm1d(6), nn.ReLU(), nn.Linear(6, 3))
+
+
+def train(model, batches, optimizer, context):
+    for inputs, targets in batches:
+        optimizer.zero_grad()
+        (loss := F.cross_entropy(model(inputs), targets)).backward()
+        optimizer.step()
+        context.log(loss=loss)
+
+
+def get_digest(run):
+    return run.rounds[-1]["model_sha256"]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "options", [{"local_epochs": 2}, {"strategy": "scaffold", "replay": 8, "local_steps": 5, "codec": "top-k"}]
+)
+def test_the_plain_loop_as_train_gives_the_usual_run(options):
+    own, usual = (neurofed.federate(create_net, CLIENTS, TEST, train=t, **OPTIONS, **options) for t in (train, None))
+    assert get_digest(own) == get_digest(usual)
+    assert own.rounds[-1]["loss"] == pytest.approx(usual.rounds[-1]["loss"])
+    assert own.report["final"]["energy_j"] == pytest.approx(usual.report["final"]["energy_j"], rel=0.02)
+
+
+@pytest.mark.slow
+def test_a_pass_without_an_update_has_a_cost_but_is_no_step():
+    def train_and_look(model, batches, optimizer, context):
+        first = copy.deepcopy(model.state_dict())
+        train(model, batches, optimizer, context)
+        torch.testing.assert_close(context.global_model.state_dict(), first, rtol=0, atol=0)
+        with torch.no_grad():
+            labels = torch.cat([targets for inputs, targets in batches if len(model.eval()(inputs))])
+        assert context.label_counts.tolist() == labels.bincount(minlength=3).tolist()
+        context.state["rounds"] = [*context.state.get("rounds", []), context.round]
+        return {"rounds": sum(context.state["rounds"])}
+
+    class Watch:
+        def aggregate(self, model, updates):
+            seen.append([(u.steps, u.examples, u.metrics.get("rounds"), u.metrics["energy-j"]) for u in updates])
+            return model
+
+    seen = []
+    for function in (train_and_look, train):
+        neurofed.federate(create_net, CLIENTS, TEST, train=function, strategy=Watch(), **OPTIONS)
+    assert [row[:3] for row in seen[1]] == [(2, 16, 3), (3, 24, 3)]
+    assert seen[2][0][3] < seen[0][0][3] < 2 * seen[2][0][3]
+
+
+@pytest.mark.slow
+def test_local_layers_stay_on_their_client_and_score_there():
+    def remember(model, batches, optimizer, context):
+        mean = model[1].running_mean
+        assert torch.equal(mean, context.state.get("mean", torch.zeros(6)))
+        train(model, batches, optimizer, context)
+        context.state["mean"] = mean
+        models[context.client] = copy.deepcopy(model)
+
+    models, tests = {}, [(TEST[0][:10], TEST[1][:10]), (TEST[0][10:], TEST[1][10:])]
+    run = neurofed.federate(create_net, CLIENTS, tests, train=remember, local=[nn.BatchNorm1d], **OPTIONS)
+    net, losses = run.load_into(create_net()).eval(), []
+    assert not net[1].running_mean.any()
+    for client, (inputs, targets) in enumerate(tests):
+        net[1] = models[client][1].eval()
+        losses.append(F.cross_entropy(net(inputs), targets).item())
+    assert run.metrics["loss"] == pytest.approx(np.mean(losses), rel=1e-5)
+
+
+@pytest.mark.slow
+def test_a_batch_norm_that_only_a_later_client_reaches_is_trained():
+    class Two(nn.ModuleList):
+        def forward(self, x, which=0):
+            return self[which](x)
+
+    def train_own(model, batches, optimizer, context):
+        train(lambda x: model(x, context.client), batches, optimizer, context)
+
+    net = Two([create_net(), create_net()])
+    neurofed.federate(net, CLIENTS, TEST, train=train_own, **OPTIONS).load_into(net)
+    assert net[1][1].running_mean.any()
+
+
+@pytest.mark.slow
+def test_a_workloads_selection_is_new_in_each_run_and_can_be_switched_off():
+    class InTurn:
+        calls = 0
+
+        def select_clients(self, clients, round_number):
+            self.calls += 1
+            return [clients[self.calls % 2]]
+
+    workload = neurofed.define_workload(create_net, CLIENTS, TEST, strategy=InTurn(), rounds=3)
+    for _ in range(2):
+        run = neurofed.run(workload, progress=False)
+        assert [row["examples"] for row in run.rounds] == [24, 16, 24]
+    assert run.report["strategy"] == "own:InTurn"
+    plain = neurofed.run(workload, rounds=1, settings={"workload.own_strategy": False}, progress=False)
+    assert (plain.report["strategy"], plain.rounds[0]["examples"]) == ("fedavg", 40)
+    with pytest.raises(ConfigError, match="chooses the clients itself"):
+        neurofed.run(workload, per_round=1)
+    with pytest.raises(ConfigError, match="sees each update"):
+        neurofed.run(workload, privacy="dp")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("chosen", [[], [7], None])
+def test_a_selection_must_choose_among_its_clients(chosen):
+    wrong = type("Wrong", (), {"select_clients": lambda *_: chosen})()
+    with pytest.raises(RunError, match=r"Wrong\.select_clients: expected some of the 2 clients"):
+        neurofed.federate(create_net, CLIENTS, TEST, strategy=wrong, **OPTIONS)
+
+
+@pytest.mark.parametrize(
+    ("options", "text"),
+    [
+        ({"train": lambda *_: None}, "train: expected a loss"),
+        ({"train": lambda *x: x[3].state.update(net=x[0]) or 1.0}, "'net' holds a value of the type Sequential"),
+        ({"train": lambda *x: x[3].log(steps=1)}, "reports 'steps' itself"),
+        ({"train": train, "step": train}, "replaces step="),
+        ({"train": train, "micro_batch": 4}, "train= gets whole batches"),
+        ({"local": ["5"]}, "has no tensors in '5'"),
+        ({"local": [nn.LayerNorm]}, "has no tensors in"),
+        ({"local": ["1"], "baselines": True}, "without the layers of local="),
+    ],
+)
+def test_mistakes_are_refused_before_the_run(tmp_path, options, text):
+    with pytest.raises(ConfigError, match=text):
+        neurofed.federate(create_net, CLIENTS, TEST, **OPTIONS | options)
+    assert not list(tmp_path.iterdir())
+
+
+def test_a_models_setting_may_have_the_name_of_a_newer_argument():
+    def create(local=False):
+        return create_net()
+
+    workload = neurofed.define_workload(create, CLIENTS, TEST, local=True)
+    assert (workload.presets["small"].local, workload.local) == (True, ())
+
+
+def test_only_tensors_with_the_same_bits_are_left_out():
+    start = {"same": np.ones((9, 9), np.float32), "sign": np.zeros((), np.float32), "last": np.ones(99, np.float32)}
+    trained = {"same": start["same"].copy(), "sign": np.array(-0.0, np.float32), "last": start["last"].copy()}
+    trained["last"][-1] = 2
+    sent = omit_unchanged(trained, start)
+    assert [array.size for array in sent.values()] == [0, 1, 99]
+    assert [x.tobytes() for x in restore_unchanged(sent, start).values()] == [x.tobytes() for x in trained.values()]
+
+
+def test_training_examples_are_found_among_the_test_examples():
+    data, rows = TensorDataset(INPUTS, LABELS), list(zip(INPUTS, LABELS, strict=True))
+    both = ConcatDataset([Subset(data, range(10)), Subset(data, range(50, 60))])
+    assert describe_overlap([Subset(both, range(5, 15))], [Subset(data, range(8, 52))]).startswith("4 of the 44")
+    assert describe_overlap([rows[:30]], [rows[25:]]).startswith("5 of the 35")
+    assert describe_overlap([(INPUTS.numpy()[::2], LABELS[::2])], [TEST]).startswith("10 of the 20")
+    assert not describe_overlap(CLIENTS, [TEST])
+    workload = neurofed.define_workload(create_net, data, data)
+    assert "60 of the 60 test examples are training" in " ".join(
+        workload.create_task(workload.presets["small"], 0).list_notes()
+    )

@@ -1,0 +1,134 @@
+"""`define_workload(load=...)`: each site makes a Dataset of its own folder."""
+
+import numpy as np
+import pytest
+import torch
+from torch import nn
+
+import neurofed
+from neurofed.errors import ConfigError
+from neurofed.v1.control_pb2 import RunSpec
+from server.own_data import Participants
+from worker.data.offers import FolderWatch
+from workloads import registry
+
+INPUTS = np.random.default_rng(0).random((600, 8), np.float32)
+LABELS = INPUTS[:, :3].argmax(1)
+FOLDERS = {"worker-0": slice(0, 100), "worker-1": slice(100, 400), "worker-2": slice(400, 500)}
+
+
+def create_net(classes):
+    return nn.Sequential(nn.Linear(8, 8), nn.ReLU(), nn.Linear(8, classes))
+
+
+def load(folder):
+    table = np.loadtxt(folder / "table.txt", np.float32)
+    return table[:, 1:], table[:, 0].astype(int)
+
+
+def write(folder, rows):
+    folder.mkdir(exist_ok=True)
+    np.savetxt(folder / "table.txt", np.c_[LABELS[rows], INPUTS[rows]])
+    return folder
+
+
+def define(function=load, **options):
+    return neurofed.define_workload(create_net, **{"load": function, "input_shape": (8,), "classes": 3} | options)
+
+
+def load_folder(workload, folder):
+    return workload.presets["small"].takes.loader.load(folder)
+
+
+def train(tmp_path, workload, **options):
+    for name, rows in FOLDERS.items():
+        write(tmp_path / name, rows)
+    return neurofed.run(workload, workers=3, rounds=2, data={"site": tmp_path}, out=tmp_path / "runs", **options)
+
+
+@pytest.mark.slow
+def test_each_site_uses_all_of_its_file_with_last_sums_and_baselines(tmp_path):
+    run = train(tmp_path, define(last_sums=True), baselines=True)
+    workers = run.report["data"]["workers"]
+    assert [one["examples"] for one in workers] == [100, 300, 100]
+    assert (
+        run.rounds[0]["examples"]
+        == sum(one["examples"] - one["held_out"] for one in workers)
+        == pytest.approx(450, abs=20)
+    )
+    assert run.accuracy > 0.6
+    assert run.report["baselines"]["verdict"]
+    run.load_into(create_net(3))
+
+
+@pytest.mark.slow
+def test_the_aggregator_scores_on_all_of_a_test_folder(tmp_path):
+    write(tmp_path / "test", slice(500, 600))
+    run = train(tmp_path, define(precision="fp32"))
+    scores = run.load_into(create_net(3))(torch.from_numpy(INPUTS[500:]))
+    assert run.metrics["loss"] == pytest.approx(nn.functional.cross_entropy(scores, torch.tensor(LABELS[500:])).item())
+
+
+def test_an_example_keeps_its_side_when_the_file_changes(tmp_path):
+    workload = define()
+    before = load_folder(workload, write(tmp_path, slice(0, 100)))
+    after = load_folder(workload, write(tmp_path, slice(150, None, -1)))
+    assert len(after.rows) == 151
+    assert set(before.test) < set(after.test)
+    assert set(before.train) < set(after.train)
+
+
+class Named(list):
+    classes = ("cat", "owl")
+
+
+def test_a_sites_classes_are_matched_by_name(tmp_path):
+    examples = Named([(INPUTS[0], 0), (INPUTS[1], 1)])
+    own = load_folder(define(lambda _: (examples, examples), classes=["owl", "dog", "cat"]), tmp_path)
+    assert [example.label for example in own.train] == ["2", "0"]
+    with pytest.raises(ConfigError, match="its classes are cat, owl, whose numbers may differ"):
+        load_folder(define(lambda _: examples), tmp_path)
+
+
+def test_a_folder_of_unknown_files_is_offered_only_to_a_loader(tmp_path):
+    watch = FolderWatch({"site": write(tmp_path, slice(0, 9))})
+    watch.look()
+    assert (len(watch.offers), len(watch.faults)) == (0, 1)
+    with registry.provide(workload := define()):
+        watch.look()
+        owner = type("Owner", (), {"name": "a", "data": {"site": watch.offers[0]}})
+        assert not watch.faults
+        assert Participants.from_run(RunSpec(workload=workload.name, preset="small", data="site")).include(owner)
+    assert not Participants("site", ("images",)).include(owner)
+
+
+@pytest.mark.parametrize(
+    ("options", "text"),
+    [
+        ({"input_shape": None}, "input_shape: is missing"),
+        ({"input_shape": 8}, "input_shape: expected the sizes"),
+        ({"load": None}, "clients: expected Datasets, or load="),
+        ({"load": lambda folder: 1 / 0}, "load: failed on .*worker-0: ZeroDivisionError"),
+        ({"load": lambda folder: None}, r"load\(folder\): expected a Dataset"),
+    ],
+)
+def test_mistakes_are_refused_before_the_run(tmp_path, options, text):
+    with pytest.raises(ConfigError, match=text):
+        train(tmp_path, define(**options))
+
+
+def test_a_workload_without_public_data_asks_for_the_sites():
+    with pytest.raises(ConfigError, match="add --data"):
+        neurofed.run(define())
+
+
+def test_machines_with_other_clients_are_told_apart_but_not_by_rounding():
+    def describe(inputs):
+        return neurofed.define_workload(create_net, (inputs, LABELS[: len(inputs)]), (INPUTS[500:], LABELS[500:]))
+
+    fingerprint = describe(INPUTS[:100]).compute_data_fingerprint()
+    describe(INPUTS[:100] * np.float32(1.0001) + np.float32(1e-4) * INPUTS[100:200]).require_same_data(fingerprint)
+    with pytest.raises(ConfigError, match=r"300 examples here, 100 there.*load="):
+        describe(INPUTS[:300]).require_same_data(fingerprint)
+    with pytest.raises(ConfigError, match="in their values"):
+        describe(INPUTS[100:200]).require_same_data(fingerprint)
