@@ -48,7 +48,10 @@ services:
       context: ..
       dockerfile: deploy/docker/Dockerfile
       target: server
-      args: {TORCH_BACKEND: "${NEUROFED_TORCH_BACKEND:-cpu}", EXTRAS: "${NEUROFED_EXTRAS:-}"}
+      args:
+        TORCH_BACKEND: ${NEUROFED_TORCH_BACKEND:-cpu}
+        EXTRAS: ${NEUROFED_EXTRAS:-}
+        PLUGINS: ${NEUROFED_PACKAGE:-}
     command: [server]
     depends_on:
       provision: {condition: service_completed_successfully}

@@ -78,7 +78,7 @@ check_engine() {
 context() { # MACHINE BOARDS FOLDER
   local wheels=$3/wheels
   mkdir -p "$3"/deploy/{docker,edge} "$wheels/dependencies" "$wheels/package" "$3"/{neurofed,neuro_engine,server,worker,workloads}
-  cp deploy/docker/{entrypoint.sh,install.sh,requirements.py} "$3/deploy/docker"
+  cp deploy/docker/{entrypoint.sh,install.sh,plugins.sh,requirements.py} "$3/deploy/docker"
   cp deploy/edge/slim.sh "$3/deploy/edge"
   cp pyproject.toml hatch_build.py README.md LICENSE "$3"
   cp -l "$2/board-$1"/*.whl "$wheels/dependencies"

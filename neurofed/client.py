@@ -181,7 +181,7 @@ class AggregatorClient:
 
         Args:
             name: the name of the new worker.
-            **options: `data`, `extra`, `serve`, `camera`, `page`, `uses` and `hours`, as text.
+            **options: `data`, `extra`, `serve`, `camera`, `page`, `package`, `uses` and `hours`, as text.
         """
         request = control_pb2.InviteBoardRequest(name=name, options=options)
         with self._require_new_aggregator("invitations for boards"):

@@ -4,15 +4,22 @@ from __future__ import annotations
 
 import functools
 import importlib
+import sys
 from collections.abc import Iterable, Mapping
 from importlib.metadata import Distribution, EntryPoint
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from neuro_engine.entry_points import find_entry_points
 from neuro_engine.extras import install_command
 from neurofed.errors import ConfigError, UnknownNameError, nearest
+from neurofed.plugin_source import compute_source_digest, get_top_level_name
+
+if TYPE_CHECKING:
+    from neurofed.v1.fleet_pb2 import PluginCode
 
 WORKLOAD_GROUP = "neurofed.workloads"
+_IMPORTED: dict[str, tuple[str, str]] = {}
+"""The version and the digest that each top-level package had at its import. Python keeps that code until it ends."""
 
 
 def installed(group: str) -> Mapping[str, EntryPoint]:
@@ -38,6 +45,8 @@ def load(group: str, kind: str, name: str, wanted: type[Any], others: Iterable[s
     if name not in points:
         raise UnknownNameError(f"unknown {kind} {name!r}: {nearest(name, [*others, *points])}")
     point = points[name]
+    if not _is_built_in(point) and not _is_imported(point):
+        _IMPORTED[get_top_level_name(point)] = _read_code(point)
     try:
         found = point.load()
     except (ImportError, AttributeError) as error:
@@ -64,7 +73,45 @@ def find_workload(name: str) -> object | None:
 def is_built_in_workload(name: str) -> bool:
     """Whether NeuroFed's own distribution declares the entry point of a workload."""
     point = installed(WORKLOAD_GROUP).get(name)
-    return point is not None and point.dist is not None and _read_name(point.dist) == "neurofed"
+    return point is not None and _is_built_in(point)
+
+
+def describe_code(group: str, name: str) -> PluginCode | None:
+    """The code that this process has of a plug-in, or would import. None if it is built in, or cannot be found."""
+    from neurofed.v1.fleet_pb2 import PluginCode  # `--help` does without protobuf
+
+    point = installed(group).get(name)
+    if point is None or point.dist is None or _is_built_in(point):
+        return None
+    on_disk = _read_code(point)
+    version, sha256 = _IMPORTED[get_top_level_name(point)] if _is_imported(point) else on_disk
+    if not sha256:
+        return None
+    package = _read_name(point.dist)
+    return PluginCode(name=name, package=package, version=version, sha256=sha256, is_edited=sha256 != on_disk[1])
+
+
+def describe_workloads() -> list[PluginCode]:
+    """`describe_code` for each workload that has a result."""
+    return list(filter(None, (describe_code(WORKLOAD_GROUP, name) for name in installed(WORKLOAD_GROUP))))
+
+
+def _is_built_in(point: EntryPoint) -> bool:
+    return point.dist is not None and _read_name(point.dist) == "neurofed"
+
+
+def _is_imported(point: EntryPoint) -> bool:
+    """After a failed import, Python reads the files again."""
+    return (name := get_top_level_name(point)) in _IMPORTED and name in sys.modules
+
+
+def _read_code(point: EntryPoint) -> tuple[str, str]:
+    return _read_version(point.dist) if point.dist else "", compute_source_digest(point)
+
+
+@functools.lru_cache(maxsize=32)
+def _read_version(distribution: Distribution) -> str:
+    return distribution.version
 
 
 @functools.lru_cache(maxsize=32)  # it parses the whole metadata, and each task asks

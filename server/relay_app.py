@@ -51,6 +51,7 @@ from server.rounds.grid import FleetGrid
 from server.rounds.strategy import RoundPolicy, RuleStrategy
 from server.runs.joining import await_workers
 from server.runs.outdated import describe_earlier_costs, describe_outdated, is_refused
+from server.runs.workload_code import describe_relayed_code, lacks_workload
 from server.sums.collection import SumsCollector
 from workloads.own_data import parse_class_names
 from workloads.training.constants import restore_early_layers
@@ -234,7 +235,9 @@ class Relay:
             task_metrics[metrics.MISSING_WORKERS] = task_metrics.get(metrics.MISSING_WORKERS, 0) + missing
         cost_rule = spec.get_cost_rule(config)
         lines = (
-            describe_outdated(run, worker, rules=rules) or describe_earlier_costs(run, worker, cost_rule)
+            describe_outdated(run, worker, rules=rules)
+            or describe_relayed_code(run, worker)
+            or describe_earlier_costs(run, worker, cost_rule)
             for worker in self._fleet.workers()
         )
         if outdated := list(filter(None, lines)):
@@ -262,7 +265,9 @@ class Relay:
             run_id,
             stall_timeout_s=_STALL_TIME_FRACTION * run.stall_timeout_s or math.inf,
             total_timeout_s=run.round_timeout_s or math.inf,
-            takes_part=lambda worker: participants.include(worker) and not is_refused(run, worker, rules),
+            takes_part=lambda worker: (
+                participants.include(worker) and not is_refused(run, worker, rules) and not lacks_workload(run, worker)
+            ),
         )
         members = sum(map(participants.include, self._fleet.workers())) if run.data else self._workers
         policy = RoundPolicy(

@@ -13,6 +13,7 @@ from datetime import datetime
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from neurofed import plugins
 from neurofed.link.addresses import split_address
 from neurofed.link.enrolment import EnrolmentClient
 from neurofed.security.file_names import RENEWED_FOLDER
@@ -22,7 +23,7 @@ from neurofed.storage.frozen_store import FrozenStore
 from neurofed.storage.temporary import add_spare_folder
 from neurofed.system.deployment import read_deployment
 from neurofed.telemetry.live import trace_work
-from neurofed.v1.fleet_pb2 import Heartbeat, WorkerStorage
+from neurofed.v1.fleet_pb2 import Heartbeat, WorkerCode, WorkerStorage
 from worker import board, memory
 from worker.board import Cooling
 from worker.continual.hours import TrainingHours
@@ -199,6 +200,7 @@ def _make_heartbeat(cooling: Cooling, hours: TrainingHours, serving: Heartbeat, 
     heartbeat = board.heartbeat(rested_s=cooling.rested_s)
     heartbeat.duty.too_hot = cooling.too_hot
     heartbeat.duty.outside_hours = not hours.allow(datetime.now().time())
+    heartbeat.code.CopyFrom(WorkerCode(workloads=plugins.describe_workloads()))
     heartbeat.MergeFrom(serving)
     heartbeat.storage.CopyFrom(storage)
     return heartbeat

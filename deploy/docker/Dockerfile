@@ -35,6 +35,13 @@ COPY hatch_build.py .git*/HEAD .git*/packed-refs .git*/refs/heads git/
 ARG PACKAGE=.
 RUN sh install.sh package
 
+FROM package AS plugins
+COPY deploy/docker/plugins.sh ./
+# The operator's own packages, if there are any. COPY needs one file that exists
+COPY LICENSE packages* packages/
+ARG PLUGINS=""
+RUN sh plugins.sh "$PLUGINS"
+
 FROM ${BASE} AS runtime
 # tini ends what is left over and passes signals on; kernels need libgomp; tc, of iproute2, is for drills with slow links.
 # Versions are the base image's: Debian keeps only the newest, so a pinned one fails on the day of the next correction.
@@ -50,8 +57,9 @@ COPY --from=package /opt/package /opt/package
 COPY deploy/docker/entrypoint.sh /usr/local/bin/entrypoint
 # COPY keeps the mode that the clone's umask gave the file, and `--chmod` would need BuildKit
 RUN chmod 755 /usr/local/bin/entrypoint
-ENV PATH=/opt/package/bin:/opt/neurofed/bin:$PATH PYTHONPATH=/opt/package PYTHONUNBUFFERED=1 PYTHONDONTWRITEBYTECODE=1 \
-    FLWR_TELEMETRY_ENABLED=0 FLWR_DISABLE_UPDATE_CHECK=1 OMP_WAIT_POLICY=passive
+COPY --from=plugins /opt/plugins /opt/plugins
+ENV PATH=/opt/package/bin:/opt/neurofed/bin:$PATH PYTHONPATH=/opt/package:/opt/plugins PYTHONUNBUFFERED=1 \
+    PYTHONDONTWRITEBYTECODE=1 FLWR_TELEMETRY_ENABLED=0 FLWR_DISABLE_UPDATE_CHECK=1 OMP_WAIT_POLICY=passive
 # For the advice on a missing extra
 ARG EXTRAS=""
 ENV NEUROFED_IMAGE_EXTRAS=${EXTRAS}

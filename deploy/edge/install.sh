@@ -40,6 +40,8 @@
 #                    for your own aggregator: one board, and one changed example, are enough for new sums;
 #                    --no-trust-aggregator ends that
 #   --extras LIST    optional packages, such as video,events, or none. A folder of wheels adds those that it was made with
+#   --package FILE   the wheel of your own workload or other plug-in, repeatable. An invitation gives the name of a package
+#                    that came with this script. It replaces another version, and stays in later upgrades
 #
 # What is not given stays as it was. The output of apt, uv and pip goes to /opt/neurofed/install.log.
 set -eu
@@ -55,6 +57,9 @@ log=$root/install.log
 token='' tls='' wheels='' memory='' rest_above='' chip='' device='' serve='' camera='' window='' page='' budget='' trust='' extras='' check='' back='' address=''
 enrol_address='' token_text='' fallback_address='' proxy='' uninstall=''
 data='' # NAME=FOLDER:NAME=FOLDER
+plugins='' # paths of wheels, a line each
+newline='
+'
 group=neurofed-data # may write to the folder of a camera
 if ls "$here"/neurofed-*.whl >/dev/null 2>&1; then wheels=$here; fi
 
@@ -89,6 +94,13 @@ add_data() { # NAME=FOLDER
     *[:%\"\\]* | *[[:cntrl:]]*) fail "expected a folder without : % \" \\ in its path for --data $name, got $folder: rename it" ;;
   esac
   data=${data:+$data:}$name=$folder
+}
+
+add_plugin() { # FILE or NAME
+  wheel=$1
+  for served in "$source/served-packages/$1"/*.whl; do [ ! -f "$served" ] || wheel=$served; done
+  case $wheel in *[[:cntrl:]]*) ;; *.whl) [ ! -f "$wheel" ] || { plugins=$plugins$wheel$newline && return; } ;; esac
+  fail "expected a wheel for --package, got $1: \`pip wheel --no-deps FOLDER\` makes one"
 }
 
 # Make $token_text, the content of a token's file, from the invitation's NAME:SECRET and the authority that came with this script
@@ -258,13 +270,20 @@ up_to_date() {
   [ -n "$used" ] || return 1
   if [ -z "$wheels" ]; then
     [ -d "$used/source" ] && [ -z "$new_device" ] && [ "$extras" = "$(cat "$used/extras.txt")" ] &&
-      diff -rq -x __pycache__ "$source" "$used/source" >/dev/null
+      diff -rq -x __pycache__ -x served-packages "$source" "$used/source" >/dev/null
     return
   fi
   told=$("$used/bin/python" -m pip install --dry-run --upgrade --pre --no-index --find-links "$wheels" \
     "neurofed${extras:+[$extras]}" ${new_device:+torch} 2>&1) &&
     case $told in *'Would install'*) false ;; esac
 }
+
+# Whether the environment in use has each wheel of --package
+has_plugins() (
+  IFS=$newline
+  set -f
+  for wheel in $plugins; do cmp -s "$wheel" "$used/plugins/${wheel##*/}" || exit 1; done
+)
 
 # Make $environment. It begins as a copy of the one in use, by hard links: only what differs is written
 make_environment() {
@@ -280,6 +299,7 @@ make_environment() {
     cp -al "$used/$site" "$environment/${site%/*}/"
   else
     "$python" -m venv "$environment"
+    has_neurofed=''
   fi
 }
 
@@ -310,6 +330,22 @@ install_source() (
     run_installer -c "$constraints" --no-build-isolation "$source${extras:+[$extras]}"
 )
 
+# An environment keeps the wheels, because a new version of Python begins without the packages of the one in use
+install_plugins() (
+  kept=$environment/plugins
+  mkdir -p "$kept"
+  [ -z "$used" ] || [ ! -d "$used/plugins" ] || cp -a "$used/plugins/." "$kept"
+  printf %s "$plugins" | while IFS= read -r wheel; do
+    name=${wheel##*/}
+    rm -f "$kept/${name%%-*}"-*.whl
+    cp "$wheel" "$kept"
+  done
+  set -- "$kept"/*.whl
+  [ -e "$1" ] || exit 0
+  show_step "installing $(cd "$kept" && echo *.whl)"
+  run_logged env ${wheels:+PIP_NO_INDEX=1} sh "$here/add_packages.sh" "$environment/bin/python" "${wheels:-$kept}" "$@"
+)
+
 # torch's headers stay, because a plug-in may compile with them
 slim_environment() {
   show_step "removing the files that a worker does not need"
@@ -324,7 +360,9 @@ install_packages() (
   trap 'rm -rf "$TMPDIR"' EXIT
   export UV_NO_CACHE=1         # the cache would stay on the board's small disk
   export UV_COMPILE_BYTECODE=1 # the worker cannot write to its environment
-  if [ -n "$wheels" ]; then
+  if [ -n "$has_neurofed" ]; then
+    echo "install.sh: NeuroFed stays as it is"
+  elif [ -n "$wheels" ]; then
     show_step "installing the packages of $wheels"
     run_installer --wheels "$wheels" --pre --upgrade-package neurofed ${new_device:+--upgrade-package torch} \
       "neurofed${extras:+[$extras]}" ${new_device:+torch} ||
@@ -333,8 +371,10 @@ install_packages() (
   else
     install_source || fail_step "expected that the packages install, got the error above. The board needs a package index;
   without one, install a folder of deploy/release.sh"
-    [ ! -e "$source/PKG-INFO" ] || cp -r "$source/." "$environment/source"
   fi
+  [ -n "$wheels" ] || [ ! -e "$source/PKG-INFO" ] || cp -r "$source/." "$environment/source"
+  install_plugins || fail_step "expected that the wheels of --package install, got the error above. Their dependencies must
+  be on the board's package index or among its wheels, and must fit NeuroFed's"
   slim_environment
   install -m 755 "$here/credentials.sh" "$environment/bin/neurofed-credentials"
   sed "s|/opt/neurofed/|$environment/|g" "$here/neurofed-worker.service" >"$environment/neurofed-worker.service"
@@ -478,7 +518,7 @@ word_count=$#
 while [ $# -gt 0 ]; do
   case $1 in
     --token | --tls | --wheels | --memory | --rest-above | --chip | --data | --device | --serve | --camera | --page | \
-      --window | --privacy-budget | --extras | --enrol-address | --fallback-address | --proxy)
+      --window | --privacy-budget | --extras | --package | --enrol-address | --fallback-address | --proxy)
       [ $# -gt 1 ] || fail "expected a value after $1"
       case $1 in
         --token) token=$2 ;;
@@ -497,6 +537,7 @@ while [ $# -gt 0 ]; do
         --window) window=$2 ;;
         --page) page=$2 ;;
         --privacy-budget) budget=$2 ;;
+        --package) add_plugin "$2" ;;
         --extras) extras=${extras:+$extras,}$2 ;;
       esac
       shift 2
@@ -615,7 +656,9 @@ if [ -n "$uses_apt" ]; then
   install_system_packages
   require_python
 fi
-if up_to_date; then
+has_neurofed=''
+if up_to_date; then has_neurofed=yes; fi
+if [ -n "$has_neurofed" ] && has_plugins; then
   environment=$used
   echo "install.sh: $environment has these packages"
 else

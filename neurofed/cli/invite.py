@@ -17,6 +17,9 @@ from neurofed.security.options import Security
 @click.argument("name", default="")
 @click.option("--data", metavar="NAME=FOLDER", multiple=True, help="Private data, with their full path on the board.")
 @click.option("--extras", default="video", show_default=True, help="Some of video,events,heic; or none.")
+@click.option(
+    "--package", metavar="NAME", multiple=True, help="Also install this package of the aggregator's plug-ins."
+)
 @click.option("--serve", default="", metavar="PORT", help="Port at which the board answers predictions.")
 @click.option("--camera", default="", metavar="ADDRESS|FILE", help="The board's camera, or a file with its address.")
 @click.option("--page", default="", metavar="PORT", help="Port of the board's page, which labels the camera's frames.")
@@ -30,6 +33,7 @@ def invite(
     name: str,
     data: tuple[str, ...],
     extras: str,
+    package: tuple[str, ...],
     hours: str,
     upgrade: bool,
     address: str,
@@ -52,12 +56,15 @@ def invite(
     options["data"] = "".join(data)
     options["extra"] = "" if extras == "none" else extras
     options["hours"] = hours
+    options["package"] = ",".join(package)
     given = {option: value for option, value in options.items() if value}  # version 0.6 knows no `uses` and `hours`
     with AggregatorClient(address, security) as client:
         invitation = client.invite(name, **given)
     if invitation.problem:
         raise ConfigError(invitation.problem)
     (step,) = invitation.steps
+    if package and ".whl" not in step.words:  # for an upgrade, version 0.8 ignores the option
+        raise ConfigError("this aggregator is too old for --package: update it")
     if as_json:
         click.echo(json.dumps({"line": step.command}))
         return

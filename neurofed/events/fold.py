@@ -112,6 +112,8 @@ def _on_run_submitted(snapshot: Snapshot, event: monitor_pb2.RunSubmitted) -> No
     run.settings.update(add_earlier_values(run.workload, run.preset, event.version, run.settings))
     snapshot.version = event.version
     snapshot.commit = event.commit
+    if event.HasField("code"):
+        snapshot.code.CopyFrom(event.code)
     snapshot.default_rounds = event.default_rounds
     snapshot.state = control_pb2.RUN_STATE_WAITING
     snapshot.started_unix_s = snapshot.started_unix_s or snapshot.updated_unix_s
@@ -425,6 +427,8 @@ def _on_frozen_file_sent(snapshot: Snapshot, event: monitor_pb2.FrozenFileSent) 
 
 def _on_run_noted(snapshot: Snapshot, event: monitor_pb2.RunNoted) -> None:
     _add_note(snapshot, event.text)
+    if event.is_about_code and len(snapshot.code_notes) < MAX_NOTES:
+        snapshot.code_notes.append(one_line(event.text))
     snapshot.spec.settings.update(event.settings)
     if not (snapshot.HasField("sums") or snapshot.HasField("plan")) and parse_earlier_sums(event.text) is not None:
         snapshot.sums_note = one_line(event.text)

@@ -107,10 +107,10 @@ def read_sums(snapshot: Snapshot) -> SumsFinished | None:
     return snapshot.sums if snapshot.HasField("sums") else parse_earlier_sums(snapshot.sums_note)
 
 
-def join_names(names: Sequence[str]) -> str:
+def join_names(names: Sequence[str], most: int = _MAX_NAMES) -> str:
     """The first few names of workers, for a note."""
-    text = ", ".join(names[:_MAX_NAMES])
-    if len(names) > _MAX_NAMES:
+    text = ", ".join(names[:most])
+    if len(names) > most:
         text += ", ..."
     return text
 

@@ -58,6 +58,7 @@ def compare_runs(reports: Sequence[JsonObject], simulations: Sequence[JsonObject
     options = _collect_by_key([report["spec"] for report in reports])
     options |= _collect_by_key([report["settings"] for report in reports], "settings.")
     options |= _collect_by_key([{name: report[name] for name in _COMPARED_FACTS} for report in reports])
+    options |= _collect_by_key([report.get("package") or {} for report in reports], "package.")
     options |= _collect_by_key(simulations)
     evaluated_by = [report["final"]["evaluated_by"] for report in reports]
     if EVALUATED_BY_WORKERS in evaluated_by:

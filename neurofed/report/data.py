@@ -307,11 +307,12 @@ def headline(snapshot: Snapshot) -> str:
 
 def _describe_run(snapshot: Snapshot) -> JsonObject:
     """What was trained, and how the run ended."""
-    spec = snapshot.spec
+    spec, code = snapshot.spec, snapshot.code
     return {
         "run_id": snapshot.run_id,
         "version": snapshot.version,
         "commit": snapshot.commit,
+        "package": {"name": code.package, "version": code.version, "sha256": code.sha256} if code.sha256 else None,
         "state": run_state_name(snapshot.state),
         "condition": describe_run_condition(snapshot),
         "reason": snapshot.reason,

@@ -31,6 +31,7 @@ from neurofed.v1.monitor_pb2 import RoundView, Snapshot
 
 WARNING_TITLES: Final[Mapping[str, str]] = {
     UNFINISHED: "The newest model lacks its last sums",
+    "other-code": "A process had old or other code of your package",
     "lost-classes": "A removed worker has taken classes with it",
     "quarantine": "A worker is in quarantine",
     "missing-workers": "A worker's updates are missing",
@@ -163,7 +164,14 @@ def find_warnings(snapshot: Snapshot) -> list[ScoreWarning]:
     texts["unknown-classes"] = _describe_unknown_classes(snapshot.unknown_test_classes)
     texts["still-rising"] = _describe_rise(snapshot, scores.examples if scores else 0)
     texts |= find_lost_work(snapshot)
+    texts["other-code"] = _describe_other_code(snapshot)
     return [ScoreWarning(kind, one_line(texts[kind], 1000)) for kind in WARNING_TITLES if texts.get(kind)]
+
+
+def _describe_other_code(snapshot: Snapshot) -> str:
+    notes = snapshot.code_notes
+    more = f" The run's notes have {len(notes) - _NAMES_SHOWN} more." if len(notes) > _NAMES_SHOWN else ""
+    return " ".join(f"{note}." for note in notes[:_NAMES_SHOWN]) + more
 
 
 def _describe_silent_layers(snapshot: Snapshot) -> str:

@@ -1164,8 +1164,8 @@ class InviteBoardRequest(_message.Message):
     """
     @_builtins.property
     def options(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]:
-        """options say what the new board does: `data`, `extra`, `serve`, `camera` and `page`; and for how many boards and how
-        long the invitation works: `uses` and `hours`.
+        """options say what the new board does: `data`, `extra`, `serve`, `camera`, `page` and `package`; and for how many boards
+        and how long the invitation works: `uses` and `hours`.
         """
 
     def __init__(

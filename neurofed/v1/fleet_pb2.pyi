@@ -176,6 +176,7 @@ class JoinRequest(_message.Message):
     DUTY_FIELD_NUMBER: _builtins.int
     SERVES_DATA_FIELD_NUMBER: _builtins.int
     LAST_CRASH_FIELD_NUMBER: _builtins.int
+    CODE_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     """name identifies the worker, also after a reconnect or a restart."""
     instance: _builtins.str
@@ -216,6 +217,10 @@ class JoinRequest(_message.Message):
     def serves_data(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """serves_data names the private data whose models in use the worker wants, also if a folder has no examples yet."""
 
+    @_builtins.property
+    def code(self) -> Global___WorkerCode:
+        """code is that of the worker's plug-ins until its first heartbeat."""
+
     def __init__(
         self,
         *,
@@ -234,14 +239,77 @@ class JoinRequest(_message.Message):
         duty: Global___Duty | None = ...,
         serves_data: _abc.Iterable[_builtins.str] | None = ...,
         last_crash: _builtins.str = ...,
+        code: Global___WorkerCode | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["duty", b"duty"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["code", b"code", "duty", b"duty"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["capabilities", b"capabilities", "chip", b"chip", "cores", b"cores", "data", b"data", "device", b"device", "duty", b"duty", "instance", b"instance", "last_crash", b"last_crash", "name", b"name", "newest_protocol", b"newest_protocol", "oldest_protocol", b"oldest_protocol", "serves", b"serves", "serves_data", b"serves_data", "version", b"version", "workloads", b"workloads"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["capabilities", b"capabilities", "chip", b"chip", "code", b"code", "cores", b"cores", "data", b"data", "device", b"device", "duty", b"duty", "instance", b"instance", "last_crash", b"last_crash", "name", b"name", "newest_protocol", b"newest_protocol", "oldest_protocol", b"oldest_protocol", "serves", b"serves", "serves_data", b"serves_data", "version", b"version", "workloads", b"workloads"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___JoinRequest: _TypeAlias = JoinRequest  # noqa: Y015
+
+@_typing.final
+class PluginCode(_message.Message):
+    """PluginCode identifies the code of a plug-in in one process."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    NAME_FIELD_NUMBER: _builtins.int
+    PACKAGE_FIELD_NUMBER: _builtins.int
+    VERSION_FIELD_NUMBER: _builtins.int
+    SHA256_FIELD_NUMBER: _builtins.int
+    IS_EDITED_FIELD_NUMBER: _builtins.int
+    name: _builtins.str
+    """name is that of the plug-in's entry point."""
+    package: _builtins.str
+    """package names the distribution that has the plug-in."""
+    version: _builtins.str
+    """version is that of the distribution."""
+    sha256: _builtins.str
+    """sha256 is the digest of its Python files when the process imported them, or else as they are now."""
+    is_edited: _builtins.bool
+    """is_edited is true if the files have changed since the process imported them."""
+    def __init__(
+        self,
+        *,
+        name: _builtins.str = ...,
+        package: _builtins.str = ...,
+        version: _builtins.str = ...,
+        sha256: _builtins.str = ...,
+        is_edited: _builtins.bool = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["is_edited", b"is_edited", "name", b"name", "package", b"package", "sha256", b"sha256", "version", b"version"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___PluginCode: _TypeAlias = PluginCode  # noqa: Y015
+
+@_typing.final
+class WorkerCode(_message.Message):
+    """WorkerCode describes the plug-ins of a worker. Relays and older workers leave it out."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    WORKLOADS_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def workloads(self) -> _containers.RepeatedCompositeFieldContainer[Global___PluginCode]:
+        """workloads are those that the worker can import, without the built-in ones."""
+
+    def __init__(
+        self,
+        *,
+        workloads: _abc.Iterable[Global___PluginCode] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["workloads", b"workloads"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___WorkerCode: _TypeAlias = WorkerCode  # noqa: Y015
 
 @_typing.final
 class Duty(_message.Message):
@@ -625,6 +693,7 @@ class Heartbeat(_message.Message):
     SERVING_PROBLEM_FIELD_NUMBER: _builtins.int
     ACTIVITY_FIELD_NUMBER: _builtins.int
     FRAMES_PROBLEM_FIELD_NUMBER: _builtins.int
+    CODE_FIELD_NUMBER: _builtins.int
     cpu_s: _builtins.float
     """cpu_s is the CPU time that the process has used so far, in seconds."""
     rss_bytes: _builtins.int
@@ -661,6 +730,10 @@ class Heartbeat(_message.Message):
     def activity(self) -> Global___BoardActivity:
         """activity describes its recent answers. Older workers, and those that answer no predictions, leave it out."""
 
+    @_builtins.property
+    def code(self) -> Global___WorkerCode:
+        """code is that of the worker's plug-ins."""
+
     def __init__(
         self,
         *,
@@ -676,10 +749,11 @@ class Heartbeat(_message.Message):
         serving_problem: _builtins.str = ...,
         activity: Global___BoardActivity | None = ...,
         frames_problem: _builtins.str = ...,
+        code: Global___WorkerCode | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["_temperature_c", b"_temperature_c", "activity", b"activity", "data", b"data", "duty", b"duty", "storage", b"storage", "temperature_c", b"temperature_c"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_temperature_c", b"_temperature_c", "activity", b"activity", "code", b"code", "data", b"data", "duty", b"duty", "storage", b"storage", "temperature_c", b"temperature_c"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_temperature_c", b"_temperature_c", "activity", b"activity", "cpu_s", b"cpu_s", "data", b"data", "duty", b"duty", "frames_problem", b"frames_problem", "leaving", b"leaving", "models", b"models", "rested_s", b"rested_s", "rss_bytes", b"rss_bytes", "serving_problem", b"serving_problem", "storage", b"storage", "temperature_c", b"temperature_c"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_temperature_c", b"_temperature_c", "activity", b"activity", "code", b"code", "cpu_s", b"cpu_s", "data", b"data", "duty", b"duty", "frames_problem", b"frames_problem", "leaving", b"leaving", "models", b"models", "rested_s", b"rested_s", "rss_bytes", b"rss_bytes", "serving_problem", b"serving_problem", "storage", b"storage", "temperature_c", b"temperature_c"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__temperature_c: _TypeAlias = _typing.Literal["temperature_c"]  # noqa: Y015
     _WhichOneofArgType__temperature_c: _TypeAlias = _typing.Literal["_temperature_c", b"_temperature_c"]  # noqa: Y015

@@ -11,7 +11,7 @@ import logging
 import re
 import socket
 
-from neurofed.errors import CredentialsError
+from neurofed.errors import ConfigError, CredentialsError
 from neurofed.security.tokens import describe_uses
 from server.boards.installer import Installer, build_installer
 from server.boards.registry import BoardRegistry
@@ -87,11 +87,12 @@ class DownloadServer:
             raise _RefusalError("410 This invitation was withdrawn, or replaced by a newer one")
         try:
             installer = build_installer(registrar.read_authority(), record.arguments)
-        except CredentialsError as error:
+        except (ConfigError, CredentialsError) as error:
             _LOG.error("%s", error)
             raise _RefusalError("500 The aggregator cannot enrol boards. See its log") from None
         if installer.sha256 != record.installer_sha256:
-            raise _RefusalError("410 The aggregator was updated after this invitation was made. Make a new one")
+            changed = "The aggregator or the package" if "--package" in record.arguments else "The aggregator"
+            raise _RefusalError(f"410 {changed} was updated after this invitation was made. Make a new one")
         return installer
 
 

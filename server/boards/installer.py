@@ -11,6 +11,7 @@ import functools
 import gzip
 import hashlib
 import io
+import itertools
 import shlex
 import tarfile
 from collections.abc import Sequence
@@ -19,6 +20,7 @@ from pathlib import Path
 
 from neurofed.errors import CredentialsError
 from neurofed.revision import version
+from server.boards.plugin_wheels import pack_plugin
 from server.boards.project_files import find_project_files, refuse_private_key
 
 _ROOT = Path(__file__).resolve().parents[2]
@@ -55,18 +57,21 @@ def build_installer(authority_pem: bytes, arguments: Sequence[str] = ()) -> Inst
 
     Args:
         authority_pem: the authority's certificate.
-        arguments: options of `install.sh`, without line breaks.
+        arguments: options of `install.sh`, without line breaks. The installer contains each `--package` of them.
 
     Raises:
         CredentialsError: if it would contain a private key, or lack a file.
+        ConfigError: if a package cannot be packed.
     """
-    content = _SCRIPT.replace("ARGUMENTS", shlex.join(arguments)).encode() + pack_source(authority_pem)
+    packages = [name for option, name in itertools.pairwise(arguments) if option == "--package"]
+    wheels = tuple((name, *pack_plugin(name)) for name in packages)
+    content = _SCRIPT.replace("ARGUMENTS", shlex.join(arguments)).encode() + pack_source(authority_pem, wheels)
     return Installer(content, hashlib.sha256(content).hexdigest())
 
 
-@functools.lru_cache(maxsize=1)
-def pack_source(authority_pem: bytes) -> bytes:
-    """The archive of `build_installer`."""
+@functools.lru_cache(maxsize=2)
+def pack_source(authority_pem: bytes, wheels: tuple[tuple[str, str, bytes], ...] = ()) -> bytes:
+    """The archive of `build_installer`. Each of `wheels` has a package's name, a file name and the file's content."""
     try:
         refuse_private_key("the certificate of the CA", authority_pem)
         files = {name: path.read_bytes() for name, path in find_project_files(_ROOT).items()}
@@ -74,6 +79,7 @@ def pack_source(authority_pem: bytes) -> bytes:
         raise CredentialsError(f"cannot make the boards' installer: {error}") from None
     files["PKG-INFO"] = f"Metadata-Version: 2.1\nName: neurofed\nVersion: {version()}\n".encode()
     files["deploy/edge/ca.crt"] = authority_pem
+    files |= {f"served-packages/{package}/{file_name}": content for package, file_name, content in wheels}
     archive = io.BytesIO()
     with tarfile.open(fileobj=archive, mode="w") as writer:
         for name in sorted(files):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import logging
 import shlex
 import socket
@@ -9,6 +10,7 @@ from dataclasses import dataclass
 from datetime import timedelta
 
 from neurofed.errors import AddressInUseError, ConfigError, CredentialsError, StorageError
+from neurofed.events.preparation import join_names
 from neurofed.link.addresses import join_address, split_address
 from neurofed.security.credentials import Credentials
 from neurofed.security.identity import NAME_PATTERN, read_hosts
@@ -17,6 +19,7 @@ from neurofed.security.tokens import hash_secret
 from neurofed.v1.control_pb2 import InviteBoardResponse, JoinStep
 from neurofed.v1.monitor_pb2 import InvitationEntry
 from server.boards.options import TOKEN_HOURS, BoardOptions
+from server.boards.plugin_wheels import list_left_out, pack_plugin
 from server.boards.ports import BoardPorts
 from server.boards.reachability import TLS_ADVICE, UnreachableAggregatorError, choose_public_address
 from server.boards.registry import BoardRegistry
@@ -65,9 +68,11 @@ class BoardInviter:
             return self._invite_without_tls(name, board)
         return await self._answer(name, board, for_page=for_page)
 
-    async def invite_upgrade(self, hours: str = "", *, for_page: bool = False) -> InviteBoardResponse:
-        """The invitation that upgrades any installed board to this aggregator's version. It has no secret."""
-        return await self._answer("", BoardOptions.parse({"hours": hours}), for_page=for_page)
+    async def invite_upgrade(
+        self, hours: str = "", package: str = "", *, for_page: bool = False
+    ) -> InviteBoardResponse:
+        """The invitation that upgrades any installed board to this aggregator's code. It has no secret."""
+        return await self._answer("", BoardOptions.parse({"hours": hours, "package": package}), for_page=for_page)
 
     def list_invitations(self) -> list[InvitationEntry]:
         """See `BoardRegistry.list_invitations`."""
@@ -102,7 +107,8 @@ class BoardInviter:
     async def _make_line(self, ports: BoardPorts, address: str, name: str, board: BoardOptions) -> JoinStep:
         """Without a name, the token only permits the download: no worker can have it, and its secret is dropped."""
         hours, uses = int(board.hours or TOKEN_HOURS), int(board.uses or 1)
-        remarks = _describe_replaced(ports.registry, name, uses)
+        package_remarks = await asyncio.to_thread(_describe_packages, board.packages)
+        remarks = _describe_replaced(ports.registry, name, uses) + package_remarks
         host, port = split_address(address)
         # The download has no TLS, and a query may have a password. So such an address stays in the invitation
         served = board._replace(camera="") if "?" in board.camera else board
@@ -112,13 +118,13 @@ class BoardInviter:
 
         def list_arguments() -> list[str]:
             if not name:
-                return ["--fallback-address", address]
+                return ["--fallback-address", address, *board.list_package_arguments()]
             arguments = [address, "--token", "-"]  # on the standard input, other users of the board do not see it
             if find_enrol_port() != port + 1:
                 arguments += ["--enrol-address", join_address(host, find_enrol_port())]
             if board.extras:
                 arguments += ["--extras", board.extras]
-            return [*arguments, *served.list_arguments()]
+            return [*arguments, *board.list_package_arguments(), *served.list_arguments()]
 
         token, installer = await ports.admit(name, timedelta(hours=hours), uses, list_arguments)
         _LOG.info("an operator made an invitation for %s", name or "an upgrade")
@@ -127,7 +133,7 @@ class BoardInviter:
         lifetime = f"{hours} hours" if hours != 1 else "an hour"
         if not name:
             words = f"Paste this command on each board to upgrade it. It works for {lifetime}"
-            return JoinStep(words=words, command=f'{download} && sh "$f"')
+            return JoinStep(words=" ".join([*package_remarks, words]), command=f'{download} && sh "$f"')
         if uses > 1:
             words = f"Paste this command on up to {uses} boards, within {lifetime}. Each is named after its host"
             install = f'echo :{token.secret} | sh "$f"'
@@ -154,6 +160,8 @@ class BoardInviter:
         if board.uses not in ("", "1"):
             words += ". Give each one a name of its own"
         command += "".join(f" {shlex.quote(word)}" for word in board.list_arguments())
+        if board.package:
+            words += f". It needs the package {board.package}"
         if board.extras:
             words += f". First install the extra {board.extras}, in a clone of NeuroFed"
             command = f"pip install '.[{board.extras}]'\n{command}"
@@ -185,6 +193,18 @@ def _describe_replaced(registry: BoardRegistry, name: str, uses: int) -> list[st
     return remarks
 
 
+def _describe_packages(packages: list[str]) -> list[str]:
+    """Sentences on the code that an invitation installs. Raises `ConfigError` for a package that cannot be packed."""
+    remarks = []
+    for package in packages:
+        remarks.append(f"It installs {pack_plugin(package)[0]}, which the board downloads unencrypted.")
+        if left_out := list_left_out(package):
+            remarks.append(
+                f"To include {join_names(left_out)}, install {package} on the aggregator without --editable."
+            )
+    return remarks
+
+
 def _make_operator_step(address: str, name: str, board: BoardOptions) -> JoinStep:
     arguments = "--upgrade"
     if name:
@@ -192,5 +212,6 @@ def _make_operator_step(address: str, name: str, board: BoardOptions) -> JoinSte
         more = [word for option, value in given.items() if value for word in (f"--{option}", value)]
         extras = ["--extras", board.extras or "none"]
         arguments = shlex.join([name, *extras, *board._replace(page="").list_arguments(), *more])
+    arguments = " ".join([arguments, *board.list_package_arguments()])
     words = "This page may not make join tokens. Where the operator's certificate is, this prints the invitation"
     return JoinStep(words=words, command=f"neurofed invite {arguments} --address {address} --tls-dir pki/operator")

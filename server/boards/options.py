@@ -13,6 +13,7 @@ from workloads.data.camera.address import parse_address
 
 _EXTRAS = ("video", "events", "heic")
 """The extras that read data."""
+_PACKAGE_NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,99}")
 _LAST_SERVE_PORT = 65534
 TOKEN_HOURS = 24
 _MAX_HOURS = 720
@@ -29,6 +30,7 @@ class BoardOptions(NamedTuple):
         page: the port of its page, on all of its interfaces.
         uses: how many boards can use the invitation; empty means one.
         hours: how long the invitation works; empty means `TOKEN_HOURS`.
+        package: the aggregator's packages with plug-ins that it installs, with commas between them.
     """
 
     data: str = ""
@@ -38,6 +40,7 @@ class BoardOptions(NamedTuple):
     page: str = ""
     uses: str = ""
     hours: str = ""
+    package: str = ""
 
     @classmethod
     def parse(cls, values: Mapping[str, str]) -> BoardOptions:
@@ -48,9 +51,13 @@ class BoardOptions(NamedTuple):
         """
         if unknown := sorted(set(values) - set(cls._fields)):
             raise ConfigError(f"unknown parameter {unknown[0]!r}; use {', '.join(cls._fields)}")
-        data, extra, serve, camera, page, uses, hours = options = cls(**values)
+        data, extra, serve, camera, page, uses, hours, package = options = cls(**values)
         _check_count("uses", uses, MAX_WORKERS)
         _check_count("hours", hours, _MAX_HOURS)
+        if package and not all(map(_PACKAGE_NAME.fullmatch, package.split(","))):
+            raise ConfigError(
+                f"invalid package {package!r}; use the name of a package that the aggregator has installed"
+            )
         if data:
             name, _, folder = data.partition("=")
             require_data_name(name)
@@ -77,6 +84,15 @@ class BoardOptions(NamedTuple):
     def extras(self) -> str:
         """The extras to install, with commas between them."""
         return ",".join(sorted({*self.extra.split(","), "video" if self.camera else ""} - {""}))
+
+    @property
+    def packages(self) -> list[str]:
+        """The names of the packages to install."""
+        return list(dict.fromkeys(filter(None, self.package.split(","))))
+
+    def list_package_arguments(self) -> list[str]:
+        """The packages as options of `install.sh` and of `neurofed invite`."""
+        return [word for name in self.packages for word in ("--package", name)]
 
     def list_arguments(self) -> list[str]:
         """The end of the command line of both `install.sh` and `worker join`."""

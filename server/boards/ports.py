@@ -17,7 +17,7 @@ from neurofed.security.invitations import FOLDER_VARIABLE
 from neurofed.security.tokens import JoinToken
 from neurofed.v1.enrol_pb2_grpc import add_EnrolServiceServicer_to_server
 from server.boards.downloads import DownloadServer
-from server.boards.installer import Installer, build_installer, pack_source
+from server.boards.installer import Installer, build_installer
 from server.boards.registry import BoardRegistry
 from server.enrolment import GRPC_OPTIONS, MAX_CALLS, EnrolService
 
@@ -75,11 +75,10 @@ class BoardPorts:
             StorageError: if the token cannot be stored.
         """
         authority = self._registrar.read_authority()
-        await asyncio.to_thread(pack_source, authority)
         async with self._changing:
             await self._open()
             arguments = list_arguments()
-            installer = build_installer(authority, arguments)
+            installer = await asyncio.to_thread(build_installer, authority, arguments)
             self.registry.revoke_tokens(self.registry.find_invitations(name))
             try:
                 token = self._registrar.tokens.new(

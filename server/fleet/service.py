@@ -417,6 +417,9 @@ class FleetService(FleetServiceServicer):
         worker.serves_data = tuple(request.serves_data[: own_data.MAX_OFFERS])
         worker.model_problems.clear()
         worker.heartbeat.duty.CopyFrom(request.duty)
+        worker.workloads = tuple(request.workloads)
+        if request.HasField("code"):
+            worker.heartbeat.code.CopyFrom(request.code)
         worker.draining = worker.leaving = worker.left_earlier = False
         self.forgotten.pop(name, None)
         self.removed.discard(name)

@@ -169,6 +169,7 @@ class Worker:
         address: the IP address from which it last joined.
         last_error: why its last failed task, or its last refused connection, failed; empty if none has.
         last_error_s: when that happened, on the monotonic clock.
+        workloads: those that were installed when its process started.
     """
 
     name: str
@@ -203,6 +204,7 @@ class Worker:
     address: str = ""
     last_error: str = ""
     last_error_s: float = 0.0
+    workloads: tuple[str, ...] = ()
 
     @property
     def connected(self) -> bool:

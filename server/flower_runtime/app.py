@@ -28,11 +28,13 @@ from neurofed.v1.control_pb2 import RunSpec
 from server.flower_runtime.frozen_files import FrozenFileSender
 from server.flower_runtime.grid import ObservedGrid
 from server.flower_runtime.monitor import serve_monitor
+from server.flower_runtime.progress import log_progress, log_summary
 from server.models.initial import check_initial, import_initial
 from server.own_data import agree_on_data, lacks_classes
 from server.runs import validation
 from server.runs.joining import await_run
 from server.runs.run import Run
+from server.runs.workload_code import describe_run_code
 from server.training_app import AppServices, build_app, run_app
 from workloads import registry
 
@@ -73,7 +75,12 @@ def new_run(
     run = Run(folder, tests)
     run.log.emit(
         monitor_pb2.RunSubmitted(
-            run_id=run.run_id, spec=run_spec, version=version(), commit=commit(), default_rounds=default_rounds
+            run_id=run.run_id,
+            spec=run_spec,
+            version=version(),
+            commit=commit(),
+            default_rounds=default_rounds,
+            code=describe_run_code(run_spec),
         )
     )
     return run
@@ -88,6 +95,7 @@ def run_alone(grid: Grid, context: Context) -> None:
     """
     folder = Path(os.environ.get(RUNS_VARIABLE, "runs")) / f"flower-{context.run_id}"
     run = new_run(folder, spec.from_run_config(context.run_config))
+    log_progress(run)
     files = FrozenFileSender(grid, run.log.emit, spec.get_round_timeout_s(run.snapshot.spec))
     observed = ObservedGrid(grid, run.log.emit, files=files)
 
@@ -104,6 +112,7 @@ def run_alone(grid: Grid, context: Context) -> None:
     listen = os.environ.get(LISTEN_VARIABLE)
     with serve_monitor(run, listen) if listen else contextlib.nullcontext():
         run.train_with(work)
+    log_summary(run)
     if run.snapshot.exit_code:
         raise RunFailedError(f"run {run.snapshot.run_id}: {run.snapshot.reason}")
 

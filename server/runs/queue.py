@@ -47,6 +47,7 @@ from server.runs.index import RunStore, make_entry
 from server.runs.model_distribution import ModelDistributor
 from server.runs.models_in_use import ModelsInUse
 from server.runs.run import Run
+from server.runs.workload_code import describe_run_code
 from workloads import registry
 
 _LOG = logging.getLogger(__name__)
@@ -127,7 +128,12 @@ class RunManager:
             run = self._open(run_id)
             try:
                 payload = monitor_pb2.RunSubmitted(
-                    run_id=run_id, spec=run_spec, version=version(), commit=commit(), default_rounds=default_rounds
+                    run_id=run_id,
+                    spec=run_spec,
+                    version=version(),
+                    commit=commit(),
+                    default_rounds=default_rounds,
+                    code=describe_run_code(run_spec),
                 )
                 run.log.emit(payload)
             except NeuroFedError:

@@ -421,6 +421,7 @@ class Run:
         recent = self.recent_snapshot
         self._wait(wait_policy.plan_wait_for_workers(recent))
         data.note_outdated(read_plan(recent))
+        data.note_code()
         if burst := wait_policy.create_burst_event(recent):
             self._evaluation_thread.wait()  # the last scores belong to the classes so far
             added = data.add_new_classes()  # only here, so that a repeated round has the same classes

@@ -1,4 +1,4 @@
-"""Events about the workers of a run: their private data, and versions that are too old for it."""
+"""Events about the workers of a run: their private data, their code, and versions that are too old for it."""
 
 from __future__ import annotations
 
@@ -28,6 +28,7 @@ from server.own_data import (
 )
 from server.runs.outdated import describe_earlier_costs, describe_outdated, find_fallback, is_refused
 from server.runs.waiting import list_eligible_workers
+from server.runs.workload_code import CodeCheck
 from workloads.own_data import format_class_names
 
 
@@ -52,9 +53,13 @@ class RunDataTracker:
         self._noted_faults: set[tuple[str, str]] = set()
         self._may_fall_back = not snapshot.model_bytes  # the run has no model yet
         self._file_digests = _read_file_digests(snapshot)
+        self._code = CodeCheck(snapshot, fleet.workers, self._is_candidate)
 
     def takes_part(self, worker: Worker) -> bool:
-        """Whether a worker has the run's data, and is new enough for it."""
+        """Whether a worker has the run's data and code, and is new enough for it."""
+        return self._is_candidate(worker) and self._code.admits(worker)
+
+    def _is_candidate(self, worker: Worker) -> bool:
         return self.participants.include(worker) and not self._is_refused(worker)
 
     def _is_refused(self, worker: Worker) -> bool:
@@ -81,11 +86,12 @@ class RunDataTracker:
         self._may_fall_back = False
 
     def note_refused(self) -> list[str]:
-        """Tell the user which workers are too old to take part. Returns a line for each."""
+        """Tell the user which workers are too old to take part, or lack the package. Returns the lines."""
         workers = filter(self.participants.include, self._fleet.workers())
         lines = [
             describe_outdated(self._run, worker, rules=self._rules) for worker in workers if self._is_refused(worker)
         ]
+        lines += filter(None, [self._code.describe_lacking()])
         for line in lines:
             self._note_once(line)
         return lines
@@ -105,6 +111,12 @@ class RunDataTracker:
             self._note_once(describe_outdated(self._run, worker, plan, self._rules))
             if not self._is_refused(worker):
                 self._note_once(describe_earlier_costs(self._run, worker, self._cost_rule))
+
+    def note_code(self) -> None:
+        """Tell the user which processes lack the run's plug-in, or have old or other code of it."""
+        self._note_once(self._code.describe_lacking())
+        for line in (*self._code.describe_aggregator(), *self._code.describe_workers()):
+            self._note_once(line, is_about_code=True)
 
     def agree_on_data(self) -> None:
         """Agree on the run's data and classes, once for all rounds.
@@ -141,20 +153,26 @@ class RunDataTracker:
                 self._note_once(describe_outdated(self._adapt_run(worker), worker, rules=self._rules))
             if worker and self.takes_part(worker):
                 self._note_once(describe_earlier_costs(self._run, worker, self._cost_rule))
+        if isinstance(payload, monitor_pb2.ResultReceived):  # its worker may have joined during the round
+            for line in self._code.describe_workers(payload.worker):
+                self._note_once(line, is_about_code=True)
         if isinstance(payload, monitor_pb2.ResultReceived) and self._run.data:
             self.note_data_faults(worker for worker in self._fleet.roster() if worker.name == payload.worker)
         if isinstance(payload, monitor_pb2.ResultReceived) and payload.metrics.get(metrics.OUTDATED_WORKERS):
-            self._note_once(f"the relay {payload.worker} has workers that are too old for this run: its log names them")
+            self._note_once(
+                f"the relay {payload.worker} has workers that are too old for this run, or have other code: "
+                "its log names them"
+            )
         if isinstance(payload, monitor_pb2.ResultReceived) and metrics.OWN_LIST in payload.metrics:
             earlier = self._file_digests.pop((payload.round, payload.worker), None)
             if earlier not in (None, payload.metrics[metrics.OWN_LIST]):
                 text = f"round {payload.round} is repeated, but {payload.worker} has other files, so the result differs"
                 self._log.emit(monitor_pb2.RunNoted(text=text))
 
-    def _note_once(self, text: str) -> None:
+    def _note_once(self, text: str, *, is_about_code: bool = False) -> None:
         if text and one_line(text) not in self._notes:
             self._notes.add(one_line(text))
-            self._log.emit(monitor_pb2.RunNoted(text=text))
+            self._log.emit(monitor_pb2.RunNoted(text=text, is_about_code=is_about_code))
 
 
 def _read_file_digests(snapshot: Snapshot) -> dict[tuple[int, str], float]:

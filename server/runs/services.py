@@ -223,7 +223,8 @@ class ControlService(ControlServiceServicer):
         try:
             inviter = self._require_inviter()
             if not request.name:
-                return await inviter.invite_upgrade(request.options.get("hours", ""))
+                options = request.options
+                return await inviter.invite_upgrade(options.get("hours", ""), options.get("package", ""))
             if problem := find_name_problem(self._fleet, request.name):
                 raise ConfigError(problem)
             return await inviter.invite(request.name, BoardOptions.parse(request.options))

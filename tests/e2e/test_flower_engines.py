@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 import subprocess
 import sys
 import time
@@ -14,7 +15,7 @@ import pytest
 import support.processes
 from support.backbones import write_tiny_resnet
 from support.common import need
-from support.flower_engines import APP, start_flower
+from support.flower_engines import APP, CONNECTION, start_flower
 from support.offline_ray import prepare_offline_ray
 from support.pictures import pictures
 from support.testbed.processes import free_port
@@ -54,8 +55,10 @@ def test_the_app_can_be_told_all_that_a_run_can() -> None:
 
 def test_a_node_trains_a_round_on_the_superlink(tmp_path: Path) -> None:
     with start_flower(tmp_path, 1, PATIENCE_S) as deployment:
-        deployment.submit('preset="tiny" workers=1 num-server-rounds=1 local-steps=2')
+        config = """preset="tiny" workers=1 num-server-rounds=1 local-steps=2 settings='{"lr": "0.01"}'"""
+        shown = deployment.flwr("run", str(APP), CONNECTION, "--stream", "--run-config", config)
         report = deployment.report()
+    assert re.search(r"round 1/1: accuracy .* energy .*report: \S+report.json", shown, re.DOTALL), shown
     assert len(_digests(report)) == 1
     assert report["rounds"][0]["updates"] == 1
     assert report["final"]["energy_j"] > 0

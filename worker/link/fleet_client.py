@@ -261,6 +261,7 @@ class FleetClient:
     async def _join(self, stub: Any) -> fleet_pb2.JoinResponse:
         identity = self._identity
         self._offered = self._offers()
+        heartbeat = self._heartbeat()
         request = fleet_pb2.JoinRequest(
             name=identity.name,
             instance=identity.instance,
@@ -275,7 +276,8 @@ class FleetClient:
             data=self._offered,
             serves=identity.serves,
             serves_data=identity.serves_data if identity.serves else (),
-            duty=self._heartbeat().duty,
+            duty=heartbeat.duty,
+            code=heartbeat.code if heartbeat.HasField("code") else None,
             last_crash=identity.last_crash,
         )
         try:

@@ -281,6 +281,7 @@ SETTINGS = {
     "NEUROFED_ALERT_WEBHOOK": ("https://hook.example/a", "alertmanager.environment.NEUROFED_ALERT_WEBHOOK"),
     "NEUROFED_GRAFANA": ("3131", "prometheus.ports"),
     "NEUROFED_EXTRAS": ("heic", "worker.build.args.EXTRAS", "aggregator.build.args.EXTRAS"),
+    "NEUROFED_PACKAGE": ("bird-songs", "worker.build.args.PLUGINS", "aggregator.build.args.PLUGINS"),
     "NEUROFED_WORKER_SERVE": ("8070", "worker.environment.NEUROFED_WORKER_JOIN_SERVE"),
     "NEUROFED_WORKER_PRIVACY_BUDGET": ("3", "worker.environment.NEUROFED_WORKER_JOIN_PRIVACY_BUDGET"),
     "NEUROFED_WORKER_TRUST_AGGREGATOR": ("true", "worker.environment.NEUROFED_WORKER_JOIN_TRUST_AGGREGATOR"),

@@ -283,6 +283,38 @@ def test_the_output_of_a_step_is_logged_and_its_end_is_shown_on_a_failure(tmp_pa
 
 
 @pytest.mark.slow
+def test_a_package_is_installed_beside_the_version_in_use_and_stays(tmp_path, board):
+    def install(*arguments):
+        (tmp_path / "calls").write_text("")
+        done = board(*arguments)
+        assert done.returncode == 0, done.stderr
+        return (tmp_path / "calls").read_text()
+
+    def serve(version):
+        shutil.rmtree(served, ignore_errors=True)
+        served.mkdir(parents=True)
+        (served / f"owls-{version}-py3-none-any.whl").write_text(version)
+
+    def list_kept(environment):
+        return [path.name for path in (tmp_path / "opt/neurofed" / environment / "plugins").iterdir()]
+
+    served = tmp_path / "served-packages/owls"
+    (tmp_path / "PKG-INFO").touch()
+    (tmp_path / "bin/apt-get").symlink_to("/bin/true")
+    (tmp_path / "bin/diff").symlink_to("/bin/true")  # here the source's folder also has the board
+    (tmp_path / "bin/cp").write_text('#!/bin/sh\ncase $2 in "$ROOT/.") mkdir "$3" ;; *) exec /bin/cp "$@" ;; esac\n')
+    (tmp_path / "bin/cp").chmod(0o755)
+    serve("1")
+    assert "owls-1-py3" in install("agg:9050", "--token", str(tmp_path / "token"), "--package", "owls")
+    assert "owls" not in install("--package", "owls")
+    serve("2")
+    calls = install("--package", "owls")
+    assert ("owls-2-py3" in calls, "install_packages.py" in calls) == (True, False), "NeuroFed is not built again"
+    assert (list_kept("a"), list_kept("b")) == (["owls-1-py3-none-any.whl"], ["owls-2-py3-none-any.whl"])
+    assert "owls-2-py3" in install("--extras", "events")
+    assert "expected a wheel for --package, got larks" in board("--package", "larks").stderr
+
+
 def test_valid_values_pass_the_check(board):
     for address in ("agg", "agg.example:9050", "[fd00::5]:9050", "[::1]", "10.0.0.5:1"):
         done = board("--check", address, "--memory", "1.5G", "--rest-above", "off", "--proxy", "http://me:pw@proxy:80/")

@@ -1,13 +1,16 @@
 """The line with which a board joins, on real ports. With real processes: tests/e2e/test_invite.py."""
 
 import asyncio
+import io
 import socket
 import subprocess
+import tarfile
 from datetime import timedelta
 from pathlib import Path
 
 import pytest
 from support.lines import HOST, free_ports, is_open, paste
+from support.plugin_package import PACKAGE, install_owls
 
 from neurofed.errors import ConfigError, TokenError
 from neurofed.security.options import Security
@@ -200,6 +203,32 @@ def test_the_line_for_an_upgrade_has_no_token(pki, tmp_path):
 
 
 @pytest.mark.slow
+def test_an_invitation_carries_a_package_only_on_request_and_only_as_it_was(pki, tmp_path, monkeypatch):
+    source = install_owls(tmp_path / "site", monkeypatch)
+
+    async def act(inviter, _):
+        async def download(line, name):
+            done = await asyncio.to_thread(paste, line, tmp_path / name, 'cp "$3" installer')
+            archive = (tmp_path / name / "installer").read_bytes().partition(b"\nexit\n")[2]
+            assert done.returncode == 0, done.stderr
+            with tarfile.open(fileobj=io.BytesIO(archive)) as source_files:
+                return [name for name in source_files.getnames() if name.endswith(".whl")]
+
+        assert await download(await make_line(inviter), "plain") == []
+        wheels = [f"served-packages/{PACKAGE}/owl_calls-0.1-py3-none-any.whl"]
+        assert await download(await make_line(inviter, package=PACKAGE), "new") == wheels
+        (upgrade,) = (await inviter.invite_upgrade(package=PACKAGE)).steps
+        assert await download(upgrade.command, "upgrade") == wheels
+        assert (tmp_path / "upgrade/arguments").read_text().split()[-2:] == ["--package", PACKAGE]
+        (source / "more.py").touch()
+        refused = await asyncio.to_thread(paste, upgrade.command, tmp_path / "edited")
+        assert "the package was updated after this invitation" in refused.stderr
+        with pytest.raises(ConfigError, match="no package 'larks'"):
+            await make_line(inviter, package="larks")
+
+    serve(pki, act)
+
+
 def test_a_line_that_is_broken_at_any_space_installs_with_all_its_options_or_not_at_all(pki, tmp_path):
     async def act(inviter, _):
         words = (await make_line(inviter, data="own=/srv/videos")).split(" ")

@@ -1,0 +1,156 @@
+"""Compares the code of a run's plug-in on the workers with the aggregator's, and chooses the workers that match."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+
+from neurofed import plugins
+from neurofed.events.preparation import join_names
+from neurofed.events.summary import one_line
+from neurofed.options.spec import STRATEGY_GROUP
+from neurofed.system.deployment import read_deployment
+from neurofed.v1.control_pb2 import RunSpec
+from neurofed.v1.fleet_pb2 import PluginCode
+from neurofed.v1.monitor_pb2 import Snapshot
+from server.fleet.workers import Worker
+from workloads import registry
+
+_SHOWN_DIGITS = 8
+_SHOWN_NAMES = 10
+
+
+def describe_run_code(run: RunSpec) -> PluginCode | None:
+    """The code with which this process trains a run. None for a built-in workload, and for that of a script."""
+    if not registry.is_installed(registry.load(run.workload)):
+        return None
+    return plugins.describe_code(plugins.WORKLOAD_GROUP, run.workload)
+
+
+def lacks_workload(run: RunSpec, worker: Worker) -> bool:
+    """Whether a worker cannot import the plug-in of a run. A relay needs none, and names no cores."""
+    if plugins.is_built_in_workload(run.workload) or not worker.cores:
+        return False
+    if worker.heartbeat.HasField("code"):
+        return _find_code(worker, run.workload) is None
+    return bool(worker.workloads) and run.workload not in worker.workloads
+
+
+class CodeCheck:
+    """The code of one run. For a run without a plug-in, all workers match.
+
+    Args:
+        snapshot: the run.
+        list_workers: the present workers.
+        is_candidate: whether a worker could take part, whatever its code.
+    """
+
+    def __init__(
+        self, snapshot: Snapshot, list_workers: Callable[[], Iterable[Worker]], is_candidate: Callable[[Worker], bool]
+    ) -> None:
+        self._run = snapshot.spec
+        self._recorded = snapshot.code
+        self._own = plugins.describe_code(plugins.WORKLOAD_GROUP, self._run.workload)
+        self._list_workers, self._is_candidate = list_workers, is_candidate
+        self._reported: set[tuple[str, str]] = set()
+
+    def admits(self, worker: Worker) -> bool:
+        """Whether a worker trains. One with other code does so only while too few workers match."""
+        if self._own is None:
+            return True
+        if lacks_workload(self._run, worker):
+            return False
+        if not self._differs(worker):
+            return True
+        able = [other for other in self._list_candidates() if not lacks_workload(self._run, other)]
+        differing = sorted(other.name for other in able if self._differs(other))
+        vacancies = max(0, self._run.workers - (len(able) - len(differing)))
+        if self._run.data:  # a name is no reason to prefer one site's examples to another's
+            return vacancies > 0
+        return worker.name in differing[:vacancies]
+
+    def describe_lacking(self) -> str:
+        """A line that names the workers without the package; empty if all have it."""
+        if self._own is None:
+            return ""
+        names = sorted(worker.name for worker in self._list_candidates() if lacks_workload(self._run, worker))
+        remedy = _advise_installation(self._own)
+        return (
+            f"{join_names(names, _SHOWN_NAMES)} cannot take part without the package {self._own.package}: {remedy}"
+            if names
+            else ""
+        )
+
+    def describe_aggregator(self) -> list[str]:
+        """Lines on the aggregator's own code, if it is not that on its disk or that with which the run began."""
+        workload = plugins.describe_code(plugins.WORKLOAD_GROUP, self._run.workload)
+        strategy = plugins.describe_code(STRATEGY_GROUP, self._run.strategy)
+        edited = dict.fromkeys(code.package for code in (workload, strategy) if code and code.is_edited)
+        lines = [f"{package} was edited, but the aggregator still has the old code: restart it" for package in edited]
+        if workload and self._recorded.sha256 not in ("", workload.sha256):
+            lines.append(
+                f"the run was submitted with {format_code(self._recorded)}, and continues with "
+                f"{format_code(workload)}: for a result of one code, submit a new run"
+            )
+        return lines
+
+    def describe_workers(self, name: str = "") -> list[str]:
+        """A line for each new fault in the code of one worker or of all, with the names of those that have it."""
+        if self._own is None:
+            return []
+        names: dict[str, list[str]] = {}
+        for worker in self._list_candidates(name):
+            fault = self._describe_fault(worker, self._own)
+            if fault and (worker.name, fault) not in self._reported:
+                self._reported.add((worker.name, fault))
+                names.setdefault(fault, []).append(worker.name)
+        return [f"{join_names(sorted(found), _SHOWN_NAMES)} {fault}" for fault, found in names.items()]
+
+    def _list_candidates(self, name: str = "") -> list[Worker]:
+        return [worker for worker in self._list_workers() if name in ("", worker.name) and self._is_candidate(worker)]
+
+    def _differs(self, worker: Worker) -> bool:
+        code = _find_code(worker, self._run.workload)
+        return bool(code and self._own and code.sha256 != self._own.sha256)
+
+    def _describe_fault(self, worker: Worker, own: PluginCode) -> str:
+        code = _find_code(worker, self._run.workload)
+        if code is None:
+            if lacks_workload(self._run, worker) or not worker.cores:
+                return ""
+            return f"cannot report the code of {own.package}, so it may differ: update neurofed {worker.version} there"
+        if not (self._differs(worker) or code.is_edited):
+            return ""
+        effect = "trained with" if self.admits(worker) else "got no task, because of"
+        if code.is_edited:
+            return f"{effect} old code of {own.package}, which was edited since: restart each such worker"
+        now = plugins.describe_code(plugins.WORKLOAD_GROUP, self._run.workload)
+        remedy = "restart the aggregator first" if now and now.is_edited else _advise_installation(own)
+        return f"{effect} other code, {format_code(code)}, while the aggregator has {format_code(own)}: {remedy}"
+
+
+def describe_relayed_code(run: RunSpec, worker: Worker) -> str:
+    """A line for a relay's log if its worker lacks the plug-in, or has other code than its disk or the relay has."""
+    if lacks_workload(run, worker):
+        return f"{worker.name} lacks the workload {run.workload}: install its package there"
+    code, own = _find_code(worker, run.workload), plugins.describe_code(plugins.WORKLOAD_GROUP, run.workload)
+    if code and (code.is_edited or (own and own.sha256 != code.sha256)):
+        return (
+            f"{worker.name} has old or other code, {format_code(code)}: install the run's package there, and restart it"
+        )
+    return ""
+
+
+def format_code(code: PluginCode) -> str:
+    """A package with its version and the beginning of its digest. A worker may have sent the texts."""
+    return f"{one_line(code.package, 80)} {one_line(code.version, 40)} (source {code.sha256[:_SHOWN_DIGITS]})"
+
+
+def _find_code(worker: Worker, workload: str) -> PluginCode | None:
+    return next((code for code in worker.heartbeat.code.workloads if code.name == workload), None)
+
+
+def _advise_installation(code: PluginCode) -> str:
+    board = f"on a board, paste the output of `neurofed invite --upgrade --package {code.package}`"
+    if read_deployment() == "compose":
+        return f"run `docker compose up --detach --wait --build`; {board}"
+    return f"install the aggregator's package there, and restart the worker; {board}"
