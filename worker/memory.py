@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import resource
+from dataclasses import dataclass
 from pathlib import Path
 
 from neurofed.errors import ConfigError, UnfitError
@@ -16,6 +17,18 @@ _LARGEST_BYTES = 32 * _MIB
 """The largest threshold that glibc chooses by itself."""
 _MIN_FREE_MIB = 128
 """A limit must exceed the memory of an idle worker by at least this. The smallest task needed about 200 MiB."""
+_GROWTH_BYTES = 64 * _MIB
+
+
+@dataclass(slots=True)
+class _Heap:
+    """`usual_bytes` is the resident memory after the first training since the last trim; 0 before it."""
+
+    is_of_worker: bool = False
+    usual_bytes: int = 0
+
+
+_heap = _Heap()
 
 
 def set_limit(limit_mib: int, status: Path = Path("/proc/self/status")) -> None:
@@ -90,6 +103,7 @@ def reuse_heap() -> None:
     All threads share one heap. Otherwise training, predictions and transfers would each keep their own peak.
     """
     heap.retain_freed_memory(_LARGEST_BYTES, 2 * _LARGEST_BYTES, heaps=1)
+    _heap.is_of_worker = True
 
 
 def trim_heap() -> None:
@@ -100,3 +114,23 @@ def trim_heap() -> None:
     function a worker grew from 360 MiB to 1.5 GiB in 45 rounds.
     """
     heap.release_free_memory(_SPARE_BYTES)
+    _heap.usual_bytes = 0
+
+
+def trim_heap_after_training() -> None:
+    """Trim a worker's heap, which now waits. A simulation trims only a heap that has grown.
+
+    Its next client needs the same memory at once, and new pages would add a fifth to a round of a small network.
+    """
+    resident_bytes = 0 if _heap.is_of_worker else _read_resident_bytes()
+    _heap.usual_bytes = _heap.usual_bytes or resident_bytes
+    if not resident_bytes or resident_bytes > _heap.usual_bytes + _GROWTH_BYTES:
+        trim_heap()
+
+
+def _read_resident_bytes() -> int:
+    """0 if the system does not report it."""
+    try:
+        return int(Path("/proc/self/statm").read_bytes().split()[1]) * resource.getpagesize()
+    except (OSError, ValueError, IndexError):
+        return 0

@@ -40,7 +40,7 @@ from neurofed.scoring.scores import Evaluation
 from neurofed.transport.record_names import QUERY_PREFIX, VALIDATION_STEP
 from neurofed.transport.tensors import select_prefixed
 from worker.continual.replay import ReplayMemory
-from worker.memory import trim_heap
+from worker.memory import trim_heap, trim_heap_after_training
 from worker.training.cores import core_busy
 from worker.training.measured_step import compute_step_metrics
 from worker.training.own_round import OwnRoundHost, count_time_steps
@@ -311,7 +311,7 @@ class Trainer:
             task_metrics[metrics.SET_EXAMPLES] = sum(sizes)
         task_metrics[metrics.TRAIN_S] = time.perf_counter() - began_s
         trained = state_arrays(network)
-        trim_heap()
+        trim_heap_after_training()
         personal = {name: trained.pop(name) for name in self.initial_personal}
         return LocalResult(trained, task_metrics, personal, dict(own.state))
 

@@ -304,9 +304,10 @@ def stack_inputs(inputs: Sequence[Any], *, whole_numbers: bool = False, padding:
     """
     kind = np.asarray(inputs[0]).dtype.kind if whole_numbers else "f"
     dtype = {"f": np.float32, "b": np.bool_}.get(kind, np.int64)
-    tensors = [torch.from_numpy(np.array(x, dtype)) for x in inputs]
-    if len(shapes := {tuple(x.shape) for x in tensors}) == 1:
-        return torch.stack(tensors)
+    arrays: list[np.ndarray[Any, Any]] = [np.asarray(x, dtype) for x in inputs]
+    if len(shapes := {x.shape for x in arrays}) == 1:
+        return torch.from_numpy(np.stack(arrays, out=np.empty((len(arrays), *arrays[0].shape), dtype)))
+    tensors = [torch.from_numpy(x.copy()) for x in arrays]
     if len({shape[1:] for shape in shapes}) > 1 or not all(shapes):
         raise ConfigError(
             f"the examples of a batch differ in shape, such as {min(shapes)} and {max(shapes)}: resize them, or pass "

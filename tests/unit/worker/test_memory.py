@@ -81,11 +81,18 @@ def test_other_errors_stay_what_they_are(error):
 
 
 @pytest.mark.slow
-def test_gaps_in_the_heap_are_given_back():
-    program = """
+@pytest.mark.parametrize(
+    ("first", "is_trimmed"),
+    [("reuse_heap()", True), ("trim_heap_after_training()", True), ("", False)],
+    ids=["worker", "simulation that has grown", "first client of a simulation"],
+)
+def test_gaps_in_the_heap_are_given_back(first, is_trimmed):
+    program = f"""
 import numpy as np
 from pathlib import Path
-from worker.memory import trim_heap
+from worker.memory import reuse_heap, trim_heap_after_training
+
+{first}
 
 def resident_mib():
     return int(Path("/proc/self/statm").read_text().split()[1]) * 4 // 1024
@@ -94,8 +101,8 @@ blocks = [np.ones(100_000, np.uint8) for _ in range(2000)]
 small = blocks[::10]
 del blocks
 before = resident_mib()
-trim_heap()
+trim_heap_after_training()
 print(before - resident_mib())
 """
     done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=True)
-    assert int(done.stdout) > 100
+    assert (int(done.stdout) > 100) == is_trimmed
