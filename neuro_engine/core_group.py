@@ -19,7 +19,7 @@ from neuro_engine.cost import Cost, cost
 from neuro_engine.layers import engine_layers
 from neuro_engine.meter.coverage import Coverage
 from neuro_engine.meter.forward_pass import BatchSize
-from neuro_engine.meter.recorder import record_module
+from neuro_engine.meter.step import record_module
 from neuro_engine.module_snapshot import read_once
 from neuro_engine.network import SpikingNetwork
 from neuro_engine.norm_statistics import measure_norms

@@ -92,7 +92,7 @@ class SpikingNetwork(nn.Module):
             ValueError: at the end of the context, if weights on a GPU were not finite.
         """
         if self.coverage is not None:
-            from neuro_engine.meter.recorder import record_module  # few networks need it
+            from neuro_engine.meter.step import record_module  # few networks need it
 
             with record_module(self, trace, self.coverage, self._precision):
                 yield

@@ -15,9 +15,15 @@ from functools import lru_cache
 from itertools import zip_longest
 from operator import add
 from types import MappingProxyType
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from neuro_engine.geometry import Geometry
+
+if TYPE_CHECKING:
+    from torch import Tensor
+
+OTHER_MODULE = "other#"
+"""What the names of layers begin with that run in a step, but are no part of the network, such as a teacher's."""
 
 
 class Engine(StrEnum):
@@ -95,6 +101,41 @@ def _add_steps(a: tuple[int, ...], b: tuple[int, ...]) -> tuple[int, ...]:
 
 
 @dataclass(frozen=True, slots=True)
+class PaperOps:
+    """Operations of FP in the two conventions of papers, see `neuro_engine.cost.operation_energy`.
+
+    Attributes:
+        dense: the dense operations of the calls that the other numbers describe.
+        additions: if only single spikes add.
+        multiply_adds: the others.
+        rate_additions: if each spike adds, also within a sum, a mean or a bin.
+        rate_multiply_adds: the others.
+    """
+
+    dense: int
+    additions: float = 0
+    multiply_adds: float = 0
+    rate_additions: float = 0
+    rate_multiply_adds: float = 0
+
+    def __add__(self, other: PaperOps) -> PaperOps:
+        return PaperOps(
+            self.dense + other.dense,
+            self.additions + other.additions,
+            self.multiply_adds + other.multiply_adds,
+            self.rate_additions + other.rate_additions,
+            self.rate_multiply_adds + other.rate_multiply_adds,
+        )
+
+    def scale_to(self, dense: int) -> PaperOps:
+        """The operations of similar calls that have so many dense ones."""
+        if dense == self.dense or not self.dense:
+            return self
+        numbers = self.additions, self.multiply_adds, self.rate_additions, self.rate_multiply_adds
+        return PaperOps(dense, *(number * dense / self.dense for number in numbers))
+
+
+@dataclass(frozen=True, slots=True)
 class EngineCount:
     """What one engine did for one layer.
 
@@ -110,6 +151,9 @@ class EngineCount:
         step_ops: executed operations at each time step; empty if there are no time steps.
         step_events: non-zero values produced at each time step: spikes in FP, gradients in BP.
         waits_for_batch: True if no result is ready before the whole batch is computed, as with a batch norm.
+        value_ops: the executed operations that multiply although `multiplies` is False, because some calls had values.
+        spikes: number of the spikes in FP, of which a neuron may send several in a step; 0 if it was not counted.
+        paper_ops: None unless the values of the inputs were inspected, as a meter does in FP.
     """
 
     dense_ops: int = 0
@@ -121,6 +165,9 @@ class EngineCount:
     step_ops: tuple[int, ...] = ()
     step_events: tuple[int, ...] = ()
     waits_for_batch: bool = False
+    value_ops: int = 0
+    spikes: int = 0
+    paper_ops: PaperOps | None = None
 
     def __add__(self, other: EngineCount) -> EngineCount:
         return EngineCount(
@@ -133,7 +180,17 @@ class EngineCount:
             _add_steps(self.step_ops, other.step_ops),
             _add_steps(self.step_events, other.step_events),
             self.waits_for_batch or other.waits_for_batch,
+            self.value_ops + other.value_ops,
+            self.spikes + other.spikes,
+            self.paper_ops + other.paper_ops
+            if self.paper_ops and other.paper_ops
+            else self.paper_ops or other.paper_ops,
         )
+
+    @property
+    def multiplications(self) -> int:
+        """The executed operations that multiply."""
+        return self.executed_ops if self.multiplies else self.value_ops
 
 
 Recorder = Callable[["Trace", Sequence[int]], None]
@@ -252,6 +309,9 @@ class Trace:
         counts = self._counts.setdefault(layer, {})
         counts[engine] = counts[engine] + count if engine in counts else count
 
+    def inspect_input(self, layer: str, x: Tensor, *, is_constant: bool, has_integer_spikes: bool) -> None:
+        """The engines show an input that multiplies, before they record its FP. Only a meter's trace looks at it."""
+
     def count(self, layer: str, engine: Engine) -> EngineCount:
         """What `engine` did for `layer`; all zeros if it did nothing."""
         self._catch_up()
@@ -354,9 +414,22 @@ class Trace:
         spikes = self.count(layer, Engine.FP).writes.get(TensorClass.SPIKES, TensorCount())
         return spikes.nonzeros / spikes.elements if spikes.elements else 0.0
 
+    def mean_spikes(self, layer: str) -> float | None:
+        """Mean number of spikes of a neuron in a time step. None without spikes, or if only the rate was counted."""
+        count = self.count(layer, Engine.FP)
+        written = count.writes.get(TensorClass.SPIKES, TensorCount())
+        if not written.elements:
+            return None
+        if count.spikes or not written.nonzeros:
+            return count.spikes / written.elements
+        shape = self.geometry.get(layer)
+        is_binary = written.bytes < 2 * written.elements and (shape is None or shape.output_spikes == 1)
+        return self.spike_rate(layer) if is_binary else None
+
     def mean_spike_rate(self) -> float | None:
-        """The same over all layers; None if no layer has spikes."""
-        written = [self.count(layer, Engine.FP).writes.get(TensorClass.SPIKES, TensorCount()) for layer in self.layers]
+        """The firing rate over all layers of the network; None if no layer has spikes."""
+        layers = [layer for layer in self.layers if not layer.startswith(OTHER_MODULE)]
+        written = [self.count(layer, Engine.FP).writes.get(TensorClass.SPIKES, TensorCount()) for layer in layers]
         spikes = sum(written, TensorCount())
         return spikes.nonzeros / spikes.elements if spikes.elements else None
 

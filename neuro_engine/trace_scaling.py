@@ -55,4 +55,7 @@ def scale_count(count: EngineCount, factor: float) -> EngineCount:
         writes=scale_tensors(count.writes),
         step_ops=tuple(map(scale, count.step_ops)),
         step_events=tuple(map(scale, count.step_events)),
+        value_ops=scale(count.value_ops),
+        spikes=scale(count.spikes),
+        paper_ops=count.paper_ops and count.paper_ops.scale_to(scale(count.paper_ops.dense)),
     )

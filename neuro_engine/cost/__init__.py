@@ -278,6 +278,10 @@ def _layer_cost(
         work = array_work(engine, count, shape, trace.steps, chip, gradient_density=density, needed=needed)
         multiplies, runs = is_mac(engine, count.multiplies), fp_runs(trace, layer, chip) if engine is Engine.FP else 1
         dynamic = prices.array_pj(engine, multiplies, work)
+        if count.value_ops and not multiplies:
+            share = count.value_ops / max(1, count.executed_ops)
+            for component, pj in prices.array_pj(engine, True, work).items():
+                dynamic[component] += share * (pj - dynamic[component])
         dynamic[Component.NEURON] = count.neuron_updates * prices.neuron_pj(engine)
     dynamic = {part: runs * pj for part, pj in dynamic.items()}
     _add_into(dynamic, {Component.SRAM: prices.buffer_pj(moved.buffered_bytes)})

@@ -1,11 +1,15 @@
 """The energy that papers on spiking networks print: the synaptic operations of a forward pass, at a fixed price each.
 
-As in these papers, a layer with spikes as inputs adds once for each spike and synapse, and a layer with values as
-inputs skips no zeros. An input of several spikes is one multiply-add, because a trace does not have their number.
+A single spike adds once for each of its synapses, and a layer with values as inputs skips no zeros. Papers differ in
+numbers of spikes, which come from average pools, residual sums, binned events and integer neurons:
+
+- If only single spikes add, these inputs are values. An input of an integer neuron is one multiply-add.
+- By firing rate x time steps x operations, each of their spikes adds. A mean of spikes adds as much as its value.
 """
 
 from __future__ import annotations
 
+from collections import Counter
 from dataclasses import dataclass, replace
 from typing import Final
 
@@ -14,8 +18,9 @@ from neuro_engine.cost import cost_layers
 from neuro_engine.cost.activations import plan_buffers
 from neuro_engine.cost.arrays import input_steps
 from neuro_engine.cost.prediction import resolve_prediction
+from neuro_engine.geometry import Geometry
 from neuro_engine.meter.tally import Tally
-from neuro_engine.trace import Engine, EngineCount, TensorClass, TensorCount, Trace
+from neuro_engine.trace import OTHER_MODULE, Engine, EngineCount, PaperOps, TensorClass, TensorCount, Trace
 from neuro_engine.trace_scaling import change_each_kind, scale_count
 
 ADDITION_PJ: Final = 0.9
@@ -28,12 +33,19 @@ class OperationEnergy:
     """The forward pass of one example.
 
     Attributes:
-        additions: operations on spikes.
-        multiply_adds: operations on values.
+        additions: operations on single spikes.
+        multiply_adds: operations on any other input.
         energy_j: both at the papers' prices.
         dense_multiply_adds: operations of the same layers in one time step, if nothing is skipped.
         dense_energy_j: these at the papers' price.
         chip_energy_j: the same pass as a prediction on our chip, with its DRAM. None if the chip is unknown.
+        rate_additions: firing rate x time steps x operations, also of pooled, summed, binned and integer spikes. Like
+            the next two, it is None if the inputs of a layer that multiplies were not inspected.
+        rate_multiply_adds: operations on values that are no numbers of spikes.
+        rate_energy_j: these two at the papers' prices.
+        multiplying_layers: the layers that have `multiply_adds`.
+        rate_multiplying_layers: those of them that have `rate_multiply_adds`.
+        uninspected_layers: those of them of which that is not known.
     """
 
     additions: float
@@ -42,31 +54,63 @@ class OperationEnergy:
     dense_multiply_adds: float
     dense_energy_j: float
     chip_energy_j: float | None
+    rate_additions: float | None = None
+    rate_multiply_adds: float | None = None
+    rate_energy_j: float | None = None
+    multiplying_layers: tuple[str, ...] = ()
+    rate_multiplying_layers: tuple[str, ...] = ()
+    uninspected_layers: tuple[str, ...] = ()
 
 
 def compute_operation_energy(tally: Tally, chip: Chip | None) -> OperationEnergy:
     """The mean over the examples of a tally, which must have some."""
     forward = _extract_prediction(tally)
-    additions = multiply_adds = dense = 0
-    for layer, shape in forward.geometry.items():
-        count = forward.count(layer, Engine.FP)
-        dense += tally.one_step_ops[layer] or count.dense_ops // input_steps(shape)
-        if shape.input_spikes > 1:
-            multiply_adds += count.executed_ops
-        elif count.multiplies:
-            multiply_adds += count.dense_ops
-        else:
-            additions += count.executed_ops
-    energy_j = (ADDITION_PJ * additions + MULTIPLY_ADD_PJ * multiply_adds) * 1e-12
-    examples = forward.samples
-    return OperationEnergy(
-        additions=additions / examples,
-        multiply_adds=multiply_adds / examples,
-        energy_j=energy_j / examples,
+    layers: dict[str, PaperOps] = {}
+    uninspected: dict[str, None] = {}
+    one_step_ops = Counter[str]()
+    for batches in forward.split_by_kind():
+        for layer, shape in batches.geometry.items():
+            count = batches.count(layer, Engine.FP)
+            layers[layer] = layers.get(layer, PaperOps(0)) + find_paper_ops(count, shape)
+            one_step_ops[layer] += count.dense_ops // input_steps(shape)
+            if count.multiplies and count.paper_ops is None:
+                uninspected[layer] = None
+    examples, total = forward.samples, sum(layers.values(), PaperOps(0))
+    dense = sum(tally.one_step_ops[layer] or operations for layer, operations in one_step_ops.items())
+    figures = OperationEnergy(
+        additions=total.additions / examples,
+        multiply_adds=total.multiply_adds / examples,
+        energy_j=_price_j(total.additions, total.multiply_adds) / examples,
         dense_multiply_adds=dense / examples,
         dense_energy_j=MULTIPLY_ADD_PJ * 1e-12 * dense / examples,
         chip_energy_j=None if chip is None else _compute_chip_energy_j(forward, chip) / examples,
+        multiplying_layers=tuple(layer for layer, ops in layers.items() if ops.multiply_adds),
+        rate_multiplying_layers=tuple(layer for layer, ops in layers.items() if ops.rate_multiply_adds),
+        uninspected_layers=tuple(uninspected),
     )
+    if uninspected:
+        return figures
+    return replace(
+        figures,
+        rate_additions=total.rate_additions / examples,
+        rate_multiply_adds=total.rate_multiply_adds / examples,
+        rate_energy_j=_price_j(total.rate_additions, total.rate_multiply_adds) / examples,
+    )
+
+
+def find_paper_ops(count: EngineCount, shape: Geometry) -> PaperOps:
+    """The operations of a layer's FP. One that multiplies has none by the rate, unless its inputs were inspected."""
+    if count.paper_ops is not None:
+        return count.paper_ops.scale_to(count.dense_ops)
+    if shape.input_spikes > 1:
+        return PaperOps(count.dense_ops, multiply_adds=count.executed_ops)
+    if count.multiplies:
+        return PaperOps(count.dense_ops, multiply_adds=count.dense_ops)
+    return PaperOps(count.dense_ops, additions=count.executed_ops, rate_additions=count.executed_ops)
+
+
+def _price_j(additions: float, multiply_adds: float) -> float:
+    return (ADDITION_PJ * additions + MULTIPLY_ADD_PJ * multiply_adds) * 1e-12
 
 
 def _compute_chip_energy_j(trace: Trace, chip: Chip) -> float:
@@ -76,7 +120,7 @@ def _compute_chip_energy_j(trace: Trace, chip: Chip) -> float:
 
 
 def _extract_prediction(tally: Tally) -> Trace:
-    """The forward passes, without what only training does in them."""
+    """The network's own forward passes, without what only training does in them."""
     trace = tally.trace
     if trace.is_prediction:
         return trace
@@ -87,9 +131,13 @@ def _extract_prediction(tally: Tally) -> Trace:
     }
 
     def extract(batches: Trace) -> Trace:
-        forward = batches.copy_shapes()
-        forward.is_prediction = True
+        forward = Trace()
+        forward.steps, forward.samples, forward.is_prediction = batches.steps, batches.samples, True
         for layer in batches.layers:
+            if layer.startswith(OTHER_MODULE):
+                continue
+            if layer in batches.geometry:
+                forward.describe(layer, batches.geometry[layer])
             count = _drop_batch_norm(batches.count(layer, Engine.FP))
             if layer in first_shares:
                 count = scale_count(count, first_shares[layer])

@@ -191,6 +191,9 @@ def count_synapse(
 ) -> None:
     """Record the synapse's part of FP in the trace, from the events and operations at each step if they are known."""
     assert spec.trace is not None
+    if spec.analog_input and operand.values is not None:
+        is_integer = spec.input_spikes > 1
+        spec.trace.inspect_input(spec.name, operand.values, is_constant=operand.constant, has_integer_spikes=is_integer)
     if step_counts is None:
         numbers = forward_counts(spec.synapse, operand, weight.shape)
         spec.record_when_known(Engine.FP, numbers, partial(count_synapse, operand.without_tensors(), weight, spec))

@@ -7,12 +7,13 @@ from dataclasses import dataclass, field, replace
 
 from neuro_engine.cost.arrays import input_steps
 from neuro_engine.meter.counters import SynapseCounter
+from neuro_engine.meter.engine_inputs import InspectingTrace
 from neuro_engine.meter.forward_pass import BatchSize, ForwardPass
 from neuro_engine.meter.tally import Tally
 from neuro_engine.trace import BatchKind, Engine, EngineCount, Trace
 
 
-class BatchTrace(Trace):
+class BatchTrace(InspectingTrace):
     """The counts of one batch. A backward pass or an update may follow after it has joined a sum, which gets them."""
 
     def __init__(self) -> None:
@@ -26,6 +27,7 @@ class BatchTrace(Trace):
 
     def record(self, layer: str, engine: Engine, count: EngineCount) -> None:
         """Add a count of what `engine` did for `layer`."""
+        count = self.complete(layer, engine, count)
         super().record(layer, engine, count)
         if self._joined is not None:
             total, kind = self._joined

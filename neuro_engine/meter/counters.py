@@ -18,14 +18,16 @@ from torch import Tensor
 from neuro_engine.engines import product
 from neuro_engine.engines.forward import LayerSpec
 from neuro_engine.geometry import Geometry
+from neuro_engine.meter.input_kinds import CountedCall, InputKind, InputSource, count_paper_ops, judge_calls
 from neuro_engine.meter.nonzeros import MAX_KEPT, count_nonzeros, hide_operations, is_binary
 from neuro_engine.meter.origins import Origin
 from neuro_engine.meter.products import Axes, Contraction, MatrixPlan, SynapseCall, Wiring
-from neuro_engine.meter.spike_values import ObservedSpikes, SpikeValues
+from neuro_engine.meter.spike_counts import count_sent_spikes
+from neuro_engine.meter.spike_values import ObservedSpikes
 from neuro_engine.neuron import LIF
 from neuro_engine.precision import Precision
 from neuro_engine.synapse import LinearSynapse
-from neuro_engine.trace import Engine, EngineCount, TensorClass, TensorCount, Trace, gradients_written
+from neuro_engine.trace import Engine, EngineCount, PaperOps, TensorClass, TensorCount, Trace, gradients_written
 
 _ZERO_IN_HALF = 2.0**-25
 """The largest magnitude that binary16 rounds to zero."""
@@ -61,23 +63,28 @@ class SynapseCounter:
         inputs: the origins of its inputs.
         rows: examples times time steps of all calls.
         nonzeros: non-zero inputs.
-        is_analog: whether an input has other values than spikes. `finish_forward` sets it.
-        values: of the inputs that are not just 0 and 1.
+        is_analog: whether no call has single spikes as its input. `finish_forward` sets it.
         repeats: time steps with the same input, which is counted once. It is 1 unless all steps are the same.
     """
 
     def __init__(self, wiring: Wiring, zeros: Zeros) -> None:
         self.wiring, self._zeros = wiring, zeros
         self.inputs: set[Origin] = set()
-        self.rows = self.nonzeros = self._executed_ops = 0
+        self.rows = self.nonzeros = 0
         self.is_analog = False
-        self.values = SpikeValues()
         self.repeats = 1
         self.shape = wiring.describe()
+        self._inputs = self.shape.inputs
         self._kinds: list[_CallKind] = []
         self._kept: list[Tensor] = []
+        self._origins: list[Origin] = []  # of each call
+        self._sources: dict[str, InputSource] = {}
+        self._counted: list[CountedCall] = []
+        self._input_kinds: list[InputKind] = []  # of each counted call
+        self._is_mixed = False  # whether some calls add, and others multiply
         self._windows: list[Tensor] = []  # of each counted call: the non-zero inputs that reach each output
         self._constant: Tensor | None = None  # the input, while all calls have had the same
+        self._constant_version: int | None = None  # of that input, unless it is a copy
         self._constant_order = (1, 1)  # rows before and along the time axis, in a call with all steps
         self._gradients: list[tuple[int, Tensor]] = []
         self._summed_gradient: Tensor | None = None
@@ -91,29 +98,40 @@ class SynapseCounter:
 
     def add(self, call: SynapseCall, origin: Origin) -> int:
         """Add a call. Returns its number, which `add_gradient` takes."""
-        x = call.input.detach() if call.input_axes is None else call.input.detach().permute(call.input_axes)
-        size = x.numel()
-        kind = _CallKind(
-            size // self.shape.inputs, call.input.requires_grad, call.weight.requires_grad, call.output_axes
-        )
-        if self._kept and self._kept[0].shape != x.shape:
+        given, weight, _, input_axes, output_axes = call
+        x = given.detach() if input_axes is None else given.detach().permute(input_axes)
+        size, kinds, kept = x.numel(), self._kinds, self._kept
+        fields = size // self._inputs, given.requires_grad, weight.requires_grad, output_axes
+        kind = kinds[-1] if kinds and kinds[-1] == fields else _CallKind(*fields)
+        if kept and kept[0].shape != x.shape:
             self._count_inputs()
-        self._follow_constant(x, may_be_constant=origin.is_input and not (origin.is_computed or kind.propagates))
+        if self._constant is not None or not kinds:
+            may_be_constant = origin.is_input and not (origin.is_computed or kind.propagates)
+            is_saved = kind.trains and torch.is_grad_enabled() and x.is_contiguous() and not x.is_inference()
+            self._follow_constant(x, may_be_constant=may_be_constant, is_saved=is_saved)
         self.inputs.add(origin)
-        self._kinds.append(kind)
+        self._origins.append(origin)
+        kinds.append(kind)
         self.rows += kind.rows
         if size * (len(self._kept) + 1) < MAX_KEPT:
             self._kept.append(x.clone(memory_format=torch.contiguous_format))  # the module may change it in place
         else:
             self._kept.append(x)
             self._count_inputs()
-        return len(self._kinds) - 1
+        return len(kinds) - 1
 
-    def _follow_constant(self, x: Tensor, *, may_be_constant: bool) -> None:
+    def _follow_constant(self, x: Tensor, *, may_be_constant: bool, is_saved: bool) -> None:
+        """An input that autograd has saved needs no copy, because a module that trains must not change it."""
         if not self._kinds and may_be_constant:
-            self._constant = x.clone(memory_format=torch.contiguous_format)
-        elif self._constant is not None and not (may_be_constant and torch.equal(x, self._constant)):
+            self._constant = x if is_saved else x.clone(memory_format=torch.contiguous_format)
+            self._constant_version = x._version if is_saved else None
+        elif (constant := self._read_constant()) is None or not (may_be_constant and torch.equal(x, constant)):
             self._constant = None
+
+    def _read_constant(self) -> Tensor | None:
+        if self._constant is None or self._constant_version is None:
+            return self._constant
+        return self._constant if self._constant._version == self._constant_version else None
 
     def _count_inputs(self) -> None:
         kept, self._kept = self._kept, []
@@ -121,28 +139,49 @@ class SynapseCounter:
             return
         shape = self.shape
         with hide_operations():
-            counts, is_graded = count_nonzeros(
-                kept, shape.groups, shape.in_channels, shape.in_pixels, self._zeros.value
-            )
+            counts, graded = count_nonzeros(kept, shape.groups, shape.in_channels, shape.in_pixels, self._zeros.value)
             windows = self.wiring.sum_windows(counts)
-            if is_graded:
-                self._inspect_values(kept)
-            self.nonzeros += int(counts.sum())
-            self._executed_ops += int(windows.sum()) * (shape.out_channels // shape.groups)
+            nonzeros, reached = (x.view(len(kept), -1).sum(1).tolist() for x in (counts, windows))
+            sources = map(self._find_source, self._origins[len(self._counted) :])
+            rows, fan_out = len(counts) // len(kept), shape.out_channels // shape.groups
+            calls = [
+                CountedCall(source, rows, count, pairs * fan_out, is_graded)
+                for source, count, pairs, is_graded in zip(sources, nonzeros, reached, graded, strict=False)
+            ]
+            self._inspect_values(calls, kept)
+            self._counted += calls
+            self.nonzeros += sum(nonzeros)
             is_needed = any(kind.trains for kind in self._kinds[-len(kept) :])
             self._windows += windows.chunk(len(kept)) if is_needed else [windows.new_empty(0)] * len(kept)
 
-    def _inspect_values(self, inputs: list[Tensor]) -> None:
-        if any(origin.currents and not origin.spikes for origin in self.inputs):
-            self.values.reject()
-        if any(origin.is_input and not origin.spikes for origin in self.inputs):
-            self.values.is_whole = False  # such as pixels from 0 to 255
-        if self.values.may_be_spikes:
-            self.values.add(torch.stack(inputs).reshape(-1, self.shape.in_channels, self.shape.in_pixels))
+    def _find_source(self, origin: Origin) -> InputSource:
+        name = InputSource.name(origin)
+        if name not in self._sources:
+            self._sources[name] = InputSource(origin)
+        return self._sources[name]
+
+    def _inspect_values(self, calls: list[CountedCall], inputs: list[Tensor]) -> None:
+        for source in {call.source for call in calls}:
+            own = [(call, x) for call, x in zip(calls, inputs, strict=True) if call.source is source]
+            if any(call.is_graded for call, _ in own):
+                source.add([x for _, x in own], self.wiring)
+            else:
+                nonzeros, operations = sum(x.nonzeros for x, _ in own), sum(x.operations for x, _ in own)
+                source.add_binary(len(own) * inputs[0].numel(), nonzeros, operations)
 
     def observe_inputs(self) -> ObservedSpikes:
-        """Its inputs, after `finish_forward`."""
-        return ObservedSpikes(self.inputs, self.values, self.rows * self.shape.inputs, self.nonzeros)
+        """Its inputs from neurons, after `finish_forward`."""
+        if (source := self._sources.get("neurons")) is None:
+            return ObservedSpikes()
+        calls = [call for call in self._counted if call.source is source]
+        elements = sum(call.rows for call in calls) * self.shape.inputs
+        spikes = round(source.magnitudes) if source.values.is_whole else 0
+        return ObservedSpikes(self.inputs, source.values, elements, sum(call.nonzeros for call in calls), spikes)
+
+    @property
+    def takes_whole_numbers(self) -> bool:
+        """Whether neurons send it whole numbers that are no single spikes, after `finish_forward`."""
+        return self.is_analog and "neurons" in self._sources and self._sources["neurons"].values.is_whole
 
     def finish_forward(self, steps: int, examples: int) -> None:
         """Count what is kept, when the pass has all its calls. An input that never changes is then counted once."""
@@ -150,10 +189,12 @@ class SynapseCounter:
         self._count_constant(steps, examples)
         is_gated = any(origin.find_unfired_currents() for origin in self.inputs)  # the weights cannot take a gate
         with hide_operations():
-            self.is_analog = not self.values.are_single_spikes(by_channel=not is_gated)
+            self._input_kinds = judge_calls(self._counted, by_channel=not is_gated, is_constant=self.repeats > 1)
+        self.is_analog = InputKind.SPIKES not in self._input_kinds
+        self._is_mixed = not self.is_analog and any(self._input_kinds)
 
     def _count_constant(self, steps: int, examples: int) -> None:
-        constant, self._constant = self._constant, None
+        constant, self._constant = self._read_constant(), None
         if constant is None:
             return
         if self.calls > 1:
@@ -169,15 +210,15 @@ class SynapseCounter:
     def _count_once(self, x: Tensor, repeats: int) -> None:
         self.repeats = repeats
         self.rows //= repeats
-        self.nonzeros = self._executed_ops = 0
-        self._kept, self._windows = [x], []
-        self.values = SpikeValues()
+        self.nonzeros = 0
+        self._kept, self._windows, self._counted, self._sources = [x], [], [], {}
         self._count_inputs()
 
     def add_gradient(self, call: int, gradient: Tensor) -> None:
         """Add the gradient of a call's output, after `finish_forward`."""
         axes = self._kinds[call].output_axes
-        gradient = gradient.detach() if axes is None else gradient.detach().permute(axes)
+        gradient = gradient.detach() if gradient.requires_grad else gradient
+        gradient = gradient if axes is None else gradient.permute(axes)
         if self.repeats > 1:
             summed = gradient.reshape(*self._constant_order, -1).sum(1)
             self._summed_gradient = summed if self._summed_gradient is None else self._summed_gradient + summed
@@ -206,7 +247,12 @@ class SynapseCounter:
                 sums.update(bp_rows=len(counts), bp_nonzeros=nonzeros, bp_ops=operations)
             if kind.trains:
                 windows = torch.cat([self._windows[call] for call in calls])
-                sums.update(wg_rows=len(counts), wg_ops=int((windows.long() * counts).sum()))
+                by_call = (windows.long() * counts).view(len(calls), -1).sum(1).tolist()
+                sums.update(wg_rows=len(counts), wg_ops=sum(by_call))
+                if self._is_mixed:
+                    sums["wg_value_ops"] += sum(
+                        n for call, n in zip(calls, by_call, strict=True) if self._input_kinds[call]
+                    )
 
     def describe(self, steps: int, examples: int) -> Geometry:
         """The layer's shape in a pass of so many time steps. A linear layer takes further axes for pixels."""
@@ -223,10 +269,17 @@ class SynapseCounter:
         """Number of the values of its current."""
         return self.rows * self.shape.neurons
 
-    def count_forward(self) -> EngineCount:
-        """What FP does for the synapses."""
-        reads = {**self._read_inputs(self.rows), TensorClass.WEIGHTS: self._move_weights(1)}
-        return EngineCount(self.rows * self.shape.synapses, self._executed_ops, self.is_analog, reads=reads)
+    def count_forward(self, *, has_integer_spikes: bool) -> EngineCount:
+        """What FP does for the synapses. `has_integer_spikes` says that its whole numbers come from integer neurons."""
+        calls = list(zip(self._counted, self._input_kinds, strict=True))
+        return EngineCount(
+            self.rows * self.shape.synapses,
+            sum(call.operations for call in self._counted),
+            self.is_analog,
+            reads={**self._read_inputs(self.rows), TensorClass.WEIGHTS: self._move_weights(1)},
+            value_ops=sum(call.operations for call, kind in calls if kind) if self._is_mixed else 0,
+            paper_ops=count_paper_ops(calls, self.shape.synapses, has_integer_spikes=has_integer_spikes),
+        )
 
     def take_backward(self, *, shares_gradient: bool) -> tuple[int, dict[Engine, EngineCount]]:
         """The number of backward passes since the last call of this method, and what BP and WG did in them.
@@ -248,15 +301,20 @@ class SynapseCounter:
         writes = {TensorClass.GRADIENT: written}
         counts = {Engine.BP: EngineCount(sums["bp_rows"] * shape.synapses, sums["bp_ops"], True, 0, reads, writes)}
         if rows := sums["wg_rows"]:
-            count = EngineCount(rows * shape.synapses, sums["wg_ops"], self.is_analog, reads=self._read_inputs(rows))
+            dense, reads = rows * shape.synapses, self._read_inputs(rows)
+            count = EngineCount(dense, sums["wg_ops"], self.is_analog, reads=reads, value_ops=sums["wg_value_ops"])
             counts[Engine.WG] = count + gradients_written(passes * shape.weights)
         return passes, counts
 
     def _read_inputs(self, rows: int) -> dict[TensorClass, TensorCount]:
-        elements, nonzeros = rows * self.shape.inputs, self.nonzeros * rows // self.rows
-        if self.is_analog:
-            return {TensorClass.INPUT: TensorCount.values(elements, nonzeros)}
-        return {TensorClass.SPIKES: TensorCount.bitmap(elements, nonzeros)}
+        """What FP has read, in proportion to the rows."""
+        reads = {}
+        for tensor, store in ((TensorClass.INPUT, TensorCount.values), (TensorClass.SPIKES, TensorCount.bitmap)):
+            pairs = zip(self._counted, self._input_kinds, strict=True)
+            if calls := [call for call, kind in pairs if (kind is InputKind.SPIKES) == (tensor is TensorClass.SPIKES)]:
+                elements, nonzeros = sum(x.rows for x in calls) * self.shape.inputs, sum(x.nonzeros for x in calls)
+                reads[tensor] = store(elements * rows // self.rows, nonzeros * rows // self.rows)
+        return reads
 
     def _move_weights(self, times: int) -> TensorCount:
         return TensorCount.values(times * self.shape.weights, times * self.shape.weights)
@@ -274,6 +332,7 @@ class ProductCounter:
         self._spec = LayerSpec("", LinearSynapse(), LIF(), None, trace=Trace())
         self._calls: list[tuple[MatrixPlan, product.NonzeroCounts, product.NonzeroCounts, tuple[bool, bool]]] = []
         self._visits = Counter[int]()
+        self._paper_ops = PaperOps(0)
 
     def add(self, call: Contraction, origins: tuple[Origin, Origin]) -> int:
         """Add a call. Returns its number, which `add_gradient` takes."""
@@ -284,6 +343,7 @@ class ProductCounter:
             right = call.right.permute(plan.right_axes).reshape(-1, plan.groups, plan.inner, plan.columns)[:1]
             a, b = (product.NonzeroCounts.of(x.float(), not is_binary(x)) for x in (left, right))
             product.count_forward(a, b, self._spec)
+            self._paper_ops += _count_product_ops((left, right), (a, b), origins)
         self._calls.append((plan, a, b, (call.left.requires_grad, call.right.requires_grad)))
         return len(self._calls) - 1
 
@@ -308,12 +368,12 @@ class ProductCounter:
             torch.Size((steps, examples, heads, a.rows.shape[-1], plan.inner)), plan.columns
         )
 
-    def count_forward(self) -> EngineCount:
+    def count_forward(self, *, has_integer_spikes: bool) -> EngineCount:
         """What FP does."""
         assert self._spec.trace is not None
         outputs = sum(a.elements // plan.inner * plan.columns for plan, a, *_ in self._calls)
         written = {TensorClass.CURRENT: TensorCount.values(outputs, outputs)}
-        return replace(self._spec.trace.count("", Engine.FP), writes=written, step_ops=())
+        return replace(self._spec.trace.count("", Engine.FP), writes=written, step_ops=(), paper_ops=self._paper_ops)
 
     def take_backward(self, *, shares_gradient: bool) -> tuple[int, dict[Engine, EngineCount]]:
         """As for a `SynapseCounter`."""
@@ -322,6 +382,23 @@ class ProductCounter:
         self._spec, self._visits = replace(self._spec, trace=Trace()), Counter()
         counts = {engine: count for _, engine, count in trace if engine is not Engine.FP}
         return passes, {engine: replace(count, step_ops=(), step_events=()) for engine, count in counts.items()}
+
+
+def _count_product_ops(
+    operands: tuple[Tensor, Tensor], counts: tuple[product.NonzeroCounts, ...], origins: tuple[Origin, Origin]
+) -> PaperOps:
+    """By the firing rate, the spikes of one operand add, and the zeros of the other are not skipped."""
+    a, b = counts
+    fan_outs = b.columns.shape[-1], a.rows.shape[-1]
+    dense = a.elements * fan_outs[0]
+    for side in sorted((0, 1), key=lambda side: not origins[side].spikes):  # a small product may be binary by chance
+        if not counts[side].values:
+            spikes_ops = int(counts[side].rows.sum()) * fan_outs[side]
+            return PaperOps(dense, int((a.columns * b.rows).sum()), 0, spikes_ops, 0)
+    for x, origin, fan_out in zip(operands, origins, fan_outs, strict=True):
+        if (spikes := count_sent_spikes(x, origin)) is not None:
+            return PaperOps(dense, 0, dense, spikes * fan_out, 0)
+    return PaperOps(dense, 0, dense, 0, dense)
 
 
 def _arrange(x: Tensor, axes: Axes, groups: int, columns: int) -> Tensor:

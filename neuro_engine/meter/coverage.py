@@ -35,6 +35,7 @@ class Coverage:
         owners: for a parameter or a module, the layer of the trace that updates it.
         guessed_steps: the time steps of the newest batch if they were guessed, or else 0.
         fits_steps: False if the tensors of that batch contradict its declared time steps.
+        others: the coverages of the other modules that a step has called, by the names that they have in its trace.
     """
 
     audited_modes: set[bool] = field(default_factory=set)
@@ -47,6 +48,7 @@ class Coverage:
     owners: dict[str, str] = field(default_factory=dict)
     guessed_steps: int = 0
     fits_steps: bool = True
+    others: dict[str, Coverage] = field(default_factory=dict)
 
     @property
     def counted_share(self) -> float | None:
@@ -59,7 +61,11 @@ class Coverage:
     def list_missing(self) -> list[str]:
         """The names of what a trace leaves out."""
         idle = [name for name, is_idle in self.idle_modules.items() if is_idle]
-        return list(dict.fromkeys([*idle, *self.hidden_ops, *self.gaps]))
+        return list(dict.fromkeys([*idle, *self.hidden_ops, *self.gaps, *self.list_missing_of_others()]))
+
+    def list_missing_of_others(self) -> list[str]:
+        """Those of them that are in other modules."""
+        return [f"{gap} (in {name})" for name, other in self.others.items() for gap in other.list_missing()]
 
     def group_parameters(self, module: nn.Module) -> dict[str, list[nn.Parameter]]:
         """The module's parameters by the layer that updates them. Those that belong to no layer go to the first."""

@@ -19,7 +19,7 @@ from neuro_engine.meter.coverage import Coverage
 from neuro_engine.meter.neurons import Population
 from neuro_engine.meter.nonzeros import hide_operations
 from neuro_engine.meter.origins import NeuronsId, Origin
-from neuro_engine.meter.spike_values import ObservedSpikes, count_spikes
+from neuro_engine.meter.spike_values import ObservedSpikes, SpikeTotal, count_spikes
 from neuro_engine.trace import Engine, EngineCount, TensorClass, TensorCount, Trace, batch_norm_passes
 
 
@@ -71,6 +71,7 @@ class ForwardPass:
         returned_modules: the modules whose first call has ended.
         signed_modules: the modules whose thresholds may also make negative spikes.
         masking_modules: those of them that may remove the spikes of small membranes.
+        feeders: for neurons that get spikes without a synapse, the neurons that send them.
         found: the size that its tensors suggest, once it has ended.
         dense_ops: of each layer in FP, once it has ended.
     """
@@ -89,6 +90,7 @@ class ForwardPass:
     returned_modules: set[str] = field(default_factory=set)
     signed_modules: set[str] = field(default_factory=set)
     masking_modules: set[str] = field(default_factory=set)
+    feeders: dict[NeuronsId, set[NeuronsId]] = field(default_factory=dict)
     found: BatchSize = UNDECLARED
     dense_ops: Counter[str] = field(default_factory=Counter)
     _observed: dict[tuple[Hashable, Origin], ObservedSpikes] = field(default_factory=dict)
@@ -116,8 +118,8 @@ class ForwardPass:
 
     def add_neurons(self, name: NeuronsId, counts: Population) -> None:
         """Add time steps of neurons."""
-        if name in self.populations:
-            self.populations[name].add(counts)
+        if (population := self.populations.get(name)) is not None:
+            population.add(counts)
         else:
             self.populations[name] = counts
             self.note_start(name)
@@ -136,11 +138,18 @@ class ForwardPass:
             with hide_operations():
                 observed.setdefault((place, origin), ObservedSpikes()).add(x, origin)
 
+    def note_feeders(self, name: NeuronsId, membrane: Origin) -> None:
+        """Keep the spikes in a membrane, except those of its own reset."""
+        for other in membrane.spikes:
+            if other.module != name.module or other.sources != name.sources:
+                self.feeders.setdefault(name, set()).add(other)
+
     def note_quantisers(self, earlier: frozenset[NeuronsId], name: NeuronsId) -> None:
         """A threshold has got a current that another module has rounded. That module has no neurons."""
         for other in earlier:
             if (
                 other.site
+                and other.sources
                 and other.module != name.module
                 and other.sources == name.sources
                 and other in self.populations
@@ -205,17 +214,31 @@ class ForwardPass:
                 layers[name] = replace(layers[name], neurons=population, is_recurrent=False)
             else:
                 name = choose_free_name(neurons.module or "neurons", layers)
-                layers[name] = _Layer(place, None, population, neurons.sources)
+                layers[name] = _Layer(
+                    place, None, population, neurons.sources or self._find_sources_of_feeders(neurons)
+                )
             self.coverage.owners.setdefault(neurons.module, name)
         self._layers = dict(sorted(layers.items(), key=lambda item: item[1].place))
 
+    def _find_sources_of_feeders(self, neurons: NeuronsId) -> frozenset[str]:
+        fed = [feeders for name, feeders in self.feeders.items() if name._replace(site=()) == neurons]
+        return frozenset(source for feeders in fed for feeder in feeders for source in feeder.sources)
+
+    def _find_used_thresholds(self) -> set[tuple[str, tuple[int, ...]]]:
+        """The modules and sites of the spikes that reach a synapse or an output, also through other neurons."""
+        origins = self.outputs.union(*(synapse.inputs for synapse in self.synapses.values()))
+        used = {neurons[:2] for origin in origins for neurons in origin.spikes}
+        for name, feeders in reversed(self.feeders.items()):
+            if not name.site or name[:2] in used:
+                used.update(x[:2] for x in feeders if x.sources.isdisjoint(name.sources))
+        return used
+
     def _choose_populations(self, recurrent: set[str]) -> dict[NeuronsId, tuple[int, Population]]:
         """The neurons with their places. Of a module's thresholds on the same current, the last makes the spikes."""
-        origins = self.outputs.union(*(synapse.inputs for synapse in self.synapses.values()))
-        used = {neurons for origin in origins for neurons in origin.spikes}
+        used = self._find_used_thresholds()
         by_site: dict[NeuronsId, tuple[int, Population]] = {}
         for neurons, population in self.populations.items():
-            if neurons.site and not any(other[:2] == neurons[:2] for other in used):
+            if neurons.site and neurons[:2] not in used:
                 continue
             # The first step may have no recurrent current. One synapse may also take both input and feedback
             key = neurons._replace(sources=neurons.sources - recurrent or neurons.sources)
@@ -237,19 +260,21 @@ class ForwardPass:
         for neurons, population in self._chosen.items():
             count = self._count_fired(neurons, population, observed)
             if count is None:  # an operand may lack the spikes of a threshold, so only the most complete ones count
-                most = max((thresholds for _, thresholds, x in operands if x.come_from(neurons)), default=0)
+                most = max(
+                    (thresholds for _, thresholds, x in operands if x.come_from(neurons, self.feeders)), default=0
+                )
                 complete = [(place, x) for place, thresholds, x in operands if thresholds == most]
                 count = self._count_fired(neurons, population, complete)
             if count is not None:
-                population.fired = count
+                population.fired, population.spikes = count.fired, count.spikes or population.spikes
 
     def _count_fired(
         self, neurons: NeuronsId, population: Population, observed: list[tuple[Hashable, ObservedSpikes]]
-    ) -> int | None:
+    ) -> SpikeTotal | None:
         """The first place with negative spikes counts, because no pool or dropout has changed them there."""
         by_place: dict[Hashable, list[ObservedSpikes]] = defaultdict(list)
         for place, spikes in observed:
-            if spikes.come_from(neurons):
+            if spikes.come_from(neurons, self.feeders):
                 by_place[place].append(spikes)
         positive = []
         for parts in by_place.values():
@@ -261,12 +286,11 @@ class ForwardPass:
                 return count
             # A batch may have no negative spikes. Then one of the thresholds has made all spikes
             senders = [self.populations.get(name) for x in parts for origin in x.origins for name in origin.spikes]
-            is_masked = neurons.module in self.masking_modules and count < population.fired
-            if is_masked or any(sender and sender.fired == count for sender in senders):
+            is_masked = neurons.module in self.masking_modules and count.fired < population.fired
+            if is_masked or any(sender and sender.fired == count.fired for sender in senders):
                 positive.append(count)
-        if population.fired in positive:
-            return population.fired
-        return positive[0] if positive else None
+        unchanged = [count for count in positive if count.fired == population.fired]
+        return next(iter(unchanged or positive), None)
 
     def _find_currents_of_products(self, recurrent: set[str]) -> set[str]:
         """The layers whose current a product takes without neurons between them."""
@@ -296,9 +320,7 @@ class ForwardPass:
         shape = synapse.describe(size.steps, size.examples)
         if isinstance(synapse, ProductCounter):
             return shape
-        if synapse.is_analog and synapse.values.is_whole:
-            senders = [self.populations.get(neurons) for origin in synapse.inputs for neurons in origin.spikes]
-            shape = replace(shape, input_spikes=max((x.max_spikes for x in senders if x), default=1))
+        shape = replace(shape, input_spikes=self._find_input_spikes(synapse))
         if layer.neurons is None:
             return shape
         has_all_steps = layer.neurons.updates == size.steps * synapse.count_outputs()
@@ -306,6 +328,13 @@ class ForwardPass:
         if shape.steps == 1 < steps and layer.neurons.updates > synapse.count_outputs():
             shape = replace(shape, steps=steps, static=True)  # the module computes the current once
         return replace(shape, output_spikes=layer.neurons.max_spikes)
+
+    def _find_input_spikes(self, synapse: SynapseCounter | ProductCounter) -> int:
+        """The most spikes of an input, if integer neurons send them. Otherwise 1."""
+        if not (isinstance(synapse, SynapseCounter) and synapse.takes_whole_numbers):
+            return 1
+        senders = [self.populations.get(neurons) for origin in synapse.inputs for neurons in origin.spikes]
+        return max((x.max_spikes for x in senders if x), default=1)
 
     def _name_unknown_neurons(self) -> None:
         for name, synapse in self.synapses.items():
@@ -319,7 +348,7 @@ class ForwardPass:
 
     def _count_forward(self, name: str, layer: _Layer) -> Iterator[EngineCount]:
         if layer.synapse is not None:
-            yield layer.synapse.count_forward()
+            yield layer.synapse.count_forward(has_integer_spikes=self._find_input_spikes(layer.synapse) > 1)
         if elements := self._count_normalised(name, layer):
             yield batch_norm_passes(elements)[Engine.FP]
         current = _move_current(layer)
@@ -329,7 +358,8 @@ class ForwardPass:
             if neurons.fires:
                 store = TensorCount.values if neurons.max_spikes > 1 else TensorCount.bitmap
                 writes[TensorClass.SPIKES] = store(neurons.updates, neurons.fired)
-            yield EngineCount(neuron_updates=neurons.updates, writes=writes)
+            spikes = neurons.spikes if neurons.max_spikes > 1 else neurons.fired
+            yield EngineCount(neuron_updates=neurons.updates, writes=writes, spikes=spikes)
 
     def _count_backward(self, name: str, layer: _Layer) -> Iterator[EngineCount]:
         if elements := self._count_normalised(name, layer):

@@ -13,14 +13,12 @@ def list_children(module: nn.Module) -> dict[str, nn.Module]:
 def list_modules(module: nn.Module) -> dict[str, nn.Module]:
     """The module and all within it, as torch's `named_modules` lists them."""
     found: dict[int, tuple[str, nn.Module]] = {}
-
-    def visit(path: str, part: nn.Module) -> None:
+    waiting = [("", module)]
+    while waiting:
+        path, part = waiting.pop()
         if id(part) not in found:
             found[id(part)] = path, part
-            for name, child in list_children(part).items():
-                visit(f"{path}.{name}".removeprefix("."), child)
-
-    visit("", module)
+            waiting += [(f"{path}.{name}".removeprefix("."), x) for name, x in reversed(list_children(part).items())]
     return dict(found.values())
 
 

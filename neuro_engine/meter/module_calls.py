@@ -18,7 +18,7 @@ from torch import nn
 from neuro_engine.built_in import is_engine_module
 from neuro_engine.interop.module_call import ModuleCall
 from neuro_engine.layers import Chain, EngineLayer
-from neuro_engine.meter.listing import list_children
+from neuro_engine.meter.listing import list_children, list_modules
 from neuro_engine.meter.neurons import NeuronLayer, is_neuron_layer
 
 _MOVING = (nn.Identity, nn.Dropout)
@@ -90,7 +90,11 @@ def list_parts(module: nn.Module) -> list[Part]:
                 visit(f"{path}.{key}", child)
 
     visit("", module)
-    return list(parts.values())
+    # The network may hold them too, as it does with a surrogate that all its neurons share
+    within_neurons = {
+        x for part in parts.values() if part.neurons for x in list(list_modules(part.module).values())[1:]
+    }
+    return [part for part in parts.values() if part.role is not Role.WATCHED or part.module not in within_neurons]
 
 
 class _StandIn:

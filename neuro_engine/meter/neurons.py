@@ -10,6 +10,7 @@ from torch import Tensor, nn
 
 from neuro_engine.meter.functions import list_functions
 from neuro_engine.meter.listing import list_modules
+from neuro_engine.meter.nonzeros import sum_whole_numbers
 
 ABOVE = list_functions("gt ge greater greater_equal")
 BELOW = list_functions("lt le less less_equal")
@@ -95,9 +96,9 @@ class NeuronLayer:
         steps, examples = self._read_sizes(output) or (1, 0)
         fired = int(torch.count_nonzero(output)) if self.fires else 0
         most = self.max_spikes or (int(output.amax()) if fired else 1)
-        return Population(
-            output.shape, self.fires, examples, steps, output.numel(), fired, max(1, most), output.requires_grad
-        )
+        spikes = sum_whole_numbers(output.abs()) if most > 1 and fired else fired
+        sizes = examples, steps, output.numel()
+        return Population(output.shape, self.fires, *sizes, fired, max(1, most), output.requires_grad, spikes=spikes)
 
     def _read_sizes(self, output: Tensor) -> tuple[int, int] | None:
         """The time steps and the examples of a call; None if it is one step."""
@@ -124,6 +125,7 @@ class Population:
         max_spikes: most spikes of an update.
         learns: whether an output has a gradient.
         rejected_steps: the steps in which the threshold turned out to be something else, such as a ReLU's.
+        spikes: number of the spikes, if an update can have several.
     """
 
     shape: tuple[int, ...]
@@ -135,12 +137,14 @@ class Population:
     max_spikes: int = 1
     learns: bool = False
     rejected_steps: int = 0
+    spikes: int = 0
 
     def add(self, other: Population) -> None:
         """Add more time steps of the same neurons."""
         self.steps += other.steps
         self.updates += other.updates
         self.fired += other.fired
+        self.spikes += other.spikes
         self.max_spikes = max(self.max_spikes, other.max_spikes)
         self.learns |= other.learns
         self.rejected_steps += other.rejected_steps

@@ -40,12 +40,16 @@ class Origin:
         spikes: the neurons whose spikes it contains.
         is_input: whether it contains the network's input.
         weight: its parameter, if it depends on nothing of the above.
+        is_pooled: whether its spikes have passed a pool.
+        averaged_spike: the value of one spike before a pool or a mean has averaged it; 0 if none has.
     """
 
     currents: frozenset[str] = frozenset()
     spikes: frozenset[NeuronsId] = frozenset()
     is_input: bool = False
     weight: WeightId | None = None
+    is_pooled: bool = False
+    averaged_spike: float = 0.0
 
     @property
     def is_computed(self) -> bool:
@@ -71,7 +75,8 @@ INPUT = Origin(is_input=True)
 def join_origins(a: Origin, b: Origin) -> Origin:
     """The origin of a tensor that is computed from two others."""
     if a.is_signal and b.is_signal:
-        return make_origin(a.currents | b.currents, a.spikes | b.spikes, a.is_input or b.is_input)
+        pooled = a.is_pooled or b.is_pooled, max(a.averaged_spike, b.averaged_spike)
+        return make_origin(a.currents | b.currents, a.spikes | b.spikes, a.is_input or b.is_input, None, *pooled)
     if a.is_signal or b.weight is None:
         return b if b.is_signal and not a.is_signal else a
     return a if a.weight is not None and a.weight > b.weight else b
@@ -81,26 +86,38 @@ class OriginTable:
     """The origins of living tensors. It neither marks a tensor nor keeps it alive."""
 
     def __init__(self) -> None:
-        self._entries: dict[int, tuple[weakref.ref[Tensor], Origin]] = {}
+        # Two tables, because a tuple for each tensor would keep the garbage collector busy
+        self._tensors: dict[int, weakref.ref[Tensor]] = {}
+        self._origins: dict[int, Origin] = {}
 
     def get(self, value: object) -> Origin:
         """The origin of one tensor; `UNKNOWN` for anything else."""
-        entry = self._entries.get(id(value))
-        return entry[1] if entry is not None and entry[0]() is value else UNKNOWN
+        key = id(value)
+        return self._origins[key] if key in self._tensors and self._tensors[key]() is value else UNKNOWN
 
     def join(self, values: Any) -> Origin:
         """The origin of what is computed from some arguments, which may be lists of tensors."""
-        joined = UNKNOWN
-        for value in values:
-            origin = self.join(value) if type(value) in (list, tuple) else self.get(value)
-            if origin is not UNKNOWN and origin is not joined:
-                joined = origin if joined is UNKNOWN else join_origins(joined, origin)
+        joined, tensors = UNKNOWN, self._tensors
+        for value in values:  # it repeats `get`, because it runs for each function that a module calls
+            key = id(value)
+            if key in tensors and tensors[key]() is value:
+                origin = self._origins[key]
+            elif type(value) is tuple or type(value) is list:
+                origin = self.join(value)
+            else:
+                continue
+            if joined is UNKNOWN:
+                joined = origin
+            elif origin is not joined and origin is not UNKNOWN:
+                joined = join_origins(joined, origin)
         return joined
 
     def set(self, value: object, origin: Origin) -> None:
         """Give an origin to a tensor, or to those of a tuple or list."""
-        if isinstance(value, Tensor):
-            self._entries[id(value)] = weakref.ref(value), origin
+        if type(value) is Tensor or isinstance(value, Tensor):
+            key = id(value)
+            self._tensors[key] = weakref.ref(value)
+            self._origins[key] = origin
         elif isinstance(value, tuple | list):
             for part in value:
                 self.set(part, origin)

@@ -47,11 +47,17 @@ class Wiring:
         """For each output pixel (N, groups, pixels), the sum of the counts at the input pixels that reach it."""
         if self.convolve is None:
             return counts
-        maps = counts.view(-1, self.groups, *self.in_size).float()
+        return self.convolve_ones(counts).round_().int()
+
+    def convolve_ones(self, values: Tensor) -> Tensor:
+        """`sum_windows` for numbers that need not be whole."""
+        if self.convolve is None:
+            return values
+        maps = values.view(-1, self.groups, *self.in_size).float()
         ones = maps.new_ones(self.groups, 1, *self.kernel)
         with torch.autocast("cpu", enabled=False):
             sums: Tensor = self.convolve(maps, ones, groups=self.groups, **dict(self.options))
-        return sums.round_().flatten(2).int()
+        return sums.flatten(2)
 
     def describe(self) -> Geometry:
         """Its shape for the cost model, for one time step."""

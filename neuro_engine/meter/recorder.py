@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import ExitStack, contextmanager, nullcontext
+from contextlib import ExitStack, contextmanager
 from dataclasses import replace
 from functools import partial
 from typing import Any
@@ -15,10 +15,10 @@ from torch.overrides import _get_current_function_mode
 
 from neuro_engine.built_in import is_engine_module
 from neuro_engine.engines.deferred import DeferredReads
+from neuro_engine.engines.operand import is_constant
 from neuro_engine.interop.arguments import Arguments
 from neuro_engine.interop.module_call import ModuleCall
 from neuro_engine.interop.module_copy import find_tensors
-from neuro_engine.interop.rounding import round_products
 from neuro_engine.layers import EngineLayer, engine_layers
 from neuro_engine.layers.base import counting_into, follow
 from neuro_engine.meter.batch import Batch
@@ -28,18 +28,17 @@ from neuro_engine.meter.forward_pass import BatchSize, ForwardPass
 from neuro_engine.meter.listing import list_modules, list_parameters
 from neuro_engine.meter.module_calls import Part, Role, intercept_calls, list_parts, shorten_name
 from neuro_engine.meter.neurons import NeuronLayer, Population
-from neuro_engine.meter.nonzeros import hide_operations, is_binary
+from neuro_engine.meter.nonzeros import hide_operations, is_binary, sum_whole_numbers
 from neuro_engine.meter.origins import INPUT, UNKNOWN, NeuronsId, Origin, OriginTable, WeightId, make_origin
 from neuro_engine.meter.tally import Tally
 from neuro_engine.meter.time_steps import StepFollower
 from neuro_engine.meter.watcher import Watcher
-from neuro_engine.precision import Precision
-from neuro_engine.trace import Trace
+from neuro_engine.trace import Engine, EngineCount, Trace
 from neuro_engine.uncounted import find_uncounted_layers
 
 
 class Recorder:
-    """Counts a module while `watch` lasts. Each batch adds a step and its examples to a trace.
+    """Counts a module while its one `watch` lasts. Each batch adds a step and its examples to a trace.
 
     Args:
         module: any module.
@@ -76,6 +75,11 @@ class Recorder:
         self._seen: set[Part] = set()
         self._is_watching = False
 
+    @property
+    def is_running(self) -> bool:
+        """Whether a call of the module, or of a part, has not returned."""
+        return bool(self._watcher.running)
+
     @contextmanager
     def watch(self) -> Iterator[None]:
         """Context manager: count the module's calls. At its end the traces are complete, and the module as before."""
@@ -89,10 +93,15 @@ class Recorder:
             ):  # compiled code calls no functions that a mode sees
                 stack.enter_context(torch.compiler.set_stance("force_eager"))
             stack.enter_context(intercept_calls(self._parts, self._handle_call))
-            stack.callback(setattr, self, "_is_watching", False)
+            stack.callback(self._end_watch)
             stack.callback(self.flush)
             self._is_watching = True
             yield
+
+    def _end_watch(self) -> None:
+        """The watcher refers back to this recorder. Without it, the passes are freed at once, with their tensors."""
+        self._is_watching = False
+        del self._watcher
 
     @contextmanager
     def declare(self, size: BatchSize) -> Iterator[None]:
@@ -231,13 +240,13 @@ class Recorder:
 
     def _run_part(self, part: Part, forward: Callable[..., Any], args: tuple[Any, ...], kwargs: dict[str, Any]) -> Any:
         running = self._watcher.running
-        is_first_call = part not in self._seen
-        if is_first_call:
+        if part not in self._seen:
             self._begin_part(part, args)
         if isinstance(part.module, ModuleCall) and args and not self.is_declared:
             self._batch.declared = self._watcher.forward.declared = BatchSize(*part.module.measure_batch(args[0]))
         if part.role is Role.OURS and args and isinstance(args[0], Tensor):  # its kernels call no function of torch
             self._watcher.forward.observe_spikes(part, args[0], self._origins.get(args[0]))
+            _show_first_input(part.module, args[0])
         running.append(part)
         try:
             if part.neurons is not None:
@@ -302,6 +311,7 @@ class Recorder:
         watcher.forward.add_neurons(
             name, replace(counts, updates=gates.updates, fired=gates.fired) if gates.updates else counts
         )
+        watcher.forward.note_feeders(name, given)
         fired = frozenset([name]) if layer.fires else frozenset()
         self._origins.set(state, make_origin(sources, fired, given.is_input and not sources))
         self._origins.set(spikes, make_origin(frozenset() if layer.fires else sources, fired))
@@ -314,6 +324,7 @@ class Recorder:
             self._watcher.forward.outputs.add(given)
             given = make_origin(spikes=frozenset([NeuronsId(part.name, (), frozenset())]))
         self._origins.set(output, given)
+        _count_integer_spikes(part.module, output)
 
     def _inspect_opaque(self, part: Part, x: object, output: Tensor) -> None:
         """A module of TorchScript or C++ hides its functions. It has neurons if it turns a current into spikes."""
@@ -328,26 +339,19 @@ class Recorder:
         self._origins.set(output, given)
 
 
-@contextmanager
-def record_module(
-    module: nn.Module, trace: Trace | None, coverage: Coverage, precision: Precision, size: BatchSize | None = None
-) -> Iterator[None]:
-    """Context manager: count all passes of a module into one trace, as `SpikingNetwork.recording` does.
+def _show_first_input(module: nn.Module, x: Tensor) -> None:
+    """A whole network may run in one kernel, which shows the trace no input."""
+    first = None if isinstance(module, EngineLayer) else next(engine_layers(module), ("", None))[1]
+    if first is not None and first.analog_input and first.trace is not None and x.dim():
+        first.trace.inspect_input(first.name, x, is_constant=is_constant(x), has_integer_spikes=first.input_spikes > 1)
 
-    The caller sets the trace's steps and samples, and scales the loss as the precision needs it. With a `size`, all
-    passes are one batch.
-    """
-    with round_products(precision):
-        if trace is None:
-            yield
-            return
-        tally = Tally()
-        recorder = Recorder(module, tally, tally, coverage, Zeros.of(precision))
-        with recorder.watch(), nullcontext() if size is None else recorder.declare(size):
-            yield
-        steps, samples = trace.steps, trace.samples
-        trace += tally.trace
-        trace.steps, trace.samples = steps, samples
+
+def _count_integer_spikes(module: nn.Module, output: object) -> None:
+    """The engines count only whether a neuron has fired."""
+    is_integer = isinstance(module, EngineLayer) and module.surrogate is not None and module.neuron.max_spikes > 1
+    if is_integer and isinstance(module.trace, Trace) and isinstance(output, Tensor):
+        with hide_operations():
+            module.trace.record(str(module.name), Engine.FP, EngineCount(spikes=sum_whole_numbers(output.abs())))
 
 
 def _is_compiled(module: nn.Module) -> bool:

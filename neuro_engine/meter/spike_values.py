@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
+from typing import NamedTuple
 
 import torch
 from torch import Tensor
 
-from neuro_engine.meter.nonzeros import MAX_KEPT, count_nonzeros, is_whole
+from neuro_engine.meter.nonzeros import MAX_KEPT, count_nonzeros, is_whole, sum_whole_numbers
 from neuro_engine.meter.origins import NeuronsId, Origin
 
 _ZERO = 1e-6
@@ -81,6 +82,8 @@ class ObservedSpikes:
     values: SpikeValues = field(default_factory=SpikeValues)
     elements: int = 0
     nonzeros: int = 0
+    spikes: int = 0
+    """The sum of the magnitudes, if these are whole numbers; 0 if it is unknown."""
     _kept: list[Tensor] = field(default_factory=list)
 
     def add(self, x: Tensor, origin: Origin) -> None:
@@ -97,15 +100,21 @@ class ObservedSpikes:
             return
         values = torch.cat([x.view(-1) for x in self._kept])
         self._kept = []
-        counts, is_graded = count_nonzeros([values], 1, len(values), 1, _ZERO)
+        counts, (is_graded,) = count_nonzeros([values], 1, len(values), 1, _ZERO)
         self.nonzeros += int(counts.sum())
         if is_graded:
             self.values.add(values.view(1, 1, -1))
+        if self.values.is_whole:
+            self.spikes += sum_whole_numbers(values.abs()) if is_graded else int(counts.sum())
 
-    def come_from(self, neurons: NeuronsId) -> bool:
-        """Whether these neurons have sent them, and no others."""
+    def come_from(self, neurons: NeuronsId, feeders: Mapping[NeuronsId, set[NeuronsId]]) -> bool:
+        """Whether these neurons have sent them, and no others.
+
+        A surrogate gradient mixes a membrane into its spikes, and with it the `feeders`, such as those of a shortcut.
+        """
         senders = {x for origin in self.origins for x in origin.spikes}
-        return bool(senders) and all(x.module == neurons.module and x.sources >= neurons.sources for x in senders)
+        own = {x for x in senders if x.module == neurons.module and x.sources >= neurons.sources}
+        return bool(own) and senders <= own.union(*(feeders.get(x, ()) for x in own))
 
     def are_spikes(self) -> bool:
         """Whether they are whole numbers or scaled spikes. It completes `values` and `nonzeros`."""
@@ -113,9 +122,17 @@ class ObservedSpikes:
         return self.values.is_whole or self.values.are_single_spikes(by_channel=True)
 
 
-def count_spikes(parts: Sequence[ObservedSpikes], updates: int) -> int | None:
+class SpikeTotal(NamedTuple):
+    """The updates that have fired, and their spikes. These are 0 if a factor hides their number."""
+
+    fired: int
+    spikes: int
+
+
+def count_spikes(parts: Sequence[ObservedSpikes], updates: int) -> SpikeTotal | None:
     """The non-zeros of the parts, if they are the spikes of so many updates. Without any zero, -1 means no spike."""
     if sum(x.elements for x in parts) != updates or not all(x.are_spikes() for x in parts):
         return None
     nonzeros = sum(x.nonzeros for x in parts)
-    return nonzeros if nonzeros < updates else None
+    spikes = sum(x.spikes for x in parts) if all(x.values.is_whole for x in parts) else 0
+    return SpikeTotal(nonzeros, spikes) if nonzeros < updates else None

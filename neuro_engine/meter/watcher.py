@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import re
 import weakref
-from collections.abc import Callable, Hashable, Mapping, MutableMapping
+from collections.abc import Callable, Hashable, Mapping, MutableMapping, Sequence
 from contextlib import AbstractContextManager, nullcontext
 from functools import partial
-from typing import Any, TypeAlias
+from typing import Any, NamedTuple, TypeAlias
 
 import torch
-from torch import Tensor
+from torch import Tensor, nn
 from torch.overrides import TorchFunctionMode
 from torch.utils._python_dispatch import _disable_current_modes
 from torch.utils._pytree import tree_map_only
@@ -25,9 +25,10 @@ from neuro_engine.meter.forward_pass import ForwardPass, choose_free_name
 from neuro_engine.meter.functions import Function, bind_arguments, list_functions
 from neuro_engine.meter.module_calls import Part, Role
 from neuro_engine.meter.neurons import Population
-from neuro_engine.meter.nonzeros import hide_operations
+from neuro_engine.meter.nonzeros import count_fired, hide_operations, sum_whole_numbers
 from neuro_engine.meter.origins import UNKNOWN, NeuronsId, Origin, OriginTable, join_origins, make_origin
 from neuro_engine.meter.products import READERS, Contraction, SynapseCall, is_plain_einsum
+from neuro_engine.meter.spike_counts import find_spike_value
 from neuro_engine.trace import Engine, EngineCount
 
 _Arguments: TypeAlias = tuple[Any, ...]
@@ -36,7 +37,19 @@ _Handler: TypeAlias = Callable[["Watcher", Function, _Arguments, _Keywords], Any
 GradientHandler: TypeAlias = Callable[[ForwardPass, SynapseCounter | ProductCounter, int, Tensor], None]
 """Gets the gradient of a call's output: the pass, the counter, the number of the call, and the gradient."""
 
+_HOLDERS = (Tensor, tuple, list)
 _WEIGHT_SUFFIX = re.compile(r"(^|\.)(parametrizations\.)?weight(_orig|_v|\.original\d*)?$")
+
+
+class _KnownSynapse(NamedTuple):
+    """A product of an input and a parameter. In the next time step, only the input and the output are new."""
+
+    forward: ForwardPass
+    signature: tuple[Any, ...]
+    call: SynapseCall
+    name: str
+    counter: SynapseCounter
+    current: Origin
 
 
 class Watcher(TorchFunctionMode):
@@ -74,7 +87,9 @@ class Watcher(TorchFunctionMode):
         self.recent_gates = Population(())
         self.has_gradients = self.is_audited = self.keeps_order = False
         self._layer_names: dict[Hashable, str] = {}
-        self._without_node: list[tuple[Tensor, Callable[[Tensor], None]]] = []
+        self._without_node: list[tuple[Tensor, _GradientHook]] = []
+        self._known: dict[tuple[Function, Part, int], _KnownSynapse] = {}
+        self._newest: tuple[SynapseCall, str, SynapseCounter] | None = None
         self._mixed_at: MutableMapping[Tensor, Hashable] = WeakIdKeyDictionary()
         self._compared: tuple[weakref.ref[Tensor], NeuronsId] | None = None
 
@@ -84,7 +99,7 @@ class Watcher(TorchFunctionMode):
         if self.forward.signed_modules and func in _MIXING:
             return self._mix(func, args, kwargs or {})
         output = func(*args, **kwargs) if kwargs else func(*args)
-        if isinstance(output, Tensor) or (isinstance(output, tuple | list) and type(output) is not torch.Size):
+        if type(output) is Tensor or (isinstance(output, _HOLDERS) and type(output) is not torch.Size):
             origin = self._origins.join((*args, *kwargs.values()) if kwargs else args)
             if origin is not UNKNOWN:
                 self._origins.set(output, origin)
@@ -92,16 +107,16 @@ class Watcher(TorchFunctionMode):
 
     def finish_call(self) -> None:
         """A product within an `autograd.Function` gets its node only when that function returns."""
-        for output, handle in self._without_node:
+        for output, hook in self._without_node:
             if output.grad_fn is not None:
-                _hook_gradient(output, handle)
+                hook.attach(output)
         self._without_node.clear()
 
     # Functions that cost nothing
 
     def _run_plainly(self, func: Function, args: _Arguments, kwargs: _Keywords) -> Any:
         output = func(*args, **kwargs)
-        self._origins.set(output, self._origins.join((*args, *kwargs.values())))
+        self._origins.set(output, self._origins.join((*args, *kwargs.values()) if kwargs else args))
         return output
 
     def _create(self, func: Function, args: _Arguments, kwargs: _Keywords) -> Any:
@@ -130,6 +145,26 @@ class Watcher(TorchFunctionMode):
                 place = self.running[-1], find_site(self._caller_globals), x.shape
                 self.forward.observe_spikes(place, x, self._origins.get(x))
         return self._run_plainly(func, args, kwargs)
+
+    def _pool_spikes(self, func: Function, args: _Arguments, kwargs: _Keywords) -> Any:
+        """Spikes keep their rate in a mean. Behind a pool, they have left the neurons of their current."""
+        x = args[0] if args else kwargs["input"]
+        origin, output = self._origins.get(x), self._pool(func, args, kwargs)
+        if not (origin.spikes or origin.is_input) or origin.find_unfired_currents() or not x.numel():
+            return output
+        averages = func in _AVERAGING
+        spike = origin.averaged_spike
+        if averages or origin.currents:
+            with hide_operations():
+                if (found := find_spike_value(x, origin)) is None:
+                    return output
+            spike = found if averages else spike
+        is_pool = func not in _MEANS and bool(origin.spikes)
+        currents = frozenset() if is_pool else origin.currents
+        self._origins.set(
+            output, make_origin(currents, origin.spikes, origin.is_input, None, is_pool or origin.is_pooled, spike)
+        )
+        return output
 
     def _mix(self, func: Function, args: _Arguments, kwargs: _Keywords) -> Any:
         """A sum, a slice or a norm may be all that takes some spikes. A loop's running total has no new ones."""
@@ -163,6 +198,26 @@ class Watcher(TorchFunctionMode):
         self._origins.set(output, origin)
         return output
 
+    def _multiply_by_parameter(self, func: Function, args: _Arguments, kwargs: _Keywords) -> Any:
+        """A loop over time repeats its products, so each is read only once in a pass."""
+        if kwargs or self.is_audited or type(args[1]) is not nn.Parameter:
+            return self._multiply(func, args, kwargs)
+        x, weight = args[:2]
+        source, key = self._origins.get(x), (func, self.running[-1], id(weight))
+        signature = x.layout, x.shape, weight.shape, args[3:], source.weight, self._origins.get(weight)
+        known = self._known.get(key)
+        if known and known.forward is self.forward and known.call.weight is weight and known.signature == signature:
+            output = func(*args)
+            number = known.counter.add(SynapseCall(x, *known.call[1:]), source)
+            self._watch_output(known.name, known.counter, number, output)
+            self._origins.set(output, known.current)
+            return output
+        before = self._newest
+        output = self._multiply(func, args, kwargs)
+        if self._newest and self._newest is not before and self._newest[0].weight is weight and source.weight is None:
+            self._known[key] = _KnownSynapse(self.forward, signature, *self._newest, self._origins.get(output))
+        return output
+
     def _count_product(self, call: SynapseCall | Contraction | None, output: Tensor) -> Origin | None:
         """Returns the origin of the output, or None if there is nothing to count."""
         if call is None or not call[0].numel():
@@ -189,8 +244,7 @@ class Watcher(TorchFunctionMode):
     def _multiply_elements(self, func: Function, args: _Arguments, kwargs: _Keywords) -> Any:
         """In `(x[:, None] * weight).sum(-1)`, each input meets many weights. These are synapses, but not counted."""
         output = self._gate(func, args, kwargs)
-        part = self.running[-1]
-        if self.is_audited and part.role is Role.WATCHED and len(args) == 2:
+        if self.is_audited and (part := self.running[-1]).role is Role.WATCHED and len(args) == 2:
             for x, weight in (args, args[::-1]):
                 is_matrix = self._origins.get(weight).weight and sum(size > 1 for size in weight.shape) > 1
                 if is_matrix and self._origins.get(x).is_signal and output.numel() > x.numel():
@@ -210,6 +264,8 @@ class Watcher(TorchFunctionMode):
         counter = self.forward.synapses.get(name) or self._add_counter(name, SynapseCounter(call.wiring, self._zeros))
         assert isinstance(counter, SynapseCounter)
         self._watch_output(name, counter, counter.add(call, source), output)
+        if weight is not None and isinstance(call.weight, nn.Parameter):
+            self._newest = call._replace(input=call.weight), name, counter  # it must not keep the input alive
         if self.is_audited:
             self.forward.coverage.counted_ops += call.input.numel() // counter.shape.inputs * counter.shape.synapses
         if source.weight and weight:  # such as the two factors of a low-rank matrix
@@ -259,11 +315,10 @@ class Watcher(TorchFunctionMode):
     def _watch_output(self, name: str, counter: SynapseCounter | ProductCounter, call: int, output: Tensor) -> None:
         if self.running[-1].role is Role.NEURONS:
             self.recent_layers.append(name)
-        handle = partial(self._on_gradient, self.forward, counter, call)
         if output.grad_fn is not None:
-            _hook_gradient(output, handle)
+            _GradientHook(self._on_gradient, self.forward, counter, call).attach(output)
         elif self.has_gradients and not torch.is_grad_enabled():
-            self._without_node.append((output, handle))
+            self._without_node.append((output, _GradientHook(self._on_gradient, self.forward, counter, call)))
 
     def _run_composite(self, func: Function, args: _Arguments, kwargs: _Keywords) -> Any:
         """Count the products of a copy of the function's work. It gets the gradients of the real outputs."""
@@ -328,8 +383,11 @@ class Watcher(TorchFunctionMode):
             self._allow_signs()
             if self._origins.get(threshold).is_signal:
                 self.forward.masking_modules.add(self.running[-1].name)
+        is_sign_test = isinstance(threshold, int | float) and threshold == 0
+        if is_sign_test and origin.is_pooled and not origin.currents and membrane.numel() and membrane.amin() >= 0:
+            return output  # a mask of pooled spikes
         name = self._count_spikes(origin, output, output)
-        if name and isinstance(threshold, int | float) and threshold == 0 and not origin.spikes:
+        if name and is_sign_test and not origin.spikes:
             self._compared = weakref.ref(membrane), name
         return output
 
@@ -359,7 +417,7 @@ class Watcher(TorchFunctionMode):
         """`x * (x > 0)` is a ReLU."""
         if self._compared is not None:
             membrane, name = self._compared[0](), self._compared[1]
-            if any(x is membrane for x in args) and name in self._origins.join(args).spikes:
+            if id(membrane) in map(id, args) and name in self._origins.join(args).spikes:
                 self._compared = None
                 self.forward.add_neurons(name, Population((), rejected_steps=1))
                 output = func(*args, **kwargs)
@@ -374,35 +432,52 @@ class Watcher(TorchFunctionMode):
             self.recent_gates.add(Population((), updates=fired.numel(), fired=int(torch.count_nonzero(fired))))
         if part.role is not Role.WATCHED or not isinstance(output, Tensor) or output.dim() < 2:
             return None
-        if not (origin.currents or (origin.is_signal and neurons.is_named_like_neurons(part.module))):
+        if not (
+            origin.currents or origin.is_pooled or (origin.is_signal and neurons.is_named_like_neurons(part.module))
+        ):
             return None
         if (site := find_site(self._caller_globals)) is None:
             return None
         name = NeuronsId(part.name, site, origin.currents)
-        with hide_operations():
-            count = int(torch.count_nonzero(fired))
-        counts = Population(output.shape, True, 0, 1, output.numel(), count, max(1, max_spikes))
+        count = spikes = count_fired(fired)
+        if max_spikes > 1:
+            with hide_operations():
+                spikes = sum_whole_numbers(output.clamp(min=0))
+        counts = Population(output.shape, True, 0, 1, output.numel(), count, max(1, max_spikes), spikes=spikes)
         self.forward.note_threshold(name)
         self.forward.add_neurons(name, counts)
         self.forward.note_quantisers(origin.spikes, name)
+        self.forward.note_feeders(name, origin)
         self._credit_running()
         self._origins.set(output, make_origin(spikes=frozenset([name])))
         return name
 
 
-def _hook_gradient(output: Tensor, handle: Callable[[Tensor], None]) -> None:
-    """A change in place takes the node of a view out of the graph, but not that of its base."""
-    base = output._base
-    is_view = base is not None and base.grad_fn is not None and base.is_contiguous() and base.numel() == output.numel()
-    owner = base if base is not None and is_view else output
-    number, layout = owner.output_nr, (output.shape, output.stride())
+class _GradientHook:
+    """Passes on the gradient of a call's output. A closure would be ten objects for the garbage collector to follow."""
 
-    def hook(gradients: tuple[Tensor | None, ...]) -> None:
-        if (gradient := gradients[number]) is not None:
-            handle(gradient.contiguous().as_strided(*layout) if is_view else gradient)
+    __slots__ = ("_call", "_counter", "_forward", "_handle", "_layout", "_number")
 
-    assert owner.grad_fn is not None
-    owner.grad_fn.register_prehook(hook)
+    def __init__(
+        self, handle: GradientHandler, forward: ForwardPass, counter: SynapseCounter | ProductCounter, call: int
+    ) -> None:
+        self._handle, self._forward, self._counter, self._call = handle, forward, counter, call
+        self._layout: tuple[Sequence[int], Sequence[int]] | None = None
+        self._number = 0
+
+    def attach(self, output: Tensor) -> None:
+        """A change in place takes the node of a view out of the graph, but not that of its base."""
+        owner, base = output, output._base
+        if base is not None and base.grad_fn is not None and base.is_contiguous() and base.numel() == output.numel():
+            owner, self._layout = base, (output.shape, output.stride())
+        self._number, node = owner.output_nr, owner.grad_fn
+        assert node is not None
+        node.register_prehook(self)
+
+    def __call__(self, gradients: tuple[Tensor | None, ...]) -> None:
+        if (gradient := gradients[self._number]) is not None:
+            gradient = gradient if self._layout is None else gradient.contiguous().as_strided(*self._layout)
+            self._handle(self._forward, self._counter, self._call, gradient)
 
 
 def _keep(x: Tensor) -> Tensor:
@@ -422,15 +497,19 @@ _POOLS = " ".join(
     for kind in ("avg", "max", "lp", "adaptive_avg", "adaptive_max", "fractional_max")
     for axes in (1, 2, 3)
 )
-_LIKE_POOLS = "sum mean max amax min amin interpolate dropout dropout1d dropout2d dropout3d"
+_MEANS = list_functions("mean")
+_AVERAGING = _MEANS | list_functions(" ".join(name for name in _POOLS.split() if "avg" in name))
+_LIKE_POOLS = "sum max amax min amin interpolate dropout dropout1d dropout2d dropout3d"
 _MIXING = list_functions("add iadd radd getitem narrow select index_select split chunk unbind layer_norm group_norm")
 _HANDLERS: Mapping[Function, _Handler] = {
-    **dict.fromkeys(list_functions(f"{_POOLS} {_LIKE_POOLS}"), Watcher._pool),
+    **dict.fromkeys(list_functions(_LIKE_POOLS), Watcher._pool),
+    **dict.fromkeys(list_functions(_POOLS) | _MEANS, Watcher._pool_spikes),
     **dict.fromkeys(list_functions(f"{_CREATING} size dim numel"), Watcher._create),
     **dict.fromkeys(list_functions("to type_as view_as reshape_as expand_as"), Watcher._convert),
     **dict.fromkeys(list_functions("setitem copy"), Watcher._assign),
     **dict.fromkeys(REWRITTEN, Watcher._run_composite),
     **dict.fromkeys(READERS, Watcher._multiply),
+    **dict.fromkeys(list_functions("linear matmul mm conv1d conv2d conv3d"), Watcher._multiply_by_parameter),
     torch.nn.functional.batch_norm: Watcher._normalise,
     **dict.fromkeys(list_functions("var std var_mean std_mean"), Watcher._take_variance),
     **dict.fromkeys(neurons.ABOVE | neurons.BELOW, Watcher._compare),

@@ -13,7 +13,7 @@ from neurofed.api.options import StrPath
 from neurofed.errors import ConfigError, UnknownChipError
 from neurofed.report.layer_costs import format_layer_costs, list_layer_costs, render_layer_costs
 from neurofed.report.notebook import render_in_notebook
-from neurofed.report.operation_energy import CHIP_DIFFERENCE, format_operation_energy, render_operation_energy
+from neurofed.report.operation_energy import explain_operation_energy, format_operation_energy, render_operation_energy
 from neurofed.report.uncounted import describe_counted_share, describe_uncounted
 from neurofed.storage.files import write_atomically
 from neurofed.storage.text_files import read_json
@@ -27,7 +27,7 @@ from neuro_engine.cost.bit_planes import describe_adders  # noqa: E402
 from neuro_engine.cost.operation_energy import OperationEnergy, compute_operation_energy  # noqa: E402
 from neuro_engine.meter.file import decode_counts, encode_counts  # noqa: E402
 from neuro_engine.meter.tally import MeterCounts, Tally  # noqa: E402
-from neuro_engine.trace import Engine, Trace  # noqa: E402
+from neuro_engine.trace import Engine, EngineCount, Trace  # noqa: E402
 
 if TYPE_CHECKING:
     from neuro_engine.studies.profile import Profile
@@ -156,23 +156,29 @@ class MeteredCost:
         return {row["layer"]: row["spike_rate"] for row in self.layers if row["spike_rate"] is not None}
 
     @property
+    def mean_spikes(self) -> dict[str, float]:
+        """Spikes of a neuron in a time step, by layer; counted. Only integer neurons have more than their rate."""
+        return {row["layer"]: row["mean_spikes"] for row in self.layers if row["mean_spikes"] is not None}
+
+    @property
     def additions(self) -> int:
         """Executed synaptic operations that only add, because their operand is a spike; counted."""
-        return self._count_operations(multiplies=False)
+        return sum(count.executed_ops - count.multiplications for count in self._list_synaptic_counts())
 
     @property
     def multiplications(self) -> int:
         """Executed synaptic operations that multiply and add; counted."""
-        return self._count_operations(multiplies=True)
+        return sum(count.multiplications for count in self._list_synaptic_counts())
 
     @property
     def layers(self) -> list[dict[str, Any]]:
         """A dictionary for each layer, as in `Profile.layers`."""
         return list_layer_costs(self.trace, self._compute_cost())
 
-    def _count_operations(self, *, multiplies: bool) -> int:
-        counts = [count for _, engine, count in self.trace if engine is not Engine.UPDATE]
-        return sum(count.executed_ops for count in counts if count.multiplies == multiplies)
+    def _list_synaptic_counts(self) -> list[EngineCount]:
+        """Each kind of batch has its own, because a layer may add in one and multiply in another."""
+        kinds = [batches for tally in self._list_tallies().values() for batches in tally.trace.split_by_kind()]
+        return [count for batches in kinds for _, engine, count in batches if engine is not Engine.UPDATE]
 
     @property
     def per_example(self) -> ExampleCost | None:
@@ -205,7 +211,7 @@ class MeteredCost:
         counts = self._read_counts()
         missing = [describe_uncounted(counts.uncounted_layers)] if counts.uncounted_layers else []
         if not self._list_tallies():
-            return missing or [f"call this {counts.network} within the `with` block, and not a copy of it"]
+            return [*missing, f"call this {counts.network} within the `with` block, and not a copy of it"]
         share = describe_counted_share(counts.counted_share, counts.uncounted_layers)
         notes = [share, *missing, *_describe_batches(counts)]
         if constant := [name for name, shape in self.trace.geometry.items() if shape.static]:
@@ -261,14 +267,16 @@ class MeteredCost:
         lines = []
         for summary, layers in self._list_tables().items():
             lines += [summary, *format_layer_costs(layers), ""]
-        return "\n".join([*lines, *format_operation_energy(asdict(papers), self.chip), CHIP_DIFFERENCE, *self.notes])
+        lines += [*format_operation_energy(asdict(papers), self.chip), "", *explain_operation_energy(asdict(papers))]
+        return "\n".join([*lines, *self.notes])
 
     def _repr_html_(self) -> str:
         if (papers := self.operation_energy) is None:
             return render_in_notebook("Nothing is counted", [], self.notes)
         tables = [f"<p>{escape(title)}</p>{render_layer_costs(rows)}" for title, rows in self._list_tables().items()]
         tables.append(render_operation_energy(asdict(papers), self.chip, "counted"))
-        return render_in_notebook(f"The cost of {self._counts.network}", tables, [CHIP_DIFFERENCE, *self.notes])
+        notes = [*explain_operation_energy(asdict(papers)), *self.notes]
+        return render_in_notebook(f"The cost of {self._counts.network}", tables, notes)
 
 
 def read_counts(path: Path) -> tuple[MeterCounts, Chip]:

@@ -46,6 +46,7 @@ class Meter(MeteredCost):
 
     def __enter__(self) -> Self:
         from neuro_engine.meter.counters import Zeros
+        from neuro_engine.meter.other_modules import watch_other_modules
         from neuro_engine.meter.recorder import Recorder
         from neuro_engine.precision import FP16, LossScaler
 
@@ -56,8 +57,12 @@ class Meter(MeteredCost):
         recorder = Recorder(self._module, counts.training, counts.prediction, self._coverage, zeros, self._batch_size)
         self._stack.enter_context(self._updates.watch(recorder))
         self._stack.enter_context(recorder.watch())
+        self._stack.enter_context(watch_other_modules(self._module, self._name_other, lambda: recorder.is_running))
         self._recorder = recorder
         return self
+
+    def _name_other(self, module: nn.Module) -> None:
+        self._coverage.gaps[f"another module ({type(module).__name__})"] = False
 
     def __exit__(self, *_: object) -> None:
         self._recorder = None

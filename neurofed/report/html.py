@@ -21,7 +21,7 @@ from neurofed.report.charts import ChartLine, bar_chart, filter_drawable, legend
 from neurofed.report.classes import list_score_cards, render_classes, render_warnings
 from neurofed.report.data import JsonObject
 from neurofed.report.gain import list_gain_lines
-from neurofed.report.operation_energy import CHIP_DIFFERENCE, render_operation_energy
+from neurofed.report.operation_energy import explain_operation_energy, render_operation_energy
 from neurofed.report.own_data import score_range
 from neurofed.report.page import (
     PROVENANCE_LEGEND,
@@ -345,7 +345,8 @@ def _render_example_energy(report: JsonObject) -> str:
     layers = "The layers of a training step"
     if report["final"]["backbone_j"]:
         layers += ", without the frozen backbone"
-    about = f"{layers}, with the densities of round {step['round']}. In the last row, {CHIP_DIFFERENCE}."
+    notes = " ".join(f"{note[0].upper()}{note[1:]}." for note in explain_operation_energy(figures))
+    about = f"{layers}, with the densities of round {step['round']}. {notes}"
     table = render_operation_energy(figures, step["chip"] or "the workers' chip", "modelled")
     return render_section("Energy of one example", about, [], table)
 

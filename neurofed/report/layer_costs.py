@@ -13,9 +13,15 @@ if TYPE_CHECKING:
     from neuro_engine.cost import Cost
     from neuro_engine.trace import Trace
 
-_COLUMNS: Mapping[str, tuple[str, str, Callable[[Any], str]]] = {
+_Columns = Mapping[str, tuple[str, str, Callable[[Any], str]]]
+_COLUMNS: _Columns = {
     "layer": ("layer", "", str),
     "spike_rate": ("firing rate", "counted", units.percent),
+    "mean_spikes": (
+        "spikes per step",
+        "counted",
+        lambda spikes: units.count(None) if spikes is None else f"{spikes:.3g}",
+    ),
     "dense_ops": ("dense operations", "counted", units.count),
     "executed_ops": ("executed operations", "counted", units.count),
     "energy_j": ("energy", "modelled", units.energy),
@@ -36,6 +42,7 @@ def list_layer_costs(trace: Trace, cost: Cost) -> list[dict[str, Any]]:
             {
                 "layer": name,
                 "spike_rate": trace.spike_rate(name) if fires else None,
+                "mean_spikes": trace.mean_spikes(name),
                 "dense_ops": sum(part.dense_ops for part in synaptic),
                 "executed_ops": sum(part.executed_ops for part in synaptic),
                 "energy_j": sum(part.energy_j for part in parts.values()),
@@ -47,7 +54,7 @@ def list_layer_costs(trace: Trace, cost: Cost) -> list[dict[str, Any]]:
 
 def format_layer_costs(layers: Sequence[Mapping[str, Any]]) -> list[str]:
     """The lines of the table."""
-    return align_columns([[title for title, _, _ in _COLUMNS.values()], *_format_cells(layers)])
+    return align_columns([[title for title, _, _ in _choose_columns(layers).values()], *_format_cells(layers)])
 
 
 def align_columns(rows: Sequence[Sequence[str]]) -> list[str]:
@@ -58,9 +65,16 @@ def align_columns(rows: Sequence[Sequence[str]]) -> list[str]:
 
 def render_layer_costs(layers: Sequence[Mapping[str, Any]]) -> str:
     """The table as HTML."""
-    head = [(title, provenance) for title, provenance, _ in _COLUMNS.values()]
+    head = [(title, provenance) for title, provenance, _ in _choose_columns(layers).values()]
     return render_table(head, [list(map(escape, row)) for row in _format_cells(layers)], compact=True)
 
 
+def _choose_columns(layers: Sequence[Mapping[str, Any]]) -> _Columns:
+    """Only integer neurons have more spikes in a step than their firing rate says."""
+    has_several = any((layer.get("mean_spikes") or 0) > (layer["spike_rate"] or 0) for layer in layers)
+    return {key: column for key, column in _COLUMNS.items() if has_several or key != "mean_spikes"}
+
+
 def _format_cells(layers: Sequence[Mapping[str, Any]]) -> list[list[str]]:
-    return [[show(layer[key]) for key, (_, _, show) in _COLUMNS.items()] for layer in layers]
+    columns = _choose_columns(layers)
+    return [[show(layer[key]) for key, (_, _, show) in columns.items()] for layer in layers]

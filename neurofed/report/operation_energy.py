@@ -2,39 +2,66 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from html import escape
-from typing import Final
+from typing import Any, Final
 
 from neurofed import units
 from neurofed.report.layer_costs import align_columns
 from neurofed.report.tables import render_table
 
-CHIP_DIFFERENCE: Final = (
+_CHIP_DIFFERENCE: Final = (
     "the chip's figure differs because it includes neurons, buffers and DRAM, at the chip's own prices, while papers "
     "price only the synaptic operations, as 32-bit floats at 45 nm"
 )
+_NAMES_SHOWN: Final = 8
 _TITLES: Final = ("forward pass of one example", "additions", "multiply-adds", "energy")
 
 
-def format_operation_energy(figures: Mapping[str, float | None], chip: str) -> list[str]:
+def format_operation_energy(figures: Mapping[str, Any], chip: str) -> list[str]:
     """The lines of the table, from the fields of an `OperationEnergy`."""
     return align_columns([[*_TITLES[:-1], "energy (modelled)"], *_format_cells(figures, chip)])
 
 
-def render_operation_energy(figures: Mapping[str, float | None], chip: str, provenance: str) -> str:
+def render_operation_energy(figures: Mapping[str, Any], chip: str, provenance: str) -> str:
     """The table as HTML. `provenance` is that of the operations."""
     head = list(zip(_TITLES, ("", provenance, provenance, "modelled"), strict=True))
     return render_table(head, [list(map(escape, row)) for row in _format_cells(figures, chip)])
 
 
-def _format_cells(figures: Mapping[str, float | None], chip: str) -> list[list[str]]:
+def explain_operation_energy(figures: Mapping[str, Any]) -> list[str]:
+    """The sentences below the table. Reports of versions up to 0.8 have no names of layers."""
     from neuro_engine.cost.operation_energy import ADDITION_PJ, MULTIPLY_ADD_PJ
 
-    prices = f"as in papers, at {ADDITION_PJ} pJ and {MULTIPLY_ADD_PJ} pJ"
-    rows: list[tuple[str, float | None, float | None, float | None]] = [
-        (prices, figures["additions"], figures["multiply_adds"], figures["energy_j"]),
-        ("the same layers, dense, in one time step", 0, figures["dense_multiply_adds"], figures["dense_energy_j"]),
+    notes = [f"papers price an addition and a multiply-add at {ADDITION_PJ} pJ and {MULTIPLY_ADD_PJ} pJ"]
+    on_values, unknown = figures.get("rate_multiplying_layers", ()), figures.get("uninspected_layers", ())
+    on_counts = [name for name in figures.get("multiplying_layers", ()) if name not in (*on_values, *unknown)]
+    if on_values:
+        notes.append(f"layers that multiply in both conventions, because inputs are values: {_join(on_values)}")
+    if on_counts:
+        notes.append(
+            "layers that multiply in the first convention and add in the second, because inputs are pooled, summed, "
+            f"binned or integer spikes: {_join(on_counts)}"
+        )
+    if unknown:
+        notes.append(
+            "the second convention is missing, because it was not recorded whether the inputs of these multiplying "
+            f"layers are numbers of spikes: {_join(unknown)}"
+        )
+    return [*notes, _CHIP_DIFFERENCE]
+
+
+def _join(layers: Sequence[str]) -> str:
+    more = f" and {len(layers) - _NAMES_SHOWN} more" if len(layers) > _NAMES_SHOWN else ""
+    return ", ".join(layers[:_NAMES_SHOWN]) + more
+
+
+def _format_cells(figures: Mapping[str, Any], chip: str) -> list[list[str]]:
+    keys = "additions", "multiply_adds", "energy_j"
+    rows = [
+        ("as in papers where only single spikes add", *(figures[key] for key in keys)),
+        ("as in papers where all spikes add: rate x steps x operations", *(figures.get(f"rate_{key}") for key in keys)),
+        ("without spikes: the same layers, dense, in one time step", 0, *(figures[f"dense_{key}"] for key in keys[1:])),
         (f"as a prediction on {chip}", None, None, figures["chip_energy_j"]),
     ]
     return [[name, units.count(adds), units.count(macs), units.energy(joules)] for name, adds, macs, joules in rows]

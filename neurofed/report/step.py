@@ -74,23 +74,21 @@ def read_step(step: Mapping[str, Any], run_id: str) -> MeasuredStep:
     return MeasuredStep.read(step["counts"], run_id, f"measured: round {step['round']} of the run {run_id}")
 
 
-def summarize_operation_energy(step: Mapping[str, Any] | None) -> dict[str, float | None] | None:
+def summarize_operation_energy(step: Mapping[str, Any] | None) -> dict[str, Any] | None:
     """`operation_energy` of a report: the fields of an `OperationEnergy`. None without valid counts of a step."""
     if not (step and step["counts"]):
         return None
     from neuro_engine.cost.operation_energy import compute_operation_energy
-    from neuro_engine.cost.synthetic import synthetic_trace
     from neuro_engine.meter.tally import Tally
 
     chip = None
     with suppress(ValueError):  # the workers have a chip's file of their own, or the run's file is gone
         chip = _load_chip(step)
     try:
-        measured = read_step(step, "run")
-        trace = synthetic_trace(measured.shape, measured.sparsity, measured.batch)
-        return asdict(compute_operation_energy(Tally(trace), chip))
+        figures = compute_operation_energy(Tally(read_step(step, "run").model_trace()), chip)
     except (ValueError, ArithmeticError):
         return None
+    return {name: list(value) if isinstance(value, tuple) else value for name, value in asdict(figures).items()}
 
 
 def _load_chip(step: Mapping[str, Any]) -> Chip:

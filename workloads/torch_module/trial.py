@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
+from contextlib import contextmanager
 from dataclasses import dataclass
 from types import MappingProxyType
 from typing import Any
@@ -16,7 +17,9 @@ from neuro_engine.built_in import is_engine_module
 from neuro_engine.interop.adapted_module import OwnForwardNetwork
 from neuro_engine.interop.module_copy import find_reached_parameters, preserve_hook_lists
 from neuro_engine.layer_names import format_tensor_name
+from neuro_engine.meter.other_modules import watch_other_modules
 from neuro_engine.network import SpikingNetwork
+from neuro_engine.trace import Trace
 from neuro_engine.uncounted import is_library_neuron
 from neurofed.errors import ConfigError, NeuroFedError
 from neurofed.transport.tensors import is_statistic
@@ -74,7 +77,8 @@ def run_trial(
     watch = _WriteWatch(network)
     own_round = _create_own_round(prepared, network, batch, optimizer) if prepared.workload.own_loop else None
     try:
-        _train(prepared, network, batch, optimizer, own_round)
+        with _notice_other_modules(prepared, network, notes):
+            _train(prepared, network, batch, optimizer, own_round)
         if is_private(optimizer):
             create_optimizer(network)  # as in the next round. Opacus refuses to wrap a module again
         if scales_loss and not _is_backward_linear(prepared, batch):
@@ -93,6 +97,29 @@ def run_trial(
             "buffer of float32"
         )
     return TrialResult(watch.list_constants(), takes_one_example, tuple(notes))
+
+
+@contextmanager
+def _notice_other_modules(prepared: PreparedModule, network: SpikingNetwork, notes: list[str]) -> Iterator[None]:
+    """Context manager: add notes on the cost of the modules that a step or a loss calls, such as a teacher."""
+    if network.coverage is None:
+        others: list[nn.Module] = []
+        with watch_other_modules(network, others.append):
+            yield
+        if others:
+            names = list_names(list(dict.fromkeys(type(module).__name__ for module in others)))
+            notes.append(f"the modelled cost leaves out {names}, which loss= calls: to count it, call it in step=")
+        return
+    if not prepared.workload.own_loop and prepared.workload.loss is None:
+        yield
+        return
+    with network.recording(Trace()):
+        yield
+    if network.coverage.others:
+        names = list_names(list(network.coverage.others))
+        notes.append(f"the modelled cost includes other modules that a step calls, as the layers of {names}")
+    if missing := network.coverage.list_missing_of_others():
+        notes.append(f"the modelled cost leaves out {list_names(missing)}")
 
 
 class _TrialHost:

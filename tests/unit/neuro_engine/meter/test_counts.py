@@ -18,7 +18,7 @@ from neuro_engine.interop.convert_layers import PendingSynapse, build_current_la
 from neuro_engine.kernels import native, reference
 from neuro_engine.meter import counters
 from neuro_engine.meter.coverage import Coverage
-from neuro_engine.meter.recorder import record_module
+from neuro_engine.meter.step import record_module
 from neuro_engine.neuron import LIF
 from neuro_engine.precision import FP16, FP16_STOCHASTIC, FP32
 from neuro_engine.trace import Engine, TensorClass, Trace

@@ -224,11 +224,11 @@ def test_nothing_that_is_missing_looks_like_zero() -> None:
         meter.draw_mesh()
     with meter:
         network(INPUTS).sum().backward()
-    assert "no optimizer" in meter.uncounted_layers[0]
+    assert "no optimizer" in meter.uncounted_layers[-1]
     with meter:
         train(network)
         network[0](INPUTS)
-    assert meter.uncounted_layers == ["the code between the calls of the layers"]
+    assert meter.uncounted_layers[1:] == ["the code between the calls of the layers"]
 
 
 def test_an_optimizer_that_calls_another_updates_once() -> None:
@@ -370,6 +370,39 @@ def test_negative_spikes_fire_if_a_loop_adds_them_up(name) -> None:
         network(INPUTS)
     fired = network[0](INPUTS).abs() > 0.5
     assert meter.spike_rates == {"0": pytest.approx(float(fired.float().mean()))}
+
+
+@pytest.mark.parametrize("name", TERNARY)
+def test_negative_spikes_fire_behind_a_shortcut_of_spikes(name) -> None:
+    def fire_straight_through(x):
+        return (TERNARY[name](x) - x.clamp(-1, 1)).detach() + x.clamp(-1, 1)
+
+    torch.manual_seed(0)
+    network = nn.Sequential(*(x for _ in range(2) for x in (nn.Linear(12, 12), Function(fire_straight_through))))
+
+    def list_spikes(x):
+        first = network[1](network[0](x))
+        return first, network[3](network[2](first) + first)
+
+    network.forward = lambda x: list_spikes(x)[1]
+    with neurofed.meter(network) as meter:
+        network(INPUTS)
+    rates = [float((spikes.abs() > 0.1).float().mean()) for spikes in list_spikes(INPUTS)]
+    assert list(meter.spike_rates.values()) == pytest.approx(rates)
+
+
+def test_a_surrogate_that_the_network_also_holds_makes_no_second_neurons() -> None:
+    class Neurons(need("snntorch", "interop").Leaky):
+        def forward(self, x):
+            return self.surrogate(x - 0.5)
+
+    network = build_network(lambda: Neurons(0.5))
+    network[1].surrogate = Function(fire)
+    holder = nn.ModuleList([network[1].surrogate, network])
+    holder.forward = network.forward
+    with neurofed.meter(holder) as meter:
+        holder(INPUTS)
+    assert meter.spike_rates == {"1.0": pytest.approx(float((network[0](INPUTS) > 0.5).float().mean()))}
 
 
 def test_ternary_layers_that_share_a_pool_have_their_own_rates() -> None:

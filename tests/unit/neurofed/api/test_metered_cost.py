@@ -151,10 +151,11 @@ def test_the_papers_figures_are_those_of_a_forward_pass_also_in_a_report():
         "dense_energy_j": 4.6e-12 * 17 * 16,
         "chip_energy_j": meter.prediction.per_example.energy_j,
     }
+    expected |= {f"rate_{name}": expected[name] for name in ("additions", "multiply_adds", "energy_j")}
     counts = {f"step/{name}": x for name, x in MeasuredStep.of_trace(meter.training.trace, {}).table().items()}
     report = report_data(Snapshot(spec={"chip": meter.chip}, rounds=[{"round": 1, "train_metrics": counts}]))
     for figures in (*(asdict(x.operation_energy) for x in (meter, meter.training)), report["operation_energy"]):
-        assert figures == pytest.approx(expected, rel=1e-6, abs=0)
+        assert {name: figures[name] for name in expected} == pytest.approx(expected, rel=1e-6, abs=0)
     for text in (str(meter), meter._repr_html_(), render_html(report)):
         assert "at 0.9 pJ and 4.6 pJ" in text
         assert "figure differs because" in text
