@@ -15,11 +15,14 @@ import torch
 from support import own_networks
 from support.places import PEERS
 from support.results import Row, finish, must, parse_arguments
+from support.spike_sums import SPIKE_SUMS
 from torch import nn
 
 import neurofed
+from benchmarks.support.recurrent_round import BY_HAND, time_rounds
 
 _CHIPS = ("core20_28nm", "core32_28nm")
+_UNEQUAL_BATCHES = ((32, 4), (32, 32, 1), (64, 2), (24, 8, 3))
 
 
 def _measure_completeness(kind: own_networks.Kind) -> Row:
@@ -68,6 +71,38 @@ def _compare_with_neurobench() -> Row:
         "multiplications": meter.multiplications / (theirs["Effective_MACs"] * len(inputs)),
         "firing_rate": meter.spike_rate / rate,
     }
+
+
+def _compare_conventions(name: str) -> Row:
+    """The independent count has hooks on the layers, and knows which of them take spikes."""
+    meter, additions, multiply_adds = SPIKE_SUMS[name].compare()
+    papers, expected_j = meter.operation_energy, 0.9e-12 * additions + 4.6e-12 * multiply_adds
+    return {"inputs": name, "first": papers.energy_j / expected_j, "second": papers.rate_energy_j / expected_j}
+
+
+def _compare_unequal_batches(sizes: tuple[int, ...], chip: str) -> Row:
+    """The buffers of the default chip have room for 18 of these images, but not for 32."""
+    torch.manual_seed(0)
+    layers = [x for inputs in (3, 16) for x in (nn.Conv2d(inputs, 16, 3, padding=1), nn.BatchNorm2d(16), nn.ReLU())]
+    network, images = nn.Sequential(*layers, nn.Flatten(), nn.Linear(4096, 4)), torch.rand(max(sizes), 3, 16, 16)
+    optimizer = torch.optim.SGD(network.parameters(), 0.0)
+
+    def model_energy_j(*batches: int) -> float:
+        with neurofed.meter(network, chip=chip) as meter:
+            for size in batches:
+                with meter.batch(examples=size, steps=1):
+                    own_networks.train_step(network, images[:size], torch.arange(size) % 4, optimizer)
+        assert meter.energy_j is not None
+        return meter.energy_j
+
+    ratio = model_energy_j(*sizes) / sum(map(model_energy_j, sizes))
+    return {"batches": ", ".join(map(str, sizes)), "chip": chip, "together": ratio}
+
+
+def _time_rounds(*, quick: bool) -> list[Row]:
+    sizes = {"batches": 1, "rounds": 2, "turns": 1} if quick else {"batches": 4, "rounds": 4, "turns": 5}
+    seconds = time_rounds(steps=100, **sizes)
+    return [{"round": name, "cpu_s": x, "over_by_hand": x / seconds[BY_HAND]} for name, x in seconds.items()]
 
 
 def _time(function: Callable[[], object]) -> float:
@@ -124,6 +159,9 @@ def main() -> None:
     converted = _compare_with_converted(quick=options.quick)
     peer = _compare_with_neurobench()
     timed = _time_steps(1 if options.quick else 21)
+    conventions = list(map(_compare_conventions, SPIKE_SUMS))
+    unequal = [_compare_unequal_batches(sizes, chip) for sizes in _UNEQUAL_BATCHES for chip in _CHIPS]
+    rounds = _time_rounds(quick=options.quick)
     complete = [abs(row["operations"] - 1) <= 0.01 and row["neurons"] == 1 for row in counted]
     ratios = [row[chip] for row in converted for chip in _CHIPS]
     errors = [abs(peer[key] - 1) for key in ("additions", "multiplications", "firing_rate")]
@@ -133,10 +171,18 @@ def main() -> None:
         must("energy over that of the converted network, highest", max(ratios), "<=", 1.05),
         must("largest difference from NeuroBench", max(errors), "<=", 0.01),
     ]
+    for name, values, tolerance in (
+        ("energy of unequal batches over their sum", [row["together"] for row in unequal], 0.03),
+        ("second convention over an independent count", [row["second"] for row in conventions], 0.02),
+    ):
+        targets.append(must(f"{name}, smallest", min(values), ">=", 1 - tolerance))
+        targets.append(must(f"{name}, largest", max(values), "<=", 1 + tolerance))
+    (federated,) = (row["over_by_hand"] for row in rounds if row["round"] == "federate")
+    targets.append(must("time of a counted recurrent round over a hand-written loop", federated, "<=", 1.5))
     for row in timed:
         limit = 2.2 if row["timed"].startswith("tiny") else 1.5
         targets.append(must(f"time of a metered step, {row['timed']}", row["ratio"], "<=", limit))
-    finish("meter", options, [0], [*counted, *converted, peer, *timed], targets)
+    finish("meter", options, [0], [*counted, *converted, peer, *conventions, *unequal, *timed, *rounds], targets)
 
 
 if __name__ == "__main__":

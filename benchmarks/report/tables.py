@@ -799,7 +799,22 @@ TABLES: Final[Mapping[str, Sequence[Table]]] = {
             ("converted",),
             {"core20_28nm": "core20_28nm", "core32_28nm": "core32_28nm"},
         ),
+        Table(
+            "The papers' energy over an independent count of firing rate x time steps x operations",
+            "modelled",
+            ("inputs",),
+            {"first": "only single spikes add", "second": "all spikes add"},
+        ),
+        Table(
+            "Energy of unequal batches together, over their sum", "modelled", ("batches", "chip"), {"together": "ratio"}
+        ),
         Table("CPU time of a metered step over the plain one, median", "measured", ("timed",), {"ratio": "ratio"}),
+        Table(
+            "CPU time of a round of a recurrent network with 100 time steps, two clients of four batches, median",
+            "measured",
+            ("round",),
+            {"cpu_s": "seconds", "over_by_hand": "over the hand-written loop"},
+        ),
     ),
     "evaluation": (
         Table(
