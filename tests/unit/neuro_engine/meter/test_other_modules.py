@@ -115,3 +115,19 @@ def test_a_run_counts_the_teacher_of_a_step_and_names_that_of_a_loss(tmp_path, c
     assert "includes other modules that a step calls, as the layers of other#Linear" in said
     assert "other#Linear.layer/place" in reports[1]["step"]["counts"]
     assert reports[1]["operation_energy"]["dense_multiply_adds"] == 17 * 16
+
+
+@pytest.mark.slow
+def test_the_global_model_of_an_own_round_is_counted(tmp_path):
+    def train(model, batches, optimizer, context):
+        for inputs, _ in batches:
+            loss = F.mse_loss(model(inputs), context.global_model(inputs) + 1)
+            loss.backward()
+            optimizer.step()
+            context.log(loss=loss)
+
+    data = INPUTS[0], torch.arange(4)
+    counts = neurofed.federate(nn.Linear(12, 4), [data], data, rounds=1, train=train, out=tmp_path).report["step"][
+        "counts"
+    ]
+    assert counts["other#Linear.layer/in_channels"] == counts["layer/in_channels"] == 12
