@@ -33,7 +33,7 @@ def find_source_files(point: EntryPoint) -> dict[str, Path]:
     first = get_top_level_name(point)
     folders = _find_folders(first)
     recorded = _list_recorded_names(point.dist) if point.dist else frozenset()
-    is_editable = first not in recorded
+    has_own_folder = first not in recorded and not any(map(_is_shared, folders))
     files: dict[str, Path] = {}
     waiting, seen = [first], {first}
     while waiting:
@@ -43,7 +43,7 @@ def find_source_files(point: EntryPoint) -> dict[str, Path]:
                 files[path.relative_to(folder).as_posix()] = path
                 imported = _read_file(path).imports - seen
                 seen |= imported
-                waiting += imported if is_editable else imported & recorded
+                waiting += imported if has_own_folder else imported & recorded
     return dict(sorted(files.items()))
 
 
@@ -66,6 +66,11 @@ def _find_folders(name: str) -> list[Path]:
         return []
     places = found.submodule_search_locations or filter(None, [found.origin])
     return [Path(place).parent for place in places]
+
+
+def _is_shared(folder: Path) -> bool:
+    """Whether a folder also has the packages of other distributions."""
+    return folder.name in ("site-packages", "dist-packages") or (folder / "neurofed/__init__.py").is_file()
 
 
 @functools.lru_cache(maxsize=32)

@@ -79,9 +79,10 @@ def _find_distribution(name: str) -> Distribution:
 def _find_files(distribution: Distribution) -> dict[str, Path]:
     """The installed files. Keys and private data may lie in an editable installation, so it gives only its source."""
     points = _list_entry_points(distribution)
+    recorded = distribution.files if distribution.read_text("RECORD") else None  # an egg lists its whole project
     installed = {
         member.as_posix(): Path(member.locate())
-        for member in distribution.files or ()
+        for member in recorded or ()
         if member.parts[0] != ".." and not member.parts[0].endswith(".dist-info") and member.suffix != ".pyc"
     }
     names = {member.partition("/")[0].removesuffix(".py") for member in installed}

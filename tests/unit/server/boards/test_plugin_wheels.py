@@ -38,6 +38,12 @@ def test_data_travel_only_if_they_were_installed(source):
     assert list_left_out(PACKAGE) == []
 
 
+def test_a_package_in_neurofeds_clone_does_not_take_neurofed_along(source):
+    (source.parent / "neurofed").mkdir()
+    (source.parent / "neurofed/__init__.py").touch()
+    assert list_members() == ["owls/__init__.py"]
+
+
 def test_what_cannot_travel_is_refused(source, monkeypatch):
     with pytest.raises(ConfigError, match=f"no package 'owl-call' with a plug-in.*{PACKAGE}"):
         pack_plugin("owl-call")
