@@ -44,6 +44,7 @@ _LEAST_SPEEDS = {
 }
 _LEAST_OTHER_SPEED = 0.95
 """Two measurements of the same code differ by about this much."""
+_PARTS = "steps", "presets", "demo", "simulation", "peers"
 _TINY_DEMO = "--preset=tiny", "--workers=2", "--rounds=1"
 
 
@@ -88,48 +89,58 @@ def measure_demo(sources: Sequence[Path], work: Path, *, quick: bool) -> Row:
     }
 
 
-def list_targets(rows: Sequence[Row]) -> Iterator[Row]:
-    """The `must` rows."""
-    for row in rows:
-        if row["part"] == "step":
-            least = _LEAST_SPEEDS.get(row["build"], {}).get(row["net"], _LEAST_OTHER_SPEED)
-            yield must(f"{row['build']}, step of {row['net']}: speed over version 0.8", row["speed"], ">=", least)
-        elif row["part"] == "peer":
-            difference = abs(row["cost_over_layers"] - 1)
-            yield must(f"{row['net']}: modelled energy, relative distance from the layers'", difference, "<=", 0.005)
-        elif row["part"] == "demo":
-            yield must("the whole demo: speed over version 0.8", row["speed"], ">=", 1.25)
-            yield must("the whole demo: final model equals that of version 0.8", int(row["same_model"]), "==", 1)
-        elif row["part"] == "start":
-            yield must("simulation: start with ten times the clients, times as long", row["start_growth"], "<=", 12)
-        else:
-            yield must("simulation: time of a round over a hand-written loop's", row["over_hand"], "<=", 1.8)
+def list_targets(ledger: Ledger) -> Iterator[Row]:
+    """The `must` rows. One whose part was left out has no value."""
+
+    def read(name: str, **key: str) -> float | None:
+        row = ledger.find(key)
+        return None if row is None else float(row[name])
+
+    builds = [_BUILD_NAMES[level] for level in list_levels()]
+    for name in builds:
+        for net in (*_TURNS, *(_OTHER_NETWORKS if name == builds[0] else ())):
+            speed = read("speed", part="step", build=name, net=net)
+            least = _LEAST_SPEEDS.get(name, {}).get(net, _LEAST_OTHER_SPEED)
+            yield must(f"{name}, step of {net}: speed over version 0.8", speed, ">=", least)
+    for net in _TURNS:
+        ratio = read("cost_over_layers", part="peer", net=net)
+        distance = None if ratio is None else abs(ratio - 1)
+        yield must(f"{net}: modelled energy, relative distance from the layers'", distance, "<=", 0.005)
+    yield must("the whole demo: speed over version 0.8", read("speed", part="demo"), ">=", 1.25)
+    yield must("the whole demo: final model equals that of version 0.8", read("same_model", part="demo"), "==", 1)
+    yield must(
+        "simulation: start with ten times the clients, times as long", read("start_growth", part="start"), "<=", 12
+    )
+    yield must("simulation: time of a round over a hand-written loop's", read("over_hand", part="round"), "<=", 1.8)
 
 
 def main() -> None:
     """Run the benchmark."""
-    options = make_parser(__doc__).parse_args()
-    ledger, quick = Ledger.open(options.keep), options.quick
+    parser = make_parser(__doc__)
+    parser.add_argument("--only", nargs="+", choices=_PARTS, default=_PARTS, help="measure only these parts")
+    options = parser.parse_args()
+    ledger, quick, parts = Ledger.open(options.keep), options.quick, options.only
+    (best, *other_levels), binary = list_levels(), {"demo": (2, 1)} if quick else _TURNS
     use_threads(1)
     torch._dynamo.config.recompile_limit = 64  # each layer's neurons have their own shape
     with tempfile.TemporaryDirectory() as temporary:
         work = Path(temporary)
         sources = [ROOT if quick else unpack_commit(RELEASE, work), ROOT]
-        (best, *other_levels), binary = list_levels(), {"demo": (2, 1)} if quick else _TURNS
         time_steps = partial(measure_steps, ledger, sources, work, quick=quick)
-        time_steps(best, binary)
-        ledger.once({"part": "demo"}, partial(measure_demo, sources, work, quick=quick))
-        clients = many_clients.PER_ROUND if quick else 1000
-        ledger.once({"part": "start"}, partial(many_clients.measure_start, clients))
-        ledger.once({"part": "round"}, partial(many_clients.measure_rounds, clients, 1 if quick else 9))
-        for level in () if quick else other_levels:
+        for level in (best, *(() if quick else other_levels)) if "steps" in parts else ():
             time_steps(level, binary)
-        time_steps(best, {} if quick else dict.fromkeys(_OTHER_NETWORKS, _OTHER_TURNS))
+        if "presets" in parts and not quick:
+            time_steps(best, dict.fromkeys(_OTHER_NETWORKS, _OTHER_TURNS))
+        if "demo" in parts:
+            ledger.once({"part": "demo"}, partial(measure_demo, sources, work, quick=quick))
+        if "simulation" in parts:
+            clients = many_clients.PER_ROUND if quick else 1000
+            ledger.once({"part": "start"}, partial(many_clients.measure_start, clients))
+            ledger.once({"part": "round"}, partial(many_clients.measure_rounds, clients, 1 if quick else 9))
         reuse_heap()  # as in a worker, and for both contestants. A user's program that simulates has not
-        for net, (turns, _) in binary.items():
+        for net, (turns, _) in binary.items() if "peers" in parts else ():
             ledger.once({"part": "peer", "net": net}, partial(measure_beside_peer, net, turns // 2, work, quick=quick))
-    rows = ledger.everything()
-    finish("binary_step", options, [0], rows, list(list_targets(rows)), ["spikingjelly", "snntorch"])
+    finish("binary_step", options, [0], ledger.everything(), list(list_targets(ledger)), ["spikingjelly", "snntorch"])
 
 
 if __name__ == "__main__":
