@@ -108,6 +108,7 @@ def test_each_convolution_but_the_first_gets_binary_spikes(monkeypatch):
         return compute_current(operand, *arguments, **options)
 
     monkeypatch.setattr(dispatch, "current", record)
+    model.layers.register_forward_hook(lambda *_: None)  # the layers then run one by one, where `record` sees them
     group = CoreGroup(model, Chip.load("vcu128_x5"))
     step = group.train_step(draw_images(), LABELS, F.cross_entropy, torch.optim.SGD(model.parameters(), 0.01))
     assert step.applied
