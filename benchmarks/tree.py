@@ -4,12 +4,12 @@ Measured here: how fast an aggregator adds models, and sums of models. Chosen: t
 of a device, and the fan-in. A level with fan-in f, model S, update U, device link b and aggregator link N adds this
 time:
 
-    max(S/N, S/b) + max(U/N, U/b) + (f - 1) U/N + U/A
+    max(f S/N, S/b) + max(U/N, U/b) + (f - 1) U/N + U/A
 
-The first child has the model after the first term, and its update has arrived after the second. The updates of the
-others wait at the aggregator's link (U >= S, so they arrive faster than it receives them). The last one is added at
-rate A. The simulation sends each model and update through links that serve one after the other, with varying training
-times. Sums of models have 12 bytes per parameter, models and updates 4 (`server/aggregation/tree.py`).
+The children share the aggregator's link, so all have the model after the first term. The first update has arrived after
+the second. The updates of the others wait at the aggregator's link, and the last one is added at rate A. The simulation
+sends the updates through links that serve one after the other, with varying training times.
+Sums of models have 12 bytes per parameter, models and updates 4 (`server/aggregation/tree.py`).
 """
 
 from __future__ import annotations
@@ -75,7 +75,8 @@ def compute_round_s(levels: Sequence[Level], model_bytes: float, aggregator_rate
     for level in levels:
         slowest = min(aggregator_rate, level.child_rate)
         queue_s = (level.fan_in - 1) * level.up / aggregator_rate
-        total_s += model_bytes / slowest + level.up / slowest + queue_s + level.up / level.add_rate
+        down_s = max(level.fan_in * model_bytes / aggregator_rate, model_bytes / level.child_rate)
+        total_s += down_s + level.up / slowest + queue_s + level.up / level.add_rate
     return total_s
 
 
@@ -99,8 +100,8 @@ def simulate_round_s(
         if at < 0:
             return begins + train_s * np.exp(spread * rng.standard_normal(len(begins)))
         level = levels[at]
-        turn_s, whole_s = model_bytes / aggregator_rate, model_bytes / min(aggregator_rate, level.child_rate)
-        received = begins[:, None] + np.arange(level.fan_in) * turn_s + whole_s
+        down_s = model_bytes / min(aggregator_rate / level.fan_in, level.child_rate)
+        received = begins[:, None] + np.full(level.fan_in, down_s)
         ready = np.sort(done(at - 1, received.reshape(-1)).reshape(received.shape), axis=1)
         service_s = level.up / aggregator_rate
         late_s = max(0.0, level.up / level.child_rate - service_s)

@@ -212,6 +212,17 @@ TABLES: Final[Mapping[str, Sequence[Table]]] = {
         Table("Whole runs", "measured", ("variant", "code"), {"run_cpu_s": "CPU s", "upload_mb": "uploads, MB"}),
         Table("CPU s for one image", "measured", ("variant",), {"ours_s": "NeuroFed", "onnx_s": "ONNX Runtime"}),
     ),
+    "links": (
+        Table(
+            "A round of pure transfers",
+            "measured",
+            ("variant", "peer"),
+            {"round_s": "s", "peer_round_s": "the peer's s", "round_ratio": "over the peer"}
+            | {"download_ratio": "longest download, over the peer", "upload_ratio": "longest upload, over the peer"},
+        ),
+        Table("The aggregator's added memory", "measured", ("variant",), {"added_mib": "MiB"}),
+        Table("All five workers", "measured", ("variant",), {"download_mb": "MB down", "upload_mb": "MB up"}),
+    ),
     "installation": (
         Table(
             "CPU seconds",

@@ -21,7 +21,7 @@ _WASTE: Final = "The design of the preset `pretrained` was tuned on the test pho
 _SET5: Final = "`shipped:x4` was tuned on Set5."
 _WITHOUT_SCORES: Final = (
     "aggregation caption_reading chip_model first_runs inference installation interoperability meter preset_step "
-    "simulate train_step video_reading"
+    "links simulate train_step video_reading"
 )
 """Benchmarks of speed, cost or correctness."""
 

@@ -60,7 +60,7 @@ SUBJECTS: Final[Mapping[str, str]] = {
     "Videos and captions": "real_video kinetics kinetics_captions pauses",
     "Super-resolution and interpolation": "pictures tad_sr interpolation",
     "Federated learning": (
-        "skew stopped_runs batch_norms non_iid continual adaptation codecs aggregation simulate published"
+        "skew stopped_runs batch_norms non_iid continual adaptation codecs aggregation links simulate published"
     ),
     "Privacy and attacks": "private_accuracy private_workers byzantine",
     "The chip": "paper_chip chip_model",

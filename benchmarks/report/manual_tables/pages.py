@@ -9,7 +9,7 @@ from typing import Final
 
 from benchmarks.report import writer
 from benchmarks.report.current_rows import merge_results
-from benchmarks.report.manual_tables import images, skew, super_resolution, videos
+from benchmarks.report.manual_tables import images, links, skew, super_resolution, videos
 from benchmarks.report.manual_tables.grid import Benchmarks, ResultRows, ResultTable
 
 DOCS: Final = writer.HERE.parent / "docs"
@@ -22,6 +22,7 @@ TABLES: Final[Mapping[str, Callable[[Benchmarks], ResultTable]]] = {
     "captions": videos.tabulate_captions,
     "fine-tuning": images.tabulate_fine_tuning,
     "binary-resnet": images.tabulate_binary_resnet,
+    "links": links.tabulate_links,
     "skew": skew.tabulate_skew,
     "perceptual": super_resolution.tabulate_perceptual,
 }
