@@ -41,7 +41,7 @@ Without SO_REUSEPORT, a second aggregator on the same port fails instead of taki
 
 AGGREGATOR_OPTIONS = tuple((dict(OPTIONS) | {"grpc.keepalive_time_ms": 6_000}).items())
 """An aggregator pings a worker as soon as a heartbeat is overdue. gRPC counts every byte as a sign of life, so this
-notices a dead worker within 16 s even in the middle of a chunk that may take longer."""
+notices a dead worker in the middle of a chunk that may take longer. TCP gives up such a ping after 10 s."""
 
 EXIT_CODE_KEY = "exit-code"
 """Metadata key of a failed call with the exit code of the aggregator's `NeuroFedError`."""

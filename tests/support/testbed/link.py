@@ -3,6 +3,9 @@
 from __future__ import annotations
 
 import asyncio
+import ctypes
+import socket
+import struct
 import threading
 import time
 from collections.abc import Callable
@@ -15,6 +18,7 @@ Direction = Literal["up", "down"]
 _BLOCK_BYTES = 1 << 16
 _BLOCKS_IN_FLIGHT = 64
 """Number of blocks that a slow link stores before it stops reading: 4 MiB."""
+_SO_ATTACH_FILTER, _BPF_RETURN = 26, 6
 _SLICE_S = 0.02
 """A slow link forwards a block in slices that take this long, so that its bytes trickle as on a wire."""
 _SLACK_S = 0.05
@@ -156,6 +160,17 @@ class Link:
             flow.cut_at = flow.passed + count
 
         self._call(arm)
+
+    def drop_packets(self) -> None:
+        """Let Linux drop all packets of the open connections unanswered, as a board without power does."""
+        program = ctypes.create_string_buffer(struct.pack("HBBI", _BPF_RETURN, 0, 0, 0))
+        option = struct.pack("HP", 1, ctypes.addressof(program))
+
+        def attach() -> None:
+            for end in (end for connection in self._connections for end in connection.ends):
+                end.get_extra_info("socket").setsockopt(socket.SOL_SOCKET, _SO_ATTACH_FILTER, option)
+
+        self._call(attach)
 
     def set_open(self, is_open: bool) -> None:
         """Open or close the link. Closing it breaks all connections, and new ones too."""
