@@ -27,6 +27,7 @@ from neurofed.report.data import (
 )
 from neurofed.report.gain import summarize_gain
 from neurofed.report.in_use import list_board_models
+from neurofed.report.links import summarize_links
 from neurofed.report.own_data import summarize_private_data
 from neurofed.report.privacy import summarize_guarantee
 from neurofed.report.quality import assess_model, find_warnings
@@ -75,6 +76,7 @@ def run_view(snapshot: Snapshot, rounds: Mapping[int, JsonObject], out: Path | N
             snapshot.frozen_bytes_down,
         ),
         "gain": summarize_gain(snapshot),
+        "links": summarize_links(snapshot),
         "headline": headline(snapshot),
         "reason": adapt_commands(snapshot.reason),
         "fault": adapt_commands(snapshot.fault),

@@ -94,6 +94,7 @@ def test_the_summary_names_only_a_codec_that_the_run_allows(options, down_s, adv
     assert line.startswith(f"The links took {90 if down_s == 10 else 95} % of the time")
     assert "most of it for barn" in line
     assert advice in line
+    assert run_view(snapshot, {})["summary"]["links"] == line
 
 
 def test_no_codec_is_named_for_a_backbone_or_if_the_work_took_longer():
