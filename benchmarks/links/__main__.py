@@ -134,9 +134,9 @@ def measure_loopback(workers: int, size_mb: float, rounds: int, folder: Path) ->
             [sorted(fleet.time_rounds(round(size_mb * 1e6), rounds))[rounds // 2] for fleet in fleets]
             for _ in range(_LOOPBACK_TURNS)
         ]
-        if not fleets[1].fleet.aggregator.has_said("(neurofed 0.8.0"):
-            raise RuntimeError(f"the peer has not run the code of commit {RELEASE}")
     ours, theirs = zip(*turns, strict=True)
+    if not math.isnan(theirs[0].download_s):
+        raise RuntimeError(f"the peer has measured its downloads, so it has not run the code of commit {RELEASE}")
     return {"peer": "version 0.8", **compare(ours, theirs, ["round_s"])}
 
 
