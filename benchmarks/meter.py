@@ -19,7 +19,7 @@ from support.spike_sums import SPIKE_SUMS
 from torch import nn
 
 import neurofed
-from benchmarks.support.recurrent_round import BY_HAND, time_rounds
+from benchmarks.support.recurrent_round import BY_HAND, profile_step, time_rounds
 
 _CHIPS = ("core20_28nm", "core32_28nm")
 _UNEQUAL_BATCHES = ((32, 4), (32, 32, 1), (64, 2), (24, 8, 3))
@@ -105,6 +105,14 @@ def _time_rounds(*, quick: bool) -> list[Row]:
     return [{"round": name, "cpu_s": x, "over_by_hand": x / seconds[BY_HAND]} for name, x in seconds.items()]
 
 
+def _profile_step(turns: int) -> list[Row]:
+    parts = "forward_ms", "backward_ms", "afterwards_ms"
+    return [
+        {"profiled": name, **{part: 1e3 * x for part, x in zip(parts, seconds, strict=True)}}
+        for name, seconds in profile_step(steps=100, turns=turns).items()
+    ]
+
+
 def _time(function: Callable[[], object]) -> float:
     start = time.process_time()
     function()
@@ -162,6 +170,7 @@ def main() -> None:
     conventions = list(map(_compare_conventions, SPIKE_SUMS))
     unequal = [_compare_unequal_batches(sizes, chip) for sizes in _UNEQUAL_BATCHES for chip in _CHIPS]
     rounds = _time_rounds(quick=options.quick)
+    profiled = _profile_step(1 if options.quick else 21)
     complete = [abs(row["operations"] - 1) <= 0.01 and row["neurons"] == 1 for row in counted]
     ratios = [row[chip] for row in converted for chip in _CHIPS]
     errors = [abs(peer[key] - 1) for key in ("additions", "multiplications", "firing_rate")]
@@ -182,7 +191,9 @@ def main() -> None:
     for row in timed:
         limit = 2.2 if row["timed"].startswith("tiny") else 1.5
         targets.append(must(f"time of a metered step, {row['timed']}", row["ratio"], "<=", limit))
-    finish("meter", options, [0], [*counted, *converted, peer, *conventions, *unequal, *timed, *rounds], targets)
+    finish(
+        "meter", options, [0], [*counted, *converted, peer, *conventions, *unequal, *timed, *rounds, *profiled], targets
+    )
 
 
 if __name__ == "__main__":

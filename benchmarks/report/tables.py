@@ -826,6 +826,12 @@ TABLES: Final[Mapping[str, Sequence[Table]]] = {
             ("round",),
             {"cpu_s": "seconds", "over_by_hand": "over the hand-written loop"},
         ),
+        Table(
+            "CPU milliseconds of one step of that network, median",
+            "measured",
+            ("profiled",),
+            {"forward_ms": "forward pass", "backward_ms": "backward pass", "afterwards_ms": "afterwards"},
+        ),
     ),
     "evaluation": (
         Table(

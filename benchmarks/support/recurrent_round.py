@@ -7,6 +7,7 @@ import statistics
 import tempfile
 import time
 from collections.abc import Callable, Sequence
+from contextlib import AbstractContextManager, nullcontext
 from functools import partial
 from itertools import pairwise
 from typing import Any
@@ -14,9 +15,14 @@ from typing import Any
 import torch
 from torch import Tensor, nn
 from torch.nn.functional import cross_entropy
+from torch.overrides import TorchFunctionMode
 from torch.utils.data import DataLoader, TensorDataset
 
 import neurofed
+from neuro_engine.meter.coverage import Coverage
+from neuro_engine.meter.step import record_module
+from neuro_engine.precision import FP32
+from neuro_engine.trace import Trace
 
 _INPUTS, _NEURONS, _CLASSES = 700, 256, 20
 """The sizes of the usual network for Spiking Heidelberg Digits."""
@@ -103,3 +109,33 @@ def time_rounds(*, steps: int, batches: int, rounds: int, turns: int) -> dict[st
             train(*arguments, lambda _, ends=ends: ends.append(time.process_time()))
             seconds[name] += [end - start for start, end in pairwise(ends)]
     return {name: statistics.median(times) for name, times in seconds.items()}
+
+
+class _EmptyMode(TorchFunctionMode):
+    """What any Python code pays to see torch's calls."""
+
+    def __torch_function__(self, func: Any, types: Any, args: Any = (), kwargs: Any = None) -> Any:
+        return func(*args, **(kwargs or {}))
+
+
+def profile_step(*, steps: int, turns: int) -> dict[str, tuple[float, ...]]:
+    """The median CPU seconds of one step's forward pass, its backward pass, and the counting after them."""
+    torch.manual_seed(0)
+    network, coverage = _Recurrent(), Coverage()
+    inputs, targets = (torch.rand(_BATCH, steps, _INPUTS) < 0.05).float(), torch.arange(_BATCH) % _CLASSES
+    forms: dict[str, Callable[[], AbstractContextManager[object]]] = {
+        "torch alone": nullcontext,
+        "a function mode that does nothing": _EmptyMode,
+        "counted": lambda: record_module(network, Trace(), coverage, FP32),
+    }
+    seconds: dict[str, list[list[float]]] = {name: [] for name in forms}
+    for _ in range(turns + 1):
+        for name, watch in forms.items():
+            times = [time.process_time()]
+            with watch():
+                loss = cross_entropy(network(inputs), targets)
+                times.append(time.process_time())
+                loss.backward()
+                times.append(time.process_time())
+            seconds[name].append([end - start for start, end in pairwise([*times, time.process_time()])])
+    return {name: tuple(map(statistics.median, zip(*rows[1:], strict=True))) for name, rows in seconds.items()}
