@@ -235,6 +235,53 @@ TABLES: Final[Mapping[str, Sequence[Table]]] = {
         Table("LPIPS; lower is better", "measured", ("variant",), {"lpips": ""}, "set"),
         Table("Y-PSNR, dB", "measured", ("variant",), {"psnr_db": ""}, "set"),
     ),
+    "binary_step": (
+        Table(
+            "Speed of a training step over version 0.8: median (quartiles)",
+            "measured",
+            ("net",),
+            {"speed": ""},
+            "build",
+            spread=("speed_low", "speed_high"),
+            only={"part": "step"},
+            show=_hundredths,
+        ),
+        Table(
+            "CPU time of a step beside SpikingJelly with compiled neurons: median",
+            "measured",
+            ("net",),
+            {"our_ms": "NeuroFed, ms", "peer_ms": "SpikingJelly, ms", "over_peer": "our speed over it"},
+        ),
+        Table(
+            "Share of the core's peak that each engine reaches, and share of the step outside the kernels",
+            "measured",
+            ("net",),
+            {"fp_of_peak": "FP", "bp_of_peak": "BP", "wg_of_peak": "WG", "outside_kernels": "outside"},
+            show=_hundredths,
+        ),
+        Table(
+            "CPU time of the whole `neurofed run`",
+            "measured",
+            ("part",),
+            {"run_s": "this version, s", "earlier_run_s": "version 0.8, s", "speed": "speed over it"},
+            only={"part": "demo"},
+        ),
+        Table(
+            "CPU time of a simulation of tiny clients until its first round has ended, s",
+            "measured",
+            ("clients",),
+            {"few_s": "these clients", "many_s": "ten times as many"},
+        ),
+        Table(
+            "CPU time of a simulated round of 50 tiny clients, without the chip's cost: median",
+            "measured",
+            ("clients",),
+            {"round_s": "`federate`, s", "hand_s": "hand-written loop, s", "over_hand": "times as long"},
+        ),
+    ),
+    "binary_step.accuracy": (
+        Table("Test accuracy on a part of CIFAR-10", "measured", ("variant",), {"accuracies": "by seed"}),
+    ),
     "preset_step": (
         Table(
             "Speed of a training step over torch: median",

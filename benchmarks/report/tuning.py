@@ -21,7 +21,7 @@ _WASTE: Final = "The design of the preset `pretrained` was tuned on the test pho
 _SET5: Final = "`shipped:x4` was tuned on Set5."
 _WITHOUT_SCORES: Final = (
     "aggregation caption_reading chip_model first_runs inference installation interoperability meter preset_step "
-    "links simulate train_step video_reading"
+    "binary_step links simulate train_step video_reading"
 )
 """Benchmarks of speed, cost or correctness."""
 
@@ -34,6 +34,7 @@ TUNING: Final[Mapping[str, Tuning]] = {
         "batch of `resnet18-counts`, which its ReLU twin shares. The rows `trials` chose the large run's settings. "
         "Only the batch makes a clear difference there, so the longer run keeps its augmentation.",
     ),
+    "binary_step.accuracy": Tuning("nothing to choose", "Both versions have the preset's settings."),
     "fine_tuning.ablation": Tuning("validation data", "Its scores are on the same images. No test image is read."),
     "pictures.camera_noise": Tuning("nothing to choose", "It is one trial, and no shipped network comes from it."),
     "pictures.integer": Tuning(
