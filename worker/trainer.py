@@ -288,7 +288,9 @@ class Trainer:
         with freeze_early_layers(network, self.run.late_layers if round_number > self.run.warm_up else 0):
             if training.own_round:
                 client = find_client(partition, self.run.workers if self.run.data else partitions)
-                own = OwnRoundHost(self._group, training, report_own, client, options.state, mix).run()
+                host = OwnRoundHost(self._group, training, report_own, client, options.state, mix)
+                own = host.run()
+                stats.examples = host.examples
             for fresh in () if training.own_round else (batch for batch in training.batches if batch.size):
                 batch = mix(fresh)
                 step = train_batch(self._group, training, batch)
@@ -421,7 +423,7 @@ class _TrainingStats:
     """Adds up loss, examples and traces over the steps of a task."""
 
     def __init__(self) -> None:
-        self.steps = self.batches = self._examples = self._examples_with_loss = 0
+        self.steps = self.batches = self.examples = self._examples_with_loss = 0
         self._overflows = Counter[str]()
         self._loss = 0.0
         self._own_metrics: dict[str, list[tuple[float, int]]] = {}
@@ -432,7 +434,7 @@ class _TrainingStats:
     def add(self, step: Step, examples: int) -> None:
         """Add one step."""
         self.steps += 1
-        self._examples += examples
+        self.examples += examples
         if step.applied or math.isfinite(step.loss):
             self._examples_with_loss += examples
             self._loss += step.loss * examples
@@ -443,12 +445,10 @@ class _TrainingStats:
     def add_own(self, step: Step, examples: int) -> None:
         """Add a batch of an own round. One without an update is no step, but has a cost."""
         self.batches += examples > 0
-        if step.applied:
-            self.steps += 1
-            self._examples += examples
+        self.steps += step.applied
         if metrics.LOSS in step.metrics:
-            self._examples_with_loss += examples
-            self._loss += step.loss * examples
+            self._examples_with_loss += examples or 1
+            self._loss += step.loss * (examples or 1)
         self._add_counts(step, examples)
 
     def _add_counts(self, step: Step, examples: int) -> None:
@@ -476,7 +476,7 @@ class _TrainingStats:
 
         `of_round` has the numbers that an own round has returned.
         """
-        examples = min(self._examples, partition_size) or partition_size
+        examples = min(self.examples, partition_size) or partition_size
         own = {name: statistics.fmean(*zip(*values, strict=True)) for name, values in self._own_metrics.items()}
         task_metrics = {**own, metrics.NUM_EXAMPLES: examples, **self.compute_progress(), metrics.STEPS: self.steps}
         task_metrics.update({**of_round, **self._overflows})

@@ -133,7 +133,11 @@ def profile(
     cost, uncounted = group.compute_cost(step.last_trace), network.uncounted_layers()
     totals = cost.energy_j, cost.seconds(emulated), cost.cycles, cost.dram_total_bytes
     share = network.coverage.counted_share if network.coverage else 1.0
-    notes = [*task.list_notes(), *describe_guessed_steps(network), describe_counted_share(share, uncounted)]
+    notes = [
+        *[note for note in task.list_notes() if note != workload.data.overlap_note],
+        *describe_guessed_steps(network),
+        describe_counted_share(share, uncounted),
+    ]
     if uncounted:
         notes.append(describe_uncounted(uncounted))
     notes += filter(None, [*describe_slow_layers(network), describe_adders(emulated)])

@@ -36,6 +36,7 @@ class OwnRoundHost:
         client: the worker's number.
         state: what the function has left in the worker's last accepted round.
         mix: changes each batch, as a replay memory does.
+        examples: the most examples that one loop of the function has taken.
     """
 
     group: CoreGroup
@@ -48,47 +49,51 @@ class OwnRoundHost:
     def __post_init__(self) -> None:
         self._counting = ExitStack()
         self._work: OwnWork | None = None
-        self._examples = 0
+        self.examples = 0
+        self._step_examples = 0
         self._numbers: dict[str, float] = {}
 
     def run(self) -> OwnResult:
         """Call the function."""
         assert self.training.own_round is not None
         with self._counting:
-            self._begin_step(0, 1, 0)  # the function may run the model before it takes a batch
+            self._begin_step()  # the function may run the model before its loop, and after it
             result = self.training.own_round(self)
             self._end_step()
         return result
 
     def count(self, batches: Iterable[Batch]) -> Iterator[Batch]:
-        """See `RoundHost`."""
+        """See `RoundHost`. Nothing counts while a batch is read, because a transform may be a module."""
+        examples = 0
+        self._end_step()
         for fresh in batches:
             if fresh.size:
-                self._end_step()
+                examples += fresh.size
+                self.examples = max(self.examples, examples)
                 batch = self.mix(fresh)
                 self._begin_step(fresh.size, batch.size, count_time_steps(self.group, batch))
                 yield batch
+                self._end_step()
+        self._begin_step()
 
-    def log(self, numbers: Mapping[str, float]) -> None:
-        """See `RoundHost`. A step with a loss counts as training, also if no optimizer has shown that."""
+    def log(self, numbers: Mapping[str, float], *, has_trained: bool = False) -> None:
+        """See `RoundHost`."""
         assert self._work is not None
         self._numbers.update(numbers)
-        self._work.has_trained |= metrics.LOSS in numbers and self._examples > 0
+        self._work.has_trained |= has_trained
 
-    def _begin_step(self, examples: int, batch_size: int, time_steps: int) -> None:
+    def _begin_step(self, examples: int = 0, batch_size: int = 1, time_steps: int = 0) -> None:
         counting = self.group.count_own_work(self.training.optimizer, batch_size, time_steps)
         self._work = self._counting.enter_context(counting)
-        self._examples = examples
+        self._step_examples = examples
         self._numbers = {}
 
     def _end_step(self) -> None:
         assert self._work is not None
         self._counting.close()
-        work, numbers = self._work, self._numbers
-        trace = work.trace if self._examples or (work.trace is not None and work.trace.layers) else None
-        if self._examples or numbers or trace is not None:
-            loss = numbers.get(metrics.LOSS, math.nan)
-            outputs = torch.empty(self._examples, 0)
-            self.on_step(
-                Step(loss, outputs, trace, work.has_trained, last_trace=trace, metrics=numbers), self._examples
-            )
+        work, numbers, examples = self._work, self._numbers, self._step_examples
+        has_worked = bool(examples or work.has_trained or (work.trace is not None and work.trace.layers))
+        if has_worked or numbers:
+            trace = work.trace if has_worked else None
+            loss, outputs = numbers.get(metrics.LOSS, math.nan), torch.empty(examples, 0)
+            self.on_step(Step(loss, outputs, trace, work.has_trained, last_trace=trace, metrics=numbers), examples)

@@ -75,8 +75,8 @@ class RoundHost(Protocol):
     def count(self, batches: Iterable[Batch]) -> Iterator[Batch]:
         """The batches to train on. All passes and updates until the next one count as its step."""
 
-    def log(self, numbers: Mapping[str, float]) -> None:
-        """Report numbers of the current step, such as `loss`. The round has their means."""
+    def log(self, numbers: Mapping[str, float], *, has_trained: bool = False) -> None:
+        """Report numbers of the current step, such as `loss`. `has_trained` counts an update, also if none is seen."""
 
 
 class OwnResult(NamedTuple):

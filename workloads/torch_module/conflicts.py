@@ -20,6 +20,11 @@ def _has_local_layers(settings: ModuleSettings) -> bool:
 
 CONFLICTS: Final[tuple[WorkloadConflict[ModuleSettings], ...]] = (
     WorkloadConflict(
+        lambda run, settings, _: run.data and run.selection in ("data-size", "utility") and _loads_folders(settings),
+        "with load=, the workers report no sizes in advance, so --selection {run.selection} takes them to be equal",
+        refused=False,
+    ),
+    WorkloadConflict(
         lambda run, settings, _: run.new_examples and _loads_folders(settings),
         "--new-examples counts files, but load= makes the examples of {run.workload}: use --every-s",
     ),

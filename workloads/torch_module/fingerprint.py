@@ -22,8 +22,11 @@ _TOLERANCE = 0.02
 
 
 def compute_fingerprint(dataset: TorchDataset, collate: Collate | None) -> str:
-    """The number of examples, and the projections unless a transform draws numbers that no seed repeats."""
-    first, second = (_project(dataset, collate) for _ in range(2))
+    """The number of examples, and the projections if the examples can be read, and are the same each time."""
+    try:
+        first, second = (_project(dataset, collate) for _ in range(2))
+    except Exception:  # a machine may be able to read only its own client's files
+        first = second = []
     return json.dumps([len(dataset), first if first == second else []])
 
 

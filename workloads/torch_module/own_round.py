@@ -116,7 +116,7 @@ class OwnRound:
         workload, call = self._prepared.workload, self._call
 
         def log(numbers: Mapping[str, Any]) -> None:
-            host.log(self._read_numbers(numbers))
+            host.log(self._read_numbers(numbers), has_trained=not workload.train)  # a step may write weights unseen
 
         context = TrainContext(self._round_number, host, self._global_call.module, self._count_labels, log)
         batches = RoundBatches(lambda: self._feed(host), self._steps)

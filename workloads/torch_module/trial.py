@@ -131,7 +131,7 @@ class _TrialHost:
     def count(self, batches: Iterable[Batch]) -> Iterator[Batch]:
         return iter(batches)
 
-    def log(self, numbers: Mapping[str, float]) -> None:
+    def log(self, numbers: Mapping[str, float], *, has_trained: bool = False) -> None:
         pass
 
 

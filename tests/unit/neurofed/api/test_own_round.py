@@ -6,6 +6,7 @@ import numpy as np
 import pytest
 import torch
 import torch.nn.functional as F
+from support.common import need
 from torch import nn
 from torch.utils.data import ConcatDataset, Subset, TensorDataset
 
@@ -75,6 +76,43 @@ def test_a_pass_without_an_update_has_a_cost_but_is_no_step():
         neurofed.federate(create_net, CLIENTS, TEST, train=function, strategy=Watch(), **OPTIONS)
     assert [row[:3] for row in seen[1]] == [(2, 16, 3), (3, 24, 3)]
     assert seen[2][0][3] < seen[0][0][3] < 2 * seen[2][0][3]
+
+
+@pytest.mark.slow
+def test_accumulated_gradients_are_one_step_on_all_examples():
+    def accumulate(model, batches, optimizer, context):
+        for inputs, targets in batches:
+            (loss := F.cross_entropy(model(inputs), targets)).backward()
+        optimizer.step()
+        optimizer.zero_grad()
+        context.log(loss=loss)
+
+    class Watch:
+        def aggregate(self, model, updates):
+            seen.extend((u.steps, u.examples, u.metrics["loss"] > 0) for u in updates)
+            return model
+
+    seen = []
+    neurofed.federate(create_net, CLIENTS, TEST, train=accumulate, strategy=Watch(), **OPTIONS | {"rounds": 1})
+    assert seen == [(1, 16, True), (1, 24, True)]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "options",
+    [
+        {"codec": "top-k", "per_round": 1},
+        {"privacy": "dp", "settings": {"privacy.noise": 0.001}},
+        {"late_layers": 1, "warm_up": 1, "strategy": "fedadam"},
+        {"replay": 8, "strategy": "median", "trace": False},
+    ],
+)
+def test_an_own_round_with_local_layers_takes_the_options_of_run(options):
+    if "privacy" in options:
+        need("dp_accounting", "privacy")
+    run = neurofed.federate(create_net, CLIENTS, TEST, train=train, local=["1"], **OPTIONS, **options)
+    assert len({row["model_sha256"] for row in run.rounds}) == 2
+    assert 0 < run.metrics["loss"] < 5
 
 
 @pytest.mark.slow

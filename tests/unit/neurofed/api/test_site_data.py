@@ -3,6 +3,7 @@
 import numpy as np
 import pytest
 import torch
+from support.common import need
 from torch import nn
 
 import neurofed
@@ -67,6 +68,18 @@ def test_the_aggregator_scores_on_all_of_a_test_folder(tmp_path):
     run = train(tmp_path, define(precision="fp32"))
     scores = run.load_into(create_net(3))(torch.from_numpy(INPUTS[500:]))
     assert run.metrics["loss"] == pytest.approx(nn.functional.cross_entropy(scores, torch.tensor(LABELS[500:])).item())
+
+
+@pytest.mark.slow
+def test_a_network_of_snntorch_needs_only_the_shape_of_its_input(tmp_path):
+    snn = need("snntorch", "interop")
+
+    def create():
+        neurons = (snn.Leaky(0.9, init_hidden=True) for _ in range(2))
+        return nn.Sequential(nn.Linear(8, 32), next(neurons), nn.Linear(32, 3), next(neurons))
+
+    workload = neurofed.define_workload(create, load=load, input_shape=(8,), steps=8, lr=0.02, local_epochs=3)
+    assert train(tmp_path, workload).accuracy > 0.6
 
 
 def test_an_example_keeps_its_side_when_the_file_changes(tmp_path):
