@@ -41,7 +41,7 @@ nav:
   - Contents: contents.md
   - Start: [first-run.md, presets.md, data.md, compose.md, boards.md, monitor.md, runs.md]
   - Use a model: [predict.md, cameras.md]
-  - Workloads: [video.md, images.md, super-resolution.md, captions.md]
+  - Workloads: [video.md, images.md, super-resolution.md, captions.md, papers.md]
   - The chip: [chip.md, cost-model.md]
   - Build on it: [python.md, engine.md, algorithms.md, design.md]
   - Look up: [install.md, upgrade.md, errors.md, privacy.md, formats.md, metrics.md, glossary.md]

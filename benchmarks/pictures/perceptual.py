@@ -4,7 +4,7 @@ A federation is `neurofed run --preset perceptual`, with a process for each work
 pairs choose its model. Scores are on the 20 test pairs. The noisy photos are the middle 192 pixels of BSD200's last 50,
 reduced, with noise of 5 grey levels and JPEG of quality 60. The ranking compares the texture score with LPIPS and DISTS
 over all rounds of the first run and the other networks, on the validation pairs. A plain loop trains the best worker
-alone with as many steps as the five, and once adds TAD-SR's losses. The peers in ONNX Runtime get 256 x 256 pixels.
+alone with as many steps as the five. The peers in ONNX Runtime get 256 x 256 pixels.
 It takes about 20 CPU minutes.
 
 python -m benchmarks.pictures.perceptual --judges FOLDER [--json FILE] [--keep FILE]
@@ -152,9 +152,6 @@ def measure_twins(ledger: Ledger, judges: Judges, parts: Path, weights: Path) ->
     def rate(enlarge: Upsampler) -> float:
         return statistics.mean(measure_texture_db(enlarge(low), original) for original, low in validation)
 
-    def try_losses(*, adds_tad_sr: bool) -> Row:
-        return score(judges, train_twin(folders, weights, SEEDS[0], rate, adds_tad_sr=adds_tad_sr), validation)
-
     def choose_worker() -> Row:
         ratings = [rate(train_twin([folder], weights, SEEDS[0], rate)) for folder in folders]
         return {"worker": ratings.index(max(ratings))}
@@ -163,8 +160,6 @@ def measure_twins(ledger: Ledger, judges: Judges, parts: Path, weights: Path) ->
         enlarge = train_twin([folder], weights, seed, rate, length_factor=len(folders))
         return score(judges, enlarge, read_camera_pairs("test"))
 
-    for name, adds in (("the preset's losses", False), ("with TAD-SR's losses", True)):
-        ledger.once({"variant": f"validation, {name}", "seed": SEEDS[0]}, partial(try_losses, adds_tad_sr=adds))
     best = folders[ledger.once({"variant": "trials alone", "seed": SEEDS[0]}, choose_worker, needed=True)["worker"]]
     for seed in SEEDS:
         ledger.once({"variant": f"camera, {ALONE}", "seed": seed}, partial(train_alone, best, seed))
@@ -220,11 +215,14 @@ def main() -> None:
         weights = find_weights(Path(temporary), quick=options.quick)
         if not options.quick:  # this comes first, because the peak memory of a child is at least that of its parent
             ledger.once({"variant": _COMMAND, "seed": 0}, partial(measure_command, weights, Path(temporary)))
+        converted = load_network(str(weights))
+        assert isinstance(converted, IntegerUpscaler)
+        converted.edge_padding = 0  # as its source, and as round 0 of a run
         networks: dict[str, Upsampler] = {
             "bicubic": upsample_bicubic,
             "the default": load_network(FAST_NETWORKS[4]).build_enlarger(),
             SOURCE: partial(enlarge_with_source, SourceEsrgan(weights)),
-            CONVERTED: load_network(str(weights)).build_enlarger(),
+            CONVERTED: converted.build_enlarger(),
         }
         low = generate_leaves(0, 0, 48)
         agreement_db = measure_psnr(networks[CONVERTED](low), to_bytes(networks[SOURCE](low)))

@@ -24,6 +24,7 @@ PARTS = (
     "classification",
     "captioning",
     "captioning_pretrained",
+    "caption_movement",
     "long_video",
     "events",
 )

@@ -24,8 +24,9 @@ RELEASES: Final = {
     "0.5": "4d13a6c4",
     "0.6": "98202758",
     "0.7": "5526de31",
+    "0.8": "78dfdcee",
 }
-NEXT_RELEASE: Final = "0.8"
+NEXT_RELEASE: Final = "0.9"
 
 
 def list_result_files() -> list[Path]:

@@ -797,6 +797,14 @@ TABLES: Final[Mapping[str, Sequence[Table]]] = {
                 ("pretrained", "captioning_pretrained", {}),
             )
         ),
+        Table(
+            "Captions of msvd514 with the movement gain 100",
+            "measured",
+            ("variant",),
+            {"cider": "CIDEr-D", "cider_interval": "95 % interval", "cider_by_seed": "with each seed"},
+            only={"part": "caption_movement"},
+            show=_hundredths,
+        ),
     ),
     "pictures": (
         Table("PSNR at x4, dB", "measured", ("variant",), {"Set5 psnr-db": "Set5", "photos psnr-db": "photos"}),
@@ -935,6 +943,55 @@ TABLES: Final[Mapping[str, Sequence[Table]]] = {
             {"balanced_accuracy": ""},
             across="workers",
             show=units.percent,
+        ),
+    ),
+    "pictures.default_run": (
+        Table(
+            "Gain over the shipped network in dB, and CPU time",
+            "measured",
+            ("variant",),
+            {
+                "reported_db": "its test pages",
+                "other_pages_db": "other pages",
+                "other_fonts_db": "other fonts",
+                "photos_db": "photos",
+                "run_cpu_s": "CPU s",
+            },
+            show=_hundredths,
+        ),
+    ),
+    "pictures.denoise": (
+        Table(
+            "Gain over bicubic interpolation, dB",
+            "measured",
+            ("variant",),
+            {"plain_db": "plain", "denoised_db": "denoised", "suggested": "share with the suggestion"},
+            show=_hundredths,
+        ),
+    ),
+    "paper_parts": (
+        Table(
+            "Each part on its control; `last` and `first` are distances",
+            "measured",
+            ("part", "score"),
+            {"without": "without", "with": "with", "gain_by_seed": "gain with each seed"},
+            show=_hundredths,
+        ),
+        Table(
+            "Noisy digits: Fréchet distances in a classifier's last and first features",
+            "measured",
+            ("variant",),
+            {"last": "last", "first": "first", "psnr_db": "PSNR, dB", "read_rightly": "share read rightly"},
+            show=_hundredths,
+            derive=lambda rows: [row for row in rows if "last" in row],
+        ),
+        Table(
+            "Captions with the right direction",
+            "measured",
+            ("variant",),
+            {"accuracy": "share"},
+            show=units.percent,
+            derive=lambda rows: [row for row in rows if row.get("variant", "").startswith("direction")],
         ),
     ),
     "tad_sr": (

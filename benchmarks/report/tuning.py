@@ -41,6 +41,13 @@ TUNING: Final[Mapping[str, Tuning]] = {
         "validation data", "Other photos than the test images chose the settings, among them the first 12 of BSD200."
     ),
     "pictures.pretrained": Tuning("validation data", "Validation images also choose the best worker alone."),
+    "pictures.default_run": Tuning("nothing to choose", "The first settings that were tried are those in use."),
+    "pictures.denoise": Tuning("validation data", "The denoiser was tried on other photos, and on generated images."),
+    "paper_parts": Tuning(
+        "validation data",
+        "Validation digits chose TAD-SR's settings, and validation clips the movement gain. The other cases were built "
+        "with another seed, and made harder if the network without the part solved them too.",
+    ),
     "tad_sr": Tuning("validation data", "Thirty other photos of BSD200 chose the losses' weights and the distance."),
     "main_job": Tuning("test data", _NO_VALIDATION_CLIPS),
     "paper_federation": Tuning(

@@ -59,6 +59,7 @@ SUBJECTS: Final[Mapping[str, str]] = {
     "Images": "paper_federation binary_resnet pretrained clip fine_tuning backbone_conversion evaluation",
     "Videos and captions": "real_video kinetics kinetics_captions pauses",
     "Super-resolution and interpolation": "pictures tad_sr interpolation",
+    "The papers' parts": "paper_parts",
     "Federated learning": (
         "skew stopped_runs batch_norms non_iid continual adaptation codecs aggregation links simulate published"
     ),

@@ -37,7 +37,7 @@ REGRESSION, SCORE, FULL = "regression", "regression + HSD", "regression + HSD + 
 CONTROL = "regression + discriminator"
 COMPARISONS = (TEACHER, FIRST_STEP), (SCORE, REGRESSION), (FULL, REGRESSION), (FULL, CONTROL), (FULL, SHIPPED)
 """If TAD-SR works, the first of each pair has the lower distance."""
-_OTHER_COMPARISONS = ((REGRESSION, SHIPPED),)
+_OTHER_COMPARISONS = (REGRESSION, SHIPPED), (CONTROL, REGRESSION)
 _DISTILLATION_WEIGHTS, _ADVERSARIAL_WEIGHTS = (1.0, 4.0), (0.1, 0.3)
 _QUICK = StudySizes(patches=4, patch_size=32, examples=4, teacher_steps=2, start_steps=1, student_steps=2, crop_size=32)
 

@@ -9,7 +9,7 @@ from typing import Final
 
 from benchmarks.report import writer
 from benchmarks.report.current_rows import merge_results
-from benchmarks.report.manual_tables import images, links, skew, super_resolution, videos
+from benchmarks.report.manual_tables import images, links, papers, skew, super_resolution, videos
 from benchmarks.report.manual_tables.grid import Benchmarks, ResultRows, ResultTable
 
 DOCS: Final = writer.HERE.parent / "docs"
@@ -25,6 +25,9 @@ TABLES: Final[Mapping[str, Callable[[Benchmarks], ResultTable]]] = {
     "links": links.tabulate_links,
     "skew": skew.tabulate_skew,
     "perceptual": super_resolution.tabulate_perceptual,
+    "denoise": super_resolution.tabulate_denoising,
+    "default-run": super_resolution.tabulate_default_run,
+    "paper-parts": papers.tabulate_paper_parts,
 }
 """The function of each table, by the name in its marker."""
 

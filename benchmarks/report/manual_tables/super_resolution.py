@@ -1,8 +1,10 @@
-"""The table on super-resolution."""
+"""The tables on super-resolution."""
 
 from __future__ import annotations
 
-from benchmarks.report.manual_tables.grid import Benchmarks, ResultTable, format_hundredths
+from benchmarks.report.manual_tables.grid import Benchmarks, ResultTable, format_hundredths, format_whole
+
+_SIGNED = "{:+.2f}".format
 
 
 def tabulate_perceptual(benchmarks: Benchmarks) -> ResultTable:
@@ -20,3 +22,24 @@ def tabulate_perceptual(benchmarks: Benchmarks) -> ResultTable:
         distances = [rows.average(judge, "{:.3f}".format) for judge in ("lpips", "dists")]
         lines[label] = [rows.average("psnr_db", format_hundredths), *distances]
     return ResultTable(["City100 (measured)", "PSNR, dB", "LPIPS", "DISTS"], lines)
+
+
+def tabulate_denoising(benchmarks: Benchmarks) -> ResultTable:
+    """The default network with and without `--denoise`."""
+    lines = {}
+    for row in benchmarks["pictures.denoise"].rows:
+        rows = benchmarks["pictures.denoise"].select(variant=row["variant"])
+        gains = [rows.average(figure, _SIGNED) for figure in ("plain_db", "denoised_db")]
+        lines[row["variant"]] = [*gains, rows.average("suggested")]
+    return ResultTable(["30 photos, dB over bicubic (measured)", "plain", "with `--denoise`", "suggested for"], lines)
+
+
+def tabulate_default_run(benchmarks: Benchmarks) -> ResultTable:
+    """The preset `text` against the network that it starts from."""
+    rows = benchmarks["pictures.default_run"]
+    sets = {"new pages in its font": "other_pages", "pages in six other fonts": "other_fonts", "three photos": "photos"}
+    lines = {
+        f"{label}, dB over the default network": [rows.average(f"{name}_db", _SIGNED)] for label, name in sets.items()
+    }
+    lines["CPU seconds of all processes"] = [rows.average("run_cpu_s", format_whole)]
+    return ResultTable(["the demo", "measured"], lines)

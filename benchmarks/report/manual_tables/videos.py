@@ -3,7 +3,14 @@
 from __future__ import annotations
 
 from benchmarks.report.baseline_names import name_best_alone
-from benchmarks.report.manual_tables.grid import Benchmarks, ResultRows, ResultTable, format_hundredths, format_whole
+from benchmarks.report.manual_tables.grid import (
+    NOT_MEASURED,
+    Benchmarks,
+    ResultRows,
+    ResultTable,
+    format_hundredths,
+    format_whole,
+)
 
 
 def tabulate_moving_digits(benchmarks: Benchmarks) -> ResultTable:
@@ -90,6 +97,8 @@ def tabulate_captions(benchmarks: Benchmarks) -> ResultTable:
         "**the preset**": ("preset", "cider", None),
         "lower end of its 95 % interval": ("preset", "cider_interval", 0),
         "upper end of its 95 % interval": ("preset", "cider_interval", 1),
+        "only its forward branch": ("without the backward graph", "cider", None),
+        "only its backward branch": ("without the forward graph", "cider", None),
         "without beam search": ("without beam search", "cider", None),
         "without the word prior": ("without the word prior", "cider", None),
         "the most typical caption of the five nearest training clips": ("5 nearest clips", "cider", None),
@@ -98,4 +107,6 @@ def tabulate_captions(benchmarks: Benchmarks) -> ResultTable:
     lines = {}
     for label, (variant, figure, index) in figures.items():
         lines[label] = [rows.select(variant=variant).average(figure, format_hundredths, index) for rows in presets]
+    alone = benchmarks["real_video"].select(part="caption_movement").average("cider", format_hundredths)
+    lines["a forward branch that trains alone, with the movement gain 100"] = [NOT_MEASURED, alone]
     return ResultTable(["CIDEr-D (measured)", "`clip`", "`pretrained`"], lines)
