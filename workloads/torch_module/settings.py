@@ -21,6 +21,9 @@ class ModuleSettings(ClassificationSettings):
     """The settings of every workload of a module."""
 
     is_users_module: ClassVar[bool] = True
+    has_own_optimizer: ClassVar[bool] = False
+    has_own_round: ClassVar[bool] = False
+    has_local_layers: ClassVar[bool] = False
 
     batch_size: Count = 32
     augment: bool = False

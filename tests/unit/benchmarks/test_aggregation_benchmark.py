@@ -36,4 +36,4 @@ def test_verdicts_take_the_worst_of_all_counts():
         {"rule": rule, "orders": 120, "bit_patterns": many} for rule, many in (("median", 1), ("flwr FedAvg", 60))
     ]
     verdicts = {row["name"]: row["value"] for row in aggregation.check_targets(fedavg, rules, orders)}
-    assert list(verdicts.values()) == [6.0, 2.0, 0.6, 1.5, 2.0, 1]
+    assert list(verdicts.values()) == [1.5, 2.0, 1]

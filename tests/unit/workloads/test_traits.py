@@ -10,7 +10,10 @@ from workloads.traits import WorkloadTraits, describe_settings
 def test_some_settings_have_each_trait():
     images = registry.load("image-classification").presets["fedsnn-cifar10"]
     photos = registry.load("super-resolution").presets["photos"]
-    owners = {"has_trained_start": photos, "enlarges_images": photos, "is_users_module": ModuleSettings()}
+    owners = {"has_trained_start": photos, "enlarges_images": photos}
+    owners |= dict.fromkeys(
+        ("is_users_module", "has_own_optimizer", "has_own_round", "has_local_layers"), ModuleSettings()
+    )
     for field in fields(WorkloadTraits):
         settings = owners.get(field.name, images)
         assert getattr(describe_settings(settings), field.name) == getattr(settings, field.name)
