@@ -24,7 +24,6 @@ PARTS = (
     "classification",
     "captioning",
     "captioning_pretrained",
-    "caption_movement",
     "long_video",
     "events",
 )

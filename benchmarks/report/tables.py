@@ -797,14 +797,6 @@ TABLES: Final[Mapping[str, Sequence[Table]]] = {
                 ("pretrained", "captioning_pretrained", {}),
             )
         ),
-        Table(
-            "Captions of msvd514 with the movement gain 100",
-            "measured",
-            ("variant",),
-            {"cider": "CIDEr-D", "cider_interval": "95 % interval", "cider_by_seed": "with each seed"},
-            only={"part": "caption_movement"},
-            show=_hundredths,
-        ),
     ),
     "pictures": (
         Table("PSNR at x4, dB", "measured", ("variant",), {"Set5 psnr-db": "Set5", "photos psnr-db": "photos"}),

@@ -47,40 +47,39 @@ _TERMS: Final = {
 
 def tabulate_paper_parts(benchmarks: Benchmarks) -> ResultTable:
     """One line for each part."""
-    real_gains, lines = _list_real_gains(benchmarks), {}
-    for part, case in _CONTROLS.items():
-        (row,) = benchmarks["paper_parts"].select(part=part).rows
-        lines[part] = [ResultCell(case), ResultCell(_describe_control(row)), real_gains.get(part, NOT_MEASURED)]
-    return ResultTable(
-        ["part", "control", "without → with; seeds that gain (measured)", "gain on real data (measured)"], lines
-    )
+    real_gains = _list_real_gains(benchmarks)
+    controls = {row["part"]: _describe_control(row) for row in benchmarks["paper_parts"].rows if "gain_by_seed" in row}
+    lines = {
+        f"**{part}.** {case}": [controls.get(part, NOT_MEASURED), real_gains.get(part, NOT_MEASURED)]
+        for part, case in _CONTROLS.items()
+    }
+    head = ["part and its control", "without → with; seeds that gain (measured)", "gain on real data (measured)"]
+    return ResultTable(head, lines)
 
 
-def _describe_control(row: Mapping[str, object]) -> str:
-    if "gain_by_seed" not in row:
-        return NOT_MEASURED.text
+def _describe_control(row: Mapping[str, object]) -> ResultCell:
     forms = {"accuracy": "{:.0%} → {:.0%}", "psnr_db": "{:.2f} → {:.2f} dB"}
     text = forms.get(str(row["score"]), "distance {:.1f} → {:.1f}").format(row["without"], row["with"])
     gains = row["gain_by_seed"]
     assert isinstance(gains, list)
     gaining = sum(gain > 0 for gain in gains)
-    return f"{text.replace('%', ' %')}; {gaining} of {len(gains)}"
+    return ResultCell(f"{text.replace('%', ' %')}; {gaining} of {len(gains)}")
 
 
 def _list_real_gains(benchmarks: Benchmarks) -> dict[str, ResultCell]:
     videos, photos, gains = benchmarks["real_video"], benchmarks["tad_sr"], {}
-    (loose,) = videos.select(part="loose_clips", set="loose msr-action3d", variant="loose").rows
-    points = 100 * (loose["accuracy"] - loose["without_attention"])
-    gains["TCLSTA: temporal attention"] = f"{points:+.0f} points on loosely cut gestures"
+    for loose in videos.select(part="loose_clips", set="loose msr-action3d", variant="loose").rows:
+        points = 100 * (loose["accuracy"] - loose["without_attention"])
+        gains["TCLSTA: temporal attention"] = f"{points:+.0f} points on loosely cut gestures"
     for part, variant in _CAPTION_VARIANTS.items():
         for row in videos.select(part="captioning_pretrained", variant=variant).rows:
             gains[part] = "{:+.2f} CIDEr-D ({:+.2f} to {:+.2f})".format(row["gain"], *row["gain_interval"])
-    (regression,) = photos.select(variant="regression").rows
     for part, pair in _PHOTO_PAIRS.items():
         for row in photos.select(pair=pair, measure="distance").rows:
+            (regression,) = photos.select(variant="regression").rows
             shares = (100 * row[key] / regression["distance"] for key in ("difference", "low", "high"))
             gains[part] = "distance {:+.1f} % ({:+.1f} to {:+.1f})".format(*shares)
     for part, term in _TERMS.items():
-        (row,) = benchmarks["interpolation"].select(term=term).rows
-        gains[part] = f"{row['worth_db']:+.2f} dB"
+        for row in benchmarks["interpolation"].select(term=term).rows:
+            gains[part] = f"{row['worth_db']:+.2f} dB"
     return {part: ResultCell(text) for part, text in gains.items()}

@@ -3,14 +3,7 @@
 from __future__ import annotations
 
 from benchmarks.report.baseline_names import name_best_alone
-from benchmarks.report.manual_tables.grid import (
-    NOT_MEASURED,
-    Benchmarks,
-    ResultRows,
-    ResultTable,
-    format_hundredths,
-    format_whole,
-)
+from benchmarks.report.manual_tables.grid import Benchmarks, ResultRows, ResultTable, format_hundredths, format_whole
 
 
 def tabulate_moving_digits(benchmarks: Benchmarks) -> ResultTable:
@@ -107,6 +100,4 @@ def tabulate_captions(benchmarks: Benchmarks) -> ResultTable:
     lines = {}
     for label, (variant, figure, index) in figures.items():
         lines[label] = [rows.select(variant=variant).average(figure, format_hundredths, index) for rows in presets]
-    alone = benchmarks["real_video"].select(part="caption_movement").average("cider", format_hundredths)
-    lines["a forward branch that trains alone, with the movement gain 100"] = [NOT_MEASURED, alone]
     return ResultTable(["CIDEr-D (measured)", "`clip`", "`pretrained`"], lines)
