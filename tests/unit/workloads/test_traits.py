@@ -3,7 +3,7 @@
 from dataclasses import dataclass, fields
 
 from workloads import registry
-from workloads.torch_module.settings import ModuleSettings
+from workloads.torch_module.settings import create_settings_class
 from workloads.traits import WorkloadTraits, describe_settings
 
 
@@ -11,9 +11,9 @@ def test_some_settings_have_each_trait():
     images = registry.load("image-classification").presets["fedsnn-cifar10"]
     photos = registry.load("super-resolution").presets["photos"]
     owners = {"has_trained_start": photos, "enlarges_images": photos}
-    owners |= dict.fromkeys(
-        ("is_users_module", "has_own_optimizer", "has_own_round", "has_local_layers"), ModuleSettings()
-    )
+    module = create_settings_class(lambda: None, {}, has_strategy=True)()
+    of_module = "is_users_module", "has_own_optimizer", "has_own_round", "has_local_layers", "own_strategy"
+    owners |= dict.fromkeys(of_module, module)
     for field in fields(WorkloadTraits):
         settings = owners.get(field.name, images)
         assert getattr(describe_settings(settings), field.name) == getattr(settings, field.name)
