@@ -48,6 +48,7 @@ _SWITCHES: Mapping[str, tuple[Callable[[bool, bool], float], str]] = {
     "TCLSTA: learned fusion": (heads.measure_fusion, "accuracy"),
     "OA-BTG: VLAD": (captioning.measure_vlad, "accuracy"),
     "OA-BTG: hierarchical attention": (captioning.measure_attention, "accuracy"),
+    "OA-BTG: temporal graph": (captioning.measure_temporal_graph, "accuracy"),
     "OA-BTG: backward graph": (captioning.measure_backward_graph, "accuracy"),
     "interpolation: nonlocal regression": (partial(measure_term, "regression"), "psnr_db"),
     "interpolation: dictionaries": (partial(measure_term, "dictionary"), "psnr_db"),
@@ -75,7 +76,6 @@ _DISTANCES = ("last", "first")
 CONTROLS = (
     *(Control(part, f"{part}, with", f"{part}, without", score) for part, (_, score) in _SWITCHES.items()),
     Control("OA-BTG: object regions", "direction, pretrained", "direction, pretrained without regions", "accuracy"),
-    Control("OA-BTG: temporal graph", "direction, pretrained", "direction, pretrained without a graph", "accuracy"),
     Control("TAD-SR: discriminator", ADVERSARIAL, REGRESSION, "last"),
     Control("TAD-SR: its time", ADVERSARIAL, TIMELESS, "last"),
     Control("TAD-SR: score distillation", FULL, ADVERSARIAL, "first"),

@@ -12,7 +12,7 @@ import torch.nn.functional as F
 from torch import Tensor, nn
 
 from benchmarks.paper_parts.central import measure_accuracy, minimise
-from workloads.video_captioning.graph import Direction, link_trajectories
+from workloads.video_captioning.graph import Direction, Link, link_trajectories
 from workloads.video_captioning.layout import GEOMETRY_COLUMNS
 from workloads.video_captioning.pretrained.decoder import GatedBranch
 from workloads.video_captioning.pretrained.features import CELLS
@@ -92,16 +92,40 @@ def measure_attention(is_on: bool, quick: bool) -> float:
     return _train(replace(_SETTINGS, attend=is_on, vlad=False), draw, quick)
 
 
+def measure_temporal_graph(is_on: bool, quick: bool) -> float:
+    """A detector lists three objects in any order. One is marked in the second frame, and all show a name later.
+
+    Without the graph, a trajectory has the regions with the same place in those lists.
+    """
+    rng = np.random.default_rng(torch.initial_seed())
+
+    def link() -> list[np.ndarray]:
+        detected, boxes = _detect_objects(np.linspace(0.2, 0.35, _FRAMES), rng)
+        return [_follow_objects(detected, boxes, "forward", _SETTINGS.link) if is_on else detected.T]
+
+    return _train(replace(_SETTINGS, vlad=False), _create_marked_clips(link), quick)
+
+
 def measure_backward_graph(is_on: bool, quick: bool) -> float:
-    """Three objects cover each other in the first frame. One is marked in the second, and all show a name later.
+    """As in `measure_temporal_graph`, but the objects cover each other in the first frame.
 
     The links compare with a trajectory's first region, as in the paper. Without the backward graph, both branches read
     the forward one.
     """
-    names, mark = torch.randn(_WORDS, _CHANNELS), torch.randn(_CHANNELS)
     rng = np.random.default_rng(torch.initial_seed())
     directions: tuple[Direction, ...] = ("forward", "backward" if is_on else "forward")
-    links = torch.from_numpy(np.array([_link_objects(directions, rng) for _ in range(300)]))
+
+    def link() -> list[np.ndarray]:
+        detected, boxes = _detect_objects(np.array([0, *np.linspace(0.25, 0.35, _FRAMES - 1)]), rng)
+        return [_follow_objects(detected, boxes, direction, "anchor") for direction in directions]
+
+    return _train(replace(_SETTINGS, order="bidirectional", vlad=False), _create_marked_clips(link), quick)
+
+
+def _create_marked_clips(link: Callable[[], list[np.ndarray]]) -> Callable[[int], Clips]:
+    """A caption names the marked object. For each branch, `link` draws the objects (K, T) of a clip's trajectories."""
+    names, mark = torch.randn(_WORDS, _CHANNELS), torch.randn(_CHANNELS)
+    links = torch.from_numpy(np.array([link() for _ in range(300)]))
 
     def draw(count: int) -> Clips:
         words, descriptors = _draw_different_words(count), torch.zeros(_FRAMES, count, _OBJECTS, _CHANNELS)
@@ -110,16 +134,19 @@ def measure_backward_graph(is_on: bool, quick: bool) -> float:
         graphs = chosen.permute(1, 3, 0, 2)[..., None, None, None]
         return Clips([cells.take_along_dim(graph, 2) for graph in graphs], words[:, :1])
 
-    return _train(replace(_SETTINGS, order="bidirectional", vlad=False), draw, quick)
+    return draw
 
 
-def _link_objects(directions: tuple[Direction, ...], rng: np.random.Generator) -> list[np.ndarray]:
-    """For each direction, the object (K, T) that each trajectory has in each frame of a clip."""
+def _detect_objects(distances: np.ndarray, rng: np.random.Generator) -> tuple[np.ndarray, np.ndarray]:
+    """The object (T, K) and the box (T, K, 4) of each region. `distances` (T,) are those from the frame's centre."""
     angles = rng.uniform(0, 2 * np.pi) + np.arange(_OBJECTS) * 2 * np.pi / _OBJECTS
-    distances = np.array([0, *np.linspace(0.25, 0.35, _FRAMES - 1)])
     centres = distances[:, None, None] * np.stack([np.cos(angles), np.sin(angles)], 1)
     detected = rng.permuted(np.tile(np.arange(_OBJECTS), (_FRAMES, 1)), axis=1)  # a detector has no order
     boxes = np.take_along_axis(np.concatenate([centres - 0.1, centres + 0.1], 2), detected[..., None], 1)
-    present = np.ones(detected.shape, bool)
-    graphs = [link_trajectories(boxes.astype(np.float32), present, direction=one, link="anchor") for one in directions]
-    return [np.take_along_axis(detected.T, graph, 0) for graph in graphs]
+    return detected, boxes.astype(np.float32)
+
+
+def _follow_objects(detected: np.ndarray, boxes: np.ndarray, direction: Direction, link: Link) -> np.ndarray:
+    """The object (K, T) that each trajectory has in each frame."""
+    graph = link_trajectories(boxes, np.ones(detected.shape, bool), direction=direction, link=link)
+    return np.take_along_axis(detected.T, graph, 0)

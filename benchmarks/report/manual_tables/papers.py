@@ -14,7 +14,7 @@ _CONTROLS: Final = {
     "TCLSTA: co-attention": "One stream says which frames of the other count.",
     "TCLSTA: learned fusion": "One stream guesses confidently.",
     "OA-BTG: object regions": "One of two photos moves; the caption says where to.",
-    "OA-BTG: temporal graph": "The same clips.",
+    "OA-BTG: temporal graph": "A detector lists the objects of each frame in any order.",
     "OA-BTG: backward graph": "The objects cover each other in the first frame.",
     "OA-BTG: VLAD": "All classes have the same mean descriptor.",
     "OA-BTG: hierarchical attention": "Each word names one object in one frame.",
