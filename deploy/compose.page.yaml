@@ -1,4 +1,4 @@
-# What compose.yaml in the clone's root adds: the aggregator reaches outside, and its page is on the host's loopback.
+# What compose.yaml in the clone's root adds: the aggregator reaches outside, and its dashboard is on the host's loopback.
 # With NEUROFED_PUBLIC_HOST, boards reach it too.
 services:
   aggregator:

@@ -1,5 +1,5 @@
 # An aggregator and five workers on a private network, over mutual TLS.
-# compose.yaml in the clone's root adds the web page. Used alone, with `-f`, this file publishes no port.
+# compose.yaml in the clone's root adds the dashboard. Used alone, with `-f`, this file publishes no port.
 name: neurofed
 
 x-process: &process
@@ -169,7 +169,7 @@ services:
       - worker-state:/state
       - camera:/camera
 
-  # Profile monitoring: numbers and their history at NEUROFED_PROMETHEUS, pictures of them at NEUROFED_GRAFANA
+  # Profile monitoring: numbers and their history at NEUROFED_PROMETHEUS, charts of them at NEUROFED_GRAFANA
   prometheus:
     profiles: [monitoring]
     image: ${NEUROFED_PROMETHEUS_IMAGE:-prom/prometheus:v3.5.0}

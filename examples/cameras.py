@@ -14,7 +14,7 @@ from workloads.data.synthetic.moving_actions import MOTIONS, MovingActions
 CLIPS = 40  # of each camera and direction
 
 
-def film(path: Path, clip: np.ndarray) -> None:
+def write_video(path: Path, clip: np.ndarray) -> None:
     """Write frames (T, S, S) in [0, 1]. The file gets its name when it is complete, so no worker reads half of it."""
     path.parent.mkdir(parents=True, exist_ok=True)
     unfinished = path.with_suffix(".part")
@@ -33,5 +33,5 @@ for camera in (1, 2, 3):
     for motion in sys.argv[2:]:
         numbers = range(MOTIONS.index(motion), CLIPS * len(MOTIONS), len(MOTIONS))
         for number, frames in zip(numbers, MovingActions(camera).clips("train", numbers), strict=True):
-            film(folder / f"worker-{camera}" / motion / f"{camera}-{number}.avi", frames)
-film(folder / "up.avi", MovingActions(0).clips("test", [MOTIONS.index("up")])[0])
+            write_video(folder / f"worker-{camera}" / motion / f"{camera}-{number}.avi", frames)
+write_video(folder / "up.avi", MovingActions(0).clips("test", [MOTIONS.index("up")])[0])

@@ -100,7 +100,7 @@ class AggregatorClient:
         return self.queue_run(run_spec, run_id).run_id
 
     def queue_run(self, run_spec: control_pb2.RunSpec, run_id: str = "") -> control_pb2.SubmitRunResponse:
-        """As `submit`, but the answer also announces if the run will have no score or no round of sums."""
+        """As `submit`, but the answer also announces if the run will have no score or no head refit."""
         newer = [option for name, option in OPTIONS.items() if option.feature and getattr(run_spec, name)]
         features = self._workers().features if newer or not run_spec.round_timeout_s else ()
         if unknown := [option for option in newer if option.feature not in features]:
@@ -149,22 +149,22 @@ class AggregatorClient:
         self._call_slow(self._control.UseModel, control_pb2.UseModelRequest(run_id=run_id, round=model_round))
 
     def models_in_use(self) -> list[control_pb2.ModelInUse]:
-        """The model that the boards predict with, for each data name."""
-        with self._require_new_aggregator("a choice of the model in use"):
+        """The deployed model of each data name. The workers predict with it."""
+        with self._require_new_aggregator("a choice of the deployed model"):
             response = self._control.ListModelsInUse(control_pb2.ListModelsInUseRequest(), timeout=_CALL_TIMEOUT_S)
         return list(response.models)
 
     def choose_model(self, run_id: str, pinned_round: int | Literal["best"] | None = None) -> None:
-        """Let the boards follow a run, or pin its model of a round. The run does not change, and may be training."""
+        """Let the workers follow a run, or pin its model of a round. The run does not change, and may be training."""
         if pinned_round == BEST:
             pinned_round = find_best_entry(self.models(run_id))
         request = control_pb2.ChooseModelRequest(run_id=run_id, pinned_round=pinned_round)
-        with self._require_new_aggregator("a choice of the model in use"):
+        with self._require_new_aggregator("a choice of the deployed model"):
             self._control.ChooseModel(request, timeout=_SLOW_CALL_TIMEOUT_S)
 
     def unpin_model(self, name: str) -> None:
         """End the pin of a data name, or of a run's model."""
-        with self._require_new_aggregator("a choice of the model in use"):
+        with self._require_new_aggregator("a choice of the deployed model"):
             self._control.UnpinModel(control_pb2.UnpinModelRequest(name=name), timeout=_CALL_TIMEOUT_S)
 
     def drain(self, name: str, reason: str = "") -> None:

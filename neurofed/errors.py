@@ -188,7 +188,7 @@ class DamagedError(DataError):
 
 
 class PrivateError(DataError):
-    """A task on private data failed. The message reveals nothing about the data."""
+    """A task on a worker's local data failed. The message reveals nothing about the data."""
 
     exit_code = 44
 

@@ -115,9 +115,9 @@ def require_same_data(recorded: RunSpec, name: str) -> None:
     """
     if name != recorded.data:
         wanted = (
-            f"was trained on the private data {recorded.data!r}: add --data {recorded.data}=FOLDER"
+            f"was trained on the local data {recorded.data!r}: add --data {recorded.data}=FOLDER"
             if recorded.data
-            else "was not trained on private data: remove --data"
+            else "was not trained on local data: remove --data"
         )
         raise ConfigError(f"the run to resume {wanted}")
 

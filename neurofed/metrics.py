@@ -46,7 +46,7 @@ Measured."""
 UNKNOWN_WORDS = "detail/unknown-words"
 """Fraction of the words in the workers' private captions that are not in the federation's vocabulary. Counted."""
 CAPTIONED_CLIPS = "detail/captioned-clips"
-"""Number of the private training clips in the sums of a model that writes captions. Counted."""
+"""Number of the workers' training clips in the feature statistics of a captioning model. Counted."""
 TEXTURE = "texture-db"
 """How well an enlarged image has the strength of the original's fine detail, in dB. Higher is better. Measured."""
 SIMULATED_INPUTS = "detail/simulated-inputs"
@@ -105,7 +105,7 @@ STRATEGY = "strategy"
 """`strategy/NAME`: a metric that one of Flower's strategies has aggregated. Measured."""
 
 OWN = "own"
-"""`own/examples` and `own/held-out`: a worker's private examples for training and for evaluation. `own/unreadable`
+"""`own/examples` and `own/held-out`: a worker's local examples for training and for evaluation. `own/unreadable`
 and `own/other-classes`: those left out, because they cannot be read or the run lacks their class. Counted."""
 OWN_LIST = f"{OWN}/list"
 """A number that changes when the worker's list of files changes. It reveals nothing else. Counted."""
@@ -116,7 +116,7 @@ OUTDATED_WORKERS = "outdated-workers"
 MISSING_WORKERS = "missing-workers"
 """Number of a relay's workers that have had a partition, but no update in this round. Zero is left out. Counted."""
 BURST = "burst"
-"""`burst/old`, `burst/old/examples`, and so on: a worker's score on the old and the new examples of a burst.
+"""`burst/old`, `burst/old/examples`, and so on: a worker's score on the old and the new examples of a training cycle.
 Measured."""
 VALIDATION = "validation"
 """`validation/METRIC`: a metric on the aggregator's validation data. Measured."""

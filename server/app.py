@@ -154,7 +154,7 @@ def _create_web_server(options: ServerOptions) -> WebServer | None:
         raise ConfigError("--http-enrol needs --http, --http-token-file and --enrol-dir; add the missing ones")
     if options.http is None:
         if options.http_token_file:
-            raise ConfigError("--http-token-file needs the web page; add --http HOST:PORT")
+            raise ConfigError("--http-token-file needs the dashboard; add --http HOST:PORT")
         return None
     from server.web.serve import WebServer
 

@@ -246,7 +246,7 @@ def _advise_on_skew(run: RunSpec) -> list[str]:
     traits = describe_settings(registry.resolve_settings(run))
     if traits.backbone or traits.last_sums:  # the run says so if it cannot have its sums
         return []
-    note = "the workers have different classes, which costs much accuracy without a round of sums"
+    note = "the workers have different classes, which costs much accuracy without a head refit"
     if find_last_sums_obstacle(run):
         return [note]
     remedy = "a preset with a pretrained backbone" if traits.last_sums is None else NON_IID_ADVICE

@@ -63,10 +63,12 @@ def describe_last_sums(run: RunSpec, task: AnyTask, network: SpikingNetwork) -> 
     if not sums.list_sizes(network):
         obstacle = "the network's last layer has too many inputs"
     if obstacle:
-        return [f"the run ends without sums, so it learns less if its workers have different classes: {obstacle}"]
+        return [
+            f"the run ends without a head refit, so it learns less if its workers have different classes: {obstacle}"
+        ]
     return [
-        "the run ends with sums that refit its last layer. Their totals reveal each class's number of examples and "
-        "mean features, and the features' covariance: --set workload.last_sums=false turns them off"
+        "the run ends with a head refit. The summed feature statistics reveal each class's number of examples and "
+        "mean features, and the features' covariance: --set workload.last_sums=false turns the refit off"
     ]
 
 
@@ -118,9 +120,15 @@ def list_plan_notes(inputs: PlanInputs, plan: RunPlan) -> list[str]:
     run = inputs.run
     notes = []
     if inputs.sums and run.new_classes and not (plan.sums_after_training or plan.sums_in_bursts):
-        notes.append("--new-classes has no second round of sums: after a new class, nothing is marked as unknown")
+        notes.append(
+            "with --new-classes, the run has no second head refit: after a new class, the model marks no input as "
+            "unknown"
+        )
     if inputs.sums and run.initial and not plan.sums_after_training:
-        notes.append("--initial has no round of sums: what is unknown stays so; with other classes, nothing is marked")
+        notes.append(
+            "with --initial, the run has no head refit: the model marks the same inputs as unknown as before, or "
+            "none if its classes have changed"
+        )
     if plan.start == "shipped" and _choose_data(inputs) is None:
         notes.append(
             "the run keeps its last model, because epsilon would not cover a choice on the workers' examples: give "

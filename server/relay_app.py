@@ -250,11 +250,13 @@ class Relay:
         if not isinstance(size := config.get(SUMS_SIZE), int) or not 0 < 8 * size <= MAX_BLOB_BYTES:
             raise DataError(f"{SUMS_SIZE}: expected a number from 1 to {MAX_BLOB_BYTES // 8}, got {size!r}")
         if config.get("server-round") != 1 and (older := self._grid.list_lacking(LATER_SUMS)):
-            raise DataError(f"update neurofed on {join_names(older)}, for sums after round 0")
+            raise DataError(
+                f"update neurofed on {join_names(older)}, because a head refit after round 0 needs a newer version"
+            )
         if config.get(SUMS_STEP) in (POLL_STEP, 0):
             self._sums = SumsCollector(self._strategy.create_pool(self._grid), position=self._strategy.position)
         if self._sums is None:
-            raise DataError("this relay has restarted during the round of sums")
+            raise DataError("this relay has restarted during the head refit")
         return self._sums.collect_as_relay(config)
 
     def _begin_run(self, run_id: str, run: RunSpec, rules: int) -> None:

@@ -62,8 +62,9 @@ class StoredRun:
             raise CheckpointError(f"the last layer of the model in {self.folder} is untrained: {_WAIT_ADVICE}")
         if choice is None and not checkpoint.is_finished:
             raise CheckpointError(
-                f"{self.folder} has no finished model, because its last sums are missing: wait for the end of the run, "
-                f"or resume it; to use the unfinished model, name it as {self.folder.name}@{checkpoint.model_round}"
+                f"{self.folder} has no finished model, because its final head refit is missing: wait for the end of "
+                "the run, or resume it; to use the model without the refit, name it as "
+                f"{self.folder.name}@{checkpoint.model_round}"
             )
         return checkpoint
 

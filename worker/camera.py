@@ -163,7 +163,9 @@ class BoardCamera:
             return parse_crop(json.loads(self._settings.read_bytes())["crop"])
         except (OSError, ValueError, TypeError, KeyError, ConfigError) as error:
             if not isinstance(error, FileNotFoundError):
-                _LOG.warning("%s is damaged, so whole frames are used: crop them again on the page", self._settings)
+                _LOG.warning(
+                    "%s is damaged, so whole frames are used: crop them again on the board's page", self._settings
+                )
             return WHOLE_FRAME
 
     def _answer_forever(self) -> None:
@@ -214,7 +216,7 @@ class BoardCamera:
         if model:
             window_s = choose_window_s(ModelInput(model.predictor.input_spec.endings, model.predictor.clip_s), None)
             if self._window_s and not window_s:
-                self._note("window", "--window has no effect, because the model in use reads images")
+                self._note("window", "--window has no effect, because the deployed model reads images")
         elif self._window_s or self._has_clips():
             return self._camera.take_action(self._window_s, _RETRY_S), None
         return self._camera.take(window_s, _RETRY_S), window_s or IMAGE_EVERY_S

@@ -81,7 +81,7 @@ def estimate(run: RunSpec, rates: LinkRates = LinkRates()) -> Estimate:
         ConfigError: if the run has a wrong name or setting, or its cost cannot be modelled.
     """
     if run.data:
-        raise ConfigError("cannot estimate a run with --data, because private data are only on the workers")
+        raise ConfigError("cannot estimate a run with --data, because local data are only on the workers")
     settings = registry.resolve_settings(run)
     if shortage := describe_shortage(settings, 1, calibrates=True):
         raise ConfigError(shortage)

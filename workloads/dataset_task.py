@@ -1,4 +1,4 @@
-"""Tasks that train on a `Dataset`: they get partitions, batches, the optimizer and private data from here."""
+"""Tasks that train on a `Dataset`: they get partitions, batches, the optimizer and local data from here."""
 
 from __future__ import annotations
 
@@ -92,9 +92,9 @@ class DatasetTask(BaseTask[S, M], Generic[S, M, E]):
 
     @abstractmethod
     def datasets(self, own: OwnData | None) -> Splits[E]:
-        """The examples of a worker's private folder, or else those that the settings name.
+        """The examples of a worker's local folder, or else those that the settings name.
 
-        In a run on private data, the aggregator has no folder: the splits are then empty.
+        In a run on local data, the aggregator has no folder: the splits are then empty.
         """
 
     @abstractmethod

@@ -105,7 +105,8 @@ def resolve_settings(run: RunSpec) -> Any:
     except UnknownNameError as error:
         if run.preset in workload.presets or not (others := _list_workloads_with_preset(run)):
             raise
-        raise UnknownNameError(f"{error}; it is a preset of --workload {' or '.join(others)}") from None
+        names = " or ".join(map(spec.format_workload_name, others))
+        raise UnknownNameError(f"{error}; it is a preset of --workload {names}") from None
     fields = getattr(settings, "__dataclass_fields__", ())  # the settings of other workloads may be properties
     overrides: dict[str, Any] = {}
     if run.rounds and "rounds" in fields:
@@ -285,6 +286,6 @@ def _require_own_data(run: RunSpec, settings: object) -> None:
             if presets:
                 suitable.append(one.name if run.preset in presets else f"{one.name} --preset {presets[0]}")
         raise ConfigError(
-            f"--data: the workload {run.workload!r} with preset {run.preset!r} cannot use private data; use "
+            f"--data: the workload {run.workload!r} with preset {run.preset!r} cannot use local data; use "
             f"--workload with one of: {', '.join(suitable) or 'none here'}"
         )

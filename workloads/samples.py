@@ -68,7 +68,7 @@ def webp(film: NDArray[np.uint8]) -> bytes:
     from PIL import Image
 
     if film.dtype != np.uint8 or film.ndim != 4 or film.size == 0 or film.shape[3] != 3:
-        raise ValueError(f"expected a film of uint8 (T, H, W, 3), got {film.dtype} {film.shape}")
+        raise ValueError(f"expected a video of uint8 (T, H, W, 3), got {film.dtype} {film.shape}")
     first, *others = (Image.fromarray(frame) for frame in film)
     content = io.BytesIO()
     first.save(content, "WEBP", save_all=True, append_images=others, duration=_FRAME_MS, loop=0, lossless=True)
@@ -87,7 +87,7 @@ def png(picture: NDArray[np.uint8]) -> bytes:
     from PIL import Image
 
     if picture.dtype != np.uint8 or picture.size == 0 or picture.shape[2:] not in ((), (3,)) or picture.ndim < 2:
-        raise ValueError(f"expected a picture of uint8 (H, W) or (H, W, 3), got {picture.dtype} {picture.shape}")
+        raise ValueError(f"expected an image of uint8 (H, W) or (H, W, 3), got {picture.dtype} {picture.shape}")
     content = io.BytesIO()
     Image.fromarray(picture).save(content, "PNG")  # `optimize` takes four times as long, and saves 2 %
     return content.getvalue()

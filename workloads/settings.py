@@ -148,6 +148,6 @@ def data_folder(folder: str, data: str, *, used: bool = True) -> Path:
     require(
         not used or (folder != "" and path.is_dir()),
         f"setting 'folder': data {data!r} needs an existing folder, got {folder!r}: set workload.folder, "
-        "or use the workers' own folders with --data",
+        "or use the workers' local folders with --data",
     )
     return path

@@ -72,8 +72,8 @@ class TuningRecipe:
         labels = task.data.train.labels[task.partition_indices(context.partitions)[context.partition]]
         if len(np.unique(labels)) == 1:
             warn_once(
-                "a worker with examples of only one class adds to the sums, but cannot fine-tune the backbone; give it "
-                "a few examples of another class"
+                "a worker with examples of only one class takes part in the head refit, but cannot fine-tune the "
+                "backbone; give it a few examples of another class"
             )
         return create_tuning_loss(labels, len(task.classes))
 

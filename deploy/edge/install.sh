@@ -28,7 +28,7 @@
 #   --chip CHIP      chip to emulate where a run names none
 #   --device DEVICE  cpu, or cuda to train on an NVIDIA GPU
 #   --data NAME=FOLDER
-#                    private data to train on, repeatable
+#                    local data to train on, repeatable
 #   --serve PORT     answer predictions at this port, or at HOST:PORT; off ends that
 #   --camera ADDRESS answer for this camera, and keep frames that need a label in the first folder of --data: rtsp://...,
 #                    http://..., /dev/video0, or a file with one of them; off ends that
@@ -37,7 +37,7 @@
 #   --privacy-budget EPSILON
 #                    the most that all runs may spend on each data name, from 0.1 to 1000; off ends the limit
 #   --trust-aggregator
-#                    for your own aggregator: one board, and one changed example, are enough for new sums;
+#                    for your own aggregator: one board, and one changed example, are enough for a head refit;
 #                    --no-trust-aggregator ends that
 #   --extras LIST    optional packages, such as video,events, or none. A folder of wheels adds those that it was made with
 #   --package FILE   the wheel of your own workload or other plug-in, repeatable. An invitation gives the name of a package

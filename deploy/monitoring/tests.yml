@@ -23,7 +23,7 @@ tests:
           - exp_labels: {severity: warning, instance: a, kind: never-predicted, text: A class is never predicted}
             exp_annotations:
               summary: A class is never predicted
-              action: The page and the report of the run name the classes or workers, and say what to do.
+              action: The dashboard and the report of the run name the classes or workers, and say what to do.
 
   - name: a fall of more than ten points within a run is reported, that of the next run's first model is not
     interval: 1m
@@ -97,7 +97,7 @@ tests:
           - exp_labels: {severity: warning, instance: full}
             exp_annotations: &disk
               summary: The disk of the runs is nearly full, or will be within four hours
-              action: Free space. With a full disk, a standing run waits and other runs fail. Their checkpoints are kept.
+              action: Free space. With a full disk, a continual run waits and other runs fail. Their checkpoints are kept.
           - exp_labels: {severity: warning, instance: filling}
             exp_annotations: *disk
 

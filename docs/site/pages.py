@@ -59,7 +59,7 @@ _WITHOUT_OPTION = {
     "NEUROFED_CACHE": "Folder for compiled kernels and the other caches. Default: `neurofed` in the user's cache.",
     "NEUROFED_CROSSOVER": "The density of spikes above which all kernels compute densely. It affects rounding.",
     "NEUROFED_DATA": "Folder with the real data of tests and benchmarks.",
-    "NEUROFED_DATA_NAME": "In a worker's container: the name under which it offers `/data`.",
+    "NEUROFED_DATA_NAME": "In a worker's container: the name of the local data in `/data`.",
     "NEUROFED_DEPLOYMENT": "`compose`, `kubernetes` or `board`: how the process was started, so that its advice fits. "
     "The files in `deploy` set it.",
     "NEUROFED_EXAMPLE_CACHE": "Folder in which decoded examples and their features are cached.",
@@ -87,12 +87,13 @@ def commands() -> str:
     from neurofed.cli import cli
 
     context = click.Context(cli, info_name="neurofed")
-    lines = ["# Commands", "", "Every command explains itself with `--help`; this is the same text."]
+    lines = ["# Commands", "", "This page has the text that each command prints with `--help`."]
     lines += [
         "",
-        "Options come from flags, else from `NEUROFED_COMMAND_OPTION` in the environment, else from the tables of",
+        "A flag overrides the variable `NEUROFED_COMMAND_OPTION` in the environment. That variable overrides the "
+        "file of",
     ]
-    lines += ["`neurofed --config FILE`, else they have their defaults.", *_command(cli, context, 2)]
+    lines += ["`neurofed --config FILE`, and the file overrides the option's default.", *_command(cli, context, 2)]
     return "\n".join(lines) + "\n"
 
 
@@ -116,7 +117,7 @@ def settings() -> str:
     lines = [
         "# Settings",
         "",
-        "What `--set KIND.KEY=VALUE` sets, for each name that KIND may have; names without settings are left out.",
+        "This page lists the settings that `--set KIND.KEY=VALUE` changes. Choices without settings are left out.",
     ]
     for name in registry.available():
         workload = registry.load(name)

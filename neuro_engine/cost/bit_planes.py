@@ -44,7 +44,7 @@ def describe_adders(chip: Chip | str) -> str:
     if not engines:
         return ""
     return (
-        f"{chip.name} only adds in {' and '.join(engines)}. A layer whose inputs have several spikes costs one pass "
-        "for each bit of their number. A layer whose inputs are values, such as pixels, costs as if it could use the "
-        "multipliers of BP."
+        f"The chip {chip.name} has no multipliers in {' and '.join(engines)}. A layer with integer spikes as inputs "
+        "costs one pass for each bit of the spike count. A layer with real-valued inputs, such as pixels, is priced "
+        "as if it could use the multipliers of the BP engine."
     )

@@ -26,7 +26,7 @@ def evaluate(
         run: a run, or its name or folder. Its current model is used; `RUN@best` and `RUN@ROUND` choose another.
         model: a file of `neurofed export RUN --model FILE`, in place of a run.
         out: folder of the runs, for a name.
-        html: file for a page with the scores and the worst mistakes. It contains small copies of these examples.
+        html: file for an HTML page with the scores and the worst mistakes. It contains small copies of these examples.
 
     Returns:
         The scores, the mistakes, and the files that were left out.

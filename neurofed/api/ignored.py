@@ -40,7 +40,7 @@ def find_ignored_settings(run: RunSpec, unused: Mapping[str, str], defaults: Ite
         unused["local_epochs"] = "with --local-steps"
     if run.data:
         divisions = ("partition", "alpha", "min_partition_size", "classes_per_worker")
-        unused |= dict.fromkeys(divisions, "with --data: `neurofed data split` divides private data")
+        unused |= dict.fromkeys(divisions, "with --data: `neurofed data split` divides local data")
     for key in sorted(run.settings):
         if reason := unread.get(key) or unused.get(key_to_field(key)):
             found[key] = reason

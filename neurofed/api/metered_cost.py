@@ -239,7 +239,7 @@ class MeteredCost:
 
         trace = self._read_counts().training.trace
         if not any(engine is Engine.WG for _, engine, _ in trace):
-            raise ConfigError("the pictures show a training step, and this meter has counted none: train within it")
+            raise ConfigError("the diagrams show a training step, but this meter has counted none: train within it")
         try:
             return MeasuredStep.of_trace(trace, {}).profile(self._chip)
         except ValueError as error:

@@ -75,7 +75,7 @@ def run(
 
     Args:
         workload: what to train: a name, or an object such as that of `define_workload`. An object that no entry point
-            names trains in this process, with simulated workers and without a page.
+            names trains in this process, with simulated workers and without a dashboard.
         preset: named settings of the workload.
         workers: how many workers to start. None is 5, or one for each Dataset of a workload object.
         rounds: federated rounds; 0 means as many as the preset says.
@@ -87,14 +87,14 @@ def run(
         strategy: the aggregation rule: a name, or an object as for `define_workload`. An object trains in this
             process, as a workload object does.
         settings: of what was chosen, by `KIND.KEY`, as `{"workload.frames": 8, "strategy.lr": 0.1}`.
-        data: train on private data, as `{"camera": "parts"}`: the folder has worker-0, worker-1 and so on.
+        data: train on local data, as `{"camera": "parts"}`: the folder has worker-0, worker-1 and so on.
         out: folder of the runs.
         run_id: name of the run; by default the date and time.
         resume: name or folder of a run that goes on after its last round; it takes `out`, `data`, `baselines`, `http`
             and `progress` only, and the run's workload and strategy if they are objects.
         baselines: afterwards, train each worker alone and one model on all data; `report["baselines"]` compares the
             federation with them. With `resume`, it adds them to a run.
-        http: port of the page that shows the run, 0 takes a free one; or `HOST:PORT`, or `off`.
+        http: the dashboard's port, or `HOST:PORT`, or `off`. With 0, the dashboard takes a free port.
         progress: True prints a line for each round, False nothing; a function is called with the numbers of each
             finished round, as `Run.rounds` has them.
         per_round: number of workers that are selected in each round; 0 means all.
@@ -146,7 +146,7 @@ def run(
                 folder, resume = found.parent, found.name
             if in_process and str(http) not in ("0", "off"):
                 raise ConfigError(
-                    "http: a workload or strategy object trains in this process, without a page: remove it"
+                    "http: a workload or strategy object trains in this process, without a dashboard: remove it"
                 )
             if in_process and not resume:
                 _check_objects(provided, own, run_spec)
@@ -283,7 +283,7 @@ def _train_in_processes(local_run: LocalRun, http: str, devices: Sequence[str], 
     if local_run.needs_workers:
         with local_run.processes("127.0.0.1:0", http, devices) as (client, page):
             if page and progress is True:
-                _print_line(f"page: {page}")
+                _print_line(f"dashboard: {page}")
             local_run.begin(client)
             completed = has_final_model(_follow(client, local_run, progress))
     if local_run.baselines and completed:

@@ -43,7 +43,7 @@ _COMMAND_SECTIONS: dict[str, dict[str, tuple[str, str]]] = {
         "invite": ("neurofed.cli.invite", "Print an invitation, which adds or upgrades a board."),
         "worker": ("neurofed.cli.serve", "Start a worker: worker join HOST:PORT."),
         "provision": ("neurofed.cli.provision", "Create certificates and join tokens for a federation."),
-        "use": ("neurofed.cli.predict.use", "Show, choose or pin the model that the boards predict with."),
+        "use": ("neurofed.cli.predict.use", "Show, choose or pin the model that is deployed on the workers."),
     },
     "Monitor the aggregator": {
         "monitor": ("neurofed.cli.aggregator", "Watch a run in the terminal."),

@@ -13,7 +13,7 @@ from neurofed.cli.completion import complete_presets, complete_workloads
 from neurofed.cli.defaults import format_toml_value
 from neurofed.cli.options import json_option
 from neurofed.options.meanings import describe_settings_class
-from neurofed.options.spec import DEFAULT_PRESET, WORKLOAD_ALIASES
+from neurofed.options.spec import DEFAULT_PRESET, format_workload_name
 from neurofed.system.commands import adapt_commands
 
 _MAX_COLUMNS = 120
@@ -63,11 +63,12 @@ def _write_overview(text: click.HelpFormatter, table: dict[str, Any]) -> None:
 
     with text.section("For real data (--workload and --preset)"):
         text.write_dl([(f"{row.workload} {row.preset}", row.data) for row in RECOMMENDATIONS], col_max=36)
-    also = {name: f" (also: {alias})" for alias, name in WORKLOAD_ALIASES.items()}
     for title, names in (("Workloads", table.keys() - DEMOS), ("Demos on generated data", table.keys() & DEMOS)):
         with text.section(title):
-            for name in sorted(names):
-                text.write_text(f"{name}: {table[name]['summary']}{also.get(name, '')}")
+            for name in sorted(names, key=format_workload_name):
+                shown = format_workload_name(name)
+                also = f" (also: {name})" if shown != name else ""
+                text.write_text(f"{shown}: {table[name]['summary']}{also}")
                 with text.indentation():
                     text.write_text(f"presets: {', '.join(table[name]['presets'])}")
     text.write_paragraph()

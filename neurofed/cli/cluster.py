@@ -54,7 +54,7 @@ def cluster() -> None:
     "--data",
     default="",
     metavar="NAME=FOLDER",
-    help="The workers' private data, in the folders that `neurofed data split` has written to FOLDER.",
+    help="The workers' local data, in the folders that `neurofed data split` has written to FOLDER.",
 )
 @json_option
 def up(as_json: bool, data: str, **options: Any) -> None:

@@ -28,7 +28,7 @@ _BYTES_PER_MBIT = 125_000
 @run_file_argument
 @run_options
 @run_option("chip", help="Chip to emulate, or its TOML file.")
-@run_option("data", help="Private data cannot be estimated; the error says how to measure their cost.")
+@run_option("data", help="A run on local data cannot be estimated. The error says how to get its cost.")
 @click.option("--upload-mbit-s", type=_RATE, help="Rate of a worker's link to the aggregator. Default: the chip's.")
 @click.option("--download-mbit-s", type=_RATE, help="Rate in the other direction. Default: the chip's.")
 @click.option("--shared-link", is_flag=True, help="All workers share one such link, such as a DSL line.")
@@ -52,8 +52,8 @@ def estimate(
     options["chip"] = pop_chip(options)
     if options["data"]:
         raise ConfigError(
-            "--data: cannot estimate a run on private data, because its cost depends on their number and their spikes: "
-            "train with --rounds 1, whose report has the cost of a round"
+            "--data: cannot estimate a run on local data, because its cost depends on the number of examples and on "
+            "their spikes: train with --rounds 1, whose report has the cost of a round"
         )
     run = to_spec(options)
     _warn_of_unmodelled(run)
@@ -68,7 +68,7 @@ def estimate(
         return
     click.echo(f"{cost.rounds} rounds of {cost.workers} workers, modelled")
     click.echo(f"traffic    {units.data(cost.traffic_bytes)}, model {units.data(cost.model_bytes)}")
-    click.echo(f"chip time  {units.duration(cost.emulated_s)}, with the boards' links; the emulation takes longer")
+    click.echo(f"chip time  {units.duration(cost.emulated_s)}, with the workers' links; the emulation takes longer")
     click.echo(f"link time  {units.duration(cost.link_s)}, without the first download of a backbone")
     click.echo(f"energy     {units.energy(cost.energy_j)}, chips and DRAM")
 

@@ -19,7 +19,7 @@ EXAMPLES: Mapping[str, Mapping[str, str]] = {
     "workloads": {"Explain the settings of a preset": "image-classification --preset pretrained"},
     "data": {
         "List the problems of a folder": "check photos --workload image-classification",
-        "Make a private folder for each of three workers": "split photos parts --workers 3",
+        "Make a data folder for each of three workers": "split photos parts --workers 3",
     },
     "predict": {
         "Classify the files of a folder": "new-photos --run first",
@@ -29,7 +29,7 @@ EXAMPLES: Mapping[str, Mapping[str, str]] = {
     "evaluate": {"Score the best model, and see its mistakes": "test-photos --run first@best --html mistakes.html"},
     "upscale": {"Enlarge a photo four times": "photo.jpg -o large.png", "Double a folder": "photos --scale 2 -o large"},
     "compare": {
-        "Compare two runs, also as a page": "first second --html comparison.html",
+        "Compare two runs, and write an HTML page": "first second --html comparison.html",
         "Means over seeds, for a paper": "runs/alpha-* --csv table.csv --plot table.svg",
     },
     "export": {
@@ -37,11 +37,11 @@ EXAMPLES: Mapping[str, Mapping[str, str]] = {
         "Write it for ONNX Runtime": "first --model first.onnx",
     },
     "server": {
-        "For workers on this machine, with the web page": "--http 127.0.0.1:8080",
+        "For workers on this machine, with the dashboard": "--http 127.0.0.1:8080",
         "For other machines, after `neurofed provision init`": "--listen 0.0.0.0:9050 --tls-dir pki/server",
     },
     "worker": {
-        "Join an aggregator on this machine, with private data": "join 127.0.0.1:9050 --data camera=photos",
+        "Join an aggregator on this machine, with local data": "join 127.0.0.1:9050 --data camera=photos",
         "Join another machine with a token": "join agg.example:9050 --token-file board.token --tls-dir tls",
     },
     "submit": {

@@ -15,14 +15,16 @@ from neurofed.security.options import Security
 
 @click.command()
 @click.argument("name", default="")
-@click.option("--data", metavar="NAME=FOLDER", multiple=True, help="Private data, with their full path on the board.")
+@click.option("--data", metavar="NAME=FOLDER", multiple=True, help="Local data, with their full path on the board.")
 @click.option("--extras", default="video", show_default=True, help="Some of video,events,heic; or none.")
 @click.option(
     "--package", metavar="NAME", multiple=True, help="Also install this package of the aggregator's plug-ins."
 )
 @click.option("--serve", default="", metavar="PORT", help="Port at which the board answers predictions.")
 @click.option("--camera", default="", metavar="ADDRESS|FILE", help="The board's camera, or a file with its address.")
-@click.option("--page", default="", metavar="PORT", help="Port of the board's page, which labels the camera's frames.")
+@click.option(
+    "--page", default="", metavar="PORT", help="Port of the board's page, on which you label the camera's frames."
+)
 @click.option("--uses", default="", metavar="N", help="Number of boards that can use the invitation. Default: 1.")
 @click.option("--hours", default="", metavar="N", help="Hours until the invitation expires, at most 720. Default: 24.")
 @click.option("--upgrade", is_flag=True, help="Print the invitation that upgrades installed boards, in place of NAME.")

@@ -120,8 +120,8 @@ def local_run_options(function: F) -> F:
         run_option(
             "data",
             metavar="[NAME=]FOLDER",
-            help="Train on private data from FOLDER/worker-0, FOLDER/worker-1 and so on; see `neurofed data split`. "
-            "Without --workload, their kind decides workload and preset.",
+            help="Train on local data from FOLDER/worker-0, FOLDER/worker-1 and so on; see `neurofed data split`. "
+            "Without --workload, the kind of the files decides the workload and the preset.",
         ),
         device_option("training and evaluation", several=True),
         out_option,

@@ -32,7 +32,7 @@ from neurofed.v1.monitor_pb2 import Snapshot
 @baselines_option
 @click.option("--listen", default="127.0.0.1:0", show_default=True, help="Address of the aggregator.")
 @click.option(
-    "--http", default="0", show_default=True, help="Port of the web page, or HOST:PORT, or off; 0 picks a free port."
+    "--http", default="0", show_default=True, help="Port of the dashboard, or HOST:PORT, or off; 0 picks a free port."
 )
 @json_option
 def run(
@@ -82,7 +82,7 @@ def run(
             click.echo("starting the aggregator and the workers")
         with local_run.processes(listen, http, device) as (client, page), stop_on_interrupt(lambda: client.stop(name)):
             if page and not as_json:
-                click.echo(f"page: {page}")
+                click.echo(f"dashboard: {page}")
             if not as_json:
                 click.echo(describe_training(local_run.spec))
             local_run.begin(client)

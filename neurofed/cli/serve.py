@@ -43,7 +43,7 @@ from workloads.data.camera.limits import MAX_WINDOW_S
     flag_value="",
     default=None,
     metavar="[RUN]",
-    help="Also continue RUN, which was stopped or has failed. Unfinished runs always continue.",
+    help="Also continue RUN, which was stopped or has failed. Runs that have not ended always continue.",
 )
 @address_file_option
 @click.option("--threads", type=numbers.THREADS, default=2, show_default=True, help="CPU threads for evaluation.")
@@ -78,20 +78,20 @@ from workloads.data.camera.limits import MAX_WINDOW_S
     default=None,
     envvar="NEUROFED_HTTP",
     metavar="HOST:PORT",
-    help="HOST:PORT for the web page and /metrics, or off; port 0 picks a free port. Default: off.",
+    help="HOST:PORT for the dashboard and /metrics, or off; port 0 picks a free port. Default: off.",
 )
 @click.option(
     "--http-token-file",
     type=click.Path(path_type=Path),
     envvar="NEUROFED_HTTP_TOKEN_FILE",
-    help="File with lines `operator TOKEN` and `viewer TOKEN`, to log in at the web page. Required unless --http is a "
+    help="File with lines `operator TOKEN` and `viewer TOKEN`, to log in to the dashboard. Required unless --http is a "
     "loopback address.",
 )
 @click.option(
     "--http-enrol",
     is_flag=True,
     envvar="NEUROFED_HTTP_ENROL",
-    help="With --enrol-dir, let operators of the web page make join tokens. Needs --http-token-file.",
+    help="With --enrol-dir, let operators of the dashboard make join tokens. Needs --http-token-file.",
 )
 @data_folders_option("Test data on the aggregator, for runs with --data NAME; repeatable.")
 @click.option(
@@ -181,13 +181,13 @@ def worker() -> None:
     "--serve",
     default=None,
     metavar="[HOST:]PORT",
-    help="Answer predictions with the model in use: HTTP at PORT, gRPC at the port after it. 0 picks free ports.",
+    help="Serve predictions of the deployed model: HTTP at PORT, gRPC at the port after it. 0 picks free ports.",
 )
 @click.option(
     "--camera",
     metavar="ADDRESS|FILE",
     callback=_read_camera,
-    help="Answer for this camera, and keep frames that need a label in the first folder of --data: rtsp://..., "
+    help="Predict on this camera's frames, and keep those that need a label in the first folder of --data: rtsp://..., "
     "http://... or /dev/video0. Put an address with a password into a file.",
 )
 @click.option(
@@ -201,8 +201,8 @@ def worker() -> None:
 @click.option(
     "--page",
     metavar="[HOST:]PORT",
-    help="Address of the board's page, which shows the camera and labels its frames. Its token is in the state folder. "
-    "Other machines get HTTPS. Default: no page.",
+    help="Address of the board's page, on which you watch the camera and label its frames. Its token is in the state "
+    "folder. Other machines get HTTPS. Default: no page.",
 )
 @click.option(
     "--serve-tls-dir",
@@ -229,30 +229,31 @@ def worker() -> None:
     help="Memory limit of the process. A task that needs more fails, but the worker continues. Only with --device cpu. "
     "Default: no limit.",
 )
-@data_folders_option("Private data, for runs with --data NAME. The files never leave this worker. Repeatable.")
+@data_folders_option("Local data, for runs with --data NAME. The files never leave this worker. Repeatable.")
 @click.option(
     "--data-tells",
     type=click.Choice(["counts", "classes", "size", "name"]),
     default=None,
-    help="What the aggregator learns about private data. name: only NAME; size: also the numbers of examples, of "
-    "waiting frames, and of unknown and failed answers; classes: also the names of the classes; counts: also the "
-    "confusion matrix of the held-out examples, and the class of the last answer. "
-    "With any choice, a pretrained backbone's first round sends masked sums, of which only the total of three or more "
-    "workers is revealed. Default: classes, or name with --privacy-budget.",
+    help="What the aggregator learns about the local data. name: only NAME; size: also the numbers of examples, of "
+    "waiting frames, and of unknown and failed answers; classes: also the names of the classes; counts: also "
+    "the confusion matrix of the held-out examples, and the class of the last answer. With any choice, a run "
+    "with a pretrained backbone begins by sending masked feature statistics. The aggregator sees only their "
+    "total over three or more workers. Default: classes, or name with --privacy-budget.",
 )
 @click.option(
     "--privacy-budget",
     type=numbers.FloatRange(0.1, 1000),
     default=None,
     metavar="EPSILON",
-    help="Most epsilon that all runs together may spend on each data name, at delta 1e-5. The worker then takes only "
-    "runs with --privacy dp-examples. Default: no limit.",
+    help="Largest epsilon that all runs together may spend on each data name, at delta 1e-5. The worker then takes "
+    "only runs with --privacy dp-examples. Default: no limit.",
 )
 @click.option(
     "--trust-aggregator",
     is_flag=True,
-    help="For your own aggregator: send sums also with fewer than three workers, or after fewer than ten changed "
-    "examples. It can then learn the features of single examples. --privacy and --privacy-budget still hold.",
+    help="Send feature statistics even with fewer than three workers, or after fewer than ten changed examples. Use "
+    "this only with your own aggregator, which can then learn the features of single examples. --privacy and "
+    "--privacy-budget still apply.",
 )
 @give_up_option
 @click.option("--device-sharers", type=numbers.WORKERS, default=1, hidden=True)

@@ -13,10 +13,11 @@ from neurofed.v1.monitor_pb2 import FeatureView, FrozenFileRequested, Snapshot, 
 
 RANDOM_START: Final = "starts from random weights, without a round of sums: "
 SUMS_DONE: Final = "round 0: the totals of "
-SUMS_RENEWED: Final = " workers have renewed the classifier head and the detector of unknown inputs"
+SUMS_RENEWED: Final = " workers' feature statistics have refitted the head and the detector of unknown inputs"
 _EARLIER_SUMS_RENEWED: Final = ' workers have renewed the head and "unknown"'
 SUMS_LACK: Final = "; they lack "
-"""Parts of the note with which a round of sums ends. Logs of 0.4 and earlier have only this note."""
+"""Parts of the note with which a round of sums ends. Logs of 0.4 and earlier have only this note, and
+`parse_earlier_sums` reads it, so the parts that it looks for keep their words."""
 _MAX_NAMES: Final = 4
 _NAME_CHARS: Final = 24
 
@@ -69,17 +70,21 @@ def describe_sums(sums: SumsFinished) -> str:
     if sums.obstacle and not sums.round:
         return RANDOM_START + sums.obstacle
     if sums.obstacle and sums.only_head:
-        return f"round {sums.round}: no sums, so the last layer stays as it was trained: {sums.obstacle}"
+        return f"round {sums.round}: no head refit, so the last layer stays as it was trained: {sums.obstacle}"
     if sums.obstacle:
         return (
-            f"round {sums.round}: no new sums, so head and detector of unknown inputs are not renewed: {sums.obstacle}"
+            f"round {sums.round}: no head refit, so the head and the detector of unknown inputs are not updated: "
+            f"{sums.obstacle}"
         )
     if sums.only_head:
-        text = f"round {sums.round}: the totals of {sums.contributors} workers have refitted the last layer"
+        text = (
+            f"round {sums.round}: the totals of {sums.contributors} workers' feature statistics have refitted the "
+            "last layer"
+        )
     elif sums.round:
         text = f"round {sums.round}: the totals of {sums.contributors}{SUMS_RENEWED}"
     else:
-        text = f"{SUMS_DONE}{sums.contributors} workers have set the initial model"
+        text = f"{SUMS_DONE}{sums.contributors} workers' feature statistics have set the initial model"
     if sums.absent:
         text += SUMS_LACK + join_names(sums.absent)
     if sums.lost_classes:
@@ -128,13 +133,15 @@ def find_sums_warnings(snapshot: Snapshot) -> dict[str, str]:
 def _describe_pending(renewal: SumsFinished) -> str:
     if renewal.obstacle and not renewal.unchanged:
         obstacle = one_line(renewal.obstacle)
-        return f"Changes to boards and files are pending, because the last burst had no new sums: {obstacle}."
+        return (
+            f"Changes to workers and files are pending, because the last training cycle had no head refit: {obstacle}."
+        )
     if not renewal.waiting:
         return ""
     return (
-        f"Changes on {renewal.waiting} of the boards are pending. So that its sums reveal no single example, a board "
-        f"waits for {MIN_NEW_EXAMPLES} changes. Its own page counts them. Label more, or start it with "
-        "--trust-aggregator."
+        f"Changes on {renewal.waiting} of the workers are pending. A worker waits for {MIN_NEW_EXAMPLES} changes, so "
+        "that its feature statistics reveal no single example. The board's page counts the changes. Label more "
+        "examples, or start the worker with --trust-aggregator."
     )
 
 
@@ -142,16 +149,20 @@ def _warn_of_missing_sums(snapshot: Snapshot) -> dict[str, str]:
     sums = read_sums(snapshot) or SumsFinished()
     if sums.obstacle:
         return {
-            "random-start": "The run started from random weights, without a round of sums: "
+            "random-start": "The run started from random weights, without a head refit: "
             f"{one_line(sums.obstacle)}. So it needs more rounds, and its model marks nothing as unknown. "
             "To avoid this, remove the cause and start a new run."
         }
     if absent := join_names(snapshot.renewal.absent if snapshot.renewal.unchanged else sums.absent):
         if sums.only_head:
-            return {"partial-sums": f"The round of sums lacks {absent}, so the last layer fits only others' examples."}
+            return {
+                "partial-sums": f"The head refit lacks {absent}, so the last layer fits only the other workers' "
+                "examples."
+            }
         return {
-            "partial-sums": f"The round of sums lacks {absent}. So the model may mark their examples as unknown. "
-            "Start a new run when all workers are ready. A standing run adds them in its next burst with them; "
-            "with --privacy, only if they have --trust-aggregator."
+            "partial-sums": f"The head refit lacks {absent}. So the model may mark their examples as unknown. Start a "
+            "new run when all workers are ready. A continual run adds these workers in the next "
+            "training cycle that they take part in. With --privacy, it does so only if they have "
+            "--trust-aggregator."
         }
     return {}

@@ -135,7 +135,7 @@ CONFLICTS: Final = (
 
     # -- differential privacy for examples, which has a training of its own
     Conflict(lambda run, _: protects_examples(run) and not run.data,
-             "--privacy {run.privacy} protects the examples in the workers' own folders: add --data"),
+             "--privacy {run.privacy} protects the examples in the workers' local folders: add --data"),
     Conflict(lambda run, _: protects_examples(run) and not run.settings.get("classes"),
              "--privacy {run.privacy} needs the names of the classes, because a worker's names could reveal an "
              "example: add --set workload.classes=A,B"),
@@ -175,7 +175,7 @@ CONFLICTS: Final = (
     Conflict(lambda run, _: run.buffer and _selects(run),
              "--buffer gives tasks to all free workers, so it cannot be used with --selection {run.selection}"),
     Conflict(lambda run, _: run.buffer and run.max_drop,
-             "--max-drop cannot be used with --buffer: the other workers train on while a model is judged"),
+             "--max-drop cannot be used with --buffer: the other workers train on while a model is scored"),
     Conflict(lambda run, setup: run.buffer and run.data and not setup.test_data,
              "--buffer needs test data on the aggregator, because workers have no time to evaluate: start it with "
              "`neurofed server --data {run.data}=FOLDER`, put a folder `test` beside the workers' folders of "
@@ -191,15 +191,16 @@ CONFLICTS: Final = (
 
     # -- continual learning
     Conflict(lambda run, _: run.new_examples and not run.data,
-             "--new-examples counts the workers' private examples: add --data"),
+             "--new-examples counts the workers' local examples: add --data"),
     Conflict(lambda run, _: run.max_drop and not run.data,
-             "--max-drop guards a model that learns from private data: add --data"),
+             "--max-drop guards a model that learns from local data: add --data"),
     Conflict(lambda run, _: run.max_drop_metric and not run.max_drop,
              "--max-drop-metric chooses what --max-drop compares: add --max-drop, such as 0.02"),
     Conflict(lambda run, _: run.burst and not is_standing(run),
-             "--burst is the number of rounds between two waits: add --new-examples or --every-s"),
+             "--burst is the number of rounds in a training cycle: add --new-examples or --every-s"),
     Conflict(lambda run, _: run.new_classes and not (run.data and is_standing(run)),
-             "--new-classes adds the workers' classes between two bursts: add --data, and --new-examples or --every-s"),
+             "--new-classes adds the workers' classes between two training cycles: add --data, and --new-examples or "
+             "--every-s"),
     Conflict(lambda run, setup: run.new_classes and not setup.has_classes,
              "--new-classes needs a workload whose examples are in folders of classes, not {run.workload}: leave it "
              "out"),
@@ -275,20 +276,20 @@ def find_conflicts(run: RunSpec, setup: RunSetup, *, refused: bool) -> list[str]
 def find_sums_obstacle(run: RunSpec) -> str:
     """Why the options of a run allow no round of sums (`server.sums.collection`); empty if they do."""
     if adds_noise(run):
-        return f"exact sums would break the promise of --privacy {run.privacy}"
+        return f"exact feature statistics would break the guarantee of --privacy {run.privacy}"
     if run.strategy not in ("", *MEAN_RULES, "scaffold", "tree"):
-        return f"--strategy {run.strategy} could not limit what one worker adds to masked sums"
+        return f"--strategy {run.strategy} could not limit what one worker adds to the masked feature statistics"
     return "with --buffer, no round waits for all workers" if run.buffer else ""
 
 
 def find_last_sums_obstacle(run: RunSpec) -> str:
     """Why a run leaves out the optional sums of the setting `last_sums`; empty if it has them."""
     if is_standing(run):
-        return "a standing run trains its last layer further"
+        return "a continual run keeps training its last layer"
     if run.replay:
-        return "they would lack deleted examples, which --replay keeps"
+        return "the feature statistics would lack deleted examples, which --replay keeps"
     if run.max_drop:
-        return "--max-drop judges the model of each round"
+        return "--max-drop checks the model of each round"
     return find_sums_obstacle(run)
 
 

@@ -184,7 +184,7 @@ OPTIONS: Mapping[str, RunOption] = {option.name: option for option in (
               ValueLimit("one chip, or an empty name for each worker's default", lambda name, _: "," not in name),
               metavar="NAME"),
     RunOption("data", "", HelpSection.COMMON,
-              "Train on the workers' private data set of this name. Default: the workload's public data.",
+              "Train on the workers' local data set of this name. Default: the workload's public data.",
               feature=_PRIVATE_DATA_FEATURE, metavar="NAME"),
     RunOption("initial", "", HelpSection.MORE,
               "Fine-tune: start with the weights of a run in the same folder of runs, or of a model file. "
@@ -216,7 +216,7 @@ OPTIONS: Mapping[str, RunOption] = {option.name: option for option in (
     RunOption("max_staleness", DEFAULT_MAX_STALENESS, HelpSection.ROUNDS,
               "With --buffer: discard updates that are more rounds late than this.", _COUNT_LIMIT),
     RunOption("join_timeout_s", DEFAULT_JOIN_TIMEOUT_S, HelpSection.ROUNDS,
-              "Longest wait for the workers to join, or to return for the last sums, in seconds.", _TIMEOUT_LIMIT),
+              "Seconds to wait for the workers to join, or to return for the final head refit.", _TIMEOUT_LIMIT),
     RunOption("round_timeout_s", 0.0, HelpSection.ROUNDS,
               "Longest wait for the updates of a round, in seconds. "
               f"Default: {DEFAULT_ROUND_TIMEOUT_S:g}, without the time for transfers and features.",
@@ -226,14 +226,14 @@ OPTIONS: Mapping[str, RunOption] = {option.name: option for option in (
               _OPTIONAL_TIMEOUT_LIMIT),
 
     RunOption("new_examples", 0, HelpSection.CONTINUAL,
-              "With --data: after each burst of rounds, wait until the workers have this many new examples.",
+              "With --data: after each training cycle, wait until the workers have this many new examples.",
               _limit_range(0, 2**31 - 1), feature=_PRIVATE_DATA_FEATURE),
     RunOption("every_s", 0.0, HelpSection.CONTINUAL,
-              "Train a burst of rounds at this interval in seconds, such as 86400.",
+              "Start a training cycle at this interval in seconds, such as 86400.",
               ValueLimit("0, or 0.1 to 1e8 seconds", lambda value, _: value == 0 or 0.1 <= value <= 1e8),
               feature=_CONTINUAL_FEATURE, omit_default=True),
     RunOption("burst", 0, HelpSection.CONTINUAL,
-              "With --new-examples or --every-s: number of rounds between two waits. Default: 1.",
+              "With --new-examples or --every-s: number of rounds in a training cycle. Default: 1.",
               _COUNT_LIMIT, feature=_CONTINUAL_FEATURE, omit_default=True),
     RunOption("warm_up", 0, HelpSection.CONTINUAL,
               "Number of first rounds that train all layers, replay nothing, and do not wait in between.",
@@ -303,6 +303,12 @@ def resolve_workload_name(name: str) -> str:
     from neurofed import plugins  # `--help` does without its imports
 
     return name if name in plugins.installed(plugins.WORKLOAD_GROUP) else WORKLOAD_ALIASES[name]
+
+
+def format_workload_name(name: str) -> str:
+    """The name that the manual uses for a workload: its alias, if it has one that no plug-in has taken."""
+    aliases = (alias for alias, target in WORKLOAD_ALIASES.items() if target == name)
+    return next((alias for alias in aliases if resolve_workload_name(alias) == name), name)
 
 
 def validate(spec: RunSpec) -> None:

@@ -31,7 +31,7 @@ def summarize_best_round(snapshot: Snapshot) -> dict[str, Any] | None:
     if scored_by_workers and not snapshot.HasField("hand_over") and run.selection not in ("", "all"):
         examples += ", which differ from round to round"
     elif scored_by_workers and is_standing(run):
-        examples += " of the newest burst"
+        examples += " of the newest training cycle"
     text = f"Best model: round {best.round}, {score} on the {examples}, {SELECTED}"
     if scored_by_workers and run.privacy in ("dp", "dp-adaptive"):
         text += " (epsilon does not cover this choice)"

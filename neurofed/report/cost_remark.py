@@ -24,13 +24,16 @@ def describe_cost(
 def _describe_files(frozen_bytes: int) -> str:
     if not frozen_bytes:
         return ""
-    return f"Beside the bytes down, the workers received {units.data(frozen_bytes)} of weights as files (measured)."
+    return (
+        f"In addition to the bytes down, the workers received {units.data(frozen_bytes)} of weights as files "
+        "(measured)."
+    )
 
 
 def _describe_link(link_j: float | None) -> str:
     if not link_j:
         return ""
-    return f"The workers' network links need {units.energy(link_j)} beside the chips' energy (modelled)."
+    return f"The workers' network links need {units.energy(link_j)} in addition to the chips' energy (modelled)."
 
 
 def _describe_optimizer(scores: Mapping[str, float]) -> str:
@@ -49,8 +52,9 @@ def _describe_backbone(backbone_j: float | None) -> str:
         return ""
     return (
         f"The energy includes {units.energy(backbone_j)} for computing features. A frozen backbone computes them once "
-        "for each training example, and a trained one for each round of sums. The energy leaves out evaluation "
-        "and the host's work, such as decoding images, masking their statistics, and ridge regression."
+        "for each training example, and a trained backbone computes them again for each head refit. The energy "
+        "leaves out evaluation and the host's work, such as decoding images, masking their statistics, and ridge "
+        "regression."
     )
 
 

@@ -32,7 +32,7 @@ def describe_different_rules(rules_by_run: Mapping[str, Sequence[str]]) -> str:
         if CostRule.V0_7 in rules
     ]
     return (
-        f"The modelled costs come from different rules. In {', '.join(earlier)}, training moved all activations "
-        "through DRAM, which is the rule of version 0.7 and of the paper's chips. Elsewhere they could stay on the "
+        f"The modelled costs come from different rules. In {', '.join(earlier)}, training streamed all activations "
+        "through DRAM, as version 0.7 and the paper's chips do. In the other runs, activations could stay on the "
         "chip, so a lower energy or chip time may be no saving."
     )

@@ -80,7 +80,7 @@ _BYTES: Final = ("bytes_up", "bytes_down")
 _COSTS: Final = ("energy_j", "backbone_j", "link_j", "dram_bytes", "cycles", "emulated_s")
 
 EMULATED_RULE: Final = (
-    "chip time of a worker: the time of its chip plus the time of its transfers on the board's link; of a round: "
+    "chip time of a worker: the time of its chip plus the time of its transfers on its link; of a round: "
     "the time of its slowest worker; of the run: the sum of its rounds"
 )
 

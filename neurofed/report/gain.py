@@ -71,7 +71,7 @@ def summarize_gain(snapshot: Snapshot) -> dict[str, Any] | None:
     elif round_number and kept == 0:
         text += " That is no gain beyond chance, so the run keeps the model of round 0."
     elif plan.skips_rounds:
-        text = "The sums have set the whole head, so the run has no training rounds. --rounds N adds some."
+        text = "The head refit has set the whole head, so the run has no training rounds. --rounds N adds some."
     return {
         "score": name,
         "before": before,
@@ -98,9 +98,9 @@ def describe_comparison(
         after = format_score(compared.score, compared.after)
         examples += f" ({before} → {after})"
     if of_burst and plan.start == "sums" and not compared.keeps_trained:
-        outcome = "the burst keeps the model that it began with, including any new sums"
+        outcome = "the training cycle keeps the model that it began with, including any head refit"
     elif of_burst:
-        outcome = "the burst keeps " + (
+        outcome = "the training cycle keeps " + (
             "its trained model" if compared.keeps_trained else "the model that it began with"
         )
     else:
@@ -109,7 +109,7 @@ def describe_comparison(
         return f"No {kind} example was scored, so by default {outcome}."
     text = f"{examples} {_describe_finding(compared, plan)} {outcome}.{_describe_disagreement(compared)}"
     if unscored := one_line(join_names(compared.unscored_workers)):
-        text += f" There are no scores from {unscored}, so classes that no other worker has were not judged."
+        text += f" There are no scores from {unscored}, so classes that no other worker has were not compared."
     return text
 
 
@@ -155,7 +155,7 @@ def describe_worse_result(snapshot: Snapshot) -> str:
     plan = read_plan(snapshot)
     if not plan.has_trained_start:
         return ""
-    subject = "burst" if is_standing(snapshot.spec) else "run"
+    subject = "training cycle" if is_standing(snapshot.spec) else "run"
     if snapshot.HasField("hand_over") or (plan.choice != "last" and is_standing(snapshot.spec)):
         change = _describe_clear_loss(snapshot)
         if not change:
@@ -257,7 +257,8 @@ def _summarize_burst(burst: BurstScores, *, has_counts: bool, has_verdict: bool)
         parts.append(_describe_group(name, group, examples, has_verdict=has_verdict))
     rounds = f"round {burst.round}" if burst.round == burst.first_round else f"rounds {burst.first_round}–{burst.round}"
     text = (
-        f"Burst of {rounds}: {get_score_title(name)} {', '.join(parts) or 'not compared, because nothing is held out'}."
+        f"Training cycle of {rounds}: {get_score_title(name)} "
+        f"{', '.join(parts) or 'not compared, because nothing is held out'}."
     )
     new_labels = None
     if count := burst.new_labels.examples:

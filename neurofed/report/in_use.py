@@ -45,6 +45,6 @@ def model_entry_to_dict(entry: ModelEntry) -> dict[str, Any]:
 def describe_missing(run_id: str) -> str:
     """What it means that the run of a model in use has no folder."""
     return adapt_commands(
-        f"the folder of run {run_id} is missing, so its model reaches no further boards; restore the folder, or choose "
-        "another model with `neurofed use`"
+        f"the folder of run {run_id} is missing, so its model reaches no further workers; restore the folder, or "
+        "choose another model with `neurofed use`"
     )

@@ -30,7 +30,7 @@ from neurofed.v1.control_pb2 import RunState
 from neurofed.v1.monitor_pb2 import RoundView, Snapshot
 
 WARNING_TITLES: Final[Mapping[str, str]] = {
-    UNFINISHED: "The newest model lacks its last sums",
+    UNFINISHED: "The newest model awaits its final head refit",
     "other-code": "A process had old or other code of your package",
     "lost-classes": "A removed worker has taken classes with it",
     "quarantine": "A worker is in quarantine",
@@ -44,8 +44,8 @@ WARNING_TITLES: Final[Mapping[str, str]] = {
     "never-predicted": "A class is never predicted",
     "rare-classes": "Rare classes are often missed",
     NO_SCORE: "The run has no score",
-    "random-start": "Started from random weights, without a round of sums",
-    "partial-sums": "The round of sums lacks workers",
+    "random-start": "Started from random weights, without a head refit",
+    "partial-sums": "The head refit lacks workers",
     "pending-sums": "Some changes are not in the model yet",
     "unknown-classes": "The test data have classes that no worker has",
     "few-captions": "Too few captions",

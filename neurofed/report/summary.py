@@ -110,9 +110,9 @@ def _get_model_scores(snapshot: Snapshot) -> Mapping[str, float]:
 def _describe_task(snapshot: Snapshot, chance: float | None) -> str:
     run = snapshot.spec
     if run.data and chance:
-        subject = f"{len(snapshot.classes)} classes of the private data {run.data!r}"
+        subject = f"{len(snapshot.classes)} classes of the local data {run.data!r}"
     elif run.data:
-        subject = f"{run.workload} on the private data {run.data!r}"
+        subject = f"{run.workload} on the local data {run.data!r}"
     else:
         subject = _describe_workload(run.workload)
     if not subject:
@@ -149,7 +149,7 @@ def _describe_unfinished(snapshot: Snapshot, name: str) -> str:
     score = finite(newest.metrics.get(name))
     if score is None or not newest.unfinished or newest.round <= snapshot.scored_round:
         return ""
-    return f"; {format_score(name, score)} in round {newest.round} (unfinished)"
+    return f"; {format_score(name, score)} in round {newest.round} (before the head refit)"
 
 
 def _keeps_start(snapshot: Snapshot) -> bool:
@@ -287,7 +287,7 @@ def _list_notes(
         title = "What training has added" if gain["kept_round"] is None else f"Why round {gain['kept_round']}?"
         texts[title] = gain["text"]
     if report["bursts"]:
-        texts["The last burst"] = report["bursts"][-1]["text"]
+        texts["The last training cycle"] = report["bursts"][-1]["text"]
     caveats = [warning["text"] for warning in report["warnings"] if warning["kind"] == _FEW_EXAMPLES]
     if report["quality"] and report["quality"]["selected"]:
         caveats.append("The same examples had a say in the choice of the model, so expect less on new data.")

@@ -19,18 +19,18 @@ def describe_unfinished_run(snapshot: Snapshot) -> str:
 def explain_unfinished_model(snapshot: Snapshot) -> str:
     """Why the newest model is unfinished, and how to finish it."""
     round_number = snapshot.unfinished_round
-    reason = "the run has ended before its last sums"
+    reason = "the run has ended before that step"
     advice = "resume the run"
     if snapshot.renewal.round == round_number and snapshot.renewal.obstacle and not snapshot.renewal.unchanged:
-        reason = f"it has no last sums: {one_line(snapshot.renewal.obstacle, 400)}"
+        reason = f"that step has failed: {one_line(snapshot.renewal.obstacle, 400)}"
         advice += (
             " when all workers are ready. If a worker is gone for good, first give up its classes with `neurofed "
-            f"workers --remove NAME`, or use the unfinished model as {one_line(snapshot.run_id)}@{round_number}"
+            f"workers --remove NAME`, or use the model without the refit as {one_line(snapshot.run_id)}@{round_number}"
         )
     outcome = "has no model to use yet"
     if has_finished_model(snapshot):
         outcome = f"keeps the model of round {snapshot.model_round}"
     return (
-        f"The model of round {round_number} is unfinished, because {reason}. So the run {outcome}. "
+        f"The model of round {round_number} awaits its final head refit, because {reason}. So the run {outcome}. "
         f"The training is stored: to finish it, {advice}."
     )

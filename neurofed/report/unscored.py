@@ -22,7 +22,9 @@ def explain_missing_score(run: RunSpec) -> str:
     if read_deployment() == "compose":
         test_data = "the aggregator test examples: name their folder with NEUROFED_TEST_DATA in deploy/.env"
     if protects_examples(run):
-        return f"The run gets no score, because --privacy {run.privacy} withholds those of workers. Give {test_data}."
+        return (
+            f"The run gets no score, because --privacy {run.privacy} withholds the workers' scores. Give {test_data}."
+        )
     return (
         "The run gets no score, because no worker has held-out examples for one. Give a worker three people, sessions "
         f"or single files of a class, or the folders `train` and `test`. Or give {test_data}."

@@ -52,7 +52,7 @@ def read_tokens(path: Path) -> dict[str, Role]:
         CredentialsError: if it is missing, malformed, or readable by other users.
     """
     tokens: dict[str, Role] = {}
-    text = decode(read_secret(path, "tokens for the page"), str(path), "tokens for the page", CredentialsError)
+    text = decode(read_secret(path, "login tokens"), str(path), "login tokens", CredentialsError)
     for line_number, line in enumerate(text.split("\n"), 1):
         role, _, token = _COMMENT.sub("", line).strip().partition(" ")
         if not role:
@@ -139,7 +139,7 @@ class AccessControl:
             if role is not Role.OPERATOR and scope["path"] != "/api/session":
                 return _error_response(403 if role else 401, "this request needs a token with the role operator")
         if role is None and not _PUBLIC_PATHS.fullmatch(scope["path"]):
-            return _error_response(401, "no valid token; log in at the web page, or send `Authorization: Bearer TOKEN`")
+            return _error_response(401, "no valid token; log in with a browser, or send `Authorization: Bearer TOKEN`")
         return None
 
     def _find_origin_problem(self, headers: Headers) -> str:

@@ -74,7 +74,7 @@ async def _log_in(request: Request) -> Response:
     """Exchange a token for a cookie. `path` is where the browser sees the page, so that no other gets it."""
     path = request.query_params.get("path", "/")
     if not _COOKIE_PATH.fullmatch(path):
-        raise ConfigError(f"the page cannot be below the path {path!r}; use one such as /fed/")
+        raise ConfigError(f"the dashboard cannot be below the path {path!r}; use one such as /fed/")
     body, gate = await read_body(request, _MAX_TOKEN_BYTES), request.state.gate
     found = gate.make_cookie(body.decode(errors="replace").strip())
     if found is None:

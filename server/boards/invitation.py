@@ -87,7 +87,7 @@ class BoardInviter:
         if self.ports is None:
             raise ConfigError(f"without certificates, a worker can join again under any name. {TLS_ADVICE}")
         if for_page and not self.page_has_logins:
-            raise ConfigError("this page has no logins: use `neurofed workers --remove NAME`, or --withdraw NAME")
+            raise ConfigError("this dashboard has no logins: use `neurofed workers --remove NAME`, or --withdraw NAME")
         return self.ports.registry
 
     async def _answer(self, name: str, board: BoardOptions, *, for_page: bool) -> InviteBoardResponse:
@@ -213,5 +213,8 @@ def _make_operator_step(address: str, name: str, board: BoardOptions) -> JoinSte
         extras = ["--extras", board.extras or "none"]
         arguments = shlex.join([name, *extras, *board._replace(page="").list_arguments(), *more])
     arguments = " ".join([arguments, *board.list_package_arguments()])
-    words = "This page may not make join tokens. Where the operator's certificate is, this prints the invitation"
+    words = (
+        "This dashboard may not make join tokens. To print the invitation, run this command on the machine with the "
+        "operator's certificate"
+    )
     return JoinStep(words=words, command=f"neurofed invite {arguments} --address {address} --tls-dir pki/operator")

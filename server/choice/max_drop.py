@@ -117,7 +117,7 @@ class MaxDrop(Stage):
     def _note_limits(self, round_number: int, comparison: ScoreComparison) -> None:
         wanted = self._run.max_drop_metric
         if not comparison.has_both_scores:
-            text = "cannot judge its model, because no held-out example was scored"
+            text = "cannot check its model, because no held-out example was scored"
         elif wanted not in ("", comparison.compared_metric):
             text = f"has compared {comparison.compared_metric}, because no {wanted} was reported"
         else:

@@ -62,7 +62,7 @@ class _SingleRunSource:
         raise RunStateError("the run is training on Flower's engines; stop it first")
 
     def list_models_in_use(self) -> NoReturn:
-        raise RunStateError("a run on Flower's engines has no boards that predict; ask a `neurofed server`")
+        raise RunStateError("a run on Flower's engines has no workers that predict; ask a `neurofed server`")
 
     def choose_model(self, run_id: str, pinned_round: int | None = None) -> NoReturn:
         self.list_models_in_use()

@@ -93,11 +93,13 @@ class MaskedSum:
         Raises:
             UpdateError: if there is not one letter for each other worker, or they were already sent.
         """
-        self._require("letters", 1, worker, worker in self._keys and worker not in self._letters)
+        self._require("encrypted shares", 1, worker, worker in self._keys and worker not in self._letters)
         if letters.keys() != self._keys.keys() - {worker}:
-            raise UpdateError(f"secure aggregation: worker {worker} must send letters to {len(self._keys) - 1} others")
+            raise UpdateError(
+                f"secure aggregation: worker {worker} must send encrypted shares to {len(self._keys) - 1} others"
+            )
         if any(len(letter) != messages.SEALED_BYTES for letter in letters.values()):
-            raise UpdateError(f"secure aggregation: only letters of {messages.SEALED_BYTES} bytes are valid")
+            raise UpdateError(f"secure aggregation: only encrypted shares of {messages.SEALED_BYTES} bytes are valid")
         self._letters[worker] = letters
 
     def add_vector(self, worker: int, vector: Array) -> None:
@@ -149,7 +151,7 @@ class MaskedSum:
         Raises:
             NotEnoughWorkersError: if there are fewer than the threshold.
         """
-        self._finish_step(1, len(self._letters), "sent letters")
+        self._finish_step(1, len(self._letters), "sent encrypted shares")
         return {
             recipient: {sender: sent[recipient] for sender, sent in self._letters.items() if sender != recipient}
             for recipient in self._letters

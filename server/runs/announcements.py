@@ -23,7 +23,7 @@ def list_announcements(run: RunSpec, workers: Iterable[DataOwner], *, has_test_d
         text = explain_missing_score(run)
         announcements.append(Announcement(kind=NO_SCORE, title="The run will have no score", text=text))
     if text := _describe_missing_sums(run, offers):
-        announcements.append(Announcement(kind="no-sums", title="The run will have no round of sums", text=text))
+        announcements.append(Announcement(kind="no-sums", title="The run will have no head refit", text=text))
     return announcements
 
 
@@ -37,13 +37,16 @@ def _describe_missing_sums(run: RunSpec, offers: Collection[DataOffer]) -> str:
         effect = "it learns less if its workers have different classes"
     else:
         return ""
-    outcome = f"run gets no round of sums, so {effect}"
+    outcome = f"run gets no head refit, so {effect}"
     if obstacle:
-        return f"The {outcome}: {obstacle}. To get the sums, leave out that option."
+        return f"The {outcome}: {obstacle}. To get the refit, leave out that option."
     if run.workers >= MIN_WORKERS or run.strategy == TREE.name:  # each relay has workers of its own
         return ""
     trusts = [offer.trusts_aggregator for offer in offers if offer.HasField("trusts_aggregator")]
-    remedy = f"Use at least {MIN_WORKERS} workers, or start each with --trust-aggregator, which reveals its sums."
+    remedy = (
+        f"Use at least {MIN_WORKERS} workers, or start each with --trust-aggregator, which reveals its feature "
+        "statistics."
+    )
     if not all(trusts) and sum(trusts) < run.workers:
         return f"The {outcome}. {remedy}"
     if not all(trusts) or len(trusts) < run.workers:

@@ -96,7 +96,7 @@ class ModelDistributor:
                     checkpoint = self._load_model(model)
                     self._send(run, checkpoint, [worker for worker in lacking if worker.name not in quarantined])
                 except NeuroFedError as error:
-                    _LOG.warning("cannot hand out the model of run %s: %s", model.run_id, error)
+                    _LOG.warning("cannot deploy the model of run %s: %s", model.run_id, error)
 
     def _list_data_names(self, worker: Worker, new_name: str) -> list[str]:
         """The data names whose models a worker gets. One of 0.2.0 holds one model: that of the oldest name."""

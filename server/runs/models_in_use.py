@@ -157,7 +157,7 @@ class ModelsInUse:
                 self._choices[data] = _follow(choice, run, model)
                 _LOG.info("%s", _describe_choice(data, self._choices[data]))
             elif choice and last_round >= run.spec.rounds:
-                kept = f"{_format_data(data)}: the boards keep the model of run {choice.model.run_id}"
+                kept = f"{_format_data(data)}: the workers keep the model of run {choice.model.run_id}"
                 _LOG.info("%s; `neurofed use %s` gives them that of the new run", kept, run.run_id)
             if data in self._choices:
                 self._choices[data] = _add_run(self._choices[data], run.run_id)
@@ -296,14 +296,14 @@ class ModelsInUse:
                 ):
                     names = tuple(run.run_id for _, run in runs[-_KEEP_RUNS:])
                     self._choices[data] = replace(_follow(None, run, _require_trained(run, newest)), runs=names)
-                    _LOG.info("%s: no choice was stored, so the boards follow run %s", _format_data(data), run.run_id)
+                    _LOG.info("%s: no choice was stored, so the workers follow run %s", _format_data(data), run.run_id)
                     break
 
     def _read_newest(self, run_id: str) -> Checkpoint | None:
         try:
             return self._load_finished(run_id)
         except CheckpointError as error:
-            _LOG.warning("run %s has no model for the boards: %s", run_id, error)
+            _LOG.warning("run %s has no model to deploy: %s", run_id, error)
             return None
 
     def _change(self, data: str, choice: DataChoice) -> None:
@@ -326,7 +326,7 @@ class ModelsInUse:
         try:
             self._save(self._choices)
         except StorageError as error:
-            _LOG.warning("the model in use is not stored until the next checkpoint: %s", error)
+            _LOG.warning("the choice of the deployed model is not stored until the next checkpoint: %s", error)
 
 
 def read_round_in_use(folder: Path, run: Snapshot) -> int | None:
@@ -346,12 +346,12 @@ def read_round_in_use(folder: Path, run: Snapshot) -> int | None:
 
 
 def _format_data(data: str) -> str:
-    return f"data {data}" if data else "no private data"
+    return f"data {data}" if data else "no local data"
 
 
 def _describe_choice(data: str, choice: DataChoice) -> str:
     pin = f"{choice.pinned.run_id}@{choice.pinned.round_number} is pinned; without the pin, " if choice.pinned else ""
-    return f"{_format_data(data)}: {pin}the boards follow run {choice.followed.run_id}"
+    return f"{_format_data(data)}: {pin}the workers follow run {choice.followed.run_id}"
 
 
 def _enlarges_images(run: RunSpec) -> bool:
@@ -377,7 +377,7 @@ def _add_run(choice: DataChoice, run_id: str) -> DataChoice:
 
 def _require_trained(run: Snapshot, checkpoint: Checkpoint | None) -> RunModel:
     if checkpoint is None and run.unfinished_round:
-        raise CheckpointError(f"run {run.run_id!r} has no finished model: wait for its last sums, or resume it")
+        raise CheckpointError(f"run {run.run_id!r} has no finished model: wait for its final head refit, or resume it")
     if checkpoint is None or not is_trained(run, checkpoint):
         raise CheckpointError(f"this model of run {run.run_id!r} is not trained: wait until a round has made one")
     return RunModel(run.run_id, run.started_unix_s, checkpoint.model_round)

@@ -34,7 +34,9 @@ from workloads.rules import WorkerNeed
 from workloads.traits import describe_settings
 
 _NEEDS_OF_OPTIONS: Final[tuple[WorkerNeed[Any], ...]] = (
-    WorkerNeed(NOISY_SUMS, lambda run, _: protects_examples(run), "cannot add noise to its sums", refused=True),
+    WorkerNeed(
+        NOISY_SUMS, lambda run, _: protects_examples(run), "cannot add privacy noise to its updates", refused=True
+    ),
     WorkerNeed(FROZEN_FILES, lambda _, settings: frozen.list_files(settings), "cannot get a backbone", refused=True),
     WorkerNeed(
         PARTITION_SIZES,
@@ -101,9 +103,9 @@ def describe_outdated(run: RunSpec, worker: Worker, plan: RunPlan | None = None,
     faults = [need.fault for need in needs]
     if plan and LATER_SUMS not in worker.capabilities:
         if plan.sums_in_bursts:
-            faults.append("keeps all bursts from renewing their sums")
+            faults.append("prevents the head refit of all training cycles")
         if plan.sums_after_training:
-            faults.append("can neither take part in the sums after training nor use their result")
+            faults.append("can neither take part in the final head refit nor use its result")
     return f"{subject}, which {' and '.join(faults)}: update it" if faults else ""
 
 

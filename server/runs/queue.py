@@ -379,11 +379,13 @@ class RunManager:
     def _require_unused(self, run_id: str) -> None:
         for model in self._in_use.entries():
             if model.pinned and model.run_id == run_id:
-                raise RunStateError(f"the model of run {run_id!r} is pinned for the boards: choose another one first")
+                raise RunStateError(
+                    f"the model of run {run_id!r} is pinned as the deployed model: choose another one first"
+                )
             if model.followed_run_id == run_id and (names := list_predicting(self._fleet.workers(), model.data)):
                 raise RunStateError(
-                    f"{join_names(names)} may predict with the model of run {run_id!r}: choose another model for the "
-                    "boards first, or forget those that are gone"
+                    f"{join_names(names)} may predict with the model of run {run_id!r}: deploy another model first, "
+                    "or forget the workers that are gone"
                 )
         for run in self._runs.values():
             if not run.finished and split_model_choice(run.recent_snapshot.spec.initial)[0] == run_id:

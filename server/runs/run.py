@@ -367,7 +367,7 @@ class Run:
         except StoppedError:
             recent = self.recent_snapshot
             if self._stop_requested.is_set() and not self._stops_at_once and needs_sums_at_stop(recent):
-                text = "the run stops after the last sums of this model; to skip them, stop it again"
+                text = "the run stops after the final head refit of this model; to skip the refit, stop the run again"
                 self.log.emit(monitor_pb2.RunNoted(text=f"round {recent.unfinished_round}: {text}"))
                 self.is_finishing = True
                 work()

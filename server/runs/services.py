@@ -267,7 +267,7 @@ class ControlService(ControlServiceServicer):
 
     def _require_inviter(self) -> BoardInviter:
         if self._inviter is None:
-            raise ConfigError("this run's engine takes no boards; use `neurofed server`")
+            raise ConfigError("this run's engine cannot invite boards; use `neurofed server`")
         return self._inviter
 
 

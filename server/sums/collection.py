@@ -54,7 +54,9 @@ _WORKERS_RECORD: Final = "sums-workers"
 _SUMMED, _TRUSTING, _ABSENT = "summed", "trusting", "absent"
 _PROTECTED: Final = "sums-protected"
 """Entry of a relay's task: its part of `SumsCollector.protected`, separated by spaces."""
-_REPEAT_REASON: Final = "the difference from the earlier totals would reveal its sums, so start the run again"
+_REPEAT_REASON: Final = (
+    "the difference from the earlier totals would reveal its feature statistics, so start the run again"
+)
 
 
 class _Member(NamedTuple):
@@ -235,7 +237,7 @@ class SumsCollector:
             if threshold < MIN_WORKERS and (protects_others or len(session.trusting_nodes) < len(group)):
                 raise NotEnoughWorkersError(
                     f"its secure aggregation needs at least {MIN_WORKERS} workers, but has {len(group)}; fewer "
-                    "are enough only if all workers in a run's sums have --trust-aggregator"
+                    "are enough only if all workers in the run's head refits have --trust-aggregator"
                 )
         replies = 0
         for reply in self._send(config, entries):
@@ -276,7 +278,9 @@ class SumsCollector:
 
     def _require_workers(self, required: Mapping[str, str], nodes: Iterable[int]) -> None:
         if missing := sorted(required.keys() - {self._members[node_id].name for node_id in nodes}):
-            raise NotEnoughWorkersError(f"they would lack {join_names(missing)}; {required[missing[0]]}")
+            raise NotEnoughWorkersError(
+                f"the feature statistics would lack {join_names(missing)}; {required[missing[0]]}"
+            )
 
     def _send(self, config: Mapping[str, Any], entries: Mapping[int, Mapping[str, bytes]]) -> Iterable[Message]:
         """Send the task to these nodes, by default for the files of round 1. `MODEL_BYTES` allows a large reply."""

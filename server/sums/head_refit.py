@@ -42,10 +42,10 @@ from server.sums.collection import SumsCollector, create_collector, get_top_name
 from server.sums.steps import SumsRunner
 from workloads.training.parameters import load_state, state_arrays
 
-_WAIT_REASON = "a board that is away is waited for during one burst"
+_WAIT_REASON = "the run waits one training cycle for a worker that is away"
 _PRIVACY_REASON = (
-    "totals with and without a board reveal its sums, which --privacy allows only if it had "
-    "--trust-aggregator: bring it back, or start a new run"
+    "totals with and without a worker reveal its feature statistics, which --privacy allows only if it had "
+    "--trust-aggregator: bring the worker back, or start a new run"
 )
 
 
@@ -150,14 +150,14 @@ class HeadRefit(Stage):
         if current.is_undone:
             self._record = self._record_before_training
         if current.refusal == "worse" and current.start.entries != current.fallback.entries:
-            obstacle = "--max-drop has refused the model with them"
+            obstacle = "--max-drop has refused the refitted model"
             self._runner.report(SumsFinished(round=current.number, obstacle=obstacle))
 
     def finish_at_stop(self, model: GlobalModel) -> GlobalModel:
         """Refit without waiting for workers that are away."""
         refitted = self._refit_trained(model, may_wait=False)
         if refitted.is_finished and self._run.trace and not self._separates_cost:
-            self._pool.emit(RunNoted(text="the modelled energy may lack the passes of the sums at a stop"))
+            self._pool.emit(RunNoted(text="the modelled energy may not include the head refit that followed the stop"))
         return refitted
 
     @property
@@ -231,7 +231,7 @@ class HeadRefit(Stage):
         if not away or not isinstance(grid, BaseGrid):
             return False
         timeout_s = self._run.join_timeout_s
-        text = f"the last sums wait for {join_names(away)}, for up to {timeout_s:g} s (--join-timeout-s)"
+        text = f"the final head refit waits for {join_names(away)}, for up to {timeout_s:g} s (--join-timeout-s)"
         self._pool.emit(RunNoted(text=f"round {round_number}: {text}"))
         grid.await_return(names, timeout_s)
         return not grid.list_away(names)
@@ -248,13 +248,15 @@ class HeadRefit(Stage):
         elif is_masked(self._run) and self._context.awaits_refit:  # a resumed run may sum the same model again
             untrusting = (name for name in self._pool.list_workers() if not self._members.get(name))
             collector.required = dict.fromkeys(untrusting, _PRIVACY_REASON)
-        self._pool.emit(RunNoted(text=f"round {round_number}: the workers add up statistics of the trained model"))
+        self._pool.emit(
+            RunNoted(text=f"round {round_number}: the workers compute feature statistics for the head refit")
+        )
         try:
             is_part = self._can_keep_frozen_part(collector, round_number)
             whole = self._sum(collector, trained, round_number, only_trained_part=is_part, is_final=True)
         except (NotEnoughWorkersError, UpdateError) as error:
             if away := sorted(self._list_away(self._pool.list_workers()) - collector.required.keys()):
-                raise _NoSumsError(f"they would lack {join_names(away)}; {error}") from None
+                raise _NoSumsError(f"the feature statistics would lack {join_names(away)}; {error}") from None
             if not self._members and (isinstance(error, UpdateError) or self._is_too_small(collector)):
                 raise _ImpossibleSumsError(str(error)) from None
             raise
@@ -283,7 +285,7 @@ class HeadRefit(Stage):
 
     def _create_collector(self) -> SumsCollector:
         if self._parts.personal:
-            raise _NoSumsError("the workers' personal layers depend on the earlier ones")
+            raise _NoSumsError("the workers' personal layers depend on the earlier feature statistics")
         self._runner.require_capability(LATER_SUMS)
         if obstacle := find_sums_obstacle(self._run):
             raise _NoSumsError(obstacle)
@@ -327,7 +329,7 @@ class HeadRefit(Stage):
         waiting, would_forget = divmod(flags, POLL_WAITING_UNIT)
         self._record = replace(self._record, waiting=max(0, waiting))
         if would_forget:
-            raise _NoSumsError("they would lack deleted examples, which --replay keeps")
+            raise _NoSumsError("the feature statistics would lack deleted examples, which --replay keeps")
         return int(poll)
 
     def _wait_for_relayed(self, collector: SumsCollector, in_use: GlobalModel) -> None:
@@ -338,7 +340,7 @@ class HeadRefit(Stage):
         away = sorted(path for path in missing if get_top_name(path) in answering)
         self._record = replace(earlier, awaited=away)
         if in_use.entries == earlier.constants and set(away) - set(earlier.awaited):
-            raise _NoSumsError(f"they would lack {join_names(away)}; {_WAIT_REASON}")
+            raise _NoSumsError(f"the feature statistics would lack {join_names(away)}; {_WAIT_REASON}")
 
     def _has_changed(self, collector: SumsCollector, in_use: GlobalModel, poll: int) -> bool:
         members = self._members.keys()
@@ -419,9 +421,11 @@ class HeadRefit(Stage):
         lost = list_lost_classes(counts, earlier) if missing else []
         if away := sorted(missing - removed):
             if lost:
-                raise _NoSumsError(f"they would lack {join_names(away)}, and so the classes {join_names(lost)}")
+                raise _NoSumsError(
+                    f"the feature statistics would lack {join_names(away)}, and so the classes {join_names(lost)}"
+                )
             if not counts and not model.is_finished:
-                raise _NoSumsError(f"they would lack {join_names(away)}")
+                raise _NoSumsError(f"the feature statistics would lack {join_names(away)}")
             counts = {name: max(count, earlier.get(name, 0)) for name, count in counts.items()}
         self._given_up = SumsFinished(lost_classes=lost, removed=sorted(removed) if lost else ())
         self._record = replace(self._record, class_counts=counts)

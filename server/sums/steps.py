@@ -69,7 +69,7 @@ def apply_steps(
         except NotEnoughWorkersError as error:
             if not (may_end_early and method.repeats(step)):
                 raise
-            return f"the sums have ended early, so the model is less accurate, and not calibrated: {error}"
+            return f"the head refit has ended early, so the model is less accurate, and not calibrated: {error}"
         method.apply_totals(network, step, totals)
         if not step:
             first_totals = totals
@@ -116,14 +116,14 @@ class SumsRunner:
         obstacle = find_sums_obstacle(self.run)
         if not obstacle:
             collector = create_collector(self.run, self.pool)
-            text = "round 0: the workers add up statistics of their examples, by secure aggregation"
+            text = "round 0: the workers add up feature statistics of their examples, by secure aggregation"
             self.pool.emit(RunNoted(text=text))
             try:
                 self.set_model(collector, network, 0, validates=True)
             except (NotEnoughWorkersError, UpdateError) as error:
                 if collector.late and isinstance(error, NotEnoughWorkersError):
                     raise NotEnoughWorkersError(
-                        f"the round of sums has too few workers ({collector.late[0]}): start the run with a larger "
+                        f"the head refit has too few workers ({collector.late[0]}): start the run with a larger "
                         "--round-timeout-s or with none, or resume it; workers keep the features that they have "
                         "computed"
                     ) from None
@@ -132,7 +132,9 @@ class SumsRunner:
                 self.report(SumsFinished(contributors=len(collector.contributors), absent=collector.absent))
                 return collector
         if self.method.advice_if_impossible:
-            raise ConfigError(f"the workers had no round of sums ({obstacle}), but {self.method.advice_if_impossible}")
+            raise ConfigError(
+                f"the workers could not add up their statistics ({obstacle}), but {self.method.advice_if_impossible}"
+            )
         self.report(SumsFinished(obstacle=obstacle))
         return None
 

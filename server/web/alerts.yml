@@ -1,4 +1,4 @@
-# Alerts for Prometheus, and the words of the web page's alerts. The aggregator decides `neurofed_alert` for both, in
+# Alerts for Prometheus, and the words of the dashboard's alerts. The aggregator decides `neurofed_alert` for both, in
 # alert_rules.py. `for` only keeps a brief fault from sending a message. A summary with {{ $labels.worker }} must fit
 # several workers, too.
 groups:
@@ -23,7 +23,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "Nothing has happened in the run for {{ $value | humanizeDuration }}"
-          action: "See which workers are training at the page; a lower --stall-timeout-s gives stuck tasks up sooner."
+          action: "The dashboard shows which workers are training. A lower --stall-timeout-s cancels stuck tasks sooner."
       - alert: NeuroFedQuarantine
         expr: max without (alert) (neurofed_alert{alert="NeuroFedQuarantine"})
         labels: {severity: warning}
@@ -38,7 +38,7 @@ groups:
           summary: "Too hot: {{ $labels.worker }}"
           action: "Cool the board. Until then it computes more slowly, or pauses."
       - alert: NeuroFedCertificateExpiring
-        # The page's rule too, but workers also report this series
+        # The dashboard's rule too, but workers also report this series
         expr: max by (role, name) (neurofed_certificate_expiring) == 1
         for: 5m
         labels: {severity: warning}
@@ -72,7 +72,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "Cannot predict: {{ $labels.worker }}"
-          action: "The page, and `/health` of the board's `--serve` port, have the cause."
+          action: "The dashboard shows the cause, and so does `/health` at the worker's `--serve` port."
       - alert: NeuroFedWorkerCannotSaveFrames
         expr: max without (alert) (neurofed_alert{alert="NeuroFedWorkerCannotSaveFrames"})
         for: 1m
@@ -85,7 +85,7 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "Does not have the model in use: {{ $labels.worker }}"
+          summary: "Does not have the deployed model: {{ $labels.worker }}"
           action: "`neurofed workers` shows the cause. Remove it, and restart the worker."
       - alert: NeuroFedMostAnswersUnknown
         expr: max without (alert) (neurofed_alert{alert="NeuroFedMostAnswersUnknown"})
@@ -105,7 +105,7 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "The standing run {{ $labels.run_id }} cannot train"
+          summary: "The continual run {{ $labels.run_id }} cannot train"
           action: "It continues by itself once the cause is gone."
       - alert: NeuroFedFolderLost
         expr: max without (alert) (neurofed_alert{alert="NeuroFedFolderLost"})
@@ -144,7 +144,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.text }}"
-          action: "The page and the report of the run name the classes or workers, and say what to do."
+          action: "The dashboard and the report of the run name the classes or workers, and say what to do."
       - alert: NeuroFedCheckpointFailing
         expr: neurofed_evaluated_round > on (instance) neurofed_checkpoint_round
         for: 1m
@@ -157,7 +157,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The newest run failed"
-          action: "Its reason is at the page and in `neurofed runs`; `neurofed resume RUN` goes on from the last checkpoint. A new run also ends this alert."
+          action: "The dashboard and `neurofed runs` show the reason. `neurofed resume RUN` continues from the last checkpoint. A new run also ends this alert."
       - alert: NeuroFedDiskFilling
         expr: >-
           max without (alert) (neurofed_alert{alert="NeuroFedDiskFilling"})
@@ -166,4 +166,4 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The disk of the runs is nearly full, or will be within four hours"
-          action: "Free space. With a full disk, a standing run waits and other runs fail. Their checkpoints are kept."
+          action: "Free space. With a full disk, a continual run waits and other runs fail. Their checkpoints are kept."

@@ -101,11 +101,13 @@ class _RunCollector(Collector):
         disk = measure_disk(self._folder)
         yield gauge("disk_free_bytes", "Free space on the disk of the runs, measured.", disk.free_bytes)
         yield gauge("disk_size_bytes", "Size of the disk of the runs, measured.", disk.size_bytes)
-        yield gauge("viewers", "Viewers of the web page.", self._feeds.viewers)
+        yield gauge("viewers", "Viewers of the dashboard.", self._feeds.viewers)
         expiries = self._feeds.list_expiries()
         yield from certificate_metrics(expiries)
         boards, active = list_members(self._feeds.boards()), self._feed.snapshot if self._feed else None
-        alerts = gauge("alert", "Present while the page shows an alert. More labels name its subject.", (), ("alert",))
+        alerts = gauge(
+            "alert", "Present while the dashboard shows an alert. More labels name its subject.", (), ("alert",)
+        )
         for one in evaluate_rules(
             boards, active, self._folder, self._standing, settled=self._settled, expiries=expiries
         ):
@@ -152,7 +154,12 @@ def _board_metrics(boards: list[JsonObject]) -> Iterator[Metric]:
     other = [((board["name"],), has_other_version(board)) for board in boards]
     yield gauge("worker_other_version", "1 if a worker's version is not the aggregator's.", other, ("worker",))
     offered = [((board["name"], data), examples) for board in boards for data, examples in board["data"].items()]
-    yield gauge("worker_examples", "Offered examples; 0 if a worker does not report them.", offered, ("worker", "data"))
+    yield gauge(
+        "worker_examples",
+        "Local examples of a worker; 0 if a worker does not report them.",
+        offered,
+        ("worker", "data"),
+    )
     labels = ("worker", "data", "problem", "remedy")
     faults = [(tuple(fault[label] for label in labels), 1) for board in boards for fault in board["data_faults"]]
     yield gauge("worker_data_fault", "1 for a folder that lacks all or many of its examples.", faults, labels)
@@ -189,7 +196,7 @@ def _health_metrics(standing: Sequence[StandingRunHealth]) -> Iterator[Metric]:
     runs = {health.snapshot.run_id: health for health in standing}
     entries = {run_id: make_entry(health.snapshot, None) for run_id, health in runs.items()}
     info = [((run_id, h.snapshot.spec.data, describe_run_condition(h.snapshot)), 1) for run_id, h in runs.items()]
-    yield gauge("standing_run_info", "1 for each standing run that has not ended.", info, ("run_id", "data", "state"))
+    yield gauge("standing_run_info", "1 for each continual run that has not ended.", info, ("run_id", "data", "state"))
     since = {run_id: health.snapshot.model_since_unix_s or None for run_id, health in runs.items()}
     for name, description, values in (
         ("stalled", "1 while a fault keeps it from training.", {n: bool(h.obstacle) for n, h in runs.items()}),
@@ -339,7 +346,7 @@ def _standing_metrics(run: JsonObject, boards: list[JsonObject]) -> Iterator[Met
     """The current model of a standing run, its drift, and what waits. Other runs have no values."""
     standing: JsonObject = run["standing"] or {}
     for name, description, value in (
-        ("model_round", "The round that made a standing run's current model.", standing.get("model_round")),
+        ("model_round", "The round that made a continual run's current model.", standing.get("model_round")),
         ("model_since_timestamp_seconds", "When that model came into use.", standing.get("model_since_unix_s")),
         ("run_due_timestamp_seconds", "Earliest time at which a waiting run continues.", run["until_unix_s"]),
         ("run_awaited_workers", "Workers that a waiting run needs to continue.", run["until_workers"]),
@@ -351,12 +358,12 @@ def _standing_metrics(run: JsonObject, boards: list[JsonObject]) -> Iterator[Met
         for worker, changes in standing.get("drift", {}).items()
         for (metric,), change in limit_series({(name,): change for name, change in changes.items()})
     ]
-    description = "Change of a worker's score through new examples, before the newest burst, measured."
+    description = "Change of a worker's score through new examples, before the newest training cycle, measured."
     yield gauge("worker_score_drift", description, drift, ("worker", "metric"))
     data = run["data"]["name"] if standing and run["data"] else ""
     totals = {board["name"]: board["data"][data] + board["deleted"][data] for board in boards if data in board["data"]}
     new = [((name,), max(0, total - standing["examples_used"].get(name, 0))) for name, total in totals.items()]
-    yield gauge("worker_new_examples", "Examples that wait for the next burst.", new, ("worker",))
+    yield gauge("worker_new_examples", "Examples that wait for the next training cycle.", new, ("worker",))
 
 
 def _sum_by_engine(rounds: list[JsonObject], name: str, parts: int = 1) -> list[tuple[LabelValues, float]]:

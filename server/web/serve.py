@@ -73,7 +73,7 @@ class WebServer:
             build_app(runs, fleet, self._feeds, folder, inviter), self._tokens, frozenset({self._host, "localhost"})
         )
         self._task = asyncio.create_task(self._port.serve(gate, _MAX_CONNECTIONS))
-        _LOG.info("the web page is at %s", self.url)
+        _LOG.info("the dashboard is at %s", self.url)
 
     async def close(self) -> None:
         """End all connections."""

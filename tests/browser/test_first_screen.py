@@ -41,7 +41,7 @@ def test_the_curve_ends_on_the_first_screen_with_any_number_of_boards(look, tmp_
         page = log_in(look.at(url), OPERATOR)
         for part in ("#step-bottleneck", "#chart-quality canvas", "#warnings", "#attention", "#run-reason"):
             page.locator(part).wait_for()
-        assert page.locator("#health-words").inner_text() == f"{boards} of {boards} boards have a problem"
+        assert page.locator("#health-words").inner_text() == f"{boards} of {boards} workers have a problem"
         assert page.locator("#headline strong").inner_text() == "95.2\u00a0%"
         assert page.locator("#totals .big").inner_text() == "30\u00a0J"
         assert page.locator("#totals .legend b").all_inner_texts() == ["6\u00a0J"] * 5
@@ -75,8 +75,8 @@ def test_the_curve_marks_unfinished_models_and_shows_the_loss_without_a_score(lo
         page = log_in(look.at(f"{url}#scored"), OPERATOR)
         page.locator("#unfinished").wait_for()
         assert page.locator("#headline strong").inner_text() == "98.1\u00a0%"
-        assert page.locator("#headline").inner_text().endswith("95.2\u00a0% in round 2 (unfinished)")
-        assert page.locator("#chart-quality .of").inner_text() == "round 2, unfinished"
+        assert page.locator("#headline").inner_text().endswith("95.2\u00a0% in round 2 (before the head refit)")
+        assert page.locator("#chart-quality .of").inner_text() == "round 2, before the head refit"
 
         page.locator("#pick").select_option("blind")
         page.locator("#quality-title", has_text="Training loss").wait_for()

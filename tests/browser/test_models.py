@@ -56,7 +56,7 @@ def test_a_model_is_pinned_and_released_on_the_page(look: Look, tmp_path: Path, 
         assert page.locator("#start-data").input_value() == "camera"
         page.locator("#start-name").fill(run := "colours")
         page.get_by_role("button", name="Start", exact=True).click()
-        line.filter(has_text=f"Model in use for camera: {run}@2").wait_for()
+        line.filter(has_text=f"Deployed model for camera: {run}@2").wait_for()
 
         page.get_by_role("button", name="Choose the model for camera").click()
         page.locator("#choose-round").select_option("1")

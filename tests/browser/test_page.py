@@ -70,7 +70,7 @@ def test_a_run_as_it_goes_on(look: Look, federation: LocalFleet, client: Aggrega
     page.get_by_role("heading", name="live running").wait_for()
     wait_until(page, lambda: round_shown(page) >= 3, "rounds that go by without anybody touching the page")
     assert page.locator(".worker").count() == WORKERS
-    page.locator("#health", has_text=f"All {WORKERS} boards are").wait_for()
+    page.locator("#health", has_text=f"All {WORKERS} workers are").wait_for()
     page.locator("#totals", has_text=re.compile(r"\d\s.?J")).wait_for()
     page.locator("#log", has_text="evaluated").wait_for()
     page.locator("#link.live").wait_for()
@@ -99,7 +99,7 @@ def test_a_run_as_it_goes_on(look: Look, federation: LocalFleet, client: Aggrega
 
     os.kill(federation.workers[1], signal.SIGKILL)
     board_row(page, "worker-1").locator(".pill.lost", has_text="lost").wait_for()
-    page.locator("#health[data-tone=bad]", has_text=f"1 of {WORKERS} boards has a problem").wait_for()
+    page.locator("#health[data-tone=bad]", has_text=f"1 of {WORKERS} workers has a problem").wait_for()
 
     open_board(page, "worker-2")
     page.get_by_role("button", name="Drain worker-2").click()
@@ -167,7 +167,7 @@ def start_standing_run(page: Any, folder: Path, pictures: Path) -> None:
     assert page.locator("#round-bar").is_hidden()
     assert "Waits for 100 new examples" in page.locator("#run-waits").inner_text()
     assert page.locator("#attention").is_hidden()
-    assert page.locator("#health-words").inner_text() == "All 2 boards are well"
+    assert page.locator("#health-words").inner_text() == "All 2 workers are well"
     folder.rename(folder.with_name("unmounted"))
     page.locator("#attention").get_by_text("The data folder of run yard is gone or empty: worker-0").wait_for()
     page.locator("#attention").get_by_text("The data folder 'signs' is missing: worker-0").wait_for()

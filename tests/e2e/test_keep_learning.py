@@ -47,7 +47,7 @@ def _walk(commands: str, folder: Path, **variables: str) -> list[str]:
         )
     output = (folder / "output").read_text()
     assert done.returncode == 0, output
-    assert re.search(r"^round \d+ +(in use|current) ", output, re.MULTILINE), output
+    assert re.search(r"^round \d+ +(deployed|current) ", output, re.MULTILINE), output
     return re.findall(r"up\.avi: (.+)", output)
 
 

@@ -57,7 +57,7 @@ def test_a_run_that_is_killed_in_the_round_of_sums_has_the_bits_of_a_simulation(
     federation.start_server("--out", "runs", listen=federation.address)
     report = federation.report("r")
     assert report["final"]["bytes_up"] == report["initial"]["bytes_up"] + report["rounds"][0]["bytes_up"]
-    assert "sending masked sums" in federation.log_of(workers[0])
+    assert "sending masked feature statistics" in federation.log_of(workers[0])
     _simulate(federation, chosen, 3)
     assert _read_model(federation, "r", 1) == _read_model(federation, "simulated", 1)
 
@@ -90,7 +90,9 @@ def test_a_stop_does_the_last_sums_and_the_last_round_waits_for_a_killed_board(f
     federation.command("resume", "r", *address)
     federation.wait_for("r", "run_started", 2)
     workers[2].kill()
-    federation.wait_until(lambda: "sums wait for worker-2" in str(federation.events("r", "run_noted")), "the wait")
+    federation.wait_until(
+        lambda: "head refit waits for worker-2" in str(federation.events("r", "run_noted")), "the wait"
+    )
     in_use = federation.runs / "in-use.json"
     assert json.loads(in_use.read_text())["choices"][0]["followed"]["round_number"] == sums.round
     _join(federation, federation.address, 2)

@@ -44,7 +44,7 @@ def test_the_workers_decide_the_run_and_a_misspelt_name_holds_up_no_other(federa
     assert "which are 'images'" in end.reason
 
     alone = call(f"{submit} --data camera --workers 1 --run-id alone --set workload.last_sums=true")
-    assert "warning: The run gets no round of sums" in alone.stderr
+    assert "warning: The run gets no head refit" in alone.stderr
 
     join("camrea")
     report = federation.report("waits")

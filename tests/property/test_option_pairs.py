@@ -449,7 +449,7 @@ def assert_sums_are_exact_or_left_out(row, run, done, models, task):
         has_sums = possible and not (run.replay or run.max_drop)
         assert queries == run.workers * has_sums
         log = " ".join(done.snapshot.notes)
-        assert ("refitted the last layer" if has_sums else "the run ends without sums") in log
+        assert ("refitted the last layer" if has_sums else "the run ends without a head refit") in log
         return
     if row["image network"] in ("fine-tuned", "fused", "loose"):
         is_trained = any(
@@ -463,7 +463,9 @@ def assert_sums_are_exact_or_left_out(row, run, done, models, task):
         validated = summed and run.workload != "video-captioning"
     polled = summed and run.preset == "fused" and bool(run.data)  # whether the frozen streams' sums still hold
     assert queries == run.workers * (steps * (summed + renewed) + validated + polled)
-    assert not any("the sums are empty" in note for note in done.snapshot.notes)  # trusting boards sum few examples too
+    assert not any(
+        "the feature statistics are empty" in note for note in done.snapshot.notes
+    )  # trusting boards sum few examples too
     noted = any(note.startswith("starts from random weights") for note in done.snapshot.notes)
     assert noted == (wanted and not possible and not run.initial)
     if "backbone" not in run.settings:

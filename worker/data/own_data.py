@@ -320,7 +320,7 @@ def hide_private_errors() -> Iterator[None]:
     except Exception as error:
         if is_shortage(error) or _REVEALED in getattr(error, "__notes__", ()):
             raise
-        _LOG.exception("a task on this worker's private data failed")
+        _LOG.exception("a task on this worker's local data failed")
         kind = "a setting does not fit them" if isinstance(error, ConfigError) else type(error).__name__
         known = kind if isinstance(error, NeuroFedError) else "an unexpected error"
-        raise PrivateError(f"training on this worker's own data failed ({known}): see its log") from None
+        raise PrivateError(f"training on this worker's local data failed ({known}): see its log") from None

@@ -290,7 +290,7 @@ class FleetClient:
         protocol.check(response)
         if self._offered and protocol.OWN_DATA not in response.capabilities:
             _LOG.warning(
-                "the aggregator at %s (neurofed %s) does not support private data: this worker's data will not be used",
+                "the aggregator at %s (neurofed %s) does not support local data: this worker's data will not be used",
                 self._address,
                 response.version,
             )

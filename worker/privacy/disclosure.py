@@ -65,10 +65,13 @@ def require_masked_sums(threshold: int, config: Mapping[str, object], *, trusts:
         UpdateError: if the secure aggregation would open a total of too few workers.
     """
     if threshold < MIN_WORKERS and not trusts:
-        raise UpdateError(f"sums leave this worker only for a total of at least {MIN_WORKERS} workers, not {threshold}")
+        raise UpdateError(
+            f"feature statistics leave this worker only for a total of at least {MIN_WORKERS} workers, not {threshold}"
+        )
     if config.get("data") and not config.get(SUMS_STEP):
         text = (
-            "data %r: sending masked sums over the training examples; only a total of at least %d workers is revealed"
+            "data %r: sending masked feature statistics of the training examples; only a total of at least %d "
+            "workers is revealed"
         )
         _LOG.info(text, config["data"], threshold)
 

@@ -137,7 +137,7 @@ class MaskedWorker:
             UpdateError: if a letter was changed, there are too few letters, or this is not the next step.
         """
         self._advance("mask", "shares")
-        self._require_threshold(len(letters) + 1, "workers that sent letters")
+        self._require_threshold(len(letters) + 1, "workers that sent encrypted shares")
         for sender in letters:
             if sender == self._index or sender not in self._roster:
                 raise UpdateError(f"secure aggregation: sender {sender} is not one of the round's other workers")

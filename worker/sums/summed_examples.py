@@ -93,7 +93,7 @@ class SumsSelection:
         if not self._is_stored:
             self._store.save(self._run_id, _STATE_PREFIX + self._name, history.to_state(self._round_number))
             if waiting := len(self._present - history.newest):
-                text = "data %r: the sums leave out %d examples, until at least %d have changed"
+                text = "data %r: the feature statistics leave out %d examples, until at least %d have changed"
                 _LOG.info(text, self._name, waiting, MIN_NEW_EXAMPLES)
         pairs = list(zip(own_data.train, self._digests, strict=True))
         own_data.added = frozenset(example.path for example, digest in pairs if digest.content not in history.first)

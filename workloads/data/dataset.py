@@ -1,4 +1,4 @@
-"""The one interface of generated, shared and private data."""
+"""The one interface of generated, shared and local data."""
 
 from __future__ import annotations
 

@@ -11,7 +11,7 @@ from workloads.pretrained.settings import CLIP_WARNING
 
 WORKLOAD: Workload[Settings] = BackbonePlugin(
     "image-classification",
-    "images by class: each worker's own folder (--data), or handwritten digits",
+    "image classification, on each worker's local data (--data) or on handwritten digits",
     PRESETS,
     TASK_OF_FAMILY,
     file_reader=READER_OF_FAMILY,
@@ -21,7 +21,7 @@ WORKLOAD: Workload[Settings] = BackbonePlugin(
         "small": "A small spiking network, trained from random weights. For digits and other small, simple images.",
         "tiny": "For a quick test. It takes seconds, and learns little.",
         "pretrained": "For photos, also with few examples: a spiking head on a frozen ResNet-18, which is downloaded "
-        "once. With three or more boards, it also marks unknown images.",
+        "once. With three or more workers, it also marks unknown images.",
         "clip": "As pretrained, on CLIP's ResNet-50: often more accurate, for three times the work and a download of "
         f"408 MB. {CLIP_WARNING}",
         "fine-tuned": "For images unlike everyday photos, such as cells or signs, with a thousand or more examples: "

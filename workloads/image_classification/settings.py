@@ -55,7 +55,7 @@ class Settings(FamilySettings, ClassificationSettings):
     Hugging Face hub, or a safetensors file on the aggregator."""
     max_spikes: Annotated[int, Range(1, MAX_SPIKES)] = 1
     """For the model `spiking_resnet18`: most spikes of a neuron. With more than 1 and `steps=1`, it trains on
-    integer spikes. A chip that only adds needs a pass for each bit of this number."""
+    integer spikes. A chip without multipliers needs a pass for each bit of this number."""
     channels: Count = 32
     """For the model `conv3`: channels of the first convolution. The second has twice as many, the third three times."""
     width: Annotated[float, Range(0.01)] = 1.0
@@ -73,8 +73,9 @@ class Settings(FamilySettings, ClassificationSettings):
     label_smoothing: Annotated[float, Range(0.0, 0.5)] = 0.0
     """Share of a training label that is spread over all classes. The loss on test images stays the plain one."""
     last_sums: bool = False
-    """Whether a run without a `backbone` ends with a round of sums, which refits its last layer. That helps most if
-    the workers have different classes. The totals reveal each class's number of examples and mean features."""
+    """Whether a run without a `backbone` ends with a head refit, which fits its last layer from feature statistics.
+    That helps most if the workers have different classes. The summed statistics reveal each class's number of examples
+    and mean features."""
     backbone: str = ""
     """A pretrained ResNet in place of `model`: its name on the Hugging Face hub, or a safetensors file on the
     aggregator. It is converted to spikes and frozen, and a spiking head trains on its features."""
@@ -90,7 +91,8 @@ class Settings(FamilySettings, ClassificationSettings):
     """How `fine_tune` trains. `direct` standardises and warps each image. `gradual` takes smaller steps at first, and
     warps half of the images. `plain` is `gradual` on images that keep their light and colour, and are only shifted."""
     start: Literal["ridge", "random"] = "ridge"
-    """The backbone's first head. `ridge`: a linear classifier of the workers' summed statistics. `random`: no sums."""
+    """The initial head on the backbone. `ridge` fits a linear classifier from the workers' summed feature statistics.
+    `random` starts from random weights, without a head refit."""
 
     @property
     def starts_with_sums(self) -> bool:

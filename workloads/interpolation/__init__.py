@@ -13,7 +13,7 @@ from workloads.plugin import Plugin
 
 WORKLOAD: Workload[Settings] = Plugin(
     "interpolation",
-    "dictionaries of image patches for interpolation, from statistics of private images",
+    "dictionaries of image patches for interpolation, from statistics of local images",
     PRESETS,
     "workloads.interpolation.task:Interpolation",
     file_reader="workloads.interpolation.task:GreyCropReader.from_settings",

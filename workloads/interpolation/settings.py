@@ -37,9 +37,9 @@ class Settings:
     private_scores: bool = True
     """Whether workers also interpolate their own images and report the sum of the squared errors."""
     dp_noise: Annotated[float, Range(0.0, 1e6)] = 0.0
-    """Standard deviation of the Gaussian noise on a worker's sums, relative to the largest effect of one image. 0 adds
-    no noise. With few images, the noise drowns the statistics. It protects only the weights: a worker's classes and
-    number of patches are public. The counted operations depend on the images too, so add `--no-trace`."""
+    """Standard deviation of the Gaussian noise on a worker's statistics, relative to the largest effect of one image. 0
+    adds no noise. With few images, the noise drowns the statistics. It protects only the weights: a worker's classes
+    and number of patches are public. The counted operations depend on the images too, so add `--no-trace`."""
 
     def estimate_footprint(self) -> Footprint:
         if self.data == "own":

@@ -236,7 +236,7 @@ class Interpolation(BaseTask[Settings, MomentsModel]):
 
         method = (
             f"The middle {self._side}x{self._side} pixels of each image are decimated by {factor}, in grey, and "
-            "restored. The page's images show the original, the input, bicubic, the model, and its error."
+            "restored. The dashboard's images show the original, the input, bicubic, the model, and its error."
         )
         return compare_with_bicubic(scan, restore, method)
 

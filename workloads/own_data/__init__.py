@@ -1,4 +1,4 @@
-"""A worker's own folder of examples: what it contains, and which examples are held out. No other machine sees it."""
+"""A worker's local folder of examples: what it contains, and which examples are held out. No other machine sees it."""
 
 from workloads.data.private.class_names import find_similar_names, format_class_names, parse_class_names
 from workloads.data.private.examples import Array, Decode, DecodeCache, OwnData, TakesOwnData, describe_read_error

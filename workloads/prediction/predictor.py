@@ -154,7 +154,7 @@ class Predictor:
         """Raise `ConfigError` if this model cannot read such windows, or cannot draw its attention."""
         check_window(window_s)
         if attention and not (isinstance(self.input_spec, FileInput) and self.input_spec.attention):
-            raise ConfigError("--attention: this model has no attention; train one with --workload tclsta")
+            raise ConfigError("--attention: this model has no attention; train one with --workload videos")
         if window_s not in (None, math.inf) and (
             not self.input_spec.windows or KINDS["clips"].isdisjoint(self.input_spec.endings)
         ):

@@ -59,7 +59,7 @@ def fit_logit_factor(totals: Sums) -> float:
     """
     examples, correct, *levels = totals.tolist()
     if not (0 <= correct <= examples and 0 <= min(levels) <= max(levels) <= examples * _LEVELS):
-        raise UpdateError("no examples can have these totals, so a worker has sent wrong sums")
+        raise UpdateError("no examples can have these totals, so a worker has sent wrong feature statistics")
     if examples < _MIN_EXAMPLES:
         raise UpdateError(f"it needs {_MIN_EXAMPLES} held-out examples, but has {examples}")
     accuracy = min((correct + 1) / (examples + 2), _MAX_ACCURACY)  # a few right answers do not prove 100 %

@@ -336,7 +336,9 @@ class FeatureStatistics(nn.Module):
         products, class_sums, counts = self._split_moments(torch.from_numpy(totals))
         examples = sum(counts.tolist())
         if not totals.any():
-            raise UpdateError("the sums are empty, because no worker has enough training examples; add some")
+            raise UpdateError(
+                "the feature statistics are empty, because no worker has enough training examples; add some"
+            )
         _require_possible(int(counts.min()) >= 0 and 0 < examples < _MAX_EXAMPLES)
         mean = class_sums.double().sum(dim=0) * (self._unit / examples)
         covariance = torch.zeros(self.features, self.features, dtype=torch.float64)  # only its lower triangle is used
@@ -489,4 +491,4 @@ def _divide_triangle(rows: int) -> Iterator[tuple[int, slice, Tensor]]:
 
 def _require_possible(possible: bool) -> None:
     if not possible:
-        raise UpdateError("no examples can have these totals, so a worker has sent wrong sums")
+        raise UpdateError("no examples can have these totals, so a worker has sent wrong feature statistics")

@@ -89,7 +89,7 @@ class Settings(FamilySettings):
     distillation: NonNegative = 0.0
     """Weight of the high-frequency score distillation."""
     adversarial: NonNegative = 0.0
-    """Weight of the discriminator's verdict. With 0 no discriminator is trained."""
+    """Weight of the adversarial loss. With 0 no discriminator is trained."""
     time_aware: bool = True
     """Whether the discriminator gets the noise level."""
     reference: Literal["teacher", "student"] = "teacher"

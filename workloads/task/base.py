@@ -67,14 +67,14 @@ class BaseTask(ABC, Generic[S, M]):
     """What a run trains: a workload with settings of the type `S`, a seed, and a model of the type `M`.
 
     Every machine makes its own task, so results may depend only on the settings, the seed, the arguments, and a
-    worker's private data. The round is an argument: a task remembers nothing of it.
+    worker's local data. The round is an argument: a task remembers nothing of it.
 
     The settings may have these optional attributes:
 
     - `has_trained_start = True`: `calibrate` loads a trained network, which a run keeps unless training is better.
     - `trusts_training = False`: a run keeps that network if there are too few examples to compare the two.
     - `privacy_obstacle = ""` allows `--privacy dp-examples`.
-    - `enlarges_images = True`: boards with a camera do not use the model.
+    - `enlarges_images = True`: workers with a camera do not use the model.
     """
 
     epochs: int = 1
@@ -133,8 +133,8 @@ class BaseTask(ABC, Generic[S, M]):
         return None
 
     def use_own_data(self, own: OwnData) -> None:
-        """Train and evaluate on a worker's private examples. Every partition then has all of them."""
-        raise ConfigError("--data: this workload cannot use private data; give its task the method `use_own_data`")
+        """Train and evaluate on a worker's local examples. Every partition then has all of them."""
+        raise ConfigError("--data: this workload cannot use local data; give its task the method `use_own_data`")
 
     @property
     def takes_own_data(self) -> bool:
@@ -177,7 +177,7 @@ class BaseTask(ABC, Generic[S, M]):
         return ()
 
     def constant_names(self, model: M) -> Collection[str]:
-        """The `state_dict` names of the tensors that only sums change. Workers do not get them in each round."""
+        """The `state_dict` names of the tensors that only a head refit changes. A round does not send them."""
         return ()
 
     def private_head(self) -> PrivateHeadMethod[M] | None:
@@ -185,7 +185,7 @@ class BaseTask(ABC, Generic[S, M]):
         return None
 
     def sums(self) -> SumsMethod[M] | None:
-        """How a round of sums sets the model. By default it is made of the next members, if `sum_sizes` is defined."""
+        """How a head refit sets the model. If `sum_sizes` is defined, the default is made of the next members."""
         if getattr(self.sum_sizes, "__func__", None) is BaseTask.sum_sizes:
             return None
         return SumsMethod(
@@ -246,7 +246,7 @@ class BaseTask(ABC, Generic[S, M]):
         return model.state_dict()
 
     def samples(self, model: M) -> Sequence[Sample] | None:
-        """Images of test examples for the web page, see `workloads.samples`. None if the task never shows any."""
+        """Images of test examples for the dashboard, see `workloads.samples`. None if the task never shows any."""
         return None
 
     def file_input(self) -> FileInput | None:

@@ -45,29 +45,32 @@ class SumsValidation(Generic[M]):
 
 @dataclass(frozen=True, slots=True)
 class SumsMethod(Generic[M]):
-    """The steps of a round of sums, for a model of the type `M`.
+    """The steps of a head refit, in which the workers add up feature statistics, for a model of the type `M`.
 
     In each step, all workers call `compute`, secure aggregation adds the results, and the aggregator calls
     `apply_totals`. Where that is not possible, the model stays as the task's `calibrate` has left it.
 
     Attributes:
-        list_sizes: the number of elements of each step's sums. Without steps, there is no round of sums.
+        list_sizes: the number of elements of each step's statistics. Without steps, there is no head refit.
         compute: takes the model, the step from 0, the partition, the number of partitions, and a function for the work
             done and the total. It returns sums of at most 2^52 in magnitude. In round 0 the model is that of
             `build_model`, with the constants that earlier steps have set. Later it is the run's model.
         apply_totals: sets the model in place from a step's totals. It raises `UpdateError` if they are impossible.
         needs_training: whether training can improve this model. If not, a run has no rounds by default.
-        after_training: whether a run or a burst ends with sums, because training changes the features.
-        in_bursts: whether a burst with enough new examples begins with sums.
-        advice_if_impossible: why the task cannot train without its sums, and what to do instead. Empty if it can.
+        after_training: whether a run or a training cycle ends with a refit, because training changes the features.
+        in_bursts: whether a training cycle with enough new examples begins with a refit.
+        advice_if_impossible: why the task cannot train without its statistics, and what to do instead. Empty if it can.
         advise_after_run: says which settings are worth trying, from the scores of round 0 and of the run's model.
         validation: tunes the model afterwards, such as its confidence.
-        trained_part: the steps of only those sums that training changes. They serve while the examples are the same.
+        trained_part: the steps of only those statistics that training changes. They are used while the examples are the
+            same.
         first_repeated_step: from this step on, workers sum the examples of step 0 again with other weights. Totals with
-            and without a worker would reveal its sums, so if one is missing, the steps end with the model so far.
-        count_classes: reads the examples of each class from the totals of step 0. Without it, the sums after training
-            need all workers.
-        before_training: whether round 0 has sums. If not, they are optional, and some options of a run leave them out.
+            and without a worker would reveal its statistics. So if a worker is missing, the steps end with the model so
+            far.
+        count_classes: reads the examples of each class from the totals of step 0. Without it, the final head refit
+            needs all workers.
+        before_training: whether round 0 has a refit. If not, the refit is optional, and some options of a run leave it
+            out.
     """
 
     list_sizes: Callable[[M], Sequence[int]]

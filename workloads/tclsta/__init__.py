@@ -24,8 +24,8 @@ WORKLOAD: Workload[Settings] = BackbonePlugin(
         "small": "Two small streams, trained from random weights. For generated videos, and for folders that mix "
         "videos and event recordings.",
         "tiny": "For a quick test. It takes seconds, and learns little.",
-        "pretrained": "For real videos, without training: summed statistics set linear heads on optical flow and on a "
-        "frozen ResNet-50, which is downloaded once.",
+        "pretrained": "For real videos, without training: summed feature statistics set linear heads on optical flow "
+        "and on a frozen ResNet-50, which is downloaded once.",
         "clip": f"Like pretrained, on CLIP's ResNet-50. The preset kinetics is more accurate. {CLIP_WARNING}",
         "fine-tuned": "For gestures before a fixed camera: a small motion stream trains on the chip, and finds the "
         "actions in a continuous video. It ignores appearance, and needs the least energy.",
@@ -33,8 +33,8 @@ WORKLOAD: Workload[Settings] = BackbonePlugin(
         "pretrained, which see appearance.",
         "kinetics": "For actions in colour video, also from a few clips a class: like fused, on a frozen X-CLIP that "
         f"has learned Kinetics-400 (a download of 786 MB). It derives from CLIP. {CLIP_WARNING}",
-        "loose": "For clips in which only a part tells the class: summed statistics learn which windows of a clip "
-        "to attend to, and the motion stream of fine-tuned trains on these.",
+        "loose": "For clips in which only a part tells the class: summed feature statistics determine which windows "
+        "of a clip to attend to, and the motion stream of fine-tuned trains on these.",
         "events": "For event recordings: one small network of binary spikes, trained from random weights on the "
         "published chip.",
         "actions24": "Like small, on generated videos of 24 classes.",

@@ -13,7 +13,7 @@ _LONG_CLIP_S: Final = 6.0
 _POOR_ACCURACY: Final = 0.6
 _REMEDY: Final = (
     "if the action fills only a part of each clip, give its times in a table labels.csv (file,start,end,label), "
-    "or use --workload tclsta --preset loose if a clip has at most 40 s of movement"
+    "or use --workload videos --preset loose if a clip has at most 40 s of movement"
 )
 
 

@@ -52,7 +52,7 @@ def _advise_on_videos(settings: Settings, paths: Sequence[Path]) -> str:
         return ""
     return (
         f"the network sees these videos at {settings.size}x{settings.size} pixels, and starts from random weights: "
-        "--workload tclsta --preset fused usually learns much more from them"
+        "--workload videos --preset fused usually learns much more from them"
     )
 
 
@@ -102,7 +102,7 @@ TWO_STREAMS: ModelFamily[Settings] = ModelFamily(
         # Stored models of `conv3` have no batch norm, whatever their setting says
         WorkloadConflict(
             lambda run, settings, _: "norm" in run.settings and settings.norm == "batch" and settings.model == "conv3",
-            "workload.norm has no effect on the model conv3 of tclsta: choose another workload.model",
+            "workload.norm has no effect on the model conv3 of the workload videos: choose another workload.model",
             refused=False,
         ),
     ),
@@ -209,8 +209,8 @@ PRETRAINED: ModelFamily[Settings] = ModelFamily(
     conflicts=(
         WorkloadConflict(
             lambda run, settings, _: run.new_classes and settings.start == "ridge" and (run.initial or run.replay),
-            "--new-classes needs new sums for the linear heads on tclsta's backbone, but these would "
-            "replace what --initial or --replay keeps: leave that option out",
+            "--new-classes needs a refit of the linear heads on the backbone, but that would replace what --initial "
+            "or --replay keeps: leave that option out",
         ),
     ),
 )
@@ -248,7 +248,7 @@ def _check_fused(settings: Settings) -> None:
     check_backbone_name(settings, "frozen_backbone")
     require(
         settings.start == "ridge",
-        "setting 'frozen_backbone': only sums set the frozen streams; remove workload.start=random",
+        "setting 'frozen_backbone': only a head refit sets the frozen streams; remove workload.start=random",
     )
 
 

@@ -58,14 +58,14 @@ class Settings(FamilySettings, ClassificationSettings):
         "actions12", "actions24", "actions42", "nmnist", "dvs-gesture", "ucf101", "hmdb51", "ucf50", "olympic", "own"
     ] = "actions12"
     """`actions12`, `actions24`, `actions42`: generated clips of moving digits with that many classes. `own`: each
-    worker's private data (`--data`). All others: event recordings or video clips in `folder`."""
+    worker's local data (`--data`). All others: event recordings or video clips in `folder`."""
     classes: str = ""
     """For data `own`: names of the classes, separated by commas. Empty means all that the workers have."""
     sensor: str = ""
     """For data `own`: size of the sensor, such as 640x480 (columns x rows), for recordings that do not contain it."""
     cameras: Annotated[int, Range(1, 1000)] = 1
-    """For moving digits: number of cameras, which film the clips in turn. Several cameras differ from each other. With
-    the partition `group`, a worker gets all clips of one camera."""
+    """For moving digits: number of cameras, which record the clips in turn. Several cameras differ from each other.
+    With the partition `group`, a worker gets all clips of one camera."""
     distractors: Annotated[int, Range(0, 9)] = 0
     """For moving digits: number of small nines that cross a clip. Nines belong to no class."""
     shake: Annotated[int, Range(0)] = 0
@@ -138,7 +138,8 @@ class Settings(FamilySettings, ClassificationSettings):
     spikes: Annotated[int, Range(1, MAX_SPIKES)] = DEFAULT_SPIKES
     """Most spikes of a neuron of the backbone for one frame. Fewer are less accurate."""
     start: Literal["ridge", "random"] = "ridge"
-    """With a `backbone`. `ridge`: the workers' summed statistics set linear heads and fusion. `random`: no sums."""
+    """The initial heads on a `backbone`. `ridge` fits the linear heads and their fusion from the workers' summed
+    feature statistics. `random` starts from random weights, without a head refit."""
     features: Features = "coarse"
     """With a `backbone`. `fine`: smaller cells of motion, with edges and their moments. `coarse`: as in version 0.3."""
     fine_tune: bool = False

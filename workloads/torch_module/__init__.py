@@ -110,7 +110,7 @@ def define_workload(
             All machines must get the same data; for each site's own, use `load`.
         test: the Dataset on which each round's model is scored, or one for each client; or a function that returns it.
             With `--data`, it serves only to try and calibrate the module.
-        load: `load(folder)` makes a Dataset of a worker's private folder, for runs with `--data`. A tenth of it is held
+        load: `load(folder)` makes a Dataset of a worker's local folder, for runs with `--data`. A tenth of it is held
             out; return a pair (train, test) to choose. It needs neither `clients` nor `test`.
         input_shape: of one example, if there is no `test`. Each machine then tries the module on random inputs.
         name: the name in reports. In a package, it is the name of the entry point.
@@ -135,7 +135,7 @@ def define_workload(
         strategy: an object with a method `aggregate(model, updates)` or `select_clients(clients, round)` or both, or a
             strategy of `flwr.serverapp.strategy`. It replaces `fedavg`, unless the setting `own_strategy` is false.
         metrics: `metrics(model, batches)` returns scores by name. It can iterate once over pairs (inputs, targets).
-        read: reads a file as the input of an example. With it, workers can train on private folders (`--data`), and
+        read: reads a file as the input of an example. With it, workers can train on local folders (`--data`), and
             `neurofed predict` classifies files. With `load`, it serves only the latter.
         files: what `read` reads: `images`, `clips` or `recordings`.
         settings: defaults of the training settings, such as `rounds`, `lr` and `batch_size`. `steps=N` repeats

@@ -34,7 +34,7 @@ CONFLICTS: Final[tuple[WorkloadConflict[ModuleSettings], ...]] = (
     ),
     WorkloadConflict(
         lambda run, settings, setup: setup.baselines and not run.data and _has_local_layers(settings),
-        "--baselines would score the models without the layers of local=: use private data (--data), or leave it out",
+        "--baselines would score the models without the layers of local=: use local data (--data), or leave it out",
     ),
     WorkloadConflict(
         lambda _run, settings, _: settings.last_sums and _has_local_layers(settings),

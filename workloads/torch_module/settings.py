@@ -34,7 +34,8 @@ class ModuleSettings(ClassificationSettings):
     classes: str = ""
     """Names of the classes, separated by commas. With `--data`, the aggregator sets them."""
     last_sums: bool = False
-    """Whether sums refit the last linear layer after training. It helps if clients have different classes."""
+    """Whether the last linear layer is refitted from feature statistics after training. It helps if clients have
+    different classes."""
 
     def __post_init__(self) -> None:
         super().__post_init__()

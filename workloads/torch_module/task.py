@@ -460,7 +460,10 @@ class ModuleTask(DatasetTask[ModuleSettings, SpikingNetwork, Pair]):
         require(self._classifies, "last_sums: needs class labels, and one output for each class: remove it")
         if self.workload.optimizer:
             adds_noise = self._find_once("noise", lambda: is_private(self.prepared.call_optimizer(self.create_model())))
-            require(not adds_noise, "last_sums: exact sums would break the privacy of the optimizer: remove it")
+            require(
+                not adds_noise,
+                "last_sums: exact feature statistics would break the privacy of the optimizer: remove it",
+            )
         head = self._find_once("head", lambda: find_head(self.prepared))
         fixed_batch = self.adapted.call.fixed_batch
         size = fixed_batch or self.test_batch_size

@@ -52,14 +52,15 @@ class Settings(FamilySettings, DatasetSettings):
     """How the training clips are divided among the workers; the classes are the digits' actions. With `own`, each
     worker uses all clips of its folder."""
     data: Literal["moving", "msvd", "msr-vtt", "own"] = "moving"
-    """Generated clips of moving digits, the clips and captions in `folder`, or each worker's own data (`--data`)."""
+    """Generated clips of moving digits, the clips and captions in `folder`, or each worker's local data (`--data`)."""
     digits: Literal["sklearn", "mnist"] = "sklearn"
     """Scans of the digits: from scikit-learn, or from MNIST in the folder that the variable NEUROFED_DATA names."""
     folder: str = ""
     """Folder of the clips and captions, in the layout of the data set."""
     vocabulary: str = ""
     """File with the federation's vocabulary. Without it, the vocabulary is that of the moving digits, or the words of
-    the training captions in `folder`. With a `backbone`, workers with private captions agree on it by secure sums."""
+    the training captions in `folder`. With a `backbone`, workers with local captions agree on it by secure
+    aggregation."""
     vocabulary_sha256: str = ""
     """Digest of the federation's vocabulary, or its first characters. A worker with another vocabulary is refused."""
     min_count: Annotated[int, Range(0)] = 3
@@ -70,7 +71,7 @@ class Settings(FamilySettings, DatasetSettings):
     validation_clips: Count = 60
     """Number of clips on which the weights of the branches are chosen; for a folder, the maximum."""
     test_clips: Count = 180
-    """Number of test clips, and of clips in the compositional split; for a folder or own data, the maximum."""
+    """Number of test clips, and of clips in the compositional split; for a folder or local data, the maximum."""
     frames: Annotated[int, Range(2)] = 8
     """Number of frames of a clip, which is the number of time steps of the network."""
     size: Annotated[int, Range(24)] = 48

@@ -15,7 +15,7 @@ WORKLOAD: Workload[Settings | TclstaSettings] = BackbonePlugin(
     descriptions={
         "small": "A small spiking network on generated videos. It learns them in about a minute.",
         "tiny": "For a quick test. It takes seconds, and learns little.",
-        "full": "The two streams of the workload tclsta.",
+        "full": "The two streams of the workload videos.",
     },
     file_reader="workloads.video_classification.task:create_reader",
 )

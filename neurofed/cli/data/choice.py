@@ -35,7 +35,9 @@ def choose_workload_of_preset(options: Mapping[str, Any]) -> dict[str, Any]:
     workload = _prefer_owner(options["workload"], options["preset"])
     if workload == options["workload"]:
         return {}
-    click.echo(f"using --workload {workload}, which has the preset {options['preset']}", err=True)
+    click.echo(
+        f"using --workload {spec.format_workload_name(workload)}, which has the preset {options['preset']}", err=True
+    )
     return {"workload": workload}
 
 
@@ -174,7 +176,7 @@ def list_other_kinds(folder: Path, stated: Mapping[str, Any], used: Container[st
         for kind, listing in content.listings.items():
             if kind not in used and len(listing.classes) > 1 and not listing.frames:
                 choice = choose_workload("own", [create_offer("own", folder, content.summarize(kind))])
-                options[kind] = f"--workload {choice.workload} --preset {choice.preset}"
+                options[kind] = f"--workload {spec.format_workload_name(choice.workload)} --preset {choice.preset}"
     return options
 
 
@@ -219,5 +221,8 @@ def _select_open_options(**values: Any) -> dict[str, Any]:
 
 
 def _print_choice(content: str, chosen: Mapping[str, Any], subject: str = "--data") -> None:
-    flags = " ".join(f"--{name} {value}" for name, value in chosen.items())
+    flags = " ".join(
+        f"--{name} {spec.format_workload_name(value) if name == 'workload' else value}"
+        for name, value in chosen.items()
+    )
     click.echo(f"{subject} has {content}: using {flags}", err=True)

@@ -114,7 +114,13 @@ def check(
     if not as_json:
         remark = ", but see the findings above" if report.findings else "; the check found no problems"
         click.echo(f"the workload {workload} can train on this folder{remark}")
-        run_options = ["--workload", workload, "--preset", preset, *(f"--set={pair}" for pair in pairs)]
+        run_options = [
+            "--workload",
+            spec.format_workload_name(workload),
+            "--preset",
+            preset,
+            *(f"--set={pair}" for pair in pairs),
+        ]
         click.echo(_describe_next_step(folder, run_options, read_pairs))
 
 

@@ -105,7 +105,7 @@ def profile(target: str, chip: str | None, out: Path | None, as_json: bool, **op
     for data in reports:
         show_profile(data, console)
     if out is not None:
-        click.echo(f"pictures and JSON: {out}", err=True)
+        click.echo(f"diagrams and JSON: {out}", err=True)
 
 
 @click.command()

@@ -262,7 +262,10 @@ def _explain_missing_step(run: Snapshot, events: Path) -> str:
     from neurofed.report.data import report_data
 
     if read_plan(run).skips_rounds:
-        return "its backbone is frozen, and sums have set its head. Profile a run with --preset fine-tuned"
+        return (
+            "its backbone is frozen, and its head was fitted from feature statistics. Profile a run with --preset "
+            "fine-tuned"
+        )
     if not any(view.updates for view in run.rounds):
         return "it has trained no round. Wait for one, or resume the run"
     cause = "it is from before version 0.6, or its workers have disclosed no counts"

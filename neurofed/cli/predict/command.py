@@ -71,7 +71,8 @@ _MAX_PART_BYTES = 48
     "--attention",
     type=click.Path(file_okay=False, path_type=Path),
     metavar="FOLDER",
-    help="Write a picture of what the model sees in each video or window to FOLDER. For models of tclsta.",
+    help="Write an image of what the model sees in each video or window to FOLDER. It needs a model of the workload "
+    "videos.",
 )
 @camera_options
 @out_option

@@ -25,7 +25,7 @@ _MAX_ROWS = 50
     "--html",
     type=click.Path(dir_okay=False, path_type=Path),
     metavar="FILE",
-    help="Also write a page with the scores, and the worst mistakes as images.",
+    help="Also write an HTML page with the scores, and the worst mistakes as images.",
 )
 @out_option
 @json_option
@@ -39,7 +39,7 @@ def evaluate(folder: Path, run_id: str, model: str, html: Path | None, out: Path
     if bool(run_id) == bool(model):
         raise click.UsageError(f"give exactly one of --run RUN and --model FILE; {suggest_runs(out)}")
     if model:
-        warn_of_options("out", reason="without --run, because it is the folder of the runs: --html names a page")
+        warn_of_options("out", reason="without --run, because it is the folder of the runs: --html names an HTML page")
     from neurofed.api import evaluating
 
     result = evaluating.evaluate(folder, run=run_id, model=model, out=out, html=html or "")

@@ -42,10 +42,11 @@ def _parse_use(_ctx: click.Context, _param: click.Parameter, value: str | None) 
 def models(run_id: str, out: Path, address: str, security: Security, use: ModelChoice, as_json: bool) -> None:
     """List the stored models of RUN with their scores on held-out data.
 
-    `in use` marks the model of the boards. `current` marks the one that RUN stands for, if that is another.
+    `deployed` marks the model that the workers predict with. `current` marks the one that RUN stands for, if that is
+    another.
 
     With --use, predictions and further rounds use the model of this round. The run must not be in a round.
-    To change only the model of the boards, see `neurofed use`.
+    To change only the deployed model, see `neurofed use`.
     """
     if address:
         warn_of_options("out", reason="with --address")
@@ -73,12 +74,12 @@ def models(run_id: str, out: Path, address: str, security: Security, use: ModelC
         )
         mark = f"  best, {SELECTED}" if row["best"] else ""
         if row["in_use"]:
-            role = "in use"
+            role = "deployed"
         elif row["current"]:
             role = "current"
         else:
             role = ""
-        click.echo(f"round {row['round']:<5} {role:>7}  {scores}{mark}")
+        click.echo(f"round {row['round']:<5} {role:>8}  {scores}{mark}")
     for line in _list_comparisons(address, security, out, run_id):
         click.echo(line, err=True)
     if not rows:
@@ -98,7 +99,9 @@ def _list_comparisons(address: str | None, security: Security, out: Path, run_id
         report = {"gain": summarize_gain(snapshot), "bursts": summarize_bursts(snapshot)}
     lines = list_gain_lines(report["gain"])
     if report["bursts"]:
-        lines.append("The boards' examples change, so a lower score need not mean a worse model. On the same examples:")
+        lines.append(
+            "The workers' examples change, so a lower score need not mean a worse model. On the same examples:"
+        )
     return [*lines, *(burst["text"] for burst in report["bursts"])]
 
 

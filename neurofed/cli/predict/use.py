@@ -22,10 +22,10 @@ from neurofed.v1.control_pb2 import ModelInUse
 @security_options
 @json_option
 def use(model: str | None, unpin: str | None, address: str, security: Security, as_json: bool) -> None:
-    """Show or choose the model that the boards predict with, for each data name.
+    """Show or choose the deployed model of each data name. The workers predict with this model.
 
-    With RUN, the boards follow this run: they get its newest model, until a later run takes over. With RUN@ROUND or
-    RUN@best, that model is pinned: the boards keep it while training goes on. `neurofed models RUN` lists the rounds.
+    With RUN, the workers follow this run: they get its newest model, until a later run takes over. With RUN@ROUND or
+    RUN@best, that model is pinned: the workers keep it while training goes on. `neurofed models RUN` lists the rounds.
     """
     if model is not None and unpin is not None:
         raise click.UsageError("give either a model or --unpin, not both")
@@ -43,9 +43,9 @@ def use(model: str | None, unpin: str | None, address: str, security: Security, 
         if entry.missing:
             click.echo(f"warning: {describe_missing(one_line(entry.run_id))}", err=True)
     if not models:
-        click.echo("no model in use yet: wait until a run has finished its first round", err=True)
+        click.echo("no model is deployed yet: wait until a run has finished its first round", err=True)
 
 
 def _format_line(model: ModelInUse) -> str:
     state = f"pinned; without the pin: {model.followed_run_id}@{model.followed_round}" if model.pinned else "not pinned"
-    return f"{model.data or 'no private data'}: {model.run_id}@{model.round} ({state})"
+    return f"{model.data or 'no local data'}: {model.run_id}@{model.round} ({state})"

@@ -89,14 +89,14 @@ _EVENT_FORMATTERS: Final[Mapping[str, Callable[[Any], str]]] = {
     "run_paused": lambda e: "; ".join(
         filter(None, (e.fault, f"waits {wait}" if (wait := format_wait_condition(e)) else "paused"))
     ),
-    "burst_started": lambda e: f"a burst begins with round {e.round}",
+    "burst_started": lambda e: f"a training cycle begins with round {e.round}",
     "model_chosen": lambda e: (
         f"the run {'keeps' if e.automatic else 'goes back to'} the model of round {e.model_round}"
     ),
     "hand_over_planned": lambda e: "no training rounds follow" if e.skips_rounds else "later rounds must beat round 0",
     "run_planned": lambda e: f"planned: {e.rounds} rounds, start: {e.start}",
     "sums_finished": lambda e: (
-        f"round {e.round}: " + ("no sums" if e.obstacle else f"sums of {e.contributors} workers")
+        f"round {e.round}: " + ("no head refit" if e.obstacle else f"head refit with {e.contributors} workers")
     ),
     "refit_cost_received": lambda e: f"round {e.round}: {e.worker} reported the cost of its head refit",
     "models_compared": lambda e: f"round {e.round} compared with its start: {e.verdict}",

@@ -88,7 +88,7 @@ function findReason({ board, inRun, state: now }, state) {
 /** The last answer, and the figures of the recent ones; none for a board that answers no predictions. */
 function answerFigures({ board, ageS }) {
   const { activity } = board;
-  if (!activity) return board.serves ? [["answers", "not reported: update the board"]] : [];
+  if (!activity) return board.serves ? [["answers", "not reported: update the worker"]] : [];
   if (activity.withheld) return [["answers", "kept private (--data-tells name)"]];
   const { last_class: label, last_unknown: unknown, answers } = activity, when = activity.last_age_s === null ? "" : ago(activity.last_age_s + ageS);
   const share = (name, value, isHigh) => [name, percent(value, 0), "counted", `of the last ${answers}`, isHigh && "warn"];
@@ -124,7 +124,7 @@ const dataOf = ({ data }) => Object.entries(data).map(([name, examples]) => (exa
 /** The models with which a board answers, the default first. */
 function modelsOf({ serves, models: held }) {
   if (!serves) return "";
-  if (!held) return "not reported: update the board";
+  if (!held) return "not reported: update the worker";
   return held.map((model) => (held.length > 1 ? `${model.data}: ${nameOf(model)}` : nameOf(model))).join(", ") || "none yet";
 }
 

@@ -69,7 +69,7 @@ export class Chart {
 
   caption(at) {
     const round = this.data[0][at];
-    this.legend.replaceChildren(h("li", { class: "of" }, at < 0 ? "" : `round ${round}${this.hollow.has(round) ? ", unfinished" : ""}`), ...this.series.map((one, i) => h("li", { class: one.colour },
+    this.legend.replaceChildren(h("li", { class: "of" }, at < 0 ? "" : `round ${round}${this.hollow.has(round) ? ", before the head refit" : ""}`), ...this.series.map((one, i) => h("li", { class: one.colour },
       h("span", {}, one.label), h("b", {}, this.shown(this.raw[i][at] ?? null)))));
   }
 

@@ -32,7 +32,7 @@ export function drawCurves(state) {
     "chart-loss": describeLoss("Loss", isApart ? [tested] : [tested, ...training]),
     "chart-training": describeLoss("Training loss", isApart ? training : []),
     // Scores on other examples than the main curve's do not compare with it, so they have their own chart.
-    "chart-boards": { about: "Scores of the boards", ...describeAxis(run.headline), band: [0, 1], series: isHeldOut ? [] : listRange(run.headline) },
+    "chart-boards": { about: "Scores of the workers", ...describeAxis(run.headline), band: [0, 1], series: isHeldOut ? [] : listRange(run.headline) },
   };
   for (const [id, options] of Object.entries(others)) {
     show(at(id).parentNode, options.series.some(isKnown));
@@ -45,7 +45,7 @@ const describeLoss = (about, series) => ({ about, shown: number, ticks: onAxis("
 const describeAxis = (name) => ({ shown: quality(name), ticks: onAxis(name), ...scaleOf(name) });
 
 const listRange = (name) => [
-  { label: "highest board", colour: "c0", kind: "edge", pick: (round) => rangeOf(round.metrics, name)?.[1] },
+  { label: "highest worker", colour: "c0", kind: "edge", pick: (round) => rangeOf(round.metrics, name)?.[1] },
   { label: "lowest", colour: "c0", kind: "edge", pick: (round) => rangeOf(round.metrics, name)?.[0] },
 ];
 

@@ -26,10 +26,10 @@ export function drawHealth(members, state, alerts) {
 /** A tone and a sentence. An alert can be about a board that trains, such as a hot one, so then none is called well. */
 function judge(boards, troubled, alerts) {
   const all = boards.length, connected = boards.filter(({ board }) => board.connected).length;
-  if (troubled) return ["bad", all === 1 ? "The board has a problem" : `${troubled} of ${all} boards ${troubled === 1 ? "has" : "have"} a problem`];
-  const tone = alerts.length ? "warn" : "soft", subject = all === 1 ? "The board is" : `All ${all} boards are`;
-  if (!connected) return [tone, "No board is connected"];
-  if (connected < all) return [tone, `${connected} of ${all} boards ${connected === 1 ? "is" : "are"} connected`];
+  if (troubled) return ["bad", all === 1 ? "The worker has a problem" : `${troubled} of ${all} workers ${troubled === 1 ? "has" : "have"} a problem`];
+  const tone = alerts.length ? "warn" : "soft", subject = all === 1 ? "The worker is" : `All ${all} workers are`;
+  if (!connected) return [tone, "No worker is connected"];
+  if (connected < all) return [tone, `${connected} of ${all} workers ${connected === 1 ? "is" : "are"} connected`];
   return alerts.length ? [tone, `${subject} connected`] : ["good", `${subject} well`];
 }
 

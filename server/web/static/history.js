@@ -64,7 +64,7 @@ const ROWS = [
   ["wall time of rounds (measured)", ({ run }) => duration(run.figures.wall_s)],
 ];
 const OWN_ROWS = [
-  ["private data", ({ run }) => run.data?.name ?? MISSING],
+  ["local data", ({ run }) => run.data?.name ?? MISSING],
   ["evaluated by", ({ run }) => run.figures.evaluated_by ?? MISSING],
   ["range over the workers (measured)", ({ run }) => rangeOf(run.figures.metrics, run.headline)?.map(quality(run.headline)).join(" to ") ?? MISSING],
 ];

@@ -239,8 +239,8 @@ async function drain(name) {
 }
 
 const LEAVES_SUMS =
-  "It leaves this list. When a standing run trains next, it takes this board's examples out of the sums. The totals before and " +
-  "after differ by this board's sums, so the aggregator can compute them. Fine-tuned weights do not forget.";
+  "It leaves this list. When a continual run trains next, it refits the head without this worker's examples. The totals before and " +
+  "after differ by this worker's feature statistics, so the aggregator can compute these. Fine-tuned weights do not forget.";
 
 async function remove(name) {
   if (await ask(`Remove ${name}?`, `Its certificate is revoked, so it needs a new invitation to come back. ${LEAVES_SUMS}`, "Remove")) wish(`api/workers/${encodeURIComponent(name)}/remove`);

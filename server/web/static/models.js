@@ -21,13 +21,13 @@ export function drawModels(models, boards, then) {
 }
 
 function line(model) {
-  const { data, run, round, pinned, missing, followed } = model, subject = data || "boards without private data";
+  const { data, run, round, pinned, missing, followed } = model, subject = data || "workers without local data";
   const button = (label, onclick) => h("button", { type: "button", class: "small", "aria-label": `${label} the model for ${subject}`, onclick }, label);
   const pin = () => send(ofRun(run, `use?round=${round}`), `${nameOf(model)} is pinned.`);
-  const unpin = () => send(`api/models/unpin?data=${encodeURIComponent(data)}`, `The boards follow run ${followed.run}.`);
-  const remark = missing ? h("span", { class: "warn" }, "Its run’s folder is missing, so it reaches no further boards.")
+  const unpin = () => send(`api/models/unpin?data=${encodeURIComponent(data)}`, `The workers follow run ${followed.run}.`);
+  const remark = missing ? h("span", { class: "warn" }, "Its run’s folder is missing, so it reaches no further workers.")
     : h("span", { class: "soft" }, pinned ? `without the pin: ${nameOf(followed)}` : "the current model of this run");
-  return h("li", {}, h("span", {}, `Model in use for ${subject}: `, h("strong", {}, nameOf(model))), pinned ? h("span", { class: "pill paused" }, "pinned") : null, remark,
+  return h("li", {}, h("span", {}, `Deployed model for ${subject}: `, h("strong", {}, nameOf(model))), pinned ? h("span", { class: "pill paused" }, "pinned") : null, remark,
     changed ? h("span", { class: "do" }, pinned ? button("Unpin", unpin) : missing ? null : button("Pin", pin), model.runs.length ? button("Choose", () => open(model, subject)) : null) : null);
 }
 
@@ -65,7 +65,7 @@ at("choose-form").onsubmit = async (event) => {
   try {
     await post(ofRun(run, round === FOLLOW ? "use" : `use?round=${round}`));
     at("choose").close();
-    changed(round === FOLLOW ? `The boards follow run ${run}.` : `${nameOf({ run, round })} is pinned.`);
+    changed(round === FOLLOW ? `The workers follow run ${run}.` : `${nameOf({ run, round })} is pinned.`);
   } catch (error) {
     text(at("choose-error"), error.message);
   }

@@ -8,7 +8,7 @@ const MAX_CLASSES = 10, ENDLESS_ROUNDS = 10_000, MIN_SCORED = 10;
 export function describeData({ data }) {
   if (!data) return "";
   const names = data.classes.slice(0, MAX_CLASSES), more = data.classes.length - names.length;
-  return `Trains on the boards’ data ${data.name}${names.length ? `, with ${data.classes.length} classes: ${names.join(", ")}${more ? ` and ${more} more` : ""}` : ""}.`;
+  return `Trains on the workers’ data ${data.name}${names.length ? `, with ${data.classes.length} classes: ${names.join(", ")}${more ? ` and ${more} more` : ""}` : ""}.`;
 }
 
 /** Figures for a board's row: its examples in a run, and its score of the newest model on the held-out ones. */

@@ -210,11 +210,11 @@ async function estimate() {
 }
 
 function drawEstimate() {
-  const found = field("data").value ? { error: "Private data are only on the boards, so there is no estimate." } : estimates.get(key());
+  const found = field("data").value ? { error: "Local data are only on the workers, so there is no estimate." } : estimates.get(key());
   const scale = found?.rounds ? field("rounds").value / found.rounds : 0;
   const figures = scale ? [["traffic", bytes(scale * found.traffic_bytes)], ["chip time", duration(scale * found.emulated_s)], ["energy", joules(scale * found.energy_j)]] : [];
   const { run_id: id, round_s: each } = found?.earlier ?? {};
-  text(at("start-duration"), scale ? `The boards emulate the chips, which takes longer${id ? `: about ${duration(field("rounds").value * each)}, as measured in run ${id}` : ""}.` : "");
+  text(at("start-duration"), scale ? `The workers emulate the chips, which takes longer${id ? `: about ${duration(field("rounds").value * each)}, as measured in run ${id}` : ""}.` : "");
   show(at("start-tag"), figures.length > 0);
   redraw(at("start-estimate"), [figures, found?.error], () => (figures.length ? figures.map(([name, value]) => h("div", {}, h("dt", {}, name), h("dd", {}, value))) : h("p", { class: "soft" }, found?.error ?? "Estimating the cost …")));
 }

@@ -25,7 +25,7 @@ export function drawTotals(state) {
 }
 
 function drawEnergy(totalJ, parts, isOver) {
-  if (totalJ === null) return h("p", { class: "soft nothing" }, isOver ? "No board has reported its energy." : "The boards report it with their updates.");
+  if (totalJ === null) return h("p", { class: "soft nothing" }, isOver ? "No worker has reported its energy." : "The workers report it with their updates.");
   const pieces = parts.map(({ label, colour, energyJ }) => {
     const piece = h("i", { class: colour, title: `${label}: ${percent(energyJ / totalJ, 0)}` });
     piece.style.flexGrow = energyJ / totalJ;

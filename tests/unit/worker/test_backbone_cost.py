@@ -114,6 +114,6 @@ def test_the_report_shows_the_share_and_names_the_work_of_the_host(first_round):
     )
     assert plain["final"]["backbone_j"] is None
     assert "backbone" not in plain["final"]["cost_remark"]
-    assert f"links need {units.energy(plain['final']['link_j'])} beside" in plain["final"]["cost_remark"]
+    assert f"links need {units.energy(plain['final']['link_j'])} in addition" in plain["final"]["cost_remark"]
     assert sum(paid["final"]["energy_by_part"]["backbone"].values()) == pytest.approx(paid["final"]["backbone_j"])
     assert all(word in render_html(paid) for word in ("frozen backbone", "host", "decoding", "masking", "ridge"))

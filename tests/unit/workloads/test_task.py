@@ -86,7 +86,7 @@ def test_a_plugin_gets_defaults_for_what_it_lacks():
     assert (task.samples(model), task.file_input(), task.file_answer({}), task.upscaler()) == (None,) * 4
     assert (task.classes, task.personal(model), task.takes_own_data) == ((), (), False)
     assert task.head_names(model) == ["layers.out.weight", "layers.out.bias"]
-    with pytest.raises(ConfigError, match="cannot use private data"):
+    with pytest.raises(ConfigError, match="cannot use local data"):
         task.use_own_data(None)
 
 

@@ -72,7 +72,7 @@ function drawProgress({ labels, classes }) {
 
 function describePending({ new: changed, obstacle }, missing, classes) {
   const sentences = [changed ? `${changed} ${changed === 1 ? "change is" : "changes are"} not in the model yet.` : "No changes are waiting."];
-  if (missing) sentences.push(`Label at least ${missing} more: for privacy, this board’s sums wait for several changes. Until then, training learns them only in part.`);
+  if (missing) sentences.push(`Label at least ${missing} more: for privacy, this board sends new feature statistics only after several changes. Until then, training learns them only in part.`);
   if (obstacle) sentences.push(`The last training was held back: ${obstacle}.`);
   if (changed && !missing && !obstacle && !listUnlearned(classes).length) sentences.push(`The next training takes ${changed === 1 ? "it" : "them"}.`);
   return sentences;
@@ -84,9 +84,9 @@ function listUnlearned(classes) {
 }
 
 function describeNextStep({ model, classes, data }) {
-  if (!model) return `Label frames of at least two classes. Then start a run on the data ${data}, on the aggregator’s page.`;
+  if (!model) return `Label frames of at least two classes. Then start a run on the data ${data}, on the aggregator’s dashboard.`;
   const unlearned = listUnlearned(classes);
-  return unlearned.length ? `The model does not know these classes yet: ${unlearned.join(", ")}.` : "A standing run trains when the boards have enough new labels together, or on its schedule.";
+  return unlearned.length ? `The model does not know these classes yet: ${unlearned.join(", ")}.` : "A continual run trains when the workers have enough new labels together, or on its schedule.";
 }
 
 async function poll() {

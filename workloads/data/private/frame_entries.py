@@ -51,7 +51,8 @@ def label_by_folders(entries: Iterable[Entry], folders: Sequence[Entry]) -> list
     """
     if any(ClipPath.parse(folder.path).time_range for folder in folders):
         raise ConfigError(
-            "the labels are for time ranges in folders of frames: use a workload for videos, such as tclsta"
+            "the labels are for time ranges in folders of frames: use --workload videos, or another workload that "
+            "reads videos"
         )
     by_path = {folder.path: folder for folder in folders}
     labelled = []

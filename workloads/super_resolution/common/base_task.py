@@ -219,7 +219,7 @@ class UpscalingTask(BaseTask[Settings, M]):
         else:
             inputs = "Each image is reduced bicubically to a quarter and enlarged again."
         method = (
-            f"{inputs} {_METHODS[self.main_score]} The page's images show a detail of the input, "
+            f"{inputs} {_METHODS[self.main_score]} The dashboard's images show a detail of the input, "
             f"bicubic, the {reference} model, this model, and the original."
         )
         comparison = compare_with_bicubic(scan, restore, method)

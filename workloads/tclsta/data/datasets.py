@@ -56,7 +56,7 @@ def load_splits(settings: Settings, seed: int, own: OwnData | None = None) -> Sp
     is_private = own is not None or s.data == "own"
     folder = data_folder(s.folder, s.data, used=not is_private and s.data in {*videos.FORMATS, *FORMATS})
     if is_private:
-        require(not s.cache, f"setting 'cache': private data have their own cache; remove {s.cache!r}")
+        require(not s.cache, f"setting 'cache': local data have their own cache; remove {s.cache!r}")
         splits = file_splits(own, parse_classes(s.classes), FileDecoder.from_settings(s))
     elif s.data in videos.FORMATS:
         classes = videos.list_clips(s.data, folder, "train", s.split)[0]

@@ -182,7 +182,7 @@ class MotionTask(MotionStreamTask[MotionClassifier]):
 
     def file_input(self) -> FileInput:
         reader = self.reader
-        description = f"(N, steps, rows, columns): maps of change, as {ChangeReader.__module__}.{reader!r} reads"
+        description = f"(N, steps, rows, columns): frame differences, as {ChangeReader.__module__}.{reader!r} reads"
         return FileInput(
             self.classes,
             KINDS["clips"],

@@ -38,7 +38,7 @@ def sum_losses(motion: Tensor, frozen: Tensor, labels: Tensor) -> Sums:
 def fit_stream_weights(totals: Sums) -> Tensor:
     """The weights (2,) of motion and frozen streams. Raises `UpdateError` if no clips can have these totals."""
     if totals.min() < 0:
-        raise UpdateError("no clips can have these totals, so a worker has sent wrong sums")
+        raise UpdateError("no clips can have these totals, so a worker has sent wrong feature statistics")
     costs = torch.tensor(totals / _LEVELS_PER_NAT) + _PRIOR_NATS * OCTAVES.abs().sum(1)
     return OCTAVES[costs.argmin()].exp2()
 

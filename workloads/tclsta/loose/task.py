@@ -235,7 +235,7 @@ class LooseTask(MotionStreamTask[WindowClassifier]):
 
         exported = replace(reader, max_spans=1)
         description = (
-            f"(N, windows, steps, rows, columns): maps of change, as {WindowReader.__module__}.{exported!r} reads"
+            f"(N, windows, steps, rows, columns): frame differences, as {WindowReader.__module__}.{exported!r} reads"
         )
         return FileInput(
             self.classes,

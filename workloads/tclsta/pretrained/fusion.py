@@ -186,7 +186,7 @@ class LinearHeads(nn.Module):
             return None
         products = torch.from_numpy(parts[-1]).double().view(self._classes, len(self._sizes) + 1, -1) / _SCORE_LEVELS**2
         if not torch.equal(products, products.mT) or float(torch.linalg.eigvalsh(products).min()) < -1e-3:
-            raise UpdateError("no clips can have these totals, so a worker has sent wrong sums")
+            raise UpdateError("no clips can have these totals, so a worker has sent wrong feature statistics")
         self.summed_classes.fill_(self._checksum)
         return products
 

@@ -62,7 +62,7 @@ class EmbeddingMean(nn.Module):
         """
         mean = torch.from_numpy(totals[:-1] / _LEVELS / max(totals[-1], 1))
         if totals[-1] < 1 or mean.norm() > 1.01:
-            raise UpdateError("no embeddings can have these totals, so a worker has sent wrong sums")
+            raise UpdateError("no embeddings can have these totals, so a worker has sent wrong feature statistics")
         self.mean.copy_(mean)
 
 

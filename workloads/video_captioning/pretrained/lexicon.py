@@ -108,7 +108,7 @@ class Lexicon(nn.Module):
         weights = torch.cholesky_solve(centred[:, count + 1 :], factor).T
         prior = (weights * (clips / (1 + clips_with_word)).log().clamp_min(0)[:, None]).half()
         if failed or clips < 1 or not prior.isfinite().all():
-            raise UpdateError("no clips can have these totals, so a worker has sent wrong sums")
+            raise UpdateError("no clips can have these totals, so a worker has sent wrong feature statistics")
         self.prior.copy_(prior)
 
     def _split_sums(self, sums: Tensor) -> tuple[Tensor, Tensor]:

@@ -159,7 +159,7 @@ class PretrainedCaptioning(CaptioningTask[FeatureCaptioner]):
 
     @property
     def advice_without_sums(self) -> str:
-        return "they need it to agree on their words: set workload.vocabulary to a file" if self._word_sums else ""
+        return "they need these to agree on their words: set workload.vocabulary to a file" if self._word_sums else ""
 
     def sum_sizes(self, model: FeatureCaptioner) -> Sequence[int]:
         moments, histogram = model.statistics.sum_sizes

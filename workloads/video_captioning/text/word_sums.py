@@ -112,8 +112,8 @@ class WordSums:
                 pending += cells
         if table.any():
             raise UpdateError(
-                f"the sum of the workers' words cannot be read: a worker has sent wrong sums, or the captions have far "
-                f"more words than workload.vocabulary_size={self.size}"
+                "the sum of the workers' words cannot be read: a worker has sent wrong word counts, or the captions "
+                f"have far more words than workload.vocabulary_size={self.size}"
             )
         return counts
 

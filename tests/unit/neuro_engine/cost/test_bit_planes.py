@@ -57,5 +57,5 @@ def test_pixels_means_and_bp_cost_what_they_cost_with_multipliers():
 
 
 def test_only_a_chip_without_multipliers_has_a_remark():
-    assert "vcu128 only adds in FP and WG" in describe_adders("vcu128")
+    assert "vcu128 has no multipliers in FP and WG" in describe_adders("vcu128")
     assert describe_adders(MULTIPLIES) == describe_adders("core20_28nm") == describe_adders("mine.toml") == ""

@@ -225,7 +225,7 @@ def test_what_no_client_gets_from_a_flower_strategy_is_named(tmp_path):
                 ({"max_drop": 0.1}, "cannot take back"),
                 ({"late_layers": 1, "warm_up": 1}, "other tensors"),
                 ({"codec": "top-k", "settings": {"codec.turns": True}}, "codec.turns=false"),
-                ({"http": 8080}, "without a page"),
+                ({"http": 8080}, "without a dashboard"),
             )
         ),
     ],

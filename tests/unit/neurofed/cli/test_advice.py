@@ -133,7 +133,8 @@ def test_a_folder_alone_is_enough(ending, classes, workload, preset):
     result = call("run --data 'my parts' --json")
     run = result.exception.args[0].spec
     assert (run.workload, run.preset, run.workers, run.data) == (workload, preset, 3, "my-parts")
-    assert (result.stdout, f"using --workload {workload} --preset {preset} --workers 3\n" in result.stderr) == (
+    shown = "videos" if workload == "tclsta" else workload
+    assert (result.stdout, f"using --workload {shown} --preset {preset} --workers 3\n" in result.stderr) == (
         "",
         True,
     )
@@ -227,7 +228,7 @@ def test_a_worker_without_join(monkeypatch):
 
 def test_private_data_get_no_estimate_of_other_data():
     Path("run.toml").write_text('workload = "image-classification"\ndata = "camera"')
-    assert "cannot estimate a run on private data" in refusal("estimate run.toml")
+    assert "cannot estimate a run on local data" in refusal("estimate run.toml")
 
 
 @pytest.mark.parametrize(

@@ -48,7 +48,7 @@ def test_check_of_a_workers_folder_suggests_a_run():
     [
         (write_image, "parts/worker-0", "--workload image-classification --preset pretrained"),
         (write_image, "parts/worker-0 --preset tiny", "--workload image-classification --preset tiny"),
-        (write_recording, "parts/worker-1", "--workload tclsta --preset events"),
+        (write_recording, "parts/worker-1", "--workload videos --preset events"),
         (write_video, "parts/worker-0", "--workload video-captioning --preset pretrained"),
     ],
 )
@@ -72,7 +72,7 @@ def test_check_opens_videos_of_classes_for_all_streams_of_fused(monkeypatch):
 
         monkeypatch.setattr(reader, "read_window", note_and_read)
     result = CliRunner().invoke(cli, ["data", "check", "clips"], catch_exceptions=False)
-    assert "the folder has 4 clips of 2 classes: using --workload tclsta --preset fused\n" in result.stderr
+    assert "the folder has 4 clips of 2 classes: using --workload videos --preset fused\n" in result.stderr
     assert sorted(opened) == 4 * ["ChangeReader"] + 4 * ["ViewReader"]
 
 

@@ -44,8 +44,8 @@ def run(*arguments: str) -> Result:
 @pytest.mark.slow
 def test_models_have_their_scores(folder: Path) -> None:
     assert run("birds").stdout.splitlines() == [
-        "round 2      in use  accuracy 60.0 %  loss 0.900",
-        "round 1              accuracy 80.0 %  loss 0.500  best, selected by its score",
+        "round 2     deployed  accuracy 60.0 %  loss 0.900",
+        "round 1               accuracy 80.0 %  loss 0.500  best, selected by its score",
     ]
     assert json.loads(run(str(folder), "--json").stdout)[1] == {
         "round": 1,

@@ -98,5 +98,5 @@ def test_a_worker_that_would_draw_another_partition_is_refused():
 )
 def test_a_conflict_follows_the_settings_and_not_the_name_of_the_preset(chosen):
     run = run_with(workload="tclsta", data="own", new_classes=True, every_s=1, replay=5, **chosen)
-    with pytest.raises(ConfigError, match="--new-classes needs new sums"):
+    with pytest.raises(ConfigError, match="--new-classes needs a refit"):
         validation.check(run)

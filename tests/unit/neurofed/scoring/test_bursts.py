@@ -47,7 +47,7 @@ def test_harder_examples_do_not_make_an_old_model_the_best(tmp_path, earlier, be
 
     assert report["best"]["round"] == find_best_round(fold_rounds(tmp_path / "events.jsonl")) == best
     assert [burst["text"] for burst in report["bursts"]] == [
-        "Burst of round 2: accuracy on 40 old examples 60.0 % → 57.5 % (-2.5 points, may be chance), "
+        "Training cycle of round 2: accuracy on 40 old examples 60.0 % → 57.5 % (-2.5 points, may be chance), "
         "on 10 new examples 20.0 % → 60.0 % (+40.0 points)."
     ]
     page = render_html(report)

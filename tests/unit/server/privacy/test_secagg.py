@@ -192,7 +192,7 @@ def test_letters_that_were_changed_or_are_of_another_round_or_worker_cannot_be_o
     for change in (flipped, swapped, replayed):
         with pytest.raises(UpdateError, match="cannot be decrypted"):
             masked(change)
-    with pytest.raises(UpdateError, match="at least 4 workers that sent letters, but has 3"):
+    with pytest.raises(UpdateError, match="at least 4 workers that sent encrypted shares, but has 3"):
         masked(lambda _, letters: {n: letters[n] for n in (2, 5)})
     with pytest.raises(UpdateError, match="sender 1 is not one of"):
         masked(lambda _, letters: {**letters, 1: letters[2]})
@@ -227,11 +227,11 @@ def test_keys_that_are_none_or_of_another_are_refused():
 def test_letters_and_vectors_that_do_not_fit_are_refused_and_the_round_goes_on():
     rounds = Round(MODELS, THRESHOLD)
     roster = rounds.exchange_keys()
-    with pytest.raises(UpdateError, match="letters to 4"):
+    with pytest.raises(UpdateError, match="encrypted shares to 4"):
         rounds.aggregator.add_letters(1, {2: bytes(messages.SEALED_BYTES)})
-    with pytest.raises(UpdateError, match="letters of 82 bytes"):
+    with pytest.raises(UpdateError, match="encrypted shares of 82 bytes"):
         rounds.aggregator.add_letters(1, dict.fromkeys((2, 5, 7, 9), b"short"))
-    with pytest.raises(UpdateError, match="no letters of worker 3"):
+    with pytest.raises(UpdateError, match="no encrypted shares of worker 3"):
         rounds.aggregator.add_letters(3, {})
     letters = rounds.exchange_letters(roster)
     for wrong in (np.zeros(6, np.int64), np.zeros(7, np.float64), np.zeros(7, np.int32), np.zeros((7, 1), np.int64)):

@@ -549,7 +549,7 @@ def test_the_gate_can_compare_the_balanced_accuracy_and_says_if_there_is_none():
 def test_a_gate_without_scores_says_so():
     run = Run(FlowerGrid("a", "a a"), 2, test=lambda _: {}, max_drop=0.1)
     assert run.models == [1.0, 2.0]
-    assert _notes(run) == ["round 2: --max-drop cannot judge its model, because no held-out example was scored"]
+    assert _notes(run) == ["round 2: --max-drop cannot check its model, because no held-out example was scored"]
 
 
 @pytest.mark.parametrize(("loss", "worse"), [(1.05, False), (1.2, True), (math.nan, True), (0.5, False)])

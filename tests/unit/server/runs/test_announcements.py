@@ -36,7 +36,7 @@ def test_a_missing_score_is_announced_only_if_it_is_certain():
 
 def test_missing_sums_are_announced_with_their_remedy():
     wary, trusting = {"trusts_aggregator": False}, {"trusts_aggregator": True}
-    assert announce(wary, trusting)["no-sums"].startswith("The run gets no round of sums")
+    assert announce(wary, trusting)["no-sums"].startswith("The run gets no head refit")
     assert announce({})["no-sums"].startswith("Unless")
     assert "--strategy median" in announce(wary, wary, wary, strategy="median")["no-sums"]
     assert "--trust-aggregator" in announce(wary, workload="image-classification", preset="traffic-signs")["no-sums"]

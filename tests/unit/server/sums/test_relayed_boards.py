@@ -121,7 +121,7 @@ def test_a_board_that_leaves_is_waited_for_once_and_counts_again_when_it_returns
     assert (run.burst(), run.outcome.unchanged) == (1111, True)
     del relay.apps[5]
     assert run.burst() == 1111
-    assert f"they would lack {name}" in run.outcome.obstacle
+    assert f"the feature statistics would lack {name}" in run.outcome.obstacle
     assert (run.burst(), run.outcome.absent) == (111, [name])
     assert (run.burst(), run.outcome.absent, run.outcome.unchanged) == (111, [name], True)
     relay.apps[5] = BOARD

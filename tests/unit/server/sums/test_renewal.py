@@ -123,7 +123,7 @@ def test_without_enough_workers_for_the_sums_the_trained_model_stays(start):
     grid.changes["train", 3] = lambda records: grid.fails.add((SUMS_QUERY, 3)) or records
     saved = train(run := start(rounds=1, privacy="secure-aggregation"), grid)
     assert saved[1]["summed_classes"] == saved[0]["summed_classes"] > 0
-    assert any(note.startswith("round 1: no new sums") for note in run.snapshot.notes)
+    assert any(note.startswith("round 1: no head refit") for note in run.snapshot.notes)
     assert "round 1: board-3 failed: gone" in run.snapshot.notes
 
 
@@ -153,11 +153,11 @@ def test_a_burst_renews_the_sums_if_a_board_has_enough_new_examples_and_none_is_
     write_night(tmp_path / "worker-0", 3, 2)
     write_night(tmp_path / "worker-1", 2, 3)
     boards.grid.apps[5], boards.grid.configs[5] = boards.grid.apps.pop(4), boards.grid.configs[4]
-    assert "they would lack board-4" in burst(3)[2]
+    assert "the feature statistics would lack board-4" in burst(3)[2]
     boards.served.clear()
     examples, is_unknown, notes = burst(4)
     assert (examples, is_unknown) == (first + 2 * 12, False), "the two frames of the other board wait"
-    assert "have renewed" in notes
+    assert "have refitted the head" in notes
     assert "keeps the model that it began with" in notes
     assert {model.round_number for model in boards.served} == {0, 3, 4}, "no board predicts with a burst's start"
     assert len(list((boards.run.folder / "frozen").iterdir())) == 2, "the backbone, and the constants"
@@ -191,7 +191,7 @@ def test_a_burst_of_fine_tuning_learns_a_new_class_and_ends_with_sums(tmp_path):
     for file in (tmp_path / "worker-0/train/left").glob("night-*"):
         file.rename(night / file.name)
     model, notes = boards.train(2, classes="left,night,right")
-    assert notes.count("have renewed") == 2
+    assert notes.count("have refitted the head") == 2
     assert not torch.equal(*(one.get_parameter("layers.stages.stage1.stem.weight") for one in (first, model)))
     frames = np.stack([np.asarray(Image.open(file)) for file in night.iterdir()])
     with torch.no_grad():
@@ -208,7 +208,7 @@ def test_tclsta_learns_a_new_class_in_one_burst_and_keeps_the_old_ones(tmp_path)
         for number in range(count):
             write_still_video(folder / f"{number}.avi", 3 * number + count)
     model, notes = boards.train(2, classes="left,right,still")
-    assert "have renewed" in notes
+    assert "have refitted the head" in notes
     assert model.linear.has_sums
     assert boards.run.snapshot.rounds[-1].metrics["accuracy"] == 1
 

@@ -58,7 +58,7 @@ def test_nothing_when_all_is_well(tmp_path: Path) -> None:
         ({"state": m.WORKER_STATE_LOST, "heartbeat_age_s": 20}, "Not connected: a"),
         ({"state": m.WORKER_STATE_LOST, "heartbeat_age_s": 601, "leaving": True}, "Not connected: a"),
         ({"frames_problem": "No space left on device"}, "Cannot save the camera's frames: a"),
-        ({"model_problem": "it is too old"}, "Does not have the model in use: a"),
+        ({"model_problem": "it is too old"}, "Does not have the deployed model: a"),
         ({"quarantined": "it sent nonsense"}, "In quarantine: a"),
         ({"temperature_c": 85}, "Too hot: a"),
         ({"resting": True}, "Too hot: a"),
@@ -116,7 +116,7 @@ def test_standing_runs_need_care_beside_a_later_run(tmp_path: Path) -> None:
     standing = [StandingRunHealth(yard, "no space", ["a"], ["\\1", "horse"]), StandingRunHealth(m.Snapshot())]
     lines = find_alerts([board(), board("b")], m.Snapshot(state=c.RUN_STATE_COMPLETED), tmp_path, standing)
     assert [(line["summary"], line["detail"]) for line in lines] == [
-        ("The standing run yard cannot train", "no space"),
+        ("The continual run yard cannot train", "no space"),
         ("In quarantine: b", ""),
         ("The data folder of run yard is gone or empty: a", ""),
         ("The run yard leaves out a new class: \\1, horse", ""),

@@ -98,7 +98,7 @@ def test_a_run_says_what_its_last_sums_reveal_or_why_it_has_none(options):
     run.MergeFrom(type(run)(**options))
     assert (find_sums(run, task, task.build_model()) is None) == bool(options)
     (note,) = describe_last_sums(run, task, task.build_model())
-    assert ("ends without sums" if options else "reveal each class's number of examples") in note
+    assert ("ends without a head refit" if options else "reveal each class's number of examples") in note
 
 
 def test_a_run_with_too_many_features_says_that_it_has_no_sums():

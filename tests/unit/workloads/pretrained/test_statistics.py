@@ -106,7 +106,7 @@ def test_identical_examples_give_a_finite_model():
 def test_impossible_totals_are_refused(step):
     statistics, _ = fit(*draw(20, 1))
     for low in (-(2**63), 0):
-        with pytest.raises(UpdateError, match="wrong sums"):
+        with pytest.raises(UpdateError, match="wrong feature statistics"):
             statistics.apply_totals(step, np.random.default_rng(0).integers(low, 2**63, statistics.sum_sizes[step]))
 
 

@@ -72,6 +72,6 @@ def test_impossible_totals_are_refused():
     heads.apply_totals(0, heads.compute_sums(0, sessions))
     totals = heads.compute_sums(1, sessions)
     totals[-1] = -(1 << 30)
-    with pytest.raises(UpdateError, match="wrong sums"):
+    with pytest.raises(UpdateError, match="wrong feature statistics"):
         heads.apply_totals(1, totals)
     assert not heads.has_sums

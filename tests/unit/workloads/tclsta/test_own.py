@@ -144,7 +144,7 @@ def test_other_classes_are_left_out_and_decoded_files_are_kept(tmp_path):
         ({"classes": "left"}, "at least two classes, found left"),
         ({"classes": "[1"}, "setting 'classes'"),
         ({"folder": "/srv"}, "setting 'folder'"),
-        ({"cache": "/srv"}, "setting 'cache': private data have their own cache; remove '/srv'"),
+        ({"cache": "/srv"}, "setting 'cache': local data have their own cache; remove '/srv'"),
         (
             {"colour": "true", "streams": "motion", "model": "nmnist", "size": "34"},
             "no effect on the motion stream alone",

@@ -325,7 +325,7 @@ def test_the_sums_give_the_means_of_the_embeddings_and_a_prior_from_their_mixes(
     ridge = Ridge(alpha=x.shape[1]).fit(x, y, sample_weight=1 / owners.bincount()[owners].numpy())
     found = model.lexicon.prior[4 + model.lexicon.vocabulary.words.index("red")]
     np.testing.assert_allclose(found, ridge.coef_ * np.log(18 / 7), atol=2e-3)
-    with pytest.raises(UpdateError, match="wrong sums"):
+    with pytest.raises(UpdateError, match="wrong feature statistics"):
         model.clip_mean.apply_totals(np.append(np.full(x.shape[1], 1 << 15), 1))
 
 
