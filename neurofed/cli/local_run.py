@@ -22,6 +22,7 @@ from neurofed.cli.run_file import merge_settings
 from neurofed.errors import NeuroFedError, StoppedError, StorageError, UnfinishedModelError
 from neurofed.events.log import fold_beginning, fold_log
 from neurofed.options.own_data import derive_data_name
+from neurofed.options.spec import format_workload_name
 from neurofed.report.summary import MODEL_COMMANDS, PREDICT, UPSCALE, is_below_shipped, name_domain
 from neurofed.storage.run_folder import EVENTS_FILE, REPORT_FILE, REPORT_PAGE
 from neurofed.system.commands import adapt_commands, format_command
@@ -64,8 +65,9 @@ def describe_training(run: RunSpec) -> str:
     """What a run trains, in one line."""
     from workloads import registry
 
-    subject = f"the private data {run.data!r}" if run.data else registry.load(run.workload).summary
-    return f"training {run.workload}, preset {run.preset}, with {format_quantity(run.workers, 'worker')}: {subject}"
+    subject = f"the local data {run.data!r}" if run.data else registry.load(run.workload).summary
+    workload = format_workload_name(run.workload)
+    return f"training {workload}, preset {run.preset}, with {format_quantity(run.workers, 'worker')}: {subject}"
 
 
 def _list_next_steps(local_run: LocalRun, snapshot: Snapshot) -> list[str]:
@@ -161,7 +163,7 @@ def finish_and_exit(
         report = (folder / REPORT_FILE).read_text("utf-8")
         click.echo(json.dumps({**json.loads(report), "simulation": simulation}) if simulation else report)
     else:
-        click.echo(f"report: {folder / REPORT_PAGE}  ({folder / REPORT_FILE})")
+        click.echo(f"report: {folder / REPORT_PAGE}")
         if snapshot.exit_code in (0, UnfinishedModelError.exit_code) and snapshot.unfinished_round:
             click.echo(f"next, to finish the model: {_format_resume_command(local_run)}")
         elif not snapshot.exit_code and (steps := _list_next_steps(local_run, snapshot)):

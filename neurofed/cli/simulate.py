@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from neurofed import units
 from neurofed.api.interrupts import stop_on_interrupt
 from neurofed.api.local_run import prepare_local_run
 from neurofed.api.participation import FRACTION_SETTING, TIMEOUTS, load_population
@@ -30,7 +31,7 @@ from neurofed.events.fold import fold
 from neurofed.events.preparation import describe_preparation
 from neurofed.local_fleet import find_devices
 from neurofed.options import spec
-from neurofed.report.lines import SnapshotChanges, format_round
+from neurofed.report.lines import SnapshotChanges, format_round, select_terminal_notes
 from neurofed.v1.monitor_pb2 import Event, Snapshot
 
 if TYPE_CHECKING:
@@ -96,7 +97,7 @@ def simulate(
     resumed, counts_workers = out / resume if resume else None, is_default("workers") and not clients
     options, chips, data_folder = split_options(options, run_file, resumed, counts_workers=counts_workers)
     warn_of_options(*TIMEOUTS, reason="on simulated clients: --deadline-s limits their time")
-    warn_of_options("join_timeout_s", reason="on simulated clients, unless last sums wait for one")
+    warn_of_options("join_timeout_s", reason="on simulated clients, unless the final head refit waits for a client")
     if clients and clients != options["workers"]:
         warn_of_options("workers", reason="with --clients")
     replaced = _find_replaced_settings(options, per_round, counts_workers=counts_workers)
@@ -192,7 +193,8 @@ def _print_progress(run: Run, *, resumed: bool) -> None:
         if event.HasField("frozen_file_requested"):
             click.echo(describe_preparation(snapshot), err=True)
         if event.HasField("run_noted"):
-            click.echo(f"neurofed: {event.run_noted.text}", err=True)
+            for note in select_terminal_notes(snapshot, [event.run_noted.text]):
+                click.echo(f"neurofed: {note}", err=True)
         if event.WhichOneof("payload") in ("run_started", "sums_finished", "model_evaluated"):
             for line in changes.announcements(snapshot):
                 click.echo(line, err=True)
@@ -209,8 +211,11 @@ def _print_summary(snapshot: Snapshot, outcome: Mapping[str, Any]) -> None:
     from neurofed.cli.score_tables import print_summary
 
     print_summary(snapshot)
-    click.echo(
-        f"simulated time {outcome['now_s_modelled']:.4g} s, including {outcome['waited_s_modelled']:.4g} s without "
-        f"enough clients (modelled); {outcome['dropped']} dropped out, {outcome['left']} left, "
-        f"{outcome['late']} were late"
-    )
+    waited_s = outcome["waited_s_modelled"]
+    waiting = f", including {units.duration(waited_s)} without enough clients" if waited_s else ""
+    click.echo(f"The simulated time is {units.duration(outcome['now_s_modelled'])}{waiting} (modelled).")
+    if outcome["dropped"] or outcome["left"] or outcome["late"]:
+        click.echo(
+            f"Of the clients, {outcome['dropped']} dropped out, {outcome['left']} left, and "
+            f"{outcome['late']} were late."
+        )

@@ -103,7 +103,7 @@ def _render_summary(report: JsonObject) -> str:
 
 def _render_earlier_bursts(report: JsonObject) -> str:
     texts = [burst["text"] for burst in reversed(report.get("bursts", [])[:-1])]
-    return _render_folded("Earlier bursts", texts) if texts else ""
+    return _render_folded("Earlier training cycles", texts) if texts else ""
 
 
 def _render_folded(title: str, texts: Iterable[str]) -> str:
@@ -192,7 +192,7 @@ def _render_summary_cards(report: JsonObject) -> str:
         (
             "chip time",
             units.duration(final["emulated_s"]),
-            "slowest board of each round, with its link",
+            "slowest worker of each round, with its link",
             "modelled",
         ),
         ("wall time", units.duration(final["wall_s"]), "all rounds", "measured"),
@@ -230,7 +230,7 @@ def render_curves(report: JsonObject) -> str:
                 lines.append(ChartLine(name, points))
         unfinished = {row["round"] for row in report["rounds"] if row.get(UNFINISHED)}
         if points := [point for point in quality if point[0] in unfinished]:
-            lines.append(ChartLine(f"{UNFINISHED}: before the last sums", points))
+            lines.append(ChartLine("before the final head refit", points))
         ceiling = tables.get_axis_ceiling(headline)
         chart = line_chart(lines, f"{title} by round", show, on_axis, band=spread, ceiling=ceiling)
         chart += legend([line.name for line in lines])
@@ -360,7 +360,9 @@ def _render_tables(report: JsonObject) -> Iterable[str]:
     yield render_section(
         "Workers", "Totals over the run, and the result of each round.", [], tables.render_workers(report)
     )
-    about = "Bytes, energy and DRAM: all workers together. Cycles: the slowest worker."
+    about = "Bytes, energy and DRAM are totals of all workers. Cycles are those of the slowest worker."
+    if report["rounds"] and "bytes_up" in report.get("initial", {}):
+        about += " The wall time leaves out the feature statistics of round 0. Their energy is part of round 1."
     yield render_section("Rounds", about, [], tables.render_rounds(report) + tables.render_round_details(report))
     if report["notes"]:
         notes = "".join(f"<li>{escape(note)}</li>" for note in report["notes"])

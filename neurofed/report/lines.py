@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 
 from neurofed import metrics, units
-from neurofed.events.preparation import describe_preparation, find_sums_warnings
+from neurofed.events.preparation import RANDOM_START, describe_preparation, find_sums_warnings
 from neurofed.events.summary import is_finished, one_line
 from neurofed.options.plan import read_plan
 from neurofed.options.standing import format_utc, is_standing
@@ -13,7 +13,7 @@ from neurofed.report.data import headline, round_data
 from neurofed.report.own_data import score_range
 from neurofed.report.quality import WARNING_TITLES, ModelQuality, find_warnings
 from neurofed.report.tables import get_metric_formatter
-from neurofed.report.unfinished import UNFINISHED
+from neurofed.report.uncounted import explains_cost_model
 from neurofed.report.unscored import NO_SCORE, describe_unscored_run
 from neurofed.scoring.best import DECIBEL_SCORES, choose_score, format_references, format_score, get_score_title
 from neurofed.scoring.scores import ScoreWarning, format_interval
@@ -21,6 +21,8 @@ from neurofed.system.commands import adapt_commands
 from neurofed.v1.monitor_pb2 import RoundView, Snapshot
 
 _PREPARATION_INTERVAL_S = 10.0
+_MIN_BALANCE_GAP = 0.01
+"""A balanced accuracy that is closer to the accuracy tells the user nothing new."""
 
 
 class SnapshotChanges:
@@ -92,14 +94,24 @@ class SnapshotChanges:
         return cleared + [format_warning(warning) for warning in current if warning.kind not in earlier]
 
 
+def select_terminal_notes(snapshot: Snapshot, notes: Iterable[str]) -> list[str]:
+    """The notes that a command prints during a run. The report has all notes.
+
+    Explanations of the cost model are left out. So is the note of a random start, which a warning repeats.
+    """
+    workload = snapshot.spec.workload
+    return [note for note in notes if not (note.startswith(RANDOM_START) or explains_cost_model(note, workload))]
+
+
 def format_round(snapshot: Snapshot, view: RoundView) -> str:
     """A finished round as one line of text."""
     row, name = round_data(view), headline(snapshot)
     spread = f" ({text})" if (text := format_score_range(view.metrics, name)) else ""
     if references := format_references(view.metrics, name):
         spread += f", {references}"
-    if metrics.BALANCED_ACCURACY in view.metrics:
-        spread += f", balanced {units.percent(view.metrics[metrics.BALANCED_ACCURACY])}"
+    balanced = view.metrics.get(metrics.BALANCED_ACCURACY)
+    if balanced is not None and abs(balanced - view.metrics.get(metrics.ACCURACY, 0.0)) >= _MIN_BALANCE_GAP:
+        spread += f", balanced accuracy {units.percent(balanced)}"
     if metrics.CONSTANT_CIDER in view.metrics:
         constant, different = view.metrics[metrics.CONSTANT_CIDER], view.metrics.get(metrics.DIFFERENT_CAPTIONS, 0)
         spread += f", constant caption {units.number(constant)}, {different:.0f} different captions"
@@ -108,10 +120,9 @@ def format_round(snapshot: Snapshot, view: RoundView) -> str:
         score = get_metric_formatter(name)(row["metrics"].get(name))
         scores = f"{one_line(get_score_title(name), 20)} {score}{spread}, loss {units.number(row['loss'])}"
     if view.unfinished:
-        scores += f" ({UNFINISHED})"
+        scores += " (before the head refit)"
     return (
         f"round {view.round}/{snapshot.spec.rounds}: {scores},"
-        f" up {units.data(row['bytes_up'])}, down {units.data(row['bytes_down'])},"
         f" energy {units.energy(row['energy_j'])} (modelled), {units.duration(row['wall_s'])}"
     )
 

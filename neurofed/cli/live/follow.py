@@ -69,6 +69,7 @@ def show_events(events: Iterable[Event], snapshot: Snapshot) -> Snapshot:
     from neurofed.cli.console import TextConsole
     from neurofed.cli.live.run_tables import LiveView, render_final_table
     from neurofed.cli.score_tables import print_summary
+    from neurofed.report.lines import select_terminal_notes
 
     console = TextConsole()
     with LiveView(console) as view:
@@ -76,7 +77,8 @@ def show_events(events: Iterable[Event], snapshot: Snapshot) -> Snapshot:
             fold(snapshot, event)
             view.update(snapshot)
     if not view.prints_rounds:  # the live table is gone
-        for line in (*snapshot.notes, *(burst["text"] for burst in summarize_bursts(snapshot)[-1:])):
+        notes = select_terminal_notes(snapshot, snapshot.notes)
+        for line in (*notes, *(burst["text"] for burst in summarize_bursts(snapshot)[-1:])):
             click.echo(line)
     if snapshot.rounds or snapshot.initial_metrics or snapshot.HasField("hand_over"):
         if not view.prints_rounds:

@@ -15,7 +15,7 @@ from rich.text import Text
 
 from neurofed import metrics, units
 from neurofed.cli.console import TextConsole
-from neurofed.events.preparation import RANDOM_START, describe_preparation, read_sums
+from neurofed.events.preparation import describe_preparation
 from neurofed.events.summary import (
     EVALUATED_BY_WORKERS,
     describe_run_condition,
@@ -23,10 +23,17 @@ from neurofed.events.summary import (
     is_finished,
     one_line,
 )
+from neurofed.options.spec import format_workload_name
 from neurofed.options.standing import format_planned_rounds, format_wait_condition
 from neurofed.report.data import JsonObject, headline, report_data, worker_data
 from neurofed.report.gain import summarize_bursts, summarize_gain
-from neurofed.report.lines import SnapshotChanges, format_round, format_score_range, format_standing_run
+from neurofed.report.lines import (
+    SnapshotChanges,
+    format_round,
+    format_score_range,
+    format_standing_run,
+    select_terminal_notes,
+)
 from neurofed.report.own_data import get_worker_scores
 from neurofed.report.quality import WARNING_TITLES, assess_model, find_warnings
 from neurofed.report.tables import get_metric_formatter
@@ -99,9 +106,9 @@ class LiveView:
 
     def _print_changes(self, snapshot: Snapshot) -> None:
         changes = self._changes
-        for line in (*changes.notes(snapshot), *changes.preparation(snapshot), *changes.start(snapshot)):
-            if not line.startswith(RANDOM_START):  # an announcement has said it, with the remedy
-                self._print(line)
+        notes = select_terminal_notes(snapshot, changes.notes(snapshot))
+        for line in (*notes, *changes.preparation(snapshot), *changes.start(snapshot)):
+            self._print(line)
         for view in self._changes.rounds(snapshot):
             self._print(format_round(snapshot, view))
         lines = [*format_standing_run(snapshot), *(burst["text"] for burst in summarize_bursts(snapshot)[-1:])]
@@ -144,12 +151,13 @@ def render_live_table(snapshot: Snapshot) -> RenderableType:
         parts.append(_render_fleet_table(snapshot))
     if snapshot.reason:
         parts.append(_make_clipped_text(one_line(snapshot.reason), "red"))
-    parts += [_make_clipped_text(f"· {note}", "dim") for note in snapshot.notes[-_MAX_NOTES:]]
+    notes = select_terminal_notes(snapshot, snapshot.notes)
+    parts += [_make_clipped_text(f"· {note}", "dim") for note in notes[-_MAX_NOTES:]]
     return Group(*parts)
 
 
 def render_final_table(snapshot: Snapshot) -> RenderableType:
-    """A row for each round and the totals. Figures are marked as measured or modelled.
+    """A row for each round and the totals. The report also has the DRAM traffic and the cycles.
 
     Args:
         snapshot: the run at its end.
@@ -163,8 +171,6 @@ def render_final_table(snapshot: Snapshot) -> RenderableType:
     show = get_metric_formatter(name)
     has_totals = bool(report["rounds"]) or not snapshot.sums_round.workers  # else they would repeat the only row
     table = Table(box=box.SIMPLE_HEAD, pad_edge=False, padding=0, show_footer=has_totals, footer_style="bold")
-    if final["evaluated_by"] == EVALUATED_BY_WORKERS:
-        table.caption = Text(f"{title} and loss: means over the workers' held-out examples")
 
     def format_cells(row: JsonObject) -> list[str]:
         return [
@@ -173,23 +179,21 @@ def render_final_table(snapshot: Snapshot) -> RenderableType:
             units.data(row["bytes_up"]),
             units.data(row["bytes_down"]),
             units.energy(row["energy_j"]),
-            units.data(row["dram_bytes"]),
-            units.count(row["cycles"]),
             units.duration(row["wall_s"]),
         ]
 
-    costs = ("bytes\nup", "bytes\ndown", "energy\nmodelled", "DRAM\nmodelled", "cycles\nmodelled", "wall\ntime")
+    costs = ("bytes\nup", "bytes\ndown", "energy\nmodelled", "wall\ntime")
     for head, foot in zip(("round", title, "loss", *costs), ("all", *format_cells(final)), strict=True):
         table.add_column(Text(head), Text(foot), justify="right", vertical="bottom", no_wrap=True)
     if snapshot.sums_round.workers:
-        table.add_row("sums" if read_sums(snapshot) else "0", *format_cells(dict.fromkeys(final) | report["initial"]))
+        table.add_row("0", *format_cells(dict.fromkeys(final) | report["initial"]))
     for row in report["rounds"]:
         table.add_row(f"*{row['round']}" if row["unfinished"] else str(row["round"]), *format_cells(row))
     remarks = []
+    if final["evaluated_by"] == EVALUATED_BY_WORKERS:
+        remarks.append(Text(f"{title} and loss: means over the workers' held-out examples", "dim"))
     if any(view.unfinished for view in snapshot.rounds):
-        remarks.append(Text("* unfinished: scored before the last sums", "dim"))
-    if report["rounds"] and snapshot.sums_round.workers and read_sums(snapshot):
-        remarks.append(Text("The wall time leaves out the first sums. Their energy is in round 1.", "dim"))
+        remarks.append(Text("* scored before the final head refit", "dim"))
     return Group(table, *remarks) if remarks else table
 
 
@@ -251,7 +255,7 @@ def sparkline(values: Sequence[float], width: int = 24) -> str:
 def _render_title(snapshot: Snapshot) -> Text:
     spec, state = snapshot.spec, describe_run_condition(snapshot)
     text = _make_clipped_text("", "")
-    text.append(f"{one_line(spec.workload, 30)} {one_line(spec.preset, 16)}", "bold")
+    text.append(f"{one_line(format_workload_name(spec.workload), 30)} {one_line(spec.preset, 16)}", "bold")
     text.append(f"  {state}", STATE_STYLES.get(state, ""))
     text.append(f" {format_wait_condition(snapshot)}".rstrip())
     return text.append(f"  {one_line(snapshot.run_id)}", "dim")

@@ -53,9 +53,7 @@ def test_json_is_one_object_for_each_event_and_the_exit_code_is_the_runs(stage: 
 def test_lines_are_printed_where_there_is_no_terminal(stage: Stage) -> None:
     finished(stage, "r")
     done = watched(stage.address)
-    assert (
-        "round 1/3: accuracy 50.0 %, loss 1.000, up 2.00 kB, down 4.00 kB, energy 4 J (modelled), 1.50 s" in done.stdout
-    )
+    assert "round 1/3: accuracy 50.0 %, loss 1.000, energy 4 J (modelled), 1.50 s" in done.stdout
     assert done.exit_code == 34
 
 

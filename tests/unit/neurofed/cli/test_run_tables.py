@@ -11,10 +11,13 @@ from google.protobuf.message import Message
 from rich.console import Console, RenderableType
 from support.own_data import own_run
 
+from neuro_engine.cost.bit_planes import describe_adders
 from neurofed.cli.live.follow import show_events
 from neurofed.cli.live.run_tables import LiveView, render_final_table, render_live_table, sparkline
 from neurofed.events.fold import fold, fold_all
+from neurofed.report.data import report_data
 from neurofed.report.lines import format_round, format_score_range
+from neurofed.report.uncounted import describe_counted_share, describe_uncounted
 from neurofed.v1 import control_pb2 as c
 from neurofed.v1 import monitor_pb2 as m
 
@@ -151,11 +154,11 @@ def test_the_final_table_has_a_row_a_round_and_totals() -> None:
     assert max(map(len, lines)) <= 80
     assert not any("…" in line for line in lines)
     first, total = next(line for line in lines if line.split()[:1] == ["1"]), lines[-1]
-    for part in ("51.0 %", "0.400", "76.0 kB", "2.06 MB", "61.5 mJ", "2.50 GB", "44.0 M", "1 h 02 min"):
+    for part in ("51.0 %", "0.400", "76.0 kB", "2.06 MB", "61.5 mJ", "1 h 02 min"):
         assert part in first
-    for part in ("all", "52.0 %", "152 kB", "4.12 MB", "123 mJ", "5.00 GB", "88.0 M", "2 h 04 min"):
+    for part in ("all", "52.0 %", "152 kB", "4.12 MB", "123 mJ", "2 h 04 min"):
         assert part in total
-    assert sum(line.count("modelled") for line in lines) == 3
+    assert sum(line.count("modelled") for line in lines) == 1
 
 
 @pytest.mark.parametrize(
@@ -188,9 +191,7 @@ def test_without_a_terminal_each_round_and_note_is_one_plain_line() -> None:
     )
     lines = watch(run, Console(file=io.StringIO(), width=40)).splitlines()
     assert [line.split(":")[0] for line in lines] == ["round 1/20", "round 1", "round 1", "round 2/20"]
-    assert lines[0] == (
-        "round 1/20: accuracy 51.0 %, loss 0.400, up 76.0 kB, down 2.06 MB, energy 61.5 mJ (modelled), 1 h 02 min"
-    )
+    assert lines[0] == ("round 1/20: accuracy 51.0 %, loss 0.400, energy 61.5 mJ (modelled), 1 h 02 min")
 
 
 def test_a_round_done_again_is_told_again() -> None:
@@ -258,3 +259,26 @@ def test_each_round_is_printed_once(capsys: pytest.CaptureFixture[str]) -> None:
     show_events(events(m.RunSubmitted(spec=SPEC), *a_round(1), evaluated(1), *a_round(2), evaluated(2)), m.Snapshot())
     lines = capsys.readouterr().out.splitlines()
     assert [line.split()[0] for line in lines if "61.5 mJ" in line or "123 mJ" in line] == ["round", "round", "123"]
+
+
+@pytest.mark.parametrize("workload", ["tclsta", "mine"])
+def test_explanations_of_the_cost_are_only_in_the_report(workload: str) -> None:
+    explanations = [describe_adders("vcu128"), describe_counted_share(1, ())]
+    others = [describe_counted_share(0.5, ["head"]), "the summed feature statistics reveal each class's mean"]
+    (others if workload == "mine" else explanations).append(describe_uncounted(["head"]))
+    notes = [*explanations, *others]
+    run = events(m.RunSubmitted(spec=c.RunSpec(workload=workload)), *(m.RunNoted(text=note) for note in notes))
+    assert watch(run, Console(file=io.StringIO(), width=80)).splitlines() == others
+    assert len(report_data(fold_all(run))["notes"]) == len(notes)
+
+
+@pytest.mark.parametrize(("balanced", "is_shown"), [(0.9, False), (0.895, False), (0.6, True)])
+def test_a_round_shows_the_balanced_accuracy_if_it_differs(balanced: float, is_shown: bool) -> None:
+    scores = m.ModelEvaluated(round=1, metrics={"accuracy": 0.9, "balanced-accuracy": balanced})
+    snapshot = fold_all(events(m.RunSubmitted(spec=SPEC), *a_round(1), scores))
+    assert ("balanced accuracy" in format_round(snapshot, snapshot.rounds[0])) == is_shown
+
+
+def test_the_video_workload_has_the_name_that_the_manual_uses() -> None:
+    run = events(m.RunSubmitted(spec=c.RunSpec(workload="tclsta", preset="fused")))
+    assert printed(render_live_table(fold_all(run))).startswith("videos fused")

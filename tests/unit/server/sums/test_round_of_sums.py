@@ -12,6 +12,8 @@ from support.apps import AppGrid
 from neurofed import flower
 from neurofed.cli.live.run_tables import render_final_table
 from neurofed.options import spec
+from neurofed.report.data import report_data
+from neurofed.report.html import render_html
 from neurofed.report.quality import find_warnings
 from neurofed.secagg import messages, short_words
 from neurofed.transport.record_names import SUMS_QUERY
@@ -107,8 +109,8 @@ def test_the_aggregator_gets_only_masked_sums_and_constants_travel_in_no_round(s
     console = Console(width=100)
     with console.capture() as table:
         console.print(render_final_table(run.snapshot))
-    assert re.search(r"\n +sums .* kB ", table.get()), "the table of rounds has its bytes"
-    assert "The wall time leaves out the first sums" in table.get()
+    assert re.search(r"\n +0 .* kB ", table.get()), "the table of rounds has its bytes"
+    assert "leaves out the feature statistics of round 0" in render_html(report_data(run.snapshot))
     assert not any(grid.states[node].config_records for node in grid.apps), "no secret is left"
     assert Lineage.read(run.snapshot.spec, saved[0]).privacy_spent(run.snapshot.spec, saved[0]) == {
         "workload/image-classification": None
