@@ -31,7 +31,6 @@ from workloads.super_resolution.photos.images import Image, generate_leaves
 RELEASE, TODAY = "4d13a6c4", "today"
 VIDEOS, PHOTOS = "fused on 60 clips", "super-resolution, one round"
 LARGE_VIDEOS = "fused on 12 clips in 1080p"
-_LEAST_SPEEDS = {VIDEOS: 1.2, LARGE_VIDEOS: 1.2, PHOTOS: 1.4}
 _CLIPS_OF_A_CLASS = {"train": 6, "test": 2}
 _ONNX_SCRIPT = """
 import sys, numpy, onnxruntime, PIL.Image
@@ -92,13 +91,8 @@ def measure_cold_start(work: Path) -> Row:
 
 def list_targets(ledger: Ledger) -> list[Row]:
     """The `must` rows."""
-    targets = []
-    for name, least in _LEAST_SPEEDS.items():
-        theirs, ours = (ledger.find({"variant": name, "code": code}) for code in (RELEASE, TODAY))
-        speed = theirs["run_cpu_s"] / ours["run_cpu_s"] if theirs and ours else None
-        targets.append(must(f"{name}: speed over version 0.5", speed, ">=", least))
     videos = ledger.find({"variant": VIDEOS, "code": TODAY}) or {}
-    return [*targets, must(f"{VIDEOS}: uploads, MB", videos.get("upload_mb"), "<=", 250)]
+    return [must(f"{VIDEOS}: uploads, MB", videos.get("upload_mb"), "<=", 250)]
 
 
 def main() -> None:

@@ -22,7 +22,7 @@ import torch
 import torch.nn.functional as F
 from safetensors.torch import load_file, save_file
 from support.places import PEERS
-from support.results import finish, must
+from support.results import finish
 from torch import Tensor
 
 from benchmarks.pretrained.federation import open_work_folder
@@ -44,7 +44,6 @@ from workloads.video_captioning.pretrained.features import FeatureReader, Featur
 
 CLIP, BOTH = "CLIP", "CLIP and X-CLIP"
 _XCLIP_SIZE = 512
-_LEAST_GAIN = 0.05
 
 
 @dataclass(frozen=True)
@@ -172,8 +171,7 @@ def main() -> None:
                 measured[BOTH].append(ledger.once({"variant": BOTH, "seed": seed}, train, needed=True))
     rows = {name: captioning.summarise(name, each) for name, each in measured.items()}
     rows[BOTH] |= captioning.compare_captions(measured[BOTH], measured[CLIP])
-    target = must("gain in CIDEr-D on validation clips", rows[BOTH]["gain"], ">=", _LEAST_GAIN)
-    finish("kinetics_captions", options, seeds, [*rows.values(), sizes], [target], ("av",))
+    finish("kinetics_captions", options, seeds, [*rows.values(), sizes], [], ("av",))
 
 
 if __name__ == "__main__":

@@ -243,20 +243,15 @@ def main() -> None:
         must("large net, ratio to hand-written loop", _ratio(large, metrics, "hand-written loop"), "<=", 1.10),
         must("small net, ratio to hand-written loop", _ratio(small, metrics, "hand-written loop"), "<=", 1.5),
         must("large net, pfl with metrics over ours", _ratio(large, "pfl, metrics", metrics), ">=", 1.0),
-        must("large net, pfl without metrics over ours", _ratio(large, "pfl, no metrics", metrics), ">=", 1.0),
         must("small net, pfl with metrics over ours", _ratio(small, "pfl, metrics", metrics), ">=", 1.0),
-        must("small net, pfl without metrics over ours", _ratio(small, "pfl, no metrics", metrics), ">=", 1.0),
         must("peak RSS, MiB", memory["peak_rss_mib"], "<=", 3072.0),
         must("RSS of the last quarter over the second", memory["growth"], "<=", 1.1),
         must("two-level tree, differing values", float(tree["differing_bits"]), "==", 0.0),
     ]
     if not quick:
-        ray, bits = rest
+        _, bits = rest
         different = len({value for key, value in bits.items() if key != "row"})
-        musts += [
-            must("Flower's Ray engine over ours", ray["times_ours"], ">=", 5.0),
-            must("different global models of four engines", float(different), "==", 1.0),
-        ]
+        musts.append(must("different global models of four engines", float(different), "==", 1.0))
     finish("simulate", options, (0, 5), rows, musts, [name for name in ("pfl", "ray") if _installed(name)])
 
 

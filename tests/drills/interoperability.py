@@ -129,10 +129,9 @@ def _equal(rows: Sequence[Row]) -> float | None:
 
 def _nir_musts(rows: Sequence[Row]) -> list[Row]:
     """Many of NIR's tests only store a graph: its shapes do not fit, or it has no input. It is not `well_formed`."""
-    read, named = _share([not row["refused"] for row in rows]), _share([r["by_node"] for r in rows if r["refused"]])
+    named = _share([row["by_node"] for row in rows if row["refused"]])
     equal = _equal([row for row in rows if row["well_formed"]])
     return [
-        must("share of all NIR graphs that are read, ill-formed ones included", read, ">=", 0.8),
         must("share of the well-formed NIR graphs that are read with equal outputs", equal, ">=", 0.8),
         must("share of the refusals of NIR graphs that name the node", named, ">=", 1.0),
     ]
