@@ -24,7 +24,7 @@ class Table:
         spread: keys of a lower and an upper bound, shown after the figure.
         only: values that the rows must have.
         show: function that formats a figure.
-        drawn: whether the page also has a picture for each column.
+        drawn: whether the page also has a chart for each column.
         derive: function that makes the table's rows from those of the benchmark, such as means over the seeds.
     """
 
@@ -39,8 +39,8 @@ class Table:
     drawn: bool = False
     derive: Callable[[Rows], Rows] = list
 
-    def cells(self, rows: Rows) -> dict[str, dict[str, tuple[Any, str]]]:
-        """The figures by line and column, each as a value and as a text.
+    def cells(self, rows: Rows, reword: Callable[[str], str] = str) -> dict[str, dict[str, tuple[Any, str]]]:
+        """The figures by line and column, each as a value and as a text. `reword` changes the names in the rows.
 
         Raises:
             ValueError: if two rows have the same line and column, because only one would be shown.
@@ -49,11 +49,11 @@ class Table:
         for row in self.derive(rows):
             if any(row.get(key) != value for key, value in self.only.items()) or self.lines[0] not in row:
                 continue
-            line = ", ".join(_name(key, row[key]) for key in self.lines if key in row)
+            line = reword(", ".join(_name(key, row[key]) for key in self.lines if key in row))
             for key, heading in self.figures.items():
                 if row.get(key) is None or (self.across and self.across not in row):
                     continue
-                column = _name(self.across, row[self.across]) if self.across else heading
+                column = reword(_name(self.across, row[self.across])) if self.across else heading
                 if column in found.setdefault(line, {}):
                     raise ValueError(f"{self.title}: two rows have a figure for {line!r}, {column!r}")
                 found[line][column] = row[key], self._text(row, key)
@@ -62,7 +62,10 @@ class Table:
     def _text(self, row: Mapping[str, Any], key: str) -> str:
         value = row[key]
         text = ", ".join(map(self.show, value)) if isinstance(value, list) else self.show(value)
-        return text if self.spread is None else f"{text} ({'–'.join(self.show(row[bound]) for bound in self.spread)})"
+        if self.spread is None:
+            return text
+        low, high = (self.show(row[bound]) for bound in self.spread)
+        return f"{text} ({low} to {high})"
 
 
 def _name(key: str, value: object) -> str:

@@ -26,8 +26,17 @@ TABLES: Final[Mapping[str, Sequence[Table]]] = {
     "suite.images": (_ACCURACIES,),
     "suite.resnet18": (_ACCURACIES,),
     "suite.skew": (_ACCURACIES,),
-    "suite.captions": (Table("Test clips", "measured", ("variant",), {"cider": "CIDEr-D"}),),
-    "suite.upscaling": (Table("Test pairs", "measured", ("variant",), {"psnr_db": "PSNR, dB", "lpips": "LPIPS"}),),
+    "suite.captions": (
+        Table("Captions of the test clips; higher is better", "measured", ("variant",), {"cider": "CIDEr-D"}),
+    ),
+    "suite.upscaling": (
+        Table(
+            "Scores on the test pairs; for LPIPS, lower is better",
+            "measured",
+            ("variant",),
+            {"psnr_db": "PSNR, dB", "lpips": "LPIPS"},
+        ),
+    ),
     "main_job": (
         Table("Accuracy on the test clips", "measured", ("variant",), {"accuracy": ""}, "seed", show=units.percent),
         Table(
@@ -50,9 +59,16 @@ TABLES: Final[Mapping[str, Sequence[Table]]] = {
             show=units.percent,
         ),
         Table("CPU time of a run, s", "measured", ("mean_of",), {"run_cpu_s": ""}, "set", show=_whole),
-        Table("Bytes of a run, with the backbone", "measured", ("mean_of",), {"bytes": ""}, "set", show=units.data),
         Table(
-            "Accuracy on trashnet; backbones have a central ridge head",
+            "Bytes that a run transfers, including the backbone",
+            "measured",
+            ("mean_of",),
+            {"bytes": ""},
+            "set",
+            show=units.data,
+        ),
+        Table(
+            "Accuracy on TrashNet; each backbone has a centrally fitted ridge regression as its head",
             "measured",
             ("network", "stages"),
             {"accuracy": "accuracy"},
@@ -77,8 +93,8 @@ TABLES: Final[Mapping[str, Sequence[Table]]] = {
             "measured",
             ("set",),
             {
-                "own_marked": "test photos marked",
-                "other_set_marked": "photos of another set marked",
+                "own_marked": "share of test photos marked unknown",
+                "other_set_marked": "share of another data set marked unknown",
                 "auroc_class_left_out": "AUROC for a new class",
             },
             show=_hundredths,
@@ -133,7 +149,7 @@ TABLES: Final[Mapping[str, Sequence[Table]]] = {
             {"psnr_db": "PSNR, dB", "texture_db": "texture, dB", "lpips": "LPIPS", "dists": "DISTS"},
         ),
         Table(
-            "Rank correlation of two scores over the models",
+            "Rank correlation between two scores, over several models",
             "measured",
             ("variant",),
             {
@@ -145,18 +161,18 @@ TABLES: Final[Mapping[str, Sequence[Table]]] = {
             },
         ),
         Table(
-            "Prediction; a speed above 1 is faster than the source in ONNX Runtime",
+            "Cost of a prediction; a speed above 1 is faster than the original network in ONNX Runtime",
             "measured",
             ("variant",),
             {
-                "cpu_s_per_megapixel": "CPU s for a megapixel written",
-                "speed_over_float32": "speed over float32",
-                "speed_over_int8": "speed over int8",
+                "cpu_s_per_megapixel": "CPU s per output megapixel",
+                "speed_over_float32": "speed relative to float32",
+                "speed_over_int8": "speed relative to int8",
                 "peak_mb": "peak memory, MB",
             },
         ),
         Table(
-            "Energy for a megapixel written, mJ",
+            "Energy per output megapixel, mJ",
             "modelled",
             ("variant",),
             {"core20_28nm_mj": "core20_28nm", "core32_28nm_mj": "core32_28nm"},
@@ -173,24 +189,24 @@ TABLES: Final[Mapping[str, Sequence[Table]]] = {
             show=units.percent,
         ),
         Table(
-            "CLIP converted to 31 spikes, by the images' size",
+            "Similarity of the spiking CLIP's embeddings to the original's, and CPU time, by image size",
             "measured",
             ("size",),
             {
                 "cosine": "cosine",
                 "correlation": "correlation",
-                "image_ms": "CPU ms an image",
-                "relu_image_ms": "with ReLU",
+                "image_ms": "CPU ms per image",
+                "relu_image_ms": "the same with ReLUs",
             },
             only={"variant": "conversion"},
         ),
     ),
     "backbone_conversion": (
         Table(
-            "ResNets converted to 31 spikes in one step",
+            "ResNets converted to at most 31 spikes in one time step",
             "measured",
             ("network", "method"),
-            {"correlation": "correlation", "image_ms": "CPU ms an image", "convert_s": "CPU s to convert"},
+            {"correlation": "correlation", "image_ms": "CPU ms per image", "convert_s": "CPU s to convert"},
         ),
     ),
     "from_ann": (
@@ -214,14 +230,17 @@ TABLES: Final[Mapping[str, Sequence[Table]]] = {
     ),
     "links": (
         Table(
-            "A round of pure transfers",
+            "Time of a round without training",
             "measured",
             ("variant", "peer"),
-            {"round_s": "s", "peer_round_s": "the peer's s", "round_ratio": "over the peer"}
-            | {"download_ratio": "longest download, over the peer", "upload_ratio": "longest upload, over the peer"},
+            {"round_s": "s", "peer_round_s": "baseline, s", "round_ratio": "relative to the baseline"}
+            | {
+                "download_ratio": "longest download, relative to the baseline",
+                "upload_ratio": "longest upload, relative to the baseline",
+            },
         ),
         Table("The aggregator's added memory", "measured", ("variant",), {"added_mib": "MiB"}),
-        Table("All five workers", "measured", ("variant",), {"download_mb": "MB down", "upload_mb": "MB up"}),
+        Table("Bytes of all five workers", "measured", ("variant",), {"download_mb": "MB down", "upload_mb": "MB up"}),
     ),
     "installation": (
         Table(
@@ -237,7 +256,7 @@ TABLES: Final[Mapping[str, Sequence[Table]]] = {
     ),
     "binary_step": (
         Table(
-            "Speed of a training step over version 0.8: median (quartiles)",
+            "Speed of a training step relative to version 0.8, higher is faster: median (quartiles)",
             "measured",
             ("net",),
             {"speed": ""},
@@ -247,10 +266,10 @@ TABLES: Final[Mapping[str, Sequence[Table]]] = {
             show=_hundredths,
         ),
         Table(
-            "CPU time of a step beside SpikingJelly with compiled neurons: median",
+            "CPU time of a step, compared with SpikingJelly with compiled neurons: median",
             "measured",
             ("net",),
-            {"our_ms": "NeuroFed, ms", "peer_ms": "SpikingJelly, ms", "over_peer": "our speed over it"},
+            {"our_ms": "NeuroFed, ms", "peer_ms": "SpikingJelly, ms", "over_peer": "our relative speed"},
         ),
         Table(
             "Share of the core's peak that each engine reaches, and share of the step outside the kernels",
@@ -263,7 +282,7 @@ TABLES: Final[Mapping[str, Sequence[Table]]] = {
             "CPU time of the whole `neurofed run`",
             "measured",
             ("part",),
-            {"run_s": "this version, s", "earlier_run_s": "version 0.8, s", "speed": "speed over it"},
+            {"run_s": "this version, s", "earlier_run_s": "version 0.8, s", "speed": "our relative speed"},
             only={"part": "demo"},
         ),
         Table(
@@ -284,7 +303,7 @@ TABLES: Final[Mapping[str, Sequence[Table]]] = {
     ),
     "preset_step": (
         Table(
-            "Speed of a training step over torch: median",
+            "Speed of a training step relative to torch, higher is faster: median",
             "measured",
             ("net",),
             {"our_speed": ""},
@@ -301,7 +320,7 @@ TABLES: Final[Mapping[str, Sequence[Table]]] = {
             show=_hundredths,
         ),
         Table(
-            "Speed of two threads over one",
+            "Speed-up of two threads over one",
             "measured",
             ("processor", "net"),
             {"two_threads_speed": "our step", "two_threads_control": "matrix products"},
@@ -319,36 +338,52 @@ TABLES: Final[Mapping[str, Sequence[Table]]] = {
             drawn=True,
         ),
         Table(
-            "Speed of NeuroFed",
+            "Speed of NeuroFed, higher is faster",
             "measured",
             ("net",),
-            {"over_twin": "over the best twin", "over_peer": "over the best peer", "of_peak": "share of the peak"},
+            {
+                "over_twin": "relative to the fastest plain torch",
+                "over_peer": "relative to the fastest of all others",
+                "of_peak": "share of the peak",
+            },
             show=_hundredths,
         ),
     ),
     "inference": (
         Table(
-            "One prediction, with counting",
+            "CPU time of one prediction",
             "measured",
             ("net",),
             {
-                "ours_ms": "CPU ms",
-                "onnx_ms": "ONNX Runtime's",
+                "ours_ms": "NeuroFed, ms",
+                "onnx_ms": "ONNX Runtime, ms",
                 "over_onnx": "speed",
-                "with_cost_over_onnx": "with the cost model",
+                "with_cost_over_onnx": "speed with the cost model",
                 "of_peak": "share of the peak",
             },
             show=_hundredths,
         ),
     ),
     "aggregation": (
-        Table("FedAvg: GB of updates in a second", "measured", ("fedavg",), {"gb_per_s": ""}, "updates", drawn=True),
-        Table("FedAvg: peak extra memory, models", "measured", ("fedavg",), {"extra_models": ""}, "updates"),
-        Table("Different models over the orders of arrival", "counted", ("rule",), {"bit_patterns": ""}, "orders"),
+        Table("FedAvg: GB of updates per second", "measured", ("fedavg",), {"gb_per_s": ""}, "updates", drawn=True),
+        Table(
+            "FedAvg: peak extra memory, in multiples of the model's size",
+            "measured",
+            ("fedavg",),
+            {"extra_models": ""},
+            "updates",
+        ),
+        Table(
+            "Number of different models if the updates arrive in different orders",
+            "counted",
+            ("rule",),
+            {"bit_patterns": ""},
+            "orders",
+        ),
     ),
     "byzantine": (
         Table(
-            "Accuracy while a fifth of the workers lies",
+            "Accuracy under each attack by a fifth of the workers",
             "measured",
             ("workers", "rule"),
             {
@@ -370,7 +405,7 @@ TABLES: Final[Mapping[str, Sequence[Table]]] = {
             show=units.percent,
         ),
         Table(
-            "With the aggregator's check, while a fifth of the workers lies about its size",
+            "A fifth of the workers lie about their number of examples, and the aggregator checks the updates",
             "measured",
             ("workers", "defence", "sizes"),
             {"accuracy": "accuracy", "false_updates_passed": "false updates that passed"},
@@ -378,22 +413,22 @@ TABLES: Final[Mapping[str, Sequence[Table]]] = {
     ),
     "codecs": (
         Table(
-            "The video workload, means of three seeds",
+            "Accuracy and compression, means of three seeds",
             "measured",
             ("codec", "rounds"),
             {
                 "accuracy": "accuracy",
-                "less_than_dense": "less than dense",
-                "times_less_up": "times fewer bytes up",
-                "times_less_down": "times fewer down",
+                "less_than_dense": "accuracy lost against dense",
+                "times_less_up": "compression of uploads",
+                "times_less_down": "compression of downloads",
             },
             only={"seeds": 3},
         ),
         Table(
-            "Processor time for a model of 24 MB, s",
+            "CPU time for a model of 24 MB, s",
             "measured",
             ("codec",),
-            {"encode_cpu_s": "to write", "decode_cpu_s": "to read"},
+            {"encode_cpu_s": "encoding", "decode_cpu_s": "decoding"},
         ),
     ),
     "skew": tuple(
@@ -401,7 +436,7 @@ TABLES: Final[Mapping[str, Sequence[Table]]] = {
             f"Accuracy on {part} data",
             "measured",
             ("set", "split", "variant", "mu"),
-            {"accuracy_before_sums": "before the last sums", "accuracy": "after them"},
+            {"accuracy_before_sums": "before the final head refit", "accuracy": "after it"},
             only={"scored_on": part},
             show=units.percent,
             derive=average("set", "split", "variant", "mu", "scored_on"),
@@ -410,10 +445,10 @@ TABLES: Final[Mapping[str, Sequence[Table]]] = {
     ),
     "batch_norms": (
         Table(
-            "Points that a model gains if its norms are measured again",
+            "Points of accuracy that a model gains if its batch-norm statistics are recomputed",
             "measured",
             ("variant",),
-            {"gain_points_before_sums": "before the last sums", "gain_points": "after them"},
+            {"gain_points_before_sums": "before the final head refit", "gain_points": "after it"},
             show=_hundredths,
             derive=average("variant"),
         ),
@@ -424,7 +459,7 @@ TABLES: Final[Mapping[str, Sequence[Table]]] = {
             "Test accuracy, mean of the seeds. A run keeps round 0 unless its held-out clips show a clear gain",
             "measured",
             ("mean_on",),
-            {"accuracy": "kept", "round_0": "round 0", "last_round": "last round", "frozen_alone": "only X-CLIP"},
+            {"accuracy": "kept model", "round_0": "round 0", "last_round": "last round", "frozen_alone": "only X-CLIP"},
             show=units.percent,
         ),
         Table("Validation accuracy", "measured", ("set",), {"validation_accuracy": ""}, "frames", show=units.percent),
@@ -458,16 +493,16 @@ TABLES: Final[Mapping[str, Sequence[Table]]] = {
             ("variant", "seed"),
             {
                 "round_0": "round 0",
-                "lowest_unfinished": "worst unfinished round",
+                "lowest_unfinished": "worst model that awaits its head refit",
                 "lowest_stopped": "worst model after a stop",
-                "completed": "after the last sums",
+                "completed": "after the final head refit",
             },
             show=units.percent,
         ),
     ),
     "non_iid": (
         Table(
-            "Accuracy by how the data are divided, means of three seeds (least–most)",
+            "Accuracy by partition: mean of three seeds (lowest to highest)",
             "measured",
             ("data", "variant"),
             {"accuracy_measured": ""},
@@ -492,7 +527,7 @@ TABLES: Final[Mapping[str, Sequence[Table]]] = {
             show=_whole,
         ),
         Table(
-            "AUC of a test whether an image of trashnet was trained on, means of 12 models",
+            "AUC of membership inference on TrashNet, means of 12 models",
             "measured",
             ("variant",),
             {
@@ -504,7 +539,7 @@ TABLES: Final[Mapping[str, Sequence[Table]]] = {
     ),
     "private_workers": (
         Table(
-            "Accuracy of the video workload after ten rounds, means of three seeds",
+            "Accuracy after ten rounds, means of three seeds",
             "measured",
             ("workers", "variant", "noise"),
             {"epsilon": "epsilon", "accuracy_measured": "accuracy"},
@@ -519,7 +554,7 @@ TABLES: Final[Mapping[str, Sequence[Table]]] = {
             show=_whole,
         ),
         Table(
-            "DRAM bytes of a training step less than an A100's, by the GPU's kernels",
+            "DRAM traffic that the chip saves in a training step against an A100, by the GPU's program",
             "modelled",
             ("network", "norm"),
             {"less": ""},
@@ -527,7 +562,7 @@ TABLES: Final[Mapping[str, Sequence[Table]]] = {
             show=units.percent,
         ),
         Table(
-            "Speed-up of 20 cores over the plan on one: by the plan, the best pipeline, and a greedy one",
+            "Speed-up of 20 cores over one: with our plan, the best pipeline (search), and a greedy pipeline",
             "modelled",
             ("network", "waits_for_dram"),
             {"speedup": ""},
@@ -535,7 +570,7 @@ TABLES: Final[Mapping[str, Sequence[Table]]] = {
             show=_hundredths,
         ),
         Table(
-            "Rows of the engines in RTL, against the model",
+            "One row of each engine in Verilog, compared with the Python model",
             "counted",
             ("row",),
             {"cases": "random cases", "mismatches": "mismatches"},
@@ -556,28 +591,42 @@ TABLES: Final[Mapping[str, Sequence[Table]]] = {
             },
             show=units.percent,
         ),
-        Table("Energy of all boards", "modelled", ("variant",), {"energy_j_modelled": ""}, "seed", show=units.energy),
+        Table(
+            "Energy of all workers' chips",
+            "modelled",
+            ("variant",),
+            {"energy_j_modelled": ""},
+            "seed",
+            show=units.energy,
+        ),
         Table("CPU time, s", "measured", ("variant",), {"cpu_s": ""}, "seed", only={"resumed": None}, show=_whole),
     ),
     "paper_chip": (
-        Table("Dense energy over the port's", "modelled", ("network",), {"ratio": ""}, "engine", show=_hundredths),
+        Table(
+            "Energy of each engine without sparsity, relative to SpikingJelly's port",
+            "modelled",
+            ("network",),
+            {"ratio": ""},
+            "engine",
+            show=_hundredths,
+        ),
         Table(
             "The paper's figures, quoted from a review, and ours",
             "modelled",
             ("figure", "unit", "basis"),
-            {"theirs_quoted": "theirs", "ours_modelled": "ours"},
+            {"theirs_quoted": "paper", "ours_modelled": "ours"},
         ),
         Table(
-            "Time by the quick formula over that of the schedule",
+            "Time of a step by the quick formula, relative to the simulated schedule, for a range of core counts",
             "modelled",
             ("network", "cores"),
-            {"least_ratio": "least", "most_ratio": "most"},
+            {"least_ratio": "lowest", "most_ratio": "highest"},
             show=_hundredths,
         ),
     ),
     "interpolation": (
         Table(
-            "PSNR of decimated images, dB, without a border of 5 pixels",
+            "PSNR after interpolating subsampled images, dB, without a border of 5 pixels",
             "measured",
             ("image", "factor"),
             {
@@ -590,7 +639,7 @@ TABLES: Final[Mapping[str, Sequence[Table]]] = {
             },
             show=_hundredths,
         ),
-        Table("What a term of the model is worth, dB", "measured", ("term",), {"worth_db": "gain"}, show=_hundredths),
+        Table("Gain of each term of the method, dB", "measured", ("term",), {"worth_db": "gain"}, show=_hundredths),
     ),
     "published": (
         Table(
@@ -601,7 +650,7 @@ TABLES: Final[Mapping[str, Sequence[Table]]] = {
             show=units.percent,
         ),
         Table(
-            "A worker's round",
+            "Memory and time of a worker's round",
             "measured",
             ("variant",),
             {"peak_mib": "peak memory, MiB", "worker_s": "seconds"},
@@ -610,7 +659,7 @@ TABLES: Final[Mapping[str, Sequence[Table]]] = {
     ),
     "simulate": (
         Table(
-            "Processor time of a round over that of a loop written by hand",
+            "CPU time of a round relative to a hand-written loop, lower is faster",
             "measured",
             ("way",),
             {"ratio_to_hand": ""},
@@ -618,7 +667,7 @@ TABLES: Final[Mapping[str, Sequence[Table]]] = {
             drawn=True,
         ),
         Table(
-            "Processor time of a round, s",
+            "CPU time of a round, s",
             "measured",
             ("way",),
             {"round_cpu_s": "Flower", "ours_cpu_s": "NeuroFed"},
@@ -727,7 +776,7 @@ TABLES: Final[Mapping[str, Sequence[Table]]] = {
             show=units.percent,
         ),
         Table(
-            "TCLSTA: what the rounds add, and each stream alone after them",
+            "TCLSTA: accuracy before and after the rounds, and of each stream alone after them",
             "measured",
             ("mean_of", "set"),
             {"round_0": "round 0", "last_round": "last round", "static": "static", "motion": "motion"},
@@ -784,7 +833,8 @@ TABLES: Final[Mapping[str, Sequence[Table]]] = {
         ),
         *(
             Table(
-                f"Captions of msvd514 with `{preset}`; a gain is that of the preset, or of its forward branch",
+                f"Captions of msvd514 with `{preset}`; a gain is the lead of the preset, "
+                "or of its forward branch over a row with one branch",
                 "measured",
                 ("variant",),
                 {"cider": "CIDEr-D", "cider_interval": "95 % interval", "gain": "gain", "gain_interval": "its interval"}
@@ -793,7 +843,7 @@ TABLES: Final[Mapping[str, Sequence[Table]]] = {
                 show=_hundredths,
             )
             for preset, part, more in (
-                ("clip", "captioning", {"repeated_share": "share of training captions"}),
+                ("clip", "captioning", {"repeated_share": "share copied from training captions"}),
                 ("pretrained", "captioning_pretrained", {}),
             )
         ),
@@ -812,14 +862,19 @@ TABLES: Final[Mapping[str, Sequence[Table]]] = {
             "Y-PSNR and its gain over bicubic, dB",
             "measured",
             ("variant",),
-            {"psnr_db": "PSNR", "gain_db": "gain", "least_gain_db": "worst image", "gaining_percent": "% that gain"},
+            {
+                "psnr_db": "PSNR",
+                "gain_db": "gain",
+                "least_gain_db": "worst image",
+                "gaining_percent": "% of images that gain",
+            },
         ),
         Table(
             "Cost of `upscale`",
             "measured",
             ("variant",),
             {
-                "ours_cpu_s_per_mp": "CPU s a megapixel",
+                "ours_cpu_s_per_mp": "CPU s per megapixel",
                 "command_cpu_s": "CPU s of the command",
                 "peak_mb": "peak memory, MB",
             },
@@ -830,18 +885,30 @@ TABLES: Final[Mapping[str, Sequence[Table]]] = {
             "Y-PSNR and its gain over bicubic, dB",
             "measured",
             ("variant",),
-            {"psnr_db": "PSNR", "gain_db": "gain", "least_gain_db": "worst image", "gaining_percent": "% that gain"},
+            {
+                "psnr_db": "PSNR",
+                "gain_db": "gain",
+                "least_gain_db": "worst image",
+                "gaining_percent": "% of images that gain",
+            },
         ),
-        Table("CPU time, s", "measured", ("variant",), {"ours_s": "ours", "peer_s": "peer", "speedup": "our speed"}),
         Table(
-            "Energy for a megapixel written, mJ",
+            "CPU time, s", "measured", ("variant",), {"ours_s": "ours", "peer_s": "baseline", "speedup": "our speed"}
+        ),
+        Table(
+            "Energy per output megapixel, mJ",
             "modelled",
             ("variant",),
             {"core20_28nm_mj": "core20_28nm", "core32_28nm_mj": "core32_28nm"},
         ),
     ),
     "pictures.pretrained": (
-        Table("PSNR at x4, dB", "measured", ("variant",), {"domain_db": "domain", "set5_db": "Set5", "seeds": "seeds"}),
+        Table(
+            "PSNR at x4, dB",
+            "measured",
+            ("variant",),
+            {"domain_db": "test images of the same kind", "set5_db": "Set5", "seeds": "seeds"},
+        ),
     ),
     "meter": (
         Table(
@@ -852,32 +919,36 @@ TABLES: Final[Mapping[str, Sequence[Table]]] = {
             show=units.percent,
         ),
         Table(
-            "Energy of a step by the meter, over that of the converted network",
+            "Energy of a step by the meter, relative to that of the converted network",
             "modelled",
             ("converted",),
             {"core20_28nm": "core20_28nm", "core32_28nm": "core32_28nm"},
         ),
         Table(
-            "The papers' energy over an independent count of firing rate x time steps x operations",
+            "Energy by the two conventions of papers, "
+            "relative to an independent count of firing rate x time steps x operations",
             "modelled",
             ("inputs",),
-            {"first": "only single spikes add", "second": "all spikes add"},
+            {"first": "only binary spikes are additions", "second": "all spikes are additions"},
         ),
         Table(
-            "Energy of unequal batches together, over their sum", "modelled", ("batches", "chip"), {"together": "ratio"}
+            "Energy of unequal batches in one trace, relative to the sum of their energies",
+            "modelled",
+            ("batches", "chip"),
+            {"together": "ratio"},
         ),
-        Table("CPU time of a metered step over the plain one, median", "measured", ("timed",), {"ratio": "ratio"}),
+        Table("CPU time of a metered step relative to a plain one, median", "measured", ("timed",), {"ratio": "ratio"}),
         Table(
             "CPU time of a round of a recurrent network with 100 time steps, two clients of four batches, median",
             "measured",
             ("round",),
-            {"cpu_s": "seconds", "over_by_hand": "over the hand-written loop"},
+            {"cpu_s": "seconds", "over_by_hand": "relative to the hand-written loop"},
         ),
         Table(
             "CPU milliseconds of one step of that network, median",
             "measured",
             ("profiled",),
-            {"forward_ms": "forward pass", "backward_ms": "backward pass", "afterwards_ms": "afterwards"},
+            {"forward_ms": "forward pass", "backward_ms": "backward pass", "afterwards_ms": "counting afterwards"},
         ),
     ),
     "evaluation": (
@@ -893,14 +964,14 @@ TABLES: Final[Mapping[str, Sequence[Table]]] = {
             show=units.percent,
         ),
         Table(
-            "Drawn answers of five workers with 20 held-out examples each: how often in 4000 draws",
+            "Model selection by five workers with 20 held-out examples each: share of 4000 draws",
             "measured",
             ("trained_model",),
-            {"called_better": "it is called better", "kept": "it is kept"},
+            {"called_better": "the trained model is called better", "kept": "it is kept"},
             show=units.percent,
         ),
         Table(
-            "Errors of the comparison, five workers: how often in 4000 draws",
+            "Errors of the model comparison with five workers: share of 4000 draws",
             "measured",
             ("score", "spread", "masked", "examples"),
             {
@@ -911,12 +982,12 @@ TABLES: Final[Mapping[str, Sequence[Table]]] = {
             show=units.percent,
         ),
         Table(
-            "Fine-tuning on TrashNet, judged with random and with true labels: how often in 2000 draws",
+            "Fine-tuning on TrashNet, scored with random and with true labels: share of 2000 draws",
             "measured",
             ("labels", "examples", "judges"),
             {
-                "beats_chance": "beats chance",
-                "beats_chance_in_0_4": "by the rule of version 0.4",
+                "beats_chance": "the gain is called significant",
+                "beats_chance_in_0_4": "the same by the rule of version 0.4",
                 "keeps_trained": "a trained model is kept",
             },
             show=units.percent,
@@ -929,7 +1000,7 @@ TABLES: Final[Mapping[str, Sequence[Table]]] = {
             show=units.percent,
         ),
         Table(
-            "The choice of the method: balanced accuracy on 400 validation images, seeds 0, 1 and 2",
+            "Two methods for rare classes: balanced accuracy on 400 validation images, seeds 0, 1 and 2",
             "measured",
             ("method",),
             {"balanced_accuracy": ""},
@@ -957,13 +1028,13 @@ TABLES: Final[Mapping[str, Sequence[Table]]] = {
             "Gain over bicubic interpolation, dB",
             "measured",
             ("variant",),
-            {"plain_db": "plain", "denoised_db": "denoised", "suggested": "share with the suggestion"},
+            {"plain_db": "plain", "denoised_db": "denoised", "suggested": "share for which `upscale` suggests it"},
             show=_hundredths,
         ),
     ),
     "paper_parts": (
         Table(
-            "Each part on its control; `last` and `first` are distances",
+            "Each part on its control; `last` and `first` are Fréchet distances, where lower is better",
             "measured",
             ("part", "score"),
             {"without": "without", "with": "with", "gain_by_seed": "gain with each seed"},
@@ -973,7 +1044,7 @@ TABLES: Final[Mapping[str, Sequence[Table]]] = {
             "Noisy digits: Fréchet distances in a classifier's last and first features",
             "measured",
             ("variant",),
-            {"last": "last", "first": "first", "psnr_db": "PSNR, dB", "read_rightly": "share read rightly"},
+            {"last": "last", "first": "first", "psnr_db": "PSNR, dB", "read_rightly": "share classified correctly"},
             show=_hundredths,
             derive=lambda rows: [row for row in rows if "last" in row],
         ),
@@ -1009,7 +1080,7 @@ TABLES: Final[Mapping[str, Sequence[Table]]] = {
                 "measured",
                 ("variant",),
                 {
-                    f"{scene}_before": "before the burst",
+                    f"{scene}_before": "before the training cycle",
                     f"{scene}_burst": "after it",
                     f"{scene}_new_run": "a new run",
                     f"{scene}_central": "central ridge head",
@@ -1037,7 +1108,7 @@ TABLES: Final[Mapping[str, Sequence[Table]]] = {
             "Share of a core for a camera with Motion JPEG",
             "measured",
             ("variant",),
-            {"cores": "a board", "cores_without_skipping": "without skipping frames"},
+            {"cores": "a worker", "cores_without_skipping": "without skipping frames"},
             only={"seeds": 3},
             show=units.percent,
         ),
@@ -1046,8 +1117,8 @@ TABLES: Final[Mapping[str, Sequence[Table]]] = {
         *(
             Table(title, source, ("change", "method"), {key: ""}, across="seed")
             for title, source, key in (
-                ("Accuracy in the new world", "measured", "accuracy_new"),
-                ("Accuracy in the old world", "measured", "accuracy_old"),
+                ("Accuracy on the changed data", "measured", "accuracy_new"),
+                ("Accuracy on the original data", "measured", "accuracy_old"),
                 ("Energy of a round, mJ", "modelled", "round_energy_mj_modelled"),
             )
         ),
@@ -1059,13 +1130,13 @@ TABLES: Final[Mapping[str, Sequence[Table]]] = {
             derive=average("way"),
         ),
         Table(
-            "Memory in a standing run, MiB",
+            "Memory in a continual run, MiB",
             "measured",
             ("process",),
             {"rss_mib_last": "at the end", "grown_mib": "growth"},
         ),
         Table(
-            "A standing run whose processes are killed",
+            "A continual run whose processes are killed",
             "counted",
             ("rounds",),
             {"kills": "kills", "rounds_repeated": "rounds repeated", "rounds_lost": "rounds lost"},
@@ -1108,7 +1179,7 @@ TABLES: Final[Mapping[str, Sequence[Table]]] = {
             derive=average("variant", "network"),
         ),
         Table(
-            "Trials for the large run: 48 pixels and two rounds on a fifth of the images, with these changes",
+            "Trials for enlarged images: 48 pixels and two rounds on a fifth of the images, with these changes",
             "measured",
             ("changes",),
             {"held_out_accuracy": "held-out images"},
@@ -1156,7 +1227,7 @@ TABLES: Final[Mapping[str, Sequence[Table]]] = {
             {"round_cpu_s": "NeuroFed", "plain_loop_cpu_s": "plain loop"},
             show=_hundredths,
         ),
-        Table("Scripts for other algorithms", "counted", ("algorithm",), {"lines": "lines"}),
+        Table("Length of a script that adds another algorithm", "counted", ("algorithm",), {"lines": "lines"}),
     ),
 }
-"""Tables by name of the results file. Each file needs at least one, because the report leaves out the met aims."""
+"""Tables by name of the results file. Each file needs at least one, because the report leaves out the met targets."""

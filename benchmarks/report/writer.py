@@ -1,4 +1,4 @@
-"""Makes one report of all saved results: their tables, and the aims that were missed or not measured.
+"""Makes one report of all saved results: their tables, and the targets that were missed or not measured.
 
 `make report` writes `report.md` for the suite, `records.md` for all other benchmarks, and the README's table. These
 are committed; a page with charts is not. It does not measure anything.
@@ -8,23 +8,24 @@ from __future__ import annotations
 
 import ast
 import json
-import re
-import tomllib
 from collections.abc import Iterator, Mapping, Sequence
+from functools import partial
 from html import escape
 from itertools import groupby
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
 from support.results import format_value, list_commits
 
+from benchmarks.report import wording
 from benchmarks.report.current_rows import Result, merge_results
 from benchmarks.report.highlights import list_highlights
-from benchmarks.report.origins import NEXT_RELEASE, RELEASES, list_result_files, load_origins
+from benchmarks.report.origins import NEXT_RELEASE, list_result_files, load_origins
 from benchmarks.report.readme import render_results
+from benchmarks.report.repeated_targets import drop_repeated_targets, list_repeats
 from benchmarks.report.result_table import Table
 from benchmarks.report.tables import TABLES
-from benchmarks.report.tuning import TUNING, Tuning
+from benchmarks.report.tuning import TUNING
 from benchmarks.suite import SUITE
 from neurofed.report import tables as html
 from neurofed.report.charts import bar_chart
@@ -35,24 +36,19 @@ HERE: Final = Path(__file__).parent.parent
 README: Final = HERE.parent / "README.md"
 PAGE: Final = HERE.parent / "build" / "benchmarks.html"
 _DRILLS: Final = HERE.parent / "tests" / "drills"
-_ABOUT: Final = (
-    "Figures from the model of a chip or GPU are modelled. All others were measured or counted on the named machine, "
-    "unless their commit names another processor. It also ran other jobs, so times vary more than their ratios. "
-    '"Before" a commit means that the measured commit is not in the history, and that the named one stored the result.'
-)
-_ABOUT_TUNING: Final = (
-    'The settings count as chosen on "test data" if test data had any part in the choice, or if no record says '
-    "otherwise. Such scores may be optimistic, and the benchmark's section says which. Benchmarks of speed, cost or "
-    'correctness have "nothing to choose", although the code may have been optimised for their cases.'
+_ABOUT_PAGE: Final = (
+    "Each table says whether its figures are measured, counted or modelled. "
+    "The file benchmarks/report.md explains how to read them."
 )
 _MISSED: Final = "MISSED"
 _NOT_MEASURED: Final = "not measured"
-_AIM_COLUMNS: Final = ("aim", "limit", "result", "verdict")
-_REPEAT: Final = Path(__file__).with_name("repeat.md.in")
-"""The report's last sections. Their links are relative to the report."""
-_NOTES: Final = Path(__file__).with_name("notes.md.in")
-_REASONS: Final = Path(__file__).with_name("reasons.toml")
-_UNKNOWN_REASON: Final = "The cause is not known."
+_TARGET_COLUMNS: Final = ("target", "limit", "result", "verdict")
+_TUNING_LEADS: Final = {
+    "test data": "Test data had a part in choosing the settings.",
+    "validation data": "No test data had a part in choosing the settings.",
+    "nothing to choose": "",
+}
+_DEFAULT_REASONS: Final = {_MISSED: "The cause is not known.", _NOT_MEASURED: "The stored run left this case out."}
 
 SUBJECTS: Final[Mapping[str, str]] = {
     "The main job and the presets": "main_job suite",
@@ -72,7 +68,7 @@ SUBJECTS: Final[Mapping[str, str]] = {
 
 
 def load_results() -> list[Result]:
-    """The saved results with their origins, in the order of `SUBJECTS`."""
+    """The saved results with their origins, in the order of `SUBJECTS`. No target occurs twice."""
     origins = load_origins()
     found = [{**json.loads(path.read_text()), "folder": path.parent.name} for path in list_result_files()]
     for result in found:
@@ -81,7 +77,8 @@ def load_results() -> list[Result]:
             for commit in list_commits(result)
         }
     order = " ".join(SUBJECTS.values()).split()
-    return sorted(found, key=lambda result: (order.index(result["name"].partition(".")[0]), result["name"]))
+    found.sort(key=lambda result: (order.index(result["name"].partition(".")[0]), result["name"]))
+    return drop_repeated_targets(found)
 
 
 def _find_subject(result: Result) -> str:
@@ -93,43 +90,71 @@ def render_markdown(found: Sequence[Result]) -> str:
     lines = [
         "# Benchmarks",
         "",
-        "Written by `make report`. This page has the suite, which `make bench` repeats for each release.",
-        "Baselines, long runs and studies are [records](records.md), each of the version that measured it.",
-        "See how to [repeat the benchmarks](#repeat-the-benchmarks), and on [which data](#data-sets).",
+        "This page has the results of the *suite*: the benchmarks that `make bench` repeats for each release.",
+        "Baselines, long runs and other stored studies are called [records](records.md).",
+        "`make report` writes both pages from the stored results.",
         "",
-        "## Results beside peers",
+        "The page also lists the [missed targets](#missed-targets) of all benchmarks.",
+        "Further sections explain [how to read the results](#how-to-read-the-results),",
+        "[how to repeat them](#repeat-the-benchmarks), and [which data sets](#data-sets) they need.",
         "",
-        "[The README](../README.md#results) has the main results. These are further ones.",
+        "## Comparisons with baselines",
+        "",
+        "[The README](../README.md#results) has the main results. This table adds comparisons from the records.",
         "",
         *_render_summary(found),
         "",
-        "## Missed aims",
+        "## Missed targets",
         "",
-        _count_aims(found),
+        _count_targets(found),
+        "A target that both the suite and a record check counts once, with the suite's result.",
+        "Accuracies are fractions here, so 0.01 is one percentage point.",
         "",
-        *_render_open_aims(found),
+        *_render_open_targets(found),
         "",
-        "Speeds depend on the processor. A Xeon also misses [some aims of the training step](#preset_step).",
-        "A drill, which has no record, misses its limit of 1.3 GB for a container's image. The images have 1.5 GB,",
-        "of which torch takes 0.5 GB, and the other Python packages 0.9 GB (measured).",
+        "Two more kinds of misses are not in the table:",
         "",
+        "* Speeds depend on the processor. An Intel Xeon misses [some targets of the training step](#preset_step).",
+        "* The container images have 1.5 GB, and their target is 1.3 GB. A system test checks that target.",
+        "  torch takes 0.5 GB of an image, and the other Python packages take 0.9 GB (measured).",
+        "",
+        "## Retired targets",
+        "",
+        "We keep a target if a user would feel its miss, for example as a worse model, a longer wait or more memory.",
+        "Such a target stays even if it is missed only narrowly.",
+        "No user would feel a miss of the targets below, so the counts above leave them out.",
+        "The benchmarks still measure these figures.",
+        "",
+        *_render_retired_targets(),
+        "",
+        wording.read_text("reading.md.in"),
         "## The suite",
         "",
-        *_render_chapters([result for result in found if result["name"] in SUITE]),
+        *_render_chapters([result for result in found if result["name"] in SUITE], found),
     ]
-    return "\n".join([*lines, "", _REPEAT.read_text(encoding="utf-8")])
+    return "\n".join([*lines, "", wording.read_text("repeat.md.in")])
 
 
 def render_records(found: Sequence[Result]) -> str:
     """The page of the benchmarks that are repeated only when their code changes."""
-    about = "Written by `make report`. A record is repeated when its code changes. [The report](report.md) says how."
-    chapters = _render_chapters([result for result in found if result["name"] not in SUITE])
-    return "\n".join(["# Records", "", about, "", *chapters, ""])
+    lines = [
+        "# Records",
+        "",
+        "A *record* is a stored study, such as a baseline, a long run or an ablation.",
+        "We repeat a record when its code changes, and not for each release.",
+        "So the table below names the versions that measured each one. `make report` writes this page.",
+        "",
+        "[The report](report.md) has the benchmarks that each release repeats.",
+        "It also explains [how to read the results](report.md#how-to-read-the-results),",
+        "and [how to repeat them](report.md#repeat-the-benchmarks).",
+        "",
+        *_render_chapters([result for result in found if result["name"] not in SUITE], found),
+    ]
+    return "\n".join([*lines, ""])
 
 
-def _render_chapters(found: Sequence[Result]) -> list[str]:
-    lines = [_ABOUT, "", _ABOUT_TUNING, ""]
-    chapters = [(subject, list(results)) for subject, results in groupby(found, _find_subject)]
+def _render_chapters(shown: Sequence[Result], found: Sequence[Result]) -> list[str]:
+    chapters = [(subject, list(results)) for subject, results in groupby(shown, _find_subject)]
     rows = []
     for subject, results in chapters:
         rows += [[f"**{subject}**", "", "", "", ""]]
@@ -137,74 +162,70 @@ def _render_chapters(found: Sequence[Result]) -> list[str]:
             [
                 _link_section(r["name"]),
                 _read_summary(r["name"]),
-                _get_tuning(r).data,
+                TUNING[r["name"]].data,
                 _describe_span(r, "version"),
                 _describe_span(r, "date"),
             ]
             for r in results
         ]
-    lines += _table(["benchmark", "subject", "settings chosen on", "version", "date"], rows)
+    lines = _table(["benchmark", "subject", "settings chosen on", "version", "date"], rows)
     for subject, results in chapters:
-        lines += ["", f"## {subject}", *(line for result in results for line in _render_result(result))]
+        lines += ["", f"## {subject}", *(line for result in results for line in _render_result(result, found))]
     return lines
 
 
-def _count_aims(found: Sequence[Result]) -> str:
-    verdicts = [verdict for result in found for *_, verdict in _list_open_aims(result)]
+def _count_targets(found: Sequence[Result]) -> str:
+    verdicts = [verdict for result in found for *_, verdict in _list_open_targets(result)]
     return (
-        f"The benchmarks have {sum(len(result['must']) for result in found)} aims. This report lists the "
+        f"The benchmarks have {sum(len(result['must']) for result in found)} targets. This report lists the "
         f"{verdicts.count(_MISSED)} that were missed, and the {verdicts.count(_NOT_MEASURED)} that were not measured. "
         "The results files also have those that were met."
     )
 
 
-def load_reasons() -> dict[str, dict[str, str]]:
-    """Why aims were missed: by benchmark, and then by a part of the aim's name."""
-    return tomllib.loads(_REASONS.read_text(encoding="utf-8"))
-
-
-def load_notes() -> dict[str, str]:
-    """The text below a benchmark's tables, by its name."""
-    _, *parts = re.split(r"^## (\S+)$", _NOTES.read_text(encoding="utf-8"), flags=re.MULTILINE)
-    return dict(zip(parts[::2], map(str.strip, parts[1::2]), strict=True))
-
-
-def _render_open_aims(found: Sequence[Result]) -> list[str]:
-    reasons = load_reasons()
+def _render_open_targets(found: Sequence[Result]) -> list[str]:
+    reasons = wording.load_reasons()
     rows = []
     for result in found:
-        known = reasons.get(result["name"], {})
-        for aim, *figures in _list_open_aims(result):
-            reason = next((text for part, text in known.items() if part in aim), _UNKNOWN_REASON)
-            rows.append([_link_section(result["name"]), aim, *figures, reason])
-    return _table(["benchmark", *_AIM_COLUMNS, "reason"], rows)
+        name = result["name"]
+        known = reasons.get(name, {})
+        for target, limit, value, verdict in _list_open_targets(result):
+            reason = next((text for part, text in known.items() if part in target), _DEFAULT_REASONS[verdict])
+            rows.append([_link_section(name), wording.reword(name, target), limit, value, verdict, reason])
+    return _table(["benchmark", *_TARGET_COLUMNS, "reason"], rows)
 
 
-def _render_result(result: Result) -> list[str]:
+def _render_retired_targets() -> list[str]:
+    rows = [
+        [_link_section(retired["benchmark"]), retired["target"], retired["result"], retired["reason"]]
+        for retired in wording.load_retired_targets()
+    ]
+    return _table(["benchmark", "retired target", "last result", "why it was retired"], rows)
+
+
+def _render_result(result: Result, found: Sequence[Result]) -> list[str]:
     name = result["name"]
     command = f"PYTHONPATH=tests python -m drills.{name}" if _is_drill(name) else f"python -m benchmarks.{name}"
-    about = f"{_read_summary(name)} `{command}`, [all rows]({result['folder']}/{name}.json)."
-    lines = ["", f"### {name}", "", about, "", _provenance(result)]
+    about = f"The command is `{command}`, and [the results file]({result['folder']}/{name}.json) has all rows."
+    if repeats := " and ".join(map(_link_section, list_repeats(found, name))):
+        about += f" The suite repeats the main rows in {repeats}, and the README and the manual quote those."
+    lines = ["", f"### {name}", "", _read_summary(name), "", about, "", _provenance(result)]
     if tuning := _describe_tuning(result):
         lines += ["", tuning]
     for table in TABLES[name]:
         columns, cells = _grid(table, result)
-        lines += ["", f"**{table.title}** ({table.source})", "", *_table(["", *map(_name_releases, columns)], cells)]
-    if note := load_notes().get(name):
+        lines += ["", f"**{table.title}** ({table.source})", "", *_table(["", *columns], cells)]
+    if note := wording.load_notes().get(name):
         lines += ["", note]
-    if aims := _list_open_aims(result):
-        lines += ["", f"It has [not met](report.md#missed-aims) {len(aims)} of its {len(result['must'])} aims."]
+    if verdicts := [verdict for *_, verdict in _list_open_targets(result)]:
+        counts = ", ".join(f"{verdicts.count(verdict)} {verdict.lower()}" for verdict in dict.fromkeys(verdicts))
+        lines += ["", f"[Targets](report.md#missed-targets): {len(result['must']) - len(verdicts)} met, {counts}."]
     return lines
 
 
-def _get_tuning(result: Result) -> Tuning:
-    """Rows that repeat those of a record have its settings."""
-    return TUNING[result["rows"][0].get("record", result["name"])]
-
-
 def _describe_tuning(result: Result) -> str:
-    data, reason = _get_tuning(result)
-    return reason if data == "nothing to choose" else f"Settings chosen on: {data}. {reason}"
+    data, reason = TUNING[result["name"]]
+    return f"{_TUNING_LEADS[data]} {reason}".strip()
 
 
 def _render_summary(found: Sequence[Result]) -> list[str]:
@@ -213,7 +234,7 @@ def _render_summary(found: Sequence[Result]) -> list[str]:
     for one in list_highlights(by_name):
         version = _describe_span(by_name[one.benchmark], "version")
         rows.append([one.subject, one.ours, one.peer, one.theirs, _link_section(one.benchmark), version])
-    return _table(["", "NeuroFed", "peer", "its result", "benchmark", "version"], rows)
+    return _table(["", "NeuroFed", "baseline", "its result", "benchmark", "version"], rows)
 
 
 def render_highlights(found: Sequence[Result]) -> str:
@@ -223,23 +244,26 @@ def render_highlights(found: Sequence[Result]) -> str:
 
 def render_html(found: Sequence[Result]) -> str:
     """The report as one page that loads no other files, in the style of a run's report."""
-    about = escape(f"{_ABOUT} {_count_aims(found)}")
+    about = escape(f"{_ABOUT_PAGE} {_count_targets(found)}")
     head = f'<header><div class="top"><h1>Benchmarks</h1></div><p class="what">{about}</p></header>'
     return render_page("Benchmarks", [head, *(_section(result) for result in found)])
 
 
 def _section(result: Result) -> str:
     rows = [
-        [escape(name), escape(limit), escape(got), f'<span class="state {_STATES[verdict]}">{verdict}</span>']
-        for name, limit, got, verdict in _list_open_aims(result)
+        [
+            *map(escape, (wording.reword(result["name"], name), limit, got)),
+            f'<span class="state {_STATES[verdict]}">{verdict}</span>',
+        ]
+        for name, limit, got, verdict in _list_open_targets(result)
     ]
-    parts = [html.render_table([(column, "") for column in _AIM_COLUMNS], rows)] if rows else []
+    parts = [html.render_table([(column, "") for column in _TARGET_COLUMNS], rows)] if rows else []
     drawings = []
     for table in TABLES[result["name"]]:
         columns, cells = _grid(table, result)
-        drawings += list(_draw_charts(table, columns, result)) if table.drawn else []
+        drawings += list(_draw_charts(table, result)) if table.drawn else []
         escaped = [list(map(escape, row)) for row in cells]
-        head = [("", ""), *((_name_releases(column), table.source) for column in columns)]
+        head = [("", ""), *((column, table.source) for column in columns)]
         parts.append(
             f"<details open><summary>{escape(table.title)}</summary>{html.render_table(head, escaped)}</details>"
         )
@@ -250,9 +274,9 @@ def _section(result: Result) -> str:
 _STATES: Final = {_MISSED: "failed", _NOT_MEASURED: "stopped"}
 
 
-def _draw_charts(table: Table, columns: Sequence[str], result: Result) -> Iterator[str]:
-    """A picture for each column."""
-    cells = table.cells(result["rows"])
+def _draw_charts(table: Table, result: Result) -> Iterator[str]:
+    """A chart for each column."""
+    columns, cells = _reword_cells(table, result)
     for column in columns:
         bars = {line: {"": row[column][0]} for line, row in cells.items() if column in row}
         title = f"{table.title}, {column}"
@@ -261,31 +285,27 @@ def _draw_charts(table: Table, columns: Sequence[str], result: Result) -> Iterat
 
 def _grid(table: Table, result: Result) -> tuple[list[str], list[list[str]]]:
     """The columns of a table, and its rows as texts. Each row begins with its name."""
-    cells = table.cells(result["rows"])
-    columns = list(dict.fromkeys(column for row in cells.values() for column in row))
-    return columns, [
-        [_name_releases(line), *(row[c][1] if c in row else "" for c in columns)] for line, row in cells.items()
-    ]
+    columns, cells = _reword_cells(table, result)
+    return columns, [[line, *(row[c][1] if c in row else "" for c in columns)] for line, row in cells.items()]
 
 
-def _list_open_aims(result: Result) -> list[list[str]]:
-    """The aims that were missed or not measured, with the `_AIM_COLUMNS`."""
+def _reword_cells(table: Table, result: Result) -> tuple[list[str], dict[str, dict[str, tuple[Any, str]]]]:
+    """The columns of a table, and its cells by line and column. Names from the results file are in plain words."""
+    cells = table.cells(result["rows"], partial(wording.reword, result["name"]))
+    return list(dict.fromkeys(column for row in cells.values() for column in row)), cells
+
+
+def _list_open_targets(result: Result) -> list[list[str]]:
+    """The targets that were missed or not measured, with the `_TARGET_COLUMNS`. Each has its stored name."""
     return [
         [
-            _name_releases(entry["name"]),
+            entry["name"],
             f"{entry['op']} {format_value(entry['limit'])}",
             *(("", _NOT_MEASURED) if entry["value"] is None else (format_value(entry["value"]), _MISSED)),
         ]
         for entry in result["must"]
         if not entry["met"]
     ]
-
-
-def _name_releases(label: str) -> str:
-    """Name the code that a label refers to by its version."""
-    for version, commit in RELEASES.items():
-        label = label.replace(commit, f"version {version}")
-    return "the measured commit" if label == "today" else label
 
 
 def _provenance(result: Result) -> str:
@@ -326,7 +346,9 @@ def _is_drill(name: str) -> bool:
 
 
 def _read_summary(name: str) -> str:
-    """The first line of the docstring of a benchmark, or of a part such as `pictures.upscaling`. Imports nothing."""
+    """What a benchmark measures. If `summaries.toml` lacks it, this is its docstring's first line. Imports nothing."""
+    if summary := wording.load_summaries().get(name):
+        return summary
     module = (_DRILLS if _is_drill(name) else HERE).joinpath(*name.split("."))
     file = module / "__main__.py" if module.is_dir() else module.with_suffix(".py")
     text = ast.get_docstring(ast.parse(file.read_text())) or ""

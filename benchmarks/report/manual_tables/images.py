@@ -33,7 +33,7 @@ def tabulate_binary_resnet(benchmarks: Benchmarks) -> ResultTable:
     """Both presets of the deep ResNet and their long runs, beside the same network with ReLUs."""
     runs = {
         "**`resnet18`**": ("preset", "binary"),
-        "its long run": ("long", "binary"),
+        "`resnet18` with a longer training": ("long", "binary"),
         "**`resnet18-counts`**": ("counts", "counts"),
         "the same network with ReLUs": ("counts", "ReLU"),
         "`resnet18-counts` on enlarged images": ("large", "counts"),

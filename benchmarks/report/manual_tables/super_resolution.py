@@ -13,7 +13,7 @@ def tabulate_perceptual(benchmarks: Benchmarks) -> ResultTable:
         "bicubic interpolation": "bicubic",
         "the default network": "the default",
         "`realesrgan`, before fine-tuning": "realesrgan",
-        "the best worker alone, with as many steps": "best worker alone",
+        "the best worker alone, with as many steps as all five": "best worker alone",
         "**five workers**": "five workers",
     }
     lines = {}
@@ -31,7 +31,15 @@ def tabulate_denoising(benchmarks: Benchmarks) -> ResultTable:
         rows = benchmarks["pictures.denoise"].select(variant=row["variant"])
         gains = [rows.average(figure, _SIGNED) for figure in ("plain_db", "denoised_db")]
         lines[row["variant"]] = [*gains, rows.average("suggested")]
-    return ResultTable(["30 photos, dB over bicubic (measured)", "plain", "with `--denoise`", "suggested for"], lines)
+    return ResultTable(
+        [
+            "30 photos: gain over bicubic interpolation, dB (measured)",
+            "without `--denoise`",
+            "with `--denoise`",
+            "photos for which `upscale` suggests it",
+        ],
+        lines,
+    )
 
 
 def tabulate_default_run(benchmarks: Benchmarks) -> ResultTable:
@@ -39,7 +47,8 @@ def tabulate_default_run(benchmarks: Benchmarks) -> ResultTable:
     rows = benchmarks["pictures.default_run"]
     sets = {"new pages in its font": "other_pages", "pages in six other fonts": "other_fonts", "three photos": "photos"}
     lines = {
-        f"{label}, dB over the default network": [rows.average(f"{name}_db", _SIGNED)] for label, name in sets.items()
+        f"gain over the default network on {label}, dB": [rows.average(f"{name}_db", _SIGNED)]
+        for label, name in sets.items()
     }
     lines["CPU seconds of all processes"] = [rows.average("run_cpu_s", format_whole)]
     return ResultTable(["the demo", "measured"], lines)

@@ -40,13 +40,15 @@ def tabulate_loose_clips(benchmarks: Benchmarks) -> ResultTable:
         "its round 0, before backpropagation": ("loose", "round_0"),
         "the mean over its windows, without attention": ("loose", "without_attention"),
         "the best worker alone": ("loose", "best_worker_alone"),
-        "the same model, trained with the true times": ("loose", "true_times"),
+        "the same model, trained with the true times of the actions": ("loose", "true_times"),
         "`fine-tuned`": ("fine-tuned", "accuracy"),
     }
     lines = {}
     for label, (variant, figure) in figures.items():
         lines[label] = [rows.select(variant=variant).average(figure) for rows in sets]
-    return ResultTable(["test accuracy (measured)", "loose gestures", "loose exercises, from colour video"], lines)
+    return ResultTable(
+        ["test accuracy (measured)", "loosely cut gestures", "loosely cut exercises in colour video"], lines
+    )
 
 
 def tabulate_fusion(benchmarks: Benchmarks) -> ResultTable:
@@ -54,7 +56,7 @@ def tabulate_fusion(benchmarks: Benchmarks) -> ResultTable:
     sets = [benchmarks["real_video"].select(part="fusion", set=name) for name in ("ucf-exercises", "jhmdb")]
     figures = {
         "**`fused`**": ("fused", "accuracy"),
-        "its round 0": ("fused", "round_0"),
+        "its round 0, before backpropagation": ("fused", "round_0"),
         "only its motion stream": ("fused", "fine-tuned"),
         "only its frozen streams": ("fused", "pretrained"),
         "the best worker alone": ("best worker alone", "accuracy"),
@@ -73,7 +75,7 @@ def tabulate_kinetics(benchmarks: Benchmarks) -> ResultTable:
     ours = [rows.select(variant="kinetics") for rows in sets]
     lines = {
         "**`kinetics`**": [rows.average() for rows in ours],
-        "its round 0": [rows.average("round_0") for rows in ours],
+        "its round 0, before backpropagation": [rows.average("round_0") for rows in ours],
         "only X-CLIP": [rows.average("frozen_alone") for rows in ours],
         "the best worker alone, in round 0": [rows.select(variant="best worker alone").average() for rows in sets],
         "mJ for a prediction (modelled)": [rows.average("prediction_mj_modelled", format_whole) for rows in ours],

@@ -15,9 +15,10 @@ from click.testing import CliRunner
 from support.golden_lists import check_json_keys
 from support.results import finish, get_processor, list_commits, must, name_processor
 
-from benchmarks.report import writer
+from benchmarks.report import wording, writer
 from benchmarks.report.derived_rows import average, count, keep
-from benchmarks.report.origins import find_origin
+from benchmarks.report.origins import find_origin, list_result_files
+from benchmarks.report.repeated_targets import REPEATED_TARGETS
 from benchmarks.report.result_table import Table
 from benchmarks.report.tables import TABLES
 from benchmarks.report.tuning import TUNING
@@ -49,7 +50,7 @@ def test_the_committed_report_is_that_of_the_committed_results() -> None:
 
 
 @pytest.mark.slow
-def test_every_missed_aim_is_in_the_report_and_on_the_page() -> None:
+def test_every_missed_target_is_in_the_report_and_on_the_page() -> None:
     found = writer.load_results()
     missed = sum(not entry["met"] and entry["value"] is not None for result in found for entry in result["must"])
     assert missed > 0
@@ -58,26 +59,27 @@ def test_every_missed_aim_is_in_the_report_and_on_the_page() -> None:
 
 
 @pytest.mark.slow
-def test_met_aims_are_left_out_and_missed_ones_differ_from_unmeasured_ones() -> None:
+def test_met_targets_are_left_out_and_missed_ones_differ_from_unmeasured_ones() -> None:
     found = writer.load_results()
     for result in found:
         result["must"][:] = []
     found[0]["must"].extend(
-        [must("a met aim", 5, ">=", 5), must("boards", 4, ">=", 5), must("rounds", None, "==", 400)]
+        [must("a met target", 5, ">=", 5), must("boards", 4, ">=", 5), must("rounds", None, "==", 400)]
     )
     text, page = render_both(found), writer.render_html(found)
     assert "| boards | >= 5 | 4 | MISSED | The cause is not known. |\n" in text
     assert "| rounds | == 400 |  | not measured |" in text
+    assert "1 met, 1 missed, 1 not measured." in text
     assert page.count(">MISSED</span>") == page.count(">not measured</span>") == 1
     for report in (text, page):
-        assert "a met aim" not in report
-        assert "have 3 aims. This report lists the 1 that were missed, and the 1 that were not measured." in report
+        assert "a met target" not in report
+        assert "have 3 targets. This report lists the 1 that were missed, and the 1 that were not measured." in report
 
 
 @pytest.mark.slow
 def test_each_benchmark_says_which_data_chose_its_settings() -> None:
     found = writer.load_results()
-    assert set(TUNING) == {result["name"] for result in found} - set(PRESETS)
+    assert set(TUNING) == {result["name"] for result in found} | set(PRESETS)
     text = render_both(found)
     assert "| benchmark | subject | settings chosen on |" in text
     for name, (data, reason) in TUNING.items():
@@ -159,18 +161,48 @@ def test_rows_that_are_kept_from_another_machine_keep_its_processor(tmp_path: Pa
     assert "Commit: aaa (2026-01-02, on Z80); seeds " in render_both([mixed, *others])
 
 
-def test_each_note_has_a_benchmark_and_each_reason_an_aim() -> None:
-    assert {*writer.load_notes(), *writer.load_reasons()} <= set(TABLES)
-    reasons = writer.load_reasons()
+def test_each_text_has_a_benchmark_and_each_reason_a_target() -> None:
+    reasons = wording.load_reasons()
+    assert {*wording.load_notes(), *wording.load_summaries(), *wording.load_labels(), *reasons} <= set(TABLES)
     for record in (result for result in writer.load_results() if result["name"] not in SUITE):
         for part in reasons.get(record["name"], {}):
-            assert any(part in aim["name"] for aim in record["must"]), (record["name"], part)
+            assert any(part in target["name"] for target in record["must"]), (record["name"], part)
+
+
+def test_a_target_that_the_suite_repeats_counts_once() -> None:
+    stored = {file.stem: json.loads(file.read_text()) for file in list_result_files()}
+    loaded = {result["name"]: result for result in writer.load_results()}
+    assert set(REPEATED_TARGETS) == set(PRESETS)
+    for name, repeated in REPEATED_TARGETS.items():
+        record = stored[name]["rows"][0]["record"]
+        limits = [(target["op"], target["limit"]) for target in stored[record]["must"] if target["name"] in repeated]
+        assert limits == [(target["op"], target["limit"]) for target in loaded[name]["must"]], name
+        assert not {target["name"] for target in loaded[record]["must"]} & set(repeated), name
+
+
+def test_no_stored_result_has_a_retired_target() -> None:
+    targets = {(result["name"], target["name"]) for result in writer.load_results() for target in result["must"]}
+    for retired in wording.load_retired_targets():
+        assert not targets & {(retired["benchmark"], name) for name in retired["names"]}
+
+
+@pytest.mark.parametrize(
+    ("name", "stored", "shown"),
+    [
+        ("skew", "gtsrb32, even, trial of last sums", "gtsrb32, IID, trial of the final head refit"),
+        ("skew", "seven uneven classes", "seven uneven classes"),
+        ("suite.resnet18", "resnet18-counts, test accuracy", "resnet18-counts, test accuracy"),
+        ("clip", "even, 4d13a6c4", "even, version 0.5"),
+    ],
+)
+def test_only_whole_phrases_of_the_same_benchmark_are_reworded(name: str, stored: str, shown: str) -> None:
+    assert wording.reword(name, stored) == shown
 
 
 def test_contestants_stand_side_by_side_with_their_spread() -> None:
     assert TIMES.cells(ROWS) == {
-        "we": {"size: 1": (2.0, "2 (1–3)")},
-        "they": {"size: 1": (4.0, "4 (3.5–5)")},
+        "we": {"size: 1": (2.0, "2 (1 to 3)")},
+        "they": {"size: 1": (4.0, "4 (3.5 to 5)")},
     }
 
 
