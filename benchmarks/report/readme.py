@@ -1,8 +1,11 @@
-"""The README's results: one table of scores, and sentences on speed and energy. The suite repeats each row's preset."""
+"""The README's results: one table of scores, and one sentence for each further finding.
+
+The suite repeats each preset of the table. Each ratio is NeuroFed's figure divided by that of its baseline.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from statistics import fmean, median
 from typing import Final
 
@@ -11,72 +14,71 @@ from support.results import get_processor
 from benchmarks.report.current_rows import Result
 from benchmarks.report.manual_tables.grid import NOT_MEASURED, Benchmarks, ResultCell, ResultRows
 
-_COLUMNS: Final = ("NeuroFed", "best worker alone", "round 0", "plain FedAvg", "with ReLUs")
-_OURS, _ALONE, _ROUND_0, _FEDAVG, _RELU = _COLUMNS
+_HEAD: Final = ("task", "preset", "score (measured)", "federated", "best worker alone", "before backpropagation")
+_SIGN_BASELINES: Final = ("ReLU", "ReLU, half width", "ReLU, quarter width")
 
 
 def render_results(results: Mapping[str, Result]) -> str:
-    """The Markdown between the README's markers."""
+    """The Markdown between the README's markers.
+
+    Raises:
+        ValueError: if a score is missing, or if the results contradict the sentence on energy.
+    """
     benchmarks = {name: ResultRows(result["rows"]) for name, result in results.items()}
-    table = [["task", "preset", *_COLUMNS], ["---"] * (2 + len(_COLUMNS))]
-    for (task, preset), cells in _collect_scores(benchmarks).items():
-        if NOT_MEASURED in cells.values():
-            raise ValueError(f"the results lack a score for the README's row {task}: measure it, or remove its cell")
-        ours, *baselines = (cells[column].text if column in cells else "" for column in _COLUMNS)
-        table.append([task, f"`{preset}`", f"**{ours}**", *baselines])
-    lines = [f"| {' | '.join(row)} |" for row in table]
-    return "\n".join([*lines, "", _describe_speeds(results), "", _describe_energy(benchmarks)])
+    table = [_HEAD, ["---"] * len(_HEAD), *_list_rows(benchmarks)]
+    findings = [
+        _describe_accuracy(benchmarks),
+        _describe_energy(benchmarks),
+        _describe_head_refit(benchmarks),
+        _describe_training_speed(results["preset_step"]),
+        _describe_prediction_speed(results["inference"]),
+    ]
+    return "\n".join([*(f"| {' | '.join(row)} |" for row in table), "", *(f"* {finding}" for finding in findings)])
 
 
-def _collect_scores(benchmarks: Benchmarks) -> dict[tuple[str, str], dict[str, ResultCell]]:
-    """The cells of each row, by its task and preset."""
+def _list_rows(benchmarks: Benchmarks) -> list[list[str]]:
     gestures = benchmarks["real_video"].select(part="gestures")
     exercises = benchmarks["real_video"].select(part="fusion", set="ucf-exercises")
-    cifar = benchmarks["binary_resnet"].select(variant="counts")
-    skewed = benchmarks["skew"].select(variant="default", set="cifar10", split="two classes each")
 
     def score_photos(model: str) -> ResultCell:
         return benchmarks["pictures.perceptual"].select(variant=f"camera, {model}").average("lpips", "{:.3f}".format)
 
-    return {
-        ("[20 gestures in depth video](docs/video.md) (MSR Action3D)", "fine-tuned"): {
-            _OURS: gestures.select(variant="fine-tuned").average(),
-            _ALONE: gestures.select(gestures="best worker alone").average(),
-            _ROUND_0: gestures.select(variant="fine-tuned").average("round_0"),
-            _RELU: gestures.select(variant="ReLU twin").average(),
-        },
-        ("[ten exercises in colour video](docs/video.md) (UCF101)", "fused"): {
-            _OURS: exercises.select(variant="fused").average(),
-            _ALONE: exercises.select(variant="best worker alone").average(),
-            _ROUND_0: exercises.select(variant="fused").average("round_0"),
-        },
-        ("[CIFAR-10](docs/images.md), four epochs", "resnet18-counts"): {
-            _OURS: cifar.select(network="counts").average(),
-            _RELU: cifar.select(network="ReLU").average(),
-        },
-        ("1600 of its images, [two classes per worker](docs/algorithms.md#non-iid-data)", "resnet18-counts"): {
-            _OURS: skewed.average(),
-            _FEDAVG: skewed.average("accuracy_before_sums"),
-        },
-        ("[photos, enlarged four times](docs/super-resolution.md) (LPIPS, lower is better)", "perceptual"): {
-            _OURS: score_photos("five workers"),
-            _ALONE: score_photos("best worker alone"),
-            _ROUND_0: score_photos("realesrgan"),
-        },
+    scores = {
+        ("[20 gestures in depth video](docs/video.md) (MSR Action3D)", "fine-tuned", "accuracy"): (
+            gestures.select(variant="fine-tuned").average(),
+            gestures.select(gestures="best worker alone").average(),
+            gestures.select(variant="fine-tuned").average("round_0"),
+        ),
+        ("[10 exercises in colour video](docs/video.md) (from UCF101)", "fused", "accuracy"): (
+            exercises.select(variant="fused").average(),
+            exercises.select(variant="best worker alone").average(),
+            exercises.select(variant="fused").average("round_0"),
+        ),
+        ("[4× super-resolution](docs/super-resolution.md) (City100)", "perceptual", "LPIPS, lower is better"): (
+            score_photos("five workers"),
+            score_photos("best worker alone"),
+            score_photos("realesrgan"),
+        ),
     }
+    return [
+        [task, f"`{preset}`", score, f"**{_get_text(ours)}**", *map(_get_text, baselines)]
+        for (task, preset, score), (ours, *baselines) in scores.items()
+    ]
 
 
-def _describe_speeds(results: Mapping[str, Result]) -> str:
-    steps = results["preset_step"]
-    peers = ResultRows(steps["rows"]).select(contestant="torch").rows
-    training = [row["our_speed"] for row in peers if row["net"] != "depthwise"]  # that one is no preset
-    prediction = [row["with_cost_over_onnx"] for row in results["inference"]["rows"]]
+def _get_text(cell: ResultCell) -> str:
+    if cell == NOT_MEASURED:
+        raise ValueError("the results lack a score of the README: measure it, or remove it from report/readme.py")
+    return cell.text
+
+
+def _describe_accuracy(benchmarks: Benchmarks) -> str:
+    cifar = benchmarks["binary_resnet"].select(variant="counts")
+    spikes, relus = (_get_text(cifar.select(network=network).average()) for network in ("counts", "ReLU"))
     return (
-        f"On one {get_processor(steps, steps['commit'])} core, [training](benchmarks/report.md#preset_step) is "
-        f"typically {median(training):.1f} times as fast as with ReLUs in torch, "
-        f"and at worst takes {1 / min(training):.1f} times as long.\n"
-        f"[Prediction](benchmarks/report.md#inference) is typically {median(prediction):.1f} times as fast as in "
-        f"ONNX Runtime, and at worst takes {1 / min(prediction):.1f} times as long (measured)."
+        "**Integer spikes are about as accurate as ReLUs.** "
+        f"After four epochs on [CIFAR-10](docs/images.md), a ResNet-18 reaches {spikes} with spikes and {relus} with "
+        "ReLUs (measured)."
     )
 
 
@@ -84,18 +86,68 @@ def _describe_energy(benchmarks: Benchmarks) -> str:
     cifar = benchmarks["binary_resnet"].select(variant="counts")
     signs = benchmarks["fine_tuning"].select(set="signs")
     events = benchmarks["real_video"].select(part="events")
-    pairs = [
-        (cifar.select(network="counts"), cifar.select(network="ReLU")),
-        (signs.select(variant="binary, 2 steps"), signs.select(variant="ReLU")),
-        (events.select(variant="events"), events.select(variant="ReLU, time as channels")),
+    ratios = [
+        _compare_energy(cifar.select(network="counts"), [cifar.select(network="ReLU")]),
+        _compare_energy(
+            signs.select(variant="binary, 2 steps"), [signs.select(variant=variant) for variant in _SIGN_BASELINES]
+        ),
+        _compare_energy(events.select(variant="events"), [events.select(variant="ReLU, time as channels")]),
     ]
-    ratios = [_average_energy_j(spikes) / _average_energy_j(relus) for spikes, relus in pairs]
     return (
-        f"In {len(pairs)} comparisons, training with spikes typically takes {median(ratios):.1f} times the energy of "
-        f"ordinary ReLU neurons with multipliers, and at worst {max(ratios):.1f} times "
-        "(modelled; the paper's chips keep [all activations in DRAM](docs/cost-model.md#the-rule-of-07))."
+        "**[Spikes save no training energy](docs/how-it-works.md#do-spikes-save-energy) in our model.** "
+        f"On {len(ratios)} data sets, a spiking network needs {_format_range(ratios)} times the energy of a ReLU "
+        "network that is at least as accurate (modelled)."
     )
 
 
-def _average_energy_j(runs: ResultRows) -> float:
-    return fmean(row["training_j_modelled"] for row in runs.rows)
+def _compare_energy(spikes: ResultRows, baselines: Sequence[ResultRows]) -> float:
+    """The training energy with spikes, divided by that of the cheapest baseline that is at least as accurate."""
+    accuracy, energy_j = _average(spikes, "accuracy"), _average(spikes, "training_j_modelled")
+    rivals_j = [_average(one, "training_j_modelled") for one in baselines if _average(one, "accuracy") >= accuracy]
+    if not rivals_j or energy_j < min(rivals_j):
+        raise ValueError(
+            "the README says that spikes save no training energy, but no ReLU network is as accurate and as cheap as "
+            f"the variant {spikes.rows[0]['variant']!r}: rewrite that sentence in report/readme.py"
+        )
+    return energy_j / min(rivals_j)
+
+
+def _describe_head_refit(benchmarks: Benchmarks) -> str:
+    skewed = benchmarks["skew"].select(variant="default", set="cifar10", split="two classes each")
+    before, after = _get_text(skewed.average("accuracy_before_sums")), _get_text(skewed.average())
+    return (
+        "**[Refitting the last layer](docs/how-it-works.md#the-head-refit) helps on non-IID data.** "
+        f"With 1600 images of CIFAR-10 and two classes per worker, it raises the accuracy of FedAvg from {before} to "
+        f"{after} (measured)."
+    )
+
+
+def _describe_training_speed(steps: Result) -> str:
+    peers = ResultRows(steps["rows"]).select(contestant="torch").rows
+    speeds = [row["our_speed"] for row in peers if row["net"] != "depthwise"]  # that network is no preset
+    return (
+        "**The emulation is about as fast as plain PyTorch.** "
+        f"A [training step](benchmarks/report.md#preset_step) runs at {_format_range(speeds)} times the speed of the "
+        f"ReLU network in PyTorch, with a median of {median(speeds):.1f} {_describe_processor(steps)}."
+    )
+
+
+def _describe_prediction_speed(inference: Result) -> str:
+    speeds = [row["with_cost_over_onnx"] for row in inference["rows"]]
+    return (
+        "**Prediction is usually faster than in ONNX Runtime.** "
+        f"A [prediction](benchmarks/report.md#inference) runs at {_format_range(speeds)} times ONNX Runtime's speed on "
+        f"the same spiking network, with a median of {median(speeds):.1f} {_describe_processor(inference)}."
+    )
+
+
+def _describe_processor(result: Result) -> str:
+    return f"(measured on one {get_processor(result, result['commit'])} core)"
+
+
+def _format_range(ratios: Sequence[float]) -> str:
+    return f"{min(ratios):.1f} to {max(ratios):.1f}"
+
+
+def _average(runs: ResultRows, figure: str) -> float:
+    return fmean(row[figure] for row in runs.rows)
