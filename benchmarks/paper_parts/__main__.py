@@ -63,11 +63,14 @@ _DIRECTIONS: Mapping[str, tuple[str, Mapping[str, str]]] = {
     "direction, pretrained without regions": ("pretrained", _ONE_BRANCH | {"order": "frames"}),
     "direction, clip": ("clip", {}),
 }
-REGRESSION, TIMELESS, ADVERSARIAL, FULL = (
-    f"digits, {name}" for name in ("regression", "discriminator without time", "discriminator", "all of TAD-SR")
-)
+REGRESSION = "digits, regression"
+DISTILLED = "digits, score distillation"
+TIMELESS = "digits, discriminator without time"
+ADVERSARIAL = "digits, discriminator"
+FULL = "digits, all of TAD-SR"
 _DIGITS: Mapping[str, digit_students.Settings] = {
     REGRESSION: digit_students.Settings(distillation=0.0, adversarial=0.0),
+    DISTILLED: digit_students.Settings(adversarial=0.0),
     TIMELESS: digit_students.Settings(distillation=0.0, time_aware=False),
     ADVERSARIAL: digit_students.Settings(distillation=0.0),
     FULL: digit_students.Settings(),
@@ -78,7 +81,7 @@ CONTROLS = (
     Control("OA-BTG: object regions", "direction, pretrained", "direction, pretrained without regions", "accuracy"),
     Control("TAD-SR: discriminator", ADVERSARIAL, REGRESSION, "last"),
     Control("TAD-SR: its time", ADVERSARIAL, TIMELESS, "last"),
-    Control("TAD-SR: score distillation", FULL, ADVERSARIAL, "first"),
+    Control("TAD-SR: score distillation", DISTILLED, REGRESSION, "first"),
 )
 
 
