@@ -18,20 +18,28 @@ INLINE vec normalised(const currents *x, int64_t at, int64_t i, int64_t left) {
     return x->scale ? unfused(v * load(x->scale, i, 0, left)) + load(x->shift, i, 0, left) : v;
 }
 
-INLINE void forward(const neuron *n, const currents *x, void *spikes, void *membrane, int is_half, int64_t *fired,
-                    int64_t steps, int64_t pixels, int64_t c, int64_t begin, int64_t end, float *state) {
+INLINE void forward_steps(const neuron *n, const currents *x, int has_skip, void *spikes, void *membrane, int is_half,
+                          int64_t *fired, int64_t steps, int64_t pixels, int64_t c, int64_t begin, int64_t end,
+                          float *state) {
     for (int64_t t = 0; t < steps; t++) {
         int64_t count = 0;
         for (int64_t p = begin; p < end; p++)
             for (int64_t i = 0; i < c; i += LANES) {
                 int64_t at = p * c + i, left = c - i;
                 vec now = normalised(x, (x->constant ? 0 : t * pixels * c) + at, i, left);
-                if (x->skip) now += load(x->skip, t * pixels * c + at, x->skip_is_half, left);
+                if (has_skip) now += load(x->skip, t * pixels * c + at, x->skip_is_half, left);
                 count += fire(n, now, state + (p - begin) * (c + LANES) + i, !t, spikes, membrane,
                               t * pixels * c + at, is_half, left);
             }
         fired[t] += count;
     }
+}
+
+/* A test for a shortcut in the inner loop would slow down the layers that have none. */
+INLINE void forward(const neuron *n, const currents *x, void *spikes, void *membrane, int is_half, int64_t *fired,
+                    int64_t steps, int64_t pixels, int64_t c, int64_t begin, int64_t end, float *state) {
+    if (x->skip) forward_steps(n, x, 1, spikes, membrane, is_half, fired, steps, pixels, c, begin, end, state);
+    else forward_steps(n, x, 0, spikes, membrane, is_half, fired, steps, pixels, c, begin, end, state);
 }
 
 /* current [steps or 1][pixels][c], skip [steps][pixels][c] or NULL -> spikes, membrane [steps][pixels][c];
