@@ -99,6 +99,8 @@ def digest_family(case, folder):
         stored["span_s"] = "0"
     if case in ("video-captioning pretrained", "video-captioning clip"):
         stored["movement_gain"] = "1"
+    if case == "video-captioning clip":
+        stored["frames_gain"] = "0.1"
     return digest_weights(train_one_round(create_trainer(case, folder, **stored)))
 
 

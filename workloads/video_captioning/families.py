@@ -150,7 +150,7 @@ CLIP: ModelFamily[Settings] = replace(
     preset="clip",
     applies=lambda settings: settings.backbone and settings.text_tower,
     task="workloads.video_captioning.pretrained.embedding_task:EmbeddingCaptioning",
-    reads=(*PRETRAINED.reads, "text_tower"),
+    reads=(*PRETRAINED.reads, "text_tower", "frames_gain"),
 )
 
 FAMILIES: Final = (CLIP, PRETRAINED, FROM_SCRATCH)
@@ -169,6 +169,13 @@ WORKER_NEEDS: tuple[WorkerNeed[Settings], ...] = (
         refused=True,
         fallback={"movement_gain": "1"},
     ),
+    WorkerNeed(
+        MOVEMENT_GAIN,
+        lambda _run, settings: settings.frames_gain != 0.1,
+        "does not know workload.frames_gain, and cannot tell a clip from its reverse",
+        refused=True,
+        fallback={"frames_gain": "0.1"},
+    ),
     *collect_worker_needs(FAMILIES),
 )
 EARLIER_PRESETS = tuple(
@@ -179,8 +186,9 @@ EARLIER_PRESETS = tuple(
 EARLIER_PRESETS += tuple(
     EarlierPreset(name, (0, minor), {"min_count": "5"}) for name in ("pretrained", "clip") for minor in range(3, 7)
 )
+_EARLIER_GAINS: Final = {"pretrained": {"movement_gain": "1"}, "clip": {"movement_gain": "1", "frames_gain": "0.1"}}
 EARLIER_PRESETS += tuple(
-    EarlierPreset(name, (0, minor), {"movement_gain": "1"}, added=("movement_gain",), inherited=("movement_gain",))
-    for name in ("pretrained", "clip")
+    EarlierPreset(name, (0, minor), gains, added=tuple(gains), inherited=tuple(gains))
+    for name, gains in _EARLIER_GAINS.items()
     for minor in range(3, 9)
 )

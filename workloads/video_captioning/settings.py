@@ -149,6 +149,9 @@ class Settings(FamilySettings, DatasetSettings):
     movement_gain: NonNegative = 1.0
     """With a `backbone`: factor on the steps of the trajectories, which tell a clip from its reverse. With 1, as up to
     version 0.8, the objects' appearance drowns them."""
+    frames_gain: NonNegative = 0.1
+    """With a `text_tower`: factor on the frames and objects beside a clip's embedding. Only they show movement, but a
+    large factor lets the decoder memorise the training clips."""
     word_prior: NonNegative = 5.0
     """With a `backbone`: weight in the search of the words that a ridge regression expects for the clip."""
     text_tower: str = ""
@@ -261,6 +264,7 @@ PRESETS: Mapping[str, Settings] = MappingProxyType(
             local_epochs=7,
             batch_size=16,
             captions=4,
+            frames_gain=0.2,
             word_prior=4.5,
             channels=32,
             hidden=128,

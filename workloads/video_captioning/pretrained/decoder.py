@@ -25,8 +25,8 @@ _WORD_GAIN = 10.0
 _SIDE_GAIN = 0.1
 """Factor on VLAD and geometry. They have many weights, whose updates would otherwise drown the mean. The
 setting `movement_gain` raises only the two columns with an object's step, which show the order of frames."""
-_EMBEDDING_GAIN, _GAIN_BESIDE_EMBEDDING = 8.0, 0.1
-"""Factors on an embedding of length 1, and on frames and objects beside it. Those have no noise to hide a clip."""
+_EMBEDDING_GAIN = 8.0
+"""Factor on an embedding of length 1."""
 
 
 def drop_out(x: Tensor, rate: float, noise: torch.Generator) -> Tensor:
@@ -66,6 +66,7 @@ class GatedBranch(CaptionDecoder):
         s, has_objects = settings, settings.order != "frames"
         self._lexicon, self._noise = (lexicon,), noise  # in a tuple, so that it is in `state_dict` only once
         self._attends = s.attend
+        self._frames_gain = s.frames_gain
         self._geometry_scale = _scale_geometry(s.movement_gain)
         self.frame_features = _Aggregation(s)
         self.object_features = _Aggregation(s) if has_objects else None
@@ -103,16 +104,16 @@ class GatedBranch(CaptionDecoder):
         return EncodedClips(frames, objects, present, frame_keys, object_keys)
 
     def initial_state(self, encoded: EncodedClips) -> Tensor:
-        return torch.tanh(self.first_state(_summarise(encoded)))
+        return torch.tanh(self.first_state(self._summarise(encoded)))
 
     def step(self, encoded: EncodedClips, state: Tensor, words: Tensor) -> tuple[Tensor, Tensor, Tensor]:
-        context = _summarise(encoded)[:, None]
+        context = self._summarise(encoded)[:, None]
         states, last = self.words(
             self._drop(_WORD_GAIN * self.embedding(words), _WORD_DROPOUT) + context, state.unsqueeze(0)
         )
         if self._attends:
             frames, objects, weights = self.attend(encoded, states)
-            context = _add_embedding(_normalise(frames + objects), encoded)
+            context = self._add_embedding(_normalise(frames + objects), encoded)
         else:
             present = encoded.present.any(1, keepdim=True).expand(-1, words.shape[1], -1)
             weights = present / present.sum(2, keepdim=True).clamp_min(1)
@@ -120,22 +121,21 @@ class GatedBranch(CaptionDecoder):
         scores = F.linear(gated, self.out.weight, self.out.bias + self._lexicon[0].logits)
         return last[0], scores.log_softmax(2), weights
 
+    def _summarise(self, encoded: EncodedClips) -> Tensor:
+        """One vector (B, H) for each clip."""
+        means = _normalise(encoded.frames.mean((1, 2)) + encoded.average_objects())
+        return self._add_embedding(means[:, None], encoded)[:, 0]
+
+    def _add_embedding(self, contexts: Tensor, encoded: EncodedClips) -> Tensor:
+        """Join contexts (B, L, H) with the clips' embeddings, if they have some."""
+        return contexts if encoded.embedding is None else encoded.embedding[:, None] + self._frames_gain * contexts
+
     def _drop(self, x: Tensor, rate: float) -> Tensor:
         return drop_out(x, rate, self._noise) if self.training else x
 
 
 def _scale_geometry(movement_gain: float) -> list[float]:
     return [scale * (movement_gain if n in STEP_COLUMNS else 1.0) for n, scale in enumerate(GEOMETRY_SCALE)]
-
-
-def _summarise(encoded: EncodedClips) -> Tensor:
-    """One vector (B, H) for each clip."""
-    return _add_embedding(_normalise(encoded.frames.mean((1, 2)) + encoded.average_objects())[:, None], encoded)[:, 0]
-
-
-def _add_embedding(contexts: Tensor, encoded: EncodedClips) -> Tensor:
-    """Join contexts (B, L, H) with the clips' embeddings, if they have some."""
-    return contexts if encoded.embedding is None else encoded.embedding[:, None] + _GAIN_BESIDE_EMBEDDING * contexts
 
 
 def _normalise(x: Tensor) -> Tensor:

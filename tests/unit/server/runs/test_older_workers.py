@@ -162,6 +162,7 @@ def test_a_worker_follows_the_cost_rule_of_an_earlier_run_or_aggregator(entries,
 @pytest.mark.parametrize("preset", ["pretrained", "clip"])
 def test_captioners_of_0_8_keep_their_movement_gain(preset):
     earlier, old = {"movement_gain": "1"}, create_worker("0.8.0", protocol.CAPABILITIES - {protocol.MOVEMENT_GAIN})
+    earlier |= {"frames_gain": "0.1"} if preset == "clip" else {}
     run = neurofed.run_spec("video-captioning", preset=preset, data="own")
     assert "movement_gain" in find_refusal(run, old)
     assert find_fallback(run, old) == add_earlier_values(run.workload, preset, "0.8.0", {}) == earlier
@@ -171,7 +172,7 @@ def test_captioners_of_0_8_keep_their_movement_gain(preset):
     assert not find_refusal(run, old)
     task = spec.to_task_config(run)
     _, chosen = json.loads(task.pop(spec.PRESET_VALUES_KEY))
-    assert "movement_gain" not in json.dumps([task, chosen]), "0.8 would refuse this name"
+    assert not any(name in json.dumps([task, chosen]) for name in earlier), "0.8 would refuse these names"
 
 
 @pytest.mark.parametrize(("preset", "is_fit"), [("small", True), ("fast", True), ("full", False), ("text", False)])
