@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import copy
 import itertools
 from pathlib import Path
 from typing import Final
 
+from neurofed.errors import ConfigError
 from neurofed.events.fold import fold_all
 from neurofed.events.log import read_events
 from neurofed.options import spec
@@ -14,6 +16,7 @@ from neurofed.options.settings import key_to_field
 from neurofed.plugins import is_built_in_workload
 from neurofed.report.data import JsonObject
 from neurofed.storage.run_folder import EVENTS_FILE
+from neurofed.v1.control_pb2 import RunSpec
 from workloads import registry
 from workloads.traits import describe_settings
 
@@ -25,7 +28,7 @@ def describe_submission(folder: Path) -> JsonObject:
     """What a run was submitted with, without the classes and digests that it has added to its settings since.
 
     `options` has the main fields of `RunSpec` and all others that differ from their defaults. `set` has the values of
-    `--set`.
+    `--set`, and `automatic` names those of them that the run would have without that option.
     """
     submitted = fold_all(itertools.islice(read_events(folder / EVENTS_FILE), 1))
     run = submitted.spec
@@ -34,12 +37,36 @@ def describe_submission(folder: Path) -> JsonObject:
         for name, option in spec.OPTIONS.items()
         if name in _MAIN_OPTIONS or getattr(run, name) != option.default
     }
-    settings = {
+    return {
+        "options": options,
+        "set": _list_settings(run),
+        "automatic": _list_automatic(run),
+        "default_rounds": submitted.default_rounds,
+    }
+
+
+def _list_settings(run: RunSpec) -> dict[str, str]:
+    return {
         f"{kind}.{key_to_field(key)}": value
         for kind in spec.CHOICES
         for key, value in sorted(spec.settings_of(run, kind).items())
     }
-    return {"options": options, "set": settings, "default_rounds": submitted.default_rounds}
+
+
+def _list_automatic(run: RunSpec) -> list[str]:
+    """The settings that a submission adds by itself, if the run has them with the same value."""
+    bare = copy.copy(run)
+    bare.codec = spec.OPTIONS["codec"].default
+    bare.codec_settings.pop("down", None)
+    bare.settings.pop("min_partition_size", None)
+    chosen = _list_settings(bare)
+    try:
+        registry.set_default_codecs(bare)
+        registry.set_min_partition_size(bare)
+    except ConfigError:  # its workload is no longer installed
+        return []
+    added = _list_settings(bare).items() - chosen.items()
+    return sorted(name for name, _ in added & _list_settings(run).items())
 
 
 def list_preset_settings(workload: str, preset: str) -> list[JsonObject]:

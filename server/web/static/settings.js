@@ -26,7 +26,8 @@ export async function drawChanges({ run_id: id, started_unix_s: started }) {
   shown = key;
   redraw(at("run-changes"), null, () => []);
   try {
-    const changes = Object.entries(listChanges(await get(ofRun(id, "submission"))));
+    const submission = await get(ofRun(id, "submission"));
+    const changes = Object.entries(listChanges(submission)).filter(([name]) => !submission.automatic.includes(name));
     if (shown !== key) return;
     redraw(at("run-changes"), changes, () => (changes.length ? ["Changed:", ...changes.flatMap(([name, value]) => [" ", h("code", {}, `${name}=${value}`)])] : []));
   } catch {

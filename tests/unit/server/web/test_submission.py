@@ -11,6 +11,8 @@ import pytest
 from neurofed.errors import ConfigError, RunStateError
 from neurofed.options import spec
 from neurofed.v1 import control_pb2 as c
+from server.flower_runtime.app import new_run
+from server.web.run_settings import describe_submission
 from server.web.submission import Estimator, find_similar_run, read_spec
 
 
@@ -50,3 +52,29 @@ def test_an_estimate_in_another_process_gives_way_to_the_next() -> None:
     found, replaced = asyncio.run(scenario())
     assert found["rounds"] == 7
     assert isinstance(replaced, RunStateError)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("body", "automatic"),
+    [
+        ({"workload": "tclsta", "preset": "fused", "data": "own"}, ["codec.down"]),
+        ({"workload": "tclsta", "preset": "fused", "data": "own", "set": ["codec.down=dense"]}, []),
+        (
+            {"workload": "image-classification", "set": ["workload.partition=dirichlet"]},
+            ["workload.min_partition_size"],
+        ),
+        (
+            {
+                "workload": "image-classification",
+                "set": ["workload.partition=dirichlet", "workload.min_partition_size=3"],
+            },
+            [],
+        ),
+    ],
+)
+def test_a_setting_that_the_submission_has_added_is_no_change(tmp_path, body, automatic):
+    new_run(tmp_path / "run", read_spec(json.dumps(body).encode())).log.close()
+    described = describe_submission(tmp_path / "run")
+    assert described["automatic"] == automatic
+    assert described["set"]
