@@ -39,20 +39,28 @@ validation:
 nav:
   - NeuroFed: index.md
   - Contents: contents.md
-  - Start: [first-run.md, presets.md, data.md, compose.md, boards.md, monitor.md, runs.md]
-  - Use a model: [predict.md, cameras.md]
-  - Workloads: [video.md, images.md, super-resolution.md, captions.md, papers.md]
-  - The chip: [chip.md, cost-model.md]
-  - Build on it: [python.md, engine.md, algorithms.md, design.md]
-  - Look up: [install.md, upgrade.md, errors.md, privacy.md, formats.md, metrics.md, glossary.md]
+  - Start: [install.md, first-run.md, how-it-works.md, presets.md, data.md]
+  - Guides:
+      - Run a federation: [compose.md, boards.md, monitor.md, runs.md, algorithms.md, privacy.md]
+      - Train a model: [video.md, images.md, super-resolution.md, captions.md]
+      - Use a model: [predict.md, cameras.md]
+      - Your own chip, network or algorithm: [chip.md, meter.md, python.md, own-algorithm.md, flower.md]
   - Reference:
-      - reference/cli.md
-      - reference/settings.md
-      - reference/environment.md
-      - reference/metrics.md
-      - reference/protocol.md
-      - reference/chips.md
-      - reference/python.md
+      - General: [glossary.md, errors.md, upgrade.md, reference/platforms.md, design.md]
+      - Deployment: [reference/containers.md, reference/kubernetes.md, reference/board-installer.md, reference/certificates.md, reference/serving.md, reference/security.md]
+      - Runs: [reference/late-workers.md, reference/model-selection.md, reference/head-refit.md, reference/cameras.md, reference/workload-code.md, reference/privacy-guarantees.md, metrics.md]
+      - Data: [reference/data-files.md, reference/held-out-set.md, reference/what-workers-send.md]
+      - Workloads: [reference/video-presets.md, reference/image-presets.md, reference/captioning.md, reference/upscaling.md, papers.md, reference/own-workloads.md]
+      - The chip: [cost-model.md, reference/meter-results.md, engine.md]
+      - Formats and older versions: [formats.md, reference/earlier-formats.md, reference/older-workloads.md]
+      - Generated from the code:
+          - reference/cli.md
+          - reference/settings.md
+          - reference/environment.md
+          - reference/metrics.md
+          - reference/protocol.md
+          - reference/chips.md
+          - reference/python.md
   - Benchmarks: benchmarks.md
   - Records: records.md
   - Changelog: changelog.md

@@ -1,7 +1,7 @@
 """Two collaborating spiking streams with spatial-temporal attention (TCLSTA): one for frames, one for motion.
 
 The method follows Peng, Zhao and Zhang, "Two-stream Collaborative Learning with Spatial-Temporal Attention for Video
-Classification" (IEEE TCSVT 2018), with spiking backbones on the core group. `docs/video.md`
+Classification" (IEEE TCSVT 2018), with spiking backbones on the core group. `docs/reference/video-presets.md`
 compares each component with the paper and its released code.
 """
 

@@ -1,7 +1,7 @@
 """Video captioning by object-aware aggregation with a bidirectional temporal graph (OA-BTG), with spikes.
 
 After Zhang and Peng, "Object-aware Aggregation with Bidirectional Temporal Graph for Video Captioning", CVPR 2019. A
-spiking network on the core group replaces the convolutional network. `docs/captions.md`
+spiking network on the core group replaces the convolutional network. `docs/reference/captioning.md`
 compares each component with the paper and with the code that its authors released.
 """
 

@@ -35,7 +35,7 @@ _CAPTION_VARIANTS: Final = {
 }
 _PHOTO_PAIRS: Final = {
     "TAD-SR: discriminator": "regression + discriminator minus regression",
-    "TAD-SR: score distillation": "regression + HSD + discriminator minus regression + discriminator",
+    "TAD-SR: score distillation": "regression + HSD minus regression",
 }
 _TERMS: Final = {
     "interpolation: nonlocal regression": "regression",
