@@ -100,7 +100,8 @@ def select_terminal_notes(snapshot: Snapshot, notes: Iterable[str]) -> list[str]
     Explanations of the cost model are left out. So is the note of a random start, which a warning repeats.
     """
     workload = snapshot.spec.workload
-    return [note for note in notes if not (note.startswith(RANDOM_START) or explains_cost_model(note, workload))]
+    shown = (note for note in notes if not (note.startswith(RANDOM_START) or explains_cost_model(note, workload)))
+    return list(map(adapt_commands, shown))
 
 
 def format_round(snapshot: Snapshot, view: RoundView) -> str:

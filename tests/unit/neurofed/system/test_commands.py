@@ -4,6 +4,7 @@ import sys
 
 import pytest
 
+from neurofed.report.lines import select_terminal_notes
 from neurofed.system import log
 from neurofed.system.commands import adapt_commands, explain_missing_file, format_command
 from neurofed.v1.control_pb2 import RunState
@@ -76,3 +77,9 @@ def test_alerts_and_logs_have_the_commands_of_compose(monkeypatch, tmp_path, cap
     log.configure("WARNING")
     logging.getLogger("test").warning("see `neurofed use`")
     assert "`docker compose run --rm cli use`" in capsys.readouterr().err
+
+
+def test_a_note_during_a_run_has_the_commands_of_compose(monkeypatch):
+    monkeypatch.setenv("NEUROFED_DEPLOYMENT", "compose")
+    notes = select_terminal_notes(Snapshot(), ["paste the output of `neurofed invite --upgrade`"])
+    assert notes == ["paste the output of `docker compose run --rm cli invite --upgrade`"]
