@@ -16,8 +16,7 @@ _WORKERS_MODULE = "echo_workers"
 _WORKERS_SCRIPT = """
 import asyncio, sys
 from neurofed.link import channels
-from support.testbed.crowd import echo
-from worker.link.fleet_client import FleetClient, WorkerIdentity
+from support.testbed.crowd import FleetClient, WorkerIdentity, echo  # each version's own, wherever it has them
 
 async def serve():
     channels.OPTIONS += (("grpc.use_local_subchannel_pool", 1),)  # else workers with one address share a connection
