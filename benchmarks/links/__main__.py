@@ -67,7 +67,7 @@ LOOPBACK = {
 """Workers, MB, and the rounds of a turn."""
 MEMORY, VIDEOS = "50 workers, 6.5 MB", "videos: `fused` on 60 clips, first run"
 PRESETS = {
-    "the demo": (DEFAULT_WORKLOAD, ""),
+    "the demo": (DEFAULT_WORKLOAD, "small"),
     "images: `fine-tuned`": ("image-classification", "fine-tuned"),
     "images: `resnet18`": ("image-classification", "resnet18"),
     "super-resolution: `fast`": ("super-resolution", "fast"),
