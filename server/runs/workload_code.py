@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import math
+import time
 from collections.abc import Callable, Iterable
 
 from neurofed import plugins
@@ -17,6 +19,8 @@ from workloads import registry
 
 _SHOWN_DIGITS = 8
 _SHOWN_NAMES = 10
+_DISK_CHECK_S = 1.0
+"""The least time between two looks at the package's files. One would add a tenth to a tiny round."""
 
 
 def describe_run_code(run: RunSpec) -> PluginCode | None:
@@ -52,6 +56,7 @@ class CodeCheck:
         self._own = plugins.describe_code(plugins.WORKLOAD_GROUP, self._run.workload)
         self._list_workers, self._is_candidate = list_workers, is_candidate
         self._reported: set[tuple[str, str]] = set()
+        self._disk_checked_s = -math.inf
 
     def admits(self, worker: Worker) -> bool:
         """Whether a worker trains. One with other code does so only while too few workers match."""
@@ -82,6 +87,9 @@ class CodeCheck:
 
     def describe_aggregator(self) -> list[str]:
         """Lines on the aggregator's own code, if it is not that on its disk or that with which the run began."""
+        if time.monotonic() < self._disk_checked_s + _DISK_CHECK_S:
+            return []
+        self._disk_checked_s = time.monotonic()
         workload = plugins.describe_code(plugins.WORKLOAD_GROUP, self._run.workload)
         strategy = plugins.describe_code(STRATEGY_GROUP, self._run.strategy)
         edited = dict.fromkeys(code.package for code in (workload, strategy) if code and code.is_edited)
