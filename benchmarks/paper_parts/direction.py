@@ -11,7 +11,6 @@ from dataclasses import replace
 from pathlib import Path
 from typing import cast
 
-import av
 import numpy as np
 from PIL import Image
 
@@ -71,6 +70,8 @@ def _draw_clip(actor: Bytes, bystander: Bytes, rng: np.random.Generator) -> Byte
 
 
 def _write_video(path: Path, frames: Bytes) -> None:
+    import av  # an extra, which the other controls do not need
+
     with av.open(str(path), "w") as file:
         stream = file.add_stream("ffv1", rate=_FRAMES)
         stream.width = stream.height = _SIDE
