@@ -66,7 +66,6 @@ class GatedBranch(CaptionDecoder):
         s, has_objects = settings, settings.order != "frames"
         self._lexicon, self._noise = (lexicon,), noise  # in a tuple, so that it is in `state_dict` only once
         self._attends = s.attend
-        self._frames_gain = s.frames_gain
         self._geometry_scale = _scale_geometry(s.movement_gain)
         self.frame_features = _Aggregation(s)
         self.object_features = _Aggregation(s) if has_objects else None
@@ -83,6 +82,7 @@ class GatedBranch(CaptionDecoder):
         self.out = nn.Linear(s.hidden, lexicon.rows)
         if embedding_size:
             self.by_embedding = nn.Linear(embedding_size, s.hidden)
+            self._frames_gain = s.frames_gain
 
     def read_embeddings(self, embeddings: Tensor) -> Tensor:
         """`EncodedClips.embedding` for centred embeddings (B, E) of clips or captions."""

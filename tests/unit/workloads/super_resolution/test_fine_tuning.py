@@ -102,7 +102,7 @@ def test_a_run_beats_the_shipped_student_and_says_so(tmp_path, monkeypatch):
     )
     run = neurofed.open_run("r")
     first, last = run.report["initial"]["metrics"], run.report["final"]["metrics"]
-    assert first["psnr-db"] == pytest.approx(first["psnr-db/shipped"]) == last["psnr-db/shipped"]
+    assert first["psnr-db"] < first["psnr-db/shipped"] == last["psnr-db/shipped"], "it is the default network's"
     assert last["psnr-db"] > last["psnr-db/shipped"] + 0.5
     references = f"bicubic {last['psnr-db/bicubic']:.2f} dB, shipped {last['psnr-db/shipped']:.2f} dB"
     assert references in printed
