@@ -168,6 +168,7 @@ def main(options: WorkerOptions) -> None:
         options.name,
     )
     execute = crashes.watch(execute)
+    closing.callback(crashes.clear)
     if options.memory_limit_mib is not None:
         memory.set_limit(options.memory_limit_mib)
     if options.memory_limit_mib is not None or device_name != "cpu":

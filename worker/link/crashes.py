@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import fcntl
 import json
 import logging
 from pathlib import Path
@@ -27,6 +28,8 @@ _MORE_MEMORY: Final = {
 class CrashRecord:
     """Keeps a file in the state folder while a task runs. If the file is there at the start, that task has crashed.
 
+    The task holds a lock on the file, so that a second process with the same folder takes it for no crash.
+
     Attributes:
         report: what has happened to the previous process, and what to do; empty if it has ended in order.
     """
@@ -36,13 +39,16 @@ class CrashRecord:
         self._limit_bytes = read_limit_bytes()
         self._task_id = ""
         self._crashes = 0
+        self._is_running = False
         self.report = ""
         with contextlib.suppress(OSError, ValueError, KeyError, TypeError):
             self._read()
 
     def _read(self) -> None:
-        stored = json.loads(self._path.read_text())
-        self._path.unlink()
+        with self._path.open("r+") as file:
+            fcntl.lockf(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            stored = json.load(file)
+            self._path.unlink()
         self._task_id = str(stored["task"])
         crashes = int(stored["crashes"]) + 1
         limit_bytes = int(stored["limit_bytes"])
@@ -65,15 +71,22 @@ class CrashRecord:
             if crashes >= MAX_CRASHES:
                 self._crashes = 0  # a resumed run tries again
                 raise UnfitError(self.report)
-            with contextlib.suppress(OSError):  # a full disk must not fail the task
-                self._path.parent.mkdir(parents=True, exist_ok=True)
-                self._path.write_text(
-                    json.dumps({"task": task_id, "crashes": crashes, "limit_bytes": self._limit_bytes})
-                )
-            try:
+            with contextlib.ExitStack() as closing:
+                with contextlib.suppress(OSError):  # a full disk must not fail the task
+                    self._path.parent.mkdir(parents=True, exist_ok=True)
+                    file = closing.enter_context(self._path.open("wb", buffering=0))
+                    closing.callback(self.clear)
+                    self._is_running = True
+                    fcntl.lockf(file, fcntl.LOCK_EX)
+                    record = {"task": task_id, "crashes": crashes, "limit_bytes": self._limit_bytes}
+                    file.write(json.dumps(record).encode())
                 return execute(running)
-            finally:
-                with contextlib.suppress(OSError):
-                    self._path.unlink()
 
         return execute_and_record
+
+    def clear(self) -> None:
+        """The task has ended, or the process ends in order without waiting for it."""
+        if self._is_running:
+            self._is_running = False
+            with contextlib.suppress(OSError):
+                self._path.unlink()

@@ -1,6 +1,8 @@
 """A worker whose process has died in a task says so, and gives that task up after some attempts."""
 
 import shutil
+import subprocess
+import sys
 
 import pytest
 
@@ -37,6 +39,28 @@ def test_a_task_that_keeps_killing_the_worker_fails_and_a_resumed_run_tries_agai
     with pytest.raises(UnfitError, match=f"has died {MAX_CRASHES} times"):
         execute(TASK)
     assert execute(TASK) == "done"
+
+
+def test_a_process_that_is_stopped_in_a_task_has_not_crashed(tmp_path):
+    record = CrashRecord(tmp_path / "state")
+
+    def stop(_):
+        record.clear()
+        shutil.copytree(tmp_path / "state", tmp_path / "left")
+
+    record.watch(stop)(TASK)
+    assert not CrashRecord(tmp_path / "left").report
+
+
+@pytest.mark.slow
+def test_a_second_process_takes_a_running_task_for_no_crash(tmp_path):
+    program = "import pathlib; from worker.link.crashes import CrashRecord; print(CrashRecord(pathlib.Path()).report)"
+
+    def start_second(_):
+        printed = subprocess.check_output([sys.executable, "-c", program], cwd=tmp_path, text=True)
+        return printed.strip(), len(list(tmp_path.iterdir()))
+
+    assert CrashRecord(tmp_path).watch(start_second)(TASK) == ("", 1)
 
 
 def test_the_limit_is_the_least_of_the_machine_and_the_control_groups(tmp_path):
