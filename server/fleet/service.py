@@ -479,7 +479,7 @@ class FleetService(FleetServiceServicer):
         """Whether a worker has fallen silent with most others. That is rather their link, and losing all ends a run."""
         workers = self.workers()
         silent = [one for one in workers if (self._is_overdue(one) if one.connected else one.fell_silent)]
-        return worker.fell_silent and 2 * len(silent) > len(workers)
+        return worker.fell_silent and len(silent) > max(1, len(workers) / 2)
 
     def _lose(self, worker: Worker, reason: str) -> None:
         emit_task_sent(self, worker)
