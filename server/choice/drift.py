@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from server.rounds.stages import Round, Stage, StageContext
+from server.rounds.round import Round
+from server.rounds.stages import Stage, StageContext
 
 
 class Drift(Stage):

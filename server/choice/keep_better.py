@@ -33,7 +33,8 @@ from server.choice.comparison import ModelJudge
 from server.models.versions import load_versions, roll_back
 from server.rounds.checkpoint import CYCLE_START_KEY, Checkpoint, CheckpointStore
 from server.rounds.evaluation import GlobalModel, NodeScores, Scores, combine_common_scores
-from server.rounds.stages import Round, Stage, StageContext
+from server.rounds.round import Round
+from server.rounds.stages import Stage, StageContext
 
 
 @dataclass(frozen=True, slots=True)

@@ -21,7 +21,8 @@ from neurofed.scoring.verdict import MIN_WINSORISED, estimate_gain
 from neurofed.transport.record_names import CANDIDATE
 from neurofed.v1.monitor_pb2 import RunNoted
 from server.rounds.evaluation import GlobalModel, Scores, WorkerScores, combine_common_scores
-from server.rounds.stages import Round, Stage, StageContext
+from server.rounds.round import Round
+from server.rounds.stages import Stage, StageContext
 
 
 class ScoreComparison(NamedTuple):

@@ -14,7 +14,8 @@ from neurofed import flower
 from neurofed.transport.record_names import MODEL_ROUND
 from server.rounds.checkpoint import MODEL_ROUND_KEY, UNFINISHED_KEY, Checkpoint
 from server.rounds.evaluation import GlobalModel
-from server.rounds.stages import Round, Stage, StageContext
+from server.rounds.round import Round
+from server.rounds.stages import Stage, StageContext
 from server.rounds.strategy import RuleStrategy
 
 

@@ -26,7 +26,7 @@ from server.rounds.evaluation import (
     have_same_examples,
     merge_scores,
 )
-from server.rounds.stages import Round
+from server.rounds.round import Round
 from server.rounds.strategy import RuleStrategy
 
 

@@ -36,7 +36,8 @@ from neurofed.v1.monitor_pb2 import RunNoted, SumsFinished
 from server.rounds.checkpoint import SUMS_KEY, Checkpoint
 from server.rounds.evaluation import GlobalModel
 from server.rounds.grid import BaseGrid
-from server.rounds.stages import Round, Stage, StageContext
+from server.rounds.round import Round
+from server.rounds.stages import Stage, StageContext
 from server.sums.absence import list_lost_classes
 from server.sums.collection import SumsCollector, create_collector, get_top_name
 from server.sums.steps import SumsRunner

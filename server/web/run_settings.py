@@ -56,7 +56,7 @@ def _list_settings(run: RunSpec) -> dict[str, str]:
 def _list_automatic(run: RunSpec) -> list[str]:
     """The settings that a submission adds by itself, if the run has them with the same value."""
     bare = copy.copy(run)
-    bare.codec = spec.OPTIONS["codec"].default
+    bare.codec = str(spec.OPTIONS["codec"].default)
     bare.codec_settings.pop("down", None)
     bare.settings.pop("min_partition_size", None)
     chosen = _list_settings(bare)

@@ -71,7 +71,8 @@ def read_worker_data(folder: Path, beginning: Snapshot, worker: str, part: Path,
     states = store.folder / beginning.run_id / f"{STATE_PREFIX}{run.data}"
     layout = registry.find_layout(registry.resolve_settings(run)) or Layout(())
     if layout.loader:
-        return layout.loader.load(part)
+        loaded: OwnData = layout.loader.load(part)
+        return loaded
     listing = read_run_listing(part, layout, states, ReadingRules.from_version(beginning.version))
     initial, _ = split_model_choice(run.initial)
     examples, _ = choose_examples(

@@ -130,7 +130,8 @@ class OwnFolder:
 
     def _load_whole(self, loader: FolderLoader) -> OwnData:
         try:
-            return loader.load(self._folder)
+            loaded: OwnData = loader.load(self._folder)
+            return loaded
         except (OSError, ConfigError) as error:
             _LOG.exception("%s cannot be loaded", self._folder)
             raise PrivateError(

@@ -24,7 +24,7 @@ from collections.abc import Callable, Collection, Container, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import lru_cache, partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol
+from typing import Any, Final, NamedTuple, Protocol
 
 from neurofed.errors import ConfigError
 from neurofed.options.reading_rules import NEWEST_RULES, ReadingRules
@@ -66,9 +66,6 @@ from workloads.data.private.walk import (
     walk_folder,
 )
 
-if TYPE_CHECKING:
-    from workloads.data.private.examples import OwnData
-
 WHOLE_FOLDER: Final = "files"
 """The kind of data that only a `FolderLoader` can read."""
 KINDS: Final[Mapping[str, frozenset[str]]] = {
@@ -86,8 +83,8 @@ _MAX_NAMES: Final = 3
 class FolderLoader(Protocol):
     """Makes the examples of a folder in a workload's own way, whatever files it has."""
 
-    def load(self, folder: Path, *, for_test: bool = False) -> OwnData:
-        """The examples, with their `rows`. `for_test` holds all of them out, unless the owner has divided them.
+    def load(self, folder: Path, *, for_test: bool = False) -> Any:
+        """An `OwnData` with `rows`. `for_test` holds all examples out, unless the owner has divided them.
 
         Raises:
             ConfigError: if the folder cannot be loaded.

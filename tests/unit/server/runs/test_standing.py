@@ -30,7 +30,8 @@ from server.own_data import agree_on_data
 from server.privacy.central import ROUNDS_KEY
 from server.rounds.checkpoint import MODEL_ROUND_KEY, Checkpoint, CheckpointStore
 from server.rounds.evaluation import BackgroundThread, Evaluator, GlobalModel, WorkerScores
-from server.rounds.stages import Round, StageContext
+from server.rounds.round import Round
+from server.rounds.stages import StageContext
 from server.runs import validation
 from server.runs.joining import await_run
 from server.runs.waiting import WaitPolicy, plan_retry
