@@ -9,7 +9,9 @@ typedef int32_t zmm __attribute__((vector_size(64)));
 typedef union {
     zmm all;
     __m512 floats;
+    __m512i words;
     __m256i parts[2];
+    __m128i quarters[4];
     float f32[16];
     int32_t i32[16];
     uint32_t u32[16];
@@ -40,7 +42,11 @@ CONVERSION(repeat_float, float, f32[0], __m512, floats, y.u32[k] = x.u32[0])
 #define _mm512_cvtepi16_epi32 widen_shorts
 #define _mm512_cvtepi32_epi16(X) cut_words((zmm)(X))
 #define _mm512_movepi32_mask(X) collect_signs((zmm)(X))
-#define _mm512_cmp_ps_mask(X, ZERO, NOT_EQUAL) collect_signs((X) != 0.f)
+#define _mm512_cmp_ps_mask(X, Y, PREDICATE) collect_signs(COMPARE##PREDICATE(X, Y))
+#define COMPARE_CMP_NEQ_UQ(X, Y) ((X) != (Y))
+#define COMPARE_CMP_GE_OQ(X, Y) ((X) >= (Y))
+#define COMPARE_CMP_NGE_UQ(X, Y) (~((X) >= (Y)))
+#define _mm512_setzero_ps() repeat_float(0.f)
 #define _mm512_set1_ps repeat_float
 #define _mm512_extracti64x4_epi64(X, PART) (lanes_of){(zmm)(X)}.parts[PART]
 #define _mm512_castsi512_si256(X) _mm512_extracti64x4_epi64(X, 0)
@@ -67,6 +73,34 @@ MASKED(load_bytes_as_words, store_words_as_bytes, zmm, all, uint8_t, u32)
 #define _mm_maskz_loadu_epi8 load_bytes_as_words /* always followed by the next one */
 #define _mm512_cvtepu8_epi32(X) (X)
 #define _mm512_mask_cvtepi32_storeu_epi8(P, CHOSEN, X) store_words_as_bytes(P, CHOSEN, (zmm)(X))
+
+EMULATED __m512 keep_floats(unsigned chosen, __m512 given) { return load_floats(chosen, &given); }
+#define _mm512_maskz_mov_ps keep_floats
+
+EMULATED __m512i insert_quarter(__m512i given, __m128i quarter, int place) {
+    lanes_of x = {(zmm)given};
+    x.quarters[place] = quarter;
+    return x.words;
+}
+#undef _mm512_inserti32x4
+#define _mm512_inserti32x4 insert_quarter
+#define _mm512_castsi128_si512(X) insert_quarter((__m512i){0}, X, 0)
+
+/* These shuffles treat each 16 bytes apart. */
+#define UNPACK(KIND)                                                          \
+    EMULATED __m512i unpack##KIND(__m512i first, __m512i second) {            \
+        lanes_of x = {(zmm)first}, y = {(zmm)second};                         \
+        EACH(4) x.quarters[k] = _mm_unpack##KIND(x.quarters[k], y.quarters[k]); \
+        return x.words;                                                       \
+    }
+UNPACK(lo_epi16)
+#define _mm512_unpacklo_epi16 unpacklo_epi16
+UNPACK(hi_epi16)
+#define _mm512_unpackhi_epi16 unpackhi_epi16
+UNPACK(lo_epi32)
+#define _mm512_unpacklo_epi32 unpacklo_epi32
+UNPACK(hi_epi32)
+#define _mm512_unpackhi_epi32 unpackhi_epi32
 
 static inline int saturate(int x) { return x < INT16_MIN ? INT16_MIN : x > INT16_MAX ? INT16_MAX : x; }
 
