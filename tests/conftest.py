@@ -5,6 +5,7 @@ import os
 import signal
 import sys
 import tempfile
+import uuid
 from collections import Counter
 from pathlib import Path
 
@@ -27,6 +28,7 @@ LONGEST_FILES = (
     "unit/docs/test_examples.py",
 )
 LONGEST_TEST = "test_each_option_meets_each_other"
+STATES = pytest.StashKey[Path]()
 
 # A busy machine must not fail a property test, and a developer gets the examples of CI. Drills draw new ones
 settings.register_profile("untimed", deadline=None, suppress_health_check=[HealthCheck.too_slow], derandomize=True)
@@ -86,6 +88,9 @@ def pytest_configure(config):
     cache = tempfile.TemporaryDirectory(prefix="neurofed-tests-", ignore_cleanup_errors=True)
     config.add_cleanup(cache.cleanup)
     os.environ["NEUROFED_EXAMPLE_CACHE"] = os.environ["NEUROFED_FROZEN_CACHE"] = cache.name
+    states = tempfile.TemporaryDirectory(prefix="neurofed-states-", ignore_cleanup_errors=True)
+    config.add_cleanup(states.cleanup)
+    config.stash[STATES] = Path(states.name)
     for name in ("NEUROFED_IMDN_URL", "NEUROFED_REALESRGAN_URL"):
         os.environ[name] = f"file://{cache.name}/tests-download-nothing"
     os.environ.pop("NEUROFED_EXAMPLE_CACHE_MIB", None)
@@ -96,6 +101,12 @@ def pytest_configure(config):
         config.pluginmanager.register(PassedTests(path))
     if (path := config.getoption("--times")) and not hasattr(config, "workerinput"):
         config.pluginmanager.register(FileTimes(path))
+
+
+@pytest.hookimpl(tryfirst=True)  # before any fixture starts a worker
+def pytest_runtest_setup(item):
+    """Most tests have a `worker-0`. It must not find the state of another test's, or that of the user's own."""
+    os.environ["XDG_STATE_HOME"] = str(item.config.stash[STATES] / uuid.uuid4().hex[:12])
 
 
 class FileScheduler(LoadFileScheduling):
