@@ -194,6 +194,40 @@ def test_a_worker_of_0_8_gives_the_same_refitted_model_and_energy(federation, so
     assert results[0] == results[1]
 
 
+@pytest.mark.drill
+def test_the_demo_that_0_8_began_ends_today_beside_a_worker_of_0_8(federation, sources, data):
+    old = sources["0.8.0"]
+
+    def start_worker(number, source):
+        name = f"worker-{number}"
+        return federation.start("worker", "join", federation.address, "--name", name, "--threads", "1", source=source)
+
+    def submit(run_id):
+        options = ("--rounds=6", "--workers=5", "--run-id", run_id)
+        assert federation.start("submit", "--address", federation.address, *options, source=old).wait(100) == 0
+
+    server = federation.start_server("--out", "runs", source=old)
+    workers = [start_worker(number, old) for number in range(5)]
+    submit("whole")
+    federation.wait_for("whole", "run_finished")
+    submit("cut")
+    federation.wait_for("cut", "checkpoint_written", 2)
+    for process in (server, *workers[1:]):
+        process.terminate()
+        assert process.wait(100) == 0, federation.log_of(process)
+    assert not federation.events("cut", "run_finished")
+
+    federation.start_server("--out", "runs", "--resume", "cut", listen=federation.address)
+    for number in range(1, 5):
+        start_worker(number, None)
+    cut = federation.report("cut")
+    whole = json.loads((federation.runs / "whole/report.json").read_text())
+    assert cut["state"] == "completed", cut["reason"]
+    assert [row["model_sha256"] for row in cut["rounds"]] == [row["model_sha256"] for row in whole["rounds"]]
+    with AggregatorClient(federation.address) as client:
+        assert [worker.name for worker in client.workers() if worker.version == "0.8.0"] == ["worker-0"]
+
+
 def test_a_board_that_is_too_old_keeps_its_model_and_is_named(federation, sources, data):
     federation.start_server("--out", "runs")
     board, address = start_board(federation, data, None)
