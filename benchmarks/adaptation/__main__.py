@@ -44,7 +44,7 @@ from workloads.image_classification.model import FeatureClassifier
 NIGHT, CAMERA, TRACKS = "night", "another camera", "tracks"
 ONE_BOARD, VIDEOS, ALERTS, STILL = "one board", "night videos", "alerts", "still scene"
 _PRESET, _NIGHT_FRAMES = "pretrained", 100
-_ONE_STATE = "1/worker-0/neurofed/worker-0"
+_ONE_STATE = "1/homes/worker-0/neurofed/worker-0"
 """The state folder of the one board, which has its model."""
 _TUTORIAL = Path(__file__).parents[2] / "docs/cameras.md"
 
