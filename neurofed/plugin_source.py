@@ -13,6 +13,8 @@ from importlib.metadata import Distribution, EntryPoint
 from pathlib import Path
 from typing import NamedTuple
 
+from neurofed.python_parsing import parse_with_retries
+
 
 class _SourceFile(NamedTuple):
     sha256: bytes
@@ -102,7 +104,7 @@ def _parse_file(path: Path, _version: object) -> _SourceFile:
     content = path.read_bytes().replace(b"\r\n", b"\n")  # git may convert them
     modules: list[str] = []
     with contextlib.suppress(SyntaxError, ValueError):  # the import reports it
-        for node in ast.walk(ast.parse(content)):
+        for node in ast.walk(parse_with_retries(ast.parse, content)):
             if isinstance(node, ast.Import):
                 modules += [alias.name for alias in node.names]
             elif isinstance(node, ast.ImportFrom) and node.module and not node.level:

@@ -10,6 +10,8 @@ import re
 import textwrap
 from typing import Annotated, Any, Literal, get_args, get_origin, get_type_hints
 
+from neurofed.python_parsing import parse_with_retries
+
 _ATTRIBUTE_PATTERN = re.compile(r"^ {4}(\w+): (.+(?:\n {8}.+)*)", re.MULTILINE)
 
 
@@ -40,7 +42,8 @@ def _describe_choices(hint: Any) -> str:
 
 def _read_field_docstrings(kind: type[Any]) -> dict[str, str]:
     try:
-        definition = ast.parse(textwrap.dedent(inspect.getsource(kind))).body[0]
+        source = parse_with_retries(inspect.getsource, kind)
+        definition = parse_with_retries(ast.parse, textwrap.dedent(source)).body[0]
     except (OSError, TypeError, SyntaxError):  # the class was made at run time, or installed without its source
         return {}
     return {

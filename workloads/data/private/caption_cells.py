@@ -9,6 +9,7 @@ import re
 from typing import Final
 
 from neurofed.errors import DataError
+from neurofed.python_parsing import parse_with_retries
 from workloads.data.tables import Column, match_titles
 
 PARSE_ERRORS: Final = (ValueError, SyntaxError, TypeError, RecursionError, MemoryError)
@@ -35,7 +36,8 @@ def split_cell(cell: str) -> list[str]:
 
 def _parse_python(cell: str) -> object:
     """NumPy writes no commas between strings, so Python would join them."""
-    return ast.literal_eval(_STRING.sub(lambda found: f"{found[1]}," if found[2] else found[1], cell))
+    with_commas = _STRING.sub(lambda found: f"{found[1]}," if found[2] else found[1], cell)
+    return parse_with_retries(ast.literal_eval, with_commas)
 
 
 def _list_texts(value: object) -> list[str]:

@@ -12,6 +12,7 @@ from dataclasses import replace
 from pathlib import Path, PurePosixPath
 from typing import Final
 
+from neurofed.python_parsing import parse_with_retries
 from workloads.data import videos
 from workloads.data.private.caption_cells import PARSE_ERRORS
 from workloads.data.private.class_names import normalize_name
@@ -57,7 +58,7 @@ def convert_title_to_synonym(column: Column) -> Column:
 def split_flat_list(cell: str) -> list[str]:
     """In version 0.7, any cell but a list of strings was one caption."""
     if cell.startswith("[") and cell.endswith("]"):
-        for parse in (json.loads, ast.literal_eval):
+        for parse in (json.loads, lambda text: parse_with_retries(ast.literal_eval, text)):
             with contextlib.suppress(*PARSE_ERRORS):
                 if isinstance(texts := parse(cell), list) and all(isinstance(text, str) for text in texts):
                     return [text.encode(errors="replace").decode() for text in texts]
