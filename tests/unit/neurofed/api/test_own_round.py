@@ -7,6 +7,7 @@ import pytest
 import torch
 import torch.nn.functional as F
 from support.common import need
+from support.own_round import train
 from torch import nn
 from torch.utils.data import ConcatDataset, Subset, TensorDataset
 
@@ -29,14 +30,6 @@ def _in_empty_folder(tmp_path, monkeypatch):
 
 def create_net():
     return nn.Sequential(nn.Linear(8, 6), nn.BatchNorm1d(6), nn.ReLU(), nn.Linear(6, 3))
-
-
-def train(model, batches, optimizer, context):
-    for inputs, targets in batches:
-        optimizer.zero_grad()
-        (loss := F.cross_entropy(model(inputs), targets)).backward()
-        optimizer.step()
-        context.log(loss=loss)
 
 
 def get_digest(run):

@@ -1,0 +1,122 @@
+"""`load=`, `train=`, `local=` and a strategy object work with each other option, or are refused before the run starts.
+
+These runs are simulated. `tests/e2e/test_own_code.py` has real workers.
+"""
+
+import functools
+import itertools
+
+import numpy as np
+import pytest
+import torch
+from support.common import need
+from support.own_round import train
+from torch import nn
+
+import neurofed
+from neurofed.errors import ConfigError
+
+CLIENTS, ROUNDS, EXAMPLES = 4, 3, 32
+INPUTS = torch.rand(CLIENTS + 1, EXAMPLES, 8, generator=torch.Generator().manual_seed(0))
+*PARTS, TEST = ((inputs, inputs[:, :3].argmax(1)) for inputs in INPUTS)
+
+
+def create_net():
+    # Before a batch norm, a bias has only rounding errors as its gradient, and Adam would enlarge them
+    return nn.Sequential(nn.Linear(8, 6, bias=False), nn.BatchNorm1d(6), nn.ReLU(), nn.Linear(6, 3))
+
+
+def load(folder):
+    return PARTS[int((folder / "part.txt").read_text())], TEST
+
+
+class PlainMean:
+    def aggregate(self, model, updates):
+        return {name: np.mean([update.model[name] for update in updates], 0) for name in model}
+
+
+ARGUMENTS = {
+    "load": {"load": load},
+    "train": {"train": train},
+    "local": {"local": [nn.BatchNorm1d]},
+    "strategy object": {"strategy": PlainMean()},
+}
+OPTIONS = {
+    **{name: {"strategy": name} for name in ("fedprox", "fedadam", "median", "scaffold")},
+    **{name: {"codec": name} for name in ("int8", "top-k", "low-rank")},
+    "codec in both directions": {"codec": "int8", "settings": {"codec.down": "int8"}},
+    "secure-aggregation": {"privacy": "secure-aggregation"},
+    "dp": {"privacy": "dp", "settings": {"privacy.noise": 0.001}},
+    "selection": {"selection": "utility"},
+    "per_round": {"per_round": 3},
+    "client_dropout": {"client_dropout": 0.2},
+    "deadline_s": {"deadline_s": 1000},
+    "equal_weights": {"equal_weights": True},
+    "local_steps": {"local_steps": 2},
+    "buffer": {"buffer": 2},
+    "late_layers": {"late_layers": 1, "warm_up": 1},
+    "replay": {"replay": 3},
+    "max_drop": {"max_drop": 0.5, "load": load},  # it needs local data
+    "baselines": {"baselines": True},
+    "no trace": {"trace": False},
+    "last_sums": {"settings": {"workload.last_sums": True}},
+    "bf16": {"settings": {"workload.precision": "bf16"}},
+}
+CHOICES = ARGUMENTS | OPTIONS
+PAIRS = [
+    (argument, other)
+    for argument, other in [*itertools.combinations(ARGUMENTS, 2), *itertools.product(ARGUMENTS, OPTIONS)]
+    if ARGUMENTS[argument].keys().isdisjoint(CHOICES[other].keys() - {"load"})
+]
+REFUSED = {
+    *itertools.product(ARGUMENTS, ["secure-aggregation", "buffer"]),  # both need real workers
+    *itertools.product(["local"], ["baselines", "last_sums"]),
+    *itertools.product(["strategy object"], ["top-k", "dp", "late_layers", "max_drop", "last_sums"]),
+}
+
+
+def run(out, *, load=None, train=None, local=(), **options):
+    data = {"clients": PARTS, "test": TEST}
+    if load:
+        data = {"load": load, "input_shape": (8,)}
+        for index in range(CLIENTS):
+            (out / f"parts/worker-{index}").mkdir(parents=True, exist_ok=True)
+            (out / f"parts/worker-{index}/part.txt").write_text(str(index))
+        options |= {"data": {"site": out / "parts"}, "workers": CLIENTS}
+    settings = {"batch_size": 8, "precision": "fp32", "classes": 3}
+    workload = neurofed.define_workload(create_net, **data, train=train, local=local, **settings)
+    return neurofed.run(workload, rounds=ROUNDS, out=out / "runs", progress=False, **options)
+
+
+def read_weights(ended):
+    return ended.load_into(create_net()).state_dict()
+
+
+@pytest.fixture(scope="module")
+def usual_weights(tmp_path_factory):
+    """Gives the weights of a run with only one argument or option."""
+    return functools.cache(lambda name: read_weights(run(tmp_path_factory.mktemp("usual"), **CHOICES[name])))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("pair", PAIRS, ids=" and ".join)
+def test_a_pair_works_or_is_refused(pair, tmp_path, usual_weights):
+    argument, other = pair
+    options = CHOICES[other] | CHOICES[argument]
+    if other == "dp":
+        need("dp_accounting", "privacy")
+    if pair in REFUSED:
+        with pytest.raises(ConfigError):
+            run(tmp_path, **options)
+        assert not (tmp_path / "runs").exists()
+        return
+    ended = run(tmp_path, **options)
+    assert (ended.report["state"], len(ended.rounds)) == ("completed", ROUNDS)
+    assert len({row["model_sha256"] for row in ended.rounds}) == ROUNDS
+    weights = read_weights(ended)
+    assert bool(weights["1.running_mean"].any()) == ("local" not in pair)
+    if argument == "local" or other == "dp":  # local layers and secret noise change the weights
+        return
+    # `load` and `train` do what the run does without them. The object differs from FedAvg only in its rounding.
+    tolerance = 1e-6 if argument == "strategy object" else 0
+    torch.testing.assert_close(weights, usual_weights(other), rtol=0, atol=tolerance)
