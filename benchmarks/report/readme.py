@@ -128,7 +128,7 @@ def _describe_training_speed(steps: Result) -> str:
     return (
         "**The emulation is about as fast as plain PyTorch.** "
         f"A [training step](benchmarks/report.md#preset_step) runs at {_format_range(speeds)} times the speed of the "
-        f"ReLU network in PyTorch, with a median of {median(speeds):.1f} {_describe_processor(steps)}."
+        f"ReLU network in PyTorch. The median is {median(speeds):.1f} {_describe_processor(steps)}."
     )
 
 
@@ -137,7 +137,7 @@ def _describe_prediction_speed(inference: Result) -> str:
     return (
         "**Prediction is usually faster than in ONNX Runtime.** "
         f"A [prediction](benchmarks/report.md#inference) runs at {_format_range(speeds)} times ONNX Runtime's speed on "
-        f"the same spiking network, with a median of {median(speeds):.1f} {_describe_processor(inference)}."
+        f"the same spiking network. The median is {median(speeds):.1f} {_describe_processor(inference)}."
     )
 
 
