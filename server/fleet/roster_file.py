@@ -76,7 +76,7 @@ def encode_roster(workers: Iterable[Worker], forgotten: Container[str] = (), rem
             "cores": worker.cores,
             "version": worker.version,
             "device": worker.device,
-            "left": worker.leaving or worker.draining or worker.left_earlier,
+            "left": worker.leaves_in_order,
             "drained": worker.draining,
             "seen_unix_s": 0 if worker.name in forgotten else round(worker.last_seen_s + offset_s),
             "certificate": cert_pem(worker.certificate).decode() if worker.certificate else "",

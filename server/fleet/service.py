@@ -142,9 +142,8 @@ class FleetService(FleetServiceServicer):
     def entries(self) -> list[monitor_pb2.WorkerEntry]:
         """All workers that have ever joined, as `neurofed workers` and the web page show them."""
         reasons = self.quarantine.reasons
-        return [
-            worker.entry(reasons.get(worker.name, ""), revoked=self._is_revoked(worker)) for worker in self.roster()
-        ]
+        listed = [worker for worker in self.roster() if not worker.is_new]  # without a stream, it would seem lost
+        return [worker.entry(reasons.get(worker.name, ""), revoked=self._is_revoked(worker)) for worker in listed]
 
     def list_removed(self) -> set[str]:
         """The workers that an operator has removed, or whose certificate is revoked."""
@@ -402,7 +401,8 @@ class FleetService(FleetServiceServicer):
 
     def _admit(self, request: fleet_pb2.JoinRequest) -> Worker:
         name = request.name
-        worker = self._workers.get(name) or Worker(name, hash_node_id(name), UploadReceiver(name, self._folder))
+        known = self._workers.get(name)
+        worker = known or Worker(name, hash_node_id(name), UploadReceiver(name, self._folder), is_new=True)
         if worker.instance != request.instance:  # a new process may have other models
             worker.heartbeat, worker.resting = fleet_pb2.Heartbeat(), False
             if request.last_crash:
@@ -420,7 +420,8 @@ class FleetService(FleetServiceServicer):
         worker.workloads = tuple(request.workloads)
         if request.HasField("code"):
             worker.heartbeat.code.CopyFrom(request.code)
-        worker.draining = worker.leaving = worker.left_earlier = False
+        worker.left_earlier = worker.leaves_in_order
+        worker.draining = worker.leaving = False
         self.forgotten.pop(name, None)
         self.removed.discard(name)
         self._workers[name] = worker
@@ -430,6 +431,7 @@ class FleetService(FleetServiceServicer):
     def _attach(self, worker: Worker, stream: WorkStream) -> None:
         rejoined = worker.lost or worker.assignment is not None
         worker.stream, worker.lost, worker.last_seen_s = stream, False, self._loop.time()
+        worker.is_new = worker.left_earlier = False
         if worker.reconnect_timer:
             worker.reconnect_timer.cancel()
         if worker.assignment:
@@ -458,6 +460,7 @@ class FleetService(FleetServiceServicer):
         worker.reconnect_timer = self._loop.call_later(timeout_s, self._give_up, worker, timeout_s)
 
     def _give_up(self, worker: Worker, timeout_s: float) -> None:
+        worker.is_new = worker.left_earlier = False
         if worker.connected or worker.lost:
             return
         if timeout_s < self.absence_s and self._is_in_outage(worker):

@@ -155,7 +155,9 @@ class Worker:
         fell_silent: True if its last stream ended in silence, as after a cut of its link. A crash closes the stream.
         draining: True after it was asked to leave.
         leaving: True after it announced that its process ends.
-        left_earlier: True if it left an earlier aggregator in an orderly way. No task waits for it.
+        left_earlier: True if it left this or an earlier aggregator in an orderly way, and has opened no stream since.
+            Only the list of workers uses this: no task waits because of it.
+        is_new: True from its first join until its stream opens or it is lost. It is not listed during that time.
         heartbeat: its last heartbeat, with figures such as memory and temperature.
         heartbeat_s: when that arrived, on the monotonic clock.
         resting: True while it pauses training to cool down.
@@ -190,6 +192,7 @@ class Worker:
     draining: bool = False
     leaving: bool = False
     left_earlier: bool = False
+    is_new: bool = False
     last_seen_s: float = field(default_factory=time.monotonic)
     heartbeat: fleet_pb2.Heartbeat = field(default_factory=fleet_pb2.Heartbeat)
     heartbeat_s: float = 0.0
@@ -210,6 +213,11 @@ class Worker:
     def connected(self) -> bool:
         """True while the worker's stream is open."""
         return self.stream is not None
+
+    @property
+    def leaves_in_order(self) -> bool:
+        """True if it leaves, or has left, in an orderly way."""
+        return self.leaving or self.draining or self.left_earlier
 
     def note_error(self, text: str) -> None:
         """Remember an error for the list of workers. The text may be the worker's own."""
@@ -235,7 +243,7 @@ class Worker:
             rested_s=self.heartbeat.rested_s,
             data=self.data.values(),
             quarantined=quarantined,
-            leaving=self.leaving or self.draining or self.left_earlier,
+            leaving=self.leaves_in_order,
             drained=self.draining,
             resting=self.resting or self.heartbeat.duty.too_hot,
             outside_hours=self.heartbeat.duty.outside_hours,

@@ -129,7 +129,8 @@ def test_a_new_run_uses_the_boards_data_if_the_workload_can(look: Look, tmp_path
     with LocalFleet("127.0.0.1:0", tmp_path / "runs", tmp_path / "logs", chips, http="0", data=data) as fleet:
         page = look.at(fleet.url)
         board_row(page, "worker-0").get_by_text("signs").wait_for()
-        board_row(page, "worker-1").locator(".pill.idle").wait_for()
+        for name in ("worker-0", "worker-1"):
+            board_row(page, name).locator(".pill.idle").wait_for()
         page.get_by_role("button", name="New run").click()
         page.locator("#start-workload").select_option("tclsta")
         assert page.locator("#start-data").is_hidden()

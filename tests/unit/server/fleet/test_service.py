@@ -10,7 +10,7 @@ import grpc
 import numpy as np
 import pytest
 from flwr.app import Array, ArrayRecord, ConfigRecord, RecordDict
-from support.fleet import GRACE_S, Aggregator, ScriptedWorker, announce, build_chunk, content_of, model_of
+from support.fleet import GRACE_S, PATIENCE_S, Aggregator, ScriptedWorker, announce, build_chunk, content_of, model_of
 
 import neurofed
 from neurofed import flower
@@ -746,6 +746,36 @@ def test_what_each_worker_does_in_one_word(aggregator, join):
     worker.send(heartbeat=fleet_pb2.Heartbeat(leaving=True))
     aggregator.wait_until(lambda: condition() == ["away"])
     join().cut()
+    aggregator.wait_until(lambda: condition() == ["lost"])
+
+
+def test_a_worker_is_not_called_lost_between_its_join_and_its_stream(tmp_path):
+    def condition():
+        return [worker_condition(entry) for entry in aggregator.fleet.entries()]
+
+    with Aggregator(tmp_path, grace_s=PATIENCE_S) as aggregator, ScriptedWorker(aggregator.address, "w") as worker:
+        session = worker.join().session
+        assert condition() == []
+        worker.open(session)
+        aggregator.wait_until(lambda: condition() == ["idle"])
+        worker.send(heartbeat=fleet_pb2.Heartbeat(leaving=True))
+        aggregator.wait_until(lambda: condition() == ["away"])
+        session = worker.join().session
+        assert condition() == ["away"]
+        worker.open(session)
+        aggregator.wait_until(lambda: condition() == ["idle"])
+
+
+@pytest.mark.parametrize("was_away", [False, True])
+def test_a_worker_that_joins_and_opens_no_stream_is_lost(aggregator, join, was_away):
+    def condition():
+        return [worker_condition(entry) for entry in aggregator.fleet.entries()]
+
+    if was_away:
+        join().send(heartbeat=fleet_pb2.Heartbeat(leaving=True))
+        aggregator.wait_until(lambda: condition() == ["away"])
+    with ScriptedWorker(aggregator.address, "w") as worker:
+        worker.join()
     aggregator.wait_until(lambda: condition() == ["lost"])
 
 
