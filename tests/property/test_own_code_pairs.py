@@ -17,6 +17,7 @@ import neurofed
 from neurofed.errors import ConfigError
 
 CLIENTS, ROUNDS, EXAMPLES = 4, 3, 32
+ROUNDING = 1e-6
 INPUTS = torch.rand(CLIENTS + 1, EXAMPLES, 8, generator=torch.Generator().manual_seed(0))
 *PARTS, TEST = ((inputs, inputs[:, :3].argmax(1)) for inputs in INPUTS)
 
@@ -94,8 +95,18 @@ def read_weights(ended):
 
 @pytest.fixture(scope="module")
 def usual_weights(tmp_path_factory):
-    """Gives the weights of a run with only one argument or option."""
-    return functools.cache(lambda name: read_weights(run(tmp_path_factory.mktemp("usual"), **CHOICES[name])))
+    """Gives the weights of a run with only one argument or option, or with none."""
+
+    @functools.cache
+    def read(name=None):
+        return read_weights(run(tmp_path_factory.mktemp("usual"), **(CHOICES[name] if name else {})))
+
+    return read
+
+
+def differ(weights, others):
+    """Whether two models differ by more than rounding."""
+    return any((weights[name] - others[name]).abs().max() > ROUNDING for name in weights)
 
 
 @pytest.mark.slow
@@ -115,8 +126,12 @@ def test_a_pair_works_or_is_refused(pair, tmp_path, usual_weights):
     assert len({row["model_sha256"] for row in ended.rounds}) == ROUNDS
     weights = read_weights(ended)
     assert bool(weights["1.running_mean"].any()) == ("local" not in pair)
-    if argument == "local" or other == "dp":  # local layers and secret noise change the weights
-        return
-    # `load` and `train` do what the run does without them. The object differs from FedAvg only in its rounding.
-    tolerance = 1e-6 if argument == "strategy object" else 0
-    torch.testing.assert_close(weights, usual_weights(other), rtol=0, atol=tolerance)
+    if other == "dp":  # its noise is secret
+        assert differ(weights, usual_weights(argument))
+    elif argument == "local":  # an option changes the weights with local layers exactly if it does without them
+        assert differ(weights, usual_weights("local")) == differ(usual_weights(other), usual_weights())
+    else:
+        # `load` and `train` do what the run does without them. The object differs from FedAvg only in its rounding.
+        # No round drops by half here, so `max_drop` changes nothing.
+        expected = usual_weights() if other == "max_drop" else usual_weights(other)
+        torch.testing.assert_close(weights, expected, rtol=0, atol=ROUNDING if argument == "strategy object" else 0)
