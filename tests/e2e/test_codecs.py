@@ -47,11 +47,12 @@ def test_a_killed_aggregator_and_a_killed_worker_change_no_bits(
 ) -> None:
     server = federation.start_server("--out", "runs")
     _, second = _join(federation, "worker-0"), _join(federation, "worker-1")
+    federation.hold_at("cut", "result_received", 5)  # in round 3
     for run_id in ("whole", "cut"):
         command = ("submit", "--address", federation.address, *OPTIONS, *codec, "--run-id", run_id)
         submitted = federation.command(*command)
         assert submitted.returncode == 0, submitted.stderr
-    federation.wait_for("cut", "checkpoint_written", 2)
+    federation.wait_for_hold()
     for process in (server, second):
         os.kill(process.pid, signal.SIGKILL)
         process.wait()

@@ -53,14 +53,15 @@ def test_scaffold_goes_on_with_the_same_weights_after_everybody_was_killed(
     monkeypatch.setenv("XDG_STATE_HOME", str(federation.folder / "state"))
     server = federation.start_server("--out", "runs")
     workers = federation.start_workers(2)
+    federation.hold_at("cut", "result_received", 3)  # in round 2
     for run_id in ("whole", "cut"):
         submitted = federation.command("submit", "--address", federation.address, *SCAFFOLD, "--run-id", run_id)
         assert submitted.returncode == 0, submitted.stderr
-    federation.wait_for("cut", "checkpoint_written", 1)
+    federation.wait_for_hold()
     for process in (server, *workers):
         os.kill(process.pid, signal.SIGKILL)
         process.wait()
-    assert len(federation.events("cut", "checkpoint_written")) < 3
+    assert len(federation.events("cut", "checkpoint_written")) == 1
     federation.start_server("--out", "runs", "--resume", "cut", listen=federation.address)
     federation.start_workers(2)
     end = federation.wait_for("cut", "run_finished").run_finished

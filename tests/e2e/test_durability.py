@@ -4,15 +4,12 @@ from __future__ import annotations
 
 import json
 import os
-import random
 import resource
 import signal
 from typing import Any
 
 import pytest
 import support.paced
-
-from neurofed.client import AggregatorClient
 
 pytestmark = pytest.mark.e2e
 
@@ -57,12 +54,16 @@ def _restart(federation: Any, server: Any, number: int) -> Any:
 def test_an_aggregator_killed_again_and_again_gives_the_same_weights(federation: Any, whole: list[str]) -> None:
     server = federation.start_server("--out", "runs")
     workers = federation.start_workers(2)
+    federation.hold_at("cut", "checkpoint_written")
     _submit(federation, "cut", "--rounds", "5")
-    chance = random.Random(5)
-    kinds = ("round_started", "task_sent", "task_progress", "result_received", "round_aggregated", "checkpoint_written")
-    for kind in chance.sample(kinds, 4):
-        federation.wait_for("cut", kind, len(federation.events("cut", kind)) + 1)
-        server = _restart(federation, server, signal.SIGKILL)
+    for next_kind in ("round_started", "task_sent", "task_progress", "result_received", "round_aggregated"):
+        federation.wait_for_hold()
+        server.kill()
+        server.wait()
+        federation.hold_at("cut", next_kind, len(federation.events("cut", next_kind)) + 1)
+        server = federation.start_server("--out", "runs", listen=federation.address)
+    federation.wait_for_hold()
+    _restart(federation, server, signal.SIGKILL)
     end = federation.wait_for("cut", "run_finished").run_finished
     assert (end.exit_code, end.reason) == (0, "")
     assert _digests(federation, "cut") == whole
@@ -82,13 +83,18 @@ def test_an_aggregator_killed_again_and_again_gives_the_same_weights(federation:
 def test_a_worker_killed_in_a_round_comes_back_and_gives_the_same_weights(federation: Any, whole: list[str]) -> None:
     federation.start_server("--out", "runs", "--grace-s", "60")
     workers = federation.start_workers(2)
+    federation.hold_at("cut", "task_progress")
     _submit(federation, "cut", "--rounds", "3")
-    for kind in ("task_progress", "round_aggregated"):
-        federation.wait_for("cut", kind)
-        os.kill(workers[1].pid, signal.SIGKILL)
-        workers[1].wait()
-        workers[1] = federation.start("worker", "join", federation.address, "--name", "worker-1")
-        federation.wait_for_join(workers[1])
+    federation.wait_for_hold()
+    workers[1].kill()
+    workers[1].wait()
+    federation.hold_at("cut", "round_aggregated")
+    returned = federation.start("worker", "join", federation.address, "--name", "worker-1")
+    federation.wait_for_hold()
+    returned.kill()
+    returned.wait()
+    federation.release()
+    federation.start("worker", "join", federation.address, "--name", "worker-1")
     assert _digests(federation, "cut") == whole[:3]
     assert federation.events("cut", "worker_lost") == []
 
@@ -99,10 +105,12 @@ def test_workers_that_all_restart_in_a_round_are_awaited_and_give_the_same_weigh
 ) -> None:
     federation.start_server("--out", "runs", "--grace-s", "0.1")
     workers = federation.start_workers(2)
+    federation.hold_at("cut", "task_progress")
     _submit(federation, "cut", "--rounds", "3")
-    federation.wait_for("cut", "task_progress")
+    federation.wait_for_hold()
     for worker in workers:
         worker.send_signal(signal.SIGTERM)
+    federation.release()
     assert [worker.wait(100) for worker in workers] == [0, 0]
     federation.wait_for("cut", "worker_drained", 2)
     federation.start_workers(2)
@@ -116,11 +124,14 @@ def test_a_run_rests_while_its_workers_are_away_for_longer_and_gives_the_same_we
 ) -> None:
     federation.start_server("--out", "runs")
     workers = federation.start_workers(2)
+    federation.hold_at("cut", "round_aggregated")
     _submit(federation, "cut", "--rounds", "3", "--join-timeout-s", "10")
-    federation.wait_for("cut", "round_aggregated")
-    federation.wait_for("cut", "task_progress", len(federation.events("cut", "task_progress")) + 1)
+    federation.wait_for_hold()
+    federation.hold_at("cut", "task_progress", len(federation.events("cut", "task_progress")) + 1)
+    federation.wait_for_hold()
     for worker in workers:
         worker.send_signal(signal.SIGTERM)
+    federation.release()
     federation.wait_for("cut", "worker_lost", 2)
     note = federation.wait_for("cut", "run_noted").run_noted.text
     assert note.startswith("the run waits for worker-0, worker-1 to reconnect: round "), note
@@ -134,10 +145,11 @@ def test_aggregator_and_workers_end_in_order_and_the_run_goes_on_with_the_same_w
 ) -> None:
     server = federation.start_server("--out", "runs")
     workers = federation.start_workers(2)
+    federation.hold_at("cut", "checkpoint_written")
     _submit(federation, "cut", "--rounds", "3")
-    federation.wait_for("cut", "checkpoint_written")
-    federation.wait_for("cut", "task_progress")
+    federation.wait_for_hold()
     server.send_signal(signal.SIGTERM)
+    federation.release()
     assert server.wait(100) == 0, federation.log_of(server)
     for worker in workers:
         worker.send_signal(signal.SIGTERM)
@@ -152,17 +164,21 @@ def test_a_queue_with_a_paused_run_outlives_its_aggregator(federation: Any) -> N
     server = federation.start_server("--out", "runs")
     for run_id in ("first", "second", "third"):
         _submit(federation, run_id, "--rounds", "3")
+    federation.hold_at("first", "result_received")
     workers = federation.start_workers(2)
-    federation.wait_for("first", "task_progress")
-    with AggregatorClient(federation.address) as client:
-        client.pause("first")  # at once: a command takes so long to start that the run may have ended
-    federation.wait_for("second", "task_progress")
+    federation.wait_for_hold()
+    assert _ask(federation, "pause", "first").returncode == 0
+    federation.hold_at("second", "result_received")
+    federation.wait_for_hold()
     paused = [event.WhichOneof("payload") for event in federation.events("first")]
     assert {"checkpoint_written", "model_evaluated"} <= set(paused[-4:]), "its round was brought to an end"
     assert paused[-1] == "run_paused"
-    server = _restart(federation, server, signal.SIGTERM)
-    assert [event.run_finished for event in federation.events("second", "run_finished")] == []
-    federation.wait_for("third", "task_progress")
+    server.terminate()
+    federation.hold_at("third", "result_received")
+    server.wait()
+    assert federation.events("second", "run_finished") == []
+    server = federation.start_server("--out", "runs", listen=federation.address)
+    federation.wait_for_hold()
     assert _states(federation) == {"third": "running", "second": "completed", "first": "paused"}
     server = _restart(federation, server, signal.SIGKILL)
     federation.wait_for("third", "run_finished")
@@ -192,8 +208,9 @@ def test_a_waiting_or_paused_run_can_be_stopped(federation: Any) -> None:
 def test_a_damaged_checkpoint_is_told_of_and_the_one_before_is_taken(federation: Any, whole: list[str]) -> None:
     server = federation.start_server("--out", "runs")
     federation.start_workers(2)
+    federation.hold_at("cut", "checkpoint_written", 3)
     _submit(federation, "cut", "--rounds", "5")
-    federation.wait_for("cut", "checkpoint_written", 3)
+    federation.wait_for_hold()
     os.kill(server.pid, signal.SIGKILL)
     server.wait()
     *_, newest = sorted((federation.runs / "cut" / "checkpoints").glob("round-*"))
@@ -213,11 +230,13 @@ def test_a_damaged_checkpoint_is_told_of_and_the_one_before_is_taken(federation:
 def test_a_full_disk_ends_the_run_with_a_reason_and_spoils_nothing(federation: Any, whole: list[str]) -> None:
     server = federation.start_server("--out", "runs")
     workers = federation.start_workers(2)
+    federation.hold_at("cut", "checkpoint_written")
     _submit(federation, "cut", "--rounds", "3")
-    federation.wait_for("cut", "checkpoint_written")
+    federation.wait_for_hold()
     _, hard = resource.getrlimit(resource.RLIMIT_FSIZE)
     size = (federation.runs / "cut" / "events.jsonl").stat().st_size
     resource.prlimit(server.pid, resource.RLIMIT_FSIZE, (size + 300, hard))  # no file may grow beyond that
+    federation.release()
     watched = _ask(federation, "monitor", "cut")
     assert watched.returncode == 37, watched.stderr
     assert "cannot write to" in watched.stderr.splitlines()[-1]

@@ -56,10 +56,12 @@ def test_a_worker_killed_in_a_round_is_told_of_and_the_others_finish(federation:
     federation.start_server("--out", "runs")
     workers = federation.start_workers(3)
     long = (*support.paced.CHOSEN, "--workers", "3", "--rounds", "3")
+    federation.hold_at("r", "task_progress")
     submitted = federation.command("submit", "--address", federation.address, *long, "--run-id", "r")
     assert submitted.returncode == 0, submitted.stderr
-    federation.wait_for("r", "task_progress")
+    federation.wait_for_hold()
     os.kill(workers[1].pid, signal.SIGKILL)
+    federation.release()
     end = federation.wait_for("r", "run_finished").run_finished
     assert (end.exit_code, end.reason) == (0, "")
     assert [event.worker_lost.name for event in federation.events("r", "worker_lost")] == ["worker-1"]
@@ -110,7 +112,7 @@ def test_ctrl_c_stops_cleanly_and_the_run_can_go_on(federation: Any) -> None:
 
 
 def test_ctrl_c_before_the_first_round_stops_the_same_way(federation: Any) -> None:
-    run = federation.start("run", *TINY, "--workers", "2", "--run-id", "r")
+    run = federation.start("run", *TINY, "--workers", "2", "--rounds", "100000", "--run-id", "r")
     federation.wait_for("r", "run_submitted")
     os.kill(run.pid, signal.SIGINT)
     assert run.wait(60) == 35, federation.log_of(run)

@@ -24,6 +24,7 @@ def test_viewers_that_do_not_read_hold_nobody_up_and_a_drained_worker_leaves(fed
     run.preset, run.workers, run.min_workers, run.rounds = "tiny", 2, 1, 4
     host, _, port = url.removeprefix("http://").rstrip("/").rpartition(":")
     with AggregatorClient(federation.address) as client:
+        federation.hold_at("r", "checkpoint_written")
         client.submit(run, "r")
         frozen = []
         for _ in range(5):
@@ -32,8 +33,9 @@ def test_viewers_that_do_not_read_hold_nobody_up_and_a_drained_worker_leaves(fed
             frozen.append(viewer)  # and reads nothing
         unread = client.watch("r")
         next(unread)
-        federation.wait_for("r", "checkpoint_written")
+        federation.wait_for_hold()
         client.drain("worker-1")
+        federation.release()
         assert workers[1].wait(60) is not None
         assert federation.wait_for("r", "worker_drained").worker_drained.name == "worker-1"
         assert federation.wait_for("r", "run_finished").run_finished.exit_code == 0

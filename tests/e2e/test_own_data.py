@@ -161,9 +161,10 @@ def test_only_noisy_sums_leave_a_worker_with_a_budget_and_a_crash_spends_no_more
         backbone = write_tiny_resnet(tmp_path / "tiny.safetensors")
         chosen = ("--preset", "pretrained", "--data", "camera", "--workers", "3", "--privacy", "dp-examples")
         settings = ("privacy.epsilon=3", "workload.classes=heron,egret", f"workload.backbone={backbone}")
+        federation.hold_at("r", "round_aggregated", 2)
         done = _submit(federation, *chosen, "--set", "workload.size=16", *(f"--set={one}" for one in settings))
         assert done.returncode == 0, done.stderr
-        federation.wait_for("r", "round_aggregated", 2)
+        federation.wait_for_hold()
         os.kill(server.pid, signal.SIGKILL)
         server.wait()
         federation.start_server("--out", "runs", listen=federation.address)
@@ -240,15 +241,15 @@ def test_a_round_that_a_crash_cut_short_takes_its_files_again(federation: Any, t
     )
     assert _submit(federation, *chosen, run_id="quiet").returncode == 0
     quiet = federation.report("quiet")
+    federation.hold_at("cut", "result_received", 4)  # both workers have taken their files for round 2
     assert _submit(federation, *chosen, run_id="cut").returncode == 0
-    federation.wait_until(
-        lambda: any(e.task_progress.round == 2 for e in federation.events("cut", "task_progress")), "round 2"
-    )
+    federation.wait_for_hold()
     server, address = federation.processes[0], federation.address
     server.kill()
     server.wait()
     pictures(tmp_path / "a", "blue green", 9, seed=4)
     federation.start_server("--out", "runs", listen=address)
     cut = federation.report("cut")
+    assert [event.run_started.first_round for event in federation.events("cut", "run_started")] == [1, 2]
     assert [row["model_sha256"] for row in cut["rounds"]] == [row["model_sha256"] for row in quiet["rounds"]]
     assert not [note for note in cut["notes"] if "other files" in note]

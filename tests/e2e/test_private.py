@@ -29,10 +29,12 @@ def test_a_worker_killed_behind_its_mask_does_not_spoil_the_round(federation: An
     federation.start_server("--out", "runs")
     workers = federation.start_workers(4)
     long = (*support.paced.CHOSEN, "--workers", "4", "--rounds", "2", "--privacy", "secure-aggregation")
+    federation.hold_at("r", "task_progress")
     submitted = federation.command("submit", "--address", federation.address, *long, "--run-id", "r")
     assert submitted.returncode == 0, submitted.stderr
-    federation.wait_for("r", "task_progress")
+    federation.wait_for_hold()
     os.kill(workers[1].pid, signal.SIGKILL)
+    federation.release()
     end = federation.wait_for("r", "run_finished").run_finished
     assert (end.exit_code, end.reason) == (0, "")
     updates = [event.round_aggregated.updates for event in federation.events("r", "round_aggregated")]

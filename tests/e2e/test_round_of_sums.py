@@ -48,9 +48,10 @@ def test_a_run_that_is_killed_in_the_round_of_sums_has_the_bits_of_a_simulation(
     server = federation.start_server("--out", "runs")
     workers = [_join(federation, federation.address, index) for index in range(3)]
     options = ("--address", federation.address, "--workers", "3", "--data", "camera", "--run-id", "r")
+    federation.hold_at("r", "result_received", 4)  # all keys, and the first letters
     submitted = federation.command("submit", *chosen, *options)
     assert submitted.returncode == 0, submitted.stderr
-    federation.wait_for("r", "result_received", 4)  # all keys, and the first letters
+    federation.wait_for_hold()
     server.kill()
     server.wait()
     assert not (federation.runs / "r/checkpoints").exists()
@@ -79,17 +80,20 @@ def test_a_stop_does_the_last_sums_and_the_last_round_waits_for_a_killed_board(f
     workers = [_join(federation, federation.address, index) for index in range(3)]
     address = ("--address", federation.address)
     options = ("--workers", "3", "--min-workers", "2", "--data", "camera", "--run-id", "r", "--rounds", "40")
+    federation.hold_at("r", "checkpoint_written")
     assert federation.command("submit", *address, *LAST_SUMS, *options).returncode == 0
-    federation.wait_for("r", "checkpoint_written")
+    federation.wait_for_hold()
     federation.command("stop", "r", *address)
+    federation.hold_at("r", "run_started", 2)
     report = federation.report("r")
     sums = federation.wait_for("r", "sums_finished").sums_finished
     assert (report["state"], report["final"]["round"], sums.contributors) == ("stopped", sums.round, 3)
     assert len(federation.events("r", "refit_cost_received")) == 3
 
     federation.command("resume", "r", *address)
-    federation.wait_for("r", "run_started", 2)
+    federation.wait_for_hold()
     workers[2].kill()
+    federation.release()
     federation.wait_until(
         lambda: "head refit waits for worker-2" in str(federation.events("r", "run_noted")), "the wait"
     )
@@ -111,9 +115,11 @@ def test_a_run_fails_without_the_classes_of_a_board_until_an_operator_removes_it
         federation.wait_for_join(worker)
     address = ("--address", federation.address)
     options = ("--workers", "4", "--min-workers", "3", "--data", "camera", "--run-id", "r", "--rounds", "12")
+    federation.hold_at("r", "checkpoint_written")
     assert federation.command("submit", *address, *LAST_SUMS, *options, "--join-timeout-s", "1").returncode == 0
-    federation.wait_for("r", "checkpoint_written")
+    federation.wait_for_hold()
     workers[3].kill()
+    federation.release()
     failed = federation.wait_for("r", "run_finished").run_finished
     assert failed.exit_code == 38
     assert all(part in failed.reason for part in ("worker-3", "the classes right", "workers --remove"))

@@ -109,8 +109,9 @@ def test_an_update_that_is_too_late_is_dropped_and_its_worker_goes_on(federation
 def test_overlapping_rounds_go_on_after_the_aggregator_was_killed(federation: Any) -> None:
     server = federation.start_server("--out", "runs")
     federation.start_workers(3)
+    federation.hold_at("r", "checkpoint_written", 2)
     _submit(federation, *support.paced.CHOSEN, "--workers", "3", "--buffer", "2", "--rounds", "8")
-    federation.wait_for("r", "checkpoint_written", 2)
+    federation.wait_for_hold()
     os.kill(server.pid, signal.SIGKILL)
     server.wait()
     done = len(federation.events("r", "checkpoint_written"))

@@ -89,8 +89,9 @@ def test_clients_with_folders_of_their_own_train_the_bits_of_real_workers(federa
 def test_a_killed_simulation_goes_on_with_the_same_bits_and_leaves_no_process(federation: Any) -> None:
     asked = (*support.paced.CHOSEN, *CHOSEN, "--clients", "4", "--per-round", "2")
     whole = _report(federation.command("simulate", *asked, "--processes", "1", "--run-id", "whole", timeout=PATIENCE_S))
+    federation.hold_at("cut", "checkpoint_written")
     process = federation.start("simulate", *asked, "--processes", "2", "--run-id", "cut")
-    federation.wait_for("cut", "checkpoint_written")
+    federation.wait_for_hold()
     children = federation.others()
     os.kill(process.pid, signal.SIGKILL)
     process.wait()

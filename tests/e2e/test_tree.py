@@ -92,11 +92,14 @@ def test_a_tree_of_workers_with_folders_of_their_own_trains_the_bits_of_a_flat_f
 @pytest.mark.slow
 def test_a_killed_aggregator_below_ends_no_run_that_can_do_without_it(federation: Any) -> None:
     relays = _start_tree(federation, 1)
+    federation.hold_at("r", "checkpoint_written")
     assert _submit(federation, "--strategy", "tree", "--min-workers", "1").returncode == 0
-    federation.wait_for("r", "checkpoint_written")
+    federation.wait_for_hold()
     os.kill(relays[1].pid, signal.SIGKILL)
+    federation.release()
     finished = federation.wait_for("r", "run_finished").run_finished
     assert (finished.exit_code, finished.reason) == (0, "")
+    assert len(federation.events("r", "worker_lost")) == 1
 
 
 def test_a_group_does_no_task_of_a_run_that_takes_no_sums(federation: Any) -> None:

@@ -15,6 +15,7 @@ from typing import Any
 
 from google.protobuf import json_format
 
+import support.hold
 import support.paced
 import support.processes
 from neurofed.client import AggregatorClient
@@ -39,6 +40,7 @@ class Federation:
         self.processes: list[Process] = []
         self.address = ""
         self.module = "neurofed"  # what `start` forks
+        self._held: tuple[str, str, int] | None = None
         self._parsed: dict[bytes, Event] = {}
         support.paced.install(folder)
 
@@ -133,6 +135,20 @@ class Federation:
         """Wait for the `count`-th event of a kind."""
         self.wait_until(lambda: len(self.events(run_id, kind)) >= count, f"{count} {kind} of {run_id}")
         return self.events(run_id, kind)[count - 1]
+
+    def hold_at(self, run_id: str, kind: str, count: int = 1) -> None:
+        """Make a forked aggregator wait after the `count`-th event of a kind, until `release` or the next hold."""
+        self._held = run_id, kind, count
+        support.hold.hold_at(self.folder, *self._held)
+
+    def wait_for_hold(self) -> None:
+        """Wait until the run is where `hold_at` holds it."""
+        assert self._held
+        self.wait_for(*self._held)
+
+    def release(self) -> None:
+        """Let a held run go on."""
+        support.hold.release(self.folder)
 
     def report(self, run_id: str) -> dict[str, Any]:
         """The report of an ended run. It is written just after the last event; a run that rested has an earlier one."""

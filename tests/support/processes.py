@@ -148,6 +148,7 @@ def _serve() -> None:
     gc.disable()
     for module in _SHARED:
         importlib.import_module(module)
+    importlib.import_module("support.hold").install()
     gc.freeze()
     sys.path.append(sys.path[0])  # the tests' folder, whose place a fork gives to its own
     pids = []
