@@ -2,13 +2,15 @@
 
 `--photos` are the photos of Debian's mate-backgrounds (the folder nature) and lomiri-wallpapers-16.04. Each is reduced
 to 512 pixels on its shorter side, and its middle 512 x 512 are used. `--train` is the folder of `python -m
-workloads.super_resolution collect`. Set5 is in `NEUROFED_DATA`.
+workloads.super_resolution collect`. Without it, only the interpolation is measured, and the other rows in the file of
+`--json` stay as they are. Set5 is in `NEUROFED_DATA`.
 
-python -m benchmarks.pictures --photos FOLDER --train FOLDER [--quick] [--json FILE] [--keep FILE]
+python -m benchmarks.pictures --photos FOLDER [--train FOLDER] [--quick] [--json FILE] [--keep FILE]
 """
 
 from __future__ import annotations
 
+import json
 import tempfile
 from collections.abc import Sequence
 from functools import partial
@@ -47,7 +49,7 @@ def main() -> None:
     """Run the benchmark."""
     options = make_parser(__doc__)
     options.add_argument("--photos", type=Path, required=True, help="folder of the photos for the test")
-    options.add_argument("--train", type=Path, required=True, help="folder of the pictures for training")
+    options.add_argument("--train", type=Path, help="folder of the pictures for training")
     given = options.parse_args()
     torch.set_num_threads(1)
     ledger, size = Ledger.open(given.keep), (48, 48) if given.quick else (512, 512)
@@ -61,13 +63,17 @@ def main() -> None:
         sets["Set5"] = list(images.iter_folder_recursively(set5))
     for name, method in interpolating.METHODS.items():
         ledger.once({"variant": f"x2, {name}", "seed": 0}, partial(interpolating.measure_gains, method, sets["photos"]))
-    with tempfile.TemporaryDirectory() as folder:
-        album = PatchDataset(images.iter_folder_recursively(given.train), 32 if given.quick else 96, Path(folder))
-        upscaling.measure(ledger, sets, album, given.quick)
+    if given.train:
+        with tempfile.TemporaryDirectory() as folder:
+            album = PatchDataset(images.iter_folder_recursively(given.train), 32 if given.quick else 96, Path(folder))
+            upscaling.measure(ledger, sets, album, given.quick)
     large = partial(interpolating.time_large_image, sets["photos"], 2 if given.quick else 8)
     ledger.once({"variant": "x2 of a large picture", "seed": 0}, large, alone=True)
-    rows = ledger.everything()
-    finish("pictures", given, upscaling.SEEDS, summarise(rows), check_targets(rows))
+    rows = summarise(ledger.everything())
+    if not given.train and given.json and given.json.exists():
+        measured = {row["variant"] for row in rows}
+        rows += [row for row in json.loads(given.json.read_text())["rows"] if row["variant"] not in measured]
+    finish("pictures", given, upscaling.SEEDS, rows, check_targets(rows))
 
 
 if __name__ == "__main__":
