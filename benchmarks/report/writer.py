@@ -176,9 +176,11 @@ def _render_chapters(shown: Sequence[Result], found: Sequence[Result]) -> list[s
 
 def _count_targets(found: Sequence[Result]) -> str:
     verdicts = [verdict for result in found for *_, verdict in _list_open_targets(result)]
+    listed = f"the {verdicts.count(_MISSED)} that were missed"
+    if unmeasured := verdicts.count(_NOT_MEASURED):
+        listed += f", and the {unmeasured} that were not measured"
     return (
-        f"The benchmarks have {sum(len(result['must']) for result in found)} targets. This report lists the "
-        f"{verdicts.count(_MISSED)} that were missed, and the {verdicts.count(_NOT_MEASURED)} that were not measured. "
+        f"The benchmarks have {sum(len(result['must']) for result in found)} targets. This report lists {listed}. "
         "The results files also have those that were met."
     )
 
