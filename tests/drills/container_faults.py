@@ -13,7 +13,8 @@ from neurofed.cluster.federation import ContainerFederation
 from neurofed.cluster.layout import NUMBER_LABEL, ClusterLayout
 
 _PATIENCE_S = 300.0
-_LONG = ("--preset", "tiny", "--seed", "3", "--rounds", "4", "--set", "workload.local_epochs=8")
+LONG = ("--preset", "tiny", "--seed", "3", "--rounds", "4", "--set", "workload.local_epochs=64")
+"""A run that lasts several seconds even on a fast machine, so that a drill can see it train and then cause a fault."""
 _SLOW_KBIT = 2000
 
 Events = list[dict[str, Any]]
@@ -32,21 +33,24 @@ def run_drills(client: Any, federation: ContainerFederation, plan: ClusterLayout
         result.
     """
     numbers = {}
-    start_long_run(federation, plan, "killed", *_LONG, "--rounds", "12")  # it must outlast the worker's restart
+    start_long_run(federation, plan, "killed", *LONG, "--rounds", "12")  # it must outlast the worker's restart
     faults.kill(federation.worker("worker-2"))
     numbers["worker killed: updates of the last round"] = count_updates(await_end(federation, plan, "killed"))[-1]
 
-    start_long_run(federation, plan, "stalled", *_LONG, "--min-workers", "4", "--round-timeout-s", "60")
+    start_long_run(federation, plan, "stalled", *LONG, "--min-workers", "4", "--round-timeout-s", "60")
     with faults.pause_processes(federation.worker("worker-4")):
         numbers["worker paused: updates of the last round"] = count_updates(await_end(federation, plan, "stalled"))[-1]
     wait_for_all(federation, plan)
 
-    start_long_run(federation, plan, "whole", *_LONG)
+    start_long_run(federation, plan, "whole", *LONG)
     whole = model_digests(await_end(federation, plan, "whole"))
-    start_long_run(federation, plan, "resumed", *_LONG)
+    start_long_run(federation, plan, "resumed", *LONG)
     with engine_errors("killing the aggregator"):
         faults.kill(client.containers.get(f"{plan.name}-aggregator-1"))
-    resumed = model_digests(await_end(federation, plan, "resumed"))
+    events = await_end(federation, plan, "resumed")
+    if sum("run_started" in event for event in events) < 2:
+        raise RuntimeError("the run had ended before its aggregator was killed: make LONG longer")
+    resumed = model_digests(events)
     numbers["aggregator killed: rounds with the models of a whole run"] = sum(
         a == b for a, b in zip(whole, resumed, strict=True)
     )

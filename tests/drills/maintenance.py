@@ -22,14 +22,13 @@ from typing import Any
 
 from support.results import finish, make_parser, must
 
-from drills.container_faults import await_end, model_digests, start_long_run, submit, wait_for_all
+from drills.container_faults import LONG, Events, await_end, model_digests, start_long_run, submit, wait_for_all
 from neurofed.cluster.containers import connect, engine_errors
 from neurofed.cluster.federation import ContainerFederation
 from neurofed.cluster.layout import ClusterLayout
 
 _NAME = "neurofed-maintenance"
 _COMPOSE = Path(__file__).parents[2] / "deploy/compose.yaml"
-_RUN = ("--preset", "tiny", "--seed", "3", "--rounds", "4", "--set", "workload.local_epochs=8")
 _SEED = 3
 _PATIENCE_S = 1800.0
 _MEMORY = ("1g", "900m")
@@ -82,17 +81,23 @@ def _train_with_disturbance(
     fleet: _Fleet, run_id: str, name: str, pause_s: float, expected: Sequence[str]
 ) -> dict[str, Any]:
     """Train with a disturbance some time after the first task. Returns the row of this run."""
-    start_long_run(fleet.federation, fleet.plan, run_id, *_RUN)
+    start_long_run(fleet.federation, fleet.plan, run_id, *LONG)
     time.sleep(pause_s)
-    begun_s = time.monotonic()
+    begun_s, begun_unix_s = time.monotonic(), time.time()
     healthy = _DISTURBANCES[name](fleet)
     took_s = time.monotonic() - begun_s
     events = await_end(fleet.federation, fleet.plan, run_id, _PATIENCE_S)
     equal = model_digests(events) == list(expected)
     ending = next(event["run_finished"] for event in events if "run_finished" in event)
     row = {"run": run_id, "what": name, "after_s": pause_s, "took_s": took_s, "healthy": healthy, "equal": equal}
+    row["during_run"] = begun_unix_s < _find_time_s(events, "run_finished")
     print(row | {"reason": ending.get("reason", "")}, flush=True)
     return row
+
+
+def _find_time_s(events: Events, kind: str) -> float:
+    """The Unix time of the first event of a kind."""
+    return next(float(event["time_unix_s"]) for event in events if kind in event)
 
 
 def _compute() -> None:
@@ -119,12 +124,15 @@ def _drill(runs: int) -> list[dict[str, Any]]:
     try:
         if not fleet.up():
             raise RuntimeError("the containers did not become healthy")
-        submit(fleet.federation, fleet.plan, "whole", *_RUN)
-        whole = model_digests(await_end(fleet.federation, fleet.plan, "whole", _PATIENCE_S))
-        return [
-            _train_with_disturbance(fleet, f"run-{k}", chance.choice(list(_DISTURBANCES)), chance.uniform(0, 10), whole)
-            for k in range(runs)
-        ]
+        submit(fleet.federation, fleet.plan, "whole", *LONG)
+        events = await_end(fleet.federation, fleet.plan, "whole", _PATIENCE_S)
+        # The first round includes the workers' cold start, which the later runs do not have
+        later_rounds_s = _find_time_s(events, "run_finished") - _find_time_s(events, "round_aggregated")
+        rows = []
+        for k in range(runs):
+            name, pause_s = chance.choice(list(_DISTURBANCES)), chance.uniform(0, later_rounds_s / 2)
+            rows.append(_train_with_disturbance(fleet, f"run-{k}", name, pause_s, model_digests(events)))
+        return rows
     finally:
         fleet.compose("down", "--volumes")
 
@@ -132,6 +140,7 @@ def _drill(runs: int) -> list[dict[str, Any]]:
 def _check_targets(rows: Sequence[Mapping[str, Any]]) -> list[dict[str, Any]]:
     ups = [row["healthy"] for row in rows if row["what"] != "rolling restart"]
     return [
+        must("disturbances that began during their run", sum(row["during_run"] for row in rows), "==", len(rows)),
         must("disturbed runs with the weights of a whole run", sum(row["equal"] for row in rows), "==", len(rows)),
         must("`up --wait` on busy cores: healthy", sum(ups), "==", len(ups)),
     ]

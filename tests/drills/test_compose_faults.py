@@ -16,10 +16,10 @@ from support.docker import (
     wait_until,
 )
 
+from drills.container_faults import LONG
 from neurofed.cluster import faults
 from neurofed.cluster.federation import ContainerFederation, ContainerStatus
 
-LONG = ("--rounds", "4", "--set", "workload.local_epochs=8")
 PROJECT = "neurofed-faults"
 
 pytestmark = pytest.mark.timeout(900)
@@ -118,6 +118,7 @@ def test_maintenance_in_a_run_does_not_change_its_weights(
     up = compose("up", "--detach", "--no-build", "--wait", timeout=600)
     assert up.returncode == 0, up.stderr
     compose.finish("maintained")
+    assert len(compose.events("maintained", "run_started")) == 2, "it was resumed"
     assert compose.digests("maintained") == compose.digests("whole")
 
 

@@ -36,6 +36,8 @@ _HOST = f"{_NAME}-aggregator"
 _ADDRESS = f"{_HOST}:9050"
 _OPERATOR = ("--address", _ADDRESS, "--tls-dir", "/given/pki/operator")
 _RUN = ("--preset", "tiny", "--run-id", "r", "--set", "workload.local_epochs=4")
+_ROUNDS_PER_BOARD = 200
+"""A fast processor trains over 60 rounds while one board installs its packages."""
 _PATIENCE_S = 900.0
 _UPDATES, _DURING = "least updates of a round", "upgrades during the run"
 _NEXT, _OLD = "boards with the next version", "boards back on the old version"
@@ -299,9 +301,10 @@ def main() -> None:
     """Run the drill."""
     options = make_parser(__doc__)
     options.add_argument("--boards", type=int, default=5, help="number of boards")
-    options.add_argument("--rounds", type=int, default=400, help="rounds of the run, which must outlast the upgrades")
+    options.add_argument("--rounds", type=int, help="rounds of the run, which must outlast the upgrades")
     chosen = options.parse_args()
-    size, rounds = (2, 120) if chosen.quick else (chosen.boards, chosen.rounds)
+    size = 2 if chosen.quick else chosen.boards
+    rounds = chosen.rounds or _ROUNDS_PER_BOARD * size
     try:
         row = upgrade_drill(connect(), size, rounds)
     except (EngineError, FileNotFoundError) as error:
