@@ -59,6 +59,9 @@ def stored(federation: Any, commit: str) -> Any:
         ("98202758", "cut-resnet"),
         ("5526de31", "cut-loose"),
         ("78dfdcee", "cut-sums"),
+        ("27386827", "cut-table"),
+        ("27386827", "cut-ranges"),
+        ("27386827", "songs"),
     ],
 )
 def test_a_stored_run_is_reported_as_it_was(stored: Any, name: str) -> None:
@@ -119,6 +122,45 @@ def test_a_stored_run_with_a_plan_goes_on_and_keeps_its_held_out_set(stored: Any
     assert moved[-2] == pytest.approx(moved[1], rel=0.1), "it keeps the cost rule of its version"
 
 
+@pytest.mark.parametrize(
+    ("commit", "name", "data"),
+    [("27386827", "cut-table", "shapes=image-parts"), ("27386827", "cut-ranges", "yard=clip-parts")],
+)
+def test_a_stored_run_on_a_table_goes_on_with_the_same_examples(stored: Any, name: str, data: str) -> None:
+    if name == "cut-ranges":
+        need("av", "video")
+    done = stored.command("run", "--resume", name, "--data", data, "--json", timeout=500)
+    assert done.returncode == 0, done.stderr
+    report = json.loads(done.stdout)
+    assert (report["state"], [row["round"] for row in report["rounds"]]) == ("completed", [*range(1, 61)])
+    rounds = fold_log(stored.runs / name / "events.jsonl").rounds
+    assert len({frozenset((one.name, one.examples, one.held_out) for one in view.workers) for view in rounds}) == 1
+
+
+@pytest.mark.parametrize("commit", ["27386827"])
+@pytest.mark.parametrize("source", ["--model=songs.safetensors", "--run=songs"])
+def test_a_stored_model_of_a_users_project_predicts_as_it_did(stored: Any, source: str) -> None:
+    installed = as_installed(stored.folder / "bird-songs", stored.folder / "site")
+    done = run("predict", "new-images", source, "--json", folder=stored.folder, environment=installed)
+    assert done.returncode == 0, done.stderr
+    answers = (stored.folder / "answers-songs.json").read_text().splitlines()
+    for now, then in zip(map(json.loads, done.stdout.splitlines()), map(json.loads, answers), strict=True):
+        assert now["classes"] == [pytest.approx(entry, abs=0.01) for entry in then["classes"]]
+
+
+@pytest.mark.parametrize("commit", ["27386827"])
+def test_a_project_of_the_last_release_trains_on_its_sites(stored: Any) -> None:
+    project = stored.folder / "bird-songs"
+    installed = as_installed(project, stored.folder / "site")
+    subprocess.run([sys.executable, "make_sites.py"], cwd=project, env=installed, check=True)
+    command = ("run", "run.toml", "--data", "site=parts", "--http", "off", "--json")
+    done = run(*command, folder=project, environment=installed)
+    assert done.returncode == 0, done.stderr
+    report = json.loads(done.stdout)
+    assert (report["workload"], report["state"], report["workers"]) == ("bird-songs", "completed", 5)
+    assert report["final"]["accuracy"] > 0.6
+
+
 @pytest.mark.parametrize("commit", ["4d13a6c4", "98202758"])
 def test_stored_parts_with_pairs_are_read_whole(stored: Any) -> None:
     for part in (stored.folder / "pair-parts").iterdir():
@@ -161,6 +203,8 @@ def test_a_stored_run_file_is_taken(stored: Any) -> None:
         ("98202758", "cut-resnet", "stopped", 14),
         ("5526de31", "cut-loose", "stopped", 2),
         ("78dfdcee", "cut-sums", "stopped", 2),
+        ("27386827", "cut-table", "stopped", 2),
+        ("27386827", "cut-ranges", "stopped", 2),
     ],
 )
 def test_a_stored_run_on_private_data_opens(stored: Any, name: str, state: str, rounds: int) -> None:
@@ -192,6 +236,8 @@ def test_a_stored_run_on_private_data_opens(stored: Any, name: str, state: str, 
         ("5526de31", "new-clips", "--model=loose.safetensors", "answers-loose.json"),
         ("78dfdcee", "new-images", "--model=sums.safetensors", "answers-sums.json"),
         ("78dfdcee", "new-clips", "--model=kinetics.safetensors", "answers-kinetics.json"),
+        ("27386827", "new-images", "--model=table.safetensors", "answers-table.json"),
+        ("27386827", "new-images", "--run=cut-table", "answers-table.json"),
     ],
 )
 def test_a_stored_model_predicts_as_it_did(stored: Any, commit: str, files: str, source: str, recorded: str) -> None:
@@ -214,9 +260,9 @@ def test_a_stored_model_predicts_as_it_did(stored: Any, commit: str, files: str,
     with pytest.MonkeyPatch.context() as patch:
         patch.chdir(stored.folder)
         load = Chip.load
-        if commit != "78dfdcee":
+        if commit not in ("78dfdcee", "27386827"):
             patch.setattr(Chip, "load", lambda name: stream_activations(load(name)))  # the rule up to 0.7
-        if commit not in ("4d13a6c4", "98202758", "5526de31", "78dfdcee"):  # since then, they stay on the chip
+        if commit not in ("4d13a6c4", "98202758", "5526de31", "78dfdcee", "27386827"):  # maps stay on the chip
             patch.setattr("neuro_engine.cost.prediction._keep_maps_on_chip", lambda trace, _chip: trace)
         with_maps_in_dram = CliRunner().invoke(cli, ["predict", files, source, "--json"]).stdout.splitlines()
     for now, then in zip(map(json.loads, with_maps_in_dram), map(json.loads, answers), strict=True):
