@@ -35,7 +35,8 @@ from server.runs import validation
 from server.runs.joining import await_run
 from server.runs.run import Run
 from server.runs.workload_code import describe_run_code
-from server.training_app import AppServices, build_app, run_app
+from server.training.services import AppServices
+from server.training_app import build_app, run_app
 from workloads import registry
 
 __all__ = ["AppServices", "app", "build_app", "new_run", "run_alone", "run_app"]

@@ -14,7 +14,8 @@ from neurofed.options import spec
 from neurofed.storage import state_file
 from server.models.versions import load_versions, roll_back
 from server.rounds.checkpoint import CheckpointStore
-from server.training_app import AppServices, run_app
+from server.training.services import AppServices
+from server.training_app import run_app
 from worker.client_app import build_app
 
 WORKERS = 2

@@ -23,7 +23,8 @@ from server.privacy import SecAggSettings, find_protection, protect_rule
 from server.privacy.central import AdaptiveDPSettings, DPSettings
 from server.rounds.checkpoint import CheckpointStore
 from server.runs import validation
-from server.training_app import AppServices, run_app
+from server.training.services import AppServices
+from server.training_app import run_app
 from worker.client_app import build_app
 
 

@@ -1,0 +1,52 @@
+"""Resumes a run at a checkpoint, with the plan in its log."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from flwr.serverapp import Grid
+
+from neurofed.errors import ConfigError
+from neurofed.options.plan import RunPlan
+from server.compat.checkpoints import upgrade_checkpoint
+from server.compat.plans import resume_plan
+from server.models.lineage import Lineage
+from server.models.new_classes import extend_checkpoint
+from server.planning import (
+    PlanInputs,
+)
+from server.rounds.checkpoint import Checkpoint
+from server.rounds.loop import RoundLoop
+from server.training.federation import create_federation, create_loop, lacks_classes
+from server.training.preparation import PreparedRun
+
+if TYPE_CHECKING:
+    pass
+
+
+def resume_run(grid: Grid, prepared: PreparedRun, stored: Checkpoint) -> RoundLoop:
+    """The loop of a run, after the round of a stored checkpoint."""
+    run, task, services = prepared.run, prepared.task, prepared.services
+    has_new_classes = lacks_classes(run, stored, task)
+    start = extend_checkpoint(run, stored, task, prepared.network) if has_new_classes else stored
+    federation = create_federation(grid, prepared, start)
+
+    origin = Lineage.read(run, start)
+    plan = resume_plan(prepared.inputs, services.read_snapshot(), origin)
+    _require_planned_data(plan, prepared.inputs)
+    if has_new_classes:
+        federation.strategy.start_from(prepared.parts.select_shared(start.model))
+
+    loop = create_loop(prepared, federation, plan, origin)
+    loop.start_at(upgrade_checkpoint(start, loop.context, services.checkpoints), services.evaluated_round)
+    return loop
+
+
+def _require_planned_data(plan: RunPlan, inputs: PlanInputs) -> None:
+    chooses = plan.choice == "compared" and plan.choice_data == "validation"
+    guards = inputs.run.max_drop and plan.max_drop_data == "validation"
+    if (chooses or guards) and not inputs.has_validation_data:
+        raise ConfigError(
+            "--data: this run compares its models on the aggregator's validation data, which are missing: restore "
+            "the folder `val`, and resume the run"
+        )
