@@ -85,7 +85,7 @@ class FineTunedClassification(BackboneClassification[TunedClassifier]):
 
     def trace_backbone(self, partition: int, partitions: int) -> Trace | None:
         """Two passes for each image, one in each round of sums."""
-        if not self.sums_after_training:
+        if not (method := self.sums()) or not method.after_training:
             return None
         return trace_sums(self, self.partition_indices(partitions)[partition][: self._batch_images].tolist(), passes=2)
 

@@ -59,9 +59,17 @@ class BackboneClassification(ClassificationTask[Settings, H]):
         return model.list_constant_names()
 
     def sums(self) -> SumsMethod[H] | None:
-        method = super().sums()
-        return method and replace(
-            method,
+        if self.settings.start != "ridge":
+            return None
+        fine_tunes = self.settings.trained_stages > 0
+        return SumsMethod(
+            self.sum_sizes,
+            self.compute_sums,
+            self.apply_totals,
+            needs_training=fine_tunes,
+            after_training=fine_tunes,
+            in_bursts=True,
+            advise_after_run=self._advise_after_run,
             validation=self.create_validation(),
             count_classes=lambda model, totals: model.statistics.count_classes(totals),
         )
@@ -87,29 +95,24 @@ class BackboneClassification(ClassificationTask[Settings, H]):
         return sum_batch_confidences(model, self.test_batches(), lambda done: report(done, len(self.data.test)))
 
     def sum_sizes(self, model: H) -> Sequence[int]:
-        return list_sum_sizes(model.statistics) if self.settings.start == "ridge" else ()
+        """See `SumsMethod.list_sizes`."""
+        return list_sum_sizes(model.statistics)
 
-    @property
-    def learns_after_sums(self) -> bool:
-        return self.settings.trained_stages > 0
-
-    def advise_after_run(self, before: Mapping[str, float], after: Mapping[str, float]) -> str:
+    def _advise_after_run(self, before: Mapping[str, float], after: Mapping[str, float]) -> str:
         if metrics.ACCURACY not in before or metrics.ACCURACY not in after:
             return ""
-        return advise_on_preset(before[metrics.ACCURACY], after[metrics.ACCURACY], fine_tunes=self.learns_after_sums)
-
-    @property
-    def sums_after_training(self) -> bool:
-        return self.settings.trained_stages > 0 and self.settings.start == "ridge"
-
-    @property
-    def sums_in_bursts(self) -> bool:
-        return self.settings.start == "ridge"
+        fine_tunes = self.settings.trained_stages > 0
+        return advise_on_preset(before[metrics.ACCURACY], after[metrics.ACCURACY], fine_tunes=fine_tunes)
 
     def compute_sums(
         self, model: H, step: int, partition: int, partitions: int, report: Callable[[int, int], None]
     ) -> Sums:
+        """See `SumsMethod.compute`."""
         return sum_examples(model.statistics, step, self._create_reader(model, partition, partitions, report))
+
+    @abstractmethod
+    def apply_totals(self, model: H, step: int, totals: Sums) -> None:
+        """See `SumsMethod.apply_totals`."""
 
     def _create_reader(
         self, model: H, partition: int, partitions: int, report: Callable[[int, int], None]

@@ -99,7 +99,7 @@ class ImageClassification(ClassificationTask[Settings, Classifier]):
     def sums(self) -> SumsMethod[Classifier] | None:
         """The last sums, with the setting `last_sums`."""
         if not self.settings.last_sums:
-            return super().sums()
+            return None
         return create_readout_sums(self, self.settings.steps, _MAX_SHORTCUTS * self.max_spikes)
 
     def samples(self, model: Classifier) -> list[Sample]:

@@ -18,8 +18,7 @@ if TYPE_CHECKING:
 _FORWARDED = (
     *("build_model", "train_batches", "optimizer", "loss"),
     *("batches_in_pass", "use_own_data", "head_names", "personal", "samples", "file_input", "file_answer"),
-    *("upgrade_weights", "sums", "private_head"),
-    *("constant_names", "sum_sizes", "compute_sums", "apply_totals", "measure_clip_s"),
+    *("upgrade_weights", "sums", "private_head", "constant_names", "measure_clip_s"),
 )
 """Methods of a plug-in that replace those of `BaseTask`, if it has them."""
 
@@ -42,18 +41,6 @@ class _PluginTask(BaseTask[None, "SpikingNetwork"]):
     @property
     def takes_own_data(self) -> bool:
         return hasattr(self.plugin, "use_own_data")
-
-    @property
-    def learns_after_sums(self) -> bool:
-        return bool(getattr(self.plugin, "learns_after_sums", True))
-
-    @property
-    def sums_after_training(self) -> bool:
-        return bool(getattr(self.plugin, "sums_after_training", False))
-
-    @property
-    def sums_in_bursts(self) -> bool:
-        return bool(getattr(self.plugin, "sums_in_bursts", self.sums_after_training))
 
     @property
     def classes(self) -> tuple[str, ...]:

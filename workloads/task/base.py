@@ -10,8 +10,6 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, S
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Generic, NamedTuple, TypeAlias, TypeVar
 
-import numpy as np
-
 from neurofed import metrics
 from neurofed.errors import ConfigError
 from neurofed.scoring.scores import Evaluation
@@ -23,7 +21,6 @@ from workloads.task.sums import SumsMethod
 if TYPE_CHECKING:
     from pathlib import Path
 
-    from numpy.typing import NDArray
     from torch import Tensor, nn
     from torch.optim import Optimizer
 
@@ -185,57 +182,8 @@ class BaseTask(ABC, Generic[S, M]):
         return None
 
     def sums(self) -> SumsMethod[M] | None:
-        """How a head refit sets the model. If `sum_sizes` is defined, the default is made of the next members."""
-        if getattr(self.sum_sizes, "__func__", None) is BaseTask.sum_sizes:
-            return None
-        return SumsMethod(
-            self.sum_sizes,
-            self.compute_sums,
-            self.apply_totals,
-            needs_training=self.learns_after_sums,
-            after_training=self.sums_after_training,
-            in_bursts=self.sums_in_bursts,
-            advice_if_impossible=self.advice_without_sums,
-            advise_after_run=self.advise_after_run,
-        )
-
-    def sum_sizes(self, model: M) -> Sequence[int]:
-        """See `SumsMethod.list_sizes`."""
-        return ()
-
-    @property
-    def learns_after_sums(self) -> bool:
-        """See `SumsMethod.needs_training`."""
-        return True
-
-    def advise_after_run(self, before: Mapping[str, float], after: Mapping[str, float]) -> str:
-        """See `SumsMethod.advise_after_run`."""
-        return ""
-
-    @property
-    def sums_after_training(self) -> bool:
-        """See `SumsMethod.after_training`."""
-        return False
-
-    @property
-    def sums_in_bursts(self) -> bool:
-        """See `SumsMethod.in_bursts`."""
-        return self.sums_after_training
-
-    @property
-    def advice_without_sums(self) -> str:
-        """See `SumsMethod.advice_if_impossible`."""
-        return ""
-
-    def compute_sums(
-        self, model: M, step: int, partition: int, partitions: int, report: Callable[[int, int], None]
-    ) -> NDArray[np.int64]:
-        """See `SumsMethod.compute`."""
-        raise NotImplementedError
-
-    def apply_totals(self, model: M, step: int, totals: NDArray[np.int64]) -> None:
-        """See `SumsMethod.apply_totals`."""
-        raise NotImplementedError
+        """How a head refit sets the model. None if the task has no refit."""
+        return None
 
     def list_notes(self) -> Sequence[str]:
         """What the user should know about this task. A new run shows each as a note."""

@@ -87,8 +87,9 @@ def train_briefly(case: Case, steps: int, inputs: int, **data: str) -> tuple[Tra
     task.calibrate(network)
     has_backbone = bool(getattr(settings, "backbone", ""))
     partitions = _BACKBONE_PARTITIONS if has_backbone else 1
-    for step in range(len(task.sum_sizes(network))):
-        task.apply_totals(network, step, task.compute_sums(network, step, 0, partitions, lambda done, total: None))
+    if (sums := task.sums()) and sums.before_training:
+        for step in range(len(sums.list_sizes(network))):
+            sums.apply_totals(network, step, sums.compute(network, step, 0, partitions, lambda done, total: None))
     training = task.start_round(network, 0, partitions, 1, local_steps=steps)
     for batch in training.batches:
         training.optimizer.zero_grad()

@@ -123,34 +123,30 @@ class PretrainedTclsta(StreamsTask[FeatureStreams]):
                 return trace
         return None
 
+    def sums(self) -> SumsMethod[FeatureStreams] | None:
+        """Sessions that are left out also calibrate the confidence."""
+        if self.settings.start != "ridge":
+            return None
+        return SumsMethod(
+            self.sum_sizes,
+            self.compute_sums,
+            self.apply_totals,
+            needs_training=False,  # on no real data set have rounds improved the linear heads
+            in_bursts=True,
+            advise_after_run=advise_after_poor_run,
+            validation=SumsValidation(self._create_query, self._sum_confidences),
+            count_classes=lambda model, totals: model.linear.count_classes(totals),
+        )
+
     def sum_sizes(self, model: FeatureStreams) -> Sequence[int]:
-        return model.linear.sum_sizes if self.settings.start == "ridge" else ()
-
-    @property
-    def learns_after_sums(self) -> bool:
-        """On no real data set have rounds improved the linear heads."""
-        return False
-
-    def advise_after_run(self, before: Mapping[str, float], after: Mapping[str, float]) -> str:
-        return advise_after_poor_run(before, after)
-
-    @property
-    def sums_in_bursts(self) -> bool:
-        return self.settings.start == "ridge"
+        """See `SumsMethod.list_sizes`."""
+        return model.linear.sum_sizes
 
     def compute_sums(
         self, model: FeatureStreams, step: int, partition: int, partitions: int, report: Callable[[int, int], None]
     ) -> Sums:
+        """See `SumsMethod.compute`."""
         return model.linear.compute_sums(step, self._read_sessions(partition, partitions, report))
-
-    def sums(self) -> SumsMethod[FeatureStreams] | None:
-        """Sessions that are left out also calibrate the confidence."""
-        method = super().sums()
-        return method and replace(
-            method,
-            validation=SumsValidation(self._create_query, self._sum_confidences),
-            count_classes=lambda model, totals: model.linear.count_classes(totals),
-        )
 
     def _create_query(self, model: FeatureStreams, _moments: Sums) -> ValidationQuery:
         arrays = {"fusion": model.fusion_weights.detach().numpy()}
@@ -190,6 +186,7 @@ class PretrainedTclsta(StreamsTask[FeatureStreams]):
         return sessions
 
     def apply_totals(self, model: FeatureStreams, step: int, totals: Sums) -> None:
+        """See `SumsMethod.apply_totals`."""
         products = model.linear.apply_totals(step, totals)
         if products is not None and model.fusion is not None:
             weights = fit_fusion(products, "global" if self.settings.collaboration == "global" else "per-class")

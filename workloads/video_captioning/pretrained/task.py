@@ -43,7 +43,7 @@ from workloads.pretrained.statistics import Sums
 from workloads.pretrained.stored_counts import read_counts
 from workloads.samples import Sample, png
 from workloads.settings import require
-from workloads.task import RoundContext, evaluation_mode
+from workloads.task import RoundContext, SumsMethod, evaluation_mode
 from workloads.training.parameters import load_state
 from workloads.video_captioning.base_task import SAMPLES, UNKNOWN_WORDS, CaptioningTask
 from workloads.video_captioning.clips.detections import read_detections, read_window_detections
@@ -157,11 +157,12 @@ class PretrainedCaptioning(CaptioningTask[FeatureCaptioner]):
         """The statistics and the lexicon."""
         return [name for name in model.state_dict() if name.startswith(("statistics.", "lexicon."))]
 
-    @property
-    def advice_without_sums(self) -> str:
-        return "they need these to agree on their words: set workload.vocabulary to a file" if self._word_sums else ""
+    def sums(self) -> SumsMethod[FeatureCaptioner]:
+        advice = "they need these to agree on their words: set workload.vocabulary to a file" if self._word_sums else ""
+        return SumsMethod(self.sum_sizes, self.compute_sums, self.apply_totals, advice_if_impossible=advice)
 
     def sum_sizes(self, model: FeatureCaptioner) -> Sequence[int]:
+        """See `SumsMethod.list_sizes`."""
         moments, histogram = model.statistics.sum_sizes
         buckets, table = (self._word_sums.buckets, self._word_sums.table_size) if self._word_sums else (0, 0)
         return moments + buckets, histogram + table, model.lexicon.sum_size
@@ -169,6 +170,7 @@ class PretrainedCaptioning(CaptioningTask[FeatureCaptioner]):
     def compute_sums(
         self, model: FeatureCaptioner, step: int, partition: int, partitions: int, report: Callable[[int, int], None]
     ) -> Sums:
+        """See `SumsMethod.compute`."""
         indices, captions = self.partition_indices(partitions)[partition].tolist(), list[list[Words]]()
 
         def read_batches() -> Iterator[tuple[ClipInputs, list[CaptionedClip]]]:
@@ -197,6 +199,7 @@ class PretrainedCaptioning(CaptioningTask[FeatureCaptioner]):
         return model.describe_clips(inputs)
 
     def apply_totals(self, model: FeatureCaptioner, step: int, totals: Sums) -> None:
+        """See `SumsMethod.apply_totals`."""
         s, lexicon = self.settings, model.lexicon
         if step == 2:
             lexicon.apply_totals(totals)

@@ -1,6 +1,7 @@
 """The round of sums, with the real apps and a task whose sums are the workers' class counts."""
 
 import re
+from functools import partial
 from types import SimpleNamespace
 
 import numpy as np
@@ -26,6 +27,7 @@ from server.sums import collection as sums
 from server.sums.collection import SumsCollector
 from worker.client_app import build_app
 from workloads.image_classification.task import ImageClassification
+from workloads.task import SumsMethod
 
 KEYS, LETTERS, SHARES = (f"query.{step}" for step in (messages.KEYS, messages.LETTERS, messages.SHARES))
 FIRST_NODE, CLASSES, EXAMPLES = 2, 10, 1437
@@ -50,8 +52,10 @@ def trained_with(monkeypatch):
         target = model.state_dict()[self.head_names(model)[-1]] if step else model.counts
         target.copy_(torch.tensor(totals) / (1e5 if step else 1))
 
-    hooks = {"create_model": create, "compute_sums": compute_sums, "apply_totals": apply_totals}
-    hooks |= {"sum_sizes": lambda *_: (CLASSES, 1), "constant_names": lambda *_: ["counts"]}
+    def create_method(self):
+        return SumsMethod(lambda _model: (CLASSES, 1), partial(compute_sums, self), partial(apply_totals, self))
+
+    hooks = {"create_model": create, "sums": create_method, "constant_names": lambda *_: ["counts"]}
     hooks |= {"calibrate": lambda *_: None, "evaluate": lambda *_: {"loss": 1.0}, "samples": lambda *_: None}  # faster
     hooks["begin_round"] = lambda _self, model, _context: seen.append(model.counts.sum().item())
     for name, hook in hooks.items():
@@ -134,12 +138,11 @@ def test_many_sums_have_fewer_bits_if_that_is_enough_for_all_workers(
 ):
     size, found = 100_000, []
 
-    def compute_sums(_self, _model, _step, partition, _partitions, _report):
+    def compute_sums(_model, _step, partition, _partitions, _report):
         return np.resize([1, -1, 0], size) * (largest if partition == 0 or largest < 1 << 47 else 1)
 
-    monkeypatch.setattr(ImageClassification, "sum_sizes", lambda *_: (size,))
-    monkeypatch.setattr(ImageClassification, "compute_sums", compute_sums)
-    monkeypatch.setattr(ImageClassification, "apply_totals", lambda *arguments: found.append(arguments[-1]))
+    method = SumsMethod(lambda _model: (size,), compute_sums, lambda _model, _step, totals: found.append(totals))
+    monkeypatch.setattr(ImageClassification, "sums", lambda _self: method)
     monkeypatch.setattr(SumsCollector, "_choose_word_bytes", lambda *_: wanted_bytes)
     known = {size: short_words.ENTRIES[size] for size in known_words}
     monkeypatch.setattr(

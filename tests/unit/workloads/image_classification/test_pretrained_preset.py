@@ -76,8 +76,9 @@ def prepare(values, folder, cache=None, **changes):
 def start_model(task):
     model = task.build_model()
     task.calibrate(model)
-    for step in range(len(task.sum_sizes(model))):
-        task.apply_totals(model, step, task.compute_sums(model, step, 0, 1, lambda *_: None))
+    sums = task.sums()
+    for step in range(len(sums.list_sizes(model)) if sums else 0):
+        sums.apply_totals(model, step, sums.compute(model, step, 0, 1, lambda *_: None))
     return model
 
 

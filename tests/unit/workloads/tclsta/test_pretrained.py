@@ -54,8 +54,9 @@ def start(values, folder, preset="pretrained", **changes):
     trainer = Trainer(spec.to_run_config(run), "core20_28nm")
     trainer.use_own_data(OwnData(folder, list_examples(folder, trainer.layout)))
     task, model = trainer.task, trainer.task.build_model()
-    for step in range(len(task.sum_sizes(model))):
-        task.apply_totals(model, step, task.compute_sums(model, step, 0, 1, lambda *_: None))
+    sums = task.sums()
+    for step in range(len(sums.list_sizes(model)) if sums else 0):
+        sums.apply_totals(model, step, sums.compute(model, step, 0, 1, lambda *_: None))
     return trainer, state_arrays(model)
 
 
