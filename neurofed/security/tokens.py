@@ -80,6 +80,7 @@ class TokenRecord:
         holders: the names of those that have, by the fingerprint of their key.
         installer_sha256: digest of the installer that its hash lets a board download; empty if there is none.
         arguments: the options with which that installer runs.
+        package_key: the key of the packages in that installer; empty if it has none.
     """
 
     token_hash: str
@@ -89,6 +90,7 @@ class TokenRecord:
     holders: Mapping[str, str] = field(default_factory=dict)
     installer_sha256: str = ""
     arguments: tuple[str, ...] = ()
+    package_key: str = ""
 
     @property
     def serial(self) -> str:
@@ -134,11 +136,13 @@ class TokenStore:
         uses: int = 1,
         installer_sha256: str = "",
         arguments: Sequence[str] = (),
+        package_key: str = "",
     ) -> JoinToken:
         """Create a token. `TokenRecord` explains the arguments."""
         expires = (datetime.now(UTC) + lifetime).replace(microsecond=0)
         secret = secrets.token_urlsafe(32)
-        self._write(TokenRecord(hash_secret(secret), name, expires, uses, {}, installer_sha256, tuple(arguments)))
+        installer = installer_sha256, tuple(arguments), package_key
+        self._write(TokenRecord(hash_secret(secret), name, expires, uses, {}, *installer))
         return JoinToken(name, secret, expires.isoformat(), ca)
 
     def find(self, token_hash: str) -> TokenRecord | None:
@@ -212,6 +216,7 @@ class TokenStore:
                 entry.get("holders", first_holder),
                 entry.get("installer_sha256", ""),
                 tuple(entry.get("arguments", ())),
+                entry.get("package_key", ""),
             )
         except (KeyError, TypeError) as error:
             raise ValueError(error) from None
@@ -221,6 +226,8 @@ class TokenStore:
         entry: dict[str, object] = {"name": record.name, "expires": record.expires.isoformat(), "used_by": first_key}
         if record.installer_sha256:
             entry |= {"installer_sha256": record.installer_sha256, "arguments": record.arguments}
+        if record.package_key:
+            entry["package_key"] = record.package_key
         if record.uses > 1:
             entry |= {"uses": record.uses, "holders": record.holders}
         write_private(self._path(record.token_hash), json.dumps(entry).encode())

@@ -86,7 +86,7 @@ class DownloadServer:
         if record.serial in self._registry.revoked:
             raise _RefusalError("410 This invitation was withdrawn, or replaced by a newer one")
         try:
-            installer = build_installer(registrar.read_authority(), record.arguments)
+            installer = build_installer(registrar.read_authority(), record.arguments, record.package_key)
         except (ConfigError, CredentialsError) as error:
             _LOG.error("%s", error)
             raise _RefusalError("500 The aggregator cannot enrol boards. See its log") from None

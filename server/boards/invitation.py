@@ -18,6 +18,7 @@ from neurofed.security.options import is_loopback
 from neurofed.security.tokens import hash_secret
 from neurofed.v1.control_pb2 import InviteBoardResponse, JoinStep
 from neurofed.v1.monitor_pb2 import InvitationEntry
+from server.boards.installer import PACKAGE_KEY_VARIABLE
 from server.boards.options import TOKEN_HOURS, BoardOptions
 from server.boards.plugin_wheels import list_left_out, pack_plugin
 from server.boards.ports import BoardPorts
@@ -130,16 +131,19 @@ class BoardInviter:
         _LOG.info("an operator made an invitation for %s", name or "an upgrade")
         url = f"http://{join_address(host, find_enrol_port() + 1)}/{hash_secret(token.secret)}"
         download = f'f=$(mktemp) && wget -nv -O "$f" {shlex.quote(url)} && echo "{installer.sha256}  $f" | sha256sum -c'
+        run = 'sh "$f"'
+        if installer.package_key:
+            run = f"{PACKAGE_KEY_VARIABLE}={installer.package_key} {run}"
         lifetime = f"{hours} hours" if hours != 1 else "an hour"
         if not name:
             words = f"Paste this command on each board to upgrade it. It works for {lifetime}"
-            return JoinStep(words=" ".join([*package_remarks, words]), command=f'{download} && sh "$f"')
+            return JoinStep(words=" ".join([*package_remarks, words]), command=f"{download} && {run}")
         if uses > 1:
             words = f"Paste this command on up to {uses} boards, within {lifetime}. Each is named after its host"
-            install = f'echo :{token.secret} | sh "$f"'
+            install = f"echo :{token.secret} | {run}"
         else:
             words = f"Paste this command on the board. It works once, within {lifetime}"
-            install = f'echo {name}:{token.secret} | sh "$f"'
+            install = f"echo {name}:{token.secret} | {run}"
         if served != board:
             install += f" --camera {shlex.quote(board.camera)}"
         return JoinStep(words=" ".join([*remarks, words]), command=f"{download} && {install}")
@@ -197,7 +201,7 @@ def _describe_packages(packages: list[str]) -> list[str]:
     """Sentences on the code that an invitation installs. Raises `ConfigError` for a package that cannot be packed."""
     remarks = []
     for package in packages:
-        remarks.append(f"It installs {pack_plugin(package)[0]}, which the board downloads unencrypted.")
+        remarks.append(f"It installs {pack_plugin(package)[0]}.")
         if left_out := list_left_out(package):
             remarks.append(
                 f"To include {join_names(left_out)}, install {package} on the aggregator without --editable."

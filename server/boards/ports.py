@@ -88,6 +88,7 @@ class BoardPorts:
                     uses=uses,
                     installer_sha256=installer.sha256,
                     arguments=arguments,
+                    package_key=installer.package_key,
                 )
             except StorageError as error:
                 if self._always_enrols:

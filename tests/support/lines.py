@@ -25,10 +25,11 @@ def is_open(port):
 
 
 def paste(line, folder, after_download=":", user_id=0):
-    """`wget` finds `HOST` on the loopback interface. In place of `install.sh`, its arguments and its input are kept."""
+    """`wget` finds `HOST` on the loopback interface. What `install.sh` would get is kept in files."""
     need_program("wget")
     folder.mkdir()
     keep = 'cat >input; printf "%s\\n" "${@:2}" >arguments'
+    keep += '; (cd "${1%/deploy/edge/*}" && find . -name "*.whl" -printf "%P\\n") >packages'
     programs = {
         "wget": f'{shutil.which("wget")} --no-proxy "$1" "$2" "$3" "${{4/{HOST}/127.0.0.1}}" && {after_download}',
         "sh": f'if [[ $1 == */install.sh ]]; then {keep}; else exec {shutil.which("sh")} "$@"; fi',

@@ -1,10 +1,10 @@
 """The line with which a board joins, on real ports. With real processes: tests/e2e/test_invite.py."""
 
 import asyncio
-import io
+import gzip
+import re
 import socket
 import subprocess
-import tarfile
 from datetime import timedelta
 from pathlib import Path
 
@@ -211,8 +211,8 @@ def test_an_invitation_carries_a_package_only_on_request_and_only_as_it_was(pki,
             done = await asyncio.to_thread(paste, line, tmp_path / name, 'cp "$3" installer')
             archive = (tmp_path / name / "installer").read_bytes().partition(b"\nexit\n")[2]
             assert done.returncode == 0, done.stderr
-            with tarfile.open(fileobj=io.BytesIO(archive)) as source_files:
-                return [name for name in source_files.getnames() if name.endswith(".whl")]
+            assert b"owl_calls/__init__.py" not in gzip.decompress(archive), "the download has no TLS"
+            return (tmp_path / name / "packages").read_text().split()
 
         assert await download(await make_line(inviter), "plain") == []
         wheels = [f"served-packages/{PACKAGE}/owl_calls-0.1-py3-none-any.whl"]
@@ -220,6 +220,10 @@ def test_an_invitation_carries_a_package_only_on_request_and_only_as_it_was(pki,
         (upgrade,) = (await inviter.invite_upgrade(package=PACKAGE)).steps
         assert await download(upgrade.command, "upgrade") == wheels
         assert (tmp_path / "upgrade/arguments").read_text().split()[-2:] == ["--package", PACKAGE]
+        await asyncio.to_thread(paste, upgrade.command, tmp_path / "user", user_id=1000)
+        assert "NEUROFED_PACKAGE_KEY" in (tmp_path / "user/sudo-option").read_text()
+        without_key = re.sub(r"NEUROFED_PACKAGE_KEY=\w+ ", "", upgrade.command)
+        assert "paste the whole command" in (await asyncio.to_thread(paste, without_key, tmp_path / "cut")).stderr
         (source / "more.py").touch()
         refused = await asyncio.to_thread(paste, upgrade.command, tmp_path / "edited")
         assert "the package was updated after this invitation" in refused.stderr
