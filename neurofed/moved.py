@@ -280,7 +280,6 @@ MOVED: Mapping[str, str] = MappingProxyType(
         "server.rounds.renewal": "server.sums.head_refit",
         "server.sums.renewal": "server.sums.head_refit",
         "server.rounds.burst_start": "server.choice.keep_better",
-        "server.rounds.earlier_choice": "server.compat.best_score",
         "server.rounds.server_app": "server.training_app",
         "server.rounds.sums": "server.sums.collection",
         "server.rounds.late_updates": "server.rounds.collection",

@@ -13,6 +13,7 @@ from typing import Any, Final
 from neurofed import metrics
 from neurofed.events.preparation import describe_download, describe_sums, parse_earlier_sums
 from neurofed.events.summary import EVALUATED_BY_WORKERS, find_evaluator, is_over, one_line
+from neurofed.events.upgrades import describe_upgrade, find_version
 from neurofed.options.cost_rule import CostRule
 from neurofed.options.earlier_presets import add_earlier_values
 from neurofed.options.plan import has_finished_model, read_plan
@@ -117,6 +118,13 @@ def _on_run_submitted(snapshot: Snapshot, event: monitor_pb2.RunSubmitted) -> No
     snapshot.default_rounds = event.default_rounds
     snapshot.state = control_pb2.RUN_STATE_WAITING
     snapshot.started_unix_s = snapshot.started_unix_s or snapshot.updated_unix_s
+
+
+def _on_run_upgraded(snapshot: Snapshot, event: monitor_pb2.RunUpgraded) -> None:
+    snapshot.upgrades.append(event)
+    if event.HasField("plan"):
+        snapshot.plan.CopyFrom(event.plan)
+    _add_note(snapshot, describe_upgrade(event))
 
 
 def _on_workers_awaited(snapshot: Snapshot, event: monitor_pb2.WorkersAwaited) -> None:
@@ -250,8 +258,10 @@ def _on_result_received(snapshot: Snapshot, event: monitor_pb2.ResultReceived) -
     worker_round.examples = event.examples
     worker_round.ClearField("reason")
     _set_metrics(worker_round.metrics, event.metrics)
-    if worker := _find_worker(snapshot, event.worker):  # its version can change during a run
-        worker.cost_rules[:] = sorted({*worker.cost_rules, CostRule.from_version(worker.version).value})
+    if worker := _find_worker(snapshot, event.worker):
+        # In stored logs, the worker's version may be older than the run's
+        rule = min(map(CostRule.from_version, (worker.version, find_version(snapshot))))
+        worker.cost_rules[:] = sorted({*worker.cost_rules, rule.value})
 
 
 def _on_refit_cost_received(snapshot: Snapshot, event: monitor_pb2.RefitCostReceived) -> None:
@@ -324,8 +334,6 @@ def _on_model_evaluated(snapshot: Snapshot, event: monitor_pb2.ModelEvaluated) -
             restart_best_rounds(snapshot, event)
         record_best_round(snapshot, event)
         view.sums[:] = event.sums
-        if snapshot.HasField("baseline") and by_workers:
-            snapshot.examples_differ |= count_held_out(view) != count_held_out(snapshot.sums_round)
         if event.unfinished and has_finished_model(snapshot):
             return
         snapshot.scored_round = snapshot.scored_round if event.refused else event.round
@@ -397,6 +405,7 @@ def _on_model_chosen(snapshot: Snapshot, event: monitor_pb2.ModelChosen) -> None
 
 def _on_baselines_planned(snapshot: Snapshot, event: monitor_pb2.BaselinesPlanned) -> None:
     snapshot.baselines.CopyFrom(event)
+    del snapshot.baseline_scores[:]  # baselines that are planned again start again
 
 
 def _on_baseline_evaluated(snapshot: Snapshot, event: monitor_pb2.BaselineEvaluated) -> None:

@@ -15,8 +15,8 @@ from neurofed.v1.monitor_pb2 import RunPlanned, Snapshot
 Start: TypeAlias = Literal["random", "initial-body", "initial", "sums", "shipped"]
 """The origin of round 0. `initial-body` is `--initial` with a new last layer. `shipped` comes with the workload."""
 Choice: TypeAlias = Literal["last", "compared", "best-score"]
-"""Which model a run or a burst keeps. `compared` keeps its start unless training is better. So does `best-score`, by
-the rule of version 0.4: the best reported score must exceed that of the start by one standard error."""
+"""Which model a run or a burst keeps. `compared` keeps its start unless training is better. `best-score` only explains
+logs of version 0.4: there, the best reported score had to exceed that of the start by one standard error."""
 ScoredData: TypeAlias = Literal["validation", "workers", "test", "reported"]
 """The aggregator's validation data, the workers' held-out examples, or the test data. `reported` means the test data
 if there are any, and else the workers' examples."""

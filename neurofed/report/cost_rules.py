@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 
 from neurofed.events.summary import one_line
+from neurofed.events.upgrades import find_version
 from neurofed.options.cost_rule import CostRule, find_cost_rule
 from neurofed.v1.monitor_pb2 import Snapshot
 
@@ -13,7 +14,7 @@ def list_cost_rules(snapshot: Snapshot) -> list[str]:
     """The rules of the costs that the workers have reported."""
     if not snapshot.spec.trace:
         return []
-    run_rule = CostRule.from_version(snapshot.version)
+    run_rule = CostRule.from_version(find_version(snapshot))
     rules = {
         find_cost_rule(run_rule, rule, snapshot.spec.chip or worker.chip).value
         for worker in snapshot.workers

@@ -17,6 +17,7 @@ from neurofed.events.summary import (
     run_state_name,
     worker_state_name,
 )
+from neurofed.events.upgrades import describe_upgrade
 from neurofed.options.plan import has_finished_model, read_plan
 from neurofed.options.spec import CHOICES
 from neurofed.report.baselines import summarize_baselines
@@ -163,7 +164,7 @@ def report_data(snapshot: Snapshot) -> JsonObject:
         "samples": [{"file": sample.file, "caption": sample.caption} for sample in snapshot.samples.samples],
         "uncounted_layers": list(snapshot.uncounted_layers),
         "counted_share": snapshot.counted_share if snapshot.HasField("counted_share") else None,
-        "notes": list(snapshot.notes),
+        "notes": _list_notes(snapshot),
         "events": snapshot.seq,
         "provenance": dict(PROVENANCE),
         "cycles_rule": CYCLES_RULE,
@@ -312,6 +313,10 @@ def _describe_run(snapshot: Snapshot) -> JsonObject:
         "run_id": snapshot.run_id,
         "version": snapshot.version,
         "commit": snapshot.commit,
+        "upgrades": [
+            {"from_version": one.from_version, "to_version": one.to_version, "first_round": one.first_round}
+            for one in snapshot.upgrades
+        ],
         "package": {"name": code.package, "version": code.version, "sha256": code.sha256} if code.sha256 else None,
         "state": run_state_name(snapshot.state),
         "condition": describe_run_condition(snapshot),
@@ -337,6 +342,12 @@ def _describe_run(snapshot: Snapshot) -> JsonObject:
         "until_workers": snapshot.until_workers or None,
         "standing": summarize_standing_run(snapshot),
     }
+
+
+def _list_notes(snapshot: Snapshot) -> list[str]:
+    """A long run drops its oldest notes, but those of its upgrades explain its figures."""
+    dropped = [text for text in map(describe_upgrade, snapshot.upgrades) if text not in snapshot.notes]
+    return [*dropped, *snapshot.notes]
 
 
 def _options_to_dict(spec: RunSpec) -> JsonObject:

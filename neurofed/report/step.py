@@ -10,6 +10,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from neurofed import metrics
+from neurofed.events.upgrades import find_version
 from neurofed.options.cost_rule import CostRule, apply_cost_rule
 from neurofed.system.commands import adapt_commands
 from neurofed.units import format_quantity
@@ -55,7 +56,7 @@ def summarize_step(snapshot: Snapshot) -> dict[str, Any] | None:
     return {
         "round": view.round,
         "chip": snapshot.spec.chip or _find_shipped_chip(snapshot),
-        "cost_rule": CostRule.from_version(snapshot.version).value,
+        "cost_rule": CostRule.from_version(find_version(snapshot, view.round)).value,
         "counts": {name: value for name, value in sorted(counts.items()) if math.isfinite(value)},
         "core_busy": _list_core_loads(view),
     }

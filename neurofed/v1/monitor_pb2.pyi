@@ -465,6 +465,7 @@ class Event(_message.Message):
     MODELS_COMPARED_FIELD_NUMBER: _builtins.int
     REFIT_COST_RECEIVED_FIELD_NUMBER: _builtins.int
     TRANSFER_PROGRESS_FIELD_NUMBER: _builtins.int
+    RUN_UPGRADED_FIELD_NUMBER: _builtins.int
     seq: _builtins.int
     """seq is the number of the event, from 1 without gaps."""
     time_unix_s: _builtins.float
@@ -625,6 +626,10 @@ class Event(_message.Message):
     def transfer_progress(self) -> Global___TransferProgress:
         """transfer_progress reports a long download or upload of a worker."""
 
+    @_builtins.property
+    def run_upgraded(self) -> Global___RunUpgraded:
+        """run_upgraded means that another minor version of NeuroFed continues the run."""
+
     def __init__(
         self,
         *,
@@ -669,12 +674,13 @@ class Event(_message.Message):
         models_compared: Global___ModelsCompared | None = ...,
         refit_cost_received: Global___RefitCostReceived | None = ...,
         transfer_progress: Global___TransferProgress | None = ...,
+        run_upgraded: Global___RunUpgraded | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["baseline_evaluated", b"baseline_evaluated", "baselines_planned", b"baselines_planned", "burst_started", b"burst_started", "checkpoint_skipped", b"checkpoint_skipped", "checkpoint_written", b"checkpoint_written", "data_agreed", b"data_agreed", "frozen_file_pinned", b"frozen_file_pinned", "frozen_file_requested", b"frozen_file_requested", "frozen_file_sent", b"frozen_file_sent", "hand_over_planned", b"hand_over_planned", "model_chosen", b"model_chosen", "model_evaluated", b"model_evaluated", "models_compared", b"models_compared", "pause_requested", b"pause_requested", "payload", b"payload", "refit_cost_received", b"refit_cost_received", "result_received", b"result_received", "result_rejected", b"result_rejected", "round_aggregated", b"round_aggregated", "round_started", b"round_started", "run_finished", b"run_finished", "run_noted", b"run_noted", "run_paused", b"run_paused", "run_planned", b"run_planned", "run_resumed", b"run_resumed", "run_started", b"run_started", "run_submitted", b"run_submitted", "samples_published", b"samples_published", "scores_received", b"scores_received", "sums_finished", b"sums_finished", "task_failed", b"task_failed", "task_progress", b"task_progress", "task_sent", b"task_sent", "task_withdrawn", b"task_withdrawn", "transfer_progress", b"transfer_progress", "worker_drained", b"worker_drained", "worker_joined", b"worker_joined", "worker_lost", b"worker_lost", "worker_quarantined", b"worker_quarantined", "workers_awaited", b"workers_awaited"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["baseline_evaluated", b"baseline_evaluated", "baselines_planned", b"baselines_planned", "burst_started", b"burst_started", "checkpoint_skipped", b"checkpoint_skipped", "checkpoint_written", b"checkpoint_written", "data_agreed", b"data_agreed", "frozen_file_pinned", b"frozen_file_pinned", "frozen_file_requested", b"frozen_file_requested", "frozen_file_sent", b"frozen_file_sent", "hand_over_planned", b"hand_over_planned", "model_chosen", b"model_chosen", "model_evaluated", b"model_evaluated", "models_compared", b"models_compared", "pause_requested", b"pause_requested", "payload", b"payload", "refit_cost_received", b"refit_cost_received", "result_received", b"result_received", "result_rejected", b"result_rejected", "round_aggregated", b"round_aggregated", "round_started", b"round_started", "run_finished", b"run_finished", "run_noted", b"run_noted", "run_paused", b"run_paused", "run_planned", b"run_planned", "run_resumed", b"run_resumed", "run_started", b"run_started", "run_submitted", b"run_submitted", "run_upgraded", b"run_upgraded", "samples_published", b"samples_published", "scores_received", b"scores_received", "sums_finished", b"sums_finished", "task_failed", b"task_failed", "task_progress", b"task_progress", "task_sent", b"task_sent", "task_withdrawn", b"task_withdrawn", "transfer_progress", b"transfer_progress", "worker_drained", b"worker_drained", "worker_joined", b"worker_joined", "worker_lost", b"worker_lost", "worker_quarantined", b"worker_quarantined", "workers_awaited", b"workers_awaited"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["baseline_evaluated", b"baseline_evaluated", "baselines_planned", b"baselines_planned", "burst_started", b"burst_started", "checkpoint_skipped", b"checkpoint_skipped", "checkpoint_written", b"checkpoint_written", "data_agreed", b"data_agreed", "frozen_file_pinned", b"frozen_file_pinned", "frozen_file_requested", b"frozen_file_requested", "frozen_file_sent", b"frozen_file_sent", "hand_over_planned", b"hand_over_planned", "model_chosen", b"model_chosen", "model_evaluated", b"model_evaluated", "models_compared", b"models_compared", "pause_requested", b"pause_requested", "payload", b"payload", "refit_cost_received", b"refit_cost_received", "result_received", b"result_received", "result_rejected", b"result_rejected", "round_aggregated", b"round_aggregated", "round_started", b"round_started", "run_finished", b"run_finished", "run_noted", b"run_noted", "run_paused", b"run_paused", "run_planned", b"run_planned", "run_resumed", b"run_resumed", "run_started", b"run_started", "run_submitted", b"run_submitted", "samples_published", b"samples_published", "scores_received", b"scores_received", "seq", b"seq", "sums_finished", b"sums_finished", "task_failed", b"task_failed", "task_progress", b"task_progress", "task_sent", b"task_sent", "task_withdrawn", b"task_withdrawn", "time_unix_s", b"time_unix_s", "transfer_progress", b"transfer_progress", "worker_drained", b"worker_drained", "worker_joined", b"worker_joined", "worker_lost", b"worker_lost", "worker_quarantined", b"worker_quarantined", "workers_awaited", b"workers_awaited"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["baseline_evaluated", b"baseline_evaluated", "baselines_planned", b"baselines_planned", "burst_started", b"burst_started", "checkpoint_skipped", b"checkpoint_skipped", "checkpoint_written", b"checkpoint_written", "data_agreed", b"data_agreed", "frozen_file_pinned", b"frozen_file_pinned", "frozen_file_requested", b"frozen_file_requested", "frozen_file_sent", b"frozen_file_sent", "hand_over_planned", b"hand_over_planned", "model_chosen", b"model_chosen", "model_evaluated", b"model_evaluated", "models_compared", b"models_compared", "pause_requested", b"pause_requested", "payload", b"payload", "refit_cost_received", b"refit_cost_received", "result_received", b"result_received", "result_rejected", b"result_rejected", "round_aggregated", b"round_aggregated", "round_started", b"round_started", "run_finished", b"run_finished", "run_noted", b"run_noted", "run_paused", b"run_paused", "run_planned", b"run_planned", "run_resumed", b"run_resumed", "run_started", b"run_started", "run_submitted", b"run_submitted", "run_upgraded", b"run_upgraded", "samples_published", b"samples_published", "scores_received", b"scores_received", "seq", b"seq", "sums_finished", b"sums_finished", "task_failed", b"task_failed", "task_progress", b"task_progress", "task_sent", b"task_sent", "task_withdrawn", b"task_withdrawn", "time_unix_s", b"time_unix_s", "transfer_progress", b"transfer_progress", "worker_drained", b"worker_drained", "worker_joined", b"worker_joined", "worker_lost", b"worker_lost", "worker_quarantined", b"worker_quarantined", "workers_awaited", b"workers_awaited"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType_payload: _TypeAlias = _typing.Literal["run_submitted", "workers_awaited", "run_started", "worker_joined", "worker_lost", "round_started", "task_sent", "task_progress", "result_received", "result_rejected", "task_failed", "round_aggregated", "model_evaluated", "checkpoint_written", "run_finished", "checkpoint_skipped", "pause_requested", "run_paused", "run_resumed", "worker_quarantined", "task_withdrawn", "worker_drained", "samples_published", "scores_received", "data_agreed", "run_noted", "burst_started", "model_chosen", "baselines_planned", "baseline_evaluated", "frozen_file_pinned", "frozen_file_sent", "frozen_file_requested", "hand_over_planned", "run_planned", "sums_finished", "models_compared", "refit_cost_received", "transfer_progress"]  # noqa: Y015
+    _WhichOneofReturnType_payload: _TypeAlias = _typing.Literal["run_submitted", "workers_awaited", "run_started", "worker_joined", "worker_lost", "round_started", "task_sent", "task_progress", "result_received", "result_rejected", "task_failed", "round_aggregated", "model_evaluated", "checkpoint_written", "run_finished", "checkpoint_skipped", "pause_requested", "run_paused", "run_resumed", "worker_quarantined", "task_withdrawn", "worker_drained", "samples_published", "scores_received", "data_agreed", "run_noted", "burst_started", "model_chosen", "baselines_planned", "baseline_evaluated", "frozen_file_pinned", "frozen_file_sent", "frozen_file_requested", "hand_over_planned", "run_planned", "sums_finished", "models_compared", "refit_cost_received", "transfer_progress", "run_upgraded"]  # noqa: Y015
     _WhichOneofArgType_payload: _TypeAlias = _typing.Literal["payload", b"payload"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType_payload) -> _WhichOneofReturnType_payload | None: ...
 
@@ -725,6 +731,42 @@ class RunSubmitted(_message.Message):
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___RunSubmitted: _TypeAlias = RunSubmitted  # noqa: Y015
+
+@_typing.final
+class RunUpgraded(_message.Message):
+    """RunUpgraded means that another minor version of NeuroFed continues the run, by its own rules."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    FROM_VERSION_FIELD_NUMBER: _builtins.int
+    TO_VERSION_FIELD_NUMBER: _builtins.int
+    FIRST_ROUND_FIELD_NUMBER: _builtins.int
+    PLAN_FIELD_NUMBER: _builtins.int
+    from_version: _builtins.str
+    """from_version is the version that has trained the run so far."""
+    to_version: _builtins.str
+    """to_version is the version that continues it."""
+    first_round: _builtins.int
+    """first_round is the first round of that version."""
+    @_builtins.property
+    def plan(self) -> Global___RunPlanned:
+        """plan is the run's plan from this round on, if its log had none."""
+
+    def __init__(
+        self,
+        *,
+        from_version: _builtins.str = ...,
+        to_version: _builtins.str = ...,
+        first_round: _builtins.int = ...,
+        plan: Global___RunPlanned | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["plan", b"plan"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["first_round", b"first_round", "from_version", b"from_version", "plan", b"plan", "to_version", b"to_version"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___RunUpgraded: _TypeAlias = RunUpgraded  # noqa: Y015
 
 @_typing.final
 class WorkersAwaited(_message.Message):
@@ -1778,7 +1820,7 @@ class RunPlanned(_message.Message):
     validates_sums: _builtins.bool
     """validates_sums is true if sums end with a step on left-out examples."""
     choice: _builtins.str
-    """choice is the rule for the model of the run or a burst: `last`, `compared` or `best-score`."""
+    """choice is the rule for the model of the run or a burst: `last` or `compared`."""
     choice_data: _builtins.str
     """choice_data are the examples that choose: `validation`, `workers`, `test` or `reported`."""
     max_drop_data: _builtins.str
@@ -2811,7 +2853,6 @@ class Snapshot(_message.Message):
     DEFAULT_ROUNDS_FIELD_NUMBER: _builtins.int
     HAND_OVER_PLAN_FIELD_NUMBER: _builtins.int
     BASELINE_FIELD_NUMBER: _builtins.int
-    EXAMPLES_DIFFER_FIELD_NUMBER: _builtins.int
     HAND_OVER_FIELD_NUMBER: _builtins.int
     INITIAL_SUMS_FIELD_NUMBER: _builtins.int
     BURSTS_FIELD_NUMBER: _builtins.int
@@ -2823,6 +2864,7 @@ class Snapshot(_message.Message):
     EXPECTS_NO_SCORE_FIELD_NUMBER: _builtins.int
     CODE_FIELD_NUMBER: _builtins.int
     CODE_NOTES_FIELD_NUMBER: _builtins.int
+    UPGRADES_FIELD_NUMBER: _builtins.int
     run_id: _builtins.str
     """run_id names the run."""
     version: _builtins.str
@@ -2877,8 +2919,6 @@ class Snapshot(_message.Message):
     """failed_attempts is the number of such errors since the last saved round."""
     default_rounds: _builtins.bool
     """default_rounds is as in RunSubmitted."""
-    examples_differ: _builtins.bool
-    """examples_differ is true if the workers have scored a round of such a run on other examples than round 0."""
     unfinished_round: _builtins.int
     """unfinished_round is the newest saved round if its model still awaits its last sums, and else 0."""
     expects_no_score: _builtins.bool
@@ -3001,6 +3041,10 @@ class Snapshot(_message.Message):
     def code_notes(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """code_notes are the first notes that are about code."""
 
+    @_builtins.property
+    def upgrades(self) -> _containers.RepeatedCompositeFieldContainer[Global___RunUpgraded]:
+        """upgrades are the changes of the version that trains the run, in order."""
+
     def __init__(
         self,
         *,
@@ -3051,7 +3095,6 @@ class Snapshot(_message.Message):
         default_rounds: _builtins.bool = ...,
         hand_over_plan: Global___HandOverPlanned | None = ...,
         baseline: Global___BestRound | None = ...,
-        examples_differ: _builtins.bool = ...,
         hand_over: Global___ModelChosen | None = ...,
         initial_sums: _abc.Iterable[_builtins.int] | None = ...,
         bursts: _abc.Iterable[Global___BurstScores] | None = ...,
@@ -3063,10 +3106,11 @@ class Snapshot(_message.Message):
         expects_no_score: _builtins.bool = ...,
         code: _fleet_pb2.PluginCode | None = ...,
         code_notes: _abc.Iterable[_builtins.str] | None = ...,
+        upgrades: _abc.Iterable[Global___RunUpgraded] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_counted_share", b"_counted_share", "baseline", b"baseline", "baselines", b"baselines", "burst", b"burst", "code", b"code", "comparison", b"comparison", "counted_share", b"counted_share", "data", b"data", "hand_over", b"hand_over", "hand_over_plan", b"hand_over_plan", "plan", b"plan", "renewal", b"renewal", "samples", b"samples", "spec", b"spec", "sums", b"sums", "sums_round", b"sums_round"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_counted_share", b"_counted_share", "baseline", b"baseline", "baseline_scores", b"baseline_scores", "baselines", b"baselines", "best_rounds", b"best_rounds", "burst", b"burst", "bursts", b"bursts", "classes", b"classes", "code", b"code", "code_notes", b"code_notes", "commit", b"commit", "comparison", b"comparison", "confusion", b"confusion", "confusion_round", b"confusion_round", "counted_share", b"counted_share", "data", b"data", "default_rounds", b"default_rounds", "examples_differ", b"examples_differ", "exit_code", b"exit_code", "expects_no_score", b"expects_no_score", "failed_attempts", b"failed_attempts", "fault", b"fault", "frozen_bytes_down", b"frozen_bytes_down", "frozen_files", b"frozen_files", "hand_over", b"hand_over", "hand_over_plan", b"hand_over_plan", "initial_metrics", b"initial_metrics", "initial_sums", b"initial_sums", "model_bytes", b"model_bytes", "model_round", b"model_round", "model_since_unix_s", b"model_since_unix_s", "models_refused", b"models_refused", "notes", b"notes", "parameters", b"parameters", "plan", b"plan", "preparing_download", b"preparing_download", "preparing_file", b"preparing_file", "reason", b"reason", "renewal", b"renewal", "rounds", b"rounds", "run_id", b"run_id", "samples", b"samples", "scored_round", b"scored_round", "seq", b"seq", "spec", b"spec", "started_unix_s", b"started_unix_s", "state", b"state", "sums", b"sums", "sums_note", b"sums_note", "sums_round", b"sums_round", "uncounted_layers", b"uncounted_layers", "undone", b"undone", "unfinished_round", b"unfinished_round", "unknown_test_classes", b"unknown_test_classes", "until_examples", b"until_examples", "until_unix_s", b"until_unix_s", "until_workers", b"until_workers", "updated_unix_s", b"updated_unix_s", "version", b"version", "workers", b"workers"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_counted_share", b"_counted_share", "baseline", b"baseline", "baseline_scores", b"baseline_scores", "baselines", b"baselines", "best_rounds", b"best_rounds", "burst", b"burst", "bursts", b"bursts", "classes", b"classes", "code", b"code", "code_notes", b"code_notes", "commit", b"commit", "comparison", b"comparison", "confusion", b"confusion", "confusion_round", b"confusion_round", "counted_share", b"counted_share", "data", b"data", "default_rounds", b"default_rounds", "exit_code", b"exit_code", "expects_no_score", b"expects_no_score", "failed_attempts", b"failed_attempts", "fault", b"fault", "frozen_bytes_down", b"frozen_bytes_down", "frozen_files", b"frozen_files", "hand_over", b"hand_over", "hand_over_plan", b"hand_over_plan", "initial_metrics", b"initial_metrics", "initial_sums", b"initial_sums", "model_bytes", b"model_bytes", "model_round", b"model_round", "model_since_unix_s", b"model_since_unix_s", "models_refused", b"models_refused", "notes", b"notes", "parameters", b"parameters", "plan", b"plan", "preparing_download", b"preparing_download", "preparing_file", b"preparing_file", "reason", b"reason", "renewal", b"renewal", "rounds", b"rounds", "run_id", b"run_id", "samples", b"samples", "scored_round", b"scored_round", "seq", b"seq", "spec", b"spec", "started_unix_s", b"started_unix_s", "state", b"state", "sums", b"sums", "sums_note", b"sums_note", "sums_round", b"sums_round", "uncounted_layers", b"uncounted_layers", "undone", b"undone", "unfinished_round", b"unfinished_round", "unknown_test_classes", b"unknown_test_classes", "until_examples", b"until_examples", "until_unix_s", b"until_unix_s", "until_workers", b"until_workers", "updated_unix_s", b"updated_unix_s", "upgrades", b"upgrades", "version", b"version", "workers", b"workers"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__counted_share: _TypeAlias = _typing.Literal["counted_share"]  # noqa: Y015
     _WhichOneofArgType__counted_share: _TypeAlias = _typing.Literal["_counted_share", b"_counted_share"]  # noqa: Y015
@@ -3500,7 +3544,7 @@ class WorkerView(_message.Message):
 
     @_builtins.property
     def cost_rules(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
-        """cost_rules has the cost rule of each version with which the worker has sent a result."""
+        """cost_rules are those by which the worker has modelled the costs of its results."""
 
     @_builtins.property
     def transfer(self) -> Global___Transfer:

@@ -2,5 +2,5 @@
 
 checkpoints   the state of a checkpoint, and the start of a training cycle
 plans         the plan of a run that has stored none
-best_score    the rule by which version 0.4 chose a model
+upgrades      the event from which on a run follows this version's rules
 """

@@ -7,23 +7,20 @@ from dataclasses import replace
 from neurofed.options.plan import RunPlan, read_plan
 from neurofed.v1.monitor_pb2 import Snapshot
 from server.models.lineage import Lineage
-from server.planning import PlanInputs, find_start, renews_in_bursts, skips_rounds
+from server.planning import PlanInputs, find_start, plan_run
 
 
 def resume_plan(inputs: PlanInputs, snapshot: Snapshot, origin: Lineage) -> RunPlan:
-    """The plan in a run's log, or else what the run's version has decided."""
+    """The plan in a run's log. Without one, this version's plan, as far as the run's beginning allows it."""
     if snapshot.HasField("plan"):
         stored = read_plan(snapshot)
         return stored if stored.skips_rounds else replace(stored, rounds=inputs.rounds)
-    sums_in_bursts = renews_in_bursts(inputs)
-    sums_after_training = inputs.sums is not None and inputs.sums.after_training
-    # These versions had rounds for videos by default. A run that has begun them finishes them
-    has_no_rounds = origin.hands_over and skips_rounds(inputs) and not snapshot.rounds
-    compares = origin.hands_over or (sums_in_bursts and not sums_after_training)
-    return RunPlan(
+    plan = plan_run(inputs, origin)
+    # A comparison needs the model of round 0, which only these runs have kept, or that of a training cycle's start
+    can_compare = origin.hands_over or plan.sums_in_bursts
+    return replace(
+        plan,
         start=find_start(inputs.run, origin),
-        rounds=0 if has_no_rounds else inputs.rounds,
-        sums_in_bursts=sums_in_bursts,
-        sums_after_training=sums_after_training,
-        choice="best-score" if compares else "last",
+        rounds=plan.rounds if can_compare and not snapshot.rounds else inputs.rounds,  # begun rounds are finished
+        choice=plan.choice if can_compare else "last",
     )

@@ -27,7 +27,6 @@ from server.aggregation.tree import TREE
 from server.choice.drift import Drift
 from server.choice.keep_better import KeepBetter
 from server.choice.max_drop import MaxDrop
-from server.compat.best_score import KeepBestScore
 from server.models.lineage import Lineage
 from server.models.new_classes import extend_checkpoint
 from server.own_data import expects_no_score
@@ -118,7 +117,6 @@ def _create_task_config(inputs: PlanInputs, origin: Lineage, services: AppServic
         config[HOLD_OUT] = True
     if not inputs.has_test_data and services.read_snapshot().data.held_out == HeldOut.HELD_OUT_ON_REQUEST:
         config[NEEDS_SCORE] = True
-    config |= spec.format_cost_rule(services.read_snapshot().version)
     if inputs.run.data:
         config[spec.READING_RULES_KEY] = int(ReadingRules.from_version(services.read_snapshot().version))
     return config
@@ -158,11 +156,10 @@ def _create_stages(
         services.evaluation_thread.wait()  # it uses the task
         return extend_checkpoint(run, stored, task, task.build_model())
 
-    keep_better = KeepBestScore if context.plan.choice == "best-score" else KeepBetter
     advise = runner.method.advise_after_run if runner else None
     create: dict[StageName, Callable[[], Stage]] = {
         "head-refit": lambda: HeadRefit(context, runner) if runner else Stage(),
-        "keep-better": lambda: keep_better(context, services.checkpoints, services.read_snapshot, add_classes, advise),
+        "keep-better": lambda: KeepBetter(context, services.checkpoints, services.read_snapshot, add_classes, advise),
         "drift": lambda: Drift(context),
         "max-drop": lambda: MaxDrop(context),
     }

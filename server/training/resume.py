@@ -10,6 +10,7 @@ from neurofed.errors import ConfigError
 from neurofed.options.plan import RunPlan
 from server.compat.checkpoints import upgrade_checkpoint
 from server.compat.plans import resume_plan
+from server.compat.upgrades import record_upgrade
 from server.models.lineage import Lineage
 from server.models.new_classes import extend_checkpoint
 from server.planning import (
@@ -29,11 +30,13 @@ def resume_run(grid: Grid, prepared: PreparedRun, stored: Checkpoint) -> RoundLo
     run, task, services = prepared.run, prepared.task, prepared.services
     has_new_classes = lacks_classes(run, stored, task)
     start = extend_checkpoint(run, stored, task, prepared.network) if has_new_classes else stored
-    federation = create_federation(grid, prepared, start)
-
     origin = Lineage.read(run, start)
-    plan = resume_plan(prepared.inputs, services.read_snapshot(), origin)
+    snapshot = services.read_snapshot()
+    plan = resume_plan(prepared.inputs, snapshot, origin)
     _require_planned_data(plan, prepared.inputs)
+    record_upgrade(services.emit, snapshot, start.round_number + 1, plan)
+
+    federation = create_federation(grid, prepared, start)
     if has_new_classes:
         federation.strategy.start_from(prepared.parts.select_shared(start.model))
 

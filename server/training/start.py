@@ -14,6 +14,7 @@ from neurofed.report.uncounted import describe_counted_share, describe_uncounted
 from neurofed.transport.tensors import require_aggregable
 from neurofed.v1.control_pb2 import RunSpec
 from server.aggregation.base import Model
+from server.compat.upgrades import record_upgrade
 from server.models.initial import load_initial, transfer_weights
 from server.models.lineage import Lineage
 from server.models.new_classes import require_extensible
@@ -48,6 +49,7 @@ _UNCOUNTED_IN_NOTE = 5
 def start_run(grid: Grid, prepared: PreparedRun) -> RoundLoop:
     """The loop of a new run, at round 0. The outcome of that round completes the plan."""
     run, inputs, services = prepared.run, prepared.inputs, prepared.services
+    record_upgrade(services.emit, services.read_snapshot(), first_round=1)  # another version may have queued it
     start = _create_first_checkpoint(run, prepared.task, prepared.network, inputs.rounds, services)
     require_aggregable(prepared.parts.select_shared(start.model))
     federation = create_federation(grid, prepared, start)

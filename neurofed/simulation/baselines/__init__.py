@@ -61,11 +61,16 @@ def train_baselines(
             raise RunStateError(
                 f"baselines need a completed run with a finished model: continue {folder.name!r} with --resume first"
             )
+        if snapshot.HasField("baselines") and not snapshot.baselines.equal_steps:
+            # Version 0.5 gave a worker fewer steps. Its complete baselines stay, and incomplete ones start again
+            if not (folder / BASELINES_FOLDER).exists():
+                return
+            shutil.rmtree(folder / BASELINES_FOLDER)
         request_baselines(folder)
         planned, baselines = plan_baselines(folder, snapshot, data)
-        if not snapshot.HasField("baselines"):
+        if not snapshot.baselines.equal_steps:
             log.emit(planned)
-        known = {(event.name, event.round) for event in snapshot.baseline_scores}
+        known = {(event.name, event.round) for event in log.snapshot().baseline_scores}
         missing = [baseline for baseline in baselines if (baseline.name, snapshot.spec.rounds) not in known]
         done = Counter({baseline.name: sum(baseline.steps) for baseline in baselines if baseline not in missing})
 

@@ -27,7 +27,6 @@ class Baseline(NamedTuple):
         steps: number of training steps in each round.
         partition: its part of the data.
         partitions: number of parts.
-        keeps_best: whether validation data choose its model, and may stop it early. Otherwise the last one counts.
         model_round: for `FEDERATED`, the round whose model the run has chosen; None for its last.
     """
 
@@ -35,7 +34,6 @@ class Baseline(NamedTuple):
     steps: Sequence[int] = ()
     partition: int = 0
     partitions: int = 1
-    keeps_best: bool = False
     model_round: int | None = None
 
 
@@ -51,8 +49,7 @@ class Progress(NamedTuple):
 def plan_baselines(folder: Path, snapshot: Snapshot, data: LocalData | None) -> tuple[BaselinesPlanned, list[Baseline]]:
     """The baselines of a completed run, the longest first, and the event that announces them.
 
-    In each round, each may take the steps of all workers together. Baselines that version 0.5 or an earlier one has
-    begun keep their rule: a worker alone takes its own steps.
+    In each round, each may take the steps of all workers together.
 
     Raises:
         CheckpointError: if the run has no checkpoint.
@@ -76,11 +73,9 @@ def plan_baselines(folder: Path, snapshot: Snapshot, data: LocalData | None) -> 
     partitions = checkpoint.state["parts"]  # a worker that another has replaced is not there any more
     busiest = sorted(steps.keys() & partitions.keys(), key=lambda name: (-sum(steps[name]), len(name), name))
     count = max(run.workers, len(partitions))
-    is_equal = snapshot.baselines.equal_steps or not snapshot.HasField("baselines")
     total = [sum(column) for column in zip(*steps.values(), strict=True)]
-    baselines = [Baseline(POOLED, total, keeps_best=is_equal)]
-    for name in busiest[:MAX_ALONE]:
-        baselines.append(Baseline(name, total if is_equal else steps[name], partitions[name], count, is_equal))
-    planned = BaselinesPlanned(steps={one.name: sum(one.steps) for one in baselines}, equal_steps=is_equal)
-    chosen = snapshot.hand_over.model_round if is_equal and snapshot.hand_over.automatic else None
+    alone = [Baseline(name, total, partitions[name], count) for name in busiest[:MAX_ALONE]]
+    baselines = [Baseline(POOLED, total), *alone]
+    planned = BaselinesPlanned(steps={one.name: sum(one.steps) for one in baselines}, equal_steps=True)
+    chosen = snapshot.hand_over.model_round if snapshot.hand_over.automatic else None
     return planned, [Baseline(FEDERATED, model_round=chosen), *baselines]

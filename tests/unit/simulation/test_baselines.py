@@ -18,7 +18,7 @@ from neurofed.local_fleet import LocalData
 from neurofed.options import spec
 from neurofed.report.baselines import summarize_baselines
 from neurofed.simulation import run as simulation
-from neurofed.simulation.baselines import plan, train_baselines, training
+from neurofed.simulation.baselines import plan, train_baselines
 from neurofed.v1.control_pb2 import RunSpec
 from neurofed.v1.monitor_pb2 import BaselineEvaluated, BaselinesPlanned, Snapshot
 from worker.trainer import Trainer
@@ -132,23 +132,23 @@ def test_a_stopped_baseline_repeats_no_round_and_ends_with_the_same_scores(train
 
 
 @pytest.mark.slow
-def test_baselines_that_version_0_5_has_begun_keep_their_steps(trained, monkeypatch):
+def test_baselines_of_version_0_5_stay_if_they_are_complete_and_else_start_again(trained, monkeypatch):
     monkeypatch.setattr(plan, "MAX_ALONE", 2)
-    monkeypatch.setattr(training, "MAX_EVALUATIONS", 2)
-    folder = federate("r", workers=6, rounds=5, selection="uniform")
-    federation = list(trained)
+    folder = federate("r", workers=3, rounds=2)
     with EventLog(folder / "events.jsonl") as log:
-        log.emit(BaselinesPlanned(steps=plan.plan_baselines(folder, log.snapshot(), None)[0].steps))
+        log.emit(BaselinesPlanned(steps={"pooled": 1}))
+        log.emit(BaselineEvaluated(name="pooled", round=2, metrics={"accuracy": 0.123}, steps=1))
     trained.clear()
     train_baselines(folder)
-    alone = {partition for partition, partitions, _ in trained if partitions == 6}
-    assert sorted(call for call in trained if call[1] == 6) == sorted(call for call in federation if call[0] in alone)
-    rounds = sorted(sum(call[0] == partition for call in federation) for partition in range(6))
-    assert len(trained) == sum(rounds[-2:]) + 5
-    assert [number for number, _ in read_models(folder)["pooled"]["curve"]] == [2, 5]
-    verdict = neurofed.open_run(folder).report["baselines"]["verdict"]
-    assert "the 2 busiest of 6 workers" in verdict
-    assert "only its own share of the steps" in verdict
+    assert not trained
+
+    (folder / "baselines").mkdir()
+    train_baselines(folder)
+    baselines = neurofed.open_run(folder).report["baselines"]
+    assert (baselines["complete"], baselines["equal_steps"]) == (True, True)
+    assert "the 2 busiest of 3 workers" in baselines["verdict"]
+    assert len(trained) == 3 * 2, "the pooled model and two workers train both rounds"
+    assert "0.123" not in str(baselines)
 
 
 @pytest.mark.slow

@@ -17,7 +17,6 @@ from neurofed.report.data import report_data
 from neurofed.v1 import monitor_pb2 as m
 from neurofed.v1.control_pb2 import RunSpec, RunState
 from server.choice.keep_better import KeepBetter
-from server.compat.best_score import KeepBestScore
 from server.flower_runtime.app import new_run, run_app
 from server.flower_runtime.grid import ObservedGrid
 from server.models.versions import load_version
@@ -33,18 +32,16 @@ def advise(before, after):
     return advise_on_preset(before["accuracy"], after["accuracy"], fine_tunes=True)
 
 
-def end_run(folder, correct, *, examples=None, again=None, ends_with_sums=False, plan=None):
-    """Log a run whose rounds, from 0, have so many correct examples. `again`: the accuracies at its end.
-
-    Without a plan, it is a run of version 0.4.
-    """
+def log_run(folder, correct, *, ends_with_sums=False, plan=None):
+    """Log a run whose rounds, from 0, have so many correct examples. Without a plan, it is of version 0.4."""
     store, log = CheckpointStore(folder / "checkpoints"), EventLog(folder / "events.jsonl")
     store.folder.mkdir()
     log.emit(m.RunSubmitted(run_id="r", spec=RunSpec(rounds=len(correct) - 1, data="photos")))
     if plan:
         log.emit(plan.to_event())
     log.emit(m.HandOverPlanned(ends_with_sums=ends_with_sums))
-    for number, (c, n) in enumerate(zip(correct, examples or [400] * len(correct), strict=True)):
+    n = 400
+    for number, c in enumerate(correct):
         log.emit(m.RoundStarted(round=number) if number else m.TaskSent(worker="a", kind="evaluate"))
         log.emit(m.ScoresReceived(worker="a", round=number, examples=n))
         scores = {"accuracy": c / n, "workers/accuracy": c / n, "balanced-accuracy": c / n, "loss": 1.0}
@@ -52,15 +49,20 @@ def end_run(folder, correct, *, examples=None, again=None, ends_with_sums=False,
         store.save(Checkpoint(number, {"w": np.full(1, number, np.float32)}, {}), log.snapshot().best_rounds[-1].round)
         if not number:
             store.save_fallback(store.newest())
+    return store, log
+
+
+def end_run(folder, correct, plan):
+    store, log = log_run(folder, correct, plan=plan)
 
     def score(_round, model, _purpose):
         number = model.round_number
-        return {1: WorkerScores(400, {"accuracy": again[number] if again else correct[number] / 400})}
+        return {1: WorkerScores(400, {"accuracy": correct[number] / 400})}
 
     evaluator = Evaluator(None, log.emit, InlineWork())
     scorer = SimpleNamespace(evaluator=evaluator, score_at_workers=score, name_worker=str, list_workers=set)
     context = StageContext(RunSpec(), read_plan(log.snapshot()), scorer, ModelParts(folder), log.emit)
-    stage = (KeepBetter if plan else KeepBestScore)(context, store, log.snapshot, advise=advise)
+    stage = KeepBetter(context, store, log.snapshot, advise=advise)
     for _ in range(2):  # as after a crash
         stage.after_last_round(len(correct) - 1)
     log.close()
@@ -84,18 +86,9 @@ def end_run(folder, correct, *, examples=None, again=None, ends_with_sums=False,
         ([320, 330, 325], True, 1),
     ],
 )
-def test_a_stored_run_of_version_0_4_chooses_by_its_own_rule(tmp_path, correct, ends_with_sums, kept):
-    report = end_run(tmp_path, correct, ends_with_sums=ends_with_sums)
-    assert (report["final"]["round"], report["final"]["accuracy"]) == (kept, correct[kept] / 400)
-    assert report["gain"]["after"] == correct[kept or -1] / 400
-    assert ("keeps the model of round 0" in report["gain"]["text"]) == (not kept)
-    assert ("--preset pretrained" in report["gain"]["advice"]) == (not kept)
-
-
-@pytest.mark.parametrize(("correct", "again", "kept"), [([320, 190], (0.9, 0.9), 0), ([320, 100], (0.3, 0.5), 1)])
-def test_models_that_were_scored_on_other_examples_are_scored_again(tmp_path, correct, again, kept):
-    report = end_run(tmp_path, correct, examples=[400, 200], again=again)
-    assert (report["final"]["round"], report["gain"]["before"], report["gain"]["after"]) == (kept, *again)
+def test_a_log_of_version_0_4_has_the_best_round_of_its_own_rule(tmp_path, correct, ends_with_sums, kept):
+    log_run(tmp_path, correct, ends_with_sums=ends_with_sums)[1].close()
+    assert load_version(tmp_path, "best").model["w"][0] == kept
 
 
 @pytest.mark.parametrize(
