@@ -249,9 +249,25 @@ class ModuleTask(DatasetTask[ModuleSettings, SpikingNetwork, Pair]):
         def run() -> TrialResult:
             create = partial(self.create_optimizer, context=RoundContext(self.seed))
             with preserve_hook_lists(self.adapted.network):
-                return run_trial(self.prepared, self._trial_size, create, scales_loss="fp16" in self.precision)
+                return run_trial(self.prepared, self._trial_size, create, scales_loss="fp16" in self._wanted_precision)
 
         return self._find_once("trial", run)
+
+    @property
+    def precision(self) -> str:
+        """That of the settings, or fp32 if the loss scale of fp16 would change the module's training."""
+        if "fp16" not in self._wanted_precision or self._trial.allows_loss_scale:
+            return self._wanted_precision
+        require(
+            self._wanted_precision == "fp16",
+            f"setting 'precision': {self._wanted_precision} needs a loss scale, but a hook or backward method of "
+            f"{self.prepared.name} depends on the size of gradients: remove the setting",
+        )
+        return "fp32"  # in a module with such code, fp16 rounds nothing
+
+    @precision.setter
+    def precision(self, name: str) -> None:
+        self._wanted_precision = name
 
     @property
     def _trial_size(self) -> int:
@@ -447,7 +463,8 @@ class ModuleTask(DatasetTask[ModuleSettings, SpikingNetwork, Pair]):
         optimizer = self.prepared.call_optimizer(model)
         if is_private(optimizer):
             cause = f"{type(optimizer).__name__} clips the gradient of each example"
-            require("fp16" not in self.precision, f"{cause}, which the loss scale changes: pass precision='fp32'")
+            scales_loss = "fp16" in self._wanted_precision
+            require(not scales_loss, f"{cause}, which the loss scale changes: pass precision='fp32'")
             require(not self.micro_batch, f"{cause}, which micro_batch scales down: remove micro_batch")
         for group in optimizer.param_groups:
             group["lr"] *= self.settings.lr_in_round(context.round_number) / self.settings.lr

@@ -41,11 +41,13 @@ class TrialResult:
     Attributes:
         constant_names: the tensors of the network's `state_dict` that training does not write.
         takes_one_example: whether the module trains on a batch of one example. A batch norm may not.
+        allows_loss_scale: whether a scaled loss gives the same training. It does not if a hook clips gradients.
         notes: how a run differs from a plain loop over the module.
     """
 
     constant_names: tuple[str, ...]
     takes_one_example: bool
+    allows_loss_scale: bool
     notes: tuple[str, ...]
 
 
@@ -58,7 +60,7 @@ def run_trial(
         prepared: the module.
         size: number of examples of a batch.
         create_optimizer: makes the run's optimizer.
-        scales_loss: whether the run multiplies the loss by a scale.
+        scales_loss: whether the run would multiply the loss by a scale.
 
     Raises:
         ConfigError: if a step fails, or cannot be part of a federation.
@@ -67,11 +69,7 @@ def run_trial(
     with preserve_hook_lists(network):  # no loss takes what these calls collect
         notes, takes_one_example = list(_check_calls(prepared, batch)), _takes_one_example(prepared)
     optimizer = create_optimizer(network)
-    if _leave_out_foreign_parameters(prepared, network, optimizer):
-        notes.append(
-            f"optimizer= has parameters that are no part of {prepared.name}: all clients change the same ones in turn; "
-            "to average and store them, make them attributes of the module"
-        )
+    _refuse_foreign_parameters(prepared, network, optimizer)
     if is_private(optimizer):
         notes.append(PRIVATE_OPTIMIZER_NOTE)
     watch = _WriteWatch(network)
@@ -81,11 +79,7 @@ def run_trial(
             _train(prepared, network, batch, optimizer, own_round)
         if is_private(optimizer):
             create_optimizer(network)  # as in the next round. Opacus refuses to wrap a module again
-        if scales_loss and not _is_backward_linear(prepared, batch):
-            notes.append(
-                f"a hook or backward method of {prepared.name} depends on the size of gradients, which the loss scale "
-                "of fp16 changes: pass precision='fp32' to train as in torch"
-            )
+        allows_loss_scale = scales_loss and _is_backward_linear(prepared, batch)
     except NeuroFedError:
         raise
     except Exception as error:  # the user's code may raise anything
@@ -96,7 +90,7 @@ def run_trial(
             f"{list_names(unsent)}: changes in training, but is neither averaged nor stored; if it matters, make it a "
             "buffer of float32"
         )
-    return TrialResult(watch.list_constants(), takes_one_example, tuple(notes))
+    return TrialResult(watch.list_constants(), takes_one_example, allows_loss_scale, tuple(notes))
 
 
 @contextmanager
@@ -185,15 +179,17 @@ def _refuse_originals(prepared: PreparedModule, argument: str, parameters: list[
         )
 
 
-def _leave_out_foreign_parameters(prepared: PreparedModule, network: SpikingNetwork, optimizer: Optimizer) -> bool:
-    """The trial must not train the parameters of a loss. Returns whether the optimizer had any."""
-    own, groups = set(map(id, network.parameters())), optimizer.param_groups
-    foreign = [x for group in groups for x in group["params"] if id(x) not in own]
+def _refuse_foreign_parameters(prepared: PreparedModule, network: SpikingNetwork, optimizer: Optimizer) -> None:
+    """Such parameters, as of a loss, would be neither averaged nor stored. Simulated clients would share them."""
+    own = set(map(id, network.parameters()))
+    foreign = [x for group in optimizer.param_groups for x in group["params"] if id(x) not in own]
     _refuse_originals(prepared, "optimizer", foreign)
     if foreign:
-        for group in groups:
-            group["params"] = [x for x in group["params"] if id(x) in own]
-    return bool(foreign)
+        raise ConfigError(
+            f"optimizer: has parameters that are no part of {prepared.name}, such as one of the shape "
+            f"{tuple(foreign[0].shape)}, so they would be neither averaged nor stored: make them attributes of the "
+            "module"
+        )
 
 
 def _check_calls(prepared: PreparedModule, batch: Batch) -> Iterator[str]:

@@ -477,19 +477,34 @@ def test_a_note_says_what_differs_from_the_loop() -> None:
             self.ready |= self.training
             return super().forward(x)
 
-    clipped, frozen, flagged = Loop(), Loop(before=nn.BatchNorm1d(HIDDEN).eval()), Flagged()
-    clipped.fc.weight.register_hook(lambda gradient: gradient.clamp(-1, 1))
-    flagged.ready, scale = False, nn.Parameter(torch.ones(()))
-    assert "pass precision='fp32'" in list_notes(clipped)
-    assert not list_notes(clipped, precision="fp32")
+    frozen, flagged = Loop(before=nn.BatchNorm1d(HIDDEN).eval()), Flagged()
+    flagged.ready = False
     assert "before: is in evaluation mode" in list_notes(frozen)
     assert "torch.float64, but trains in float32" in list_notes(Loop().double())
     assert "its argument extra stays None" in list_notes(Cell(FEATURES, CLASSES), layout="step")
     assert "ready: changes in training" in list_notes(flagged)
     assert "before.num_batches_tracked: changes" in list_notes(Loop(before=nn.BatchNorm1d(HIDDEN, momentum=None)))
     assert "calibrated" in list_notes(nn.Sequential(SpikingLinear(FEATURES, HIDDEN), Readout(HIDDEN, CLASSES)))
+
+
+@pytest.mark.slow
+def test_a_hook_that_clips_gradients_trains_as_in_torch_with_the_default_precision() -> None:
+    net = Loop()
+    net.fc.weight.register_hook(lambda gradient: gradient.clamp(-1e-3, 1e-3))
+    options = {key: value for key, value in ONE_CLIENT.items() if key != "precision"} | SGD
+    with pytest.raises((ConfigError, RunError), match="depends on the size of gradients"):
+        neurofed.federate(net, [DATA], DATA, precision="fp16-stochastic", **options)
+    trained = neurofed.federate(net, [DATA], DATA, **options).load_into(Loop())
+    Case(net).train_in_torch()
+    torch.testing.assert_close(trained.state_dict(), net.state_dict())
+
+
+@pytest.mark.slow
+def test_an_optimizer_with_parameters_outside_the_module_is_refused() -> None:
+    scale = nn.Parameter(torch.ones(()))
     outside = {"loss": lambda y, t: F.cross_entropy(scale * y, t), "optimizer": lambda x: torch.optim.SGD([*x, scale])}
-    assert "parameters that are no part of Loop" in list_notes(Loop(), **outside)
+    with pytest.raises(ConfigError, match=r"no part of Loop.*make them attributes of the module"):
+        neurofed.federate(Loop(), [DATA], DATA, progress=False, **outside)
     assert scale == 1
 
 
