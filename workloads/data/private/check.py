@@ -151,7 +151,7 @@ def check_folder(
             [(group,) for group in find_leaking_groups(listing.entries.values())],
         ),
         "pairs of different scenes": Finding(
-            "these seem to show different things, which spoils the training: check whether their numbers are shifted",
+            "these seem to show different things, so a run leaves them out: check whether their numbers are shifted",
             [(example.path, example.partner) for example in used if inspected[example.path].has_other_scene],
         ),
         "frames of one track": Finding(

@@ -92,6 +92,11 @@ def has_pair_names(files: Sequence[str]) -> bool:
     return len(set(sides)) == 2 and 2 * len(sides) >= len(files)
 
 
+def is_small_side(path: str) -> bool:
+    """Whether a file is named like the small image of a pair."""
+    return _find_side(path) == SMALL_FOLDER
+
+
 def find_pairs(folder: Path, files: Sequence[str]) -> Pairing | None:
     """Match images by their names, and check their sizes. None if they are not named like pairs.
 

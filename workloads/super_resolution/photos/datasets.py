@@ -254,6 +254,8 @@ class PrivatePatches(PatchSource):
                     yield random_resized_crop(photo, self._patch_side, rng), None
                 else:
                     yield self._cut_plain_patch(photo, rng), None
+        if order and all(example.path in self._own.unreadable for example in order):
+            raise DataError(f"no training image in {self._own.folder} can be used: `neurofed data check` says why")
 
     def _iter_photos(self, examples: Sequence[Example]) -> Iterator[tuple[Example, Image, Image | None]]:
         """Each readable photo, with the small image if it is of a pair."""
@@ -273,11 +275,8 @@ class PrivatePatches(PatchSource):
             except DataError as error:
                 warn_once(f"{self._own.folder / example.path} is left out: {error}")
             else:
-                if not show_one_scene(pair.low, pair.original):
-                    warn_once(
-                        f"{self._own.folder}: the two images of some pairs seem to show different scenes, which spoils "
-                        "the training; `neurofed data check` lists them"
-                    )
-                return pair
+                if show_one_scene(pair.low, pair.original):
+                    return pair
+                warn_once(f"{self._own.folder / example.path} is left out: {example.partner} shows another scene")
         self._own.unreadable.add(example.path)
         return None

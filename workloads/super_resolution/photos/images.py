@@ -18,7 +18,7 @@ from neuro_engine.extras import install_command
 from neurofed.errors import ConfigError, DataError
 from workloads.data.images import ENDINGS, read_image
 from workloads.data.private.folders import list_files, list_files_recursively
-from workloads.data.private.pairs import has_pair_names
+from workloads.data.private.pairs import has_pair_names, is_small_side
 from workloads.data.synthetic.leaves import dead_leaves
 from workloads.notices import warn_once
 from workloads.super_resolution.photos.resize import to_bytes
@@ -75,8 +75,7 @@ def iter_folder(path: Path) -> Iterator[tuple[str, Image]]:
     files = list_files(path, ENDINGS) if path.is_dir() else []
     if not files:
         raise ConfigError(f"{path} is not a folder of images ({', '.join(ENDINGS)})")
-    _warn_of_pairs(path, files)
-    for file in files:
+    for file in _select_originals(path, files):
         yield file.stem, read_image(file)
 
 
@@ -87,17 +86,21 @@ def iter_folder_recursively(path: Path) -> Iterator[Image]:
         ConfigError: if the folder does not exist or has no images.
     """
     files = list_files_recursively(path, ENDINGS)
-    _warn_of_pairs(path, files)
-    for file in files:
+    for file in _select_originals(path, files):
         try:
             yield read_image(file)
         except DataError as error:
             logging.getLogger(__name__).warning("left out %s", error)
 
 
-def _warn_of_pairs(folder: Path, files: list[Path]) -> None:
-    if has_pair_names([file.relative_to(folder).as_posix() for file in files]):
-        warn_once(f"{folder} seems to have pairs, but all its images count as originals here: only --data reads pairs")
+def _select_originals(folder: Path, files: list[Path]) -> list[Path]:
+    """The small images of pairs are no originals: they would spoil the training and the scores."""
+    names = [file.relative_to(folder).as_posix() for file in files]
+    if not has_pair_names(names):
+        return files
+    originals = [folder / name for name in names if not is_small_side(name)]
+    warn_once(f"{folder}: left out the {len(files) - len(originals)} small images of pairs: only --data reads pairs")
+    return originals
 
 
 def generate_leaves(seed: int, index: int, size: int) -> Image:
