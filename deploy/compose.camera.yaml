@@ -2,5 +2,5 @@
 #   docker compose -f compose.yaml -f deploy/compose.camera.yaml up --detach --wait
 # Set NEUROFED_CAMERA to the camera's address (deploy/env.example).
 include:
-  # Only an included file reads deploy/.env, whichever file comes first
+  # Only an included file reads deploy/.env
   - deploy/compose.camera.services.yaml

@@ -2,5 +2,5 @@
 #   docker compose -f compose.yaml -f deploy/compose.gpu.yaml up --detach --wait
 # The machine needs NVIDIA's driver and Container Toolkit. docs/install.md tells the rest.
 include:
-  # Only an included file reads deploy/.env, whichever file comes first
+  # Only an included file reads deploy/.env
   - deploy/compose.gpu.services.yaml

@@ -3,5 +3,5 @@
 #   docker compose -f compose.yaml -f deploy/compose.publish.yaml up --detach --wait
 # Set NEUROFED_HOSTS to what they call it (deploy/env.example): its certificate must name it.
 include:
-  # Only an included file reads deploy/.env, whichever file comes first
+  # Only an included file reads deploy/.env
   - deploy/compose.publish.services.yaml

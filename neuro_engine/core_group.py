@@ -270,10 +270,6 @@ class CoreGroup:
         """The modelled cost of `trace` on this chip: cycles, energy and DRAM traffic."""
         return cost(trace, self.chip)
 
-    def bill(self, trace: Trace) -> Cost:
-        """The old name of `compute_cost`."""
-        return self.compute_cost(trace)
-
     def _add_gradients(
         self, inputs: Tensor, targets: Tensor, loss: Callable[[Tensor, Tensor], Tensor], share: float
     ) -> tuple[Tensor, Tensor]:

@@ -118,7 +118,7 @@ def measure_time(released: Path, photos: Sequence[Image], size: tuple[int, int],
     large, tiny = write_mosaic(folder / "large.jpg", photos, size), write_mosaic(folder / "tiny.jpg", photos, (8, 8))
     megapixels, row = 16 * size[0] * size[1] / 1e6, {}
     for name, checkout in (("released", released), ("ours", _CHECKOUT)):
-        options = ("--student", STUDENTS[4]) if name == "ours" else ()
+        options = ("--model", STUDENTS[4]) if name == "ours" else ()
         run_upscale(checkout, tiny, *options)  # a first start also compiles modules and kernels
         row[f"{name}_start_cpu_s"] = run_upscale(checkout, tiny, *options)[0]
         row[f"{name}_cpu_s_per_mp"] = (
@@ -131,7 +131,7 @@ def measure_memory(photos: Sequence[Image], size: tuple[int, int]) -> Row:
     """The whole command at x2."""
     with tempfile.TemporaryDirectory() as folder:
         cpu_s, peak_mb = run_upscale(
-            _CHECKOUT, write_mosaic(Path(folder, "phone.jpg"), photos, size), "--student", STUDENTS[2]
+            _CHECKOUT, write_mosaic(Path(folder, "phone.jpg"), photos, size), "--model", STUDENTS[2]
         )
     return {"command_cpu_s": cpu_s, "peak_mb": peak_mb}
 

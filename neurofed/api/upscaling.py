@@ -80,7 +80,6 @@ def upscale(
     file_format: str = "",
     run: StrPath | Run = "",
     model: StrPath = "",
-    student: StrPath = "",
     out: StrPath = "runs",
     overwrite: bool = False,
     denoise: bool = False,
@@ -97,7 +96,6 @@ def upscale(
         model: use this network in place of the shipped one: an exported model file, the `student.safetensors` of a
             training, or a published network. `imdn` suits clean images. `realesrgan` suits noisy photos, and invents
             texture. Their files may be named too.
-        student: another name for `model`.
         out: folder of the runs, for a name.
         overwrite: replace earlier results of another image or model. Without it, such an image has an `error`.
         denoise: remove noise first. It helps on noisy photos, and costs fine texture on clean ones.
@@ -112,12 +110,8 @@ def upscale(
     """
     from neurofed.api.stored import provide_workload
 
-    if model and student:
-        raise ConfigError("`student` is another name for `model`: give only one of them")
     with provide_workload(run):
-        scaled = load_scaled_model(
-            scale, str(getattr(run, "folder", run)), str(model or student), Path(out), denoise=denoise
-        )
+        scaled = load_scaled_model(scale, str(getattr(run, "folder", run)), str(model), Path(out), denoise=denoise)
     given = [images] if isinstance(images, str | os.PathLike) else images
     jobs = list_jobs([*map(Path, given)], Path(output) if output else None, scaled.scale, file_format)
     return [upscale_one(scaled, job, overwrite=overwrite) for job in jobs]

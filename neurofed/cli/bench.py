@@ -19,26 +19,6 @@ from neurofed.errors import MachineError, UnknownNameError, nearest
 
 _ROOT = Path(__file__).resolve().parents[2]
 _NOT_BENCHMARKS = {"container_faults", "report", "suite", "support"}
-_SUCCESSORS = {
-    "attention": "train_step",
-    "backbone_speed": "inference",
-    "idle": "monitor",
-    "kernels": "crossovers",
-    "own_data": "first_runs",
-    "pictures.federation": "pictures.pretrained",
-    "pictures.outliers": "interpolation",
-    "predict": "inference",
-    "privacy": "private_accuracy",
-    "published_board": "published",
-    "round_overhead": "aggregation",
-    "snn_libraries": "train_step",
-    "start": "main_job",
-    "super_resolution": "pictures.pretrained",
-    "transformer": "train_step",
-    "video_captioning": "real_video",
-    "video_classification": "real_video",
-}
-"""The benchmark that runs in place of each retired one."""
 
 
 @click.command()
@@ -57,7 +37,6 @@ def bench(names: tuple[str, ...], quick: bool, as_json: bool) -> None:
             f"the package installed in {_ROOT} has no benchmarks; "
             "clone the repository, then run `make run` and `.venv/bin/neurofed bench` in it"
         )
-    names = _replace_retired(names)
     suite = runpy.run_path(str(folder / "suite" / "__init__.py"))["SUITE"]
     known = {*suite, *_list_programs("benchmarks"), *_list_programs("tests/drills")}
     if unknown := next((name for name in names if known.isdisjoint((name, name.partition(".")[0]))), None):
@@ -84,20 +63,6 @@ def _list_programs(folder: str) -> set[str]:
 
 def _find_module(name: str) -> str:
     return f"drills.{name}" if name.partition(".")[0] in _list_programs("tests/drills") else f"benchmarks.{name}"
-
-
-def _replace_retired(names: tuple[str, ...]) -> tuple[str, ...]:
-    """Replace retired benchmarks by their successors, with a note on stderr. No successor is added twice."""
-    chosen: list[str] = []
-    for name in names:
-        successor = _SUCCESSORS.get(name)
-        if successor is None:
-            chosen.append(name)
-            continue
-        click.echo(f"The benchmark {name} is retired. Running its successor, {successor}.", err=True)
-        if successor not in (*names, *chosen):
-            chosen.append(successor)
-    return tuple(chosen)
 
 
 def _run_benchmark(name: str, quick: bool, verbose: bool) -> dict[str, Any] | None:

@@ -25,7 +25,7 @@ from server.models.lineage import UNKNOWN_DATA, Lineage, PrivacySpent, get_data_
 from server.privacy import resolve_protection
 from server.stored_run import StoredRun
 from workloads import registry
-from workloads.own_data import names_of
+from workloads.own_data import parse_class_names
 from workloads.pretrained import frozen
 from workloads.task import as_task
 
@@ -108,7 +108,7 @@ def _read_model_file(path: Path) -> InitialModel:
 def _find_classes(run: RunSpec) -> tuple[str, ...]:
     """The classes of a run whose checkpoints do not name them. Empty if its workload or its data are gone."""
     with contextlib.suppress(NeuroFedError, OSError):
-        named = names_of(run.settings.get("classes", ""))
+        named = parse_class_names(run.settings.get("classes", ""))
         return named or as_task(registry.load(run.workload).prepare(registry.resolve_settings(run), run.seed)).classes
     return ()
 

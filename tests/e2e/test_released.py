@@ -284,17 +284,10 @@ def test_a_stored_program_trains_and_its_stored_run_has_the_weights(stored: Any)
         assert all(torch.equal(value, saved[key]) for key, value in weights.items())
 
 
-@pytest.mark.parametrize(
-    ("commit", "name", "options"),
-    [
-        ("bbfda05", "my-digits", []),
-        ("56632f8", "my-folder", []),
-        ("56632f8", "my-folder", ["--data", "camera=../parts"]),
-    ],
-)
-def test_a_project_of_a_released_init_trains(stored: Any, name: str, options: list[str]) -> None:
+@pytest.mark.parametrize(("commit", "name"), [("bbfda05", "my-digits")])
+def test_a_project_with_a_federated_task_trains(stored: Any, name: str) -> None:
     project = stored.folder / name
-    command = ("run", "run.toml", "--workers", "2", "--http", "off", "--json", *options)
+    command = ("run", "run.toml", "--workers", "2", "--http", "off", "--json")
     done = run(*command, folder=project, environment=as_installed(project, stored.folder / "site"))
     assert done.returncode == 0, done.stderr
     report = json.loads(done.stdout)
@@ -307,15 +300,15 @@ def test_a_project_of_a_released_init_trains(stored: Any, name: str, options: li
     ("commit", "source", "recorded"),
     [
         ("11feaa6a", "--run=sr", "large-sr.png"),
-        ("11feaa6a", "--student=shipped:x4", "large-shipped.png"),
+        ("11feaa6a", "--model=shipped:x4", "large-shipped.png"),
         ("4d13a6c4", "--model=fast.safetensors", "large-fast.png"),
-        ("4d13a6c4", "--student=shipped:fast-x4", "large-shipped.png"),
+        ("4d13a6c4", "--model=shipped:fast-x4", "large-shipped.png"),
         ("98202758", "--model=perceptual.safetensors", "large-perceptual.png"),
         ("5526de31", "--scale=4", "small-x4.png"),
     ],
 )
 def test_a_stored_model_enlarges_as_it_did(stored: Any, source: str, recorded: str) -> None:
-    if source.startswith("--model"):
+    if source.endswith(".safetensors"):
         done = stored.command("predict", "small.png", "-o", "large", source)
         for file in stored.folder.glob("large/*.png"):
             file.rename(stored.folder / "large.png")

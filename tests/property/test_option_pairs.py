@@ -84,7 +84,7 @@ from worker.trainer import Trainer
 from workloads import registry
 from workloads.image_classification import datasets
 from workloads.interpolation.task import Interpolation
-from workloads.own_data import OwnData, listed
+from workloads.own_data import OwnData, list_examples
 from workloads.pretrained.example_sums import ADDED_WEIGHT
 from workloads.super_resolution.photos import images
 from workloads.task import as_task
@@ -496,7 +496,7 @@ def assert_control_is_the_mean(run, done, folder):
 def assert_scores_belong_to_their_rounds(row, run, done, models, task, network, folder):
     def loss_on(examples, number):
         if run.data:
-            task.use_own_data(OwnData(examples, listed(examples, registry.resolve_settings(run).takes)))
+            task.use_own_data(OwnData(examples, list_examples(examples, registry.resolve_settings(run).takes)))
         load_state(network, models[number])
         return task.evaluate(network)[metrics.LOSS]
 

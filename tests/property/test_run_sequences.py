@@ -24,7 +24,7 @@ from server.flower_runtime.grid import ObservedGrid
 from server.runs.run import Run
 from server.stored_run import StoredRun
 from workloads import registry
-from workloads.own_data import OwnData, listed
+from workloads.own_data import OwnData, list_examples
 from workloads.training.parameters import load_state
 
 pytestmark = pytest.mark.slow
@@ -147,7 +147,7 @@ class Federation:
         run = self.snapshot.spec
         settings = registry.resolve_settings(run)
         task = registry.load(run.workload).prepare(settings, run.seed)
-        task.use_own_data(OwnData(self.folder / "test", listed(self.folder / "test", settings.takes)))
+        task.use_own_data(OwnData(self.folder / "test", list_examples(self.folder / "test", settings.takes)))
         load_state(network := task.build_model(), checkpoint.model)
         return task.evaluate(network)["loss"]
 

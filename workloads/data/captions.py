@@ -12,8 +12,7 @@ from collections.abc import Iterable, Sequence
 from pathlib import Path
 
 from neurofed.errors import ConfigError, DataError
-from workloads.data.private.caption_table import CAPTION as CAPTION  # noqa: PLC0414 (a released path)
-from workloads.data.private.caption_table import Caption, CaptionTable
+from workloads.data.private.caption_table import CAPTION, Caption, CaptionTable
 from workloads.data.private.listing import Example, Layout, Listing, read_folder
 from workloads.data.tables import FILE
 from workloads.notices import warn_once

@@ -17,9 +17,10 @@ from neuro_engine.chip import Chip
 from neuro_engine.trace import Trace
 from neurofed.errors import CheckpointError, ConfigError, DataError
 from workloads.base import FederatedTask
-from workloads.data.motion.actions import ASSUMED_ACTION_S, find_actions
+from workloads.data.motion.actions import find_actions
 from workloads.data.motion.change import FRAME_FORMAT
 from workloads.data.motion.pauses import find_spans, is_still
+from workloads.data.motion.stretches import ASSUMED_ACTION_S
 from workloads.data.private.listing import is_archive
 from workloads.data.videos import Video, VideoWindow
 from workloads.notices import warn_once
@@ -76,11 +77,6 @@ class Predictor:
             self.network = input_spec.complete(self.trained)
         self.network.eval()
         self.load_weights(weights)
-
-    @property
-    def reading(self) -> FileInput | FileAnswer:
-        """The released name of `input_spec`."""
-        return self.input_spec
 
     def load_weights(self, weights: Mapping[str, npt.NDArray[Any]]) -> None:
         """Replace the model by another one of the same network.

@@ -264,42 +264,8 @@ def test_bench_knows_every_benchmark_with_results_and_no_shared_part(monkeypatch
     assert isinstance(CliRunner().invoke(cli, ["bench", "support"]).exception, UnknownNameError)
 
 
-@pytest.mark.parametrize(
-    ("retired", "successor"),
-    [
-        (["start"], "main_job"),
-        (["predict"], "inference"),
-        (["idle"], "monitor"),
-        (["transformer"], "train_step"),
-        (["super_resolution"], "pictures.pretrained"),
-        (["video_classification", "video_captioning"], "real_video"),
-    ],
-)
-def test_bench_runs_the_successor_of_retired_benchmarks_once(
-    retired: list[str], successor: str, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(bench, "_run_benchmark", lambda name, *_, **__: {"name": name})
-    notes = [f"The benchmark {name} is retired. Running its successor, {successor}." for name in retired]
-    for names in (retired, [*retired, successor]):
-        result = CliRunner().invoke(cli, ["bench", "--json", *names])
-        assert json.loads(result.stdout) == [{"name": successor}]
-        assert result.stderr.splitlines() == notes
-
-
-RELEASED_NAMES = """
-adaptation aggregation attention backbone_conversion backbone_speed binary_resnet board board.alerts board.camera
-board.certificates board.port byzantine chaos chip_model clip codecs continual crossovers decoder_fuzz deploy
-evaluation fine_tuning fine_tuning.ablation first_runs from_ann gpu gpu_traffic inference interoperability
-interpolation kernels main_job maintenance monitor non_iid own_data paper_chip paper_densities paper_federation
-pictures pictures.camera_noise pictures.federation pictures.integer pictures.outliers pictures.perceptual
-pictures.pretrained pictures.shipped preset_step pretrained privacy private_accuracy private_workers published
-published_board real_video round_overhead simulate snn_libraries soak tad_sr train_step tree upgrade
-"""
-
-
-def test_each_released_name_runs_a_program_and_the_default_is_the_suite(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_default_is_the_suite_and_each_of_its_names_is_a_program(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(bench, "_run_benchmark", lambda name, *_, **__: name)
     assert json.loads(CliRunner().invoke(cli, ["bench", "--json"]).stdout) == list(SUITE)
-    names = [*RELEASED_NAMES.split(), *bench._SUCCESSORS, *SUITE]
-    for name in json.loads(CliRunner().invoke(cli, ["bench", "--json", *names]).stdout):
+    for name in SUITE:
         assert importlib.util.find_spec(bench._find_module(name)), name

@@ -299,8 +299,14 @@ def test_each_documented_setting_is_tested() -> None:
 
 @pytest.mark.slow
 @pytest.mark.usefixtures("compose_version")
-@pytest.mark.parametrize("first", ["compose.yaml", "deploy/compose.yaml"])
-@pytest.mark.parametrize("more", [(), ("publish",), ("gpu",), ("camera",), ("publish", "gpu", "camera")], ids="+".join)
+@pytest.mark.parametrize(
+    ("first", "more"),
+    [
+        ("deploy/compose.yaml", ()),
+        *(("compose.yaml", more) for more in [(), ("publish",), ("gpu",), ("camera",), ("publish", "gpu", "camera")]),
+    ],
+    ids=str,
+)
 @pytest.mark.parametrize("source", ["file", "file without folders", "shell"])
 def test_each_setting_has_its_effect_with_each_combination_of_files(tmp_path, first, more, source) -> None:
     _need_compose()
@@ -327,7 +333,7 @@ def test_each_setting_has_its_effect_with_each_combination_of_files(tmp_path, fi
         for place in places:
             assert value in str(functools.reduce(dict.get, place.split("."), services)), name
     ports = sorted(f"{port['host_ip']}:{port['published']}" for port in services["aggregator"].get("ports", ()))
-    page = [values["NEUROFED_PAGE"]] * (first == "compose.yaml" or "publish" in more)
+    page = [values["NEUROFED_PAGE"]] * (first == "compose.yaml")
     for_boards = [f"10.0.0.5:{port}" for port in (9250, 9251, 9252)] * (first == "compose.yaml")
     assert ports == sorted([values["NEUROFED_PUBLISH"]] * ("publish" in more) + page + for_boards)
     assert ("NEUROFED_PUBLIC_HOST" in str(services["aggregator"]["environment"])) == bool(for_boards)

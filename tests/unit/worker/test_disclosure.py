@@ -11,7 +11,7 @@ from neurofed.options import spec
 from neurofed.scoring.scores import Evaluation
 from worker.privacy.disclosure import disclose_scores, disclose_training
 from worker.trainer import Trainer
-from workloads.own_data import OwnData, listed
+from workloads.own_data import OwnData, list_examples
 from workloads.training.parameters import state_arrays
 
 
@@ -23,7 +23,7 @@ def report(folder, examples, **options):
         "image-classification", preset="tiny", data="own", privacy="secure-aggregation", settings=settings, **options
     )
     trainer = Trainer(spec.to_run_config(run), "")
-    trainer.task.use_own_data(OwnData(folder, listed(folder, trainer.layout)))
+    trainer.task.use_own_data(OwnData(folder, list_examples(folder, trainer.layout)))
     trainer.task.calibrate(model := trainer.task.build_model())
     found = trainer.train(state_arrays(model), 0, 3, 1, lambda *_: None).metrics
     return found, disclose_training(run, found)

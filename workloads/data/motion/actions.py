@@ -8,8 +8,7 @@ from typing import Final
 
 from workloads.data.clip_paths import TimeRange
 from workloads.data.motion.change import ChangeMeter, measure_moving_shares
-from workloads.data.motion.stretches import ASSUMED_ACTION_S as ASSUMED_ACTION_S  # noqa: PLC0414 (a released path)
-from workloads.data.motion.stretches import StretchCutter
+from workloads.data.motion.stretches import ASSUMED_ACTION_S, StretchCutter
 from workloads.data.video_stream import ROUNDING_S
 from workloads.data.videos import Bytes, Video
 

@@ -17,7 +17,7 @@ from neurofed.errors import ConfigError, DataError
 from neurofed.storage.files import convert_write_errors, write_atomically
 from workloads.data.captions import format_captions
 from workloads.data.clip_paths import ClipPath
-from workloads.data.private.caption_table import has_caption_table
+from workloads.data.private.caption_table import CAPTIONS, has_caption_table
 from workloads.data.private.class_names import describe_similar_classes
 from workloads.data.private.duplicates import find_equal_files, group_by
 from workloads.data.private.groups import advise_on_sessions
@@ -32,7 +32,7 @@ from workloads.data.private.held_out import (
 from workloads.data.private.labels.json_exports import NEEDED_COLUMNS
 from workloads.data.private.labels.table_names import BINARY_ENDINGS, LABELS, has_label_name, is_table
 from workloads.data.private.labels.video_tables import has_time_ranges
-from workloads.data.private.listing import CAPTIONS, KINDS, Example, Layout, Listing, read_content, read_folder
+from workloads.data.private.listing import KINDS, Example, Layout, Listing, read_content, read_folder
 from workloads.data.private.parts import Part, arrange_part
 from workloads.data.private.reading_options import RECORD_FILE, advise_option, format_options
 from workloads.data.private.split_names import ADVICE_WITHOUT_TRAINING

@@ -17,8 +17,6 @@ from torch.func import functional_call
 
 from workloads.settings import Range
 from workloads.super_resolution.common.losses import ERROR_FLOOR
-from workloads.super_resolution.common.losses import luma_psnr_loss as luma_psnr_loss  # noqa: PLC0414
-from workloads.super_resolution.common.losses import measure_luma_errors as measure_luma_errors  # noqa: PLC0414
 from workloads.super_resolution.distilled.denoiser import Teacher
 from workloads.super_resolution.distilled.diffusion import DiffusionProcess, Predictor
 from workloads.super_resolution.distilled.discriminator import Discriminator

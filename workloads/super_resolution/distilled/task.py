@@ -14,13 +14,9 @@ from torch import Tensor
 
 from neuro_engine.regularisation import rate_penalty
 from workloads.base import Batch
-from workloads.family import create_task as create_task  # noqa: PLC0414 (a released path)
 from workloads.prediction import FileAnswer
 from workloads.progress import Progress, ignore_progress
 from workloads.settings import require
-from workloads.super_resolution.common.base_task import GAIN as GAIN  # noqa: PLC0414 (a released path)
-from workloads.super_resolution.common.base_task import PSNR as PSNR  # noqa: PLC0414 (a released path)
-from workloads.super_resolution.common.base_task import QUALITY as QUALITY  # noqa: PLC0414 (a released path)
 from workloads.super_resolution.common.base_task import UpscalingTask
 from workloads.super_resolution.common.inference import (
     Enlarge,

@@ -21,7 +21,6 @@ from neurofed.errors import ConfigError, DataError
 from workloads.super_resolution.common.bands import BANDS, measure_pixel_bands
 from workloads.super_resolution.common.pretrained import STUDENTS
 from workloads.super_resolution.common.weight_file import FAST_HEADER_KEY, read_weights, write_weights
-from workloads.super_resolution.common.weight_file import is_fast_network as is_fast_network  # noqa: PLC0414
 from workloads.super_resolution.integer.graph import INPUT, Channels, ConvGraph, ConvNode, GraphConv
 from workloads.super_resolution.integer.model import IntegerUpscaler, enlarge_bicubically
 from workloads.super_resolution.photos.latent import local_contrast, local_mean

@@ -23,7 +23,7 @@ from neurofed.storage.files import write_atomically
 from neurofed.storage.npy_lock import NPY_LOCK
 from workloads.data.events.frames import Floats, emulate_events
 from workloads.data.fit import Fit
-from workloads.data.opencv import import_opencv as import_opencv  # noqa: PLC0414 - its released place
+from workloads.data.opencv import import_opencv
 from workloads.data.videos import Bytes, read_frames
 
 Motion: TypeAlias = Literal["events", "dis", "farneback", "tvl1"]

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from neuro_engine.models import BuildOptions, build_classifier, find_backbone
 from workloads.backbones import DEFAULT_MODEL, blame_setting
-from workloads.family import create_task as create_task  # noqa: PLC0414 (a released path)
 from workloads.settings import require
 from workloads.tclsta.motion_only.model import MotionNetwork
 from workloads.tclsta.settings import Settings

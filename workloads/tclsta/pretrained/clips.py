@@ -12,9 +12,10 @@ import numpy as np
 
 from neurofed.errors import DataError
 from workloads.data.fit import Fit
+from workloads.data.opencv import import_opencv
 from workloads.data.videos import Bytes, FrameFormat, Video, VideoWindow
 from workloads.own_data import KINDS
-from workloads.tclsta.data.decoding import Motion, compute_flow, import_opencv
+from workloads.tclsta.data.decoding import Motion, compute_flow
 from workloads.tclsta.pretrained import motion
 from workloads.tclsta.pretrained.motion import SquareRegion
 from workloads.tclsta.settings import Features, Settings

@@ -177,9 +177,3 @@ def test_constants_say_where_they_come_from():
     for gpu in GPUS.values():
         assert all(source.startswith(("quoted: ", "chosen: ")) for source in gpu.sources.values())
         assert set(gpu.sources) == set(gpu.__slots__) - {"name", "sources"}
-
-
-def test_the_old_name_gives_the_same_cost():
-    from neuro_engine.cost.gpu import gpu_bill
-
-    assert gpu_bill(ONE_LAYER, 1) == gpu_cost(ONE_LAYER, 1)

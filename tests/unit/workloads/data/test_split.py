@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from neurofed.errors import ConfigError, StorageError
-from workloads.data.captions import CAPTION
+from workloads.data.private.caption_rows import CAPTION
 from workloads.data.private.split import partition_folder, write_partition
 from workloads.data.tables import FILE, read_table
 from workloads.own_data import Layout, list_examples

@@ -17,7 +17,8 @@ from workloads import registry
 from workloads.base import CountsBatches
 from workloads.own_data import OwnData, TakesOwnData, list_examples
 from workloads.super_resolution import WORKLOAD
-from workloads.super_resolution.distilled.task import GAIN, PSNR, SuperResolution
+from workloads.super_resolution.common.base_task import GAIN, PSNR
+from workloads.super_resolution.distilled.task import SuperResolution
 from workloads.super_resolution.photos import images
 from workloads.super_resolution.photos.latent import to_image
 

@@ -91,7 +91,7 @@ def test_tiles_have_no_seams(scale, halve):
     ("option", "name"),
     [
         *((f"--scale={scale}", name) for scale, name in FAST_NETWORKS.items()),
-        *((f"--student={name}", name) for name in (*STUDENTS.values(), PHOTOS)),
+        *((f"--model={name}", name) for name in (*STUDENTS.values(), PHOTOS)),
     ],
 )
 def test_onnx_computes_the_same_picture(option, name):

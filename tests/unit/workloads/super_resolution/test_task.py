@@ -13,8 +13,9 @@ from neurofed.errors import ConfigError
 from workloads import registry
 from workloads.samples import MAX_CAPTION_CHARS, MAX_PICTURE_BYTES, ShowsSamples, png
 from workloads.super_resolution import WORKLOAD
+from workloads.super_resolution.common.base_task import GAIN, PSNR
 from workloads.super_resolution.distilled.model import Student
-from workloads.super_resolution.distilled.task import GAIN, PSNR, SuperResolution
+from workloads.super_resolution.distilled.task import SuperResolution
 from workloads.super_resolution.distilled.teacher import save_teacher
 from workloads.super_resolution.distilled.unet import UNet
 from workloads.training.parameters import state_arrays

@@ -107,9 +107,9 @@ def test_the_model_of_a_run_is_halved_for_a_scale_of_2():
 @pytest.mark.parametrize(
     ("options", "message"),
     [
-        (["--student=shipped:x2", "--scale=4"], "enlarges only by 2, got 4"),
-        (["--student=shipped:x4", "--scale=2", "--onnx=a.onnx"], "leave out --scale"),
-        (["--student=shipped:x3"], "there is no upscaler 'shipped:x3'"),
+        (["--model=shipped:x2", "--scale=4"], "enlarges only by 2, got 4"),
+        (["--model=shipped:x4", "--scale=2", "--onnx=a.onnx"], "leave out --scale"),
+        (["--model=shipped:x3"], "there is no upscaler 'shipped:x3'"),
         (["--format=jpeg", "-o", "a.png"], "a.png has another ending"),
     ],
 )
@@ -119,7 +119,7 @@ def test_options_that_contradict_each_other_are_refused(options, message):
 
 
 def test_python_gets_an_entry_for_each_image():
-    missing, photo = neurofed.upscale(["missing.png", "photo.jpg"], student="shipped:x2")
+    missing, photo = neurofed.upscale(["missing.png", "photo.jpg"], model="shipped:x2")
     assert isinstance(missing.error, DataError)
     assert (photo.target, photo.size, photo.error) == (Path("photo-x2.png"), (28, 18), None)
     with pytest.raises(ConfigError, match="expected 2 or 4, got 3"):
