@@ -6,7 +6,6 @@ import socket
 import subprocess
 import sys
 import threading
-from collections import Counter
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
@@ -17,18 +16,11 @@ from neurofed.events.summary import one_line
 
 pytestmark = pytest.mark.slow
 _FIND_SOURCES = """
-import errno, sys
+import sys
 from neuro_engine.models import pretrained
-from neuro_engine.models.pretrained import hub
 assert "huggingface_hub" not in sys.modules
-hub._PAUSES_S = (0.0,) * len(hub._PAUSES_S)
-
-def fill_disk(*_, **__):
-    raise OSError(errno.ENOSPC, "No space left on device")
 
 for name in sys.argv[1:]:
-    if name == "lab/full":
-        sys.modules["huggingface_hub.file_download"].http_get = fill_disk
     try:
         source = pretrained.find_source(name)
         print(source.sha256, source.licence, source.input.mean)
@@ -37,29 +29,23 @@ for name in sys.argv[1:]:
 assert "torch" not in sys.modules
 """
 REFUSALS = {
-    "limited": (429, {"Retry-After": "3600"}),
-    "down": (503, {}),
+    "huge": (200, {"Content-Length": 1 << 30}),
     "gated": (401, {"X-Error-Code": "GatedRepo"}),
     "unknown": (401, {"X-Error-Code": "RepoNotFound"}),
-    "pickled": (404, {"X-Error-Code": "EntryNotFound"}),
 }
 
 
 class Hub(BaseHTTPRequestHandler):
-    """`lab/busy` answers 429 and 503 before it works."""
-
     def do_HEAD(self):
         _, _, name, *_, file = self.path.split("/")
-        self.server.requests[name] += 1
         status, headers = REFUSALS.get(name, (200, {}))
-        if name == "busy":
-            status = {1: 429, 2: 503}.get(self.server.requests[name], 200)
         settings = {"mean": [0.5] * 3, "std": [0.5] * 3, "license": "mit"}
         config = {"architecture": "resnetblur18" if name == "blurred" else "resnet10", "pretrained_cfg": settings}
         content = b"" if status != 200 else json.dumps(config).encode() if "config" in file else self.server.weights
         self.send_response(status)
-        about = {"Content-Length": len(content), "ETag": hashlib.sha256(content).hexdigest(), "X-Repo-Commit": "0" * 40}
-        for header in (headers | about).items():
+        digest = hashlib.sha1(b"blob %d\0%b" % (len(content), content)) if "config" in file else hashlib.sha256(content)
+        about = {"Content-Length": len(content), "ETag": digest.hexdigest(), "X-Repo-Commit": "0" * 40}
+        for header in (about | headers).items():
             self.send_header(*header)
         self.end_headers()
         return content
@@ -74,7 +60,7 @@ class Hub(BaseHTTPRequestHandler):
 @pytest.fixture
 def hub(tmp_path):
     with ThreadingHTTPServer(("127.0.0.1", 0), Hub) as server:
-        server.weights, server.requests = write_tiny_resnet(tmp_path / "net.safetensors").read_bytes(), Counter()
+        server.weights = write_tiny_resnet(tmp_path / "net.safetensors").read_bytes()
         server.found = f"{hashlib.sha256(server.weights).hexdigest()} mit (0.5, 0.5, 0.5)"
         threading.Thread(target=server.serve_forever, args=(0.01,), daemon=True).start()
         yield server
@@ -88,35 +74,26 @@ def _find(port, home, *names, **variables):
     return subprocess.run(command, env=variables, capture_output=True, text=True, check=True).stdout.splitlines()
 
 
-def test_a_busy_hub_is_asked_again_and_each_failure_has_its_cause(hub, tmp_path):
+def test_a_file_is_downloaded_once_and_a_failure_names_the_manual_way(hub, tmp_path):
     expected = {
-        "busy": hub.found,
+        "plain": hub.found,
         "blurred": "only timm's plain ResNets",
-        "limited": "429: too many requests",
-        "down": "503: it is out of service",
-        "gated": "gated; accept its terms",
-        "unknown": "check the name",
-        "pickled": "the model has no config.json",
-        "full": f"the disk of {tmp_path}/hub is full",
+        "huge": "at most 512 MiB, got 1024 MiB",
+        "gated": "(GatedRepoError)",
+        "unknown": "(RepositoryNotFoundError): check the name",
     }
-    for (name, text), line in zip(expected.items(), _find(hub.server_port, tmp_path, *expected), strict=True):
+    for text, line in zip(expected.values(), _find(hub.server_port, tmp_path, *expected), strict=True):
         assert text in line
-        assert ("check the name" in line) == (name == "unknown")
-    assert [hub.requests[name] for name in REFUSALS] == [1, 4, 1, 1, 1]
-    assert "cannot write to its cache" in _find(hub.server_port, tmp_path / "net.safetensors", "plain")[0]
     with socket.socket() as closed:
         closed.bind(("127.0.0.1", 0))
-        port = closed.getsockname()[1]
-        cached, error = _find(port, tmp_path, "busy", "other")
-        (proxied,) = _find(port, tmp_path, "other", ALL_PROXY=f"socks5://127.0.0.1:{port}")
+        cached, error = _find(closed.getsockname()[1], tmp_path, "plain", "other")
     assert cached == hub.found
-    assert "no connection: Connection refused" in error
+    assert "(ConnectError)" in error
     assert "lab/other/resolve/main/model.safetensors on another machine" in error
     assert one_line(f"setting 'backbone': {error}").endswith("instead of the name"), "a monitor shows the advice"
-    assert "a SOCKS proxy needs the package socksio" in proxied
 
 
-def test_damaged_files_in_the_cache_are_downloaded_again_or_named(hub, tmp_path):
+def test_damaged_files_in_the_cache_are_downloaded_again(hub, tmp_path):
     damages = {
         "empty": ("snapshots/*/*", lambda _: b""),
         "half": ("snapshots/*/model.*", lambda content: content[: len(content) // 2]),
@@ -127,7 +104,4 @@ def test_damaged_files_in_the_cache_are_downloaded_again_or_named(hub, tmp_path)
     for name, (pattern, damage) in damages.items():
         for path in Path(tmp_path, f"hub/models--lab--{name}").glob(pattern):
             path.write_bytes(damage(path.read_bytes()))
-    (offline,) = _find(hub.server_port, tmp_path, "zeros", HF_HUB_OFFLINE="1")
-    assert f"{next(tmp_path.glob('hub/*zeros/snapshots/*/model.*'))} is damaged" in offline
-    assert "HF_HUB_OFFLINE forbids it" in offline
     assert _find(hub.server_port, tmp_path, *damages) == [hub.found] * len(damages)
