@@ -1,64 +1,85 @@
-"""Reads files of chips and sparsities, and decodes all text files: UTF-8, or UTF-16 with a byte order mark."""
+"""Turns the bytes of all text files into text: UTF-8 with or without a byte order mark, or UTF-16 with one."""
 
 from __future__ import annotations
 
 import codecs
+import io
+import json
+import re
 import tomllib
+from collections.abc import Callable
 from pathlib import Path
-from typing import Any
+from typing import Any, BinaryIO, Final, TextIO
 
-_MAX_BYTES = 1 << 24
+MAX_BYTES: Final = 1 << 28
+"""Largest size of a file, ten times that of published lists and captions."""
+MAX_TOML_BYTES: Final = 1 << 24
+NOT_TEXT: Final = re.compile(r"[\x00\udc80-\udcff]")
+"""Finds a zero byte, or what `open_text` has put in place of a byte that it cannot decode."""
+NOT_TEXT_ADVICE: Final = "it is not UTF-8 text: save the file as UTF-8"
+_MARK_BYTES: Final = "neurofed-mark-bytes"
 
 
-class NotTextError(ValueError):
-    """Something in a file is not text.
+def open_text(path: Path) -> TextIO:
+    """Open a text file of any size. The caller refuses the parts that it uses if they are `NOT_TEXT`.
 
-    Args:
-        before: the text up to that place.
-        found: what is there.
+    Undecodable bytes raise no error here, because a table may have them in a column that is not read.
     """
-
-    def __init__(self, before: str, found: str) -> None:
-        self.line = _normalize_newlines(before).count("\n") + 1
-        self.reason = f"{found} is not UTF-8 text: save the file as UTF-8"
-        super().__init__(f"line {self.line}: {self.reason}")
+    return _decode_file(path.open("rb"))
 
 
-def read_text(path: Path) -> str:
-    """Read a small text file.
+def _decode_file(file: BinaryIO) -> TextIO:
+    """All line ends become newlines."""
+    is_utf16 = file.read(2) in (codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)
+    file.seek(0)
+    return io.TextIOWrapper(file, "utf-16" if is_utf16 else "utf-8-sig", _MARK_BYTES)
+
+
+def _mark_bytes(error: UnicodeError) -> tuple[str, int]:
+    """As Python's handler `surrogateescape`, which fails on damaged UTF-16."""
+    assert isinstance(error, UnicodeDecodeError)
+    return "".join(chr(0xDC80 | byte) for byte in error.object[error.start : error.end]), error.end
+
+
+codecs.register_error(_MARK_BYTES, _mark_bytes)
+
+
+def decode(data: bytes) -> str:
+    """The whole text of a file's content. Raises a `ValueError` that names the first line that is not text."""
+    text = _decode_file(io.BytesIO(data)).read()
+    if found := NOT_TEXT.search(text):
+        line = text.count("\n", 0, found.start()) + 1
+        raise ValueError(f"line {line}: {NOT_TEXT_ADVICE}")
+    return text.replace("\ufeff", "")  # joined files have byte order marks in their middle
+
+
+def read_text(path: Path, max_bytes: int = MAX_BYTES) -> str:
+    """Read a text file.
 
     Raises:
         OSError: if the file cannot be read.
         ValueError: if the file is too large or is not text.
     """
-    if (size := path.stat().st_size) > _MAX_BYTES:
-        raise ValueError(f"the file is too large: {size:,} bytes, but at most {_MAX_BYTES:,} are allowed")
-    with path.open("rb") as file:
-        data = file.read(_MAX_BYTES)  # limited again, because a pipe reports no size
-    return decode(data)
-
-
-def decode(data: bytes) -> str:
-    """Decode a text file. All line ends become newlines. Raises `NotTextError` if it is not text."""
-    encoding = "utf-16" if data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)) else "utf-8-sig"
-    try:
-        text = data.decode(encoding)
-    except UnicodeDecodeError as error:
-        before = error.object[: error.start].decode(encoding, errors="ignore")
-        raise NotTextError(before, f"the byte 0x{error.object[error.start]:02x}") from None
-    if "\0" in text:
-        raise NotTextError(text.partition("\0")[0], "a zero byte")
-    return _normalize_newlines(text)
+    if (size_bytes := path.stat().st_size) <= max_bytes:
+        with path.open("rb") as file:
+            data = file.read() if path.is_file() else file.read(max_bytes + 1)  # a pipe has no size
+        if (size_bytes := len(data)) <= max_bytes:
+            return decode(data)
+    raise ValueError(f"expected at most {max_bytes:,} bytes, got {size_bytes:,}")
 
 
 def read_toml(path: Path) -> dict[str, Any]:
     """Read the tables of a TOML file. Errors are as in `read_text`."""
+    return dict(_parse(tomllib.loads, read_text(path, MAX_TOML_BYTES)))
+
+
+def read_json(path: Path) -> Any:
+    """Read a JSON file. Errors are as in `read_text`."""
+    return _parse(json.loads, read_text(path))
+
+
+def _parse(parse: Callable[[str], Any], text: str) -> Any:
     try:
-        return tomllib.loads(read_text(path))
+        return parse(text)
     except RecursionError:
-        raise ValueError("tables or lists are nested too deeply") from None
-
-
-def _normalize_newlines(text: str) -> str:
-    """Unify line ends, and remove byte order marks, which joined files can have anywhere."""
-    return text.replace("\ufeff", "").replace("\r\n", "\n").replace("\r", "\n")
+        raise ValueError("it is nested too deeply") from None

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 from collections.abc import Mapping
 from dataclasses import asdict, dataclass, field, fields
 from pathlib import Path
@@ -105,10 +104,10 @@ class Sparsity:
         path = Path(path)
         try:
             is_json = path.suffix.lower() == ".json"
-            table = json.loads(text_files.read_text(path)) if is_json else text_files.read_toml(path)
+            table = text_files.read_json(path) if is_json else text_files.read_toml(path)
         except OSError as error:
             raise ValueError(f"cannot read {path}: {error.strerror}") from None
-        except (ValueError, RecursionError) as error:  # neither JSON nor TOML, or no text
+        except ValueError as error:  # neither JSON nor TOML, or no text
             raise ValueError(f"{path}: this is not a {path.suffix.lstrip('.') or 'TOML'} file: {error}") from None
         try:
             return cls.from_table(table, f"given: {path.name}")

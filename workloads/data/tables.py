@@ -9,7 +9,6 @@ order. A table with two possible readings is refused. `stream_table` reads a tab
 
 from __future__ import annotations
 
-import codecs
 import csv
 import itertools
 import math
@@ -18,8 +17,9 @@ import unicodedata
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, Literal, NamedTuple, TextIO
+from typing import Any, Literal, NamedTuple
 
+from neuro_engine.text_files import NOT_TEXT, NOT_TEXT_ADVICE, open_text
 from neurofed.errors import DataError
 from neurofed.storage.text_files import CELL_PADDING, ErrorClass, read_text
 
@@ -35,7 +35,6 @@ _INDEX_TITLE = re.compile(r"|unnamed\d+|index|level0")
 _CLOCK = re.compile(r"(?:([0-9]{1,4}):)?([0-9]{1,6}):([0-5]?[0-9](?:[.,][0-9]+)?)")
 _CHUNK_CHARS = 1 << 17
 """A stream parses about so much text at once, and no longer line."""
-_NOT_TEXT = re.compile(r"[\x00\udc80-\udcff]")
 ExtraCells = Literal["refuse", "ignore", "join"]
 
 
@@ -237,14 +236,6 @@ def stream_lines(path: Path) -> TableStream:
     return TableStream([], iter_records)
 
 
-def open_text(path: Path) -> TextIO:
-    """Open a file in the encodings of `read_text`. Bytes that are not UTF-8 raise no error."""
-    with path.open("rb") as file:
-        if file.read(2) in (codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE):
-            return path.open(encoding="utf-16", errors="replace")
-    return path.open(encoding="utf-8-sig", errors="surrogateescape")
-
-
 def _iter_chunks(path: Path) -> Iterator[list[str]]:
     """The lines of a file in chunks, which end outside of quotes unless a quotation mark is stray."""
     lines: list[str] = []
@@ -275,8 +266,8 @@ def _has_only_titles(records: Sequence[Record]) -> bool:
 
 
 def _require_text(record: Record) -> None:
-    if any(map(_NOT_TEXT.search, record.cells)):
-        raise _LineError(record.line, "it is not UTF-8 text: save the file as UTF-8")
+    if any(map(NOT_TEXT.search, record.cells)):
+        raise _LineError(record.line, NOT_TEXT_ADVICE)
 
 
 def _pop_stated_delimiter(lines: list[str]) -> str:

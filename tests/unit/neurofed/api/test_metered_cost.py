@@ -78,7 +78,7 @@ def test_a_saved_result_has_the_same_figures_on_any_chip(meter, tmp_path):
         ('"examples": 8', '"examples": "8"', "examples: expected a count"),
         ('"kernel": [', '"kernel": [1, ', "a list of 2 values"),
         ('"fp": {', '"pf": {', "unknown key pf"),
-        ("}", "", "cannot parse"),
+        ("}", "", "cannot read"),
     ],
 )
 def test_a_damaged_file_is_refused(meter, tmp_path, old, new, message):

@@ -9,7 +9,6 @@ from pathlib import Path
 
 import pytest
 
-import neuro_engine.text_files
 from neurofed.errors import ConfigError, DataError
 from neurofed.storage import text_files
 
@@ -32,39 +31,33 @@ def _saved(path: Path, text: str, encoding: str) -> Path:
 def test_the_same_text_however_it_was_saved(tmp_path: Path, encoding: str, end: str) -> None:
     path = _saved(tmp_path / "a.toml", f"name = 'Zoë'{end}count = 3{end}", encoding)
     assert text_files.read_text(path) == "name = 'Zoë'\ncount = 3\n"
-    for read in (text_files.read_toml, neuro_engine.text_files.read_toml):
-        assert read(path) == {"name": "Zoë", "count": 3}
+    assert text_files.read_toml(path) == {"name": "Zoë", "count": 3}
 
 
 @pytest.mark.parametrize(
-    ("data", "got"),
+    ("data", "line"),
     [
-        ("a = 1\nb = 'é'\n".encode("latin-1"), "0xe9"),
-        (b"\xef\xbb\xbfa = 1\r\nb = '\xe9'\r\n", "0xe9"),
-        ("a\n".encode("utf-16-le") + "b".encode("utf-16-le"), "zero byte"),
-        (codecs.BOM_UTF16_LE + "a\nb".encode("utf-16-le") + b"\xe9", "0xe9"),
-        ("a\nb\0".encode("utf-32"), "zero byte"),
+        ("a = 1\nb = 'é'\n".encode("latin-1"), 2),
+        (b"\xef\xbb\xbfa = 1\r\nb = '\xe9'\r\n", 2),
+        ("a\n".encode("utf-16-le") + "b".encode("utf-16-le"), 1),
+        (codecs.BOM_UTF16_LE + "a\nb".encode("utf-16-le") + b"\xe9", 2),
+        ("a\nb\0".encode("utf-32"), 1),
     ],
     ids=["Latin-1", "Latin-1 behind a mark", "UTF-16 without a mark", "half a character", "UTF-32"],
 )
-def test_other_bytes_are_refused_by_file_and_line(tmp_path: Path, data: bytes, got: str) -> None:
+def test_other_bytes_are_refused_by_file_and_line(tmp_path: Path, data: bytes, line: int) -> None:
     path = tmp_path / "a.toml"
     path.write_bytes(data)
-    line = 1 if got == "zero byte" else 2
-    with pytest.raises(DataError, match=rf"a\.toml, line {line}: cannot read a list, because .*{got}"):
+    with pytest.raises(DataError, match=rf"a\.toml: cannot read a list: line {line}: it is not UTF-8 text"):
         text_files.read_text(path, "a list", DataError)
-    with pytest.raises(ValueError, match="UTF-8"):
-        neuro_engine.text_files.read_text(path)
 
 
 def test_what_cannot_be_a_text_is_refused_before_it_is_read(tmp_path: Path) -> None:
     path = tmp_path / "film.toml"
     path.touch()
     os.truncate(path, 1 << 31)
-    with pytest.raises(ConfigError, match=r"film\.toml: expected a TOML file of at most 16,777,216 bytes, got 2,147"):
+    with pytest.raises(ConfigError, match=r"film\.toml: .* expected at most 16,777,216 bytes, got 2,147"):
         text_files.read_toml(path)
-    with pytest.raises(ValueError, match=r"too large: 2,147.* bytes, but at most 16,777,216"):
-        neuro_engine.text_files.read_toml(path)
     with pytest.raises(ConfigError, match="at most"):
         text_files.read_text(Path("/dev/zero"), max_bytes=1000)
     with pytest.raises(ConfigError, match="nowhere: cannot read text: No such file"):
@@ -82,10 +75,8 @@ def test_a_pipe_is_read_to_its_end(tmp_path: Path) -> None:
 def test_deep_nesting_is_an_error_of_the_file(tmp_path: Path) -> None:
     path = tmp_path / "deep"
     path.write_text("x = " + "[" * 500 + "]" * 500)
-    with pytest.raises(ConfigError, match="deep: cannot parse a TOML file: it is nested too deeply"):
+    with pytest.raises(ConfigError, match="deep: cannot read a TOML file: it is nested too deeply"):
         text_files.read_toml(path)
-    with pytest.raises(ValueError, match="nested too deeply"):
-        neuro_engine.text_files.read_toml(path)
     path.write_text("[" * 100_000)
     with pytest.raises(ConfigError, match="nested too deeply"):
         text_files.read_json(path)

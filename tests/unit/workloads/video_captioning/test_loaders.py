@@ -50,7 +50,7 @@ def test_a_third_column_is_no_part_of_the_caption(tmp_path, more):
 
 def test_sentences_in_an_old_code_page_are_refused_by_their_line(tmp_path):
     (tmp_path / "s.txt").write_bytes("vid1\tun chat\nvid1\tune crème\n".encode("cp1252"))
-    with pytest.raises(DataError, match=r"s\.txt, line 2: cannot read a list of captions, because .* is not UTF-8"):
+    with pytest.raises(DataError, match=r"s\.txt: cannot read a list of captions: line 2: it is not UTF-8"):
         read_sentences(tmp_path / "s.txt")
 
 

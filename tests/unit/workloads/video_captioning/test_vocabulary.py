@@ -78,7 +78,7 @@ def test_files_come_back_and_changed_ones_are_refused(tmp_path):
 def test_what_are_no_counts_is_refused(tmp_path, content):
     path = tmp_path / "counts.json"
     path.write_text(content)
-    with pytest.raises(DataError, match=r"expected|cannot parse JSON"):
+    with pytest.raises(DataError, match=r"expected|cannot read JSON"):
         load_counts(path)
 
 
