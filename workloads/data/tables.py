@@ -9,6 +9,7 @@ order. A table with two possible readings is refused. `stream_table` reads a tab
 
 from __future__ import annotations
 
+import contextlib
 import csv
 import itertools
 import math
@@ -26,15 +27,15 @@ from neurofed.storage.text_files import CELL_PADDING, ErrorClass, read_text
 _DELIMITERS = ",;\t|"
 _HEAD_ROWS = 50
 """Number of rows in which the delimiter and the titles are looked for."""
-_SEP_LINE = re.compile(r'"?sep=([^"])"?[,;\t]*', re.IGNORECASE)
+_SEP_LINE = re.compile(r' *"?sep=([^"])"?[,;\t]* *', re.IGNORECASE)
 _FILE_NAME = re.compile(r".*\.(?!(?<=[ :_][Ss]{2}\.)[Mm][Ss])[A-Za-z][A-Za-z0-9]{0,5}")
 """ELAN's titles `Begin Time - ss.msec` and `Begin Time - hh:mm:ss.ms` are none."""
 _NUMBER = re.compile(r"[-+]?(?:\d+(?:([.,])\d*)?|([.,])\d+)(?:[eE][-+]?\d+)?")
 _THOUSANDS = re.compile(r"[-+]?[1-9]\d{0,2}[.,]\d{3}")
 _INDEX_TITLE = re.compile(r"|unnamed\d+|index|level0")
 _CLOCK = re.compile(r"(?:([0-9]{1,4}):)?([0-9]{1,6}):([0-5]?[0-9](?:[.,][0-9]+)?)")
-_CHUNK_CHARS = 1 << 17
-"""A stream parses about so much text at once, and no longer line."""
+_HEAD_CHARS = 1 << 17
+"""A stream finds its layout in about so much text, and has no longer line."""
 ExtraCells = Literal["refuse", "ignore", "join"]
 
 
@@ -146,6 +147,14 @@ class TableStream:
             raise DataError("line {}: {}".format(*problem.args)) from None
 
 
+class _Layout(NamedTuple):
+    """A table's delimiter, its row of titles if that has a known one, and its rows of data."""
+
+    delimiter: str
+    header: Record | None
+    records: list[Record]
+
+
 class _LineError(Exception):
     """Its arguments are the number of a line, and what is wrong there."""
 
@@ -173,8 +182,7 @@ def read_table(
     lines = unicodedata.normalize("NFC", read_text(path, what, error)).split("\n")
     ordered = [column for column in columns if not column.needs_title]
     try:
-        delimiter = _pop_stated_delimiter(lines) or _choose_delimiter(lines, columns)
-        header, records = _split_header(list(_parse(lines, delimiter)), columns)
+        delimiter, header, records = _find_layout(lines, columns)
         if header:
             header, positions = _locate_columns(header, records, columns)
             width = len(header.cells)
@@ -205,22 +213,14 @@ def stream_table(path: Path, columns: Sequence[Column]) -> TableStream:
         DataError: if a line is too long, also while the rows are read.
         OSError: if the file cannot be read.
     """
-    lines = next(_iter_chunks(path), [""])
-    stated = _pop_stated_delimiter(lines)
-    delimiter = stated or _choose_delimiter(lines, columns)
-    header, records = _split_header(list(_parse(lines, delimiter)), columns)
+    delimiter, header, records = _find_layout(_read_head(path), columns)
     if header is None and records and _has_only_titles(records):
         header = records.pop(0)
-    titles = header.cells if header else []
-    titles_line = header.line if header else int(bool(stated))
+    titles_line, titles = header or (0, [])
 
     def iter_records() -> Iterator[Record]:
-        lines_before = 0
-        for chunk in _iter_chunks(path):
-            for line, cells in _parse(chunk, delimiter):
-                if lines_before + line > titles_line and cells != titles:
-                    yield Record(lines_before + line, cells)
-            lines_before += len(chunk)
+        every = _parse(_iter_lines(path), delimiter)
+        return (record for record in every if record.line > titles_line and record.cells != titles)
 
     has_row_numbers = header and _has_index(records, len(titles))  # R writes no title for them
     return TableStream(["", *titles] if has_row_numbers else titles, iter_records, delimiter)
@@ -230,29 +230,33 @@ def stream_lines(path: Path) -> TableStream:
     """A list as a table with one column and no title. Its rows raise the errors of `stream_table`."""
 
     def iter_records() -> Iterator[Record]:
-        for number, line in enumerate(itertools.chain.from_iterable(_iter_chunks(path)), 1):
+        for number, line in enumerate(_iter_lines(path), 1):
             yield from _trim(number, [line.strip(CELL_PADDING)])
 
     return TableStream([], iter_records)
 
 
-def _iter_chunks(path: Path) -> Iterator[list[str]]:
-    """The lines of a file in chunks, which end outside of quotes unless a quotation mark is stray."""
-    lines: list[str] = []
-    chars = quotes = 0
+def _iter_lines(path: Path) -> Iterator[str]:
     with open_text(path) as file:
-        while line := file.readline(_CHUNK_CHARS):
-            if len(line) == _CHUNK_CHARS:
-                raise DataError(f"{path}: a line has more than {_CHUNK_CHARS:,} characters")
-            lines.append(unicodedata.normalize("NFC", line.removesuffix("\n").replace("\ufeff", "")))
-            chars += len(line)
-            quotes += line.count('"')
-            if chars > (2 * _CHUNK_CHARS if quotes % 2 else _CHUNK_CHARS):
-                yield lines
-                lines = []
-                chars = quotes = 0
-    if lines:
-        yield lines
+        while line := file.readline(_HEAD_CHARS):
+            if len(line) == _HEAD_CHARS:
+                raise DataError(f"{path}: a line has more than {_HEAD_CHARS:,} characters")
+            yield unicodedata.normalize("NFC", line.removesuffix("\n").replace("\ufeff", ""))
+
+
+def _read_head(path: Path) -> list[str]:
+    head, chars = [], 0
+    for line in _iter_lines(path):
+        head.append(line)
+        if (chars := chars + len(line) + 1) > _HEAD_CHARS:
+            break
+    return head
+
+
+def _find_layout(lines: Sequence[str], columns: Sequence[Column]) -> _Layout:
+    """The one decision on the delimiter and the row of titles, for whole tables and for streams."""
+    delimiter = _choose_delimiter(lines, columns)
+    return _Layout(delimiter, *_split_header(list(_parse(lines, delimiter)), columns))
 
 
 def _has_only_titles(records: Sequence[Record]) -> bool:
@@ -270,30 +274,28 @@ def _require_text(record: Record) -> None:
         raise _LineError(record.line, NOT_TEXT_ADVICE)
 
 
-def _pop_stated_delimiter(lines: list[str]) -> str:
-    """The delimiter of a first line like Excel's `sep=;`, which is emptied; "" without such a line."""
-    if stated := _SEP_LINE.fullmatch(lines[0].strip(" ")):
-        lines[0] = ""
-        return stated[1]
-    return ""
+def _parse(lines: Iterable[str], delimiter: str) -> Iterator[Record]:
+    """The rows that are not empty. A line with a stray quotation mark is one row.
 
-
-def _parse(lines: Sequence[str], delimiter: str) -> Iterator[Record]:
-    """The rows that are not empty. A stray quotation mark affects only its own line."""
-    at = 0
-    while at < len(lines):
-        first, rest = at, (lines[number] + "\n" for number in range(at, len(lines)))
-        reader = csv.reader(rest, delimiter=delimiter, skipinitialspace=True, strict=True)
-        try:
+    A lenient reader would put the following rows into the open cell. A strict one would refuse the table before the
+    survey of a folder has seen which examples it names.
+    """
+    texts = ("\n" if at == 0 and _SEP_LINE.fullmatch(line) else f"{line}\n" for at, line in enumerate(lines))
+    ahead, behind = itertools.tee(texts)  # `behind` stays at the start of the row, whose line is `number`
+    number = 1
+    while True:
+        reader, first = csv.reader(ahead, delimiter=delimiter, skipinitialspace=True, strict=True), number
+        with contextlib.suppress(csv.Error):
             for cells in reader:
-                yield from _trim(at + 1, cells)
-                at = first + reader.line_num
+                yield from _trim(number, cells)
+                number += len(list(itertools.islice(behind, first + reader.line_num - number)))
+            return
+        try:
+            yield from _trim(number, next(csv.reader([next(behind)], delimiter=delimiter, skipinitialspace=True)))
         except csv.Error:
-            try:
-                yield from _trim(at + 1, next(csv.reader([lines[at]], delimiter=delimiter, skipinitialspace=True)))
-            except csv.Error:
-                raise _LineError(at + 1, f"a cell has more than {csv.field_size_limit():,} characters") from None
-            at += 1
+            raise _LineError(number, f"a cell has more than {csv.field_size_limit():,} characters") from None
+        ahead, behind = itertools.tee(behind)
+        number += 1
 
 
 def _trim(line: int, cells: Iterable[str]) -> Iterator[Record]:
@@ -305,7 +307,9 @@ def _trim(line: int, cells: Iterable[str]) -> Iterator[Record]:
 
 
 def _choose_delimiter(lines: Sequence[str], columns: Sequence[Column]) -> str:
-    """The delimiter that shows the titles, or else the most rows that look like data."""
+    """The delimiter that Excel's line `sep=;` states, that shows the titles, or that shows the most rows of data."""
+    if lines and (stated := _SEP_LINE.fullmatch(lines[0])):
+        return stated[1]
     needed = sum(column.required for column in columns)
 
     def rate(delimiter: str) -> tuple[int, ...]:

@@ -3,7 +3,7 @@
 import pytest
 
 from neurofed.errors import DataError
-from workloads.data.tables import FILE, LABEL, SPLIT, Column, read_table
+from workloads.data.tables import FILE, LABEL, SPLIT, Column, read_table, stream_table
 
 TIMES = (Column("client", kind=int), Column("begin", "start", float), Column("end", kind=float))
 PROSE = (FILE, Column("caption"))
@@ -105,3 +105,12 @@ def test_prose_may_have_commas_and_stray_quotes(read):
     assert read("a.mp4,a man, walking", PROSE, extra_cells="join") == [("a.mp4", "a man, walking")]
     with pytest.raises(DataError, match=r"line 1: expected 2 cells, got 4 .* add titles"):
         read("a.mp4,12,a man walks,train\n", PROSE, extra_cells="join")
+
+
+@pytest.mark.slow
+def test_a_stray_quote_does_not_divide_later_cells_of_several_lines(tmp_path):
+    rows = "".join(f'{number}.mp4,"a dog{"!" * 200}\nruns"\n' for number in range(2000))
+    (tmp_path / "t.csv").write_text(f'sep=,\nfile,caption\na.mp4,a 5" nail\n{rows}')
+    first, *others = stream_table(tmp_path / "t.csv", PROSE).iter_records()
+    assert first == (3, ["a.mp4", 'a 5" nail'])
+    assert others == [(4 + 2 * number, [f"{number}.mp4", f"a dog{'!' * 200}\nruns"]) for number in range(2000)]
