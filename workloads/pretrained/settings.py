@@ -19,7 +19,7 @@ VIDEO_BACKBONE: Final = "timm/resnet50.a1_in1k"
 """That of the video presets. Few clips need better features than photos do."""
 CLIP_WARNING: Final = "CLIP's authors advise against deploying it, and against any use for surveillance."
 """Ends the description of each preset whose weights derive from CLIP."""
-FROZEN_FILES: Final = {"backbone": frozen.FrozenFile("workloads.pretrained:plan_backbone", depends_on=("spikes",))}
+FROZEN_FILES: Final = {"backbone": frozen.FrozenFile(f"{__name__}:plan_backbone", depends_on=("spikes",))}
 """The attribute `frozen_files` of settings with a backbone. The plan's name is in the key of cached conversions."""
 TEXT_TOWER_FILE: Final = frozen.FrozenFile("workloads.pretrained.settings:plan_text_tower", predicts=False)
 """The entry of `frozen_files` for a setting `text_tower`, which names a CLIP."""
