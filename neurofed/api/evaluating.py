@@ -9,7 +9,7 @@ from neurofed.api.options import StrPath
 from neurofed.api.predicting import load_model
 from neurofed.errors import ConfigError
 from neurofed.storage.files import write_atomically
-from neurofed.system.terminal import show_progress
+from neurofed.system.progress import show_progress
 
 if TYPE_CHECKING:
     from neurofed.api.stored import Run

@@ -10,7 +10,7 @@ from rich.console import Console, ConsoleOptions, RenderableType  # noqa: TID251
 from rich.segment import Segment
 from rich.text import Text
 
-from neurofed.system.terminal import CONTROLS, decode_names, escape_controls, escape_unencodable, unprotect
+from neurofed.system.terminal import CONTROLS, decode_names, escape_controls, unprotect
 
 
 class TextConsole(Console):
@@ -22,7 +22,8 @@ class TextConsole(Console):
 
     def render_str(self, text: str, **options: Any) -> Text:
         """Escape a string before a table measures it."""
-        return super().render_str(escape_unencodable(escape_controls(text), self.encoding), **options)
+        shown = escape_controls(text).encode(self.encoding, "backslashreplace").decode(self.encoding)
+        return super().render_str(shown, **options)
 
     def render(self, renderable: RenderableType, options: ConsoleOptions | None = None) -> Iterable[Segment]:
         """Remove the control characters of a `Text`. It is measured already, and they have no width."""

@@ -160,8 +160,8 @@ def finish_and_exit(
     if snapshot.exit_code == StorageError.exit_code:
         pass  # the run ended because of the disk, so it has no report
     elif as_json:
-        report = (folder / REPORT_FILE).read_text("utf-8")
-        click.echo(json.dumps({**json.loads(report), "simulation": simulation}) if simulation else report)
+        report = json.loads((folder / REPORT_FILE).read_bytes())
+        click.echo(json.dumps({**report, "simulation": simulation}) if simulation else json.dumps(report, indent=1))
     else:
         click.echo(f"report: {folder / REPORT_PAGE}")
         if snapshot.exit_code in (0, UnfinishedModelError.exit_code) and snapshot.unfinished_round:

@@ -42,7 +42,7 @@ def report(run_id: str, out: Path, html: str | None, as_json: bool) -> None:
     With --json or --html FILE, the run's folder may be read-only.
     """
     from neurofed.events.log import fold_log
-    from neurofed.report import encode_html, encode_json, report_data, write_report
+    from neurofed.report import encode_html, report_data, write_report
     from neurofed.storage.files import write_atomically
 
     events = find_event_log(out, run_id)
@@ -54,7 +54,10 @@ def report(run_id: str, out: Path, html: str | None, as_json: bool) -> None:
             raise StorageError(f"{error}, or use --html FILE or --json") from None
     if html:
         write_atomically(Path(html), encode_html(events.parent, report_data(snapshot)))
-    click.echo(encode_json(report_data(snapshot)).decode() if as_json else html or events.with_name(REPORT_PAGE))
+    if as_json:
+        click.echo(json.dumps(report_data(snapshot), indent=1, allow_nan=False))
+    else:
+        click.echo(html or events.with_name(REPORT_PAGE))
 
 
 @click.command()
@@ -253,7 +256,7 @@ def _export_metrics(
         if jsonl == "-":
             click.echo(text, nl=False)
         else:
-            write_atomically(Path(jsonl), text.encode(errors="replace"))
+            write_atomically(Path(jsonl), text.encode())
             click.echo(jsonl)
     if tensorboard is not None:
         click.echo(exports.to_tensorboard(found, tensorboard))

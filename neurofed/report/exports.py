@@ -48,7 +48,7 @@ def json_lines(run: RecordedRun) -> Iterator[str]:
         when = {"run_id": report["run_id"], "time_unix_s": run.times.get(row["round"])}
         lines.append({"kind": "round", **when, **row})
     lines.append({"kind": "final", "run_id": report["run_id"], **report["final"]})
-    return (json.dumps(line, ensure_ascii=False, allow_nan=False) for line in lines)
+    return (json.dumps(line, allow_nan=False) for line in lines)
 
 
 def to_tensorboard(run: RecordedRun, folder: Path) -> Path:

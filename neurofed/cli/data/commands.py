@@ -20,7 +20,7 @@ from neurofed.errors import ConfigError, DataError
 from neurofed.options import spec
 from neurofed.system.commands import format_command
 from neurofed.system.deployment import read_deployment
-from neurofed.system.terminal import show_progress
+from neurofed.system.progress import show_progress
 
 if TYPE_CHECKING:
     from neurofed.v1.control_pb2 import RunSpec

@@ -11,6 +11,7 @@ import click
 
 from neurofed import units
 from neurofed.cli import numbers
+from neurofed.system.terminal import escape_line, unprotect
 
 if TYPE_CHECKING:
     from workloads.prediction import Prediction
@@ -97,10 +98,11 @@ class _ProgressLine:
 
     def show(self, text: str) -> None:
         if sys.stderr.isatty():
+            text = escape_line(text)
             self._width = len(text)
-            click.echo(f"\r{text}", nl=False, err=True)
+            click.echo(f"\r{text}", file=unprotect(sys.stderr), nl=False)
 
     def clear(self) -> None:
         if self._width:
-            click.echo(f"\r{' ' * self._width}\r", nl=False, err=True)
+            click.echo(f"\r{' ' * self._width}\r", file=unprotect(sys.stderr), nl=False)
             self._width = 0

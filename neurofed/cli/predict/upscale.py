@@ -24,7 +24,7 @@ from neurofed.cli.ignored import warn_of_options
 from neurofed.cli.imports import pause_garbage_collection
 from neurofed.cli.options import json_option, out_option
 from neurofed.errors import ConfigError, DataError
-from neurofed.system.terminal import show_share_done
+from neurofed.system.progress import show_share_done
 
 if TYPE_CHECKING:
     from workloads.progress import Progress

@@ -273,7 +273,7 @@ def test_a_report_is_the_same_where_the_locale_is_no_utf_8(tmp_path: Path) -> No
     command = [sys.executable, "-m", "neurofed", "report", "one", "--out", str(tmp_path), "--json"]
     done = subprocess.run(command, env=os.environ | locale, capture_output=True, check=True)
     assert json.loads(done.stdout) == json.loads((tmp_path / "one" / "report.json").read_bytes())
-    assert "Zoë" in done.stdout.decode()
+    assert rb"Zo\u00eb" in done.stdout
 
 
 def test_runs_that_differ_only_in_their_seed_are_averaged(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

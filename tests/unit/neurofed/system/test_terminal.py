@@ -13,7 +13,8 @@ from rich.text import Text
 
 from neurofed.cli.console import TextConsole
 from neurofed.events.summary import one_line
-from neurofed.system.terminal import protect_streams, show_progress
+from neurofed.system.progress import show_progress
+from neurofed.system.terminal import protect_streams
 
 NAME = "猫 é \x1b[2J\x9b\r\u202e caf\udce9"
 
@@ -38,17 +39,18 @@ def test_a_line_shows_every_character(printed, encoding, cat):
     assert printed(encoding, lambda: click.echo(NAME, color=True)) == f"{cat} é \\x1b[2J\\x9b\\r\\u202e caf\\xe9\n"
 
 
+def test_a_name_cannot_pass_for_a_progress_bar(printed):
+    assert printed("utf-8", lambda: click.echo("\r\x1b[?25l", color=True)) == "\\r\\x1b[?25l\n"
+
+
 def test_a_name_that_the_locale_c_did_not_decode_is_shown(printed):
     assert printed("ascii", lambda: click.echo("caf\udcc3\udca9")) == "café\n"
 
 
-@pytest.mark.parametrize("ensure_ascii", [True, False])
 @pytest.mark.parametrize("encoding", ["utf-8", "latin-1"])
-def test_json_stays_valid(printed, encoding, ensure_ascii):
-    value = [{"file": NAME, "🐈": 'a\\udce9"💀'}]
-    text = printed(encoding, lambda: click.echo(json.dumps(value, indent=1, ensure_ascii=ensure_ascii)))
-    assert text.isascii() or encoding == "utf-8"
-    assert json.loads(text) == [{**value[0], "file": NAME.replace("\udce9", "\\xe9")}]
+def test_json_stays_valid(printed, encoding):
+    value = [{"file": NAME, "🐈": 'a\\udce9"💀\x7f'}]
+    assert json.loads(printed(encoding, lambda: click.echo(json.dumps(value, indent=1)))) == value
 
 
 def test_a_table_has_its_own_colours_but_none_of_a_name(printed):
@@ -57,16 +59,16 @@ def test_a_table_has_its_own_colours_but_none_of_a_name(printed):
     text = printed("latin-1", lambda: TextConsole(force_terminal=True, color_system="standard").print(table))
     assert "\x1b[1m" in text
     lines = text.replace("\x1b[1m", "").replace("\x1b[0m", "").splitlines()
-    assert lines[1].split() == ["|", "[/x]", ":cat:", "|", "~", "|"]
+    assert lines[1].split() == ["|", "[/x]", ":cat:", "|", "\\u2026", "|"]
     assert lines[3].split() == ["|", "[red]\\x1b[2J\\u732b", "|", "]0;title", "|"]
     assert len(set(map(len, lines))) == 1
 
 
 def test_a_progress_bar_moves_the_cursor_but_its_label_does_not(printed, monkeypatch):
     def show():
-        monkeypatch.setattr(sys.stderr, "isatty", lambda: True, raising=False)
-        with click.progressbar(length=1, label="\x1b[2J", file=sys.stderr, color=True):
-            pass
+        monkeypatch.setattr(sys.stderr.below, "isatty", lambda: True)
+        with show_progress(1, "\x1b[2J") as step:
+            step()
 
     text = printed("utf-8", show)
     assert text.startswith("\r\x1b[?25l\\x1b[2J")
@@ -75,7 +77,7 @@ def test_a_progress_bar_moves_the_cursor_but_its_label_does_not(printed, monkeyp
 
 @pytest.mark.parametrize(("pause_s", "expected"), [(0.0, "opening files: 50 %\n"), (1e9, "")])
 def test_slow_work_writes_its_progress_into_a_pipe(capsys, monkeypatch, pause_s, expected):
-    monkeypatch.setattr("neurofed.system.terminal._PROGRESS_LINE_S", pause_s)
+    monkeypatch.setattr("neurofed.system.progress._LINE_INTERVAL_S", pause_s)
     with show_progress(2, "opening files") as step:
         step()
         step()

@@ -127,7 +127,7 @@ def test_python_gets_an_entry_for_each_image():
 
 
 def test_a_log_shows_progress(monkeypatch):
-    monkeypatch.setattr("neurofed.system.terminal._PROGRESS_LINE_S", 0.0)
+    monkeypatch.setattr("neurofed.system.progress._LINE_INTERVAL_S", 0.0)
     save("wide.png", np.zeros((4, 300, 3), np.uint8))
     assert upscale("wide.png").stderr == "wide.png: 50 %\n"
 
