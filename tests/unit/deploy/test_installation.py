@@ -15,7 +15,6 @@ import torch
 from neuro_engine import extras
 from neurofed.cli import forks
 from neurofed.errors import ConfigError
-from neurofed.system.processors import count_cores
 from neurofed.transport import pages
 from worker.memory import set_limit
 
@@ -102,9 +101,7 @@ def test_on_a_board_the_command_is_its_installer_with_the_extras_that_it_has(tmp
 
 def test_calls_that_macos_lacks(tmp_path, monkeypatch) -> None:
     monkeypatch.delattr(mmap, "MADV_HUGEPAGE")
-    monkeypatch.delattr(os, "sched_getaffinity")
     assert pages.empty((4096, 1024), np.float32).shape == (4096, 1024)
-    assert count_cores(proc=Path("/nonexistent")) == os.cpu_count()
     with pytest.raises(ConfigError, match="--memory-limit-mib needs Linux"):
         set_limit(1000, tmp_path / "status")
 

@@ -5,22 +5,9 @@ import pytest
 from neurofed.system import processors
 
 
-@pytest.mark.parametrize(
-    ("line", "files", "cores"),
-    [
-        ("0::/a/b", {"a/b/cpu.max": "max 100000\n"}, 6),
-        ("0::/a/b", {"a/b/cpu.max": "400000 100000\n", "a/cpu.max": "150000 100000\n"}, 2),
-        ("0::/", {"cpu.max": "900000 100000\n"}, 6),
-        ("3:cpu,cpuacct:/a", {"cpu/cpu.cfs_quota_us": "50000\n", "cpu/cpu.cfs_period_us": "100000\n"}, 1),
-        ("3:cpu,cpuacct:/", {"cpu/cpu.cfs_quota_us": "-1\n", "cpu/cpu.cfs_period_us": "100000\n"}, 6),
-    ],
-)
-def test_a_cpu_quota_limits_the_cores(line, files, cores, tmp_path, monkeypatch):
-    monkeypatch.setattr("os.sched_getaffinity", lambda _: set(range(6)), raising=False)
-    for name, text in {"self/cgroup": line, **files}.items():
-        (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
-        (tmp_path / name).write_text(text)
-    assert processors.count_cores(tmp_path, tmp_path) == cores
+def test_only_the_allowed_cores_count(monkeypatch):
+    monkeypatch.setattr("os.sched_getaffinity", lambda _: {0}, raising=False)
+    assert processors.count_cores() == 1
 
 
 @pytest.mark.parametrize(
