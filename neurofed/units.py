@@ -5,10 +5,10 @@ from __future__ import annotations
 import math
 from typing import Final
 
+from neuro_engine.units import format_si
+
 MISSING: Final = "–"
 """Text for a missing number."""
-
-_SI_PREFIXES: Final = {-4: "p", -3: "n", -2: "µ", -1: "m", 0: "", 1: "k", 2: "M", 3: "G", 4: "T", 5: "P", 6: "E"}
 
 
 def si(value: float | None, unit: str = "") -> str:
@@ -23,16 +23,7 @@ def si(value: float | None, unit: str = "") -> str:
     """
     if value is None or not math.isfinite(value):
         return MISSING
-    if value and not 1e-12 <= abs(value) < 1e21:
-        return f"{value:.2e} {unit}".rstrip()
-    # Round first, so that 999.9 becomes "1.00 k" and not "1000".
-    mantissa, _, tens = f"{value:.2e}".partition("e")
-    exponent = int(tens)
-    group = min(max(exponent // 3, min(_SI_PREFIXES)), max(_SI_PREFIXES))
-    whole = group == 0 and float(value).is_integer()  # 12 bytes, not 12.0
-    decimals = 0 if whole else max(0, 2 - (exponent - 3 * group))
-    scaled = float(mantissa) * 10.0 ** (exponent - 3 * group)
-    return f"{scaled:.{decimals}f} {_SI_PREFIXES[group]}{unit}".rstrip()
+    return format_si(value, unit)
 
 
 def data(value: float | None) -> str:

@@ -9,6 +9,7 @@ from html import escape
 from typing import Final, NamedTuple
 
 from neuro_engine.trace import Engine
+from neuro_engine.units import choose_prefix
 
 INK, SOFT, LINE = "var(--ink,#17212b)", "var(--soft,#5b6873)", "var(--line,#e1e6e5)"
 PAPER, GREY = "var(--card,#fff)", "var(--c7,#84878a)"
@@ -23,7 +24,6 @@ COLOURS: Final = {
 NAMES: Final = {Engine.FP: "FP", Engine.BP: "BP", Engine.WG: "WG", Engine.UPDATE: "update"}
 LETTER: Final = 6.4
 """Mean width of a letter of the usual size, in pixels."""
-_PREFIXES: Final = {-12: "p", -9: "n", -6: "µ", -3: "m", 0: "", 3: "k", 6: "M", 9: "G"}
 _NOT_XML: Final = re.compile("[\x00-\x08\x0b-\x1f\ud800-\udfff\ufffe\uffff]")
 
 Box = tuple[float, float, float, float]
@@ -110,11 +110,12 @@ class Canvas:
         rough = (high - low) / max(2.0, width / 90)
         power = 10 ** math.floor(math.log10(rough))
         step = next(factor * power for factor in (1, 2, 5, 10) if factor * power >= rough * 0.8)
-        scale, prefix = _choose_prefix(high)
+        exponent, prefix = choose_prefix(high)
         for index in range(math.ceil(low / step), math.floor(high / step) + 1):
             x = left + width * (index * step - low) / (high - low)
             self.line((x, top), (x, top + height + 4))
-            self.write(x, top + height + 13, f"{index * step / scale:.6g} {prefix}{unit}" if index else "0", "middle")
+            label = f"{index * step / 10.0**exponent:.6g} {prefix}{unit}" if index else "0"
+            self.write(x, top + height + 13, label, "middle")
 
     def finish(self, height: float, description: str) -> str:
         """The image as text."""
@@ -123,12 +124,6 @@ class Canvas:
             f'role="img" aria-label="{_escape(description)}" font-family="system-ui, sans-serif">'
             f'<path d="M0 0h{self.width}v{math.ceil(height)}H0z" fill="{PAPER}"/>{"".join(self._parts)}</svg>'
         )
-
-
-def format_quantity(value: float, unit: str) -> str:
-    """A value with three digits and a prefix, such as `12.5 mJ`."""
-    scale, prefix = _choose_prefix(float(f"{value:.3g}"))
-    return f"{value / scale:.3g} {prefix}{unit}"
 
 
 def format_percent(fraction: float) -> str:
@@ -145,11 +140,6 @@ def shorten(name: str, pixels: float, letter: float = LETTER) -> str:
     """A name that fits a width. It keeps its start and its end, which tell layers apart."""
     most = max(3, int(pixels / letter))
     return name if len(name) <= most else f"{name[: most // 2]}…{name[-(most - most // 2 - 1) :]}"
-
-
-def _choose_prefix(value: float) -> tuple[float, str]:
-    power = min(9, max(-12, 3 * math.floor(math.log10(value) / 3))) if value > 0 else 0
-    return 10.0**power, _PREFIXES[power]
 
 
 def _write_tip(tip: str) -> str:

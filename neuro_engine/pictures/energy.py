@@ -19,11 +19,11 @@ from neuro_engine.pictures.canvas import (
     Canvas,
     Key,
     format_percent,
-    format_quantity,
     shorten,
 )
 from neuro_engine.studies.profile import Profile
 from neuro_engine.trace import Trace
+from neuro_engine.units import format_si
 
 _PARTS: Final = {**{NAMES[engine]: colour for engine, colour in COLOURS.items()}, "DRAM": DRAM}
 _SAVED: Final = "saved by zeros"
@@ -61,7 +61,7 @@ def draw_energy(layers: dict[str, dict[str, float]], width: int) -> str:
     dense_j, used_j = sum(total.values()), sum(total.values()) - total[_SAVED]
     if not dense_j:
         return canvas.finish(1, "A step without work")
-    title = f"One step: {format_quantity(used_j, 'J')}. Zeros saved {format_percent(total[_SAVED] / dense_j)}."
+    title = f"One step: {format_si(used_j, 'J')}. Zeros saved {format_percent(total[_SAVED] / dense_j)}."
     canvas.write(0, 8, title, colour=INK)
     canvas.write(width, 8, "saved", "end")
     row = min(width / 8, 72.0, max(16.0, _ROWS_HEIGHT / len(layers)))
@@ -77,11 +77,11 @@ def draw_energy(layers: dict[str, dict[str, float]], width: int) -> str:
             _NUMBER_WIDTH, y, shorten(layer, left - _NUMBER_WIDTH - 7, letter), colour=INK, size=size, tip=layer
         )
         for name, colour in (*_PARTS.items(), (_SAVED, GREY)):
-            length, tip = inner * parts[name] / most, f"{layer}, {name}: {format_quantity(parts[name], 'J')}"
+            length, tip = inner * parts[name] / most, f"{layer}, {name}: {format_si(parts[name], 'J')}"
             canvas.fill([(x, y - height / 2, length, height)], colour, _OPACITIES.get(name, 1.0), tip)
             x += length
         whole = sum(parts.values())
-        canvas.write(width - _SAVED_WIDTH, y, format_quantity(whole - parts[_SAVED], "J"), "end", INK, size)
+        canvas.write(width - _SAVED_WIDTH, y, format_si(whole - parts[_SAVED], "J"), "end", INK, size)
         canvas.write(width, y, format_percent(parts[_SAVED] / whole), "end", size=size)
     keys = [
         Key(f"{name} {format_percent(total[name] / used_j)}", colour, _OPACITIES.get(name, 1.0))

@@ -22,10 +22,10 @@ from neuro_engine.pictures.canvas import (
     Canvas,
     Key,
     format_percent,
-    format_quantity,
 )
 from neuro_engine.studies.profile import Profile
 from neuro_engine.trace import Engine
+from neuro_engine.units import format_si
 
 MAX_CORES: Final = 256
 _ARRAYS: Final = {Engine.FP: "forward propagation", Engine.BP: "back-propagation", Engine.WG: "weight gradient"}
@@ -140,7 +140,7 @@ def _draw_dram(canvas: Canvas, dram: _Dram, cores_left: float, top: float) -> fl
     left, inner = 9, canvas.width - 18
     canvas.begin_group("dram", "All cores share the DRAM")
     canvas.frame((1, top + 18, canvas.width - 2, 42))
-    canvas.write(left, top + 32, f"DRAM: moves {format_quantity(dram.moved_bytes, 'B')}", colour=INK)
+    canvas.write(left, top + 32, f"DRAM: moves {format_si(dram.moved_bytes, 'B')}", colour=INK)
     canvas.write(left + inner, top + 32, f"busy {format_percent(dram.load)}", "end", INK)
     canvas.fill([(left, top + 44, inner, 8)], LINE)
     canvas.fill([(left, top + 44, inner * dram.load, 8)], DRAM)

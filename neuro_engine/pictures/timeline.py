@@ -19,11 +19,11 @@ from neuro_engine.pictures.canvas import (
     Canvas,
     Key,
     format_percent,
-    format_quantity,
     measure_text,
 )
 from neuro_engine.schedule.result import Schedule, Stall, TaskEvent
 from neuro_engine.trace import Engine
+from neuro_engine.units import format_si
 
 _WAITS: Final = {
     Stall.DEPENDENCY: Key("another engine", OPERANDS, 0.5),
@@ -100,7 +100,7 @@ class _Chart:
 
     def format(self, cycles: float) -> str:
         """A duration with its unit."""
-        return format_quantity(cycles * self._per_cycle, self._unit)
+        return format_si(cycles * self._per_cycle, self._unit)
 
     def sum_waits(self) -> Counter[Stall]:
         """The cycles in which the shown arrays wait, by cause."""
