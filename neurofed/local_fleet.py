@@ -175,6 +175,7 @@ class LocalFleet:
         http: port or `HOST:PORT` of the web page; None for no page.
         data: private data; None means the workload's public data.
         devices: the device of each worker, in turn; the aggregator evaluates on the first.
+        allowed: the paths and other values that the settings of a run may name.
 
     Attributes:
         address: `HOST:PORT` of the aggregator.
@@ -192,9 +193,11 @@ class LocalFleet:
         http: str | None = None,
         data: LocalData | None = None,
         devices: Sequence[str] = ("cpu",),
+        allowed: Sequence[str] = (),
     ) -> None:
         self._listen, self._out, self._logs, self._chips, self._resume = listen, out, logs, chips, resume
         self._http, self._data, self._devices = http, data, devices
+        self._allowed = allowed
         self._forks: subprocess.Popen[bytes] | None = None
         self._aggregator = 0
         self.workers: Sequence[int] = ()
@@ -269,6 +272,7 @@ class LocalFleet:
             "--state-dir",
             state,
             "--trust-aggregator",  # all folders are on this machine
+            *(f"--allow={value}" for value in self._allowed),
             *data,
             *(("--data-tells", self._data.tells) if self._data and data else ()),
         )

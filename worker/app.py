@@ -7,7 +7,7 @@ import contextlib
 import logging
 import os
 import signal
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from datetime import datetime
 from pathlib import Path
@@ -65,6 +65,7 @@ class WorkerOptions:
         max_temperature_c: training pauses while the board is hotter than this, in degrees Celsius; None: no limit.
         memory_limit_mib: limit of the process's data, in MiB; None: no limit.
         data: folders with private data, by the name of the data.
+        allow: the paths and other values that the settings of a run may name.
         data_tells: what the aggregator learns about the private data.
         privacy_budget: the most epsilon that all runs together may spend on each data set; None: no limit.
         trust_aggregator: whether sums need no least number of workers or of changed examples.
@@ -100,6 +101,7 @@ class WorkerOptions:
     privacy_budget: float | None = None
     trust_aggregator: bool = False
     window_s: float | None = None
+    allow: Sequence[str] = ()
 
     @property
     def serves(self) -> bool:
@@ -161,6 +163,7 @@ def main(options: WorkerOptions) -> None:
             rest,
             options.data,
             take,
+            allowed=options.allow,
             class_counts=options.data_tells == "counts",
             privacy_budget=options.privacy_budget,
             trust_aggregator=options.trust_aggregator,

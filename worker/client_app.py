@@ -23,7 +23,7 @@ from worker.link.frozen_files_app import receive_piece
 from worker.mods.codec import apply_codec
 from worker.mods.masking import mask_model, mask_sums
 from worker.mods.plain_flower import adapt_plain_flower
-from worker.mods.privacy import guard_privacy, hide_errors, working_on
+from worker.mods.privacy import guard_paths, guard_privacy, hide_errors, working_on
 from worker.mods.unchanged import leave_out_unchanged
 from worker.privacy.app import PrivateTasks
 from worker.privacy.secagg_app import add_secagg_queries
@@ -47,7 +47,8 @@ def build_app(
     """
     trainers = Trainers(chip_name)  # each owns one CoreGroup
     noisy_tasks = PrivateTasks(trainers.get, partial(working_on, report_features))
-    app = ClientApp(mods=[partial(guard_privacy, noisy_tasks.forget), partial(hide_errors, report_features)])
+    guards: list[Mod] = [partial(guard_privacy, noisy_tasks.forget), guard_paths, partial(hide_errors, report_features)]
+    app = ClientApp(mods=guards)
 
     model_mods: list[Mod] = [partial(adapt_plain_flower, trainers), partial(apply_codec, trainers)]
     app.train(mods=[*model_mods, leave_out_unchanged, mask_model])(partial(train, trainers, on_model, report))

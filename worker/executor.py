@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from types import MappingProxyType
 
@@ -16,6 +16,7 @@ from worker.client_app import build_app
 from worker.data.own_data import FOLDER_PREFIX
 from worker.handlers.trainers import ModelCallback, ignore_model
 from worker.link.jobs import RunningTask
+from worker.privacy.allowed import ALLOW
 from worker.privacy.budget import BUDGET
 from worker.privacy.disclosure import (
     CLASS_COUNTS,
@@ -30,6 +31,7 @@ def create_executor(
     data: Mapping[str, Path] = MappingProxyType({}),
     on_model: ModelCallback = ignore_model,
     *,
+    allowed: Sequence[str] = (),
     class_counts: bool = False,
     privacy_budget: float | None = None,
     trust_aggregator: bool = False,
@@ -45,6 +47,7 @@ def create_executor(
             that returns False after the task was withdrawn.
         data: folders with private data, by the name of the data.
         on_model: called with each global model, before the work on it.
+        allowed: the paths and other values that the settings of a run may name.
         class_counts: whether the aggregator gets the confusion matrix of the held-out examples.
         privacy_budget: the most epsilon that all runs together may spend on each data set; None for no limit.
         trust_aggregator: whether sums need no least number of workers or of changed examples.
@@ -63,12 +66,14 @@ def create_executor(
         rest(lambda: not running.cancelled)
 
     app = build_app(report, chip_name, on_model, report_features)
-    folders = {f"{FOLDER_PREFIX}{name}": str(folder) for name, folder in data.items()}
+    named = {f"{FOLDER_PREFIX}{name}": str(folder) for name, folder in data.items()}
+    named |= {f"{ALLOW}-{index}": value for index, value in enumerate(allowed)}
+    named["chip"] = chip_name
 
     def execute(running: RunningTask) -> tuple[records_pb2.Content, Rope]:
         current[:] = [running]
         try:
-            node_config: UserConfig = {"state-dir": str(state_dir), "run-id": running.task.run_id, **folders}
+            node_config: UserConfig = {"state-dir": str(state_dir), "run-id": running.task.run_id, **named}
             node_config[CLASS_COUNTS] = class_counts
             node_config[TRUSTS_AGGREGATOR] = trust_aggregator
             if privacy_budget is not None:

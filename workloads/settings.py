@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Annotated, Literal, TypeAlias
 
 from neurofed.errors import ConfigError
-from neurofed.options.settings import P, Range, S, from_preset, override, parse, require
+from neurofed.options.settings import NeverOpened, P, Range, S, from_preset, override, parse, require
 from neurofed.options.spec import MAX_WORKERS
 from neurofed.storage.folders import expand_home
 
@@ -18,6 +18,7 @@ __all__ = [
     "DatasetSettings",
     "NonNegative",
     "P",
+    "PlainText",
     "Range",
     "S",
     "TrainSettings",
@@ -32,6 +33,8 @@ Count: TypeAlias = Annotated[int, Range(1)]
 Rounds: TypeAlias = Annotated[int, Range(1, 2**31 - 1)]
 Epochs: TypeAlias = Annotated[int, Range(1, 1_000_000)]
 NonNegative: TypeAlias = Annotated[float, Range(0.0)]
+PlainText: TypeAlias = Annotated[str, NeverOpened()]
+"""A text that is no path, URL or module's name. Other texts of a run need the consent of each worker's owner."""
 _DROP_FACTOR = 5
 _COSINE_FLOOR = 0.1
 
@@ -56,7 +59,7 @@ class TrainSettings:
     """Learning rate in the first round."""
     lr_schedule: Literal["constant", "cosine"] = "constant"
     """With `cosine`, the learning rate falls to a tenth in the run's last round."""
-    lr_drops: str = ""
+    lr_drops: PlainText = ""
     """Rounds after which the learning rate is divided by 5, separated by commas, such as `40,60`."""
     lr_half_rounds: Annotated[int, Range(0)] = 0
     """Half-life of the learning rate in rounds; 0 means no decay."""
@@ -98,7 +101,7 @@ class DatasetSettings(TrainSettings):
 
     augment: bool = True
     """Whether each epoch varies the examples at random."""
-    partition: str = "iid"
+    partition: PlainText = "iid"
     """How generated or shared data are divided among the workers. A subclass lists the choices."""
     alpha: Annotated[float, Range(1e-3)] = 0.3
     """Concentration of the partition `dirichlet`. With a small value, each worker has few classes."""

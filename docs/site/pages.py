@@ -56,6 +56,8 @@ PYTHON = (
 _METRIC_MODULES = ("neurofed.metrics", "workloads.super_resolution.common.base_task", "workloads.interpolation.task")
 _PROVENANCES = ("Measured", "Counted", "Modelled")
 _WITHOUT_OPTION = {
+    "NEUROFED_ALLOW": "Files and folders that a run may name on this worker, as with `neurofed worker join --allow`. "
+    "Colons separate them.",
     "NEUROFED_CACHE": "Folder for compiled kernels and the other caches. Default: `neurofed` in the user's cache.",
     "NEUROFED_CROSSOVER": "The density of spikes above which all kernels compute densely. It affects rounding.",
     "NEUROFED_DATA": "Folder with the real data of tests and benchmarks.",

@@ -85,6 +85,8 @@ class LocalRun:
         Yields:
             A client of the aggregator, and the address of the page; empty where there is none.
         """
+        from worker.privacy.allowed import list_named_values
+
         continues = self.resumed or (self.spec.initial and not (self.folder / EVENTS_FILE).exists())
         if self.data and continues and not protects_examples(self.spec):
             from worker.data.local_splits import continue_splits
@@ -93,8 +95,9 @@ class LocalRun:
         worker_chips = tuple(itertools.islice(itertools.cycle(self.chips), self.spec.workers))
         resume, page = self.run_id if self.resumed else None, None if http == "off" else http
         logs = self.folder / LOGS_FOLDER
+        allowed = list(list_named_values(self.spec).values())  # the user of this machine has named them
         with (
-            LocalFleet(listen, self.out, logs, worker_chips, resume, page, self.data, devices) as fleet,
+            LocalFleet(listen, self.out, logs, worker_chips, resume, page, self.data, devices, allowed) as fleet,
             AggregatorClient(fleet.address) as client,
         ):
             yield client, fleet.url

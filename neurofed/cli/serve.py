@@ -231,6 +231,13 @@ def worker() -> None:
 )
 @data_folders_option("Local data, for runs with --data NAME. The files never leave this worker. Repeatable.")
 @click.option(
+    "--allow",
+    multiple=True,
+    metavar="PATH|VALUE",
+    help="A file or folder that a run may name, such as a published data set or a chip file, or a value for a text "
+    "setting of a plug-in. Repeatable. Default: runs can name nothing but the data of --data.",
+)
+@click.option(
     "--data-tells",
     type=click.Choice(["counts", "classes", "size", "name"]),
     default=None,
@@ -245,8 +252,8 @@ def worker() -> None:
     type=numbers.FloatRange(0.1, 1000),
     default=None,
     metavar="EPSILON",
-    help="Largest epsilon that all runs together may spend on each data name, at delta 1e-5. The worker then takes "
-    "only runs with --privacy dp-examples. Default: no limit.",
+    help="Largest epsilon that all runs together may spend on each data name, at delta 1e-5. Runs on local data "
+    "then need --privacy dp-examples. Default: no limit.",
 )
 @click.option(
     "--trust-aggregator",

@@ -7,7 +7,7 @@ A field may be `bool`, `int`, `float`, `str` or a `Literal` of strings; `Annotat
         lr: Annotated[float, Range(0.0)] = 1e-3
         partition: Literal["iid", "dirichlet"] = "iid"
 
-A key may be written with `-` for `_`.
+A key may be written with `-` for `_`. Workers take a `str` for a path, unless it is `Annotated[str, NeverOpened()]`.
 """
 
 from __future__ import annotations
@@ -47,6 +47,24 @@ class Range:
         """The range as text, to follow "a number" in an error message."""
         low = f" of at least {self.minimum:.12g}" if self.minimum > -math.inf else ""
         return f" from {self.minimum:.12g} to {self.maximum:.12g}" if self.maximum < math.inf else low
+
+
+@dataclasses.dataclass(frozen=True, slots=True)
+class NeverOpened:
+    """Marks a text that is no path, URL or module's name, so a run may set it without the consent of a worker's owner.
+
+    Attributes:
+        prefix: the mark holds only for the values that begin with this.
+    """
+
+    prefix: str = ""
+
+
+def is_never_opened(kind: type, name: str, value: str) -> bool:
+    """Whether the type of a setting of the class `kind` is a `Literal`, or has `NeverOpened` for this value."""
+    hint = _read_type_hints(kind).get(name)
+    marks = [mark for mark in get_args(hint) if isinstance(mark, NeverOpened)]
+    return get_origin(hint) is Literal or any(value.startswith(mark.prefix) for mark in marks)
 
 
 def from_preset(presets: Mapping[str, S], preset: str, overrides: Mapping[str, object]) -> S:

@@ -14,13 +14,13 @@ class AppGrid(Grid):
     """Workers as apps by number. Messages go through their form as bytes.
 
     `fails` names (kind, number) that fail; `changes` has functions that change a reply before it arrives. `configs`
-    has the nodes' configurations.
+    has the nodes' configurations, which by default allow all paths, as in a simulation.
     """
 
     def __init__(self, apps, fails=(), changes=None):
         self.apps, self.states = dict(apps), defaultdict(RecordDict)
         self.fails, self.changes, self.seen = set(fails), changes or {}, []
-        self.configs = defaultdict(dict)
+        self.configs = defaultdict(lambda: {"allow": True})
         flower.set_identity(1, flower.SERVER_NODE_ID)
 
     def get_nodes(self):

@@ -20,6 +20,7 @@ from neurofed.transport.record_names import (
 )
 from worker.data.own_data import hide_private_errors
 from worker.handlers.messages import read_config
+from worker.privacy.allowed import ALLOW, reads_named_files, require_allowed
 from worker.privacy.budget import allow_plain_task
 from worker.privacy.disclosure import (
     disclose_progress,
@@ -49,6 +50,18 @@ def guard_privacy(
                 allow_plain_task(config, context.node_config)
                 on_exact_task()
     return call_next(message, context)
+
+
+def guard_paths(message: Message, context: Context, call_next: ClientAppCallable) -> Message:
+    """Refuse a task that names what the worker's owner has not allowed. Errors reveal nothing of allowed files."""
+    if message.metadata.message_type in _TASKS_WITHOUT_EXAMPLES:
+        return call_next(message, context)
+    runs = [spec.from_run_config(config) for config in flower.config_records(message.content).values()]
+    for run in runs:
+        require_allowed(run, context.node_config)
+    is_own_run = context.node_config.get(ALLOW) is True
+    with hide_private_errors() if not is_own_run and any(map(reads_named_files, runs)) else nullcontext():
+        return call_next(message, context)
 
 
 def hide_errors(

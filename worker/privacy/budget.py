@@ -23,6 +23,7 @@ from neurofed.privacy.guarantee import (
 )
 from neurofed.privacy.spending import SpendingRecord
 from neurofed.units import format_quantity
+from worker.task import uses_private_data
 
 BUDGET: Final = "privacy-budget"
 """Entry in a node's configuration: its owner's limit of epsilon for each data name. A task cannot change it."""
@@ -42,15 +43,13 @@ def read_limit(node: Mapping[str, Any]) -> float | None:
 def allow_plain_task(config: Mapping[str, Any], node: Mapping[str, Any]) -> None:
     """Check that a task may read examples without noise.
 
-    With a limit, runs without `--data` are refused too, because their settings can name any folder.
-
     Raises:
         PrivateError: if the run or the owner has ruled it out.
     """
     if config.get("privacy") == EXAMPLE_PRIVACY:
         raise PrivateError(f"under --privacy {EXAMPLE_PRIVACY}, only noisy sums leave this worker")
-    if read_limit(node) is not None:
-        raise PrivateError(f"this worker has a privacy budget, so it takes only runs with --privacy {EXAMPLE_PRIVACY}")
+    if read_limit(node) is not None and uses_private_data(config):
+        raise PrivateError(f"this worker has a privacy budget, so runs on its data need --privacy {EXAMPLE_PRIVACY}")
 
 
 def list_budgets(state_dir: Path) -> list[Budget]:

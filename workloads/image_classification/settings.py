@@ -14,7 +14,7 @@ from workloads.family import FamilySettings
 from workloads.own_data import Layout
 from workloads.pretrained.frozen import FrozenFile
 from workloads.pretrained.settings import FROZEN_FILES
-from workloads.settings import ClassificationSettings, Count, Range, Rounds
+from workloads.settings import ClassificationSettings, Count, PlainText, Range, Rounds
 
 _MAX_STAGES = 4
 _WEIGHTS_FILE = FrozenFile(
@@ -48,7 +48,7 @@ class Settings(FamilySettings, ClassificationSettings):
     """How an image becomes square. `crop` cuts off its ends, `pad` adds black bars, `stretch` distorts it."""
     steps: Count = 4
     """Number of time steps for which the network sees an image."""
-    model: str = "conv3"
+    model: PlainText = "conv3"
     """The network, one of `neuro_engine.models.backbone_names()`. `conv3` has three convolutions."""
     weights: str = RANDOM_WEIGHTS
     """For the model `spiking_resnet18`: `random`, or the ReLU ResNet-18 from which it starts. That is a name on the

@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from types import MappingProxyType
 from typing import Annotated, ClassVar, Literal, TypeAlias
 
+from neurofed.options.settings import NeverOpened
 from workloads.backbone_constants import IMDN as IMDN  # noqa: PLC0414 (the folders import only the settings)
 from workloads.backbone_constants import REAL_ESRGAN as REAL_ESRGAN  # noqa: PLC0414
 from workloads.family import FamilySettings
@@ -20,6 +21,8 @@ STUDENTS = {2: "shipped:x2", 4: "shipped:x4"}
 """The upscalers with single spikes for clean and degraded images, by factor."""
 FAST_NETWORKS = {2: "shipped:fast-x2", 4: "shipped:fast-x4"}
 """The networks with integer spikes that `neurofed upscale` uses by default, by factor."""
+WeightsName: TypeAlias = Annotated[str, NeverOpened("shipped:")]
+"""A shipped network, or the path of a file."""
 _IMDN_FILE = FrozenFile("workloads.super_resolution.integer.source:plan_backbone")
 _REAL_ESRGAN_FILE = FrozenFile("workloads.super_resolution.esrgan.source:plan_backbone")
 UpsamplerName: TypeAlias = Literal["bicubic", "interpolation"]
@@ -67,9 +70,9 @@ class Settings(FamilySettings):
     `realesrgan` downloads Real-ESRGAN. Or its file or folder on the aggregator."""
     perceptual: bool = False
     """Whether the backbone is Real-ESRGAN, and trains for a sharp look instead of PSNR. It invents texture."""
-    teacher: str = ""
+    teacher: WeightsName = ""
     """Checkpoint of a teacher, or `shipped:photos`. Empty means the small one that comes with this package."""
-    student: str = ""
+    student: WeightsName = ""
     """File of a trained upscaler to start from, or a name such as `shipped:x4`. It must have this `width` and these
     `blocks`."""
     blocks: Annotated[int, Range(0)] = 0

@@ -22,7 +22,7 @@ from workloads.pretrained.settings import (
     plan_backbone,
 )
 from workloads.pretrained.xclip import is_xclip, plan_tower
-from workloads.settings import ClassificationSettings, Count, Epochs, NonNegative, Range, Rounds
+from workloads.settings import ClassificationSettings, Count, Epochs, NonNegative, PlainText, Range, Rounds
 
 Collaboration: TypeAlias = Literal["fixed", "global", "per-class", "co-attention", "both"]
 """How the scores of the streams are combined: with equal weights, with one learned weight, with a learned weight per
@@ -61,7 +61,7 @@ class Settings(FamilySettings, ClassificationSettings):
     worker's local data (`--data`). All others: event recordings or video clips in `folder`."""
     classes: str = ""
     """For data `own`: names of the classes, separated by commas. Empty means all that the workers have."""
-    sensor: str = ""
+    sensor: PlainText = ""
     """For data `own`: size of the sensor, such as 640x480 (columns x rows), for recordings that do not contain it."""
     cameras: Annotated[int, Range(1, 1000)] = 1
     """For moving digits: number of cameras, which record the clips in turn. Several cameras differ from each other.
@@ -94,7 +94,7 @@ class Settings(FamilySettings, ClassificationSettings):
     """How a frame of a video becomes square. `crop` cuts off its ends, `pad` adds black bars, `stretch` distorts."""
     colour: bool = False
     """Whether the network sees videos in RGB instead of grey. A network with a fixed input decides this itself."""
-    model: str = "conv3"
+    model: PlainText = "conv3"
     """The network whose backbone each stream has, one of `neuro_engine.models.backbone_names()`."""
     streams: Literal["both", "motion", "events"] = "both"
     """`motion`: the whole `model` classifies the motion stream alone, without the heads of TCLSTA. `events`: two

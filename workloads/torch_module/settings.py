@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import inspect
 from collections.abc import Callable, Mapping
+from contextlib import suppress
 from dataclasses import dataclass, field, fields, make_dataclass
-from typing import Annotated, ClassVar, Literal
+from typing import Annotated, ClassVar, Literal, get_origin
 
-from workloads.settings import ClassificationSettings, Count, Range, require
+from workloads.settings import ClassificationSettings, Count, PlainText, Range, require
 from workloads.torch_module.definition import ModuleDefinition
 
 CLASSES = "classes"
@@ -69,10 +70,20 @@ def create_settings_class(
     model: Callable[..., object], traits: Mapping[str, object], *, has_strategy: bool = False
 ) -> type[ModuleSettings]:
     """The settings for a model. `traits` are attributes of its class, see `workloads.traits`."""
-    added = [(name, type(default), field(default=default)) for name, default in list_model_settings(model).items()]
+    defaults = list_model_settings(model)
+    added = [(name, _find_type(model, name, default), field(default=default)) for name, default in defaults.items()]
     if has_strategy:
         added.append(("own_strategy", bool, field(default=True)))
     return make_dataclass("Settings", added, bases=(ModuleSettings,), namespace=dict(traits), frozen=True, kw_only=True)
+
+
+def _find_type(model: Callable[..., object], name: str, default: object) -> object:
+    """The type of a setting. A text keeps an annotation that tells workers that it is no path."""
+    with suppress(NameError):  # an annotation may name what only a type checker imports
+        hint = inspect.signature(model, eval_str=True).parameters[name].annotation if type(default) is str else None
+        if hint == PlainText or get_origin(hint) is Literal:
+            return hint
+    return type(default)
 
 
 def check_settings(workload: ModuleDefinition, settings: ModuleSettings) -> None:

@@ -15,7 +15,7 @@ from workloads.family import FamilySettings
 from workloads.own_data import Layout as OwnLayout
 from workloads.pretrained.frozen import FrozenFile
 from workloads.pretrained.settings import FROZEN_FILES, TEXT_TOWER_FILE, VIDEO_BACKBONE
-from workloads.settings import Count, DatasetSettings, Epochs, NonNegative, Range, Rounds
+from workloads.settings import Count, DatasetSettings, Epochs, NonNegative, PlainText, Range, Rounds
 
 if TYPE_CHECKING:
     from workloads.data.captions import Words
@@ -61,7 +61,7 @@ class Settings(FamilySettings, DatasetSettings):
     """File with the federation's vocabulary. Without it, the vocabulary is that of the moving digits, or the words of
     the training captions in `folder`. With a `backbone`, workers with local captions agree on it by secure
     aggregation."""
-    vocabulary_sha256: str = ""
+    vocabulary_sha256: PlainText = ""
     """Digest of the federation's vocabulary, or its first characters. A worker with another vocabulary is refused."""
     min_count: Annotated[int, Range(0)] = 3
     """How often a word must occur in the training captions. 0 means five times, or less often if the workers have few
@@ -102,7 +102,7 @@ class Settings(FamilySettings, DatasetSettings):
     """Weight of the ratio of two areas."""
     geometry: bool = True
     """Whether the network also gets the position, size and movement of each object's box."""
-    model: str = "conv3"
+    model: PlainText = "conv3"
     """The network whose backbone sees frames and crops, one of `neuro_engine.models.backbone_names()`."""
     channels: Count = 8
     """For `conv3`: channels of the first convolution. The second has twice as many, the third three times. With a

@@ -285,6 +285,7 @@ SETTINGS = {
     "NEUROFED_WORKER_SERVE": ("8070", "worker.environment.NEUROFED_WORKER_JOIN_SERVE"),
     "NEUROFED_WORKER_PRIVACY_BUDGET": ("3", "worker.environment.NEUROFED_WORKER_JOIN_PRIVACY_BUDGET"),
     "NEUROFED_WORKER_TRUST_AGGREGATOR": ("true", "worker.environment.NEUROFED_WORKER_JOIN_TRUST_AGGREGATOR"),
+    "NEUROFED_WORKER_ALLOW": ("/sets", "worker.environment.NEUROFED_ALLOW"),
     "NEUROFED_WORKER_HOURS": ("22:00-06:00", "worker.environment.NEUROFED_WORKER_JOIN_HOURS"),
     **{name: (f"my-{name.lower()}", f"aggregator.environment.{name}") for name in _HUB},
 }

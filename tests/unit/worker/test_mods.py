@@ -7,6 +7,8 @@ from neurofed import flower
 from neurofed.errors import PrivateError
 from worker.client_app import build_app
 
+IMAGES = {"workload": "image-classification"}
+
 
 def ask_new_handler(config, node_config):
     app = build_app()
@@ -25,9 +27,9 @@ def ask_new_handler(config, node_config):
     ("config", "node_config", "says"),
     [
         ({"privacy": "dp-examples"}, {}, "only noisy sums leave this worker"),
-        ({"privacy": "none"}, {"privacy-budget": 1.0}, "has a privacy budget"),
-        ({}, {"privacy-budget": 1.0}, "has a privacy budget"),
-        ({"data": "own"}, {}, "see its log"),
+        ({"data": "own"}, {"privacy-budget": 1.0}, "has a privacy budget"),
+        ({**IMAGES, "data": "own"}, {}, "see its log"),
+        ({"chip": "mine.toml"}, {}, "has not allowed"),
     ],
 )
 def test_a_new_handler_is_guarded(config, node_config, says):
@@ -38,4 +40,4 @@ def test_a_new_handler_is_guarded(config, node_config, says):
 
 def test_a_new_handler_runs_if_nothing_needs_a_guard():
     with pytest.raises(FileNotFoundError, match="ada"):
-        ask_new_handler({"privacy": "none"}, {})
+        ask_new_handler({"privacy": "none"}, {"privacy-budget": 1.0})

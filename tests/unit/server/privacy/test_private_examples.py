@@ -201,9 +201,9 @@ def test_a_budget_adds_up_runs_and_refuses_one_that_would_exceed_it(tmp_path):
 
 
 @pytest.mark.parametrize("kind", ["train", "evaluate", SUMS_QUERY])
-@pytest.mark.parametrize(("options", "budget"), [({}, None), ({"privacy": "secure-aggregation"}, 3), (None, 3)])
+@pytest.mark.parametrize(("options", "budget"), [({}, None), ({"privacy": "secure-aggregation"}, 3)])
 def test_no_exact_task_is_done_under_this_privacy_or_with_a_budget(tmp_path, kind, options, budget):
-    boards, run = Boards(tmp_path, budget=budget), spec.default_spec() if options is None else describe_run(**options)
+    boards, run = Boards(tmp_path, budget=budget), describe_run(**options)
     task = Message(RecordDict({CONFIG: ConfigRecord(spec.to_task_config(run))}), NODES[0], kind)
     (reply,) = boards.send_and_receive([task])
     assert "--privacy dp-examples" in flower.get_failure_reason(reply)
