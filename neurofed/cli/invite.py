@@ -59,14 +59,12 @@ def invite(
     options["extra"] = "" if extras == "none" else extras
     options["hours"] = hours
     options["package"] = ",".join(package)
-    given = {option: value for option, value in options.items() if value}  # version 0.6 knows no `uses` and `hours`
+    given = {option: value for option, value in options.items() if value}
     with AggregatorClient(address, security) as client:
         invitation = client.invite(name, **given)
     if invitation.problem:
         raise ConfigError(invitation.problem)
     (step,) = invitation.steps
-    if package and ".whl" not in step.words:  # for an upgrade, version 0.8 ignores the option
-        raise ConfigError("this aggregator is too old for --package: update it")
     if as_json:
         click.echo(json.dumps({"line": step.command}))
         return

@@ -189,6 +189,15 @@ def _on_worker_drained(snapshot: Snapshot, event: monitor_pb2.WorkerDrained) -> 
     _add_note(snapshot, f"{_format_round_prefix(snapshot)}{event.name} leaves", event.reason)
 
 
+def _on_workers_refused(snapshot: Snapshot, event: monitor_pb2.WorkersRefused) -> None:
+    known = {worker.name for worker in snapshot.refused}
+    for worker in event.workers:
+        if worker.name not in known:
+            _add_note(snapshot, f"{worker.name} {worker.reason}")
+    del snapshot.refused[:]
+    snapshot.refused.extend(event.workers)
+
+
 def _on_round_started(snapshot: Snapshot, event: monitor_pb2.RoundStarted) -> None:
     # A round that a crash interrupted is repeated. Its earlier updates are not part of the model.
     kept = sum(view.round < event.round for view in snapshot.rounds)
@@ -514,7 +523,7 @@ def _on_run_paused(snapshot: Snapshot, event: monitor_pb2.RunPaused) -> None:
 
 def _set_wait_condition(snapshot: Snapshot, wait: monitor_pb2.RunPaused) -> None:
     snapshot.until_examples, snapshot.until_workers = wait.until_examples, wait.until_workers
-    snapshot.until_unix_s = wait.until_unix_s
+    snapshot.until_unix_s, snapshot.until_upgraded = wait.until_unix_s, wait.until_upgraded
 
 
 def _on_run_resumed(snapshot: Snapshot, _: monitor_pb2.RunResumed) -> None:

@@ -47,7 +47,6 @@ _REMEDIES: Final = {
         "Let the worker's user read them, or replace them. The worker's log names the files.",
     ),
 }
-_UNKNOWN_REMEDY: Final = "Its log names the folder. Mount or fill it, let the worker read it, and restart the worker."
 _LAYOUT_REMEDY: Final = "The worker's log says what to change. `neurofed data check FOLDER` shows the same."
 _PROBLEMS: Final = {
     fleet_pb2.DATA_FAULT_KIND_MISSING: "is missing",
@@ -84,14 +83,9 @@ def find_data_faults(worker: WorkerEntry) -> list[DataFault]:
     storage = worker.storage
     if worker.state == WorkerState.WORKER_STATE_LOST:
         return []
-    if storage.deployment:
-        remedies = _REMEDIES.get(storage.deployment, _REMEDIES["manual"])
-        reported = {fault.data: fault for fault in storage.faults[:MAX_OFFERS] if is_data_name(fault.data)}
-        return [_describe_fault(worker.name, fault, remedies) for fault in reported.values()]
-    if worker.serves:  # an older worker does not say whether its folder is meant to be empty
-        return []
-    absent = set(filter(is_data_name, storage.data_names[:MAX_OFFERS])) - {offer.name for offer in worker.data}
-    return [DataFault(worker.name, name, "is missing, empty or unreadable", _UNKNOWN_REMEDY) for name in sorted(absent)]
+    remedies = _REMEDIES.get(storage.deployment, _REMEDIES["manual"])
+    reported = {fault.data: fault for fault in storage.faults[:MAX_OFFERS] if is_data_name(fault.data)}
+    return [_describe_fault(worker.name, fault, remedies) for fault in reported.values()]
 
 
 def _describe_fault(worker: str, fault: fleet_pb2.DataFault, remedies: _Remedies) -> DataFault:

@@ -24,8 +24,8 @@ def model_in_use_to_dict(model: ModelInUse) -> dict[str, Any]:
 
 
 def list_board_models(worker: WorkerEntry) -> list[dict[str, Any]] | None:
-    """The models with which a board answers, the default first. None if it does not report them."""
-    if not (worker.serves and worker.reports_models):
+    """The models with which a board answers, the default first. None if it answers no predictions."""
+    if not worker.serves:
         return None
     return [{"data": model.data, "run": model.run_id, "round": model.round} for model in worker.models]
 

@@ -17,11 +17,9 @@ KEYS, LETTERS, SHARES = "secagg_keys", "secagg_letters", "secagg_shares"
 SESSION, THRESHOLD, ROSTER, ARRIVED = "secagg_session", "secagg_threshold", "secagg_roster", "secagg_arrived"
 """Data in the requests. A training task with a session and `LETTERS` requests a masked update."""
 LARGE = "secagg_large"
-"""In a training task, the names of the large tensors of `neurofed.secagg.fixed_point`, with a zero between them.
-A worker that can encode them repeats this entry of a request for keys. Older workers do not."""
+"""In a training task, the names of the large tensors of `neurofed.secagg.fixed_point`, with a zero between them."""
 SHORT, SHORTEST = "secagg_short", "secagg_shortest"
-"""In a task of sums: the vector is wanted as `neurofed.secagg.short_words` of 48 or of 40 bits. Each is negotiated as
-`LARGE` is."""
+"""In a task of sums: the vector is wanted as `neurofed.secagg.short_words` of 48 or of 40 bits."""
 KEY_SHARES = "secagg_key_shares"
 """Shares of masking keys. `SHARES` has the shares of seeds."""
 TRUSTS = "trusts"

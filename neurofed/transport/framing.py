@@ -15,7 +15,7 @@ from neurofed.transport.buffers import Buffer, Rope, crc32c
 from neurofed.v1 import fleet_pb2
 
 CHUNK_BYTES = 1 << 20
-"""Length of the largest chunk. Versions up to 0.8 allow a shorter one only at the end of a blob."""
+"""Length of the largest chunk."""
 MIN_CHUNK_BYTES = 16 << 10
 """Length of the chunks on the slowest links."""
 Direction = type[fleet_pb2.WorkRequest | fleet_pb2.WorkResponse]

@@ -16,7 +16,7 @@ PURPOSE, IN_USE, CANDIDATE, HAND_OUT = "purpose", "in-use", "candidate", "hand-o
 COMPARED = "compared-model"
 """Entry of a CANDIDATE: its number in a comparison, which begins with 0. It asks for paired sums."""
 NEEDS_SCORE = "needs-score"
-"""Entry of a task: the run has no score unless workers with few groups hold one out. Those up to 0.7 ignore it."""
+"""Entry of a task: the run has no score unless workers with few groups hold one out."""
 HOLD_OUT = "hold-out"
 """Entry: true if the workers' examples choose the run's model. Each worker then holds some out."""
 BURST_ROUND = "burst-round"
@@ -74,8 +74,8 @@ SUMS_REPEATED = "sums-repeated"
 POLL_STEP, POLL_SIZE = -1, 2
 """The step before the sums of a burst. Its sums are a mark of the last round in which enough of the worker's examples
 had changed (0 if none), and whether new sums would forget what `--replay` keeps (1 or 0)."""
-POLL_WAITING, POLL_WAITING_UNIT = "poll-waiting", 1 << 32
-"""Entry of that step, and what a worker then adds to its second sum if privacy holds some of its changes back."""
+POLL_WAITING_UNIT = 1 << 32
+"""What a worker adds to the second sum of that step if privacy holds some of its changes back."""
 SUMS_OBSTACLE = "sums-obstacle"
 """Entry of a burst's first training task: why the burst has no new sums; empty if nothing held them back."""
 VALIDATION_STEP, QUERY_PREFIX = -2, "query/"

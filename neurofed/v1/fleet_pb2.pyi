@@ -157,19 +157,16 @@ Global___RenewCertificateResponse: _TypeAlias = RenewCertificateResponse  # noqa
 
 @_typing.final
 class JoinRequest(_message.Message):
-    """JoinRequest describes a worker and what it supports."""
+    """JoinRequest describes a worker. `name` and `version` keep their numbers, so that any release can be refused by name."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
     NAME_FIELD_NUMBER: _builtins.int
     INSTANCE_FIELD_NUMBER: _builtins.int
     VERSION_FIELD_NUMBER: _builtins.int
-    NEWEST_PROTOCOL_FIELD_NUMBER: _builtins.int
     CHIP_FIELD_NUMBER: _builtins.int
     CORES_FIELD_NUMBER: _builtins.int
     WORKLOADS_FIELD_NUMBER: _builtins.int
-    OLDEST_PROTOCOL_FIELD_NUMBER: _builtins.int
-    CAPABILITIES_FIELD_NUMBER: _builtins.int
     DATA_FIELD_NUMBER: _builtins.int
     DEVICE_FIELD_NUMBER: _builtins.int
     SERVES_FIELD_NUMBER: _builtins.int
@@ -183,14 +180,10 @@ class JoinRequest(_message.Message):
     """instance identifies the process. If the same process connects again, the aggregator replaces its old stream."""
     version: _builtins.str
     """version is the worker's package version."""
-    newest_protocol: _builtins.int
-    """newest_protocol is the newest revision of this protocol that the worker supports."""
     chip: _builtins.str
     """chip names the emulated chip."""
     cores: _builtins.int
     """cores is the number of emulated cores."""
-    oldest_protocol: _builtins.int
-    """oldest_protocol is the oldest revision that the worker supports; 0 means only the newest."""
     device: _builtins.str
     """device names the device that does the real computation, such as `cpu`; empty if the worker does not report it."""
     serves: _builtins.bool
@@ -200,10 +193,6 @@ class JoinRequest(_message.Message):
     @_builtins.property
     def workloads(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """workloads lists the workloads installed on the worker."""
-
-    @_builtins.property
-    def capabilities(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
-        """capabilities name what the worker supports beyond the protocol, such as `numerics/0.1`."""
 
     @_builtins.property
     def data(self) -> _containers.RepeatedCompositeFieldContainer[Global___DataOffer]:
@@ -227,12 +216,9 @@ class JoinRequest(_message.Message):
         name: _builtins.str = ...,
         instance: _builtins.str = ...,
         version: _builtins.str = ...,
-        newest_protocol: _builtins.int = ...,
         chip: _builtins.str = ...,
         cores: _builtins.int = ...,
         workloads: _abc.Iterable[_builtins.str] | None = ...,
-        oldest_protocol: _builtins.int = ...,
-        capabilities: _abc.Iterable[_builtins.str] | None = ...,
         data: _abc.Iterable[Global___DataOffer] | None = ...,
         device: _builtins.str = ...,
         serves: _builtins.bool = ...,
@@ -243,7 +229,7 @@ class JoinRequest(_message.Message):
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["code", b"code", "duty", b"duty"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["capabilities", b"capabilities", "chip", b"chip", "code", b"code", "cores", b"cores", "data", b"data", "device", b"device", "duty", b"duty", "instance", b"instance", "last_crash", b"last_crash", "name", b"name", "newest_protocol", b"newest_protocol", "oldest_protocol", b"oldest_protocol", "serves", b"serves", "serves_data", b"serves_data", "version", b"version", "workloads", b"workloads"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["chip", b"chip", "code", b"code", "cores", b"cores", "data", b"data", "device", b"device", "duty", b"duty", "instance", b"instance", "last_crash", b"last_crash", "name", b"name", "serves", b"serves", "serves_data", b"serves_data", "version", b"version", "workloads", b"workloads"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -289,7 +275,7 @@ Global___PluginCode: _TypeAlias = PluginCode  # noqa: Y015
 
 @_typing.final
 class WorkerCode(_message.Message):
-    """WorkerCode describes the plug-ins of a worker. Relays and older workers leave it out."""
+    """WorkerCode describes the plug-ins of a worker. Relays leave it out."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -365,7 +351,7 @@ class DataOffer(_message.Message):
     held_out: Global___HeldOut.ValueType
     """held_out says whether a new run gets a score from these data. A worker reports it with its number of examples."""
     trusts_aggregator: _builtins.bool
-    """trusts_aggregator is true if the worker sends sums of these data without other workers. Older ones do not report it."""
+    """trusts_aggregator is true if the worker sends sums of these data without other workers. A relay does not report it."""
     @_builtins.property
     def classes(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """classes are the names of the classes, sorted; empty if the worker does not report them."""
@@ -407,8 +393,6 @@ class JoinResponse(_message.Message):
     NODE_ID_FIELD_NUMBER: _builtins.int
     HEARTBEAT_S_FIELD_NUMBER: _builtins.int
     VERSION_FIELD_NUMBER: _builtins.int
-    PROTOCOL_FIELD_NUMBER: _builtins.int
-    CAPABILITIES_FIELD_NUMBER: _builtins.int
     session: _builtins.str
     """session is a secret with which the worker opens its stream."""
     node_id: _builtins.int
@@ -417,12 +401,6 @@ class JoinResponse(_message.Message):
     """heartbeat_s is the interval at which the worker sends heartbeats, in seconds."""
     version: _builtins.str
     """version is the aggregator's package version."""
-    protocol: _builtins.int
-    """protocol is the revision to use: the newest that both sides support."""
-    @_builtins.property
-    def capabilities(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
-        """capabilities are the capabilities that both sides have."""
-
     def __init__(
         self,
         *,
@@ -430,12 +408,10 @@ class JoinResponse(_message.Message):
         node_id: _builtins.int = ...,
         heartbeat_s: _builtins.float = ...,
         version: _builtins.str = ...,
-        protocol: _builtins.int = ...,
-        capabilities: _abc.Iterable[_builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["capabilities", b"capabilities", "heartbeat_s", b"heartbeat_s", "node_id", b"node_id", "protocol", b"protocol", "session", b"session", "version", b"version"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["heartbeat_s", b"heartbeat_s", "node_id", b"node_id", "session", b"session", "version", b"version"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -459,7 +435,7 @@ class ReadFrozenFileRequest(_message.Message):
     offset: _builtins.int
     """offset is the position of the piece in the file. A worker may ask for several pieces at once."""
     max_bytes: _builtins.int
-    """max_bytes is the size of the piece, if the file is long enough; 0 means 1 MiB. Older aggregators ignore it."""
+    """max_bytes is the size of the piece, if the file is long enough; 0 means 1 MiB."""
     lists_tensors: _builtins.bool
     """lists_tensors asks for `tensors` in the response."""
     def __init__(
@@ -694,6 +670,7 @@ class Heartbeat(_message.Message):
     ACTIVITY_FIELD_NUMBER: _builtins.int
     FRAMES_PROBLEM_FIELD_NUMBER: _builtins.int
     CODE_FIELD_NUMBER: _builtins.int
+    REFUSED_FIELD_NUMBER: _builtins.int
     cpu_s: _builtins.float
     """cpu_s is the CPU time that the process has used so far, in seconds."""
     rss_bytes: _builtins.int
@@ -720,7 +697,7 @@ class Heartbeat(_message.Message):
 
     @_builtins.property
     def storage(self) -> Global___WorkerStorage:
-        """storage describes the worker's disk and folders. Relays and older workers leave it out."""
+        """storage describes the worker's disk and folders. Relays leave it out."""
 
     @_builtins.property
     def models(self) -> _containers.RepeatedCompositeFieldContainer[Global___BoardModel]:
@@ -728,11 +705,15 @@ class Heartbeat(_message.Message):
 
     @_builtins.property
     def activity(self) -> Global___BoardActivity:
-        """activity describes its recent answers. Older workers, and those that answer no predictions, leave it out."""
+        """activity describes its recent answers. A worker that answers no predictions leaves it out."""
 
     @_builtins.property
     def code(self) -> Global___WorkerCode:
         """code is that of the worker's plug-ins."""
+
+    @_builtins.property
+    def refused(self) -> _containers.RepeatedCompositeFieldContainer[Global___RefusedWorker]:
+        """refused are the workers that a relay refuses because of their version."""
 
     def __init__(
         self,
@@ -750,16 +731,51 @@ class Heartbeat(_message.Message):
         activity: Global___BoardActivity | None = ...,
         frames_problem: _builtins.str = ...,
         code: Global___WorkerCode | None = ...,
+        refused: _abc.Iterable[Global___RefusedWorker] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_temperature_c", b"_temperature_c", "activity", b"activity", "code", b"code", "data", b"data", "duty", b"duty", "storage", b"storage", "temperature_c", b"temperature_c"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_temperature_c", b"_temperature_c", "activity", b"activity", "code", b"code", "cpu_s", b"cpu_s", "data", b"data", "duty", b"duty", "frames_problem", b"frames_problem", "leaving", b"leaving", "models", b"models", "rested_s", b"rested_s", "rss_bytes", b"rss_bytes", "serving_problem", b"serving_problem", "storage", b"storage", "temperature_c", b"temperature_c"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_temperature_c", b"_temperature_c", "activity", b"activity", "code", b"code", "cpu_s", b"cpu_s", "data", b"data", "duty", b"duty", "frames_problem", b"frames_problem", "leaving", b"leaving", "models", b"models", "refused", b"refused", "rested_s", b"rested_s", "rss_bytes", b"rss_bytes", "serving_problem", b"serving_problem", "storage", b"storage", "temperature_c", b"temperature_c"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__temperature_c: _TypeAlias = _typing.Literal["temperature_c"]  # noqa: Y015
     _WhichOneofArgType__temperature_c: _TypeAlias = _typing.Literal["_temperature_c", b"_temperature_c"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType__temperature_c) -> _WhichOneofReturnType__temperature_c | None: ...
 
 Global___Heartbeat: _TypeAlias = Heartbeat  # noqa: Y015
+
+@_typing.final
+class RefusedWorker(_message.Message):
+    """RefusedWorker is a worker that cannot join, because its major or minor version is not the aggregator's."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    NAME_FIELD_NUMBER: _builtins.int
+    VERSION_FIELD_NUMBER: _builtins.int
+    REASON_FIELD_NUMBER: _builtins.int
+    IS_SPARE_FIELD_NUMBER: _builtins.int
+    name: _builtins.str
+    """name identifies the worker. Behind a relay, it is `RELAY/WORKER`."""
+    version: _builtins.str
+    """version is its package version."""
+    reason: _builtins.str
+    """reason names both versions, and says what to do. It continues a sentence that begins with the name."""
+    is_spare: _builtins.bool
+    """is_spare is true if the worker's relay has all its workers without this one."""
+    def __init__(
+        self,
+        *,
+        name: _builtins.str = ...,
+        version: _builtins.str = ...,
+        reason: _builtins.str = ...,
+        is_spare: _builtins.bool = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["is_spare", b"is_spare", "name", b"name", "reason", b"reason", "version", b"version"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___RefusedWorker: _TypeAlias = RefusedWorker  # noqa: Y015
 
 @_typing.final
 class BoardActivity(_message.Message):
@@ -842,9 +858,7 @@ class WorkerStorage(_message.Message):
     size_bytes: _builtins.int
     """size_bytes is the size of that disk; 0 if it is not known."""
     deployment: _builtins.str
-    """deployment is how the worker was started: `compose`, `kubernetes`, `board` or `manual`. Older workers leave it
-    out, and report no faults.
-    """
+    """deployment is how the worker was started: `compose`, `kubernetes`, `board` or `manual`."""
     @_builtins.property
     def data_names(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """data_names are the names of all its data folders, also of those that are missing or empty."""
@@ -1158,9 +1172,7 @@ Global___TaskError: _TypeAlias = TaskError  # noqa: Y015
 
 @_typing.final
 class Chunk(_message.Message):
-    """Chunk is a part of the blob that was announced last on this stream in this direction. A chunk has at most 1 MiB.
-    Without the capability `small-chunks/1`, only the last chunk of a blob may be shorter.
-    """
+    """Chunk is a part of the blob that was announced last on this stream in this direction. A chunk has at most 1 MiB."""
 
     DESCRIPTOR: _descriptor.Descriptor
 

@@ -31,8 +31,8 @@ class FleetServiceStub:
     Transfers work the same way in both directions. The sender announces a blob (in Task or Result). The receiver answers
     with Received: how many bytes it already has, perhaps from an earlier stream, and how far the sender may send. It
     sends more of these messages as chunks arrive. So nothing is sent that was not requested, and after a lost connection
-    only the chunks in transit are sent again. With the capability `small-chunks/1`, the aggregator measures each link
-    and chooses the size of the chunks in both directions.
+    only the chunks in transit are sent again. The aggregator measures each link, and chooses the size of the chunks in
+    both directions.
     """
 
     def __init__(self, channel):
@@ -69,12 +69,12 @@ class FleetServiceServicer:
     Transfers work the same way in both directions. The sender announces a blob (in Task or Result). The receiver answers
     with Received: how many bytes it already has, perhaps from an earlier stream, and how far the sender may send. It
     sends more of these messages as chunks arrive. So nothing is sent that was not requested, and after a lost connection
-    only the chunks in transit are sent again. With the capability `small-chunks/1`, the aggregator measures each link
-    and chooses the size of the chunks in both directions.
+    only the chunks in transit are sent again. The aggregator measures each link, and chooses the size of the chunks in
+    both directions.
     """
 
     def Join(self, request, context):
-        """Join introduces a worker. FAILED_PRECONDITION: there is no common protocol revision, or a capability is missing.
+        """Join introduces a worker. FAILED_PRECONDITION: its major or minor version is not the aggregator's.
         ALREADY_EXISTS: another worker uses the name. RESOURCE_EXHAUSTED: the aggregator has too many workers.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
@@ -144,8 +144,8 @@ class FleetService:
     Transfers work the same way in both directions. The sender announces a blob (in Task or Result). The receiver answers
     with Received: how many bytes it already has, perhaps from an earlier stream, and how far the sender may send. It
     sends more of these messages as chunks arrive. So nothing is sent that was not requested, and after a lost connection
-    only the chunks in transit are sent again. With the capability `small-chunks/1`, the aggregator measures each link
-    and chooses the size of the chunks in both directions.
+    only the chunks in transit are sent again. The aggregator measures each link, and chooses the size of the chunks in
+    both directions.
     """
 
     @staticmethod

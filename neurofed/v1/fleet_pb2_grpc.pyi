@@ -32,8 +32,8 @@ class FleetServiceStub:
     Transfers work the same way in both directions. The sender announces a blob (in Task or Result). The receiver answers
     with Received: how many bytes it already has, perhaps from an earlier stream, and how far the sender may send. It
     sends more of these messages as chunks arrive. So nothing is sent that was not requested, and after a lost connection
-    only the chunks in transit are sent again. With the capability `small-chunks/1`, the aggregator measures each link
-    and chooses the size of the chunks in both directions.
+    only the chunks in transit are sent again. The aggregator measures each link, and chooses the size of the chunks in
+    both directions.
     """
 
     @_typing.overload
@@ -41,7 +41,7 @@ class FleetServiceStub:
     @_typing.overload
     def __new__(cls, channel: _aio.Channel) -> FleetServiceAsyncStub: ...
     Join: _grpc.UnaryUnaryMultiCallable[_fleet_pb2.JoinRequest, _fleet_pb2.JoinResponse]
-    """Join introduces a worker. FAILED_PRECONDITION: there is no common protocol revision, or a capability is missing.
+    """Join introduces a worker. FAILED_PRECONDITION: its major or minor version is not the aggregator's.
     ALREADY_EXISTS: another worker uses the name. RESOURCE_EXHAUSTED: the aggregator has too many workers.
     """
     Work: _grpc.StreamStreamMultiCallable[_fleet_pb2.WorkRequest, _fleet_pb2.WorkResponse]
@@ -66,13 +66,13 @@ class FleetServiceAsyncStub(FleetServiceStub):
     Transfers work the same way in both directions. The sender announces a blob (in Task or Result). The receiver answers
     with Received: how many bytes it already has, perhaps from an earlier stream, and how far the sender may send. It
     sends more of these messages as chunks arrive. So nothing is sent that was not requested, and after a lost connection
-    only the chunks in transit are sent again. With the capability `small-chunks/1`, the aggregator measures each link
-    and chooses the size of the chunks in both directions.
+    only the chunks in transit are sent again. The aggregator measures each link, and chooses the size of the chunks in
+    both directions.
     """
 
     def __init__(self, channel: _aio.Channel) -> None: ...
     Join: _aio.UnaryUnaryMultiCallable[_fleet_pb2.JoinRequest, _fleet_pb2.JoinResponse]  # type: ignore[assignment]
-    """Join introduces a worker. FAILED_PRECONDITION: there is no common protocol revision, or a capability is missing.
+    """Join introduces a worker. FAILED_PRECONDITION: its major or minor version is not the aggregator's.
     ALREADY_EXISTS: another worker uses the name. RESOURCE_EXHAUSTED: the aggregator has too many workers.
     """
     Work: _aio.StreamStreamMultiCallable[_fleet_pb2.WorkRequest, _fleet_pb2.WorkResponse]  # type: ignore[assignment]
@@ -96,8 +96,8 @@ class FleetServiceServicer(metaclass=_abc_1.ABCMeta):
     Transfers work the same way in both directions. The sender announces a blob (in Task or Result). The receiver answers
     with Received: how many bytes it already has, perhaps from an earlier stream, and how far the sender may send. It
     sends more of these messages as chunks arrive. So nothing is sent that was not requested, and after a lost connection
-    only the chunks in transit are sent again. With the capability `small-chunks/1`, the aggregator measures each link
-    and chooses the size of the chunks in both directions.
+    only the chunks in transit are sent again. The aggregator measures each link, and chooses the size of the chunks in
+    both directions.
     """
 
     @_abc_1.abstractmethod
@@ -106,7 +106,7 @@ class FleetServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _fleet_pb2.JoinRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_fleet_pb2.JoinResponse, _abc.Awaitable[_fleet_pb2.JoinResponse]]:
-        """Join introduces a worker. FAILED_PRECONDITION: there is no common protocol revision, or a capability is missing.
+        """Join introduces a worker. FAILED_PRECONDITION: its major or minor version is not the aggregator's.
         ALREADY_EXISTS: another worker uses the name. RESOURCE_EXHAUSTED: the aggregator has too many workers.
         """
 

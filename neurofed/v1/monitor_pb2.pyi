@@ -66,6 +66,45 @@ WORKER_STATE_FAILED: WorkerState.ValueType  # 7
 Global___WorkerState: _TypeAlias = WorkerState  # noqa: Y015
 
 @_typing.final
+class GetVersionRequest(_message.Message):
+    """GetVersionRequest asks for the aggregator's version."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    def __init__(
+        self,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___GetVersionRequest: _TypeAlias = GetVersionRequest  # noqa: Y015
+
+@_typing.final
+class GetVersionResponse(_message.Message):
+    """GetVersionResponse contains the aggregator's version."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    VERSION_FIELD_NUMBER: _builtins.int
+    version: _builtins.str
+    """version is its package version."""
+    def __init__(
+        self,
+        *,
+        version: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["version", b"version"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___GetVersionResponse: _TypeAlias = GetVersionResponse  # noqa: Y015
+
+@_typing.final
 class GetSnapshotRequest(_message.Message):
     """GetSnapshotRequest asks for the state of a run."""
 
@@ -197,15 +236,10 @@ class ListWorkersResponse(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
     WORKERS_FIELD_NUMBER: _builtins.int
-    FEATURES_FIELD_NUMBER: _builtins.int
     INVITATIONS_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def workers(self) -> _containers.RepeatedCompositeFieldContainer[Global___WorkerEntry]:
         """workers are the workers, sorted by name."""
-
-    @_builtins.property
-    def features(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
-        """features name what this aggregator supports and older ones ignore, such as `own-data`."""
 
     @_builtins.property
     def invitations(self) -> _containers.RepeatedCompositeFieldContainer[Global___InvitationEntry]:
@@ -215,12 +249,11 @@ class ListWorkersResponse(_message.Message):
         self,
         *,
         workers: _abc.Iterable[Global___WorkerEntry] | None = ...,
-        features: _abc.Iterable[_builtins.str] | None = ...,
         invitations: _abc.Iterable[Global___InvitationEntry] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["features", b"features", "invitations", b"invitations", "workers", b"workers"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["invitations", b"invitations", "workers", b"workers"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -300,7 +333,6 @@ class WorkerEntry(_message.Message):
     DEVICE_FIELD_NUMBER: _builtins.int
     OUTSIDE_HOURS_FIELD_NUMBER: _builtins.int
     SERVES_FIELD_NUMBER: _builtins.int
-    REPORTS_MODELS_FIELD_NUMBER: _builtins.int
     MODELS_FIELD_NUMBER: _builtins.int
     SERVING_PROBLEM_FIELD_NUMBER: _builtins.int
     ACTIVITY_FIELD_NUMBER: _builtins.int
@@ -312,6 +344,7 @@ class WorkerEntry(_message.Message):
     REVOKED_FIELD_NUMBER: _builtins.int
     DRAINED_FIELD_NUMBER: _builtins.int
     FRAMES_PROBLEM_FIELD_NUMBER: _builtins.int
+    REFUSAL_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     """name identifies the worker."""
     state: Global___WorkerState.ValueType
@@ -342,12 +375,10 @@ class WorkerEntry(_message.Message):
     """outside_hours is true outside the hours in which the worker's board may train."""
     serves: _builtins.bool
     """serves is true if the worker answers predictions."""
-    reports_models: _builtins.bool
-    """reports_models is false for a worker that is too old to report its models."""
     serving_problem: _builtins.str
     """serving_problem is as in the worker's last heartbeat."""
     model_problem: _builtins.str
-    """model_problem says why the worker has not got a model in use, for example because its version is too old."""
+    """model_problem says why the worker has not got a model in use."""
     address: _builtins.str
     """address is the IP address from which the worker last joined."""
     last_error: _builtins.str
@@ -360,6 +391,8 @@ class WorkerEntry(_message.Message):
     """drained is true if the worker was asked to leave, and has not joined since."""
     frames_problem: _builtins.str
     """frames_problem is as in the worker's last heartbeat."""
+    refusal: _builtins.str
+    """refusal is the `reason` of a RefusedWorker; empty if the worker's version may join."""
     @_builtins.property
     def data(self) -> _containers.RepeatedCompositeFieldContainer[_fleet_pb2.DataOffer]:
         """data lists the private data that the worker offers."""
@@ -395,7 +428,6 @@ class WorkerEntry(_message.Message):
         device: _builtins.str = ...,
         outside_hours: _builtins.bool = ...,
         serves: _builtins.bool = ...,
-        reports_models: _builtins.bool = ...,
         models: _abc.Iterable[_fleet_pb2.BoardModel] | None = ...,
         serving_problem: _builtins.str = ...,
         activity: _fleet_pb2.BoardActivity | None = ...,
@@ -407,10 +439,11 @@ class WorkerEntry(_message.Message):
         revoked: _builtins.bool = ...,
         drained: _builtins.bool = ...,
         frames_problem: _builtins.str = ...,
+        refusal: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_temperature_c", b"_temperature_c", "activity", b"activity", "storage", b"storage", "temperature_c", b"temperature_c"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_temperature_c", b"_temperature_c", "activity", b"activity", "address", b"address", "chip", b"chip", "cpu_s", b"cpu_s", "data", b"data", "device", b"device", "drained", b"drained", "frames_problem", b"frames_problem", "heartbeat_age_s", b"heartbeat_age_s", "last_error", b"last_error", "last_error_age_s", b"last_error_age_s", "leaving", b"leaving", "model_problem", b"model_problem", "models", b"models", "name", b"name", "outside_hours", b"outside_hours", "quarantined", b"quarantined", "reports_models", b"reports_models", "rested_s", b"rested_s", "resting", b"resting", "revoked", b"revoked", "rss_bytes", b"rss_bytes", "serves", b"serves", "serving_problem", b"serving_problem", "state", b"state", "storage", b"storage", "temperature_c", b"temperature_c", "version", b"version"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_temperature_c", b"_temperature_c", "activity", b"activity", "address", b"address", "chip", b"chip", "cpu_s", b"cpu_s", "data", b"data", "device", b"device", "drained", b"drained", "frames_problem", b"frames_problem", "heartbeat_age_s", b"heartbeat_age_s", "last_error", b"last_error", "last_error_age_s", b"last_error_age_s", "leaving", b"leaving", "model_problem", b"model_problem", "models", b"models", "name", b"name", "outside_hours", b"outside_hours", "quarantined", b"quarantined", "refusal", b"refusal", "rested_s", b"rested_s", "resting", b"resting", "revoked", b"revoked", "rss_bytes", b"rss_bytes", "serves", b"serves", "serving_problem", b"serving_problem", "state", b"state", "storage", b"storage", "temperature_c", b"temperature_c", "version", b"version"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__temperature_c: _TypeAlias = _typing.Literal["temperature_c"]  # noqa: Y015
     _WhichOneofArgType__temperature_c: _TypeAlias = _typing.Literal["_temperature_c", b"_temperature_c"]  # noqa: Y015
@@ -448,6 +481,7 @@ class Event(_message.Message):
     WORKER_QUARANTINED_FIELD_NUMBER: _builtins.int
     TASK_WITHDRAWN_FIELD_NUMBER: _builtins.int
     WORKER_DRAINED_FIELD_NUMBER: _builtins.int
+    WORKERS_REFUSED_FIELD_NUMBER: _builtins.int
     SAMPLES_PUBLISHED_FIELD_NUMBER: _builtins.int
     SCORES_RECEIVED_FIELD_NUMBER: _builtins.int
     DATA_AGREED_FIELD_NUMBER: _builtins.int
@@ -559,6 +593,10 @@ class Event(_message.Message):
         """worker_drained means that a worker leaves."""
 
     @_builtins.property
+    def workers_refused(self) -> Global___WorkersRefused:
+        """workers_refused means that the list of the run's workers with another version has changed."""
+
+    @_builtins.property
     def samples_published(self) -> Global___SamplesPublished:
         """samples_published shows outputs of the global model for some examples."""
 
@@ -657,6 +695,7 @@ class Event(_message.Message):
         worker_quarantined: Global___WorkerQuarantined | None = ...,
         task_withdrawn: Global___TaskWithdrawn | None = ...,
         worker_drained: Global___WorkerDrained | None = ...,
+        workers_refused: Global___WorkersRefused | None = ...,
         samples_published: Global___SamplesPublished | None = ...,
         scores_received: Global___ScoresReceived | None = ...,
         data_agreed: Global___DataAgreed | None = ...,
@@ -676,11 +715,11 @@ class Event(_message.Message):
         transfer_progress: Global___TransferProgress | None = ...,
         run_upgraded: Global___RunUpgraded | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["baseline_evaluated", b"baseline_evaluated", "baselines_planned", b"baselines_planned", "burst_started", b"burst_started", "checkpoint_skipped", b"checkpoint_skipped", "checkpoint_written", b"checkpoint_written", "data_agreed", b"data_agreed", "frozen_file_pinned", b"frozen_file_pinned", "frozen_file_requested", b"frozen_file_requested", "frozen_file_sent", b"frozen_file_sent", "hand_over_planned", b"hand_over_planned", "model_chosen", b"model_chosen", "model_evaluated", b"model_evaluated", "models_compared", b"models_compared", "pause_requested", b"pause_requested", "payload", b"payload", "refit_cost_received", b"refit_cost_received", "result_received", b"result_received", "result_rejected", b"result_rejected", "round_aggregated", b"round_aggregated", "round_started", b"round_started", "run_finished", b"run_finished", "run_noted", b"run_noted", "run_paused", b"run_paused", "run_planned", b"run_planned", "run_resumed", b"run_resumed", "run_started", b"run_started", "run_submitted", b"run_submitted", "run_upgraded", b"run_upgraded", "samples_published", b"samples_published", "scores_received", b"scores_received", "sums_finished", b"sums_finished", "task_failed", b"task_failed", "task_progress", b"task_progress", "task_sent", b"task_sent", "task_withdrawn", b"task_withdrawn", "transfer_progress", b"transfer_progress", "worker_drained", b"worker_drained", "worker_joined", b"worker_joined", "worker_lost", b"worker_lost", "worker_quarantined", b"worker_quarantined", "workers_awaited", b"workers_awaited"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["baseline_evaluated", b"baseline_evaluated", "baselines_planned", b"baselines_planned", "burst_started", b"burst_started", "checkpoint_skipped", b"checkpoint_skipped", "checkpoint_written", b"checkpoint_written", "data_agreed", b"data_agreed", "frozen_file_pinned", b"frozen_file_pinned", "frozen_file_requested", b"frozen_file_requested", "frozen_file_sent", b"frozen_file_sent", "hand_over_planned", b"hand_over_planned", "model_chosen", b"model_chosen", "model_evaluated", b"model_evaluated", "models_compared", b"models_compared", "pause_requested", b"pause_requested", "payload", b"payload", "refit_cost_received", b"refit_cost_received", "result_received", b"result_received", "result_rejected", b"result_rejected", "round_aggregated", b"round_aggregated", "round_started", b"round_started", "run_finished", b"run_finished", "run_noted", b"run_noted", "run_paused", b"run_paused", "run_planned", b"run_planned", "run_resumed", b"run_resumed", "run_started", b"run_started", "run_submitted", b"run_submitted", "run_upgraded", b"run_upgraded", "samples_published", b"samples_published", "scores_received", b"scores_received", "sums_finished", b"sums_finished", "task_failed", b"task_failed", "task_progress", b"task_progress", "task_sent", b"task_sent", "task_withdrawn", b"task_withdrawn", "transfer_progress", b"transfer_progress", "worker_drained", b"worker_drained", "worker_joined", b"worker_joined", "worker_lost", b"worker_lost", "worker_quarantined", b"worker_quarantined", "workers_awaited", b"workers_awaited", "workers_refused", b"workers_refused"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["baseline_evaluated", b"baseline_evaluated", "baselines_planned", b"baselines_planned", "burst_started", b"burst_started", "checkpoint_skipped", b"checkpoint_skipped", "checkpoint_written", b"checkpoint_written", "data_agreed", b"data_agreed", "frozen_file_pinned", b"frozen_file_pinned", "frozen_file_requested", b"frozen_file_requested", "frozen_file_sent", b"frozen_file_sent", "hand_over_planned", b"hand_over_planned", "model_chosen", b"model_chosen", "model_evaluated", b"model_evaluated", "models_compared", b"models_compared", "pause_requested", b"pause_requested", "payload", b"payload", "refit_cost_received", b"refit_cost_received", "result_received", b"result_received", "result_rejected", b"result_rejected", "round_aggregated", b"round_aggregated", "round_started", b"round_started", "run_finished", b"run_finished", "run_noted", b"run_noted", "run_paused", b"run_paused", "run_planned", b"run_planned", "run_resumed", b"run_resumed", "run_started", b"run_started", "run_submitted", b"run_submitted", "run_upgraded", b"run_upgraded", "samples_published", b"samples_published", "scores_received", b"scores_received", "seq", b"seq", "sums_finished", b"sums_finished", "task_failed", b"task_failed", "task_progress", b"task_progress", "task_sent", b"task_sent", "task_withdrawn", b"task_withdrawn", "time_unix_s", b"time_unix_s", "transfer_progress", b"transfer_progress", "worker_drained", b"worker_drained", "worker_joined", b"worker_joined", "worker_lost", b"worker_lost", "worker_quarantined", b"worker_quarantined", "workers_awaited", b"workers_awaited"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["baseline_evaluated", b"baseline_evaluated", "baselines_planned", b"baselines_planned", "burst_started", b"burst_started", "checkpoint_skipped", b"checkpoint_skipped", "checkpoint_written", b"checkpoint_written", "data_agreed", b"data_agreed", "frozen_file_pinned", b"frozen_file_pinned", "frozen_file_requested", b"frozen_file_requested", "frozen_file_sent", b"frozen_file_sent", "hand_over_planned", b"hand_over_planned", "model_chosen", b"model_chosen", "model_evaluated", b"model_evaluated", "models_compared", b"models_compared", "pause_requested", b"pause_requested", "payload", b"payload", "refit_cost_received", b"refit_cost_received", "result_received", b"result_received", "result_rejected", b"result_rejected", "round_aggregated", b"round_aggregated", "round_started", b"round_started", "run_finished", b"run_finished", "run_noted", b"run_noted", "run_paused", b"run_paused", "run_planned", b"run_planned", "run_resumed", b"run_resumed", "run_started", b"run_started", "run_submitted", b"run_submitted", "run_upgraded", b"run_upgraded", "samples_published", b"samples_published", "scores_received", b"scores_received", "seq", b"seq", "sums_finished", b"sums_finished", "task_failed", b"task_failed", "task_progress", b"task_progress", "task_sent", b"task_sent", "task_withdrawn", b"task_withdrawn", "time_unix_s", b"time_unix_s", "transfer_progress", b"transfer_progress", "worker_drained", b"worker_drained", "worker_joined", b"worker_joined", "worker_lost", b"worker_lost", "worker_quarantined", b"worker_quarantined", "workers_awaited", b"workers_awaited", "workers_refused", b"workers_refused"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType_payload: _TypeAlias = _typing.Literal["run_submitted", "workers_awaited", "run_started", "worker_joined", "worker_lost", "round_started", "task_sent", "task_progress", "result_received", "result_rejected", "task_failed", "round_aggregated", "model_evaluated", "checkpoint_written", "run_finished", "checkpoint_skipped", "pause_requested", "run_paused", "run_resumed", "worker_quarantined", "task_withdrawn", "worker_drained", "samples_published", "scores_received", "data_agreed", "run_noted", "burst_started", "model_chosen", "baselines_planned", "baseline_evaluated", "frozen_file_pinned", "frozen_file_sent", "frozen_file_requested", "hand_over_planned", "run_planned", "sums_finished", "models_compared", "refit_cost_received", "transfer_progress", "run_upgraded"]  # noqa: Y015
+    _WhichOneofReturnType_payload: _TypeAlias = _typing.Literal["run_submitted", "workers_awaited", "run_started", "worker_joined", "worker_lost", "round_started", "task_sent", "task_progress", "result_received", "result_rejected", "task_failed", "round_aggregated", "model_evaluated", "checkpoint_written", "run_finished", "checkpoint_skipped", "pause_requested", "run_paused", "run_resumed", "worker_quarantined", "task_withdrawn", "worker_drained", "workers_refused", "samples_published", "scores_received", "data_agreed", "run_noted", "burst_started", "model_chosen", "baselines_planned", "baseline_evaluated", "frozen_file_pinned", "frozen_file_sent", "frozen_file_requested", "hand_over_planned", "run_planned", "sums_finished", "models_compared", "refit_cost_received", "transfer_progress", "run_upgraded"]  # noqa: Y015
     _WhichOneofArgType_payload: _TypeAlias = _typing.Literal["payload", b"payload"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType_payload) -> _WhichOneofReturnType_payload | None: ...
 
@@ -959,6 +998,30 @@ class WorkerLost(_message.Message):
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___WorkerLost: _TypeAlias = WorkerLost  # noqa: Y015
+
+@_typing.final
+class WorkersRefused(_message.Message):
+    """WorkersRefused lists the workers that would take part in the run, but have another version. It replaces the last list."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    WORKERS_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def workers(self) -> _containers.RepeatedCompositeFieldContainer[_fleet_pb2.RefusedWorker]:
+        """workers are sorted by name."""
+
+    def __init__(
+        self,
+        *,
+        workers: _abc.Iterable[_fleet_pb2.RefusedWorker] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["workers", b"workers"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___WorkersRefused: _TypeAlias = WorkersRefused  # noqa: Y015
 
 @_typing.final
 class RoundStarted(_message.Message):
@@ -2231,6 +2294,7 @@ class RunPaused(_message.Message):
     UNTIL_UNIX_S_FIELD_NUMBER: _builtins.int
     UNTIL_WORKERS_FIELD_NUMBER: _builtins.int
     FAULT_FIELD_NUMBER: _builtins.int
+    UNTIL_UPGRADED_FIELD_NUMBER: _builtins.int
     until_examples: _builtins.int
     """until_examples is the number of examples that the workers must have had, with deleted ones."""
     until_unix_s: _builtins.float
@@ -2239,6 +2303,8 @@ class RunPaused(_message.Message):
     """until_workers is the number of workers that must be ready to train."""
     fault: _builtins.str
     """fault is the error after which a standing run waits, in one line. The run then tries again."""
+    until_upgraded: _builtins.bool
+    """until_upgraded is true if the run waits for workers that it has had, and that are refused for their version."""
     def __init__(
         self,
         *,
@@ -2246,10 +2312,11 @@ class RunPaused(_message.Message):
         until_unix_s: _builtins.float = ...,
         until_workers: _builtins.int = ...,
         fault: _builtins.str = ...,
+        until_upgraded: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["fault", b"fault", "until_examples", b"until_examples", "until_unix_s", b"until_unix_s", "until_workers", b"until_workers"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["fault", b"fault", "until_examples", b"until_examples", "until_unix_s", b"until_unix_s", "until_upgraded", b"until_upgraded", "until_workers", b"until_workers"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -2865,6 +2932,8 @@ class Snapshot(_message.Message):
     CODE_FIELD_NUMBER: _builtins.int
     CODE_NOTES_FIELD_NUMBER: _builtins.int
     UPGRADES_FIELD_NUMBER: _builtins.int
+    REFUSED_FIELD_NUMBER: _builtins.int
+    UNTIL_UPGRADED_FIELD_NUMBER: _builtins.int
     run_id: _builtins.str
     """run_id names the run."""
     version: _builtins.str
@@ -2923,6 +2992,8 @@ class Snapshot(_message.Message):
     """unfinished_round is the newest saved round if its model still awaits its last sums, and else 0."""
     expects_no_score: _builtins.bool
     """expects_no_score is that of the newest RunStarted."""
+    until_upgraded: _builtins.bool
+    """until_upgraded is that of the RunPaused for which the run waits."""
     @_builtins.property
     def spec(self) -> _control_pb2.RunSpec:
         """spec describes the run."""
@@ -3045,6 +3116,10 @@ class Snapshot(_message.Message):
     def upgrades(self) -> _containers.RepeatedCompositeFieldContainer[Global___RunUpgraded]:
         """upgrades are the changes of the version that trains the run, in order."""
 
+    @_builtins.property
+    def refused(self) -> _containers.RepeatedCompositeFieldContainer[_fleet_pb2.RefusedWorker]:
+        """refused are the workers of the newest WorkersRefused."""
+
     def __init__(
         self,
         *,
@@ -3107,10 +3182,12 @@ class Snapshot(_message.Message):
         code: _fleet_pb2.PluginCode | None = ...,
         code_notes: _abc.Iterable[_builtins.str] | None = ...,
         upgrades: _abc.Iterable[Global___RunUpgraded] | None = ...,
+        refused: _abc.Iterable[_fleet_pb2.RefusedWorker] | None = ...,
+        until_upgraded: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_counted_share", b"_counted_share", "baseline", b"baseline", "baselines", b"baselines", "burst", b"burst", "code", b"code", "comparison", b"comparison", "counted_share", b"counted_share", "data", b"data", "hand_over", b"hand_over", "hand_over_plan", b"hand_over_plan", "plan", b"plan", "renewal", b"renewal", "samples", b"samples", "spec", b"spec", "sums", b"sums", "sums_round", b"sums_round"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_counted_share", b"_counted_share", "baseline", b"baseline", "baseline_scores", b"baseline_scores", "baselines", b"baselines", "best_rounds", b"best_rounds", "burst", b"burst", "bursts", b"bursts", "classes", b"classes", "code", b"code", "code_notes", b"code_notes", "commit", b"commit", "comparison", b"comparison", "confusion", b"confusion", "confusion_round", b"confusion_round", "counted_share", b"counted_share", "data", b"data", "default_rounds", b"default_rounds", "exit_code", b"exit_code", "expects_no_score", b"expects_no_score", "failed_attempts", b"failed_attempts", "fault", b"fault", "frozen_bytes_down", b"frozen_bytes_down", "frozen_files", b"frozen_files", "hand_over", b"hand_over", "hand_over_plan", b"hand_over_plan", "initial_metrics", b"initial_metrics", "initial_sums", b"initial_sums", "model_bytes", b"model_bytes", "model_round", b"model_round", "model_since_unix_s", b"model_since_unix_s", "models_refused", b"models_refused", "notes", b"notes", "parameters", b"parameters", "plan", b"plan", "preparing_download", b"preparing_download", "preparing_file", b"preparing_file", "reason", b"reason", "renewal", b"renewal", "rounds", b"rounds", "run_id", b"run_id", "samples", b"samples", "scored_round", b"scored_round", "seq", b"seq", "spec", b"spec", "started_unix_s", b"started_unix_s", "state", b"state", "sums", b"sums", "sums_note", b"sums_note", "sums_round", b"sums_round", "uncounted_layers", b"uncounted_layers", "undone", b"undone", "unfinished_round", b"unfinished_round", "unknown_test_classes", b"unknown_test_classes", "until_examples", b"until_examples", "until_unix_s", b"until_unix_s", "until_workers", b"until_workers", "updated_unix_s", b"updated_unix_s", "upgrades", b"upgrades", "version", b"version", "workers", b"workers"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_counted_share", b"_counted_share", "baseline", b"baseline", "baseline_scores", b"baseline_scores", "baselines", b"baselines", "best_rounds", b"best_rounds", "burst", b"burst", "bursts", b"bursts", "classes", b"classes", "code", b"code", "code_notes", b"code_notes", "commit", b"commit", "comparison", b"comparison", "confusion", b"confusion", "confusion_round", b"confusion_round", "counted_share", b"counted_share", "data", b"data", "default_rounds", b"default_rounds", "exit_code", b"exit_code", "expects_no_score", b"expects_no_score", "failed_attempts", b"failed_attempts", "fault", b"fault", "frozen_bytes_down", b"frozen_bytes_down", "frozen_files", b"frozen_files", "hand_over", b"hand_over", "hand_over_plan", b"hand_over_plan", "initial_metrics", b"initial_metrics", "initial_sums", b"initial_sums", "model_bytes", b"model_bytes", "model_round", b"model_round", "model_since_unix_s", b"model_since_unix_s", "models_refused", b"models_refused", "notes", b"notes", "parameters", b"parameters", "plan", b"plan", "preparing_download", b"preparing_download", "preparing_file", b"preparing_file", "reason", b"reason", "refused", b"refused", "renewal", b"renewal", "rounds", b"rounds", "run_id", b"run_id", "samples", b"samples", "scored_round", b"scored_round", "seq", b"seq", "spec", b"spec", "started_unix_s", b"started_unix_s", "state", b"state", "sums", b"sums", "sums_note", b"sums_note", "sums_round", b"sums_round", "uncounted_layers", b"uncounted_layers", "undone", b"undone", "unfinished_round", b"unfinished_round", "unknown_test_classes", b"unknown_test_classes", "until_examples", b"until_examples", "until_unix_s", b"until_unix_s", "until_upgraded", b"until_upgraded", "until_workers", b"until_workers", "updated_unix_s", b"updated_unix_s", "upgrades", b"upgrades", "version", b"version", "workers", b"workers"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__counted_share: _TypeAlias = _typing.Literal["counted_share"]  # noqa: Y015
     _WhichOneofArgType__counted_share: _TypeAlias = _typing.Literal["_counted_share", b"_counted_share"]  # noqa: Y015

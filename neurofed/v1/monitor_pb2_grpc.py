@@ -50,6 +50,11 @@ class MonitorServiceStub:
                 request_serializer=neurofed_dot_v1_dot_monitor__pb2.ListWorkersRequest.SerializeToString,
                 response_deserializer=neurofed_dot_v1_dot_monitor__pb2.ListWorkersResponse.FromString,
                 _registered_method=True)
+        self.GetVersion = channel.unary_unary(
+                '/neurofed.v1.MonitorService/GetVersion',
+                request_serializer=neurofed_dot_v1_dot_monitor__pb2.GetVersionRequest.SerializeToString,
+                response_deserializer=neurofed_dot_v1_dot_monitor__pb2.GetVersionResponse.FromString,
+                _registered_method=True)
 
 
 class MonitorServiceServicer:
@@ -78,6 +83,13 @@ class MonitorServiceServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def GetVersion(self, request, context):
+        """GetVersion returns the aggregator's version. A command asks before its first other call.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_MonitorServiceServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -95,6 +107,11 @@ def add_MonitorServiceServicer_to_server(servicer, server):
                     servicer.ListWorkers,
                     request_deserializer=neurofed_dot_v1_dot_monitor__pb2.ListWorkersRequest.FromString,
                     response_serializer=neurofed_dot_v1_dot_monitor__pb2.ListWorkersResponse.SerializeToString,
+            ),
+            'GetVersion': grpc.unary_unary_rpc_method_handler(
+                    servicer.GetVersion,
+                    request_deserializer=neurofed_dot_v1_dot_monitor__pb2.GetVersionRequest.FromString,
+                    response_serializer=neurofed_dot_v1_dot_monitor__pb2.GetVersionResponse.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -179,6 +196,33 @@ class MonitorService:
             '/neurofed.v1.MonitorService/ListWorkers',
             neurofed_dot_v1_dot_monitor__pb2.ListWorkersRequest.SerializeToString,
             neurofed_dot_v1_dot_monitor__pb2.ListWorkersResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def GetVersion(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/neurofed.v1.MonitorService/GetVersion',
+            neurofed_dot_v1_dot_monitor__pb2.GetVersionRequest.SerializeToString,
+            neurofed_dot_v1_dot_monitor__pb2.GetVersionResponse.FromString,
             options,
             channel_credentials,
             insecure,

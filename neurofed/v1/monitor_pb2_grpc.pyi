@@ -41,6 +41,8 @@ class MonitorServiceStub:
     """WatchEvents streams the events of a run in order. It starts with past events, and ends with the run."""
     ListWorkers: _grpc.UnaryUnaryMultiCallable[_monitor_pb2.ListWorkersRequest, _monitor_pb2.ListWorkersResponse]
     """ListWorkers lists the workers that have joined."""
+    GetVersion: _grpc.UnaryUnaryMultiCallable[_monitor_pb2.GetVersionRequest, _monitor_pb2.GetVersionResponse]
+    """GetVersion returns the aggregator's version. A command asks before its first other call."""
 
 @_typing.type_check_only
 class MonitorServiceAsyncStub(MonitorServiceStub):
@@ -55,6 +57,8 @@ class MonitorServiceAsyncStub(MonitorServiceStub):
     """WatchEvents streams the events of a run in order. It starts with past events, and ends with the run."""
     ListWorkers: _aio.UnaryUnaryMultiCallable[_monitor_pb2.ListWorkersRequest, _monitor_pb2.ListWorkersResponse]  # type: ignore[assignment]
     """ListWorkers lists the workers that have joined."""
+    GetVersion: _aio.UnaryUnaryMultiCallable[_monitor_pb2.GetVersionRequest, _monitor_pb2.GetVersionResponse]  # type: ignore[assignment]
+    """GetVersion returns the aggregator's version. A command asks before its first other call."""
 
 class MonitorServiceServicer(metaclass=_abc_1.ABCMeta):
     """MonitorService shows workers, runs and their events."""
@@ -84,5 +88,13 @@ class MonitorServiceServicer(metaclass=_abc_1.ABCMeta):
         context: _ServicerContext,
     ) -> _typing.Union[_monitor_pb2.ListWorkersResponse, _abc.Awaitable[_monitor_pb2.ListWorkersResponse]]:
         """ListWorkers lists the workers that have joined."""
+
+    @_abc_1.abstractmethod
+    def GetVersion(
+        self,
+        request: _monitor_pb2.GetVersionRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_monitor_pb2.GetVersionResponse, _abc.Awaitable[_monitor_pb2.GetVersionResponse]]:
+        """GetVersion returns the aggregator's version. A command asks before its first other call."""
 
 def add_MonitorServiceServicer_to_server(servicer: MonitorServiceServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...

@@ -12,8 +12,6 @@ A sum has 12 bytes for each parameter, as much as three updates of 32-bit number
 
 from __future__ import annotations
 
-from collections.abc import Container
-
 import numpy as np
 
 from neurofed import metrics
@@ -55,13 +53,6 @@ def _parse_words(update: Update) -> tuple[Array, Array] | None:
 def _finish_partial(state: AverageState) -> Model:
     low, high = state.sums.words()
     return {LOW: low, HIGH: high.astype(high.dtype.newbyteorder("<"), copy=False).view(np.uint8)}
-
-
-def select_tensors(total: Model, model: Model, names: Container[str]) -> Model:
-    """The part of a sum of updates of `model` that belongs to the tensors `names`."""
-    floats = select_float_tensors(model)
-    wanted = np.repeat([name in names for name in floats], [array.size for array in floats.values()])
-    return {LOW: total[LOW][wanted], HIGH: total[HIGH].reshape(wanted.size, -1)[wanted].reshape(-1)}
 
 
 def _report_examples(state: AverageState) -> dict[str, float]:

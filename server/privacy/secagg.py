@@ -66,10 +66,6 @@ class MaskedSum:
         self._sum: Words = np.zeros(size, np.uint64)
         self._step = 0
 
-    def resize(self, size: int) -> None:
-        """Choose another number of elements, before the first vector is added."""
-        self._sum = np.zeros(size, np.uint64)
-
     # -- data from workers
 
     def add_keys(self, worker: int, keys: Keys) -> None:

@@ -44,8 +44,6 @@ class SecAggSession:
         self._failures = failures
         self._session = round_number.to_bytes(8) + secrets.token_bytes(16)
         self._sum = MaskedSum(threshold, self._session, size, failures)
-        self._older_nodes: set[int] = set()
-        self._known_word_bytes = set(short_words.ENTRIES)
         self._word_bytes = 0
         """The bytes of a short word; 0 for whole words."""
         self.trusting_nodes: set[int] = set()
@@ -53,11 +51,7 @@ class SecAggSession:
 
     def exchange_keys(self, nodes: Iterable[int]) -> dict[int, dict[str, bytes]]:
         """Exchange keys and letters. Returns the entries of a masked task, for each node that is left."""
-        request = {
-            messages.THRESHOLD: self._threshold,
-            **dict.fromkeys((messages.LARGE, *short_words.ENTRIES.values()), b""),
-        }
-        self._query(messages.KEYS, nodes, request, self._add_keys)
+        self._query(messages.KEYS, nodes, {messages.THRESHOLD: self._threshold}, self._add_keys)
         roster = self._sum.finish_keys()
         table = messages.pack({node_id: keys.to_bytes() for node_id, keys in roster.items()})
         self._query(messages.LETTERS, roster, {messages.ROSTER: table}, self._add_letters)
@@ -66,16 +60,10 @@ class SecAggSession:
             for node_id, letters in self._sum.finish_letters().items()
         }
 
-    def enlarge(self, size: int) -> bool:
-        """Expect vectors with large tensors, of this size. Returns False, and does not, if a worker is too old."""
-        if not self._older_nodes:
-            self._sum.resize(size)
-        return not self._older_nodes
-
-    def shorten(self, min_word_bytes: int) -> dict[str, bytes]:
-        """Expect the shortest `short_words` of at least this size that all workers know. Returns the task's entries."""
-        self._word_bytes = min((known for known in self._known_word_bytes if known >= min_word_bytes), default=0)
-        return {short_words.ENTRIES[self._word_bytes]: b""} if self._word_bytes else {}
+    def shorten(self, word_bytes: int) -> dict[str, bytes]:
+        """Expect `short_words` of this size. Returns the task's entries."""
+        self._word_bytes = word_bytes
+        return {short_words.ENTRIES[word_bytes]: b""}
 
     def add(self, reply: Message) -> bool:
         """Add the masked vector of a reply. Returns False if it has none."""
@@ -107,11 +95,7 @@ class SecAggSession:
 
     def _add_keys(self, node_id: int, records: RecordDict) -> None:
         self._sum.add_keys(node_id, Keys.from_bytes(_read_bytes(records, messages.KEYS)))
-        entries = {name for record in flower.config_records(records).values() for name in record}
-        if messages.LARGE not in entries:
-            self._older_nodes.add(node_id)
-        self._known_word_bytes &= {size for size, entry in short_words.ENTRIES.items() if entry in entries}
-        if messages.TRUSTS in entries:
+        if any(messages.TRUSTS in record for record in flower.config_records(records).values()):
             self.trusting_nodes.add(node_id)
 
     def _add_letters(self, node_id: int, records: RecordDict) -> None:

@@ -45,12 +45,11 @@ class SecAggStrategy(RuleStrategy):
         """Exchange keys and letters, then request masked updates. Returns an iterator over the replies."""
         by_node = {task.metadata.dst_node_id: task for task in tasks}
         model = self._models[round_number]
-        size = fixed_point.count_vector_elements(model)
+        self._large = fixed_point.find_large_tensors(model)
+        size = fixed_point.count_vector_elements(model, self._large)
         self._failures = []
         self._session = SecAggSession(self.create_pool(grid), round_number, self._threshold, size, self._failures)
         entries = self._session.exchange_keys(by_node)
-        large = fixed_point.find_large_tensors(model)
-        self._large = large if large and self._session.enlarge(fixed_point.count_vector_elements(model, large)) else []
         layout = {messages.LARGE: "\0".join(self._large)} if self._large else {}
         for node_id, own_entries in entries.items():
             flower.config_records(by_node[node_id].content)[CONFIG].update({**own_entries, **layout})

@@ -15,7 +15,7 @@ its last sent model. It then replies that it needs the whole one, and gets it in
 to report which model they have.
 
 Workers need the exact model after a round of sums, and for the comparison with round 0. The aggregator then omits the
-tensors that they already have, unless the run has a relay or an older worker, or uses one of Flower's engines.
+tensors that they already have, unless the run has a relay, or uses one of Flower's engines.
 """
 
 from __future__ import annotations

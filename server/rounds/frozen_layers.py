@@ -38,7 +38,7 @@ class FrozenLayers:
     def leave_out(self, round_number: int, arrays: ArrayRecord, grid: Grid) -> tuple[ArrayRecord, dict[str, str]]:
         """What the tasks of a round have of a model, and the entries of their configuration that name the rest.
 
-        While a worker is too old to get a file, all get the whole model, because secure aggregation needs equal shapes.
+        If the file does not reach a worker, all get the whole model, because secure aggregation needs equal shapes.
         """
         if not (names := self.list_names(round_number)) or self.folder is None or not isinstance(grid, BaseGrid):
             return arrays, {}

@@ -70,5 +70,5 @@ def list_without_data(snapshot: Snapshot, participants: Participants, workers: I
 
 
 def expects_folder(worker: Worker, data: str) -> bool:
-    """Whether a worker was started with a folder for these data. An older worker does not say, and counts as one."""
+    """Whether a worker was started with a folder for these data. A relay does not say, and counts as one."""
     return not worker.heartbeat.HasField("storage") or data in worker.heartbeat.storage.data_names

@@ -34,9 +34,7 @@ def lacks_workload(run: RunSpec, worker: Worker) -> bool:
     """Whether a worker cannot import the plug-in of a run. A relay needs none, and names no cores."""
     if plugins.is_built_in_workload(run.workload) or not worker.cores:
         return False
-    if worker.heartbeat.HasField("code"):
-        return _find_code(worker, run.workload) is None
-    return bool(worker.workloads) and run.workload not in worker.workloads
+    return _find_code(worker, run.workload) is None
 
 
 class CodeCheck:
@@ -122,11 +120,7 @@ class CodeCheck:
 
     def _describe_fault(self, worker: Worker, own: PluginCode) -> str:
         code = _find_code(worker, self._run.workload)
-        if code is None:
-            if lacks_workload(self._run, worker) or not worker.cores:
-                return ""
-            return f"cannot report the code of {own.package}, so it may differ: update neurofed {worker.version} there"
-        if not (self._differs(worker) or code.is_edited):
+        if code is None or not (self._differs(worker) or code.is_edited):
             return ""
         effect = "trained with" if self.admits(worker) else "got no task, because of"
         if code.is_edited:

@@ -50,7 +50,7 @@ _MIN_SHORT_SIZE: Final = 100_000
 _MAX_EXAMPLES_IN_40_BITS: Final = 256
 """An example adds up to 2^30 to a sum of products. This leaves one bit in reserve."""
 _WORKERS_RECORD: Final = "sums-workers"
-"""The record of a relay's reply that has one of these states for each worker. Relays of version 0.4 send none."""
+"""The record of a relay's reply that has one of these states for each worker."""
 _SUMMED, _TRUSTING, _ABSENT = "summed", "trusting", "absent"
 _PROTECTED: Final = "sums-protected"
 """Entry of a relay's task: its part of `SumsCollector.protected`, separated by spaces."""
@@ -195,11 +195,9 @@ class SumsCollector:
     def collect_as_relay(self, config: Mapping[str, Any]) -> RecordDict:
         """A relay's reply to the upper aggregator's `collect`. Errors are those of `collect`."""
         config = dict(config)
-        paths = config.pop(_PROTECTED, None)
-        if isinstance(paths, bytes):
-            self.protected = {path.partition("/")[2] for path in paths.decode(errors="replace").split()}
-        else:  # an aggregator of version 0.4 does not know which workers trust
-            self.protected = {""}
+        if not isinstance(paths := config.pop(_PROTECTED, None), bytes):
+            raise UpdateError(f"{_PROTECTED}: expected bytes, got {type(paths).__name__}")
+        self.protected = {path.partition("/")[2] for path in paths.decode(errors="replace").split()}
         totals = self.collect(config)
         states: dict[str, Any] = dict.fromkeys(self._pool.assigner.partitions.by_worker, _ABSENT)
         states |= {name: _TRUSTING if name in self.trusting else _SUMMED for name in self.contributors}
@@ -252,7 +250,7 @@ class SumsCollector:
         return sessions
 
     def _report_cost(self, node_id: int, round_number: int, records: RecordDict) -> None:
-        """Log a worker's cost of a refit. A worker of version 0.8 or earlier sends none."""
+        """Log a worker's cost of a refit."""
         reported = {name: value for record in flower.metric_records(records).values() for name, value in record.items()}
         cost = {name: value for name, value in reported.items() if isinstance(value, float) and 0 <= value < math.inf}
         if cost:

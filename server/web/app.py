@@ -172,7 +172,7 @@ class _Handlers:
         """The workloads that a run can train, and those that suit the workers' data."""
         workloads = await asyncio.to_thread(list_workloads)
         boards = self._fleet.entries()
-        choices = list_choices(list_offers(boards), boards)
+        choices = list_choices(list_offers(boards))
         return JSONResponse({"workloads": workloads, "choices": choices, "parts": await asyncio.to_thread(list_parts)})
 
     async def list_settings(self, request: Request) -> Response:
@@ -192,14 +192,14 @@ class _Handlers:
     async def estimate(self, request: Request) -> Response:
         """The modelled cost of a run before it starts."""
         boards = self._fleet.entries()
-        run = read_spec(await read_body(request, _MAX_SPEC_BYTES), list_offers(boards), boards)
+        run = read_spec(await read_body(request, _MAX_SPEC_BYTES), list_offers(boards))
         before = await asyncio.to_thread(find_similar_run, run, self._runs.entries(), self._folder)
         return JSONResponse({**await self._estimator.estimate(run), "earlier": before})
 
     async def list_announcements(self, request: Request) -> Response:
         """What a run would lack, before it is submitted."""
         boards = self._fleet.entries()
-        run = read_spec(await read_body(request, _MAX_SPEC_BYTES), list_offers(boards), boards)
+        run = read_spec(await read_body(request, _MAX_SPEC_BYTES), list_offers(boards))
         found = await asyncio.to_thread(self._runs.list_announcements, run)
         announcements = [{"kind": one.kind, "title": one.title, "text": adapt_commands(one.text)} for one in found]
         return JSONResponse({"announcements": announcements})
@@ -207,7 +207,7 @@ class _Handlers:
     async def submit(self, request: Request) -> Response:
         """Queue a run, as `neurofed submit` does."""
         boards = self._fleet.entries()
-        run = read_spec(await read_body(request, _MAX_SPEC_BYTES), list_offers(boards), boards)
+        run = read_spec(await read_body(request, _MAX_SPEC_BYTES), list_offers(boards))
         queued = await asyncio.to_thread(self._runs.submit, run, request.query_params.get("run_id", ""))
         return JSONResponse({"run_id": queued.run_id})
 

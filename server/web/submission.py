@@ -22,7 +22,6 @@ from neurofed.storage.run_folder import REPORT_FILE
 from neurofed.storage.text_files import read_json
 from neurofed.v1.control_pb2 import RunEntry, RunSpec
 from neurofed.v1.fleet_pb2 import DataOffer
-from neurofed.v1.monitor_pb2 import WorkerEntry
 from server.runs import validation
 from workloads import registry
 from workloads.base import Workload
@@ -33,7 +32,7 @@ _ESTIMATE_TIMEOUT_S: Final = 300.0
 _MAX_REPORTS: Final = 5
 
 
-def read_spec(body: bytes, offers: Sequence[DataOffer] = (), boards: Sequence[WorkerEntry] = ()) -> RunSpec:
+def read_spec(body: bytes, offers: Sequence[DataOffer] = ()) -> RunSpec:
     """A run's specification from JSON with fields of `RunSpec`. The others have the defaults of `neurofed submit`.
 
     The further key `set` has a list of `KIND.KEY=VALUE`, as `--set` takes them.
@@ -41,7 +40,6 @@ def read_spec(body: bytes, offers: Sequence[DataOffer] = (), boards: Sequence[Wo
     Args:
         body: the JSON text.
         offers: the workers' private data. They decide the workload of a run that names only its data.
-        boards: these workers. Their versions decide its preset too.
 
     Raises:
         ConfigError: if the text is not JSON, or a field is unknown or has a wrong value.
@@ -56,7 +54,7 @@ def read_spec(body: bytes, offers: Sequence[DataOffer] = (), boards: Sequence[Wo
         raise ConfigError(f"the request is not a JSON object with fields of RunSpec: {error}") from None
     _add_settings(run, settings)
     if run.data and "workload" not in fields and not takes_private_data(run.workload, run.preset):
-        choice = choose_workload(run.data, offers, run.settings, boards)
+        choice = choose_workload(run.data, offers, run.settings)
         run.workload = choice.workload
         if "preset" not in fields:
             run.preset = choice.preset
@@ -111,12 +109,12 @@ def list_workloads() -> list[JsonObject]:
     return found
 
 
-def list_choices(offers: Sequence[DataOffer], boards: Sequence[WorkerEntry] = ()) -> list[JsonObject]:
+def list_choices(offers: Sequence[DataOffer]) -> list[JsonObject]:
     """What `neurofed submit --data NAME` chooses for each name. The data that most workers have come first."""
     choices: list[JsonObject] = []
     for name in sorted({offer.name for offer in offers}):
         with suppress(ConfigError):  # the user chooses
-            choices.append({"data": name, **choose_workload(name, offers, boards=boards)._asdict()})
+            choices.append({"data": name, **choose_workload(name, offers)._asdict()})
     return sorted(choices, key=lambda choice: -choice["workers"])
 
 

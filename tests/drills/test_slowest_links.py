@@ -9,7 +9,7 @@ from support.fleet import Aggregator, model_of
 from support.testbed.crowd import echo, run_worker
 from support.testbed.link import Link
 
-from neurofed.transport import protocol, tensors
+from neurofed.transport import tensors
 from neurofed.v1 import monitor_pb2
 
 pytestmark = pytest.mark.drill
@@ -27,10 +27,7 @@ def start_fast(execute=echo):
         yield aggregator, link
 
 
-@pytest.mark.parametrize("is_older", [False, True], ids=["a fast link becomes slow", "a worker of 0.8"])
-def test_the_largest_chunks_arrive_in_both_directions(monkeypatch, is_older):
-    if is_older:
-        monkeypatch.setattr(protocol, "CAPABILITIES", protocol.CAPABILITIES - {protocol.SMALL_CHUNKS})
+def test_the_largest_chunks_arrive_in_both_directions():
     with start_fast() as (aggregator, link):
         link.bytes_per_s = SLOWEST
         aggregator.assign("w", model := model_of(1_100_000), 2)

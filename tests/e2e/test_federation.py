@@ -200,10 +200,10 @@ def test_strangers_are_turned_away_with_a_reason(federation: Any) -> None:
     with grpc.insecure_channel(federation.address) as channel:
         stub = FleetServiceStub(channel)
         with pytest.raises(grpc.RpcError) as old:
-            stub.Join(fleet_pb2.JoinRequest(name="old", version="9.9.9", newest_protocol=1), timeout=20)
+            stub.Join(fleet_pb2.JoinRequest(name="old", version="9.9.9"), timeout=20)
         assert old.value.code() == grpc.StatusCode.FAILED_PRECONDITION
-        assert "'9.9.9'" in old.value.details()
-        assert f"install version {neurofed.__version__}" in old.value.details()
+        assert "9.9.9" in old.value.details()
+        assert f"the aggregator has {neurofed.__version__}" in old.value.details()
     federation.wait_for_join(first)
     twin = federation.command("worker", "join", federation.address, "--name", "worker-0")
     assert twin.returncode == 24, twin.stderr

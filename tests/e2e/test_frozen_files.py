@@ -7,11 +7,8 @@ import shutil
 
 import pytest
 import support.frozen
-from support.fleet import ScriptedWorker
 from support.frozen import SIZE_BYTES
 from support.testbed.link import Link
-
-from neurofed.transport import protocol
 
 pytestmark = pytest.mark.e2e
 
@@ -116,16 +113,3 @@ def test_a_board_that_joins_a_restarted_aggregator_gets_the_model_in_use_with_it
     federation.start("worker", "join", federation.address, "--name", "late", "--state-dir", "late", "--serve", "0")
     federation.wait_until((federation.folder / "late" / "model.safetensors").exists, "the model")
     assert (federation.folder / "late" / "frozen" / digest).exists()
-
-
-def test_a_worker_that_cannot_fetch_files_is_refused_by_name(federation, on_machine):
-    federation.start_server("--out", "runs")
-    with ScriptedWorker(federation.address, "old-board") as old:
-        joined = old.join(version="0.2.0", capabilities=sorted(protocol.CAPABILITIES - {protocol.FROZEN_FILES}))
-        old.open(joined.session)
-        federation.wait_for_streams(1)
-        _submit(federation, "r", "--workers", "1", "--join-timeout-s", "0.3")
-        report = federation.report("r")
-    assert report["state"] == "failed"
-    assert "old-board has neurofed 0.2.0, which cannot get a backbone" in report["reason"]
-    assert not federation.events("r", "task_sent")

@@ -27,10 +27,10 @@ from neurofed.security.identity import Role, build_subject
 from neurofed.security.options import Security
 from neurofed.security.pki import Pki
 from neurofed.security.tokens import JoinToken
-from neurofed.transport import protocol
 from neurofed.v1 import enrol_pb2, fleet_pb2
 from neurofed.v1.enrol_pb2_grpc import EnrolServiceStub
 from neurofed.v1.fleet_pb2_grpc import FleetServiceStub
+from neurofed.version import __version__
 
 pytestmark = pytest.mark.e2e
 
@@ -133,9 +133,7 @@ def test_a_worker_has_no_name_but_that_in_its_certificate(federation: Any, chann
         federation.command(*_join(federation, "pki/worker-worker-0", "--name", "worker-1")), 53, "--name worker-0"
     )
     first, second = (FleetServiceStub(channel(f"worker-worker-{k}")) for k in range(2))
-    request = fleet_pb2.JoinRequest(
-        name="worker-0", newest_protocol=protocol.NEWEST_REVISION, capabilities=[protocol.NUMERICS], instance="test"
-    )
+    request = fleet_pb2.JoinRequest(name="worker-0", version=__version__, instance="test")
     session = first.Join(request, timeout=20).session
     hello = fleet_pb2.WorkRequest(hello=fleet_pb2.Hello(session=session))
     with pytest.raises(grpc.RpcError) as stolen:

@@ -758,17 +758,19 @@ def test_a_new_class_meets_each_option(group, tmp_path, spy, sources):
         {"strategy": "scaffold", "buffer": 2},
     ],
 )
-def test_frozen_layers_travel_only_in_the_rounds_of_a_worker_that_is_too_old(options, tmp_path, spy, monkeypatch):
-    def train_with_old_worker(rounds, folder):
+def test_frozen_layers_travel_only_in_the_rounds_in_which_their_file_does_not_arrive(
+    options, tmp_path, spy, monkeypatch
+):
+    def train_without_file(rounds, folder):
         run = spec.default_spec()
         run.MergeFrom(RunSpec(preset="tiny", workers=3, rounds=4, local_steps=1, late_layers=1, warm_up=1, **options))
         calls = itertools.count(2)
         monkeypatch.setattr(Workers, "can_deliver", lambda *_: next(calls) not in rounds)
         return train(new_run(folder / "runs" / "pairs", run), folder, spy)
 
-    mixed = train_with_old_worker({3}, tmp_path / "mixed")
+    mixed = train_without_file({3}, tmp_path / "mixed")
     trainings = [reply for reply in mixed.replies if reply.kind == "train"]
     assert {reply.round for reply in trainings if EARLY_LAYERS not in reply.config} == {1, 3}
     if "codec" not in options and "buffer" not in options:
-        whole = train_with_old_worker({2, 3, 4}, tmp_path / "whole")
+        whole = train_without_file({2, 3, 4}, tmp_path / "whole")
         np.testing.assert_equal(mixed.checkpoints[4].model, whole.checkpoints[4].model)

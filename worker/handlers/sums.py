@@ -66,7 +66,7 @@ def _compute_sums(
             has_round_zero=method.before_training,
         )
         if step == POLL_STEP:
-            return selection.answer_poll(replays=trainer.run.replay > 0, tells_waiting=task.polls_waiting_examples), {}
+            return selection.answer_poll(replays=trainer.run.replay > 0), {}
         trainer.use_own_data(selection.select())
 
     def on_progress(done: int, total: int, _metrics: Mapping[str, float]) -> None:

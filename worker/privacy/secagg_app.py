@@ -102,7 +102,6 @@ def _create_keys(node_id: int, context: Context, config: _Config) -> dict[str, b
     context.state[_SECRETS_RECORD] = ConfigRecord(worker.state)
     context.state[_METRICS_RECORD] = MetricRecord()
     answers = {messages.KEYS: keys.to_bytes()}
-    answers |= {name: b"" for name in (messages.LARGE, *short_words.ENTRIES.values()) if name in config}
     if trusts_aggregator(context.node_config):
         answers[messages.TRUSTS] = b""
     return answers

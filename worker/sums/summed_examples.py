@@ -70,13 +70,11 @@ class SumsSelection:
         takes_all = trusts or (state is None and not has_round_zero)
         self._history = history if self._is_stored else history.advance(present, round_number, trusts=takes_all)
 
-    def answer_poll(self, *, replays: bool, tells_waiting: bool = False) -> npt.NDArray[np.int64]:
+    def answer_poll(self, *, replays: bool) -> npt.NDArray[np.int64]:
         """The sums of the step `POLL_STEP`. With `replays`, the model has to keep what deleted examples have taught."""
         history = self._history
         ever = history.list_all_contents()
         would_forget = replays and len(ever - list_contents(self._present)) > _MAX_DELETED_FRACTION * len(ever)
-        if not tells_waiting:  # an aggregator of version 0.4
-            return np.array([history.changed_round, would_forget], np.int64)
         # Plain rounds could add up to the same total, if one worker leaves while another changes
         mark = xxhash.xxh32_intdigest(b"", history.changed_round) if history.changed_round else 0
         is_waiting = history.newest != self._present

@@ -122,7 +122,7 @@ def choose_options_for_boards(options: Mapping[str, Any], boards: Sequence[Worke
     from workloads.choice import choose_workload
 
     settings = _select_workload_settings(options["settings"])
-    choice = choose_workload(options["data"], list_offers(boards), settings, boards)
+    choice = choose_workload(options["data"], list_offers(boards), settings)
     workload = _prefer_owner(choice.workload, options["preset"])
     chosen = _select_open_options(workload=workload, preset=choice.preset, workers=choice.workers)
     _print_choice(f"{choice.content} on {format_quantity(choice.workers, 'worker')}", chosen)

@@ -69,6 +69,7 @@ _EVENT_FORMATTERS: Final[Mapping[str, Callable[[Any], str]]] = {
     "result_rejected": lambda e: _append_reason(f"round {e.round}: update of {e.worker} rejected", e.reason),
     "task_failed": lambda e: _append_reason(f"round {e.round}: {e.worker} failed", e.reason),
     "task_withdrawn": lambda e: _append_reason(f"round {e.round}: task of {e.worker} cancelled", e.reason),
+    "workers_refused": lambda e: "; ".join(f"{one.name} {one.reason}" for one in e.workers) or "no worker is refused",
     "worker_drained": lambda e: _append_reason(f"{e.name} leaves", e.reason),
     "scores_received": lambda e: _append_reason(
         f"round {e.round}: {e.purpose} scores of {e.worker}", _format_scores(e.metrics)

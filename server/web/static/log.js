@@ -16,6 +16,7 @@ const WORDS = {
   worker_joined: (e) => `${e.name} ${e.rejoined ? "rejoined" : "joined"}${e.chip ? ` on ${e.chip}` : ""}${e.lacks_data ? " without the run’s data" : ""}`,
   worker_lost: (e) => `${e.name} lost${because(e)}`,
   worker_quarantined: (e) => `${e.name} in quarantine${because(e)}`,
+  workers_refused: (e) => (e.workers ?? []).map((one) => `${one.name} ${one.reason}`).join("; ") || "no worker is refused",
   worker_drained: (e) => `${e.name} leaves${because(e)}`,
   round_started: (e) => `round ${e.round} starts with ${many(e.workers?.length, "worker")}`,
   task_sent: (e) => `round ${e.round}: ${bytes(Number(e.bytes_down ?? 0))} to ${e.worker}`,
@@ -53,7 +54,7 @@ const WORDS = {
 };
 const TONE = {
   worker_lost: "bad", worker_quarantined: "bad", task_failed: "bad", result_rejected: "bad", checkpoint_skipped: "bad",
-  worker_drained: "warn", run_noted: "warn", run_upgraded: "warn", run_paused: "warn", pause_requested: "warn", task_withdrawn: "warn",
+  workers_refused: "warn", worker_drained: "warn", run_noted: "warn", run_upgraded: "warn", run_paused: "warn", pause_requested: "warn", task_withdrawn: "warn",
   model_evaluated: "good", run_finished: "good", worker_joined: "good",
 };
 

@@ -117,22 +117,23 @@ def test_a_board_that_predicts_may_have_an_empty_folder_unless_it_had_examples(f
 
 def test_each_worker_gets_the_remedy_of_its_deployment(folder, tmp_path):
     watch = scan(folder / "absent")
-    kinds = ("compose", "compose", "board", "kubernetes", "manual", "")
+    kinds = ("compose", "compose", "board", "kubernetes", "manual")
     workers = [describe(watch, kind, f"w{number}") for number, kind in enumerate(kinds)]
     alerts = find_alerts(list(map(board_view, workers)), None, tmp_path)
-    assert [alert["summary"].rpartition(": ")[2] for alert in alerts] == ["w0, w1", "w2", "w3", "w4", "w5"]
+    assert [alert["summary"].rpartition(": ")[2] for alert in alerts] == ["w0, w1", "w2", "w3", "w4"]
     assert alerts[0]["summary"] == "The data folder 'own' is missing: w0, w1"
-    words = ("docker compose restart worker", "systemctl restart neurofed-worker", "kubectl", "by itself", "Its log")
+    words = ("docker compose restart worker", "systemctl restart neurofed-worker", "kubectl", "by itself")
     assert all(word in alert["action"] for word, alert in zip(words, alerts, strict=True))
-    assert format_data_faults(list_data_faults("own", workers))[5:] == ["1 more worker lacks these data"]
+    assert format_data_faults(list_data_faults("own", [*workers, describe(watch, "board", "w5")]))[5:] == [
+        "1 more worker lacks these data"
+    ]
     assert list_data_faults("other", workers) == []
 
 
-def test_no_fault_without_a_reason():
-    older = {"state": m.WORKER_STATE_IDLE, "storage": {"data_names": ["own"]}}
-    assert find_data_faults(m.WorkerEntry(**older))
-    for facts in ({"serves": True}, {"data": [{"name": "own"}]}, {"state": m.WORKER_STATE_LOST}, {"storage": None}):
-        assert find_data_faults(m.WorkerEntry(**older | facts)) == []
+def test_the_fault_of_a_lost_worker_is_out_of_date():
+    storage = {"deployment": "board", "faults": [{"data": "own", "kind": fleet_pb2.DATA_FAULT_KIND_MISSING}]}
+    assert find_data_faults(m.WorkerEntry(state=m.WORKER_STATE_IDLE, storage=storage))
+    assert find_data_faults(m.WorkerEntry(state=m.WORKER_STATE_LOST, storage=storage)) == []
 
 
 def test_a_report_of_a_later_or_faulty_worker_gives_plain_words():

@@ -5,9 +5,7 @@ from dataclasses import replace
 import pytest
 
 from neurofed.errors import PrivateError
-from neurofed.options import spec
 from neurofed.options.reading_rules import NEWEST_RULES, ReadingRules
-from neurofed.version import __version__
 from worker.data.offers import FolderWatch
 from worker.data.own_data import OwnFolder
 from worker.state import StateStore
@@ -41,14 +39,6 @@ def store_as_released(root, rules):
     state = store.load("run", "data-own", 2)
     store.save("run", "data-own", replace(state, facts={k: v for k, v in state.facts.items() if k != "rules"}))
     return own
-
-
-@pytest.mark.parametrize(
-    ("version", "rules"), [("0.1.0", 4), ("0.6.1", 6), ("0.7.0", 7), (__version__, NEWEST_RULES), ("", NEWEST_RULES)]
-)
-def test_the_aggregators_version_decides_unless_a_task_states_the_rules(version, rules):
-    assert spec.get_reading_rules({spec.AGGREGATOR_VERSION_KEY: version}) == rules
-    assert spec.get_reading_rules({spec.AGGREGATOR_VERSION_KEY: version, spec.READING_RULES_KEY: 5}) == 5
 
 
 @pytest.mark.parametrize("title", COLUMNS)

@@ -7,6 +7,7 @@ import pytest
 
 from neurofed.errors import UpdateError
 from neurofed.options.standing import MIN_NEW_EXAMPLES
+from neurofed.transport.record_names import POLL_WAITING_UNIT
 from worker.privacy.disclosure import require_masked_sums
 from worker.state import State, StateStore
 from worker.sums.example_digests import ExampleDigest, hash_examples, hash_path
@@ -72,8 +73,11 @@ def test_only_sums_that_are_sent_count_and_replay_objects_to_forgetting(tmp_path
         return SumsSelection(own, StateStore(tmp_path), "run", "camera", round_number)
 
     assert not open_round(1, range(30)).select().added
-    assert open_round(2, range(45)).answer_poll(replays=True).tolist() == [2, 0]
+    first_mark, flags = open_round(2, range(45)).answer_poll(replays=True)
+    assert (bool(first_mark), flags) == (True, 0)
     assert len(open_round(3, range(31)).select().train) == 30, "round 2 has sent nothing, so only one example is new"
     assert len(open_round(4, range(40)).select().added) == 10
-    assert open_round(5, range(40)).answer_poll(replays=True).tolist() == [4, 0]
-    assert [open_round(5, range(5, 40)).answer_poll(replays=replays)[1] for replays in (True, False)] == [1, 0]
+    mark, flags = open_round(5, range(40)).answer_poll(replays=True)
+    assert (mark not in (0, first_mark), flags) == (True, 0)
+    polls = [open_round(5, range(5, 40)).answer_poll(replays=replays) for replays in (True, False)]
+    assert [flags % POLL_WAITING_UNIT for _, flags in polls] == [1, 0]

@@ -3,7 +3,6 @@
 import pytest
 
 from neurofed.errors import ConfigError
-from neurofed.v1.monitor_pb2 import WorkerEntry
 from server.web.submission import list_choices, read_spec
 from worker.data.offers import FolderWatch
 from workloads.choice import choose_workload
@@ -34,18 +33,6 @@ def test_the_page_and_its_route_choose_as_the_commands_do(tmp_path, files, workl
     assert list_choices(offers)[0].items() >= {"data": "own", "workload": workload, "preset": preset}.items()
     run = read_spec(b'{"data": "own"}', offers)
     assert (run.workload, run.preset, run.workers) == (workload, preset, 3)
-
-
-@pytest.mark.parametrize(("files", "preset"), [("a/1.mp4 b/2.mp4", "pretrained"), ("1.png 2.png", "photos")])
-def test_the_preset_suits_boards_of_version_0_4_and_names_them(tmp_path, files, preset):
-    offers = [offer(tmp_path, files)] * 2
-    versions = {"new": "0.5.0", "old": "0.4.0"}
-    boards = [WorkerEntry(name=name, version=version, data=offers[:1]) for name, version in versions.items()]
-    (choice,) = list_choices(offers, boards)
-    assert choice["preset"] == read_spec(b'{"data": "own"}', offers, boards).preset == preset
-    assert choice["content"].endswith("update old)")
-    boards[1].ClearField("data")
-    assert choose_workload("own", offers, boards=boards).preset != preset
 
 
 @pytest.mark.parametrize(

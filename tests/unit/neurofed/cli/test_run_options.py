@@ -11,36 +11,16 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-import neurofed
 from neurofed.cli import cli
-from neurofed.client import AggregatorClient
-from neurofed.errors import VersionMismatchError
 from neurofed.options import spec
 from neurofed.v1.control_pb2 import RunSpec
-from neurofed.v1.monitor_pb2 import ListWorkersResponse
 
 ROOT = Path(__file__).resolve().parents[4]
-LAST_FIELD_OF_FIRST_RELEASE = 24
 
 
 def test_the_table_has_each_field_with_its_type():
     fields = {field.name: type(field.default_value) for field in RunSpec.DESCRIPTOR.fields if not field.is_repeated}
     assert {name: type(option.default) for name, option in spec.OPTIONS.items()} == fields
-
-
-def test_options_that_old_aggregators_ignore_need_a_feature_and_are_off():
-    for name, option in spec.OPTIONS.items():
-        is_new = RunSpec.DESCRIPTOR.fields_by_name[name].number > LAST_FIELD_OF_FIRST_RELEASE
-        assert bool(option.feature) == is_new, name
-        assert not (is_new and option.default), name
-
-
-@pytest.mark.parametrize(("option", "features"), [("local_steps", []), ("late_layers", ["own-data"])])
-def test_an_old_aggregator_gets_no_option_that_it_would_ignore(option, features, monkeypatch):
-    monkeypatch.setattr(AggregatorClient, "_workers", lambda _: ListWorkersResponse(features=features))
-    message = f"too old for --{option.replace('_', '-')}"
-    with AggregatorClient("127.0.0.1:1") as client, pytest.raises(VersionMismatchError, match=message):
-        client.submit(neurofed.run_spec(**{option: 1}))
 
 
 def test_the_generated_lists_are_up_to_date():
@@ -77,7 +57,7 @@ assert CliRunner().invoke(submit, ["--patience-s", "3"]).output == "3\\n"
 assert CliRunner().invoke(submit, ["run.toml"]).output == "7\\n"
 assert "Patience." in CliRunner().invoke(submit, ["--help"]).output.partition(spec.HelpSection.ROUNDS)[2]
 assert spec.from_run_config(spec.to_task_config(neurofed.run_spec(patience_s=4))).patience_s == 4
-assert "patience_s" in MoreOptions.__annotations__ and "patience" in spec.FEATURES
+assert "patience_s" in MoreOptions.__annotations__
 with pytest.raises(neurofed.errors.ConfigError, match="patience-s: expected 0 to 9, got 10"):
     neurofed.run_spec(patience_s=10)
 """
@@ -100,7 +80,7 @@ def test_a_new_option_takes_two_edits(tmp_path, monkeypatch):
 
     proto = "proto/neurofed/v1/control.proto"
     append(proto, "message RunSpec {", "int32 patience_s = 999;")
-    row = 'RunOption("patience_s", 0, HelpSection.ROUNDS, "Patience.", _limit_range(0, 9), feature="patience"),'
+    row = 'RunOption("patience_s", 0, HelpSection.ROUNDS, "Patience.", _limit_range(0, 9)),'
     append("neurofed/options/spec.py", "{option.name: option for option in (", row)
     python("-m", "grpc_tools.protoc", "-I", "proto", "--python_out=.", proto)  # as `make protos`
     python("-m", "proto.write_option_lists")

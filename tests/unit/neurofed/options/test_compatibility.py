@@ -1,17 +1,12 @@
-"""The table of options that conflict, and workers that are too old for an option."""
+"""The table of options that conflict."""
 
 import pytest
 
 from neurofed.errors import ConfigError
 from neurofed.options import spec
 from neurofed.options.compatibility import CONFLICTS, RunSetup
-from neurofed.transport import protocol
 from neurofed.v1.control_pb2 import RunSpec
-from server.fleet.uploads import UploadReceiver
-from server.fleet.workers import Worker
 from server.runs import validation
-from server.runs.outdated import describe_outdated
-from workloads import registry
 from workloads.registry import find_all_conflicts
 
 MASKED = {"privacy": "secure-aggregation", "data": "own", "workload": "image-classification"}
@@ -64,33 +59,6 @@ def test_what_only_some_aggregators_can_do(options, setup):
 
 def test_every_message_can_be_formatted():
     assert not any("{" in row.text.format(run=run_with(), setup=RunSetup()) for row in CONFLICTS)
-
-
-@pytest.mark.parametrize(
-    ("capabilities", "options", "says"),
-    [
-        ((), {}, ""),
-        ((), {"local_steps": 2, "replay": 5}, "ignores --local-steps and ignores --replay"),
-        ((protocol.OWN_DATA,), {"local_steps": 2, "replay": 5}, ""),
-        ((protocol.OWN_DATA,), {"privacy": "secure-aggregation", "equal_weights": True}, "ignores --equal-weights"),
-        (protocol.CAPABILITIES, {**MASKED, "equal_weights": True, "max_drop": 0.1}, ""),
-    ],
-)
-def test_a_worker_that_cannot_honour_an_option_is_named(capabilities, options, says):
-    worker = Worker("door", 1, UploadReceiver("door"), version="0.1.0", capabilities=tuple(capabilities))
-    assert describe_outdated(run_with(**options), worker) == (
-        says and f"door has neurofed 0.1.0, which {says}: update it"
-    )
-
-
-def test_a_worker_that_would_draw_another_partition_is_refused():
-    capabilities = tuple(protocol.CAPABILITIES - {protocol.PARTITION_SIZES})
-    worker = Worker("door", 1, UploadReceiver("door"), version="0.7.0", capabilities=capabilities)
-    run = run_with()
-    run.settings["partition"] = "dirichlet"
-    assert not describe_outdated(run, worker), "a stored run"
-    registry.set_min_partition_size(run)
-    assert "without a least size: update it to take part" in describe_outdated(run, worker)
 
 
 @pytest.mark.parametrize(

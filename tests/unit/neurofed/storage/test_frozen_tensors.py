@@ -9,7 +9,6 @@ import safetensors.numpy
 
 from neurofed.storage import frozen_store, frozen_tensors
 from neurofed.storage.frozen_store import FrozenStore
-from neurofed.transport.framing import CHUNK_BYTES
 from neurofed.transport.record_names import CONFIG, FROZEN_FILE
 from neurofed.v1 import fleet_pb2
 from worker.link.frozen_files import fetch_files
@@ -23,11 +22,11 @@ def save(**tensors):
 
 
 class Source:
-    """Answers requests for one file, which no store of this process has. An older one knows only offsets."""
+    """Answers requests for one file, which no store of this process has."""
 
-    def __init__(self, folder, content, *, is_older=False):
+    def __init__(self, folder, content):
         self.digest = hashlib.sha256(content).hexdigest()
-        self.path, self.is_older = folder / f"source-{self.digest}", is_older
+        self.path = folder / f"source-{self.digest}"
         self.path.write_bytes(content)
         self.sent_bytes = self.open_requests = self.most_requests = 0
         self.before_piece = lambda: None
@@ -39,11 +38,9 @@ class Source:
         self.open_requests -= 1
         if request.offset:
             self.before_piece()
-        data, size = frozen_store.read_piece(
-            self.path, request.offset, CHUNK_BYTES if self.is_older else request.max_bytes
-        )
+        data, size = frozen_store.read_piece(self.path, request.offset, request.max_bytes)
         self.sent_bytes += len(data)
-        tensors = frozen_tensors.describe_tensors(self.path) if request.lists_tensors and not self.is_older else ()
+        tensors = frozen_tensors.describe_tensors(self.path) if request.lists_tensors else ()
         return fleet_pb2.ReadFrozenFileResponse(size_bytes=size, data=data, tensors=tensors)
 
     def fetch_into(self, store):
@@ -81,9 +78,8 @@ def test_a_file_that_is_deleted_meanwhile_costs_only_the_download(tmp_path, stor
     assert source.sent_bytes == source.path.stat().st_size
 
 
-@pytest.mark.parametrize("is_older", [False, True])
-def test_pieces_do_not_wait_for_each_other_and_none_is_sent_twice(tmp_path, store, is_older):
-    source = Source(tmp_path, OTHER * 2, is_older=is_older)
+def test_pieces_do_not_wait_for_each_other_and_none_is_sent_twice(tmp_path, store):
+    source = Source(tmp_path, OTHER * 2)
     source.fetch_into(store)
     assert source.most_requests > 1
     assert source.sent_bytes == 2 * len(OTHER)

@@ -8,10 +8,10 @@ from neurofed.transport.framing import CHUNK_BYTES
 from neurofed.transport.pace import Pace
 
 
-def transfer(size_bytes, mbit_s, ping_s, **how):
+def transfer(size_bytes, mbit_s, ping_s):
     """The seconds that a transfer takes, its largest chunk, and the most bytes in transit."""
     now_s = free_s = 0.0
-    pace = Pace(clock=lambda: now_s, **how)
+    pace = Pace(clock=lambda: now_s)
     flying, sent, arrived, largest, most = deque(), 0, 0, 0, 0
     while arrived < size_bytes:
         while sent < size_bytes and sent - arrived < pace.window_bytes:
@@ -37,6 +37,5 @@ def test_a_link_is_filled_without_long_queues(mbit_s, ping_s):
     assert most <= max(64 << 10, bytes_per_s) + largest, "a second, and the chunk that began within it"
 
 
-def test_a_fast_link_gets_the_largest_chunks_and_an_older_peer_no_others():
+def test_a_fast_link_gets_the_largest_chunks():
     assert transfer(10**8, 1000, 0.001)[1] == CHUNK_BYTES
-    assert transfer(10**7, 0.1, 0.1, small_chunks=False)[1:] == (CHUNK_BYTES, 2 * CHUNK_BYTES)

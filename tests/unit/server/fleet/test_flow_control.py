@@ -1,4 +1,5 @@
 import asyncio
+from types import SimpleNamespace
 
 import pytest
 
@@ -14,9 +15,10 @@ MIB = CHUNK_BYTES
 class Sender:
     """A worker that sends what it is granted when the test says so. Its clock stands still, and so does its pace."""
 
-    def __init__(self, size, here=0, *, small_chunks=False):
+    def __init__(self, size, here=0, *, is_fast=True):
         self.told = []
-        pace = Pace(small_chunks=small_chunks, clock=lambda: 0.0)
+        pace = SimpleNamespace(chunk_bytes=MIB, window_bytes=2 * MIB, depart=lambda: None, arrive=lambda *_: None)
+        pace = pace if is_fast else Pace(clock=lambda: 0.0)
         self.upload = UploadWindow(here, size, pace, lambda *told: self.told.append(told))
 
     @property
@@ -28,10 +30,10 @@ def _run(test):
     asyncio.run(test())
 
 
-@pytest.mark.parametrize(("small_chunks", "chunk", "ahead"), [(False, MIB, 2), (True, MIN_CHUNK_BYTES, 4)])
-def test_a_worker_alone_may_be_some_chunks_ahead_and_no_more(small_chunks, chunk, ahead):
+@pytest.mark.parametrize(("is_fast", "chunk", "ahead"), [(True, MIB, 2), (False, MIN_CHUNK_BYTES, 4)])
+def test_a_worker_alone_may_be_some_chunks_ahead_and_no_more(is_fast, chunk, ahead):
     async def test():
-        control, sender = FlowControl(), Sender(20 * MIB, small_chunks=small_chunks)
+        control, sender = FlowControl(), Sender(20 * MIB, is_fast=is_fast)
         control.open(sender.upload)
         assert sender.told == [(0, ahead * chunk, chunk)], "told once"
         control.arrive(sender.upload, chunk)

@@ -7,7 +7,7 @@ from support.fleet import Aggregator, ScriptedWorker, content_of, model_of
 from support.testbed.crowd import echo, run_worker
 from support.testbed.link import Link
 
-from neurofed.transport import protocol, tensors
+from neurofed.transport import tensors
 from neurofed.v1 import monitor_pb2
 from server.fleet import service, stream, task_times
 from server.fleet.task_times import Phase
@@ -49,10 +49,7 @@ def test_both_directions_go_through_the_slowest_link_and_show_their_progress(agg
         assert transfers[0].done_bytes < transfers[-1].done_bytes < 500_000
 
 
-@pytest.mark.parametrize("is_older", [False, True], ids=["a fast link becomes slow", "a worker of 0.8"])
-def test_an_upload_in_the_largest_chunks_is_not_cut_off(aggregator, monkeypatch, is_older):
-    if is_older:
-        monkeypatch.setattr(protocol, "CAPABILITIES", protocol.CAPABILITIES - {protocol.SMALL_CHUNKS})
+def test_an_upload_in_the_largest_chunks_is_not_cut_off(aggregator):
     with Link(aggregator.address) as link, run_worker(link.address, "w", echo):
         exchange(aggregator, model_of(20_000_000))
         link.up_bytes_per_s = SLOWEST
@@ -82,7 +79,7 @@ def test_a_new_connection_is_no_progress(aggregator):
     content, blob = content_of(model, num_examples=1)
     moments = []
     for attempt in range(3):
-        with ScriptedWorker(aggregator.address, "w", small_chunks=True) as worker:
+        with ScriptedWorker(aggregator.address, "w") as worker:
             worker.open()
             if not attempt:
                 aggregator.wait_for(monitor_pb2.WorkerJoined)

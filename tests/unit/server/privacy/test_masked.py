@@ -91,17 +91,6 @@ def test_large_values_have_the_same_bits_as_without_masks():
     assert run.models[-1]["w"].tobytes() == plain(run.start, STEP, rounds=2)["w"].tobytes()
 
 
-def test_a_round_with_an_older_worker_has_the_vectors_that_it_knows():
-    def forget_large(records):
-        for record in flower.config_records(records).values():
-            record.pop(messages.LARGE, None)
-        return records
-
-    run = Run(workers(changes={(KEYS, 2): forget_large}), w=30)
-    assert run.models[-1]["w"].tobytes() == plain(run.start, STEP)["w"].tobytes()
-    assert run.strategy._large == []
-
-
 @pytest.mark.slow
 def test_optimizers_go_on_from_the_mean():
     run = Run(workers(), "fedadam", rounds=3)

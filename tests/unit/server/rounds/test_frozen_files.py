@@ -22,8 +22,6 @@ from neurofed.storage.frozen_store import Download, FrozenStore
 from neurofed.transport.record_names import CONFIG, FROZEN_FILE
 from neurofed.v1 import fleet_pb2, monitor_pb2
 from neurofed.v1.fleet_pb2_grpc import FleetServiceStub
-from server.aggregation import tree
-from server.aggregation.base import Update
 from server.fleet.workers import Assignment, SharedBlob
 from server.flower_runtime import frozen_files as flower_files
 from server.models.initial import check_initial
@@ -277,14 +275,9 @@ def test_a_node_of_flower_gets_only_the_pieces_that_it_lacks(tmp_path, monkeypat
     assert (len(events), node.messages) == (2, 4)
 
 
-def test_a_relay_gives_old_workers_the_whole_model_and_sends_the_sum_of_the_late_layers(tmp_path):
+def test_the_early_layers_are_restored_in_their_order(tmp_path):
     whole = {name: np.arange(n, n + 3, dtype=np.float32) for n, name in enumerate(["z", "late", "a"])}
     late = {"late": whole["late"]}
     restored = restore_early_layers(late, store_early_layers(tmp_path, whole, {"a", "z"}))
     assert list(restored) == list(whole)
     np.testing.assert_equal(restored, whole)
-
-    def add_up(model):
-        return tree.PARTIAL.finish(tree.PARTIAL.add(tree.PARTIAL.init(model, 1), Update(model, 5)))
-
-    np.testing.assert_equal(tree.select_tensors(add_up(whole), whole, late), add_up(late))

@@ -125,7 +125,7 @@ def test_a_folder_is_lost_unless_the_board_was_started_without_it():
         worker.stream, worker.data = object(), {}
     workers[0].heartbeat.storage.data_names.append("c")
     workers[1].heartbeat.storage.data_names.append("other")
-    assert waiting.assess_health(snapshot).lost_folders == ["a", "c"]  # c is too old to say
+    assert waiting.assess_health(snapshot).lost_folders == ["a", "c"]  # c does not say, like a relay
 
 
 def test_a_burst_does_not_wait_for_a_board_that_has_lost_its_folder(tmp_path):

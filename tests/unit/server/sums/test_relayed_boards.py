@@ -14,7 +14,6 @@ from neurofed import flower
 from neurofed.errors import NotEnoughWorkersError
 from neurofed.options import spec
 from neurofed.options.plan import RunPlan
-from neurofed.options.reading_rules import NEWEST_RULES
 from neurofed.transport.record_names import CONFIG, POLL_STEP, SUMS, SUMS_QUERY, SUMS_REPEATED, SUMS_SIZE, SUMS_STEP
 from server import relay_app
 from server.fleet.quarantine import Quarantine
@@ -58,9 +57,6 @@ class Level(AppGrid):
     def list_off_duty(self):
         return set()
 
-    def list_lacking(self, _capability):
-        return []
-
     def __call__(self, message, _context):
         flower.set_identity(1, flower.SERVER_NODE_ID)
         return Message(self.relay.run_task(message.content, "run", SUMS_QUERY), reply_to=message)
@@ -70,7 +66,7 @@ class StandingRun:
     """The top aggregator, which restarts before each burst."""
 
     def __init__(self, top):
-        top.relay._begin_run("run", RUN, NEWEST_RULES)
+        top.relay._begin_run("run", RUN)
         self.runner = Mock(run=RUN, pool=top.relay._strategy.create_pool(top), config=spec.to_run_config(RUN))
         collector = collection.create_collector(RUN, self.runner.pool)
         self.add_up(collector, MODEL, 1)
@@ -149,17 +145,6 @@ def test_a_board_stays_protected_after_totals_without_its_relay():
     assert [run.burst(), run.burst()] == [1111000, 1111000]
 
 
-@pytest.mark.slow
-def test_a_released_relay_names_no_boards_until_it_is_updated():
-    top = create_top(relay := create_relay(3))
-    top.changes[SUMS_QUERY, 9] = lambda records: RecordDict({SUMS: records[SUMS]})
-    run = StandingRun(top)
-    assert (run.burst(), run.outcome.unchanged) == (111, True)
-    top.changes.clear()
-    relay.apps[5] = BOARD
-    assert run.burst() == 1111
-
-
 @pytest.mark.parametrize("boards", [{"a\nb": "summed"}, {"a": 1}, {"a/": "summed"}])
 def test_an_invalid_list_of_boards_is_refused(boards):
     top = create_top(create_relay(3))
@@ -173,7 +158,7 @@ def test_an_invalid_list_of_boards_is_refused(boards):
 def test_a_repeated_step_is_opened_only_with_all_boards_of_the_first(depth):
     boards = create_relay(4)
     top = create_top(boards, depth) if depth else boards
-    top.relay._begin_run("run", RUN, NEWEST_RULES)
+    top.relay._begin_run("run", RUN)
     collector = collection.create_collector(RUN, top.relay._strategy.create_pool(top))
 
     def collect(step, **entries):

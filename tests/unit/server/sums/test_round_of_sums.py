@@ -2,7 +2,6 @@
 
 import re
 from functools import partial
-from types import SimpleNamespace
 
 import numpy as np
 import pytest
@@ -16,7 +15,7 @@ from neurofed.options import spec
 from neurofed.report.data import report_data
 from neurofed.report.html import render_html
 from neurofed.report.quality import find_warnings
-from neurofed.secagg import messages, short_words
+from neurofed.secagg import messages
 from neurofed.transport.record_names import SUMS_QUERY
 from neurofed.v1.control_pb2 import RunState
 from server.flower_runtime.app import new_run, run_app
@@ -123,18 +122,16 @@ def test_the_aggregator_gets_only_masked_sums_and_constants_travel_in_no_round(s
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    ("largest", "known_words", "wanted_bytes", "bytes_per_sum"),
+    ("largest", "wanted_bytes", "bytes_per_sum"),
     [
-        (((1 << 47) - 1) // 3, (5, 6), 6, [6] * 3),
-        (1 << 47, (5, 6), 6, [6, 6, 8, 8, 8]),
-        (((1 << 39) - 1) // 3, (5, 6), 5, [5] * 3),
-        (1 << 47, (5, 6), 5, [5, 5, 8, 8, 8]),
-        (5, (6,), 5, [6] * 3),
-        (5, (), 5, [8] * 3),
+        (((1 << 47) - 1) // 3, 6, [6] * 3),
+        (1 << 47, 6, [6, 6, 8, 8, 8]),
+        (((1 << 39) - 1) // 3, 5, [5] * 3),
+        (1 << 47, 5, [5, 5, 8, 8, 8]),
     ],
 )
 def test_many_sums_have_fewer_bits_if_that_is_enough_for_all_workers(
-    start, monkeypatch, largest, known_words, wanted_bytes, bytes_per_sum
+    start, monkeypatch, largest, wanted_bytes, bytes_per_sum
 ):
     size, found = 100_000, []
 
@@ -144,10 +141,6 @@ def test_many_sums_have_fewer_bits_if_that_is_enough_for_all_workers(
     method = SumsMethod(lambda _model: (size,), compute_sums, lambda _model, _step, totals: found.append(totals))
     monkeypatch.setattr(ImageClassification, "sums", lambda _self: method)
     monkeypatch.setattr(SumsCollector, "_choose_word_bytes", lambda *_: wanted_bytes)
-    known = {size: short_words.ENTRIES[size] for size in known_words}
-    monkeypatch.setattr(
-        "worker.privacy.secagg_app.short_words", SimpleNamespace(**{**vars(short_words), "ENTRIES": known})
-    )
     run = start(workers=3)
     train(run, grid := create_grid(run))
     np.testing.assert_equal(found, [np.resize([1, -1, 0], size) * (3 * largest if largest < 1 << 47 else largest + 2)])

@@ -126,7 +126,7 @@ def test_standing_runs_need_care_beside_a_later_run(tmp_path: Path) -> None:
 TROUBLE = {
     "temperature_c": 90,
     "version": "0.0.1",
-    "storage": {"size_bytes": 1 << 30, "data_names": ["own"]},
+    "storage": {"size_bytes": 1 << 30, "data_names": ["own"], "faults": [{"data": "own", "kind": 1}]},
     "activity": {"answers": 10, "unknown": 9},
     **dict.fromkeys(("serving_problem", "frames_problem", "model_problem"), "broken"),
 }

@@ -1,7 +1,5 @@
 """The preset that trains a converted backbone, with a tiny one."""
 
-from types import SimpleNamespace
-
 import numpy as np
 import pytest
 import torch
@@ -18,9 +16,7 @@ from neuro_engine.trace import Engine, Trace
 from neurofed.errors import ConfigError
 from neurofed.options import spec
 from neurofed.options.earlier_presets import add_earlier_values
-from neurofed.transport import protocol
 from neurofed.transport.tensors import MAX_ABS
-from server.runs.outdated import describe_outdated, find_fallback, is_refused
 from worker.trainer import Trainer
 from workloads.data.distortion import shift, warp_or_shift
 from workloads.image_classification import WORKLOAD
@@ -207,27 +203,6 @@ def test_a_stored_run_keeps_its_recipe(values, textures, version, number, rates)
     trainer, model = open_trainer(add_earlier_values(WORKLOAD.name, "fine-tuned", version, values), textures)
     optimizer = trainer.task.start_round(model.train(), 0, 1, number).optimizer
     assert [group["lr"] for group in optimizer.param_groups] == pytest.approx(rates)
-
-
-@pytest.mark.parametrize(
-    ("settings", "fallback", "note"),
-    [
-        ({}, {"recipe": "direct"}, ""),
-        ({"recipe": "direct"}, {}, ""),
-        ({"recipe": "gradual"}, {}, "to take part"),
-        ({"recipe": "plain"}, {}, "to take part"),
-    ],
-)
-def test_an_older_worker_takes_part_unless_it_would_train_with_another_recipe(settings, fallback, note):
-    run = neurofed.run_spec(WORKLOAD.name, preset="fine-tuned")
-    run.settings.update(settings)
-    capabilities = protocol.CAPABILITIES - {protocol.MODEL_BASES, protocol.PLAIN_RECIPE, protocol.PRESET_VALUES}
-    worker = SimpleNamespace(name="old", version="0.4.0", capabilities=capabilities)
-    assert find_fallback(run, worker) == fallback
-    run.settings.update(fallback)
-    assert is_refused(run, worker) == (run.settings["recipe"] != "direct")
-    assert note in describe_outdated(run, worker)
-    assert bool(note) == bool(describe_outdated(run, worker))
 
 
 @pytest.mark.parametrize("mirror", [False, True])

@@ -13,7 +13,6 @@ from neuro_engine.layers import BatchNorm
 from neuro_engine.models.pretrained.relu_resnet import load_relu_network
 from neuro_engine.trace import Engine, Trace
 from neurofed.errors import ConfigError
-from neurofed.transport.protocol import BINARY_BLOCKS, MEASURED_NORMS
 from neurofed.v1.control_pb2 import RunSpec
 from workloads import registry
 from workloads.image_classification import WORKLOAD
@@ -33,12 +32,10 @@ def prepare(preset="resnet18", **settings):
     return task, model
 
 
-def test_the_preset_has_twenty_cores_and_needs_new_workers():
+def test_the_preset_has_twenty_cores():
     settings, run = WORKLOAD.presets["resnet18"], RunSpec(workload=WORKLOAD.name, preset="resnet18")
     assert registry.find_default_chip(run.workload, run.preset) == "vcu128_x5"
     assert (settings.model, settings.steps, settings.precision) == ("spiking_resnet18", 4, "fp16")
-    needs = [need for need in registry.list_worker_needs(run.workload) if need.applies(run, settings)]
-    assert [(need.capability, need.refused) for need in needs] == [(BINARY_BLOCKS, True), (MEASURED_NORMS, True)]
 
 
 @pytest.mark.slow

@@ -16,11 +16,7 @@ from neurofed.errors import ConfigError, DataError
 from neurofed.options import spec
 from neurofed.options.earlier_presets import add_earlier_values, find_inherited_values
 from neurofed.report.cost_remark import describe_cost
-from neurofed.transport import protocol
-from server.fleet.uploads import UploadReceiver
-from server.fleet.workers import Worker
 from server.models.initial import InitialModel, transfer_weights
-from server.runs.outdated import is_refused
 from worker.trainer import Trainer
 from workloads import registry, samples
 from workloads.own_data import OwnData, list_examples
@@ -166,22 +162,6 @@ def test_a_model_file_of_clip_predicts_without_data_and_source_and_onnx_is_refus
     assert prediction.label == "right"
     with pytest.raises(ConfigError, match=r"optical flow.*export FILE\.safetensors"):
         prepare_export(model, "ONNX")
-
-
-@pytest.mark.parametrize(
-    ("settings", "is_stored", "refused"),
-    [({}, True, False), ({}, False, True), ({"features": "coarse"}, False, True)],
-)
-def test_a_worker_of_0_3_takes_part_only_in_a_run_that_0_3_has_begun(settings, is_stored, refused):
-    run = spec.default_spec()
-    run.workload, run.preset, run.data = "tclsta", "pretrained", "camera"
-    run.settings.update(add_earlier_values("tclsta", "pretrained", "0.3.0" if is_stored else "0.4.0", settings))
-    capabilities = tuple(protocol.CAPABILITIES - {protocol.LATER_SUMS, protocol.PRESET_VALUES})
-    worker = Worker("door", 1, UploadReceiver("door"), version="0.3.0", capabilities=capabilities)
-    assert is_refused(run, worker) == refused
-    config = spec.to_task_config(run)
-    assert "features" not in config["settings"], "it would not know this setting"
-    assert spec.from_run_config(config).settings == run.settings
 
 
 def test_a_run_takes_the_earlier_network_from_its_initial_model():
