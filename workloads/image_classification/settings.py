@@ -33,6 +33,8 @@ class Settings(FamilySettings, ClassificationSettings):
     """Workers may bring folders of images, one folder per class."""
     frozen_files: ClassVar[Mapping[str, FrozenFile]] = {**FROZEN_FILES, "weights": _WEIGHTS_FILE}
 
+    family: Literal["from-scratch", "resnet18", "resnet18-counts", "pretrained", "fine-tuned"] = "from-scratch"
+    """The kind of network. The preset names it, and settings such as `backbone` switch to another one."""
     rounds: Rounds = 20
     data: Literal["digits", "folder", "own"] = "digits"
     """`digits`: scikit-learn's handwritten digits. `folder`: those in `folder`. `own`: each worker's (`--data`)."""
@@ -111,6 +113,7 @@ class Settings(FamilySettings, ClassificationSettings):
 
 
 _PRETRAINED = Settings(
+    family="pretrained",
     rounds=5,
     backbone=DEFAULT_BACKBONE,
     size=PHOTO_SIDE,
@@ -127,6 +130,7 @@ PRESETS: Mapping[str, Settings] = MappingProxyType(
         "pretrained": _PRETRAINED,
         "clip": replace(_PRETRAINED, backbone=CLIP_BACKBONE),
         "fine-tuned": Settings(
+            family="fine-tuned",
             rounds=8,
             backbone=DEFAULT_BACKBONE,
             stages=3,
@@ -140,6 +144,7 @@ PRESETS: Mapping[str, Settings] = MappingProxyType(
             lr_schedule="cosine",
         ),
         "resnet18": Settings(
+            family="resnet18",
             rounds=4,
             model=BINARY_RESNET,
             weights=BINARY_RESNET_WEIGHTS,
@@ -150,6 +155,7 @@ PRESETS: Mapping[str, Settings] = MappingProxyType(
             measure_norms=True,
         ),
         "resnet18-counts": Settings(
+            family="resnet18-counts",
             rounds=4,
             model=BINARY_RESNET,
             weights=BINARY_RESNET_WEIGHTS,

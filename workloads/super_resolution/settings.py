@@ -37,6 +37,8 @@ class Settings(FamilySettings):
     takes: ClassVar[Layout] = Layout(("images",), by_class=False)
     """Workers may bring photos, in any folders, or pairs of small and large images."""
 
+    family: Literal["unet", "photos", "fast", "pretrained", "perceptual"] = "unet"
+    """The kind of network. The preset names it, and settings such as `backbone` switch to another one."""
     rounds: Rounds = 8
     """Number of federated rounds, unless the run sets another."""
     data: Literal["photos", "folder", "leaves", "text", "own"] = "photos"
@@ -137,28 +139,28 @@ PRESETS: Mapping[str, Settings] = MappingProxyType(
         "small": Settings(),
         "full": Settings(distillation=1.0, adversarial=0.1),
         "photos": Settings(
-            teacher=PHOTOS, student=STUDENTS[4], width=48, blocks=4, bands=True,
+            family="photos", teacher=PHOTOS, student=STUDENTS[4], width=48, blocks=4, bands=True,
             regression=0.0, psnr=1.0, hints=0.0, rate_weight=0.0,
             optimizer="muon", lr=1e-2, degradation="some-jpeg", augment=False, size=96, batch_size=1, patches=8,
             own_patches=1, rounds=20, local_epochs=1,
         ),
         "fast": Settings(
-            integer_spikes=True, student=FAST_NETWORKS[4], width=48, blocks=4,
+            family="fast", integer_spikes=True, student=FAST_NETWORKS[4], width=48, blocks=4,
             optimizer="muon", lr=8e-3, degradation="some-jpeg", augment=False, size=96, batch_size=1, patches=8,
             own_patches=1, rounds=20, local_epochs=1,
         ),
         "text": Settings(
-            data="text", images=40, integer_spikes=True, student=FAST_NETWORKS[4], width=48, blocks=4,
+            family="fast", data="text", images=40, integer_spikes=True, student=FAST_NETWORKS[4], width=48, blocks=4,
             optimizer="muon", lr=8e-3, augment=False, size=96, batch_size=1, patches=3, own_patches=1, rounds=12,
             local_epochs=1,
         ),
         "pretrained": Settings(
-            integer_spikes=True, backbone=IMDN,
+            family="pretrained", integer_spikes=True, backbone=IMDN,
             optimizer="muon", lr=8e-4, augment=False, size=96, batch_size=1, patches=8,
             own_patches=1, rounds=7, local_epochs=1,
         ),
         "perceptual": Settings(
-            perceptual=True, backbone=REAL_ESRGAN,
+            family="perceptual", perceptual=True, backbone=REAL_ESRGAN,
             optimizer="muon", lr=5e-4, degradation="mixed", augment=False, size=96, batch_size=1, patches=8,
             own_patches=1, rounds=7, local_epochs=1,
         ),

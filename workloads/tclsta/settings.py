@@ -24,6 +24,8 @@ from workloads.pretrained.settings import (
 from workloads.pretrained.xclip import is_xclip, plan_tower
 from workloads.settings import ClassificationSettings, Count, Epochs, NonNegative, PlainText, Range, Rounds
 
+Family: TypeAlias = Literal["two-streams", "motion-only", "events", "pretrained", "fine-tuned", "fused", "loose"]
+
 Collaboration: TypeAlias = Literal["fixed", "global", "per-class", "co-attention", "both"]
 """How the scores of the streams are combined: with equal weights, with one learned weight, with a learned weight per
 class, by co-attention, or by co-attention and a learned weight per class."""
@@ -50,6 +52,8 @@ class Settings(FamilySettings, ClassificationSettings):
         ),
     }
 
+    family: Family = "two-streams"
+    """The kind of network. The preset names it, and settings such as `backbone` switch to another one."""
     rounds: Rounds = 18
     local_epochs: Epochs = 2
     batch_size: Count = 10
@@ -168,7 +172,7 @@ class Settings(FamilySettings, ClassificationSettings):
     @property
     def takes(self) -> Layout:
         """See `WorkloadTraits`."""
-        return self.family.takes
+        return self.model_family.takes
 
     @property
     def event_layers(self) -> tuple[Layer, ...]:
@@ -184,6 +188,7 @@ def plan_frozen_backbone(settings: Settings) -> Recipe:
 
 
 _ABAD = Settings(
+    family="motion-only",
     rounds=10,
     frames=16,
     streams="motion",
@@ -197,6 +202,7 @@ _ABAD = Settings(
 )
 """The federation of Abad et al. (ESORICS 2025), without their attacker."""
 _PRETRAINED = Settings(
+    family="pretrained",
     rounds=8,
     data="own",
     backbone=VIDEO_BACKBONE,
@@ -213,6 +219,7 @@ _PRETRAINED = Settings(
     lr_schedule="cosine",
 )
 _FINE_TUNED = Settings(
+    family="fine-tuned",
     rounds=8,
     local_epochs=3,
     data="own",
@@ -245,10 +252,11 @@ PRESETS: Mapping[str, Settings] = MappingProxyType(
         "pretrained": _PRETRAINED,
         "clip": replace(_PRETRAINED, backbone=CLIP_BACKBONE, size=224),
         "fine-tuned": _FINE_TUNED,
-        "fused": replace(_FINE_TUNED, frozen_backbone=VIDEO_BACKBONE),
-        "kinetics": replace(_FINE_TUNED, frozen_backbone=XCLIP_BACKBONE),
-        "loose": replace(_FINE_TUNED, rounds=4, fine_tune=False, loose=True, span_s=10),
+        "fused": replace(_FINE_TUNED, family="fused", frozen_backbone=VIDEO_BACKBONE),
+        "kinetics": replace(_FINE_TUNED, family="fused", frozen_backbone=XCLIP_BACKBONE),
+        "loose": replace(_FINE_TUNED, family="loose", rounds=4, fine_tune=False, loose=True, span_s=10),
         "events": Settings(
+            family="events",
             rounds=30,
             data="own",
             streams="events",

@@ -43,6 +43,8 @@ class Settings(FamilySettings, DatasetSettings):
     """Workers may have clips of their own, in any folders, with captions in `captions.csv`."""
     frozen_files: ClassVar[Mapping[str, FrozenFile]] = {**FROZEN_FILES, "text_tower": TEXT_TOWER_FILE}
 
+    family: Literal["from-scratch", "pretrained", "clip"] = "from-scratch"
+    """The kind of network. The preset names it, and settings such as `backbone` switch to another one."""
     rounds: Rounds = 26
     local_epochs: Epochs = 2
     batch_size: Count = 8
@@ -210,6 +212,7 @@ def fit_sizes(settings: Settings, spec: BackboneSpec) -> dict[str, int]:
 _PUBLISHED = Settings(regions="motion", frames=16, seen=48, crop=24, objects=5, rounds=30, hidden=192)
 """What the presets of the published data sets share."""
 _PRETRAINED = Settings(
+    family="pretrained",
     rounds=16,
     backbone=VIDEO_BACKBONE,
     data="own",
@@ -255,6 +258,7 @@ PRESETS: Mapping[str, Settings] = MappingProxyType(
         "pretrained": _PRETRAINED,
         "clip": replace(
             _PRETRAINED,
+            family="clip",
             backbone=CLIP_BACKBONE,
             text_tower=CLIP_BACKBONE,
             size=224,

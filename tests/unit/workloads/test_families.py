@@ -1,10 +1,13 @@
 """What a model family declares is what its task does, and users see only that."""
 
 import dataclasses
+import itertools
 import json
 import subprocess
 import sys
 from contextlib import contextmanager
+from types import SimpleNamespace
+from typing import get_args, get_type_hints
 
 import pytest
 from click.testing import CliRunner
@@ -58,7 +61,7 @@ def record_reads(family, kind):
     read = set()
 
     def get(settings, name):
-        if name in names and is_use(sys._getframe(1)) and settings.family is family:
+        if name in names and is_use(sys._getframe(1)) and settings.model_family is family:
             read.add(name)
         return object.__getattribute__(settings, name)
 
@@ -81,9 +84,51 @@ def test_every_family_has_a_tiny_run():
 def test_a_family_names_real_settings_and_a_preset_of_its_own(case):
     family = FAMILIES[case]
     settings = WORKLOADS[case.split()[0]].presets[family.preset]
-    assert settings.family is family
+    assert settings.model_family is family
     assert {*family.reads, *family.tolerates} <= set(list_settings(type(settings)))
     assert not set(family.reads) & set(family.tolerates)
+
+
+SWITCHES = {
+    **dict.fromkeys(("perceptual", "fine_tune", "loose", "integer_spikes"), (False, True)),
+    **dict.fromkeys(("backbone", "frozen_backbone", "text_tower"), ("", "file")),
+    **dict.fromkeys(("max_spikes", "steps"), (1, 4)),
+    "blocks": (0, 4),
+    "streams": ("both", "motion", "events"),
+    "model": ("conv3", "spiking_resnet18"),
+}
+
+
+@pytest.mark.parametrize("workload", WORKLOADS)
+def test_any_switches_suit_exactly_one_family(workload):
+    small = WORKLOADS[workload].presets["small"]
+    assert get_args(get_type_hints(type(small))["family"]) == tuple(family.name for family in small.families)
+    switches = {name: values for name, values in SWITCHES.items() if hasattr(small, name)}
+    for values in itertools.product(*switches.values()):
+        settings = SimpleNamespace(**dict(zip(switches, values, strict=True)))
+        assert sum(bool(family.applies(settings)) for family in small.families) == 1, settings
+
+
+@pytest.mark.parametrize(
+    ("workload", "preset", "changes", "family"),
+    [
+        ("image-classification", "small", {"backbone": "net.safetensors", "augment": "false"}, "pretrained"),
+        ("image-classification", "small", {"model": "spiking_resnet18"}, "resnet18"),
+        ("image-classification", "resnet18-counts", {"max_spikes": "1", "steps": "4"}, "resnet18"),
+        ("tclsta", "fine-tuned", {"frozen_backbone": "hog"}, "fused"),
+        ("tclsta", "fused", {"frozen_backbone": ""}, "fine-tuned"),
+        ("tclsta", "small", {"streams": "motion"}, "motion-only"),
+        ("super-resolution", "small", {"blocks": "2"}, "photos"),
+    ],
+)
+def test_a_setting_switches_the_family_of_a_preset(workload, preset, changes, family):
+    assert WORKLOADS[workload].settings(preset, changes).family == family
+    assert WORKLOADS[workload].settings(preset, {**changes, "family": family}).family == family
+
+
+def test_a_family_that_the_other_settings_do_not_suit_is_refused():
+    with pytest.raises(ConfigError, match=r"describe a network without a backbone.*use --preset fine-tuned"):
+        WORKLOADS["image-classification"].settings("small", {"family": "fine-tuned"})
 
 
 @pytest.mark.slow
@@ -97,7 +142,7 @@ def test_a_family_reads_the_settings_that_it_declares(case, tmp_path):
         trainer.task.score(network)
         trainer.task.samples(network)
         trainer.task.file_input() or trainer.task.file_answer({})
-    assert trainer.task.settings.family is family
+    assert trainer.task.settings.model_family is family
     assert read - CHOOSING <= set(family.reads)
     assert set(family.reads) - read - CHOOSING - SHARED_DATA - OTHER_SCHEDULES == NOT_IN_TINY_RUN.get(case, set())
 
@@ -115,7 +160,7 @@ def test_each_setting_that_a_family_does_not_read_is_refused_unless_it_is_tolera
     for name in settings.unread_settings.keys() - CHOOSING - {"frozen_backbone", "loose"}:
         changed = {name: change(getattr(settings, name))}
         if name in family.tolerates:
-            assert dataclasses.replace(settings, **changed).family is family
+            assert dataclasses.replace(settings, **changed).model_family is family
             continue
         with pytest.raises(ConfigError, match=f"setting '{name}' has no effect on .*; remove it, or use --preset"):
             dataclasses.replace(settings, **changed)
@@ -142,7 +187,7 @@ def test_a_run_notes_the_settings_that_its_model_does_not_read(workload, preset,
 def test_the_catalogue_lists_the_settings_that_the_model_of_a_preset_reads():
     arguments = ["workloads", "videos", "--preset", "fused"]
     listed = json.loads(CliRunner().invoke(cli, [*arguments, "--json"]).stdout)["videos"]["read_settings"]
-    assert set(listed) == set(FAMILIES["tclsta fused"].reads)
+    assert set(listed) == {"family", *FAMILIES["tclsta fused"].reads}
     text = CliRunner().invoke(cli, arguments).stdout
     assert "  frozen_backbone=" in text
     assert "  temporal=" not in text

@@ -33,7 +33,7 @@ class IntegerSuperResolution(UpscalingTask[IntegerUpscaler]):
 
     def calibrate(self, model: IntegerUpscaler) -> None:
         """Load the setting `student`. Without one, a fast network starts as bicubic interpolation."""
-        if "student" in self.settings.family.reads and self.settings.student:
+        if "student" in self.settings.model_family.reads and self.settings.student:
             start = load_fast_network(resolve_path(self.settings.student, "student"))
             self._check_student(start.shape, ("width", "blocks"))
             model.load_state_dict(start.state_dict())
