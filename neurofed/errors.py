@@ -212,7 +212,7 @@ class UntrustedError(SecurityError):
 
 
 class AccessError(SecurityError):
-    """The certificate does not allow the request: wrong role, wrong name, or revoked."""
+    """The certificate has the wrong role or name, or is revoked. Or the other side is another user of this machine."""
 
     exit_code = 53
 

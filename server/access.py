@@ -12,7 +12,8 @@ from neurofed.link import channels
 from neurofed.link.addresses import join_address, split_address
 from neurofed.security.file_names import REVOKED_FILE
 from neurofed.security.invitations import InvitationFolder
-from neurofed.security.options import Security
+from neurofed.security.local_guard import AioCallerGuard
+from neurofed.security.options import Security, is_loopback
 from neurofed.security.revocation import RevocationList
 from server.fleet.certificates import FleetCertificates
 from server.fleet.service import FleetService
@@ -26,10 +27,11 @@ class AggregatorPorts:
 
     Args:
         listen: `HOST:PORT` of the main port; port 0 picks a free port.
-        security: certificate files; without them, the port has no TLS and no access control.
+        security: certificate files; without them, the port has no TLS, and a loopback port serves only trusted users.
         revoked: the list of revoked certificates; None uses the one in the folder of the certificate files.
 
     Attributes:
+        interceptors: the access control, which the gRPC server must get.
         certificates: renews the certificates of workers; None without TLS.
 
     Raises:
@@ -50,6 +52,9 @@ class AggregatorPorts:
             self.certificates = FleetCertificates(self._credentials, folder, revocations)
             self.interceptors.append(self.certificates.guard)
             self._tasks.add(asyncio.get_running_loop().create_task(self.certificates.guard.watch()))
+        self._local_guard = AioCallerGuard(self._host)
+        if not self._credentials and is_loopback(self._host):
+            self.interceptors.append(self._local_guard)
         channels.require_free_port(self._host, self._port)
 
     def open(self, server: grpc.aio.Server) -> str:
@@ -58,7 +63,7 @@ class AggregatorPorts:
         if self._credentials:
             self._port = server.add_secure_port(target, self._credentials.for_server())
         else:
-            self._port = server.add_insecure_port(target)
+            self._port = self._local_guard.port = server.add_insecure_port(target)
         return join_address(self._host, self._port)
 
     def log_expiries(self, fleet: FleetService) -> None:

@@ -62,7 +62,7 @@ class ServerOptions:
         enrol_dir: folder of the authority that signs certificates for join tokens; None uses the issuer.
         enrol_listen: `HOST:PORT` for enrolment; None uses the port after that of `listen`.
         http: `HOST:PORT` of the web page; None for no web page.
-        http_token_file: file with the tokens of the web page; None lets all users of this machine control it.
+        http_token_file: file with the tokens of the web page; None admits the trusted users of this machine.
         http_enrol: whether operators of the web page may make join tokens with `enrol_dir`.
         data: folders of test data, by the name of the workers' data.
         public_address: `HOST:PORT` that boards call; None uses a host of the certificate, and the port of `listen`.
@@ -174,7 +174,7 @@ async def _create_inviter(
     registry = BoardRegistry(registrar, certificates, fleet)
     ports = BoardPorts(listen, certificates.credentials, registry, always_enrols=bool(options.enrol_dir))
     await ports.start()
-    # Without logins, each user of this machine is an operator of the page
+    # Without logins, the page asks for no secret, and a proxy of its owner would pass on anybody's request
     has_logins = bool(options.http_token_file)
     makes_tokens = options.http_enrol if options.enrol_dir else has_logins
     public, credentials = options.public_address, certificates.credentials

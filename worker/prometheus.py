@@ -18,11 +18,12 @@ from neurofed.link import channels
 from neurofed.link.addresses import join_address, split_address
 from neurofed.security.credentials import Credentials
 from neurofed.security.expiry import list_own_expiries
-from neurofed.security.options import Security
+from neurofed.security.options import Security, is_loopback
 from neurofed.telemetry.prometheus import build_info, certificate_metrics, counter, gauge, limit_series, split_paths
 from neurofed.transport.record_names import EVALUATE
 from neurofed.v1 import records_pb2
 from neurofed.web.connections import serve_in_thread
+from neurofed.web.gate import TrustedUsersOnly
 from worker import board
 from worker.link.jobs import Execute, RunningTask, TaskCancelled, TaskReply
 
@@ -151,7 +152,9 @@ def serve(collector: WorkerCollector, listen: str, security: Security) -> str:
     credentials = security.credentials(host)
     channels.require_free_port(host, port, "--metrics")
     tls = credentials.for_https(require_client=True) if credentials else None
-    port = serve_in_thread(_build_app(collector), host, port, tls)
+    app = _build_app(collector)
+    is_local = not tls and is_loopback(host)
+    port = serve_in_thread(TrustedUsersOnly(app) if is_local else app, host, port, tls)
     url = f"{'https' if credentials else 'http'}://{join_address(host, port)}/metrics"
     _LOG.info("metrics at %s", url)
     return url

@@ -494,6 +494,8 @@ write_settings() {
   set_option NEUROFED_WORKER_JOIN_PAGE "$page"
   set_option NEUROFED_WORKER_JOIN_PRIVACY_BUDGET "$budget"
   set_option NEUROFED_WORKER_JOIN_TRUST_AGGREGATOR "$trust"
+  # The worker has a user of its own, so its loopback ports would refuse the board's administrator
+  [ -n "$(get_option NEUROFED_TRUSTED_USERS)" ] || set_option NEUROFED_TRUSTED_USERS "${SUDO_USER:-}"
 
   install -d $dropins
   write_device

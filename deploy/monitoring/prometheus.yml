@@ -18,6 +18,7 @@ scrape_configs:
   - job_name: neurofed
     static_configs:
       - targets: ["127.0.0.1:8080"]
+    # A Prometheus that runs as another user than the aggregator needs a token.
     # With --http-token-file, and a certificate that `neurofed provision` made:
     # scheme: https
     # tls_config: {ca_file: /etc/neurofed/ca.crt}

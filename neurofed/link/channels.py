@@ -14,6 +14,10 @@ from neurofed import errors
 from neurofed.errors import ConfigError, LinkError, NeuroFedError
 from neurofed.link.addresses import join_address, split_address
 from neurofed.link.proxy import describe_route, find_proxy
+from neurofed.security.local_guard import ListenerGuard, require_trusted_listener
+from neurofed.security.local_users import choose_server
+from neurofed.security.options import is_loopback
+from neurofed.system.socket_owners import Endpoint
 
 if TYPE_CHECKING:
     from neurofed.security.credentials import Credentials
@@ -60,24 +64,47 @@ def channel(
 
     Args:
         address: `HOST:PORT` of the other side.
-        credentials: certificates, from `Security.credentials`; None means no TLS.
+        credentials: certificates, from `Security.credentials`; None means no TLS. On the loopback interface, a call
+            without TLS fails unless a trusted user holds the port.
         options: gRPC's options.
 
     Raises:
         ConfigError: if the address is malformed.
     """
     target, options = _route(address, options)
-    if credentials is None:
-        return grpc.insecure_channel(target, options=options)
-    return grpc.secure_channel(target, credentials.for_client(), options=options)
+    if credentials:
+        return grpc.secure_channel(target, credentials.for_client(), options=options)
+    if server := _find_local_server(address):
+        return grpc.intercept_channel(grpc.insecure_channel(_format(server), options=options), ListenerGuard(server))
+    return grpc.insecure_channel(target, options=options)
 
 
 def aio_channel(address: str, credentials: Credentials | None = None) -> grpc.aio.Channel:
-    """The same for calls in an event loop."""
+    """The same for calls in an event loop. The port is checked once, so open a new channel after a lost connection.
+
+    Raises:
+        AccessError: if an untrusted user holds a loopback port that is called without TLS.
+        UnreachableError: if nobody holds it.
+    """
     target, options = _route(address, OPTIONS)
-    if credentials is None:
-        return grpc.aio.insecure_channel(target, options=options)
-    return grpc.aio.secure_channel(target, credentials.for_client(), options=options)
+    if credentials:
+        return grpc.aio.secure_channel(target, credentials.for_client(), options=options)
+    if server := _find_local_server(address):
+        try:
+            require_trusted_listener(server)
+        except grpc.RpcError as error:
+            raise as_error(error, address) from None
+        target = _format(server)
+    return grpc.aio.insecure_channel(target, options=options)
+
+
+def _find_local_server(address: str) -> Endpoint | None:
+    host, port = split_address(address)
+    return choose_server(host, port) if is_loopback(host) else None
+
+
+def _format(server: Endpoint) -> str:
+    return join_address(str(server.address), server.port)
 
 
 def _route(address: str, options: Sequence[tuple[str, Any]]) -> tuple[str, list[tuple[str, Any]]]:

@@ -9,6 +9,8 @@
     pki          the folder of `neurofed provision`
     tokens       one-time join tokens: the worker's file and the aggregator's store
     guard        the aggregator's check of every call
+    local_users  which users of this machine are trusted on a port without certificates or tokens
+    local_guard  applies that rule to gRPC's calls
     revocation   the list of revoked certificates
 
 A worker exchanges its token for a certificate in `neurofed.link.enrolment`, and renews it in `neurofed.link.renewal`.

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import inspect
 import logging
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass
@@ -11,6 +10,7 @@ from typing import Any
 
 import grpc
 
+from neurofed.security.handlers import call_handler, replace_behaviour
 from neurofed.security.identity import Peer, Role, identify_caller
 from neurofed.security.revocation import RevocationList
 
@@ -79,11 +79,9 @@ class AccessGuard(grpc.aio.ServerInterceptor):
                 call.work.cancel()
 
     def _wrap_handler(self, handler: Any, service: str) -> Any:
-        inner = handler.unary_unary or handler.unary_stream or handler.stream_unary or handler.stream_stream
-
         async def behaviour(request: object, context: Context) -> object:
             peer = await self._admit(service, context)
-            call = _OpenCall(peer, asyncio.ensure_future(_call_handler(inner, request, context)))
+            call = _OpenCall(peer, asyncio.ensure_future(call_handler(handler, request, context)))
             self._open.add(call)
             try:
                 return await call.work
@@ -94,17 +92,7 @@ class AccessGuard(grpc.aio.ServerInterceptor):
             finally:
                 self._open.discard(call)
 
-        kinds = {
-            (False, False): grpc.unary_unary_rpc_method_handler,
-            (False, True): grpc.unary_stream_rpc_method_handler,
-            (True, False): grpc.stream_unary_rpc_method_handler,
-            (True, True): grpc.stream_stream_rpc_method_handler,
-        }
-        return kinds[handler.request_streaming, handler.response_streaming](
-            behaviour,
-            request_deserializer=handler.request_deserializer,
-            response_serializer=handler.response_serializer,
-        )
+        return replace_behaviour(handler, behaviour)
 
     async def _admit(self, service: str, context: Context) -> Peer:
         peer = identify_caller(context)
@@ -132,13 +120,3 @@ class AccessGuard(grpc.aio.ServerInterceptor):
         if peer.expired:
             return f"the certificate {peer.serial} of {peer} has expired: ask the operator to renew it"
         return ""
-
-
-async def _call_handler(inner: Callable[..., Any], request: object, context: Context) -> object:
-    """Call a gRPC handler of any kind."""
-    result = inner(request, context)
-    if inspect.isasyncgen(result):
-        async for response in result:
-            await context.write(response)
-        return None
-    return await result

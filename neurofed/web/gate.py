@@ -1,8 +1,8 @@
 """Access control of a web page, and the security headers for browsers.
 
-Without tokens, the page is only on the loopback interface, and all users of this machine can do everything, as at the
-gRPC port. Checks of `Host` and `Origin` refuse requests from other web pages. With tokens, a request needs a bearer
-token, or the cookie from a login. Only then can the page be behind a reverse proxy, which may replace `Host`.
+Without tokens, the page is only on the loopback interface, and `TrustedUsersOnly` must be in front of it. Checks of
+`Host` and `Origin` refuse requests from other web pages. With tokens, a request needs a bearer token, or the cookie
+from a login. Only then can the page be behind a reverse proxy, which may replace `Host`.
 """
 
 from __future__ import annotations
@@ -20,9 +20,11 @@ from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
 from neurofed.errors import CredentialsError
 from neurofed.security.identity import Role
+from neurofed.security.local_users import check_caller
 from neurofed.security.options import is_loopback
 from neurofed.security.private import read_secret
 from neurofed.storage.text_files import decode
+from neurofed.system.socket_owners import Endpoint
 
 CONTROL_HEADER: Final = "x-neurofed"
 """A header that forms and pages of other origins cannot send."""
@@ -30,7 +32,8 @@ COOKIE: Final = "neurofed"
 _PROXY_NEEDS_TOKENS: Final = "behind a reverse proxy, start the aggregator with --http-token-file"
 _MIN_TOKEN_CHARS: Final = 16
 _COMMENT: Final = re.compile(r"(^|\s)#.*")
-_PUBLIC_PATHS: Final = re.compile(r"/|/static/[A-Za-z0-9_./-]+|/healthz|/api/session")
+_HEALTH_PATH: Final = "/healthz"
+_PUBLIC_PATHS: Final = re.compile(rf"/|/static/[A-Za-z0-9_./-]+|{_HEALTH_PATH}|/api/session")
 """Paths without login: the empty page, and the login."""
 _SECURITY_HEADERS: Final[Mapping[str, str]] = {
     "content-security-policy": (
@@ -68,12 +71,35 @@ def read_tokens(path: Path) -> dict[str, Role]:
     return tokens
 
 
+class TrustedUsersOnly:
+    """Refuses the other users of this machine, for a loopback port that asks for no token and no certificate.
+
+    Args:
+        app: the protected application.
+        alternative: another way to get access, for the refusal.
+    """
+
+    def __init__(self, app: ASGIApp, alternative: str = "") -> None:
+        self._app, self._alternative = app, alternative
+
+    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
+        """Serve one request."""
+        if not scope.get("client"):  # the caller has already gone
+            return
+        if scope["path"] != _HEALTH_PATH and (
+            refusal := check_caller(Endpoint.parse(*scope["client"]), *scope["server"])
+        ):
+            await _error_response(403, "; ".join(filter(None, (refusal, self._alternative))))(scope, receive, send)
+        else:
+            await self._app(scope, receive, send)
+
+
 class AccessControl:
     """Checks every request, and adds the caller's role to the request's state.
 
     Args:
         app: the protected application.
-        tokens: the valid tokens with their roles; without tokens, all users of this machine are operators.
+        tokens: the valid tokens with their roles; without tokens, every caller is an operator.
         hosts: host names of this port. Without tokens, requests for other hosts are refused.
         cookie_name: a browser sends a cookie to all ports of a host, so each page on a host needs its own name.
     """

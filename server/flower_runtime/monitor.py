@@ -106,7 +106,7 @@ def serve_monitor(run: Run, listen: str) -> Iterator[str]:
 
 async def _serve(run: Run, listen: str) -> tuple[grpc.aio.Server, str]:
     ports = AggregatorPorts(listen, Security())
-    server = grpc.aio.server(options=channels.OPTIONS)
+    server = grpc.aio.server(interceptors=ports.interceptors, options=channels.OPTIONS)
     await add_services(server, _SingleRunSource(run), FleetService())
     address = ports.open(server)
     await server.start()

@@ -12,7 +12,7 @@ from neurofed.link import channels
 from neurofed.link.addresses import join_address, split_address
 from neurofed.security.options import Security, is_loopback
 from neurofed.web.connections import HttpPort
-from neurofed.web.gate import AccessControl, read_tokens
+from neurofed.web.gate import AccessControl, TrustedUsersOnly, read_tokens
 from server.boards.invitation import BoardInviter
 from server.fleet.service import FleetService
 from server.runs.queue import RunManager
@@ -22,6 +22,7 @@ from server.web.live_runs import Feeds
 
 _LOG = logging.getLogger(__name__)
 _MAX_CONNECTIONS: Final = 2 * MAX_VIEWERS
+_TOKENS_ADVICE: Final = "for Prometheus or a reverse proxy, start it with --http-token-file instead"
 
 
 class WebServer:
@@ -30,7 +31,7 @@ class WebServer:
     Args:
         listen: `HOST:PORT`, or a port of the loopback interface; port 0 picks a free port.
         security: the aggregator's certificate; without one, HTTP instead of HTTPS.
-        token_file: file with the tokens; None lets all users of this machine do everything.
+        token_file: file with the tokens; None makes the trusted users of this machine operators.
 
     Raises:
         AddressInUseError: if the port is taken.
@@ -72,7 +73,8 @@ class WebServer:
         gate = AccessControl(
             build_app(runs, fleet, self._feeds, folder, inviter), self._tokens, frozenset({self._host, "localhost"})
         )
-        self._task = asyncio.create_task(self._port.serve(gate, _MAX_CONNECTIONS))
+        app = gate if self._tokens else TrustedUsersOnly(gate, _TOKENS_ADVICE)
+        self._task = asyncio.create_task(self._port.serve(app, _MAX_CONNECTIONS))
         _LOG.info("the dashboard is at %s", self.url)
 
     async def close(self) -> None:

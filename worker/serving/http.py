@@ -6,6 +6,7 @@ GET /health     200 and the model in use, or 503 and why it cannot predict; HEAD
 Both take `?model=NAME`: the model of this data name, or of this run. A refusal has one of these statuses:
 
     400, 404, 405, 411   the request is wrong
+    403                  on the loopback interface, the caller is not a trusted user of this machine
     408                  the upload has paused for 10 s, or has taken more than 60 s
     413, 422             the file is too large, or cannot be read
     503                  there is no trained model, memory is short, or too many files wait
@@ -29,7 +30,9 @@ from starlette.types import Receive, Scope, Send
 
 from neurofed.link.addresses import join_address
 from neurofed.security.credentials import Credentials
+from neurofed.security.options import is_loopback
 from neurofed.web import connections
+from neurofed.web.gate import TrustedUsersOnly
 from worker.serving import MAX_BYTES, MAX_REQUESTS
 from worker.serving.form import FormReader
 from worker.serving.model import ModelInfo, ServedModel
@@ -173,5 +176,6 @@ def _build_app(model: ServedModel) -> Starlette:
 def start(model: ServedModel, host: str, port: int, credentials: Credentials | None) -> str:
     """Answer in a background thread. Returns the URL of the port."""
     tls = credentials.for_https(require_client=True) if credentials else None
-    port = connections.serve_in_thread(_build_app(model), host, port, tls, MAX_CONNECTIONS)
+    app = TrustedUsersOnly(_build_app(model)) if is_loopback(host) else _build_app(model)
+    port = connections.serve_in_thread(app, host, port, tls, MAX_CONNECTIONS)
     return f"{'https' if tls else 'http'}://{join_address(host, port)}"

@@ -14,6 +14,7 @@ from neurofed.errors import ConfigError
 from neurofed.link import channels
 from neurofed.link.addresses import join_address, split_address
 from neurofed.security.credentials import Credentials
+from neurofed.security.local_guard import CallerGuard
 from neurofed.security.options import Security, is_loopback
 from neurofed.v1.predict_pb2 import (
     ClassScore,
@@ -83,11 +84,14 @@ class _PredictService(PredictServiceServicer):
 def _start_grpc(model: ServedModel, host: str, port: int, credentials: Credentials | None) -> tuple[grpc.Server, str]:
     """Answer in background threads. Returns the server, which ends when it is deleted, and its address."""
     threads = ThreadPoolExecutor(_GRPC_THREADS, "serve")
-    server = grpc.server(threads, options=GRPC_OPTIONS, maximum_concurrent_rpcs=MAX_REQUESTS)
+    guard = CallerGuard(host)
+    guards: list[grpc.ServerInterceptor] = [guard] if is_loopback(host) else []
+    server = grpc.server(threads, interceptors=guards, options=GRPC_OPTIONS, maximum_concurrent_rpcs=MAX_REQUESTS)
     add_PredictServiceServicer_to_server(_PredictService(model), server)
     reflection.enable_server_reflection(("neurofed.v1.PredictService",), server)
     target = join_address(host, port)
     port = server.add_secure_port(target, credentials.for_server()) if credentials else server.add_insecure_port(target)
+    guard.port = port
     server.start()
     return server, join_address(host, port)
 
@@ -108,7 +112,7 @@ def serve(model: ServedModel, listen: str, security: Security) -> ServingPorts:
         listen: `HOST:PORT` for HTTP, or only a port of the loopback interface. gRPC has the next port. Port 0 selects
             free ports.
         security: the certificate. Outside the loopback interface, the ports use TLS, and clients need a certificate of
-            the same authority.
+            the same authority. On the loopback interface, they serve the trusted users of this machine.
 
     Raises:
         AddressInUseError: if a port is in use.

@@ -8,7 +8,7 @@ from typing import Any
 
 import grpc
 
-from neurofed.errors import UnknownNameError, UnreachableError, VersionMismatchError
+from neurofed.errors import AccessError, UnknownNameError, UnreachableError, VersionMismatchError
 from neurofed.events.summary import one_line
 from neurofed.link import channels
 from neurofed.link.addresses import split_address
@@ -71,8 +71,14 @@ def open_channel(address: str, security: Security) -> grpc.Channel:
 
 
 def convert_error(error: grpc.RpcError, address: str) -> UnreachableError:
-    """The error for a call that the worker did not answer."""
+    """The error for a call that the worker did not answer.
+
+    Raises:
+        AccessError: if one side does not trust the other's user, which no further attempt would change.
+    """
     reason = one_line(error.details() or "no reason")
+    if error.code() == grpc.StatusCode.PERMISSION_DENIED:
+        raise AccessError(reason) from None
     return UnreachableError(
         f"no prediction from the worker at {address} ({reason}): its gRPC port is the one after that of its --serve"
     )

@@ -411,6 +411,15 @@ def test_a_board_brings_its_folders(tmp_path: Path, board: Callable[..., subproc
 
 
 @pytest.mark.slow
+def test_the_worker_trusts_the_administrator_who_has_installed_it(tmp_path, board, monkeypatch):
+    monkeypatch.setenv("SUDO_USER", "pi")
+    assert board("agg:9050", "--token", str(tmp_path / "token")).returncode == 0
+    monkeypatch.setenv("SUDO_USER", "guest")
+    assert board().returncode == 0
+    assert re.findall("TRUSTED_USERS=.*", (tmp_path / "etc/neurofed/worker.env").read_text()) == ["TRUSTED_USERS=pi"]
+
+
+@pytest.mark.slow
 def test_an_upgrade_keeps_the_extras_and_the_prediction_port(
     tmp_path: Path, board: Callable[..., subprocess.CompletedProcess[str]]
 ) -> None:
