@@ -20,7 +20,6 @@ from neurofed.security.file_names import RENEWED_FOLDER
 from neurofed.security.options import Security
 from neurofed.storage.disk import measure_disk
 from neurofed.storage.frozen_store import FrozenStore
-from neurofed.storage.temporary import add_spare_folder
 from neurofed.system.deployment import read_deployment
 from neurofed.telemetry.live import trace_work
 from neurofed.v1.fleet_pb2 import Heartbeat, WorkerCode, WorkerStorage
@@ -118,7 +117,6 @@ def main(options: WorkerOptions) -> None:
     memory.reuse_heap()
     hours = TrainingHours.parse(options.hours)
     state_dir = options.state_dir or default_folder(options.name)
-    add_spare_folder(state_dir / ".tmp")
     log_budgets(state_dir, options.data, options.privacy_budget)
     # The aggregator judges the certificate's dates, because a board's clock may be wrong
     security = replace(options.security, renewed=state_dir / RENEWED_FOLDER, check_dates=False)

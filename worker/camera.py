@@ -13,7 +13,7 @@ from typing import Final, NamedTuple, Self
 
 from neurofed.errors import ConfigError, NeuroFedError, StorageError
 from neurofed.storage.files import write_atomically
-from neurofed.storage.temporary import TemporaryFile
+from neurofed.storage.temporary import temporary_file
 from worker.serving.model import ModelInfo, ServedModel
 from workloads.data.camera.address import CameraAddress
 from workloads.data.camera.connection import LiveFrame
@@ -235,8 +235,8 @@ class BoardCamera:
     def _answer_anew(self, answer: CameraAnswer, snapshot: CameraFile) -> None:
         self._answered = None
         if answer.model:
-            with TemporaryFile(snapshot.content) as file:
-                prediction, used = self._model.predict(file.finish(snapshot.ending), self._data)
+            with temporary_file(snapshot.content, snapshot.ending) as file:
+                prediction, used = self._model.predict(file, self._data)
             require_usable(prediction)
             answer = answer._replace(prediction=prediction, model=used)
             if snapshot.action_s is None:

@@ -19,7 +19,7 @@ from typing import Any, Final
 from PIL import Image
 
 from neurofed.errors import DataError, NeuroFedError
-from neurofed.storage.temporary import TemporaryFile
+from neurofed.storage.temporary import temporary_file
 from neurofed.system.memory import is_shortage, limit_growth
 from server.stored_run import StoredRun
 from workloads.data.images import read_image
@@ -74,8 +74,8 @@ def _restore_centre(predictor: Predictor, file: Path) -> tuple[Prediction, bytes
     png = capture_file(centre.save, ".png")
     if centre.size == (width, height):
         return predictor.predict(file), png
-    with TemporaryFile(png) as cropped:
-        prediction = predictor.predict(cropped.finish(".png"))
+    with temporary_file(png, ".png") as cropped:
+        prediction = predictor.predict(cropped)
     remark = (
         f"the image has {width}x{height} pixels, so the model got only its centre of {centre.width}x{centre.height}; "
         "`neurofed predict` takes the whole image"
@@ -85,8 +85,8 @@ def _restore_centre(predictor: Predictor, file: Path) -> tuple[Prediction, bytes
 
 def _answer_request(run_folder: Path, ending: str, content: bytes) -> tuple[HTTPStatus, dict[str, Any]]:
     try:
-        with TemporaryFile(content) as file:
-            answer = answer_file(run_folder, file.finish(ending))
+        with temporary_file(content, ending) as file:
+            answer = answer_file(run_folder, file)
     except NeuroFedError as error:
         return HTTPStatus.CONFLICT, {"error": str(error).replace(str(run_folder), run_folder.name)}
     except Exception as error:

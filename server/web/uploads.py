@@ -22,8 +22,8 @@ from starlette.requests import Request
 from starlette.responses import Response
 
 from neurofed import units
-from neurofed.errors import ConfigError, StorageError
-from neurofed.storage.temporary import NO_FOLDER, iter_temporary_folders
+from neurofed.errors import ConfigError
+from neurofed.storage.temporary import make_temporary_folder
 from neurofed.system.memory import available_bytes
 from neurofed.web.routes import read_body
 
@@ -91,9 +91,7 @@ class _Child:
                 f"an answer needs {units.data(MIN_FREE_BYTES)} of memory, but the aggregator has "
                 f"{units.data(free_bytes)} left; give it more, or use `neurofed predict`",
             )
-        if (parent := next(iter_temporary_folders(), None)) is None:
-            raise StorageError(NO_FOLDER)
-        folder = tempfile.TemporaryDirectory(prefix="neurofed-", dir=parent)
+        folder = make_temporary_folder()
         process = await asyncio.create_subprocess_exec(
             *(sys.executable, "-P", "-m", "server.web.upload_process"),  # -P: a user may have a file server.py
             stdin=asyncio.subprocess.PIPE,

@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import ClassVar, Self
 
 from neurofed.errors import ConfigError, StorageError, UnknownNameError
-from neurofed.storage.temporary import TemporaryFile
+from neurofed.storage.temporary import explain_write_errors, make_temporary_folder
 from neurofed.system.memory import is_shortage
 from worker.serving import MAX_BYTES, MAX_STORED_BYTES
 from worker.serving.model import ModelInfo, ServedModel
@@ -68,7 +68,9 @@ class StoredUpload:
     def __init__(self) -> None:
         self._size_bytes = 0
         with _explain_storage_errors():
-            self._file = TemporaryFile()
+            self._folder = make_temporary_folder()
+            self._file = Path(self._folder.name, "file")
+            self._file.touch()
 
     def __enter__(self) -> Self:
         return self
@@ -76,7 +78,7 @@ class StoredUpload:
     def __exit__(self, *_: object) -> None:
         with StoredUpload._lock:
             StoredUpload._stored_bytes -= self._size_bytes
-        self._file.delete()
+        self._folder.cleanup()
 
     def write(self, part: bytes) -> None:
         """Append to the file. Only bytes that have arrived count, so a slow upload takes little from the others."""
@@ -88,14 +90,14 @@ class StoredUpload:
                 raise RequestError(HTTPStatus.SERVICE_UNAVAILABLE, reason)
             StoredUpload._stored_bytes += len(part)
             self._size_bytes += len(part)
-        with _explain_storage_errors():
-            self._file.append(part)
+        with _explain_storage_errors(), self._file.open("ab") as file:
+            file.write(part)
 
     def predict(self, model: ServedModel, ending: str, name: str = "") -> tuple[Prediction, ModelInfo]:
         """The prediction of the file with an ending from `check_ending`, and the model that made it."""
         with _explain_storage_errors():
-            file = self._file.finish(ending)
-        prediction, used = _predict_file(model, file, name)
+            self._file = self._file.rename(self._file.with_name(f"file{ending}"))
+        prediction, used = _predict_file(model, self._file, name)
         if prediction.error:
             raise RequestError(HTTPStatus.UNPROCESSABLE_ENTITY, prediction.error)
         return prediction, used
@@ -104,7 +106,8 @@ class StoredUpload:
 @contextlib.contextmanager
 def _explain_storage_errors() -> Iterator[None]:
     try:
-        yield
+        with explain_write_errors():
+            yield
     except StorageError as error:
         raise RequestError(HTTPStatus.SERVICE_UNAVAILABLE, f"the file cannot be stored: {error}") from None
 

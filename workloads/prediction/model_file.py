@@ -19,7 +19,7 @@ from neurofed.options.settings import format_value
 from neurofed.storage import frozen_store, state_file
 from neurofed.storage.frozen_store import FrozenStore
 from neurofed.storage.run_folder import FROZEN_FOLDER
-from neurofed.storage.temporary import TemporaryFile
+from neurofed.storage.temporary import temporary_file
 from neurofed.transport.tensors import Array
 from neurofed.version import __version__
 from workloads import registry
@@ -110,7 +110,7 @@ class TrainedModel:
     def prepare_task(self) -> Iterator[FederatedTask]:
         """Context manager: the task of the model, with the files that it needs."""
         with contextlib.ExitStack() as stack:
-            paths = {name: str(stack.enter_context(TemporaryFile(data)).finish()) for name, data in self.files.items()}
+            paths = {name: str(stack.enter_context(temporary_file(data))) for name, data in self.files.items()}
             settings = dataclasses.replace(self.settings, **paths) if paths else self.settings
             yield registry.load(self.workload).prepare(settings, self.seed)
 

@@ -14,7 +14,7 @@ from neurofed.cli.predict.watch import RunFollower
 from neurofed.errors import ConfigError, UnknownNameError, UnreachableError
 from neurofed.events.summary import one_line
 from neurofed.security.options import Security
-from neurofed.storage.temporary import TemporaryFile
+from neurofed.storage.temporary import temporary_file
 from neurofed.v1.predict_pb2 import DescribeModelRequest, PredictRequest
 from neurofed.v1.predict_pb2_grpc import PredictServiceStub
 from workloads.prediction import Prediction
@@ -102,6 +102,6 @@ class LocalModel:
     def predict(self, snapshot: CameraFile) -> ModelAnswer:
         if self._follower and (loaded := self._follower.reload()) is not None:
             self._predictor, self._round_number = self._follower.predictor, loaded
-        with TemporaryFile(snapshot.content) as file:
-            prediction = self._predictor.predict(file.finish(snapshot.ending))
+        with temporary_file(snapshot.content, snapshot.ending) as file:
+            prediction = self._predictor.predict(file)
         return ModelAnswer(prediction, self._predictor.chip.name, self._run, self._round_number)

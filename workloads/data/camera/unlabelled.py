@@ -18,7 +18,7 @@ from typing import Final
 
 from neurofed.errors import ConfigError, DataError
 from neurofed.storage.files import convert_write_errors, make_folder, move_file, write_atomically
-from neurofed.storage.temporary import TemporaryFile
+from neurofed.storage.temporary import temporary_file
 from workloads.data.camera.occasions import OccasionTracker, Scene, find_scene
 from workloads.data.camera.snapshots import CLIP_ENDING, IMAGE_ENDING, CameraFile
 from workloads.data.camera.thumbnails import REMEMBERED, RecentThumbnails, read_thumbnail
@@ -80,8 +80,8 @@ class UnlabelledFolder:
         needs_room = not always and self.is_full()
         if needs_room and not self._makes_room:
             return None
-        with TemporaryFile(snapshot.content) as file:
-            thumbnail = read_thumbnail(file.finish(snapshot.ending))
+        with temporary_file(snapshot.content, snapshot.ending) as file:
+            thumbnail = read_thumbnail(file)
         is_action = snapshot.action_s is not None  # a small gesture hardly shows in a thumbnail
         if not always and not is_action and self._recent[snapshot.ending].has_near_duplicate(thumbnail):
             return None

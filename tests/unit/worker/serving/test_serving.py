@@ -11,7 +11,6 @@ import urllib.error
 import urllib.request
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
-from pathlib import Path
 from types import SimpleNamespace
 from urllib.parse import urlsplit
 
@@ -29,7 +28,6 @@ from neurofed.link.addresses import split_address
 from neurofed.options import spec
 from neurofed.security.options import Security
 from neurofed.security.pki import Pki
-from neurofed.storage import temporary
 from neurofed.v1.monitor_pb2 import Snapshot
 from neurofed.web import connections
 from server.models.hand_out import create_hand_outs
@@ -312,32 +310,16 @@ def test_stored_files_have_a_limit_and_are_deleted(board, monkeypatch, tmp_path)
     assert not list(tmp_path.iterdir())
 
 
-def test_a_board_predicts_without_the_usual_temporary_folder_and_says_so_if_it_has_none(board, monkeypatch, tmp_path):
+def test_a_board_predicts_without_its_disk_and_says_so_if_it_has_no_temporary_folder(board, monkeypatch, tmp_path):
     monkeypatch.setattr("tempfile.tempdir", str(tmp_path / "gone"))
-    monkeypatch.setattr(temporary, "_spare_folders", [tmp_path / "spare"])
+    monkeypatch.setenv("NEUROFED_PREDICTION_TMPDIR", str(tmp_path))
     assert ask(board.url, body=board.picture.read_bytes())[0] == ask(board.url, "GET", "/health")[0] == 200
-    (tmp_path / "spare").rmdir()
-    (tmp_path / "spare").touch()
+    monkeypatch.delenv("NEUROFED_PREDICTION_TMPDIR")
+    advice = "set TMPDIR to a writable folder"
     for status, answer in (ask(board.url, body=b"x"), ask(board.url, "GET", "/health")):
-        assert (status, temporary.NO_FOLDER in answer["error"]) == (503, True)
+        assert (status, advice in answer["error"]) == (503, True)
     restarted = ServedModel(board.folder)
-    assert (restarted.in_use.run, restarted.describe_problem()) == ("garden", temporary.NO_FOLDER)
-
-
-def test_an_upload_moves_on_when_its_folder_fills_up(monkeypatch, tmp_path):
-    monkeypatch.setattr("tempfile.tempdir", str(tmp_path))
-    monkeypatch.setattr(temporary, "_spare_folders", [tmp_path / "spare"])
-    usual_open = Path.open
-
-    def open_on_full_disk(path, mode="r"):
-        return usual_open(Path("/dev/full") if mode == "r+b" else path, mode)
-
-    with temporary.TemporaryFile(b"first, ") as file:
-        monkeypatch.setattr(Path, "open", open_on_full_disk)
-        file.append(b"second")
-        path = file.finish(".png")
-        assert (path.parent.parent.name, path.suffix, path.read_bytes()) == ("spare", ".png", b"first, second")
-    assert list(tmp_path.rglob("*")) == [tmp_path / "spare"]
+    assert (restarted.in_use.run, advice in restarted.describe_problem()) == ("garden", True)
 
 
 def test_predictions_that_keep_failing_are_an_outage_until_one_works(board, monkeypatch):
