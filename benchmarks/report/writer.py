@@ -10,10 +10,9 @@ import ast
 import json
 from collections.abc import Iterator, Mapping, Sequence
 from functools import partial
-from html import escape
 from itertools import groupby
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from support.results import format_value, list_commits
 
@@ -27,9 +26,10 @@ from benchmarks.report.result_table import Table
 from benchmarks.report.tables import TABLES
 from benchmarks.report.tuning import TUNING
 from benchmarks.suite import SUITE
-from neurofed.report import tables as html
+from benchmarks.support.figures import TEMPLATES
+from neurofed.report import parts
 from neurofed.report.charts import bar_chart
-from neurofed.report.page import render_figure, render_page, render_section
+from neurofed.report.page import read_style
 from neurofed.storage.files import write_atomically
 
 HERE: Final = Path(__file__).parent.parent
@@ -246,43 +246,44 @@ def render_highlights(found: Sequence[Result]) -> str:
 
 def render_html(found: Sequence[Result]) -> str:
     """The report as one page that loads no other files, in the style of a run's report."""
-    about = escape(f"{_ABOUT_PAGE} {_count_targets(found)}")
-    head = f'<header><div class="top"><h1>Benchmarks</h1></div><p class="what">{about}</p></header>'
-    return render_page("Benchmarks", [head, *(_section(result) for result in found)])
+    about, sections = f"{_ABOUT_PAGE} {_count_targets(found)}", [_build_section(result) for result in found]
+    return TEMPLATES.render("benchmarks.html", style=read_style(), about=about, sections=sections)
 
 
-def _section(result: Result) -> str:
-    rows = [
-        [
-            *map(escape, (wording.reword(result["name"], name), limit, got)),
-            f'<span class="state {_STATES[verdict]}">{verdict}</span>',
-        ]
+class _Section(NamedTuple):
+    name: str
+    about: str
+    figures: list[parts.Figure]
+    open_targets: parts.Table
+    tables: list[tuple[str, parts.Table]]
+
+
+def _build_section(result: Result) -> _Section:
+    targets: list[list[parts.Cell]] = [
+        [wording.reword(result["name"], name), limit, got, parts.Styled(verdict, f"state {_STATES[verdict]}")]
         for name, limit, got, verdict in _list_open_targets(result)
     ]
-    parts = [html.render_table([(column, "") for column in _TARGET_COLUMNS], rows)] if rows else []
-    drawings = []
+    figures: list[parts.Figure] = []
+    tables = []
     for table in TABLES[result["name"]]:
         columns, cells = _grid(table, result)
-        drawings += list(_draw_charts(table, result)) if table.drawn else []
-        escaped = [list(map(escape, row)) for row in cells]
-        head = [("", ""), *((column, table.source) for column in columns)]
-        parts.append(
-            f"<details open><summary>{escape(table.title)}</summary>{html.render_table(head, escaped)}</details>"
-        )
+        figures += _draw_charts(table, result) if table.drawn else []
+        tables.append((table.title, parts.Table([("", ""), *((column, table.source) for column in columns)], cells)))
     about = f"{_read_summary(result['name'])} {_provenance(result)} {_describe_tuning(result)}"
-    return render_section(result["name"], about.replace("`", "").strip(), drawings, "".join(parts))
+    open_targets = parts.Table([(column, "") for column in _TARGET_COLUMNS], targets)
+    return _Section(result["name"], about.replace("`", "").strip(), figures, open_targets, tables)
 
 
 _STATES: Final = {_MISSED: "failed", _NOT_MEASURED: "stopped"}
 
 
-def _draw_charts(table: Table, result: Result) -> Iterator[str]:
+def _draw_charts(table: Table, result: Result) -> Iterator[parts.Figure]:
     """A chart for each column."""
     columns, cells = _reword_cells(table, result)
     for column in columns:
         bars = {line: {"": row[column][0]} for line, row in cells.items() if column in row}
         title = f"{table.title}, {column}"
-        yield render_figure(title, table.source, bar_chart(bars, title, table.show))
+        yield parts.Figure(title, table.source, bar_chart(bars, title, table.show))
 
 
 def _grid(table: Table, result: Result) -> tuple[list[str], list[list[str]]]:

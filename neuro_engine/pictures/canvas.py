@@ -1,13 +1,12 @@
-"""The colours, shapes, axes and legends of the pictures. All text is escaped, because names come from the network."""
+"""The colours, shapes, axes and legends of the pictures."""
 
 from __future__ import annotations
 
 import math
-import re
 from collections.abc import Iterable
-from html import escape
 from typing import Final, NamedTuple
 
+from neuro_engine.pictures.drawing import Area, Drawing, Frame, Group, Line, Shape, Text
 from neuro_engine.trace import Engine
 from neuro_engine.units import choose_prefix
 
@@ -24,7 +23,6 @@ COLOURS: Final = {
 NAMES: Final = {Engine.FP: "FP", Engine.BP: "BP", Engine.WG: "WG", Engine.UPDATE: "update"}
 LETTER: Final = 6.4
 """Mean width of a letter of the usual size, in pixels."""
-_NOT_XML: Final = re.compile("[\x00-\x08\x0b-\x1f\ud800-\udfff\ufffe\uffff]")
 
 Box = tuple[float, float, float, float]
 """Left, top, width and height."""
@@ -39,18 +37,17 @@ class Key(NamedTuple):
 
 
 class Canvas:
-    """An SVG image that grows downwards."""
+    """A picture that grows downwards."""
 
     def __init__(self, width: int) -> None:
         self.width = width
-        self._parts: list[str] = []
+        self._shapes: list[Shape] = []
+        self._open_group = self._shapes
 
     def fill(self, boxes: Iterable[Box], colour: str, opacity: float = 1.0, tip: str = "") -> None:
         """Fill rectangles. They are one path, so that thousands stay small. An opacity of 0 draws a dashed outline."""
         if path := "".join(f"M{x:.1f} {y:.1f}h{w:.2f}v{h:.1f}h-{w:.2f}z" for x, y, w, h in boxes if w > 0):
-            paint = f'fill="{colour}" fill-opacity="{opacity:.2f}"'
-            outline = "" if opacity else f' stroke="{colour}" stroke-dasharray="2 2"'
-            self._parts.append(f'<path d="{path}" {paint}{outline}>{_write_tip(tip)}</path>')
+            self._open_group.append(Area(path, colour, opacity, tip))
 
     def frame(self, box: Box, radius: float = 6) -> None:
         """A rounded rectangle that hides what is below it."""
@@ -60,20 +57,18 @@ class Canvas:
             f"M{x + radius:.1f} {y:.1f}h{across:.1f}{corner} {radius} {radius}v{down:.1f}{corner} -{radius} {radius}"
             f"h-{across:.1f}{corner} -{radius} -{radius}v-{down:.1f}{corner} {radius} -{radius}z"
         )
-        self._parts.append(f'<path d="{path}" fill="{PAPER}" stroke="{GREY}" stroke-opacity=".55"/>')
+        self._open_group.append(Frame(path, PAPER, GREY))
 
     def line(self, start: tuple[float, float], end: tuple[float, float], colour: str = LINE, width: float = 1) -> None:
         """A straight line."""
         path = f"M{start[0]:.1f} {start[1]:.1f}L{end[0]:.1f} {end[1]:.1f}"
-        self._parts.append(f'<path d="{path}" stroke="{colour}" stroke-width="{width:.1f}"/>')
+        self._open_group.append(Line(path, colour, width))
 
     def write(
         self, x: float, y: float, text: str, anchor: str = "start", colour: str = SOFT, size: float = 12, tip: str = ""
     ) -> None:
         """Text whose middle is at the height `y`."""
-        place = f'x="{x:.1f}" y="{y + 0.35 * size:.1f}" text-anchor="{anchor}"'
-        style = f'fill="{colour}" font-size="{size:g}"'  # on a group, because pages have rules for `text`
-        self._parts.append(f"<g {style}>{_write_tip(tip)}<text {place}>{_escape(text)}</text></g>")
+        self._open_group.append(Text(x, y + 0.35 * size, text, anchor, colour, size, tip))
 
     def write_over(self, x: float, y: float, text: str, size: float) -> None:
         """Centred text on a blank label, which keeps it readable on stripes."""
@@ -82,12 +77,13 @@ class Canvas:
         self.write(x, y, text, "middle", INK, size)
 
     def begin_group(self, name: str, tip: str) -> None:
-        """Begin a group of shapes with a class and a tooltip."""
-        self._parts.append(f'<g class="{name}">{_write_tip(tip)}')
+        """Begin a group of shapes with a class and a tooltip. Groups do not nest."""
+        self._open_group = []
+        self._shapes.append(Group(name, tip, self._open_group))
 
     def end_group(self) -> None:
         """End the group."""
-        self._parts.append("</g>")
+        self._open_group = self._shapes
 
     def add_legend(self, keys: Iterable[Key], top: float, title: str = "") -> float:
         """Draw a legend in as many lines as it needs, and return its bottom."""
@@ -117,13 +113,9 @@ class Canvas:
             label = f"{index * step / 10.0**exponent:.6g} {prefix}{unit}" if index else "0"
             self.write(x, top + height + 13, label, "middle")
 
-    def finish(self, height: float, description: str) -> str:
-        """The image as text."""
-        return (
-            f'<svg xmlns="http://www.w3.org/2000/svg" class="chip" viewBox="0 0 {self.width} {math.ceil(height)}" '
-            f'role="img" aria-label="{_escape(description)}" font-family="system-ui, sans-serif">'
-            f'<path d="M0 0h{self.width}v{math.ceil(height)}H0z" fill="{PAPER}"/>{"".join(self._parts)}</svg>'
-        )
+    def finish(self, height: float, description: str) -> Drawing:
+        """The whole picture."""
+        return Drawing(self.width, math.ceil(height), description, PAPER, self._shapes)
 
 
 def format_percent(fraction: float) -> str:
@@ -140,11 +132,3 @@ def shorten(name: str, pixels: float, letter: float = LETTER) -> str:
     """A name that fits a width. It keeps its start and its end, which tell layers apart."""
     most = max(3, int(pixels / letter))
     return name if len(name) <= most else f"{name[: most // 2]}…{name[-(most - most // 2 - 1) :]}"
-
-
-def _write_tip(tip: str) -> str:
-    return f"<title>{_escape(tip)}</title>" if tip else ""
-
-
-def _escape(text: str) -> str:
-    return escape(_NOT_XML.sub("\ufffd", text))

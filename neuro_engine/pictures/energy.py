@@ -21,6 +21,7 @@ from neuro_engine.pictures.canvas import (
     format_percent,
     shorten,
 )
+from neuro_engine.pictures.drawing import Drawing
 from neuro_engine.studies.profile import Profile
 from neuro_engine.trace import Trace
 from neuro_engine.units import format_si
@@ -51,7 +52,7 @@ def _make_dense_trace(step: Profile) -> Trace:
     return dense
 
 
-def draw_energy(layers: dict[str, dict[str, float]], width: int) -> str:
+def draw_energy(layers: dict[str, dict[str, float]], width: int) -> Drawing:
     """A bar for each layer of `split_energy`."""
     canvas = Canvas(width)
     total: defaultdict[str, float] = defaultdict(float)

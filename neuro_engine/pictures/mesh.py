@@ -23,6 +23,7 @@ from neuro_engine.pictures.canvas import (
     Key,
     format_percent,
 )
+from neuro_engine.pictures.drawing import Drawing
 from neuro_engine.studies.profile import Profile
 from neuro_engine.trace import Engine
 from neuro_engine.units import format_si
@@ -50,7 +51,7 @@ class _Dram:
     moved_bytes: float
 
 
-def draw_mesh(step: Profile, width: int) -> str:
+def draw_mesh(step: Profile, width: int) -> Drawing:
     """The cores in a step. A chip with more cores than nodes is drawn without links."""
     chip, run = step.chip, step.schedule
     (stage,) = step.mapping.stages
@@ -74,7 +75,7 @@ def draw_mesh(step: Profile, width: int) -> str:
     return _draw_cores(cores, places, chip.noc.columns, links, width, chip.cores.count, dram)
 
 
-def draw_loads(loads: Sequence[float], width: int) -> str:
+def draw_loads(loads: Sequence[float], width: int) -> Drawing:
     """Cores of which only the load is known."""
     cores = [_Core(min(1.0, max(0.0, load))) for load in loads[:MAX_CORES]]
     return _draw_cores(cores, range(len(cores)), 0, {}, width, len(loads))
@@ -88,7 +89,7 @@ def _draw_cores(
     width: int,
     count: int,
     dram: _Dram | None = None,
-) -> str:
+) -> Drawing:
     """Draw cores at their nodes. Without `columns` there is no mesh. One that is too wide is drawn on its side."""
     canvas, has_mesh, most_columns = Canvas(width), columns > 0, width // _LEAST_PITCH
     columns = columns or min(most_columns, math.ceil(math.sqrt(len(cores))))

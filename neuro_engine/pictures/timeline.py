@@ -21,6 +21,7 @@ from neuro_engine.pictures.canvas import (
     format_percent,
     measure_text,
 )
+from neuro_engine.pictures.drawing import Drawing
 from neuro_engine.schedule.result import Schedule, Stall, TaskEvent
 from neuro_engine.trace import Engine
 from neuro_engine.units import format_si
@@ -44,7 +45,7 @@ _FINEST, _COARSEST = 0.15, 0.5
 Span = tuple[float, float]
 
 
-def draw_timeline(schedule: Schedule, width: int, frequency_hz: float | None = None) -> str:
+def draw_timeline(schedule: Schedule, width: int, frequency_hz: float | None = None) -> Drawing:
     """A step on the first replica of each stage. With many micro-batches, a second chart enlarges the middle.
 
     Args:

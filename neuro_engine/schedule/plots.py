@@ -56,7 +56,7 @@ def gantt_svg(schedule: Schedule) -> str:
     """The schedule as an SVG image, with an axis in cycles."""
     from neuro_engine.pictures.timeline import draw_timeline  # it imports this package
 
-    return draw_timeline(schedule, _WIDTH)
+    return draw_timeline(schedule, _WIDTH).to_svg()
 
 
 _ROWS: Final = {engine: row for row, engine in enumerate(Engine)}

@@ -4,16 +4,19 @@ from __future__ import annotations
 
 import json
 from dataclasses import asdict, dataclass, replace
-from html import escape
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from neurofed import units
 from neurofed.api.options import StrPath
 from neurofed.errors import ConfigError, UnknownChipError
-from neurofed.report.layer_costs import format_layer_costs, list_layer_costs, render_layer_costs
-from neurofed.report.notebook import render_in_notebook
-from neurofed.report.operation_energy import explain_operation_energy, format_operation_energy, render_operation_energy
+from neurofed.report.layer_costs import build_layer_cost_table, format_layer_costs, list_layer_costs
+from neurofed.report.notebook import render_tables
+from neurofed.report.operation_energy import (
+    build_operation_energy_table,
+    explain_operation_energy,
+    format_operation_energy,
+)
 from neurofed.report.uncounted import describe_counted_share, describe_uncounted
 from neurofed.storage.files import write_atomically
 from neurofed.storage.text_files import read_json
@@ -226,13 +229,14 @@ class MeteredCost:
         """The chip's cores in a mean training step: their load, their layers and the traffic between them."""
         from neuro_engine.pictures.mesh import draw_mesh
 
-        return Picture(draw_mesh(self._schedule_step(), _PICTURE_WIDTH))
+        return Picture(draw_mesh(self._schedule_step(), _PICTURE_WIDTH).to_svg())
 
     def draw_timeline(self) -> Picture:
         """When the engines work in a mean training step, and what they wait for."""
         from neuro_engine.pictures.timeline import draw_timeline
 
-        return Picture(draw_timeline(self._schedule_step().schedule, _PICTURE_WIDTH, self._chip.clock.frequency_hz))
+        timeline = draw_timeline(self._schedule_step().schedule, _PICTURE_WIDTH, self._chip.clock.frequency_hz)
+        return Picture(timeline.to_svg())
 
     def _schedule_step(self) -> Profile:
         from neuro_engine.studies.measured_step import MeasuredStep
@@ -272,11 +276,11 @@ class MeteredCost:
 
     def _repr_html_(self) -> str:
         if (papers := self.operation_energy) is None:
-            return render_in_notebook("Nothing is counted", [], self.notes)
-        tables = [f"<p>{escape(title)}</p>{render_layer_costs(rows)}" for title, rows in self._list_tables().items()]
-        tables.append(render_operation_energy(asdict(papers), self.chip, "counted"))
+            return render_tables("Nothing is counted", [], self.notes)
+        tables = [(title, build_layer_cost_table(rows)) for title, rows in self._list_tables().items()]
+        tables.append(("", build_operation_energy_table(asdict(papers), self.chip, "counted")))
         notes = [*explain_operation_energy(asdict(papers)), *self.notes]
-        return render_in_notebook(f"The cost of {self._counts.network}", tables, notes)
+        return render_tables(f"The cost of {self._counts.network}", tables, notes)
 
 
 def read_counts(path: Path) -> tuple[MeterCounts, Chip]:

@@ -10,8 +10,8 @@ from neurofed import units
 from neurofed.api.options import StrPath
 from neurofed.errors import ConfigError
 from neurofed.options import spec
-from neurofed.report.layer_costs import format_layer_costs, list_layer_costs, render_layer_costs
-from neurofed.report.notebook import render_in_notebook
+from neurofed.report.layer_costs import build_layer_cost_table, format_layer_costs, list_layer_costs
+from neurofed.report.notebook import render_tables
 from neurofed.report.uncounted import describe_counted_share, describe_uncounted
 from neurofed.system.siblings import SIBLING_PACKAGES, import_siblings
 
@@ -55,7 +55,7 @@ class Profile:
         return "\n".join([self._summarize(), *format_layer_costs(self.layers), *self.notes])
 
     def _repr_html_(self) -> str:
-        return render_in_notebook(self._summarize(), [render_layer_costs(self.layers)], self.notes)
+        return render_tables(self._summarize(), [("", build_layer_cost_table(self.layers))], self.notes)
 
     def _summarize(self) -> str:
         return (

@@ -3,25 +3,34 @@
 from __future__ import annotations
 
 import functools
-from html import escape
+from typing import NamedTuple
 
 from neurofed import units
 from neurofed.events.summary import EVALUATED_BY_WORKERS
 from neurofed.report.baselines import FEDERATED, POOLED, name_model
-from neurofed.report.charts import ChartLine, filter_drawable, line_chart
+from neurofed.report.charts import ChartLine, filter_drawable, line_chart, name_colour
 from neurofed.report.data import JsonObject
-from neurofed.report.page import render_figure, render_section
-from neurofed.report.tables import get_axis_ceiling, get_axis_formatter, render_table
+from neurofed.report.parts import Figure, Table
+from neurofed.report.tables import get_axis_ceiling, get_axis_formatter
 from neurofed.scoring.best import format_score
 
 _COLOURS, _ALONE_COLOUR = {FEDERATED: 0, POOLED: 1}, 7
 
 
-def render_baselines(report: JsonObject) -> str:
-    """The verdict, the federated curve over those of the baselines, and a table. Empty without baselines."""
+class BaselineSection(NamedTuple):
+    """The result in a sentence, the federated curve over those of the baselines, their scores, and the method."""
+
+    verdict: str
+    figure: Figure | None
+    scores: Table
+    method: str
+
+
+def build_baseline_section(report: JsonObject) -> BaselineSection | None:
+    """None if the run has no baselines."""
     baselines = report.get("baselines")
     if not baselines:
-        return ""
+        return None
     by_workers = report["final"]["evaluated_by"] == EVALUATED_BY_WORKERS
     tested_on = "the held-out examples of all workers" if by_workers else "the same test data"
     method = f"All models start from the same weights, and are scored on {tested_on}. "
@@ -37,12 +46,11 @@ def render_baselines(report: JsonObject) -> str:
         )
     if by_workers and report["spec"]["selection"] not in ("", "all"):
         method += " The federated curve has only the scores of each round's workers."
-    figures = [_render_chart(baselines, report["initial"]["metrics"]), f"<div>{_render_scores(baselines)}</div>"]
-    more = f'<p class="key">{escape(method)}</p>'
-    return render_section("Federated, alone and pooled", baselines["verdict"], filter(None, figures), more)
+    figure = _draw_curves(baselines, report["initial"]["metrics"])
+    return BaselineSection(baselines["verdict"], figure, _build_score_table(baselines), method)
 
 
-def _render_chart(baselines: JsonObject, initial: JsonObject) -> str:
+def _draw_curves(baselines: JsonObject, initial: JsonObject) -> Figure | None:
     score = baselines["score"]
     lines = [
         ChartLine(name_model(model["name"]), points, _COLOURS.get(model["name"], _ALONE_COLOUR))
@@ -50,18 +58,18 @@ def _render_chart(baselines: JsonObject, initial: JsonObject) -> str:
         if (points := filter_drawable([(0, initial.get(score)), *model["curve"]]))
     ]
     if not lines:
-        return ""
+        return None
     label, show = f"{score} of the federation and its baselines", functools.partial(format_score, score)
     chart = line_chart(lines, label, show, get_axis_formatter(score), ceiling=get_axis_ceiling(score))
     names = {**_COLOURS, "each worker alone": _ALONE_COLOUR}
-    legend = "".join(f'<li class="c{colour}">{name}</li>' for name, colour in names.items())
-    return render_figure(f"{score.capitalize()} by round", "measured", f'{chart}<ul class="legend">{legend}</ul>')
+    legend = [(name, name_colour(colour)) for name, colour in names.items()]
+    return Figure(f"{score.capitalize()} by round", "measured", chart._replace(legend=legend))
 
 
-def _render_scores(baselines: JsonObject) -> str:
+def _build_score_table(baselines: JsonObject) -> Table:
     score = baselines["score"]
     rows = [
-        [escape(name_model(model["name"])), units.count(model["steps"]), format_score(score, model["score"])]
+        [name_model(model["name"]), units.count(model["steps"]), format_score(score, model["score"])]
         for model in baselines["models"]
     ]
-    return render_table([("model", ""), ("steps", "counted"), (score, "measured")], rows, compact=True)
+    return Table([("model", ""), ("steps", "counted"), (score, "measured")], rows, compact=True)

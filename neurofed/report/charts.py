@@ -1,18 +1,16 @@
-"""Charts as inline SVG without scripts. The page's style sheet has the colours.
-
-Class `cN` is the N-th colour of the page's palette. All text is escaped here.
-"""
+"""Lays out line charts, bar charts and sparklines as shapes."""
 
 from __future__ import annotations
 
 import math
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
-from html import escape
 from typing import Final
 
-PALETTE_SIZE: Final = 8
-"""Number of colours in the style sheet. Class `cN` has the N-th colour."""
+from neurofed.report.shapes import Band, Chart, Dot, GridLine, Polyline, Rectangle, Shape, Text
+
+_PALETTE_SIZE: Final = 8
+"""Number of colours in the style sheet."""
 # About the width of a phone, so that text stays readable when the chart is scaled to its column.
 _WIDTH: Final = 400
 _HEIGHT: Final = 210
@@ -52,7 +50,7 @@ def line_chart(
     format_x: Callable[[float], str] | None = None,
     band: Sequence[tuple[float, float, float]] = (),
     ceiling: float = math.inf,
-) -> str:
+) -> Chart:
     """Lines over rounds, or over another quantity.
 
     Args:
@@ -63,9 +61,6 @@ def line_chart(
         format_x: formats a value of x if it is not a round.
         band: x and a range of y around the first line.
         ceiling: the axis of y ends here at the latest, unless a value is larger.
-
-    Returns:
-        An `<svg>` element.
     """
     xs = [x for line in lines for x, _ in line.points]
     ys = [y for line in lines for _, y in line.points] + [y for _, *ends in band for y in ends]
@@ -75,79 +70,68 @@ def line_chart(
     places, x_scale = _make_round_axis(xs) if format_x is None else _make_value_axis(xs)
     name_x = format_x or (lambda x: f"{x:.0f}")
     y_scale = _AxisScale(low, high, _HEIGHT - _MARGIN_BOTTOM, _MARGIN_TOP)
-    grid = draw_grid_lines(_ticks(low, high, step), y_scale, on_axis, _MARGIN_LEFT, _WIDTH - _MARGIN_RIGHT)
-    below = "".join(
-        f'<text x="{x_scale(x):.1f}" y="{_HEIGHT - 9}" text-anchor="middle">{escape(name_x(x))}</text>' for x in places
-    )
+    shapes = draw_grid_lines(_ticks(low, high, step), y_scale, on_axis, _MARGIN_LEFT, _WIDTH - _MARGIN_RIGHT)
+    shapes += [Text(x_scale(x), _HEIGHT - 9, name_x(x), "middle") for x in places]
+    if len(band) > 1:
+        edge = [(x, bottom) for x, bottom, _ in band] + [(x, top) for x, _, top in reversed(band)]
+        shapes.append(Band([(x_scale(x), y_scale(y)) for x, y in edge], name_colour(0)))
     where = format_x or (lambda x: f"round {x:g}")
-    drawn = "".join(_draw_line(line, index, x_scale, y_scale, show, where) for index, line in enumerate(lines))
-    return draw_svg(_WIDTH, _HEIGHT, label, grid + below + _draw_band(band, x_scale, y_scale) + drawn)
+    legend = []
+    for index, line in enumerate(lines):
+        colour = name_colour(index if line.colour is None else line.colour)
+        radius = 3 if len(line.points) <= 40 else 1.5
+        dots = [
+            Dot(x_scale(x), y_scale(y), radius, colour, f"{line.name}, {where(x)}: {show(y)}") for x, y in line.points
+        ]
+        shapes += [Polyline([(dot.x, dot.y) for dot in dots], colour), *dots]
+        legend.append((line.name, colour))
+    return Chart(_WIDTH, _HEIGHT, label, shapes, legend)
 
 
-def bar_chart(rows: Mapping[str, Mapping[str, float]], label: str, show: Callable[[float], str]) -> str:
+def bar_chart(rows: Mapping[str, Mapping[str, float]], label: str, show: Callable[[float], str]) -> Chart:
     """Horizontal bars, each stacked from segments.
 
     Args:
         rows: for each bar its segments in drawing order. A segment has the same colour in all bars.
         label: description of the chart for screen readers.
         show: formats a value.
-
-    Returns:
-        An `<svg>` element.
     """
-    colours = {name: index for index, name in enumerate(list_segments(rows))}
+    segments = dict.fromkeys(name for parts in rows.values() for name in parts)
+    colours = {name: name_colour(index) for index, name in enumerate(segments)}
     longest = max((sum(parts.values()) for parts in rows.values()), default=0.0)
     names_width = min(150.0, 14 + 6.8 * max((len(name) for name in rows), default=0))
     along = _AxisScale(0, longest or 1, names_width, _WIDTH - 66)
-    bars = []
+    shapes: list[Shape] = []
     for index, (name, parts) in enumerate(rows.items()):
         y = index * _BAR_ROW_HEIGHT + 6
-        bars.append(f'<text x="{names_width - 8:.1f}" y="{y + 14}" text-anchor="end">{_truncate_label(name)}</text>')
+        shapes.append(Text(names_width - 8, y + 14, _truncate_label(name), "end"))
         reached = 0.0
         for segment, value in parts.items():
             x, reached = along(reached), reached + value
-            title = f"{name}, {segment}: {show(value)}" if segment else f"{name}: {show(value)}"
-            bars.append(
-                f'<rect class="c{colours[segment] % PALETTE_SIZE}" x="{x:.1f}" y="{y}"'
-                f' width="{max(0.0, along(reached) - x):.1f}" height="20"><title>{escape(title)}</title></rect>'
-            )
-        bars.append(f'<text class="value" x="{along(reached) + 6:.1f}" y="{y + 14}">{escape(show(reached))}</text>')
-    return draw_svg(_WIDTH, len(rows) * _BAR_ROW_HEIGHT + 4, label, "".join(bars))
+            tip = f"{name}, {segment}: {show(value)}" if segment else f"{name}: {show(value)}"
+            shapes.append(Rectangle(x, y, max(0.0, along(reached) - x), 20, colours[segment], tip))
+        shapes.append(Text(along(reached) + 6, y + 14, show(reached), css_class="value"))
+    return Chart(_WIDTH, len(rows) * _BAR_ROW_HEIGHT + 4, label, shapes, list(colours.items()))
 
 
-def sparkline(values: Sequence[float], top: float, label: str) -> str:
+def sparkline(values: Sequence[float], top: float, label: str) -> Chart:
     """A chart in the size of a word, from 0 to `top`.
 
     Args:
         values: at least one value.
         top: the value at the upper edge, the same for sparklines to compare.
         label: description of the chart for screen readers.
-
-    Returns:
-        An `<svg>` element.
     """
     x_scale = _AxisScale(0, max(1, len(values) - 1), 3, 117)
     y_scale = _AxisScale(0, top or 1, 23, 3)
-    points = " ".join(f"{x_scale(x):.1f},{y_scale(y):.1f}" for x, y in enumerate(values))
-    end_x, end_y = points.split(" ")[-1].split(",")
-    body = (
-        f'<line class="grid" x1="3" x2="117" y1="23" y2="23"/><polyline class="c0" points="{points}"/>'
-        f'<circle class="c0" cx="{end_x}" cy="{end_y}" r="2.5"/>'
-    )
-    return draw_svg(120, 26, label, body, "spark")
+    points, colour = [(x_scale(x), y_scale(y)) for x, y in enumerate(values)], name_colour(0)
+    shapes: list[Shape] = [GridLine(3, 23, 117, 23), Polyline(points, colour), Dot(*points[-1], 2.5, colour)]
+    return Chart(120, 26, label, shapes, css_class="spark")
 
 
-def legend(names: Sequence[str]) -> str:
-    """The legend of a chart's colours, as an HTML list; empty if there is only one colour."""
-    if len(names) < 2:
-        return ""
-    items = "".join(f'<li class="c{i % PALETTE_SIZE}">{escape(name)}</li>' for i, name in enumerate(names))
-    return f'<ul class="legend">{items}</ul>'
-
-
-def list_segments(rows: Mapping[str, Mapping[str, float]]) -> list[str]:
-    """The names of a bar chart's segments, in the order of their colours."""
-    return list(dict.fromkeys(name for parts in rows.values() for name in parts))
+def name_colour(index: int) -> str:
+    """The CSS class of a colour of the palette. After the last colour, the palette starts again."""
+    return f"c{index % _PALETTE_SIZE}"
 
 
 def filter_drawable(pairs: Iterable[tuple[float, float | None]]) -> list[tuple[float, float]]:
@@ -155,14 +139,9 @@ def filter_drawable(pairs: Iterable[tuple[float, float | None]]) -> list[tuple[f
     return [(float(x), y) for x, y in pairs if y is not None and (y == 0 or 1e-30 < abs(y) < 1e30)]
 
 
-def draw_svg(width: int, height: int, label: str, body: str, kind: str = "chart") -> str:
-    """An `<svg>` element. `label` is its description for screen readers."""
-    return f'<svg class="{kind}" viewBox="0 0 {width} {height}" role="img" aria-label="{escape(label)}">{body}</svg>'
-
-
 def draw_grid_lines(
     values: Iterable[float], up: Callable[[float], float], name: Callable[[float], str], left: float, right: float
-) -> str:
+) -> list[Shape]:
     """Horizontal grid lines.
 
     Args:
@@ -172,47 +151,15 @@ def draw_grid_lines(
         left: start of the lines. Labels are to the left of it.
         right: end of the lines.
     """
-    return "".join(
-        f'<line class="grid" x1="{left}" x2="{right}" y1="{up(y):.1f}" y2="{up(y):.1f}"/>'
-        f'<text x="{left - 7}" y="{up(y) + 4:.1f}" text-anchor="end">{escape(name(y))}</text>'
-        for y in values
-    )
-
-
-def draw_point(x: float, y: float, colour: int, radius: float, text: str) -> str:
-    """A point with a tooltip."""
-    where = f'cx="{x:.1f}" cy="{y:.1f}" r="{radius}"'
-    return f'<circle class="c{colour % PALETTE_SIZE}" {where}><title>{escape(text)}</title></circle>'
-
-
-def _draw_line(
-    line: ChartLine,
-    index: int,
-    x_scale: _AxisScale,
-    y_scale: _AxisScale,
-    show: Callable[[float], str],
-    where: Callable[[float], str],
-) -> str:
-    index = index if line.colour is None else line.colour
-    colour = f"c{index % PALETTE_SIZE}"
-    points = " ".join(f"{x_scale(x):.1f},{y_scale(y):.1f}" for x, y in line.points)
-    radius = 3 if len(line.points) <= 40 else 1.5
-    dots = "".join(
-        draw_point(x_scale(x), y_scale(y), index, radius, f"{line.name}, {where(x)}: {show(y)}") for x, y in line.points
-    )
-    return f'<polyline class="{colour}" points="{points}"/>{dots}'
-
-
-def _draw_band(band: Sequence[tuple[float, float, float]], x_scale: _AxisScale, y_scale: _AxisScale) -> str:
-    if len(band) < 2:
-        return ""
-    edge = [(x, low) for x, low, _ in band] + [(x, high) for x, _, high in reversed(band)]
-    points = " ".join(f"{x_scale(x):.1f},{y_scale(y):.1f}" for x, y in edge)
-    return f'<polygon class="band c0" points="{points}"/>'
+    shapes: list[Shape] = []
+    for value in values:
+        y = up(value)
+        shapes += [GridLine(left, y, right, y), Text(left - 7, y + 4, name(value), "end")]
+    return shapes
 
 
 def _truncate_label(name: str) -> str:
-    return escape(name if len(name) <= 20 else name[:19] + "…")
+    return name if len(name) <= 20 else name[:19] + "…"
 
 
 def _round_axis_range(low: float, high: float) -> tuple[float, float, float]:

@@ -1,16 +1,14 @@
-"""A classifier's scores by class, its confusion matrix and its warnings as HTML, for reports and `evaluate --html`."""
+"""A classifier's scores by class and its confusion matrix, for reports and `evaluate --html`."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
-from html import escape
-from typing import Any, Final
+from collections.abc import Mapping
+from typing import Any, Final, NamedTuple
 
 from neurofed import units
 from neurofed.events.summary import one_line
-from neurofed.report.charts import draw_svg
-from neurofed.report.page import render_figure
-from neurofed.report.tables import render_table
+from neurofed.report.parts import Card, Cell, Numbered, Styled, Table
+from neurofed.report.shapes import Chart, Rectangle, Shape, Text
 from neurofed.scoring.scores import ClassScore, Confusion, Scores, format_interval
 
 MAX_NUMBERED, _MAX_DRAWN = 10, 100
@@ -21,39 +19,57 @@ _WIDTH, _TOP, _CHAR_WIDTH = 400, 20, 6.6
 _LABEL_CHARS, _HEAD_CHARS = 18, 32
 
 
-def render_warnings(texts: Iterable[str]) -> str:
-    """A box with warnings in plain text; empty if there are none."""
-    items = "".join(f"<li>{escape(text)}</li>" for text in texts)
-    return f'<div class="warnings"><strong>Before you trust this model</strong><ul>{items}</ul></div>' if items else ""
+class ClassSection(NamedTuple):
+    """What a page shows of a confusion matrix.
+
+    Attributes:
+        classes: number of classes.
+        first: precision and recall of the classes with the lowest recall.
+        more: those of the other classes.
+        matrix: None if there are too many classes.
+        unlisted: number of examples whose rare mistakes the matrix lacks.
+        mistakes: the most frequent mistakes. It has no rows if the matrix shows its counts.
+    """
+
+    classes: int
+    first: Table
+    more: Table
+    matrix: Chart | None
+    unlisted: int
+    mistakes: Table
 
 
-def list_score_cards(quality: Mapping[str, Any]) -> list[tuple[str, str, str, str]]:
-    """The main scores for `render_cards`, from the keys of `Scores.to_json`."""
+def list_score_cards(quality: Mapping[str, Any]) -> list[Card]:
+    """The main scores, from the keys of `Scores.to_json`."""
     interval = quality["accuracy_interval"]
+    remark = f"95 % interval: {format_interval(interval)}" if interval else ""
     cards = [
-        (
-            "accuracy",
-            units.percent(quality["accuracy"]),
-            f"95 % interval: {format_interval(interval)}" if interval else "",
-            "measured",
+        Card("accuracy", units.percent(quality["accuracy"]), remark, "measured"),
+        Card(
+            "balanced accuracy", units.percent(quality["balanced_accuracy"]), "mean recall of the classes", "measured"
         ),
-        ("balanced accuracy", units.percent(quality["balanced_accuracy"]), "mean recall of the classes", "measured"),
     ]
     if quality["majority_class"] is not None:
         baseline = units.percent(quality["majority_baseline"])
-        cards.append(("majority baseline", baseline, f"always “{quality['majority_class']}”", "counted"))
+        cards.append(Card("majority baseline", baseline, f"always “{quality['majority_class']}”", "counted"))
     return cards
 
 
-def render_classes(scores: Scores) -> str:
-    """Precision and recall of each class, and the confusion matrix. Empty without counts by class."""
+def build_class_section(scores: Scores) -> ClassSection | None:
+    """Precision and recall of each class, and the confusion matrix. None without counts by class."""
     confusion = scores.confusion
     if confusion is None:
-        return ""
-    right = _render_matrix(confusion) if len(confusion.classes) <= _MAX_DRAWN else ""
-    if len(confusion.classes) > MAX_NUMBERED:
-        right += _render_mistakes(confusion)
-    return f'<div class="grid2 classes">{_render_class_table(confusion)}<div>{right}</div></div>'
+        return None
+    head = [("class", ""), ("examples", "counted"), ("precision", "measured"), ("recall", "measured")]
+    rows = _list_class_rows(confusion)
+    return ClassSection(
+        classes=len(rows),
+        first=Table(head, rows[:_MAX_OPEN_ROWS], compact=True),
+        more=Table(head, rows[_MAX_OPEN_ROWS:], compact=True),
+        matrix=_draw_matrix(confusion) if len(rows) <= _MAX_DRAWN else None,
+        unlisted=confusion.unlisted,
+        mistakes=_build_mistake_table(confusion),
+    )
 
 
 def sort_by_recall(confusion: Confusion) -> list[tuple[int, ClassScore]]:
@@ -61,69 +77,47 @@ def sort_by_recall(confusion: Confusion) -> list[tuple[int, ClassScore]]:
     return sorted(enumerate(confusion.by_class), key=lambda item: 2.0 if item[1].recall is None else item[1].recall)
 
 
-def _render_class_table(confusion: Confusion) -> str:
+def _list_class_rows(confusion: Confusion) -> list[list[Cell]]:
     numbered = not _names_fit(confusion) and len(confusion.classes) <= _MAX_DRAWN  # as on the axes of the matrix
-    head = [("class", ""), ("examples", "counted"), ("precision", "measured"), ("recall", "measured")]
-    rows = [
+    return [
         [
-            f'<span class="numbered"><span class="soft">{index + 1}</span>{escape(row.name)}</span>'
-            if numbered
-            else escape(row.name),
+            Numbered(index + 1, row.name) if numbered else row.name,
             str(row.examples),
             units.percent(row.precision),
-            f'<span class="w-failed">{units.percent(0.0)}</span>' if row.recall == 0 else units.percent(row.recall),
+            Styled(units.percent(0.0), "w-failed") if row.recall == 0 else units.percent(row.recall),
         ]
         for index, row in sort_by_recall(confusion)
     ]
-    body = render_table(head, rows[:_MAX_OPEN_ROWS], compact=True)
-    if more := rows[_MAX_OPEN_ROWS:]:
-        body += (
-            f"<details><summary>{len(more)} more classes</summary>{render_table(head, more, compact=True)}</details>"
-        )
-    return render_figure(f"{len(rows)} classes, lowest recall first", "measured", body)
 
 
-def _render_mistakes(confusion: Confusion) -> str:
-    rows = [
-        [escape(confusion.classes[true]), escape(confusion.classes[predicted]), str(count)]
-        for (true, predicted), count in confusion.mistakes[:MISTAKES_SHOWN]
-    ]
-    head = [("true class", ""), ("predicted", ""), ("examples", "measured")]
-    return render_figure("Most frequent mistakes", "measured", render_table(head, rows, compact=True)) if rows else ""
+def _build_mistake_table(confusion: Confusion) -> Table:
+    names = confusion.classes
+    mistakes = confusion.mistakes[:MISTAKES_SHOWN] if len(names) > MAX_NUMBERED else []
+    rows = [[names[true], names[predicted], str(count)] for (true, predicted), count in mistakes]
+    return Table([("true class", ""), ("predicted", ""), ("examples", "measured")], rows, compact=True)
 
 
-def _render_matrix(confusion: Confusion) -> str:
+def _draw_matrix(confusion: Confusion) -> Chart:
     names = confusion.classes
     count, shows_counts = len(names), len(names) <= MAX_NUMBERED
     labels = [_make_labels(confusion, index) for index in range(count)]
     left = _CHAR_WIDTH * max(len(beside) for beside, _ in labels) + 10
     width = min(90.0, (_WIDTH - left) / count)
     height = min(44.0, width)
-
-    def draw_box(kind: str, row: int, column: int, size: int = 1, opacity: float = 1.0, title: str = "") -> str:
-        place = f'x="{left + column * width:.1f}" y="{_TOP + row * height:.1f}"'
-        sides = f'width="{size * width:.1f}" height="{size * height:.1f}"'
-        return f'<rect class="{kind}" {place} {sides} opacity="{opacity:.2f}"><title>{escape(title)}</title></rect>'
-
-    def draw_text(text: str, x: float, y: float, anchor: str = "middle", kind: str = "") -> str:
-        return f'<text class="{kind}" x="{x:.1f}" y="{y + 4:.1f}" text-anchor="{anchor}">{escape(text)}</text>'
-
-    xs, ys = ([start + (i + 0.5) * step for i in range(count)] for start, step in ((left, width), (_TOP, height)))
-    parts = [draw_box("none", 0, 0, count)]
-    for x, y, (beside, above) in zip(xs, ys, labels, strict=True):
-        parts += [draw_text(beside, left - 6, y, "end"), draw_text(above, x, _TOP / 2)] if above else []
+    xs = [left + (column + 0.5) * width for column in range(count)]
+    baselines = [_TOP + (row + 0.5) * height + 4 for row in range(count)]
+    shapes: list[Shape] = [Rectangle(left, _TOP, count * width, count * height, "none")]
+    for x, y, (beside, above) in zip(xs, baselines, labels, strict=True):
+        shapes += [Text(left - 6, y, beside, "end"), Text(x, _TOP / 2 + 4, above, "middle")] if above else []
     for (true, predicted), examples in sorted(confusion.cells.items()):
         share = examples / confusion.rows[true]
         opacity = 0.1 + 0.45 * share if shows_counts else 0.25 + 0.75 * share
-        title = f"{names[true]} → {names[predicted]}: {examples} of {confusion.rows[true]}"
-        parts.append(draw_box("right" if true == predicted else "wrong", true, predicted, 1, opacity, title))
-    for y, row in zip(ys, confusion.matrix if shows_counts else (), strict=False):
-        parts += [draw_text(str(n), x, y, kind="value" if n else "") for x, n in zip(xs, row, strict=True)]
-    about = "Rows are true classes, columns are predicted ones. The colour shows the share of the row."
-    if confusion.unlisted:
-        about += f" {confusion.unlisted} examples with rare mistakes are not drawn."
-    svg = draw_svg(_WIDTH, round(_TOP + height * count) + 6, "confusion matrix", "".join(parts), "chart matrix")
-    return render_figure("Confusion matrix", "measured", f'{svg}<p class="key">{about}</p>')
+        tip = f"{names[true]} → {names[predicted]}: {examples} of {confusion.rows[true]}"
+        kind = "right" if true == predicted else "wrong"
+        shapes.append(Rectangle(left + predicted * width, _TOP + true * height, width, height, kind, tip, opacity))
+    for y, row in zip(baselines, confusion.matrix if shows_counts else (), strict=False):
+        shapes += [Text(x, y, str(n), "middle", "value" if n else "") for x, n in zip(xs, row, strict=True)]
+    return Chart(_WIDTH, round(_TOP + height * count) + 6, "confusion matrix", shapes, css_class="chart matrix")
 
 
 def _names_fit(confusion: Confusion) -> bool:

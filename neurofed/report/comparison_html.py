@@ -1,18 +1,17 @@
-"""The comparison of runs as an HTML page, from the data of `comparison`. All text is escaped here."""
+"""The comparison of runs as an HTML page, from the data of `comparison`."""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
-from html import escape
 from typing import Any, Final
 
 from neurofed import metrics, units
 from neurofed.report import tables
-from neurofed.report.charts import ChartLine, filter_drawable, legend, line_chart
+from neurofed.report.charts import ChartLine, filter_drawable, line_chart
 from neurofed.report.data import JsonObject
-from neurofed.report.page import PROVENANCE_LEGEND, render_figure, render_page, render_section
+from neurofed.report.page import render_page
+from neurofed.report.parts import Cell, Code, Figure, Styled, Table
 from neurofed.report.seed_tables import GROUP_CAPTION, build_group_table, format_setting, has_means
-from neurofed.report.tables import render_tag
 from neurofed.scoring.best import get_score_title
 
 Formatter = Callable[[float | None], str]
@@ -42,35 +41,20 @@ def render_comparison(data: JsonObject) -> str:
         A complete page.
     """
     names = [run["name"] for run in data["runs"]]
-    head = (
-        f'<header><div class="top"><h1>{len(names)} runs compared</h1></div>'
-        f"<p>{' · '.join(map(escape, names))}</p></header>"
+    return render_page(
+        "comparison.html",
+        names=names,
+        cost_warning=data.get("cost_warning"),
+        groups=Table(*build_group_table(data)) if has_means(data) else None,
+        group_caption=GROUP_CAPTION,
+        different=_build_settings_table(data["different"], names),
+        figures=_draw_curves(data),
+        totals=_build_run_table(build_total_rows(data), names),
+        target=format_target(data),
+        target_costs=_build_run_table(build_target_rows(data), names),
+        same=_build_settings_table({name: [value] for name, value in data["same"].items()}, ["all runs"]),
+        target_rule=data["target_rule"],
     )
-    about = "Settings that are not listed here were the same in all runs."
-    warning = data.get("cost_warning")
-    parts = (
-        head,
-        f"<p><strong>{escape(warning)}</strong></p>" if warning else "",
-        render_section("Means over seeds", GROUP_CAPTION, [], _render_groups(data)),
-        render_section("Different settings", about, [], _render_settings(data["different"], names)),
-        render_section("Quality and cost", "", _render_charts(data)),
-        render_section("Totals", "All rounds of each run.", [], _render_run_columns(build_total_rows(data), data)),
-        render_section(
-            "Cost of the same quality", _describe_target(data), [], _render_run_columns(build_target_rows(data), data)
-        ),
-        render_section(
-            "Same settings", "", [], _render_settings({k: [v] for k, v in data["same"].items()}, ["all runs"])
-        ),
-        _render_footer(data),
-    )
-    return render_page(" and ".join(names), parts)
-
-
-def _render_groups(data: JsonObject) -> str:
-    if not has_means(data):
-        return ""
-    head, rows = build_group_table(data)
-    return tables.render_table(head, [list(map(escape, row)) for row in rows])
 
 
 def build_target_rows(data: JsonObject) -> list[tuple[str, str, list[str]]]:
@@ -116,14 +100,10 @@ def format_target(data: JsonObject) -> str:
     return f"{target['metric']} {tables.get_metric_formatter(target['metric'])(target['level'])}" if target else ""
 
 
-def _describe_target(data: JsonObject) -> str:
-    return f"The cost of each run until it first reached {format_target(data)}." if data["target"] else ""
-
-
-def _render_charts(data: JsonObject) -> list[str]:
+def _draw_curves(data: JsonObject) -> list[Figure]:
     headline = data["headline"]
     show, on_axis = tables.get_metric_formatter(headline), tables.get_axis_formatter(headline)
-    charts: list[str] = []
+    figures = []
     kinds: list[tuple[str, str, str, Callable[[float], str] | None]] = [
         ("round", "by round", "measured", None),
         ("energy_j", "by energy spent", "modelled", units.energy),
@@ -142,8 +122,8 @@ def _render_charts(data: JsonObject) -> list[str]:
             ceiling=tables.get_axis_ceiling(headline),
         )
         title = f"{tables.format_heading(headline)} {label}"
-        charts.append(render_figure(title, kind, drawn + legend([line.name for line in lines if line.points])))
-    return charts
+        figures.append(Figure(title, kind, drawn))
+    return figures
 
 
 def _get_curve_points(run: JsonObject, key: str) -> list[tuple[float, float]]:
@@ -152,19 +132,16 @@ def _get_curve_points(run: JsonObject, key: str) -> list[tuple[float, float]]:
     return points if key == "round" or len(points) > 1 else []
 
 
-def _render_run_columns(rows: Sequence[tuple[str, str, Sequence[str]]], data: JsonObject) -> str:
-    head = [("", ""), ("", ""), *((run["name"], "") for run in data["runs"])]
-    cells = [[escape(name), render_tag(kind), *map(escape, values)] for name, kind, values in rows]
-    return tables.render_table(head, cells) if rows else ""
-
-
-def _render_settings(values: Mapping[str, Sequence[Any]], names: Sequence[str]) -> str:
-    rows = [
-        [escape(name), *(f"<code>{escape(format_setting(value))}</code>" for value in each)]
-        for name, each in values.items()
+def _build_run_table(rows: Sequence[tuple[str, str, Sequence[str]]], runs: Sequence[str]) -> Table:
+    cells: list[list[Cell]] = [
+        [name, Styled(provenance, f"tag {provenance}") if provenance else "", *values]
+        for name, provenance, values in rows
     ]
-    return tables.render_table([("", ""), *((name, "") for name in names)], rows) if rows else ""
+    return Table([(name, "") for name in ("", "", *runs)], cells)
 
 
-def _render_footer(data: JsonObject) -> str:
-    return f"<footer>{PROVENANCE_LEGEND}<p>{escape(data['target_rule'].capitalize())}.</p></footer>"
+def _build_settings_table(settings: Mapping[str, Sequence[Any]], runs: Sequence[str]) -> Table:
+    rows: list[list[Cell]] = [
+        [name, *(Code(format_setting(value)) for value in values)] for name, values in settings.items()
+    ]
+    return Table([(name, "") for name in ("", *runs)], rows)

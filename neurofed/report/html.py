@@ -1,47 +1,47 @@
-"""The report as an HTML page, from the data of `report.json`.
-
-The page has no scripts and loads no other files. All text is escaped, because names and reasons come from the network.
-"""
+"""The report as an HTML page: the values for `templates/report.html.jinja`, from the data of `report.json`."""
 
 from __future__ import annotations
 
-from base64 import b64encode
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Mapping
 from datetime import UTC, datetime
-from html import escape
 from types import MappingProxyType
-from typing import TypeVar
+from typing import NamedTuple, TypeVar
 
 from neurofed import metrics, units
 from neurofed.events.summary import EVALUATED_BY_WORKERS
 from neurofed.options.standing import ENDLESS_ROUNDS
 from neurofed.report import tables
-from neurofed.report.baselines_html import render_baselines
-from neurofed.report.charts import ChartLine, bar_chart, filter_drawable, legend, line_chart, list_segments
-from neurofed.report.classes import list_score_cards, render_classes, render_warnings
+from neurofed.report.baselines_html import build_baseline_section
+from neurofed.report.charts import bar_chart
+from neurofed.report.classes import ClassSection, build_class_section, list_score_cards
+from neurofed.report.curves import draw_curves, name_test_data
 from neurofed.report.data import JsonObject
 from neurofed.report.gain import list_gain_lines
-from neurofed.report.operation_energy import explain_operation_energy, render_operation_energy
+from neurofed.report.operation_energy import build_operation_energy_table, explain_operation_energy
 from neurofed.report.own_data import score_range
-from neurofed.report.page import (
-    PROVENANCE_LEGEND,
-    render_cards,
-    render_facts,
-    render_figure,
-    render_page,
-    render_section,
-)
+from neurofed.report.page import encode_image, render_page
+from neurofed.report.parts import Card, Figure, Table
 from neurofed.report.step import draw_step
 from neurofed.report.summary import list_summary_lines
-from neurofed.report.tables import render_tag
 from neurofed.report.uncounted import describe_counted_share, describe_uncounted
 from neurofed.report.unfinished import UNFINISHED
-from neurofed.scoring.best import DECIBEL_SCORES, format_references, get_score_title
+from neurofed.scoring.best import format_references, get_score_title
 from neurofed.scoring.scores import Scores, format_interval
 
 _T = TypeVar("_T")
 _MAX_CLASSES = 10
 """Most names of classes to list."""
+
+
+class _TableSection(NamedTuple):
+    about: str
+    table: Table
+
+
+class _ScoreSection(NamedTuple):
+    about: str
+    cards: list[Card]
+    classes: ClassSection | None
 
 
 def render_html(report: JsonObject, images: Mapping[str, bytes] = MappingProxyType({})) -> str:
@@ -54,72 +54,44 @@ def render_html(report: JsonObject, images: Mapping[str, bytes] = MappingProxyTy
     Returns:
         A complete page.
     """
-    title = " · ".join(filter(None, [report["run_id"], report["workload"], report["preset"]]))
-    body = (
-        _render_header(report),
-        render_curves(report),
-        render_baselines(report),
-        _render_scores(report),
-        _render_private_data(report),
-        _render_samples(report, images),
-        _render_step(report),
-        _render_chip_costs(report),
-        _render_example_energy(report),
-        _render_firing_rates(report),
-        *_render_tables(report),
-        _render_footer(report),
-    )
-    return render_page(title, body)
-
-
-def _render_header(report: JsonObject) -> str:
-    subject = escape(f"{report['workload']} {report['preset']}".strip())
-    title = f'{escape(report["run_id"] or "run")} <span class="soft">{subject}</span>'
-    state = escape(str(report.get("condition", report["state"])))
-    reason = f'<p class="reason">{escape(report["reason"])}</p>' if report["reason"] else ""
-    return (
-        f'<header>\n<div class="top"><h1>{title}</h1><span class="state {state}">{state}</span></div>\n'
-        f"{render_facts(_list_run_facts(report))}\n{reason}{_render_summary(report)}\n"
-        f'<dl class="numbers">{_render_summary_cards(report)}</dl>{_render_earlier_bursts(report)}'
-        f"{_render_uncounted(report)}\n</header>"
+    return render_page(
+        "report.html",
+        report=report,
+        facts=_list_run_facts(report),
+        summary_lines=_list_summary_lines(report),
+        cards=_list_summary_cards(report),
+        earlier_cycles=[burst["text"] for burst in reversed(report.get("bursts", [])[:-1])],
+        uncounted=_describe_uncounted(report),
+        curves=draw_curves(report),
+        baselines=build_baseline_section(report),
+        scores=_build_score_section(report),
+        local_data=_build_local_data_section(report),
+        samples=_list_samples(report, images),
+        step=draw_step(report.get("step")),
+        chip_costs=_draw_chip_costs(report),
+        example_energy=_build_example_energy_section(report),
+        layers=tables.build_layer_table(report),
+        workers=tables.build_worker_table(report),
+        worker_states=tables.list_worker_states(report),
+        rounds=_build_round_section(report),
+        round_details=tables.build_round_details(report),
+        settings=tables.build_settings_table(report),
     )
 
 
-def _render_summary(report: JsonObject) -> str:
-    """The summary of a run, with its notes folded. A `report.json` up to version 0.7 has only some of its parts."""
-    summary = report.get("summary")
-    warnings = render_warnings(warning["text"] for warning in (summary or report).get("warnings", ()))
-    if not summary:
-        bursts = [burst["text"] for burst in report.get("bursts", [])[-1:]]
-        return warnings + _render_paragraphs([*list_gain_lines(report.get("gain")), *bursts])
-    headline, *lines = list_summary_lines(summary)
-    parts = [f'<p class="headline">{escape(headline)}</p>', _render_paragraphs([*lines, summary["task"]])]
-    if step := summary["next_step"]:
-        command = f": <code>{escape(step['command'])}</code>" if step["command"] else "."
-        parts.append(f"<p>{escape(step['text'])}{command}</p>")
-    notes = [_render_folded(note["title"], [note["text"]]) for note in summary["notes"]]
-    return "".join([*parts, warnings, *notes])
+def _list_summary_lines(report: JsonObject) -> list[str]:
+    """A `report.json` up to version 0.7 has only some parts of the summary."""
+    if summary := report.get("summary"):
+        return list_summary_lines(summary)
+    return [*list_gain_lines(report.get("gain")), *(burst["text"] for burst in report.get("bursts", [])[-1:])]
 
 
-def _render_earlier_bursts(report: JsonObject) -> str:
-    texts = [burst["text"] for burst in reversed(report.get("bursts", [])[:-1])]
-    return _render_folded("Earlier training cycles", texts) if texts else ""
-
-
-def _render_folded(title: str, texts: Iterable[str]) -> str:
-    return f"<details><summary>{escape(title)}</summary>{_render_paragraphs(texts)}</details>"
-
-
-def _render_paragraphs(texts: Iterable[str]) -> str:
-    return "".join(f"<p>{escape(text)}</p>" for text in texts if text)
-
-
-def _render_uncounted(report: JsonObject) -> str:
+def _describe_uncounted(report: JsonObject) -> list[str]:
     layers, share = report.get("uncounted_layers"), report.get("counted_share")
     sentences = [] if share is None else [describe_counted_share(share, layers or ()).capitalize()]
     if layers:
         sentences.append(f"Layers {describe_uncounted(layers, workload=report['workload'])}")
-    return "".join(f'<p class="key">{escape(sentence)}.</p>' for sentence in sentences)
+    return sentences
 
 
 def _list_run_facts(report: JsonObject) -> list[tuple[str, str]]:
@@ -157,7 +129,7 @@ def _describe_progress(report: JsonObject) -> str:
     return f"after {final['rounds']}{planned} rounds"
 
 
-def _render_summary_cards(report: JsonObject) -> str:
+def _list_summary_cards(report: JsonObject) -> list[Card]:
     final, headline = report["final"], report["headline"]
     done = rounds = _describe_progress(report)
     by_workers = final.get("evaluated_by") == EVALUATED_BY_WORKERS
@@ -172,102 +144,51 @@ def _render_summary_cards(report: JsonObject) -> str:
     if frozen_bytes := report.get("frozen_bytes_down"):
         downloads = f"to all workers, beside {units.data(frozen_bytes)} as files"
     cards = [
-        (
+        Card(
             get_score_title(headline),
             tables.get_metric_formatter(headline)(final["metrics"].get(headline)),
             done,
             "measured",
         ),
-        (
+        Card(
             "loss",
             units.number(final["loss"]),
-            f"after round {final.get('round', final['rounds'])}, on {_name_test_data(by_workers)}",
+            f"after round {final.get('round', final['rounds'])}, on {name_test_data(by_workers)}",
             "measured",
         ),
-        ("bytes up", units.data(final["bytes_up"]), "whole run, from all workers", "measured"),
-        ("bytes down", units.data(final["bytes_down"]), downloads, "measured"),
-        ("energy", units.energy(final["energy_j"]), "whole run, all chips and DRAM", "modelled"),
-        ("DRAM traffic", units.data(final["dram_bytes"]), "whole run, all workers", "modelled"),
-        ("chip cycles", units.count(final["cycles"]), "slowest worker of each round", "modelled"),
-        (
+        Card("bytes up", units.data(final["bytes_up"]), "whole run, from all workers", "measured"),
+        Card("bytes down", units.data(final["bytes_down"]), downloads, "measured"),
+        Card("energy", units.energy(final["energy_j"]), "whole run, all chips and DRAM", "modelled"),
+        Card("DRAM traffic", units.data(final["dram_bytes"]), "whole run, all workers", "modelled"),
+        Card("chip cycles", units.count(final["cycles"]), "slowest worker of each round", "modelled"),
+        Card(
             "chip time",
             units.duration(final["emulated_s"]),
             "slowest worker of each round, with its link",
             "modelled",
         ),
-        ("wall time", units.duration(final["wall_s"]), "all rounds", "measured"),
+        Card("wall time", units.duration(final["wall_s"]), "all rounds", "measured"),
     ]
     if dense:
-        cards.append(("operations executed", units.percent(executed / dense), "of the dense network's", "counted"))
+        cards.append(Card("operations executed", units.percent(executed / dense), "of the dense network's", "counted"))
     if final["spike_rate"] is not None:
-        cards.append(("firing rate", units.percent(final["spike_rate"]), "last round", "measured"))
-    return render_cards(cards)
+        cards.append(Card("firing rate", units.percent(final["spike_rate"]), "last round", "measured"))
+    return cards
 
 
-def render_curves(report: JsonObject) -> str:
-    """The section with the main score and the losses by round."""
-    headline = report["headline"]
-    title = get_score_title(headline)
-    start = report["initial"]["metrics"]
-    tested = [{"round": 0, "metrics": start}, *report["rounds"]]
-    quality = filter_drawable((row["round"], row["metrics"].get(headline)) for row in tested)
-    test_loss = filter_drawable((row["round"], row["metrics"].get(metrics.LOSS)) for row in tested)
-    train_loss = filter_drawable((row["round"], row["train_loss"]) for row in report["rounds"])
-    by_workers = report["final"].get("evaluated_by") == EVALUATED_BY_WORKERS
-    tested_on = "held-out examples" if by_workers else "test"
-    losses = [ChartLine(name, line) for name, line in ((tested_on, test_loss), ("training", train_loss)) if line]
-    figures = []
-    if quality:
-        ranges = [(row["round"], score_range(row["metrics"], headline) or ()) for row in tested]
-        spread = [
-            (float(round_number), *ends) for round_number, ends in ranges if len(filter_drawable(enumerate(ends))) == 2
-        ]
-        show, on_axis = tables.get_metric_formatter(headline), tables.get_axis_formatter(headline)
-        balanced = filter_drawable((row["round"], row["metrics"].get(metrics.BALANCED_ACCURACY)) for row in tested)
-        lines = [ChartLine(title, quality), *([ChartLine("balanced accuracy", balanced)] if balanced else [])]
-        for name in metrics.REFERENCES:
-            if points := filter_drawable((row["round"], row["metrics"].get(f"{headline}/{name}")) for row in tested):
-                lines.append(ChartLine(name, points))
-        unfinished = {row["round"] for row in report["rounds"] if row.get(UNFINISHED)}
-        if points := [point for point in quality if point[0] in unfinished]:
-            lines.append(ChartLine("before the final head refit", points))
-        ceiling = tables.get_axis_ceiling(headline)
-        chart = line_chart(lines, f"{title} by round", show, on_axis, band=spread, ceiling=ceiling)
-        chart += legend([line.name for line in lines])
-        figures.append(render_figure(f"{tables.format_heading(headline)} by round", "measured", chart))
-    # Interpolation trains on another quantity than it is tested on, and so did older upscalers
-    for group in filter(None, [[line] for line in losses] if headline in DECIBEL_SCORES else [losses]):
-        chart = line_chart(group, "loss by round", units.number, tables.get_axis_formatter(metrics.LOSS))
-        figures.append(render_figure("Loss by round", "measured", chart + legend([line.name for line in group])))
-    about = f"The global model on {_name_test_data(by_workers)} after each round"
-    about += ": the mean over the workers." if by_workers else "; round 0 is the initial model."
-    if any(score_range(row["metrics"], headline) for row in tested):
-        about += f" The band shows the range of the workers' {title} on their held-out examples."
-    if best := report.get("best"):
-        about += f" {best['text']}."
-    return render_section("Quality of the global model", about, figures)
-
-
-def _render_scores(report: JsonObject) -> str:
+def _build_score_section(report: JsonObject) -> _ScoreSection | None:
     quality = report.get("quality")
     if not quality:
-        return ""
-    cards = list_score_cards(quality)
-    classes = render_classes(Scores.from_json(quality)) if "sums" in quality else ""
+        return None
+    classes = build_class_section(Scores.from_json(quality)) if "sums" in quality else None
     about = f"The model of {quality['source']}. {quality['remark'].replace('`', '')}".strip()
-    return render_section(
-        "Scores of the model", about, [], f'<dl class="numbers scores">{render_cards(cards)}</dl>{classes}'
-    )
+    return _ScoreSection(about, list_score_cards(quality), classes)
 
 
-def _name_test_data(by_workers: bool) -> str:
-    return "the workers' held-out examples" if by_workers else "the test data"
-
-
-def _render_private_data(report: JsonObject) -> str:
+def _build_local_data_section(report: JsonObject) -> _TableSection | None:
     data = report.get("data")
     if not data:
-        return ""
+        return None
     names, more = data["classes"][:_MAX_CLASSES], len(data["classes"]) - _MAX_CLASSES
     about = f"Each worker trains on its own examples of the data set {data['name']}."
     if names:
@@ -279,30 +200,19 @@ def _render_private_data(report: JsonObject) -> str:
         about += " the score on the worker's held-out examples, and the weight of its update in the model."
     if others := [worker["name"] for worker in report["fleet"] if worker["lacks_data"]]:
         about += f" Workers without this data set did not take part: {', '.join(others)}."
-    return render_section("The workers' data", about, [], tables.render_private_data(report))
+    return _TableSection(about, tables.build_local_data_table(report))
 
 
-def _render_samples(report: JsonObject, images: Mapping[str, bytes]) -> str:
-    figures = []
-    for sample in report["samples"]:
-        if content := images.get(sample["file"]):
-            kind = "webp" if sample["file"].endswith(".webp") else "png"
-            source = f"data:image/{kind};base64,{b64encode(content).decode()}"
-            image = f'<img src="{source}" alt="">'
-            figures.append(render_figure(sample["caption"], "measured", image))
-    return render_section("Examples of the model's output", "Samples of the last evaluation.", figures)
+def _list_samples(report: JsonObject, images: Mapping[str, bytes]) -> list[tuple[str, str]]:
+    """The caption and the image of each sample."""
+    return [
+        (sample["caption"], encode_image(content, "webp" if sample["file"].endswith(".webp") else "png"))
+        for sample in report["samples"]
+        if (content := images.get(sample["file"]))
+    ]
 
 
-def _render_step(report: JsonObject) -> str:
-    about, pictures, bottleneck = draw_step(report.get("step"))
-    figures = []
-    for picture in pictures:
-        drawings = "".join(f'<div class="{width}">{svg}</div>' for width, svg in picture.drawings.items())
-        figures.append(render_figure(picture.title, "modelled", drawings, "drawn full" if picture.is_wide else "drawn"))
-    return render_section("The chip at work", f"{bottleneck} {about}".replace("`", "").strip(), figures)
-
-
-def _render_chip_costs(report: JsonObject) -> str:
+def _draw_chip_costs(report: JsonObject) -> list[Figure]:
     final = report["final"]
     ops = final["ops"]
     done = {
@@ -316,18 +226,13 @@ def _render_chip_costs(report: JsonObject) -> str:
     by_size = sorted(final["dram_by_class"].items(), key=lambda item: -item[1])
     dram = {name.replace("_", " "): {"": value} for name, value in by_size}
     cycles = {_format_engine_name(name): {"": value} for name, value in _sort_engines(final["cycles_by_engine"])}
-    figures = [
-        _render_bar_figure("Energy by engine and component", "modelled", energy, units.energy),
-        _render_bar_figure("DRAM traffic by tensor class", "modelled", dram, units.data),
-        _render_bar_figure("Synaptic operations by engine", "counted", done, units.count),
-        _render_bar_figure("Busy cycles by engine", "modelled", cycles, units.count),
+    charts = [
+        ("Energy by engine and component", "modelled", energy, units.energy),
+        ("DRAM traffic by tensor class", "modelled", dram, units.data),
+        ("Synaptic operations by engine", "counted", done, units.count),
+        ("Busy cycles by engine", "modelled", cycles, units.count),
     ]
-    about = (
-        "Totals of the emulated chips over all workers and rounds. "
-        "FP: forward propagation, BP: back-propagation, WG: weight gradient."
-    )
-    remark = f'<div class="sheet"><p>{escape(text)}</p></div>' if (text := final.get("cost_remark")) else ""
-    return render_section("Cost on the chips", about, filter(None, figures), remark)
+    return [Figure(title, provenance, bar_chart(rows, title, show)) for title, provenance, rows, show in charts if rows]
 
 
 def _split_energy(by_engine: Mapping[str, Mapping[str, float]]) -> dict[str, dict[str, float]]:
@@ -338,64 +243,24 @@ def _split_energy(by_engine: Mapping[str, Mapping[str, float]]) -> dict[str, dic
     return {**rows, "DRAM": {"dram": dram_j}} if dram_j else rows
 
 
-def _render_example_energy(report: JsonObject) -> str:
+def _build_example_energy_section(report: JsonObject) -> _TableSection | None:
     figures, step = report.get("operation_energy"), report.get("step")
     if not (figures and step):
-        return ""
+        return None
     layers = "The layers of a training step"
     if report["final"]["backbone_j"]:
         layers += ", without the frozen backbone"
     notes = " ".join(f"{note[0].upper()}{note[1:]}." for note in explain_operation_energy(figures))
     about = f"{layers}, with the densities of round {step['round']}. {notes}"
-    table = render_operation_energy(figures, step["chip"] or "the workers' chip", "modelled")
-    return render_section("Energy of one example", about, [], table)
+    table = build_operation_energy_table(figures, step["chip"] or "the workers' chip", "modelled")
+    return _TableSection(about, table)
 
 
-def _render_firing_rates(report: JsonObject) -> str:
-    about = "Fraction of neurons that fired per time step: mean over the workers, weighted by their examples."
-    return render_section("Firing rates", about, [], tables.render_layers(report))
-
-
-def _render_tables(report: JsonObject) -> Iterable[str]:
-    yield render_section(
-        "Workers", "Totals over the run, and the result of each round.", [], tables.render_workers(report)
-    )
+def _build_round_section(report: JsonObject) -> _TableSection:
     about = "Bytes, energy and DRAM are totals of all workers. Cycles are those of the slowest worker."
     if report["rounds"] and "bytes_up" in report.get("initial", {}):
         about += " The wall time leaves out the feature statistics of round 0. Their energy is part of round 1."
-    yield render_section("Rounds", about, [], tables.render_rounds(report) + tables.render_round_details(report))
-    if report["notes"]:
-        notes = "".join(f"<li>{escape(note)}</li>" for note in report["notes"])
-        yield render_section("Other events", "", [], f'<ol class="sheet notes">{notes}</ol>')
-    if guarantee := report.get("guarantee"):
-        about = f"<p>{escape(guarantee['meaning'])} {escape(guarantee['condition'])}</p>"
-        yield render_section("Privacy", "", [], f'<div class="sheet">{about}</div>')
-    elif spent := report["final"]["privacy"]:
-        about = (
-            "<p>Differential privacy limits what the model reveals about a worker: epsilon "
-            f"{units.number(spent.get('epsilon'))} at delta {units.number(spent.get('delta'))}, "
-            f"{render_tag('modelled')}. "
-            "It does not protect the metrics that workers report.</p>"
-        )
-        yield render_section("Privacy", "", [], f'<div class="sheet">{about}</div>')
-    if report["settings"]:
-        yield render_section("Settings", "", [], tables.render_settings(report))
-
-
-def _render_footer(report: JsonObject) -> str:
-    return (
-        f"<footer>{PROVENANCE_LEGEND}<p>{escape(report['cycles_rule'].capitalize())}.</p>"
-        f"<p>{escape(report['emulated_rule'].capitalize())}.</p>"
-        f"<p>Made from {report['events']} events.</p></footer>"
-    )
-
-
-def _render_bar_figure(
-    title: str, provenance: str, rows: dict[str, dict[str, float]], show: Callable[[float | None], str]
-) -> str:
-    if not rows:
-        return ""
-    return render_figure(title, provenance, bar_chart(rows, title, show) + legend(list_segments(rows)))
+    return _TableSection(about, tables.build_round_table(report))
 
 
 def _sort_engines(by_engine: Mapping[str, _T]) -> list[tuple[str, _T]]:

@@ -3,11 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
-from html import escape
 from typing import TYPE_CHECKING, Any
 
 from neurofed import units
-from neurofed.report.tables import render_table
+from neurofed.report.parts import Table
 
 if TYPE_CHECKING:
     from neuro_engine.cost import Cost
@@ -63,10 +62,10 @@ def align_columns(rows: Sequence[Sequence[str]]) -> list[str]:
     return ["  ".join([name.ljust(first), *map(str.rjust, cells, widths)]) for name, *cells in rows]
 
 
-def render_layer_costs(layers: Sequence[Mapping[str, Any]]) -> str:
-    """The table as HTML."""
+def build_layer_cost_table(layers: Sequence[Mapping[str, Any]]) -> Table:
+    """The table for a page."""
     head = [(title, provenance) for title, provenance, _ in _choose_columns(layers).values()]
-    return render_table(head, [list(map(escape, row)) for row in _format_cells(layers)], compact=True)
+    return Table(head, _format_cells(layers), compact=True)
 
 
 def _choose_columns(layers: Sequence[Mapping[str, Any]]) -> _Columns:

@@ -3,42 +3,25 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable
-from html import escape
+from collections.abc import Sequence
 
 from neurofed import units
-from neurofed.report import tables
-from neurofed.report.baselines_html import render_baselines
-from neurofed.report.classes import render_warnings
+from neurofed.report.baselines_html import build_baseline_section
+from neurofed.report.curves import draw_curves
 from neurofed.report.data import JsonObject
 from neurofed.report.gain import list_gain_lines
-from neurofed.report.html import render_curves
-from neurofed.report.page import read_style, render_section
+from neurofed.report.page import TEMPLATES, read_style
+from neurofed.report.parts import Table
+from neurofed.report.tables import get_metric_formatter
 from neurofed.report.uncounted import describe_counted_share, describe_uncounted
 from neurofed.scoring.best import get_score_title
 
-_CELL_STYLE = (
-    "& { max-width: 960px; margin: 0; padding: 14px 18px; border-radius: 10px; } h2 { margin: 22px 0 4px; } "
-    ".sheet { max-height: 420px; overflow-y: auto; } table { margin: 0; table-layout: auto; color: inherit; } "
-    "&& tbody tr { background: none; }"
-)
 _MAX_ROUNDS = 200
 
 
-def render_in_notebook(title: str, parts: Iterable[str], notes: Iterable[str] = ()) -> str:
-    """The output of a cell.
-
-    Args:
-        title: plain text.
-        parts: HTML.
-        notes: plain text below them.
-    """
-    style = re.sub(r"(?<![\w-])(:root|body) \{", "& {", read_style())
-    remarks = "".join(f'<p class="key">{escape(note[:1].upper() + note[1:])}</p>' for note in notes)
-    return (
-        f'<div class="neurofed"><style>.neurofed {{\n{style}{_CELL_STYLE}\n}}</style>\n'
-        f"<p><b>{escape(title)}</b></p>{''.join(parts)}{remarks}</div>"
-    )
+def render_tables(title: str, tables: Sequence[tuple[str, Table]], notes: Sequence[str]) -> str:
+    """Tables with their captions, which may be empty, and notes below them."""
+    return _render_cell("notebook.html", title=title, tables=tables, notes=notes)
 
 
 def render_run(title: str, report: JsonObject) -> str:
@@ -49,18 +32,25 @@ def render_run(title: str, report: JsonObject) -> str:
         notes.append(describe_counted_share(share, report["uncounted_layers"]))
     if layers := report["uncounted_layers"]:
         notes.append(describe_uncounted(layers, workload=report["workload"]))
-    parts = [
-        render_warnings(warning["text"] for warning in report["warnings"]),
-        render_curves(report),
-        render_baselines(report),
-        render_section("Rounds", "", [], _render_rounds(report)),
-    ]
-    return render_in_notebook(title, parts, notes)
+    return _render_cell(
+        "notebook_run.html",
+        title=title,
+        warnings=report["warnings"],
+        curves=draw_curves(report),
+        baselines=build_baseline_section(report),
+        rounds=_build_round_table(report),
+        notes=notes,
+    )
 
 
-def _render_rounds(report: JsonObject) -> str:
+def _render_cell(name: str, /, **data: object) -> str:
+    nested_style = re.sub(r"(?<![\w-])(:root|body) \{", "& {", read_style())
+    return TEMPLATES.render(name, style=nested_style, **data)
+
+
+def _build_round_table(report: JsonObject) -> Table:
     """The columns of the report's table that fit a cell, for the last rounds."""
-    headline, show = report["headline"], tables.get_metric_formatter(report["headline"])
+    headline, show = report["headline"], get_metric_formatter(report["headline"])
     head = [
         ("round", ""),
         (get_score_title(headline), "measured"),
@@ -80,4 +70,4 @@ def _render_rounds(report: JsonObject) -> str:
         ]
         for row in report["rounds"][-_MAX_ROUNDS:]
     ]
-    return tables.render_table(head, rows, compact=True) if rows else ""
+    return Table(head, rows, compact=True)

@@ -3,12 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from html import escape
 from typing import Any, Final
 
 from neurofed import units
 from neurofed.report.layer_costs import align_columns
-from neurofed.report.tables import render_table
+from neurofed.report.parts import Table
 
 _CHIP_DIFFERENCE: Final = (
     "the chip's figure differs because it includes neurons, buffers and DRAM, at the chip's own prices, while papers "
@@ -23,10 +22,10 @@ def format_operation_energy(figures: Mapping[str, Any], chip: str) -> list[str]:
     return align_columns([[*_TITLES[:-1], "energy (modelled)"], *_format_cells(figures, chip)])
 
 
-def render_operation_energy(figures: Mapping[str, Any], chip: str, provenance: str) -> str:
-    """The table as HTML. `provenance` is that of the operations."""
+def build_operation_energy_table(figures: Mapping[str, Any], chip: str, provenance: str) -> Table:
+    """The table for a page. `provenance` is that of the operations."""
     head = list(zip(_TITLES, ("", provenance, provenance, "modelled"), strict=True))
-    return render_table(head, [list(map(escape, row)) for row in _format_cells(figures, chip)])
+    return Table(head, _format_cells(figures, chip))
 
 
 def explain_operation_energy(figures: Mapping[str, Any]) -> list[str]:

@@ -7,14 +7,15 @@ import io
 import json
 import textwrap
 from collections.abc import Callable, Sequence
-from html import escape
 from typing import Final, NamedTuple
 
 from neurofed import units
 from neurofed.events.summary import one_line
 from neurofed.report import tables
 from neurofed.report.data import JsonObject
+from neurofed.report.page import TEMPLATES
 from neurofed.report.seed_groups import GROUP_FIGURES
+from neurofed.report.shapes import Text
 from neurofed.scoring.best import get_score_title
 
 GROUP_CAPTION: Final = "Mean ± sample standard deviation of the runs that differ only in their seed."
@@ -33,6 +34,22 @@ class _Column(NamedTuple):
     def format_cell(self, group: JsonObject) -> str:
         mean, deviation = group["mean"][self.figure], group["deviation"][self.figure]
         return self.show(mean) if deviation is None else f"{self.show(mean)} ± {self.show(deviation)}"
+
+
+class _Bar(NamedTuple):
+    """A group's mean and its standard deviation, in pixels."""
+
+    label: Text
+    y: float
+    length: float
+    deviation: float
+
+
+class _Panel(NamedTuple):
+    title: Text
+    zero: float
+    colour: str
+    bars: list[_Bar]
 
 
 def format_setting(value: object) -> str:
@@ -81,41 +98,35 @@ def draw_plot(data: JsonObject) -> str:
     labels = [textwrap.wrap(f"{_name_group(group)} (n={len(group['seeds'])})", _LABEL_CHARS) for group in groups]
     row_height = max(_MIN_ROW_HEIGHT, _LINE_HEIGHT * (max(map(len, labels)) + 1))
     middles = [_TOP + row_height * (row + 0.5) for row in range(len(groups))]
-    parts = []
-    for middle, lines in zip(middles, labels, strict=True):
-        for index, line in enumerate(lines):
-            parts.append(_draw_text(10, middle + _LINE_HEIGHT * (index + 0.8 - len(lines) / 2), line))
-    for index, column in enumerate(columns):
-        parts += _draw_panel(column, groups, _LABEL_WIDTH + index * _PANEL_WIDTH, middles)
+    texts = [
+        _make_text(10, middle + _LINE_HEIGHT * (index + 0.8 - len(lines) / 2), line)
+        for middle, lines in zip(middles, labels, strict=True)
+        for index, line in enumerate(lines)
+    ]
+    panels = [
+        _draw_panel(one, groups, _LABEL_WIDTH + index * _PANEL_WIDTH, middles) for index, one in enumerate(columns)
+    ]
     width = _LABEL_WIDTH + max(2, len(columns)) * _PANEL_WIDTH
     height = _TOP + len(groups) * row_height + 30
-    parts.append(_draw_text(10, height - 10, GROUP_CAPTION))
-    return (
-        f'<svg xmlns="http://www.w3.org/2000/svg" width="{width}" height="{height}" viewBox="0 0 {width} {height}" '
-        f'font-family="sans-serif" font-size="12" role="img"><title>{GROUP_CAPTION}</title>'
-        f'<rect width="{width}" height="{height}" fill="white"/>{"".join(parts)}</svg>\n'
-    )
+    caption = _make_text(10, height - 10, GROUP_CAPTION)
+    return TEMPLATES.render("seed_plot.svg", width=width, height=height, labels=texts, panels=panels, caption=caption)
 
 
-def _draw_panel(column: _Column, groups: Sequence[JsonObject], left: float, middles: Sequence[float]) -> list[str]:
-    bars = [(group["mean"][column.figure] or 0, group["deviation"][column.figure] or 0) for group in groups]
-    low = min(0, *(mean - deviation for mean, deviation in bars))
-    high = max(0, *(mean + deviation for mean, deviation in bars))
+def _draw_panel(column: _Column, groups: Sequence[JsonObject], left: float, middles: Sequence[float]) -> _Panel:
+    values = [(group["mean"][column.figure] or 0, group["deviation"][column.figure] or 0) for group in groups]
+    low = min(0, *(mean - deviation for mean, deviation in values))
+    high = max(0, *(mean + deviation for mean, deviation in values))
     scale = _BAR_WIDTH / (high - low or 1)
-    zero = left - low * scale
-    title = _draw_text(left, 22, f"{column.title} ({column.provenance})")
-    parts = [f'<g font-weight="bold">{title}</g>']
-    for group, (mean, deviation), y in zip(groups, bars, middles, strict=True):
-        parts.append(_draw_text(left, y - 5, column.format_cell(group)))
-        parts.append(f'<path d="M{zero:.1f} {y + 7}h{mean * scale:.1f}" stroke="{column.colour}" stroke-width="14"/>')
-        if deviation:
-            error_bar = f"M{zero + (mean - deviation) * scale:.1f} {y + 3}v8m0 -4h{2 * deviation * scale:.1f}m0 -4v8"
-            parts.append(f'<path d="{error_bar}" stroke="black" fill="none"/>')
-    return parts
+    bars = [
+        _Bar(_make_text(left, y - 5, column.format_cell(group)), y + 7, mean * scale, deviation * scale)
+        for group, (mean, deviation), y in zip(groups, values, middles, strict=True)
+    ]
+    title = _make_text(left, 22, f"{column.title} ({column.provenance})")
+    return _Panel(title, left - low * scale, column.colour, bars)
 
 
-def _draw_text(x: float, y: float, text: str) -> str:
-    return f'<text x="{x:.1f}" y="{y:.1f}">{escape(one_line(text))}</text>'
+def _make_text(x: float, y: float, text: str) -> Text:
+    return Text(x, y, one_line(text))
 
 
 def _list_columns(data: JsonObject) -> list[_Column]:

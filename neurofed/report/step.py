@@ -18,6 +18,7 @@ from neurofed.v1.monitor_pb2 import RoundView, Snapshot
 
 if TYPE_CHECKING:
     from neuro_engine.chip import Chip
+    from neuro_engine.pictures.drawing import Drawing
     from neuro_engine.studies.measured_step import MeasuredStep
 
 _WIDTHS: Final = {"small-screen": 330, "medium-screen": 570, "large-screen": 1170}
@@ -27,13 +28,13 @@ _MOST_COLUMNS: Final = 6
 
 
 class Picture(NamedTuple):
-    """A picture of the chip: its title, and its SVG by the name of the width.
+    """A picture of the chip: its title, and its drawing by the name of the width.
 
     `is_wide` asks for a whole row, and the page folds a picture that `is_detail`.
     """
 
     title: str
-    drawings: dict[str, str]
+    drawings: dict[str, Drawing]
     is_wide: bool = False
     is_detail: bool = False
 
@@ -142,7 +143,7 @@ def _draw_schedule(step: Mapping[str, Any]) -> DrawnStep:
     return DrawnStep(about, pictures, describe_bottleneck(profile))
 
 
-def _draw(title: str, draw: Callable[[int], str], *, is_wide: bool = False) -> Picture:
+def _draw(title: str, draw: Callable[[int], Drawing], *, is_wide: bool = False) -> Picture:
     drawings = {name: draw(width) for name, width in _WIDTHS.items() if is_wide or name != "large-screen"}
     return Picture(title, drawings, is_wide)
 

@@ -108,7 +108,11 @@ def classes_view(snapshot: Snapshot) -> JsonObject:
 def draw_step_view(step_json: str) -> JsonObject:
     """The pictures of a report's `step`, which is given as JSON. All viewers ask for the same ones."""
     about, pictures, bottleneck = draw_step(json.loads(step_json))
-    return {"bottleneck": bottleneck, "about": about, "pictures": [picture._asdict() for picture in pictures]}
+    views = [
+        {**picture._asdict(), "drawings": {screen: drawing.to_svg() for screen, drawing in picture.drawings.items()}}
+        for picture in pictures
+    ]
+    return {"bottleneck": bottleneck, "about": about, "pictures": views}
 
 
 def workers_view(snapshot: Snapshot) -> dict[str, JsonObject]:

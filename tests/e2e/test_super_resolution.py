@@ -15,7 +15,7 @@ from support.pictures import read_pixels
 from support.testbed.processes import free_port
 
 import neurofed
-from neurofed.report.tables import render_rounds
+from neurofed.report.tables import build_round_table
 
 Pillow = pytest.importorskip("PIL.Image", reason="needs the package pillow")
 pytestmark = pytest.mark.e2e
@@ -73,7 +73,7 @@ def test_a_board_fine_tunes_imdn_on_pairs_and_serves_the_gain(federation, monkey
     report = federation.report("r")
     gain_db = report["final"]["metrics"]["psnr-db"] - report["initial"]["metrics"]["psnr-db"]
     assert gain_db > 0.3
-    assert f"{gain_db:+.2f} dB" in render_rounds(report)
+    assert f"{gain_db:+.2f} dB" in build_round_table(report).total
 
     weights.unlink()
     small = folder / "pairs/test/left/0_LR.png"

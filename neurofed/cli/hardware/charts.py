@@ -3,15 +3,14 @@
 from __future__ import annotations
 
 import math
-import re
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from html import escape
-from importlib.resources import files
 from typing import Any, Final
 
 from neurofed import units
-from neurofed.report.charts import PALETTE_SIZE, bar_chart, draw_grid_lines, draw_point, draw_svg, list_segments
+from neurofed.report.charts import bar_chart, draw_grid_lines, name_colour
+from neurofed.report.page import TEMPLATES, read_style
+from neurofed.report.shapes import Chart, Dot, GridLine, Polyline, Rectangle, Shape, Text
 
 _WIDTH, _HEIGHT = 560, 360
 _LEFT, _RIGHT, _TOP, _BOTTOM = 78, 28, 14, 44
@@ -91,7 +90,7 @@ def draw_pareto(points: Sequence[Mapping[str, Any]], front: Sequence[Mapping[str
 def draw_energy(by_engine: Mapping[str, Mapping[str, float]]) -> str:
     """Energy of a step by engine and component, in joules. Multiplications and additions share one of the 8 colours."""
     rows = {engine.upper(): _merge_arithmetic(parts) for engine, parts in by_engine.items()}
-    return _make_standalone(bar_chart(rows, "Energy of a training step", units.energy), list_segments(rows))
+    return _render_file(bar_chart(rows, "Energy of a training step", units.energy))
 
 
 def _merge_arithmetic(parts: Mapping[str, float]) -> dict[str, float]:
@@ -119,54 +118,42 @@ def draw_scatter(
     coordinates = [(x, y) for group in groups.values() for x, y, _ in group] + list(line)
     x_axis = LogAxis.from_values([x for x, _ in coordinates], _LEFT, _WIDTH - _RIGHT, x_unit)
     y_axis = LogAxis.from_values([y for _, y in coordinates], _HEIGHT - _BOTTOM, _TOP, y_unit)
-    joined = " ".join(f"{x_axis(x):.1f},{y_axis(y):.1f}" for x, y in line)
-    dots = "".join(
-        draw_point(x_axis(x), y_axis(y), index, 3.5, f"{name}: {units.si(x)} {x_unit}, {units.si(y)} {y_unit}")
-        for index, group in enumerate(groups.values())
-        for x, y, name in group
-    )
-    body = f'{_draw_axes(x_axis, y_axis)}<polyline class="c7" points="{joined}"/>{dots}'
-    return _make_standalone(draw_svg(_WIDTH, _HEIGHT, label, body), list(groups))
+    legend = [(name, name_colour(index)) for index, name in enumerate(groups)]
+    shapes = [*_draw_axes(x_axis, y_axis), Polyline([(x_axis(x), y_axis(y)) for x, y in line], name_colour(7))]
+    shapes += [
+        Dot(x_axis(x), y_axis(y), 3.5, colour, f"{name}: {units.si(x)} {x_unit}, {units.si(y)} {y_unit}")
+        for group, colour in legend
+        for x, y, name in groups[group]
+    ]
+    return _render_file(Chart(_WIDTH, _HEIGHT, label, shapes, legend))
 
 
-def _draw_axes(x_axis: LogAxis, y_axis: LogAxis) -> str:
-    vertical_lines = "".join(
-        f'<line class="grid" y1="{_TOP}" y2="{_HEIGHT - _BOTTOM}" x1="{x_axis(x):.1f}" x2="{x_axis(x):.1f}"/>'
-        f'<text x="{x_axis(x):.1f}" y="{_HEIGHT - _BOTTOM + 16}" text-anchor="middle">{units.si(x)}</text>'
-        for x in x_axis.ticks()
-    )
-    names = (
-        f'<text x="{_WIDTH - _RIGHT}" y="{_HEIGHT - 8}" text-anchor="end">{escape(x_axis.unit)}</text>'
-        f'<text transform="translate(14 {_TOP}) rotate(-90)" text-anchor="end">{escape(y_axis.unit)}</text>'
-    )
-    return draw_grid_lines(y_axis.ticks(), y_axis, units.si, _LEFT, _WIDTH - _RIGHT) + vertical_lines + names
+def _draw_axes(x_axis: LogAxis, y_axis: LogAxis) -> list[Shape]:
+    shapes = draw_grid_lines(y_axis.ticks(), y_axis, units.si, _LEFT, _WIDTH - _RIGHT)
+    for value in x_axis.ticks():
+        x, bottom = x_axis(value), _HEIGHT - _BOTTOM
+        shapes += [GridLine(x, _TOP, x, bottom), Text(x, bottom + 16, units.si(value), "middle")]
+    shapes.append(Text(_WIDTH - _RIGHT, _HEIGHT - 8, x_axis.unit, "end"))
+    shapes.append(Text(14, _TOP, y_axis.unit, "end", is_vertical=True))
+    return shapes
 
 
-def _make_standalone(svg: str, names: Sequence[str]) -> str:
-    """Turn a chart of a page into a complete SVG file with colours and a legend."""
-    size = re.match(r'<svg class="\w+" viewBox="0 0 (\d+) (\d+)"', svg)
-    width, height = (int(size[1]), int(size[2])) if size else (_WIDTH, _HEIGHT)
-    entry_width = 8 + 7 * max(map(len, names), default=1) + 16
-    columns = max(1, (width - 20) // entry_width)
-    marks = "".join(
-        f'<rect class="c{index % PALETTE_SIZE}" x="{10 + entry_width * (index % columns)}"'
-        f' y="{height + 6 + _LEGEND_ROW * (index // columns)}" width="10" height="10"/>'
-        f'<text x="{25 + entry_width * (index % columns)}" y="{height + 15 + _LEGEND_ROW * (index // columns)}">'
-        f"{escape(name)}</text>"
-        for index, name in enumerate(names)
-    )
-    total = height + 8 + _LEGEND_ROW * math.ceil(len(names) / columns)
-    inner = svg.replace('<svg class="chart"', f'<svg width="{width}" height="{height}"', 1)
-    return (
-        f'<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 {width} {total}" font-family="sans-serif">'
-        f"<style>{_read_style()}</style>{inner}{marks}</svg>\n"
-    )
+def _render_file(chart: Chart) -> str:
+    """A complete SVG file with the chart, its colours and its legend."""
+    entry_width = 8 + 7 * max((len(name) for name, _ in chart.legend), default=1) + 16
+    columns = max(1, (chart.width - 20) // entry_width)
+    legend: list[Shape] = []
+    for index, (name, colour) in enumerate(chart.legend):
+        row, column = divmod(index, columns)
+        x, y = 10 + entry_width * column, chart.height + 6 + _LEGEND_ROW * row
+        legend += [Rectangle(x, y, 10, 10, colour), Text(x + 15, y + 9, name)]
+    height = chart.height + 8 + _LEGEND_ROW * math.ceil(len(chart.legend) / columns)
+    return TEMPLATES.render("chart_file.svg", chart=chart, legend=legend, height=height, style=_read_style())
 
 
 def _read_style() -> str:
     """The palette and the chart rules of the reports' style sheet."""
-    sheet = files("neurofed.report").joinpath("report.css").read_text(encoding="utf-8")
-    palette, _, rest = sheet.partition("* {")
+    palette, _, rest = read_style().partition("* {")
     kept = [
         line for line in rest.splitlines() if line.startswith(("svg text", "svg .grid", "svg poly", ".c0 ", ".c4 "))
     ]

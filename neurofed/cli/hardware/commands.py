@@ -290,11 +290,10 @@ def _write_profile(folder: Path, profile: Profile, data: dict[str, Any]) -> None
     trace = chrome_trace(profile.schedule, profile.chip.clock.frequency_hz / 1e6)
     _write_text(folder / "profile.json", _format_json(data))
     _write_text(folder / "schedule.trace.json", json.dumps(trace))
-    _write_text(
-        folder / "gantt.svg", timeline.draw_timeline(profile.schedule, _PICTURE_WIDTH, profile.chip.clock.frequency_hz)
-    )
-    _write_text(folder / "cores.svg", mesh.draw_mesh(profile, _PICTURE_WIDTH))
-    _write_text(folder / "layers.svg", energy.draw_energy(energy.split_energy(profile), _PICTURE_WIDTH))
+    gantt = timeline.draw_timeline(profile.schedule, _PICTURE_WIDTH, profile.chip.clock.frequency_hz)
+    _write_text(folder / "gantt.svg", gantt.to_svg())
+    _write_text(folder / "cores.svg", mesh.draw_mesh(profile, _PICTURE_WIDTH).to_svg())
+    _write_text(folder / "layers.svg", energy.draw_energy(energy.split_energy(profile), _PICTURE_WIDTH).to_svg())
     _write_text(folder / "roofline.svg", draw_roofline(data["roofline"]))
     _write_text(folder / "energy.svg", draw_energy(data["energy_by_engine_and_component_j"]))
 

@@ -284,7 +284,7 @@ def test_a_notebook_gets_the_table_and_the_pictures() -> None:
     network = build_network()
     with neurofed.meter(network, chip="core32_28nm") as meter:
         train(network)
-    assert "100 % of the module&#x27;s synaptic operations" in meter._repr_html_()
+    assert "100 % of the module&#39;s synaptic operations" in meter._repr_html_()
     for picture in (meter.draw_mesh(), meter.draw_timeline()):
         assert ElementTree.fromstring(picture._repr_svg_()).tag.endswith("svg")
 

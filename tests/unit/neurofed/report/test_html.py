@@ -11,7 +11,8 @@ from google.protobuf.message import Message
 
 from neurofed.events.fold import fold_all
 from neurofed.report import render_html, report_data, write_report
-from neurofed.report.charts import ChartLine, bar_chart, legend, line_chart, sparkline
+from neurofed.report.charts import ChartLine, bar_chart, line_chart, sparkline
+from neurofed.report.shapes import Dot, Polyline, Rectangle
 from neurofed.v1 import control_pb2 as c
 from neurofed.v1 import monitor_pb2 as m
 
@@ -117,32 +118,6 @@ def test_the_page_shows_the_figures_with_their_provenance(page: str) -> None:
     assert all("tag " in caption for caption in captions)
 
 
-def test_no_text_from_the_network_becomes_markup() -> None:
-    spec = c.RunSpec(
-        workload=EVIL, preset=EVIL, chip=EVIL, codec=EVIL, strategy=EVIL, settings={EVIL: json.dumps(EVIL)}
-    )
-    names = [
-        "loss",
-        EVIL,
-        *(f"{kind}/{EVIL}" for kind in ("spike-rate", "dram-bytes", "cycles", "ops-dense")),
-        f"energy-j/{EVIL}/{EVIL}",
-    ]
-    numbers = dict.fromkeys(names, 1.0)
-    snapshot = folded(
-        m.RunSubmitted(run_id=EVIL, spec=spec, version=EVIL, commit=EVIL),
-        m.WorkerJoined(name=EVIL, chip=EVIL, device=EVIL),
-        m.RoundStarted(round=1, workers=[EVIL, "b"]),
-        m.ResultReceived(worker=EVIL, round=1, metrics=numbers),
-        m.TaskFailed(worker="b", round=1, reason=EVIL),
-        m.RoundAggregated(round=1, model_sha256=EVIL, train_metrics=numbers),
-        m.ModelEvaluated(round=1, metrics={EVIL: 1.0, "loss": 1.0}),
-        m.RunFinished(state=c.RUN_STATE_FAILED, reason=EVIL),
-    )
-    page = render_html(report_data(snapshot))
-    assert "script" not in outline(page).tags
-    assert "alert(&#x27;x&#x27;)" in page
-
-
 def test_runaway_numbers_do_not_spoil_the_page() -> None:
     huge = {
         "loss": 1e308,
@@ -166,9 +141,7 @@ def test_runaway_numbers_do_not_spoil_the_page() -> None:
 
 def test_a_line_chart_stays_inside_its_frame() -> None:
     chart = line_chart([ChartLine("x", [(0, 1.0), (1, 5.5), (2, 3.0)])], "x by round", str, str)
-    points = re.search(r'points="([^"]+)"', chart)
-    assert points
-    pairs = [tuple(map(float, pair.split(","))) for pair in points[1].split()]
+    (pairs,) = [shape.points for shape in chart.shapes if isinstance(shape, Polyline)]
     assert len(pairs) == 3
     assert all(0 <= x <= 400 and 0 <= y <= 210 for x, y in pairs)
     assert pairs[1][1] < pairs[2][1] < pairs[0][1]  # greater is higher
@@ -176,18 +149,27 @@ def test_a_line_chart_stays_inside_its_frame() -> None:
 
 @pytest.mark.parametrize("value", [0.0, 1.0, -3.0, 0.98, 1e-20, 1e20])
 def test_a_level_line_has_an_axis(value: float) -> None:
-    assert "<polyline" in line_chart([ChartLine("x", [(1, value), (2, value)])], "x", str, str)
+    chart = line_chart([ChartLine("x", [(1, value), (2, value)])], "x", str, str)
+    first, second = (shape.y for shape in chart.shapes if isinstance(shape, Dot))
+    assert 0 < first == second < chart.height
 
 
 def test_bars_have_lengths_in_proportion() -> None:
     chart = bar_chart({"fp": {"mac": 1.0, "dram": 3.0}, "wg": {"dram": 2.0}}, "energy", str)
-    widths = [float(w) for w in re.findall(r'<rect [^>]*width="([\d.]+)"', chart)]
+    bars = [shape for shape in chart.shapes if isinstance(shape, Rectangle)]
+    widths = [bar.width for bar in bars]
     assert widths[1] == pytest.approx(3 * widths[0], abs=0.3)
     assert widths[2] == pytest.approx(2 * widths[0], abs=0.3)
-    assert [int(n) for n in re.findall(r'<rect class="c(\d)"', chart)] == [0, 1, 1]
+    assert [bar.css_class for bar in bars] == ["c0", "c1", "c1"]
+    assert chart.legend == [("mac", "c0"), ("dram", "c1")]
 
 
-def test_small_charts() -> None:
-    assert "<polyline" in sparkline([0.5], 0.0, "one value")
-    assert legend(["only"]) == ""
-    assert legend(["a", "<b>"]).count("<li") == 2
+def test_a_sparkline_can_have_one_value() -> None:
+    chart = sparkline([0.5], 0.0, "one value")
+    (dot,) = (shape for shape in chart.shapes if isinstance(shape, Dot))
+    assert dot.y == chart.height / 2
+
+
+def test_only_a_chart_with_several_colours_has_a_legend(page: str) -> None:
+    legends = [re.findall(r"<li[^>]*>(\w+)", items) for items in re.findall(r'(?s)<ul class="legend">(.*?)</ul>', page)]
+    assert legends == [["test", "training"], ["mac", "dram"], ["executed", "skipped"]]

@@ -8,7 +8,7 @@ from neurofed.options import spec
 from neurofed.report.data import report_data
 from neurofed.report.lines import SnapshotChanges
 from neurofed.report.summary import list_summary_lines
-from neurofed.report.tables import render_round_details
+from neurofed.report.tables import build_round_details
 from neurofed.v1.control_pb2 import RunSpec
 from neurofed.v1.monitor_pb2 import Event, Snapshot
 from server.web.json_views import run_view, workers_view
@@ -57,7 +57,8 @@ def test_a_round_has_waited_for_the_worker_whose_tasks_took_longest():
     (row,) = report["rounds"]
     assert (row["waited_for"], row["straggler"]) == ("barn", "office")
     assert report["links"] == {"download_s": 4, "work_s": 1.5, "upload_s": 2, "text": ""}
-    assert "1.50 s" in render_round_details(report)
+    ((_, workers),) = build_round_details(report)
+    assert any("1.50 s" in cells for cells in workers.rows)
 
 
 def test_a_round_has_also_waited_for_a_worker_that_has_failed():

@@ -88,9 +88,7 @@ def test_pages_say_where_the_accuracy_was_measured() -> None:
     own = report_data(fold_all(numbered(*own_run())))
     page = render_html(own)
     assert "workers: 25.0 % to 75.0 %, after 1 of 2 rounds" in page
-    assert (
-        "The global model on the workers&#x27; held-out examples after each round: the mean over the workers." in page
-    )
+    assert "The global model on the workers&#39; held-out examples after each round: the mean over the workers." in page
     assert "Its 2 classes are bird, cat." in page
     assert "Workers without this data set did not take part: c." in page
     other = report_data(fold_all(numbered(m.RunSubmitted(run_id="r", spec=a_spec()), *a_round(1, ["a"]))))

@@ -1,6 +1,6 @@
 """One summary for the terminal, the page and the report."""
 
-from html import escape
+from html import unescape
 
 import pytest
 from support import paced
@@ -57,7 +57,7 @@ def test_all_views_show_the_same_summary(capsys):
     assert run_view(snapshot, {view.round: round_view(view) for view in snapshot.rounds})["summary"] == summary
     for key in ("headline", "uncertainty", "energy", "traffic"):
         assert summary[key] in terminal
-        assert escape(summary[key]) in render_html(report)
+        assert summary[key] in unescape(render_html(report))
     del report["summary"]  # as in a file of an earlier version
     assert report["gain"]["text"] in render_html(report)
 

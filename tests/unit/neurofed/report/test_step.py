@@ -35,8 +35,8 @@ def read_report(folder):
     return json.loads(encode_json(report_data(fold_log(folder / "events.jsonl"))))
 
 
-def count_cores(svg):
-    return sum(node.get("class") == "core" for node in ElementTree.fromstring(svg).iter())
+def count_cores(drawing):
+    return sum(node.get("class") == "core" for node in ElementTree.fromstring(drawing.to_svg()).iter())
 
 
 @pytest.mark.slow
@@ -44,10 +44,12 @@ def test_a_report_draws_its_step_from_its_json(tmp_path):
     report = read_report(write_run_with_step(tmp_path, "one", METRICS))
     about, (mesh, energy, timeline), bottleneck = draw_step(report["step"])
     assert "8 examples on core20_28nm" in about
-    assert [count_cores(svg) for svg in mesh.drawings.values()] == [20, 20]
-    assert all("saved by zeros" in svg for svg in energy.drawings.values())
-    assert all("the DRAM" in svg and "micro-batches" in svg for svg in timeline.drawings.values())
-    assert timeline.drawings["large-screen"] in render_html(report)
+    assert [count_cores(drawing) for drawing in mesh.drawings.values()] == [20, 20]
+    assert all("saved by zeros" in drawing.to_svg() for drawing in energy.drawings.values())
+    assert all(
+        "the DRAM" in drawing.to_svg() and "micro-batches" in drawing.to_svg() for drawing in timeline.drawings.values()
+    )
+    assert timeline.drawings["large-screen"].to_svg() in render_html(report)
     assert "the speed" in bottleneck
     assert bottleneck in render_html(report)
 
@@ -60,11 +62,11 @@ def test_the_sentence_names_the_busiest_part_and_the_largest_energy_of_the_pictu
     assert sentence.startswith(limit)
     busy = max(step.schedule.dram_busy, *step.schedule.link_busy.values())
     assert f"is busy {100 * busy / step.schedule.cycles:.0f} %" in sentence
-    mesh = draw_mesh(step, 570)
+    mesh = draw_mesh(step, 570).to_svg()
     assert f">busy {format_percent(step.schedule.dram_busy / step.schedule.cycles)}<" in html.unescape(mesh)
     assert all(name in mesh for name in ("forward propagation (FP)", "back-propagation (BP)", "weight gradient (WG)"))
     share = re.search(r"energy, (\d+ %), goes", sentence)[1]
-    drawn = re.findall(r">(?:FP|BP|WG|DRAM|[Uu]pdate) (\d+) %<", draw_energy(split_energy(step), 570))
+    drawn = re.findall(r">(?:FP|BP|WG|DRAM|[Uu]pdate) (\d+) %<", draw_energy(split_energy(step), 570).to_svg())
     assert share == f"{max(map(int, drawn))} %"
 
 
@@ -84,7 +86,7 @@ def test_the_sentence_names_the_busiest_part_and_the_largest_energy_of_the_pictu
 def test_a_step_that_cannot_be_drawn_leaves_the_loads_and_says_why(tmp_path, metrics, chip, reason):
     about, (loads,), _ = draw_step(read_report(write_run_with_step(tmp_path, "one", metrics, chip))["step"])
     assert reason in about
-    assert all("50 %" in svg for svg in loads.drawings.values())
+    assert all("50 %" in drawing.to_svg() for drawing in loads.drawings.values())
 
 
 @pytest.mark.parametrize("cores", [1, 7, 64, MAX_CORES + 1])

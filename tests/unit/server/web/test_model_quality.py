@@ -74,7 +74,7 @@ def test_a_model_that_calls_every_dog_a_deer_warns_on_every_view(tmp_path):
     asyncio.run(download.background())
     assert not download.path.parent.exists()
 
-    quality, html = report["quality"], (tmp_path / "r" / "report.html").read_text().replace("&#x27;", "'")
+    quality, html = report["quality"], (tmp_path / "r" / "report.html").read_text().replace("&#39;", "'")
     assert (quality["confusion"], quality["balanced_accuracy"]) == ([[80, 0], [4, 0]], 0.5)
     assert quality["accuracy"] == pytest.approx(quality["majority_baseline"]) == 80 / 84
     assert [warning["kind"] for warning in report["warnings"]] == ["majority-class", "never-predicted", "few-examples"]
