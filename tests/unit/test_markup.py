@@ -148,6 +148,7 @@ def find_lines(pattern, suffix):
     return [f"{path}: {found}" for path in paths for found in re.findall(pattern, path.read_text())]
 
 
+@pytest.mark.slow
 def test_no_python_source_builds_markup():
     assert not find_lines(r"</(?!w>)[a-z]\w*>.*", ".py")  # a tokenizer ends its words with `</w>`
     assert not find_lines(r"<(?:svg|path|rect|line|circle|polyline|polygon|img|br|hr)[ />].*", ".py")
