@@ -49,7 +49,10 @@ def _measure_rows(
 ) -> Iterator[Row]:
     name, rng, times = f"run-{seed}", np.random.default_rng(seed), defaultdict(list)
     client.submit(
-        run_spec("image-classification", data="camera", workers=1, rounds=1000, seed=seed, local_steps=40), name
+        run_spec(
+            "image-classification", preset="small", data="camera", workers=1, rounds=1000, seed=seed, local_steps=40
+        ),
+        name,
     )
     fleet.wait_for(name, "checkpoint_written")
     client.choose_model(name)  # so that each round replaces the board's model

@@ -54,7 +54,7 @@ class MoreOptions(TypedDict, total=False):
 def run_spec(
     workload: str = spec.DEFAULT_WORKLOAD,
     *,
-    preset: str = spec.DEFAULT_PRESET,
+    preset: str | None = None,
     workers: int = spec.DEFAULT_WORKERS,
     rounds: int = 0,
     seed: int = 0,
@@ -69,7 +69,8 @@ def run_spec(
 
     Args:
         workload: what to train.
-        preset: named settings of the workload.
+        preset: named settings of the workload. None is `small`, or with `data` the preset for the workload's usual
+            kind of files. This function sees no worker, so recordings of an event camera need `preset="events"`.
         workers: workers to wait for.
         rounds: federated rounds; 0 means as many as the preset says.
         seed: decides data, partition and initial model.
@@ -89,6 +90,8 @@ def run_spec(
             f"strategy: expected a name, got {type(strategy).__name__}: no object is sent to an aggregator; pass it to "
             "neurofed.federate or neurofed.run, or to define_workload in an installed package"
         )
+    if preset is None:
+        preset = choose_data_preset(workload, settings) if data else spec.DEFAULT_PRESET
     run = build_spec(
         {
             "workload": workload,
@@ -126,6 +129,16 @@ def build_spec(options: Mapping[str, object], settings: Settings | None) -> RunS
     if options.get("codec") is None and (registry := _import_registry()):
         registry.set_default_codecs(run)
     return run
+
+
+def choose_data_preset(workload: object, settings: Settings | None, folders: Sequence[Path] = ()) -> str:
+    """The preset of a run on local data that names none. `folders` are those of the workers on this machine."""
+    if not _import_registry():
+        return spec.DEFAULT_PRESET
+    from workloads.choice import choose_preset, iter_offers
+
+    changed = spec.settings_by_field(_format_settings(settings or {}))["settings"]
+    return choose_preset(str(workload), lambda: iter_offers(folders), changed)
 
 
 def choose_chip(workload: object, preset: object) -> str:

@@ -16,7 +16,15 @@ from neurofed.api.held_out_samples import add_held_out_samples
 from neurofed.api.ignored import warn_of_no_effect, warn_of_settings
 from neurofed.api.interrupts import stop_on_interrupt
 from neurofed.api.local_run import LocalRun, prepare_local_run
-from neurofed.api.options import MoreOptions, Settings, StrPath, build_spec, choose_chip, parse_chips
+from neurofed.api.options import (
+    MoreOptions,
+    Settings,
+    StrPath,
+    build_spec,
+    choose_chip,
+    choose_data_preset,
+    parse_chips,
+)
 from neurofed.api.participation import TIMEOUTS, Participation, parse_participation
 from neurofed.api.run_folder import find_event_log
 from neurofed.api.stored import Run
@@ -24,7 +32,7 @@ from neurofed.client import AggregatorClient
 from neurofed.errors import ConfigError
 from neurofed.events.fold import fold
 from neurofed.events.log import fold_log
-from neurofed.local_fleet import find_devices, parse_devices
+from neurofed.local_fleet import LocalData, find_devices, parse_devices
 from neurofed.options import spec
 from neurofed.options.plan import has_final_model
 from neurofed.report.best import advise_best_round
@@ -48,7 +56,7 @@ Progress: TypeAlias = bool | Callable[[dict[str, Any]], object]
 def run(
     workload: str | Workload[Any] = spec.DEFAULT_WORKLOAD,
     *,
-    preset: str = spec.DEFAULT_PRESET,
+    preset: str | None = None,
     workers: int | None = None,
     rounds: int = 0,
     seed: int = 0,
@@ -76,7 +84,7 @@ def run(
     Args:
         workload: what to train: a name, or an object such as that of `define_workload`. An object that no entry point
             names trains in this process, with simulated workers and without a dashboard.
-        preset: named settings of the workload.
+        preset: named settings of the workload. None is the one that suits `data`, or `small` without them.
         workers: how many workers to start. None is 5, or one for each Dataset of a workload object.
         rounds: federated rounds; 0 means as many as the preset says.
         seed: decides the partition, the order of the examples, generated data and the initial weights. A module that
@@ -125,8 +133,9 @@ def run(
         try:
             _check_switches(progress, baselines)
             name = getattr(workload, "name", workload)
-            chips = parse_chips(choose_chip(name, preset) if chip is None else chip)
             data_name, data_folder = _split_data_option(data)
+            preset = _choose_preset(name, settings, None if resume else data_folder) if preset is None else preset
+            chips = parse_chips(choose_chip(name, preset) if chip is None else chip)
             chosen: dict[str, object] = {"preset": preset, "workers": workers, "rounds": rounds, "seed": seed}
             own = _wrap_strategy(strategy)
             in_process = bool(provided or own)
@@ -179,6 +188,13 @@ def run(
             raise KeyboardInterrupt(f"the run was stopped; {_format_resume_hint(local_run, provided)}") from None
         add_held_out_samples(local_run)
     return _open_finished_run(local_run, provided, progress)
+
+
+def _choose_preset(workload: object, settings: Settings | None, data_folder: Path | None) -> str:
+    if data_folder is None:
+        return spec.DEFAULT_PRESET
+    data = LocalData("", data_folder)
+    return choose_data_preset(workload, settings, data.list_folders(data.count_workers()))
 
 
 def _find_provided(workload: str | Workload[Any]) -> Workload[Any] | None:

@@ -18,6 +18,7 @@ from neurofed.api.run_folder import list_runs
 from neurofed.cli.data.choice import (
     choose_demo_preset,
     choose_options_for_boards,
+    choose_preset_for_data,
     choose_workload_of_preset,
     needs_workload,
     read_fleet_size,
@@ -53,6 +54,7 @@ from neurofed.storage.run_folder import EVENTS_FILE
 from neurofed.system.commands import adapt_commands, format_command
 from neurofed.system.terminal import exit_with_reader
 from neurofed.v1.control_pb2 import RUN_STATE_COMPLETED, RunEntry
+from neurofed.v1.fleet_pb2 import DataOffer
 from neurofed.v1.monitor_pb2 import Snapshot, WorkerEntry
 
 
@@ -70,8 +72,8 @@ def submit(
 ) -> None:
     """Submit a run to the aggregator's queue. It starts once earlier runs have ended and its workers have joined.
 
-    With --data and without --workload, the workers' data decide workload, preset and number of workers. Otherwise the
-    variable NEUROFED_WORKERS replaces the default of --workers.
+    With --data, the workers' data decide the preset unless you name one. Without --workload, they also decide the
+    workload and the number of workers. Otherwise the variable NEUROFED_WORKERS replaces the default of --workers.
 
     RUN.TOML holds options, such as rounds = 20. Its table [settings] has the workload's settings;
     [strategy-settings], [codec-settings] and so on have the others. Flags and environment variables override the file.
@@ -86,6 +88,8 @@ def submit(
         if not _is_offered(data_name, entries):
             raise ConfigError(f"--data: {explain_missing_data(data_name, entries)}")
         options |= choose_options_for_boards(options, entries)
+    else:
+        options |= choose_preset_for_data(options, lambda: _fetch_offers(address, security, options["data"]))
     options |= choose_workload_of_preset(options)
     options |= choose_demo_preset(options)
     options["chip"] = pop_chip(options)
@@ -103,6 +107,11 @@ def submit(
     if not as_json:
         target = name if is_default("address") else f"{address} {name}"
         _suggest_next_step(f"to watch the run: {format_command(f'monitor {target}')}")
+
+
+def _fetch_offers(address: str, security: Security, data_name: str) -> list[DataOffer]:
+    with AggregatorClient(address, security) as client:
+        return [offer for offer in list_offers(client.workers()) if offer.name == data_name]
 
 
 def _suggest_next_step(step: str) -> None:

@@ -170,9 +170,8 @@ class _Handlers:
 
     async def list_workloads(self, _: Request) -> Response:
         """The workloads that a run can train, and those that suit the workers' data."""
-        workloads = await asyncio.to_thread(list_workloads)
-        boards = self._fleet.entries()
-        choices = list_choices(list_offers(boards))
+        offers = list_offers(self._fleet.entries())
+        workloads, choices = await asyncio.to_thread(list_workloads, offers), list_choices(offers)
         return JSONResponse({"workloads": workloads, "choices": choices, "parts": await asyncio.to_thread(list_parts)})
 
     async def list_settings(self, request: Request) -> Response:

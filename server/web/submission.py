@@ -25,7 +25,7 @@ from neurofed.v1.fleet_pb2 import DataOffer
 from server.runs import validation
 from workloads import registry
 from workloads.base import Workload
-from workloads.choice import choose_workload, takes_private_data
+from workloads.choice import choose_preset, choose_workload, takes_private_data
 from workloads.traits import describe_settings
 
 _ESTIMATE_TIMEOUT_S: Final = 300.0
@@ -39,7 +39,7 @@ def read_spec(body: bytes, offers: Sequence[DataOffer] = ()) -> RunSpec:
 
     Args:
         body: the JSON text.
-        offers: the workers' private data. They decide the workload of a run that names only its data.
+        offers: the workers' private data. They decide the workload and the preset, if a run on them names none.
 
     Raises:
         ConfigError: if the text is not JSON, or a field is unknown or has a wrong value.
@@ -60,12 +60,18 @@ def read_spec(body: bytes, offers: Sequence[DataOffer] = ()) -> RunSpec:
             run.preset = choice.preset
         if "workers" not in fields:
             run.workers = choice.workers
+    elif run.data and "preset" not in fields:
+        run.preset = _choose_preset(run.workload, run.data, offers, run.settings)
     if "chip" not in fields:
         run.chip = registry.find_default_chip(run.workload, run.preset)
     if "codec" not in fields:
         registry.set_default_codecs(run)
     spec.validate(run)
     return run
+
+
+def _choose_preset(workload: str, data_name: str, offers: Sequence[DataOffer], settings: Mapping[str, str]) -> str:
+    return choose_preset(workload, lambda: (offer for offer in offers if offer.name == data_name), settings)
 
 
 def _require_list(value: Any) -> list[Any]:
@@ -89,9 +95,13 @@ def list_parts() -> dict[str, list[str]]:
     return {"chip": list(available()), **{kind: spec.CHOICES[kind].known() for kind in ("strategy", "codec")}}
 
 
-def list_workloads() -> list[JsonObject]:
-    """The installed workloads, with what the page needs to offer their presets."""
+def list_workloads(offers: Sequence[DataOffer]) -> list[JsonObject]:
+    """The installed workloads, with what the page needs to offer their presets.
+
+    `data_presets` has the preset that a run gets on the offered data of each name.
+    """
     found: list[JsonObject] = []
+    data_names = sorted({offer.name for offer in offers})
     for name in registry.available():
         try:
             workload = registry.load(name)
@@ -104,6 +114,7 @@ def list_workloads() -> list[JsonObject]:
                 "summary": workload.summary,
                 "presets": presets,
                 "demo_preset": registry.find_demo_preset(name),
+                "data_presets": {data: _choose_preset(name, data, offers, {}) for data in data_names},
             }
         )
     return found
@@ -119,16 +130,14 @@ def list_choices(offers: Sequence[DataOffer]) -> list[JsonObject]:
 
 
 def _describe_preset(workload: Workload[Any], preset: str) -> JsonObject:
-    """`data_kinds` are the kinds of private data that a preset can use, and `suits` those for which it is suggested."""
+    """`data_kinds` are the kinds of private data that a preset can use."""
     settings = workload.presets[preset]
     traits = describe_settings(settings)
-    kinds = list(traits.takes.kinds) if traits.takes else []
     return {
         "description": registry.describe_preset(workload, preset),
         "rounds": settings.rounds,
         "takes_data": traits.takes is not None,
-        "data_kinds": kinds,
-        "suits": [kind for kind in kinds if registry.suggest_preset(workload, kind) == preset],
+        "data_kinds": list(traits.takes.kinds) if traits.takes else [],
         "backbone": traits.backbone,
     }
 

@@ -191,7 +191,19 @@ def test_a_run_gives_the_weights_of_a_run_on_this_machine(
 def test_workers_train_on_the_folders_that_the_host_has_for_them(
     compose: Compose, federation: ContainerFederation, parts: Path
 ) -> None:
-    compose.submit("own", "--workload", "image-classification", "--data", "own", "--workers", "3", "--rounds", "1")
+    compose.submit(
+        "own",
+        "--workload",
+        "image-classification",
+        "--preset",
+        "small",
+        "--data",
+        "own",
+        "--workers",
+        "3",
+        "--rounds",
+        "1",
+    )
     compose.finish("own")
     there = {folder.name: len(list(folder.rglob("*.png"))) for folder in parts.iterdir()}
     assert compose.report("own")["data"]["examples"] == {f"worker-{k}": there[f"worker-{k % 3}"] for k in (1, 2, 3)}

@@ -11,7 +11,7 @@ from support.common import need
 ARCHIVE = Path(os.environ.get("NEUROFED_DATA", "../shared/data")) / "video" / "weizmann9.tar"
 REPEATS = int(os.environ.get("NEUROFED_REPEATS", "2"))
 pytestmark = [pytest.mark.e2e, pytest.mark.slow, pytest.mark.timeout(600 * REPEATS)]
-RUN = ("run", "--workload", "tclsta", "--data", "camera=parts", "--http", "off", "--json")
+RUN = ("run", "--workload", "tclsta", "--preset", "small", "--data", "camera=parts", "--http", "off", "--json")
 
 
 @pytest.fixture

@@ -31,9 +31,9 @@ def test_the_workers_decide_the_run_and_a_misspelt_name_holds_up_no_other(federa
     with pytest.raises(ConfigError, match="NEUROFED_WORKERS: expected a number"):
         call(submit, fleet_size="many")
 
-    misspelt = f"{submit} --workload image-classification --data camrea"
+    misspelt = f"{submit} --workload image-classification --preset small --data camrea"
     assert "did you mean 'camera'" in call(f"{misspelt} --run-id waits --join-timeout-s 9999").stderr
-    call(f"{submit} --workload tclsta --data camera --run-id fails --join-timeout-s 0.1")
+    call(f"{submit} --workload tclsta --preset small --data camera --run-id fails --join-timeout-s 0.1")
     chosen = call(f"{submit} --data camera --run-id chosen", fleet_size="5")
     assert "20 images of 2 classes on 1 worker: using --workload image-classification --workers 1" in chosen.stderr
     assert "warning" not in chosen.stderr

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import os
-from collections.abc import Container, Mapping, Sequence
+from collections.abc import Callable, Container, Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -56,6 +56,21 @@ def choose_demo_preset(options: Mapping[str, Any]) -> dict[str, Any]:
     return {"preset": preset}
 
 
+def choose_preset_for_data(
+    options: Mapping[str, Any], read_offers: Callable[[], Iterable[DataOffer]]
+) -> dict[str, Any]:
+    """The preset, if the user has named local data and no preset. `read_offers` is as in `choose_preset`."""
+    from workloads.choice import choose_preset
+
+    if not options["data"] or not is_default("preset"):
+        return {}
+    preset = choose_preset(options["workload"], read_offers, _select_workload_settings(options["settings"]))
+    if preset == options["preset"]:
+        return {}
+    click.echo(f"using --preset {preset}, which suits the data", err=True)
+    return {"preset": preset}
+
+
 def _prefer_owner(workload: str, preset: str) -> str:
     from workloads import registry
 
@@ -79,7 +94,7 @@ def choose_options(options: Mapping[str, Any], folder: Path, *, named: bool, cou
     Raises:
         ConfigError: if no workload can be chosen.
     """
-    from workloads.choice import choose_workload
+    from workloads.choice import choose_workload, iter_offers
 
     data = LocalData(options["data"], folder)
     count = min(data.count_workers(), spec.MAX_WORKERS)
@@ -96,7 +111,9 @@ def choose_options(options: Mapping[str, Any], folder: Path, *, named: bool, cou
         chosen["workers"] = count
     if chosen:
         _print_choice(content, chosen)
-    if chosen.get("preset") == "fused":
+    if not needs_workload(options):
+        chosen |= choose_preset_for_data(options, lambda: iter_offers(data.list_folders(count)))
+    if chosen.get("preset") == "fused" and count:
         _mention_kinetics(data.list_folders(count)[0])
     return chosen
 
@@ -129,11 +146,14 @@ def choose_options_for_boards(options: Mapping[str, Any], boards: Sequence[Worke
     return chosen
 
 
-def choose_for_check(folder: Path, preset: str, settings: Sequence[str], stated: Mapping[str, Any]) -> tuple[str, str]:
-    """The workload and the preset that a run on a folder or on its parts would get. They are printed.
+def choose_for_check(
+    folder: Path, workload: str, preset: str, settings: Sequence[str], stated: Mapping[str, Any]
+) -> tuple[str, str]:
+    """The workload and the preset that a run on a folder or on its parts would get. A chosen workload is printed.
 
     Args:
         folder: has the examples, or a folder for each worker.
+        workload: the value of `--workload`; empty if the folder decides it.
         preset: the value of `--preset`. It stays if the user has named it.
         settings: the values of `--set`.
         stated: how the folder is read, from `--read`.
@@ -141,13 +161,18 @@ def choose_for_check(folder: Path, preset: str, settings: Sequence[str], stated:
     Raises:
         ConfigError: if no workload can be chosen.
     """
-    from workloads.choice import choose_workload
+    from workloads.choice import choose_preset, choose_workload, iter_offers
     from workloads.data.private.listing import read_content
     from workloads.offer import create_offer
 
     data = LocalData("own", folder)
+    parts = data.list_folders(data.count_workers()) or [folder]
+    if workload:
+        if is_default("preset"):
+            preset = choose_preset(workload, lambda: iter_offers(parts, stated), _select_workload_settings(settings))
+        return workload, preset
     offers = []
-    for part in data.list_folders(data.count_workers()) or [folder]:
+    for part in parts:
         content = read_content(part, stated)
         summary = content.summarize(content.find_main_kind())
         if summary.examples:

@@ -53,13 +53,13 @@ def data() -> None:
     "--workload",
     default="",
     shell_complete=complete_workloads,
-    help="Workload to train on the folder. Default: the workload and the preset that `neurofed run` chooses for it.",
+    help="Workload to train on the folder. Default: the one that `neurofed run` chooses for it.",
 )
 @click.option(
     "--preset",
     default=spec.DEFAULT_PRESET,
     shell_complete=complete_presets,
-    help=f"Named group of workload settings. Default with --workload: {spec.DEFAULT_PRESET}.",
+    help="Named group of workload settings. Default: the one that `neurofed run` chooses for the folder.",
 )
 @click.option(
     "--set",
@@ -90,9 +90,8 @@ def check(
     changed = spec.parse_settings(pairs)
     if others := [name for name in changed if not name.startswith("workload.")]:
         raise ConfigError(f"--set: {others[0]} has no effect on the check; give only settings workload.KEY=VALUE")
-    if not workload:
-        with _convert_read_errors(folder):
-            workload, preset = choose_for_check(folder, preset, pairs, stated)
+    with _convert_read_errors(folder):
+        workload, preset = choose_for_check(folder, workload, preset, pairs, stated)
     run = RunSpec(workload=workload, preset=preset, data=registry.OWN)
     run.settings.update(spec.settings_by_field(changed)["settings"])
     settings = registry.resolve_settings(run)

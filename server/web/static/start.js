@@ -116,9 +116,7 @@ function chooseWorkload() {
 function chooseData() {
   const data = field("data").value, { presets } = workload();
   const names = Object.keys(presets).filter((name) => !data || holders(data, presets[name]).length);
-  const suits = (name) => holders(data, { takes_data: presets[name].suits.length > 0, data_kinds: presets[name].suits }).length;
-  const choice = choices.find((one) => one.workload === workload().name && one.data === data);
-  const suggested = choice?.preset || (data && names.filter(suits).sort((a, b) => suits(b) - suits(a))[0]) || "";
+  const suggested = data && workload().data_presets[data];
   field("preset").replaceChildren(...names.map((name) => h("option", { value: name, title: presets[name].description || null }, name === suggested ? `${name} (suggested)` : name)));
   field("preset").value = [picked, suggested, !data && workload().demo_preset, "small", names[0]].find((name) => names.includes(name));
   choosePreset();

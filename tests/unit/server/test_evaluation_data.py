@@ -7,7 +7,9 @@ import neurofed
 from neurofed.errors import ConfigError
 from server.own_data import load_test_data
 
-RUN = neurofed.run_spec("image-classification", data="camera", settings={"workload.classes": "blue,green"})
+RUN = neurofed.run_spec(
+    "image-classification", preset="small", data="camera", settings={"workload.classes": "blue,green"}
+)
 
 
 def test_unknown_classes_are_counted(tmp_path):

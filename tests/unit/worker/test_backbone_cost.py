@@ -98,7 +98,7 @@ def test_the_backbone_does_not_make_a_worker_look_slow(first_round, scaler):
 @pytest.mark.slow
 def test_under_secure_aggregation_the_backbone_does_not_show_the_number_of_examples(first_round):
     plain, paid = first_round
-    run = run_spec("image-classification", data="own", privacy="secure-aggregation", settings=SETTINGS)
+    run = run_spec("image-classification", preset="small", data="own", privacy="secure-aggregation", settings=SETTINGS)
     assert disclose_training(run, paid)[metrics.BACKBONE_J] == float(f"{paid[metrics.BACKBONE_J]:.1g}")
     run.scale_work, run.local_steps = True, 4
     sent = disclose_training(run, paid)

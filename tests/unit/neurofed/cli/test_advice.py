@@ -161,7 +161,10 @@ def test_kinetics_is_mentioned_for_colour_clips_without_a_preset(red, options, i
         ("run run.toml --data parts", "image-classification tiny 4"),
         ("simulate --data parts --preset tiny", "image-classification tiny 6"),
         ("simulate --data parts --preset tiny --clients 2", "image-classification tiny 2"),
-        (f"run {IMAGES} --data a=parts", "image-classification small 5"),  # as in earlier versions
+        (f"run {IMAGES} --data a=parts", "image-classification pretrained 5"),
+        (f"run {IMAGES} --preset small --data parts", "image-classification small 6"),
+        ("simulate --workload super-resolution --data parts", "super-resolution fast 6"),
+        ("run workload.toml --data parts", "super-resolution fast 6"),
         ("run --preset full --data a=clips", "video-classification full 5"),
     ],
 )
@@ -171,6 +174,7 @@ def test_the_folder_decides_only_what_is_open(line, expected):
     write_files("parts", range(6))
     write_files("clips", range(6), "mp4")
     Path("run.toml").write_text("preset = 'tiny'\nworkers = 4")
+    Path("workload.toml").write_text("workload = 'super-resolution'")
     run = started(line).spec
     assert f"{run.workload} {run.preset} {run.workers}" == expected
 
@@ -185,7 +189,9 @@ def test_no_workload_is_guessed_without_examples_or_classes():
 
 def test_a_resumed_run_keeps_the_name_of_its_data():
     write_files("parts", range(2))
-    stored_run(Path("runs"), "r", neurofed.run_spec("image-classification", workers=2, data="camera"), rounds=0)
+    stored_run(
+        Path("runs"), "r", neurofed.run_spec("image-classification", preset="small", workers=2, data="camera"), rounds=0
+    )
     assert started("run --resume r --data parts").data.name == "camera"
 
 

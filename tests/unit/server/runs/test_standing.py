@@ -38,7 +38,7 @@ from server.runs.waiting import WaitPolicy, plan_retry
 
 
 def after_one_round(**options):
-    run = run_spec("image-classification", data="c", workers=3, **options)
+    run = run_spec("image-classification", preset="small", data="c", workers=3, **options)
     workers = [Worker(name, 0, None, data={"c": DataOffer(examples=10)}) for name in "abc"]
     waiting = WaitPolicy(run, lambda: workers, lambda: 1250.0)
     rounds = [m.RoundView(round=1, checkpointed=True)]

@@ -256,10 +256,8 @@ def test_the_workloads_to_choose_from(folder: Path) -> None:
     (found,) = ask(folder, ("GET", "/api/workloads", {}))
     presets = {one["name"]: one["presets"] for one in found.json()["workloads"]}
     small, pretrained = (presets["image-classification"][name] for name in ("small", "pretrained"))
-    assert small.items() >= {"rounds": 20, "takes_data": True, "data_kinds": ["images"], "suits": []}.items()
-    assert pretrained["data_kinds"] == pretrained["suits"] == ["images"]
-    assert presets["tclsta"]["fused"]["suits"] == ["clips"]
-    assert presets["tclsta"]["events"]["suits"] == ["recordings"]
+    assert small.items() >= {"rounds": 20, "takes_data": True, "data_kinds": ["images"]}.items()
+    assert pretrained["data_kinds"] == ["images"]
     assert [(name, preset) for name in presets for preset, one in presets[name].items() if not one["description"]] == []
 
 
