@@ -26,6 +26,8 @@ from neuro_engine.chip import Chip, stream_activations
 from neuro_engine.layers import Readout, SpikingLinear
 from neurofed.cli import cli
 from neurofed.events.log import fold_log
+from neurofed.options.plan import has_final_model
+from neurofed.revision import version
 from worker.page.labels import Labeller
 from worker.serving.model import MODEL_FILE, ServedModel
 from workloads.own_data import Layout, list_examples
@@ -84,56 +86,52 @@ def test_a_stored_run_is_reported_as_it_was(stored: Any, name: str) -> None:
         }.items() <= then.items()
 
 
-@pytest.mark.parametrize(
-    ("commit", "arguments", "rounds"),
-    [
-        ("bbfda05", ["cut-adam"], 6),
-        ("56632f8", ["cut-replay", "--data", "camera=parts"], 8),
-        ("14e04a4f", ["cut-photos", "--data", "camera=parts"], 12),
-        ("11feaa6a", ["cut-tuned", "--data", "camera=parts"], 8),
-        ("98202758", ["cut-resnet", "--data", "images=image-parts"], 24),
-        ("78dfdcee", ["cut-sums", "--data", "shapes=image-parts"], 12),
-    ],
-)
-def test_a_stored_run_goes_on_to_its_end(stored: Any, arguments: list[str], rounds: int) -> None:
-    events = stored.runs / arguments[0] / "events.jsonl"
-    plans = events.read_text().count("run_planned")
-    done = stored.command("run", "--resume", *arguments, "--json")
-    assert done.returncode == 0, done.stderr
-    report = json.loads(done.stdout)
-    assert (report["state"], [row["round"] for row in report["rounds"]]) == ("completed", [*range(1, rounds + 1)])
-    log = events.read_text()
-    assert log.count("run_planned") == plans, "it keeps the plan of its version"
-    assert ("model_chosen" in log) == (arguments[0] == "cut-tuned")
-    assert report["cost_rules"] == ["0.7"]
+UNFINISHED = [
+    ("bbfda05", "cut-adam", "", 6),
+    ("56632f8", "cut-replay", "camera=parts", 8),
+    ("14e04a4f", "cut-photos", "camera=parts", 12),
+    ("11feaa6a", "cut-tuned", "camera=parts", 8),
+    ("4d13a6c4", "cut-motion", "camera=video-parts", 8),
+    ("98202758", "cut-resnet", "images=image-parts", 24),
+    ("5526de31", "cut-loose", "camera=video-parts", 12),
+    ("78dfdcee", "cut-sums", "shapes=image-parts", 12),
+    ("27386827", "cut-table", "shapes=image-parts", 60),
+    ("27386827", "cut-ranges", "yard=clip-parts", 60),
+]
 
 
-@pytest.mark.parametrize(("commit", "name", "last"), [("4d13a6c4", "cut-motion", 8), ("5526de31", "cut-loose", 12)])
-def test_a_stored_run_with_a_plan_goes_on_and_keeps_its_held_out_set(stored: Any, name: str, last: int) -> None:
-    need("av", "video")
-    done = stored.command("run", "--resume", name, "--data", "camera=video-parts", "--json", timeout=500)
+@pytest.mark.skipif(not RELEASED.is_dir(), reason="needs the samples of stored runs")
+def test_no_unfinished_run_is_left_out() -> None:
+    logs = RELEASED.glob("*/runs/*/events.jsonl")
+    unfinished = {(log.parents[2].name, log.parent.name) for log in logs if not has_final_model(fold_log(log))}
+    assert unfinished == {(commit, name) for commit, name, *_ in UNFINISHED}
+
+
+@pytest.mark.parametrize(("commit", "name", "data", "last"), UNFINISHED)
+def test_a_stored_run_goes_on_by_todays_rules_with_its_examples(stored: Any, name: str, data: str, last: int) -> None:
+    if data.endswith(("video-parts", "clip-parts")):
+        need("av", "video")
+    folder = stored.runs / name
+    before = fold_log(folder / "events.jsonl")
+    trained = [view.model_sha256 for view in before.rounds if view.checkpointed]
+    marks = {file: file.read_text() for file in folder.glob("state/*/*/begun")}
+    done = stored.command("run", "--resume", name, *(("--data", data) if data else ()), "--json", timeout=500)
     assert done.returncode == 0, done.stderr
     report = json.loads(done.stdout)
     assert (report["state"], [row["round"] for row in report["rounds"]]) == ("completed", [*range(1, last + 1)])
-    assert report["gain"]["chosen_on"] == "workers"
-    rounds = fold_log(stored.runs / name / "events.jsonl").rounds
-    assert len({frozenset((one.name, one.held_out) for one in view.workers) for view in rounds}) == 1
-    moved = [row["dram_bytes"] for row in report["rounds"]]
-    assert moved[-2] == pytest.approx(moved[1], rel=0.1), "it keeps the cost rule of its version"
+    assert [row["model_sha256"] for row in report["rounds"][: len(trained)]] == trained
 
+    (upgrade,) = report["upgrades"]
+    assert upgrade == {"from_version": before.version, "to_version": version(), "first_round": len(trained) + 1}
+    assert any(note.startswith(f"from round {len(trained) + 1} on") for note in report["notes"])
+    # The chip of the two ResNets streams its activations in any version
+    rules = {"cut-resnet": ["0.7"], "cut-sums": ["0.7"], "cut-table": ["0.8"], "cut-ranges": ["0.8"]}
+    assert report["cost_rules"] == rules.get(name, ["0.7", "0.8"])
+    chosen_on = report["gain"] and report["gain"]["chosen_on"]
+    assert chosen_on == ("workers" if name in ("cut-tuned", "cut-motion", "cut-loose") else None)
 
-@pytest.mark.parametrize(
-    ("commit", "name", "data"),
-    [("27386827", "cut-table", "shapes=image-parts"), ("27386827", "cut-ranges", "yard=clip-parts")],
-)
-def test_a_stored_run_on_a_table_goes_on_with_the_same_examples(stored: Any, name: str, data: str) -> None:
-    if name == "cut-ranges":
-        need("av", "video")
-    done = stored.command("run", "--resume", name, "--data", data, "--json", timeout=500)
-    assert done.returncode == 0, done.stderr
-    report = json.loads(done.stdout)
-    assert (report["state"], [row["round"] for row in report["rounds"]]) == ("completed", [*range(1, 61)])
-    rounds = fold_log(stored.runs / name / "events.jsonl").rounds
+    assert marks == {file: file.read_text() for file in marks}, "else a worker has deleted its state"
+    rounds = fold_log(folder / "events.jsonl").rounds
     assert len({frozenset((one.name, one.examples, one.held_out) for one in view.workers) for view in rounds}) == 1
 
 
