@@ -23,6 +23,7 @@ from neurofed.events.log import fold_log
 from neurofed.report.data import report_data
 from neurofed.report.step import read_step
 from neurofed.storage.files import write_atomically
+from neurofed.storage.modes import PUBLIC
 from neurofed.storage.run_folder import EVENTS_FILE
 
 NETWORK = "spiking_resnet18"
@@ -36,7 +37,7 @@ def main() -> None:
         table = list_densities(report_data(fold_log(parser.parse_args().run / EVENTS_FILE)))
     except ValueError as error:
         parser.error(str(error))
-    write_atomically(paper.find_densities(NETWORK), (json.dumps(table, indent=1) + "\n").encode())
+    write_atomically(paper.find_densities(NETWORK), (json.dumps(table, indent=1) + "\n").encode(), PUBLIC)
     print(f"{paper.find_densities(NETWORK)}: {table['origin']}")
 
 

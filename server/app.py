@@ -21,6 +21,7 @@ from neurofed.link import channels
 from neurofed.link.addresses import join_address, split_address
 from neurofed.security.options import Security
 from neurofed.storage.files import write_atomically
+from neurofed.storage.modes import PUBLIC
 from neurofed.transport import heap
 from server.access import AggregatorPorts
 from server.boards.invitation import BoardInviter
@@ -130,7 +131,7 @@ async def serve(options: ServerOptions) -> None:
     if web:
         web.start(runs, fleet, options.out, inviter)
     if options.address_file:
-        write_atomically(options.address_file, "\n".join((address, *((web.url,) if web else ()))).encode())
+        write_atomically(options.address_file, "\n".join((address, *((web.url,) if web else ()))).encode(), PUBLIC)
     _LOG.info("aggregator listening on %s, runs in %s", address, os.path.abspath(options.out))  # noqa: PTH100
     await _await_shutdown(stopped, options.parent_pid)
     _LOG.info("stopping")

@@ -14,11 +14,13 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from neurofed import plugins
+from neurofed.errors import StorageError
 from neurofed.link.addresses import split_address
 from neurofed.link.enrolment import EnrolmentClient
 from neurofed.security.file_names import RENEWED_FOLDER
 from neurofed.security.options import Security
 from neurofed.storage.disk import measure_disk
+from neurofed.storage.files import make_private_folder
 from neurofed.storage.frozen_store import FrozenStore
 from neurofed.system.deployment import read_deployment
 from neurofed.telemetry.live import trace_work
@@ -117,6 +119,8 @@ def main(options: WorkerOptions) -> None:
     memory.reuse_heap()
     hours = TrainingHours.parse(options.hours)
     state_dir = options.state_dir or default_folder(options.name)
+    with contextlib.suppress(StorageError):  # a worker on a full or read-only disk still predicts
+        make_private_folder(state_dir)
     log_budgets(state_dir, options.data, options.privacy_budget)
     # The aggregator judges the certificate's dates, because a board's clock may be wrong
     security = replace(options.security, renewed=state_dir / RENEWED_FOLDER, check_dates=False)

@@ -24,7 +24,13 @@ from typing import Any
 from neurofed.errors import ConfigError, DataError
 from neurofed.options.spec import require_run_id
 from neurofed.storage import state_file
-from neurofed.storage.files import convert_write_errors, remove_temporaries, write_atomically
+from neurofed.storage.files import (
+    convert_write_errors,
+    make_folder,
+    make_private_folder,
+    remove_temporaries,
+    write_atomically,
+)
 from neurofed.storage.folders import state_home
 from neurofed.storage.state_file import Array
 
@@ -123,8 +129,9 @@ class StateStore:
             StorageError: if the disk is full or cannot be written. The earlier states stay.
         """
         folder = self._get_folder(run_id, name)
+        make_private_folder(self.folder)
+        make_folder(folder)
         with convert_write_errors(folder):
-            folder.mkdir(parents=True, exist_ok=True)
             os.utime(folder.parent)  # _forget_old_runs sorts the runs by this time
         state_file.write(folder / f"round-{state.round_number:06d}.safetensors", state.arrays, state.facts)
         newest_valid = state.round_number if follows is None else follows

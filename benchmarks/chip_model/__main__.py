@@ -21,6 +21,7 @@ from neuro_engine.cost.gpu import Variant
 from neuro_engine.cost.networks.shape import BATCH_NORMS
 from neuro_engine.studies.claims import DRAM_BAND
 from neurofed.storage.files import write_atomically
+from neurofed.storage.modes import PUBLIC
 
 Rows = list[dict[str, Any]]
 
@@ -31,7 +32,7 @@ def main() -> None:
     options_of.add_argument("--golden", type=Path, metavar="FILE", help="write the costs that tests compare with")
     options = options_of.parse_args()
     if options.golden:
-        write_atomically(options.golden, (json.dumps(compute_golden_costs(), indent=1) + "\n").encode())
+        write_atomically(options.golden, (json.dumps(compute_golden_costs(), indent=1) + "\n").encode(), PUBLIC)
         return
     speed = speed_musts(options.quick)  # first, because nothing is cached yet
     results = [scale_sim(), rows_in_rtl(options.quick), same_bits(options.quick), measure_scaling()]

@@ -31,6 +31,7 @@ from neuro_engine.device import DeviceError, choose_device, make_deterministic
 from neurofed.errors import UnfitError
 from neurofed.revision import commit
 from neurofed.storage.files import write_atomically
+from neurofed.storage.modes import PUBLIC
 
 _BUDGET_S = 600.0
 PARTS: Mapping[str, Callable[[torch.device, bool], PartResult]] = {
@@ -89,7 +90,7 @@ def main() -> None:
         make_deterministic()
         origin = {"commit": commit(), "gpu": torch.cuda.get_device_name(device), "quick": options.quick}
         part = PARTS[options.part](device, options.quick)
-        write_atomically(options.json, json.dumps({"origin": origin, "part": part._asdict()}).encode())
+        write_atomically(options.json, json.dumps({"origin": origin, "part": part._asdict()}).encode(), PUBLIC)
         return
     with tempfile.TemporaryDirectory() as scratch:
         folder = options.json.with_suffix(".parts") if options.json else Path(scratch)

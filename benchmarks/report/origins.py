@@ -14,6 +14,7 @@ from typing import Final
 from support.results import list_commits
 
 from neurofed.storage.files import write_atomically
+from neurofed.storage.modes import PUBLIC
 
 _FILE: Final = Path(__file__).parent.parent / "origins.json"
 RELEASES: Final = {
@@ -69,7 +70,7 @@ def main() -> None:
             if origin := find_origin(file, commit):
                 origin["version"] = find_version(file, origin.get("recorded_in", commit))
                 origins[f"{result['name']} {commit}"] = origin
-    write_atomically(_FILE, (json.dumps(origins, indent=1) + "\n").encode())
+    write_atomically(_FILE, (json.dumps(origins, indent=1) + "\n").encode(), PUBLIC)
 
 
 if __name__ == "__main__":

@@ -31,6 +31,7 @@ from neurofed.report import parts
 from neurofed.report.charts import bar_chart
 from neurofed.report.page import read_style
 from neurofed.storage.files import write_atomically
+from neurofed.storage.modes import PUBLIC
 
 HERE: Final = Path(__file__).parent.parent
 README: Final = HERE.parent / "README.md"
@@ -366,11 +367,11 @@ def _table(head: Sequence[str], rows: Sequence[Sequence[str]]) -> list[str]:
 def main() -> None:
     """Write the report."""
     found = load_results()
-    write_atomically(HERE / "report.md", render_markdown(found).encode())
-    write_atomically(HERE / "records.md", render_records(found).encode())
+    write_atomically(HERE / "report.md", render_markdown(found).encode(), PUBLIC)
+    write_atomically(HERE / "records.md", render_records(found).encode(), PUBLIC)
     before, mark, rest = README.read_text().partition("<!-- measured -->\n")
     _, end, after = rest.partition("<!-- end -->")
-    write_atomically(README, f"{before}{mark}{render_highlights(found)}\n{end}{after}".encode())
+    write_atomically(README, f"{before}{mark}{render_highlights(found)}\n{end}{after}".encode(), PUBLIC)
     PAGE.parent.mkdir(exist_ok=True)
-    write_atomically(PAGE, render_html(found).encode())
+    write_atomically(PAGE, render_html(found).encode(), PUBLIC)
     print(f"{HERE / 'report.md'}\n{PAGE}")

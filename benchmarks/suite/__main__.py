@@ -20,6 +20,7 @@ from support.results import name_processor
 from benchmarks.suite import PRESETS, SUITE
 from neurofed.revision import commit
 from neurofed.storage.files import write_atomically
+from neurofed.storage.modes import PUBLIC
 
 _ROOT = Path(__file__).resolve().parents[2]
 
@@ -58,7 +59,7 @@ def _run_benchmark(name: str, work: Path, *, quick: bool) -> bool:
         return False
     result = json.loads((folder / "result.json").read_text())
     result["total_cpu_s"] = sum(map(float, (folder / "cpu_s").read_text().split()))
-    write_atomically(work / f"{name}.json", (json.dumps(result, indent=1) + "\n").encode())
+    write_atomically(work / f"{name}.json", (json.dumps(result, indent=1) + "\n").encode(), PUBLIC)
     shutil.rmtree(folder)
     return True
 

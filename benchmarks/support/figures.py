@@ -10,6 +10,7 @@ from neuro_engine.markup import Templates
 from neurofed.report.charts import name_colour
 from neurofed.report.shapes import Chart, Dot, Shape, Text
 from neurofed.storage.files import write_atomically
+from neurofed.storage.modes import PUBLIC
 
 TEMPLATES: Final = Templates("benchmarks", "neurofed.report")
 _WIDTH, _LINE_HEIGHT, _MARGIN = 400, 18, 12
@@ -31,4 +32,4 @@ def write_charts(path: Path, charts: Mapping[str, Chart], legend: Mapping[str, i
         entries += [Dot(x, y, 4, name_colour(colour)), Text(x + 9, y + 4, name)]
         height = y + _LINE_HEIGHT
     image = TEMPLATES.render("figure.svg", width=_WIDTH, height=height, charts=placed, legend=entries)
-    write_atomically(path, image.encode())
+    write_atomically(path, image.encode(), PUBLIC)

@@ -182,11 +182,12 @@ provision() {
 
 # Only the image's user can read the operator's key, so the owner gets a copy in memory
 run_as_owner() {
-  as_owner="setpriv $(stat --format '--reuid %u --regid %g' "$PWD") --clear-groups"
+  owner=$(stat --format %u "$PWD") group=$(stat --format %g "$PWD")
   setpriv --reuid neurofed --regid neurofed --clear-groups tar -c -C /tls . |
-    $as_owner sh -c 'mkdir /tmp/keys && tar -x --no-same-owner -C /tmp/keys'
+    setpriv --reuid "$owner" --regid "$group" --clear-groups sh -c 'mkdir /tmp/keys && tar -x --no-same-owner -C /tmp/keys'
   export NEUROFED_TLS_DIR=/tmp/keys/operator USER=owner
-  exec $as_owner tini -- entrypoint "$@"
+  # The group of the image's user may read the runs
+  exec setpriv --reuid "$owner" --regid "$group" --groups neurofed tini -- entrypoint "$@"
 }
 
 # Archives reach gigabytes, so tar prints a line for each 100 MB
@@ -207,6 +208,7 @@ case ${1:-} in
     shift
     use_credentials server
     use_public_address
+    export NEUROFED_SHARE_WITH_GROUP=1 # see run_as_owner
     # Downloaded and converted backbones: on a volume of their own, or else beside the runs
     if [ -w /cache ]; then cache=/cache; else cache=/runs/.cache; fi
     export HF_HOME="${HF_HOME:-$cache/huggingface}" NEUROFED_FROZEN_CACHE="${NEUROFED_FROZEN_CACHE:-$cache}"

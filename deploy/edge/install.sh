@@ -212,6 +212,7 @@ check_files() {
 unreadable() {
   found=$(mktemp)
   systemd-run --quiet --service-type=oneshot --property=DynamicUser=yes --property=ProtectHome=tmpfs \
+    --property="SupplementaryGroups=$(getent group $group | cut -d : -f 1)" \
     --property="BindReadOnlyPaths=\"$1\"" --property="StandardOutput=file:$found" --property="StandardError=file:$found" \
     find "$1" -mindepth 1 \( -name '[.@]*' -o -name lost+found \) -prune -o ! -readable -print -quit 2>>"$found" || true
   head -n 1 "$found"
@@ -462,9 +463,17 @@ write_camera() {
     echo "install.sh: the group $group may write to the folders in $frames"
     find "$frames" -type d -exec chgrp $group {} + -exec chmod g+rwxs {} + ||
       echo "install.sh: if this disk has no owners, mount it with gid=$group,umask=002" >&2
+    [ ! -d "$frames/unlabelled" ] || chmod o= "$frames/unlabelled" || true # it may be from another of the worker's users
   fi
-  printf '# Written by install.sh --camera and --page\n[Service]\nSupplementaryGroups=%s\nUMask=0002\n' $group >$dropins/camera.conf
+  printf '# Written by install.sh --camera and --page\n[Service]\nUMask=0002\n' >$dropins/camera.conf
+  echo Environment=NEUROFED_SHARE_WITH_GROUP=1 >>$dropins/camera.conf
   case $camera in /dev/*) printf 'PrivateDevices=no\nSupplementaryGroups=video\n' >>$dropins/camera.conf ;; esac
+}
+
+# Only the group can read a camera's frames, and the worker trains on them also after the camera is gone
+write_group() {
+  getent group $group >/dev/null || return 0
+  printf '# Written by install.sh\n[Service]\nSupplementaryGroups=%s\n' $group >$dropins/group.conf
 }
 
 write_settings() {
@@ -501,6 +510,7 @@ write_settings() {
   write_device
   write_data
   write_camera
+  write_group
   if [ -z "$memory" ] && [ "${new_device%:*}" = cuda ] && ! grep -qsv '^MemoryMax=1G$\|^\[' $dropins/memory.conf; then
     memory=6G # the default is for the CPU
   fi

@@ -19,6 +19,7 @@ from neurofed.report.operation_energy import (
 )
 from neurofed.report.uncounted import describe_counted_share, describe_uncounted
 from neurofed.storage.files import write_atomically
+from neurofed.storage.modes import PUBLIC
 from neurofed.storage.text_files import read_json
 from neurofed.system.siblings import SIBLING_PACKAGES, import_siblings
 
@@ -79,7 +80,9 @@ class MeteredCost:
 
     def save(self, path: StrPath) -> None:
         """Write the counts and the chip as JSON, for `load`, `neurofed profile` and `neurofed sweep`."""
-        write_atomically(Path(path), json.dumps(encode_counts(self._read_counts(), self._chip), indent=1).encode())
+        write_atomically(
+            Path(path), json.dumps(encode_counts(self._read_counts(), self._chip), indent=1).encode(), PUBLIC
+        )
 
     def on(self, chip: StrPath | Chip) -> MeteredCost:
         """The cost of the same counts on another chip: a shipped one, or a file."""

@@ -91,6 +91,7 @@ def compare(
     from neurofed.report.comparison_html import render_comparison
     from neurofed.report.seed_tables import draw_plot, format_csv
     from neurofed.storage.files import write_atomically
+    from neurofed.storage.modes import PUBLIC
 
     logs = [find_event_log(out, run) for run in runs]
     reports = [report_data(fold_log(log)) for log in logs]
@@ -98,7 +99,7 @@ def compare(
     written = []
     for path, render in ((html, render_comparison), (None if prints_csv else csv, format_csv), (plot, draw_plot)):
         if path:
-            write_atomically(path, render(data).encode(errors="replace"))
+            write_atomically(path, render(data).encode(errors="replace"), PUBLIC)
             written.append(path)
     if as_json:
         click.echo(json.dumps(data, allow_nan=False))
@@ -249,6 +250,7 @@ def _export_metrics(
     from neurofed.report import exports
     from neurofed.report.scalars import read_recorded_run
     from neurofed.storage.files import write_atomically
+    from neurofed.storage.modes import PUBLIC
 
     found = read_recorded_run(events)
     if jsonl is not None:
@@ -256,7 +258,7 @@ def _export_metrics(
         if jsonl == "-":
             click.echo(text, nl=False)
         else:
-            write_atomically(Path(jsonl), text.encode())
+            write_atomically(Path(jsonl), text.encode(), PUBLIC)
             click.echo(jsonl)
     if tensorboard is not None:
         click.echo(exports.to_tensorboard(found, tensorboard))

@@ -17,6 +17,7 @@ from neurofed.report.data import JsonObject
 from neurofed.report.html import render_html
 from neurofed.report.scalars import RecordedRun, iterate_scalars
 from neurofed.storage.files import convert_write_errors, make_folder
+from neurofed.storage.modes import PUBLIC
 from neurofed.storage.run_folder import REPORT_FILE, REPORT_PAGE
 
 _MLFLOW_BATCH_SIZE: Final = 1000
@@ -72,7 +73,7 @@ def to_tensorboard(run: RecordedRun, folder: Path) -> Path:
     target: Path = folder / require_run_id(run.report["run_id"])
     if any(target.glob("events.out.tfevents.*")):
         raise DataError(f"{target} already has an export of this run: delete it, or choose another folder")
-    make_folder(target)
+    make_folder(target, PUBLIC)
     with convert_write_errors(target):
         writer = writers.EventFileWriter(str(target))
         for scalar in iterate_scalars(run):

@@ -48,10 +48,11 @@ from neurofed.security.file_names import (
 )
 from neurofed.security.identity import NAME_PATTERN, Peer, Role, get_serial, identify_peer, read_hosts
 from neurofed.security.invitations import InvitationFolder
-from neurofed.security.private import make_folder, write_private
+from neurofed.security.private import write_private
 from neurofed.security.revocation import add_serials, read_serials
 from neurofed.security.tokens import TokenRecord, TokenStore
-from neurofed.storage.files import convert_write_errors
+from neurofed.storage.files import convert_write_errors, make_folder
+from neurofed.storage.modes import SECRET
 
 CA_KEY_FILE = "ca.key"
 _RENEW_WITHIN_DAYS = 365
@@ -159,7 +160,7 @@ class Pki:
         if root.resolve() == Path.cwd():  # replacing it would leave the user's shell in a deleted folder
             raise ConfigError(f"{root} is the current folder, which would be replaced: give the name of a new folder")
         parent = root.absolute().parent
-        make_folder(parent)
+        make_folder(parent, SECRET)
         with convert_write_errors(root), tempfile.TemporaryDirectory(prefix=f".{root.name}.", dir=parent) as temporary:
             draft = Path(temporary) / "pki"
             authority = CertificateAuthority.create()

@@ -8,27 +8,15 @@ from collections.abc import Iterable
 from pathlib import Path
 
 from neurofed.errors import CredentialsError
-from neurofed.storage.files import convert_write_errors, write_atomically
+from neurofed.storage.files import write_atomically
+from neurofed.storage.modes import SECRET
 
 _MAX_BYTES = 1 << 20
 
 
-def make_folder(folder: Path) -> None:
-    """Make a folder and its parents, accessible only to their owner. An existing folder does not change.
-
-    Raises:
-        StorageError: if the folder cannot be created.
-    """
-    if not folder.is_dir():
-        make_folder(folder.parent)
-        with convert_write_errors(folder):
-            folder.mkdir(mode=0o700)
-
-
 def write_private(path: Path, data: bytes) -> None:
     """Write a file atomically, readable only for its owner."""
-    make_folder(path.parent)
-    write_atomically(path, data, mode=0o600)
+    write_atomically(path, data, SECRET)
 
 
 def read_file(path: Path, description: str, *, secret: bool = False) -> bytes:

@@ -5,13 +5,15 @@ from __future__ import annotations
 import contextlib
 import errno
 import filecmp
+import itertools
 import os
 import re
-import tempfile
+import secrets
 from collections.abc import Iterable, Iterator
 from pathlib import Path
 
 from neurofed.errors import StorageError
+from neurofed.storage.modes import SECRET, get_private_mode, make_private, to_folder_mode
 from neurofed.transport.buffers import Buffer
 
 _TEMPORARY_NAME = re.compile(r"\..+\.[a-z0-9_]{8}")
@@ -22,11 +24,14 @@ _REMEDIES = {
 }
 
 
-def write_atomically(path: Path, data: bytes | Iterable[Buffer], mode: int = 0o644) -> None:
+def write_atomically(path: Path, data: bytes | Iterable[Buffer], mode: int | None = None) -> None:
     """Write `data` to a temporary file, sync it, rename it to `path`, and sync the folder.
 
-    A crash leaves the old or the new file. The file never has more access rights than `mode`. A symbolic link is kept,
-    and its target is replaced. Data for a device, such as `/dev/stdout`, is written directly.
+    A crash leaves the old or the new file. A symbolic link is kept, and its target is replaced. Data for a device,
+    such as `/dev/stdout`, is written directly.
+
+    The file is private, unless `mode` is another one of `neurofed.storage.modes`. It gives other users no more rights
+    than the umask, or than the file that it replaces. Missing folders get the same rights.
 
     Raises:
         StorageError: if the file cannot be written; the old file is kept.
@@ -38,14 +43,16 @@ def write_atomically(path: Path, data: bytes | Iterable[Buffer], mode: int = 0o6
                 file.writelines(parts)
             return
         path = path.resolve()
-        path.parent.mkdir(parents=True, exist_ok=True)
-        handle, name = tempfile.mkstemp(prefix=f".{path.name}.", dir=path.parent)
-        temporary = Path(name)
+        mode = mode or get_private_mode()
+        _make_folders(path.parent, mode)
+        with contextlib.suppress(FileNotFoundError):
+            mode &= path.stat().st_mode | SECRET
+        temporary = path.with_name(f".{path.name}.{secrets.token_hex(4)}")
+        handle = os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL, mode)  # `mkstemp` would ignore the umask
         try:
             with os.fdopen(handle, "wb") as file:
                 file.writelines(parts)
                 file.flush()
-                os.fchmod(file.fileno(), mode)
                 os.fsync(file.fileno())
             temporary.replace(path)
         except BaseException:
@@ -54,16 +61,35 @@ def write_atomically(path: Path, data: bytes | Iterable[Buffer], mode: int = 0o6
         sync_folder(path.parent)
 
 
-def make_folder(folder: Path) -> None:
-    """Make a folder, and sync it to the disk.
+def make_folder(folder: Path, mode: int | None = None) -> None:
+    """Make a folder and its parents, and sync them to the disk. An existing folder does not change.
+
+    Args:
+        folder: the folder.
+        mode: that of its files, from `neurofed.storage.modes`; None makes a private folder.
 
     Raises:
         StorageError: if the folder cannot be created.
     """
-    if not folder.is_dir():
-        with convert_write_errors(folder):
-            folder.mkdir(parents=True, exist_ok=True)
-            sync_folder(folder.parent)
+    with convert_write_errors(folder):
+        _make_folders(folder, mode or get_private_mode())
+
+
+def make_private_folder(folder: Path) -> None:
+    """Make a folder that holds only NeuroFed's files. If it exists with a wider mode, it becomes private.
+
+    Raises:
+        StorageError: if the folder cannot be created.
+    """
+    make_folder(folder)
+    make_private(folder)
+
+
+def _make_folders(folder: Path, mode: int) -> None:
+    missing = itertools.takewhile(lambda path: not path.is_dir(), (folder, *folder.parents))
+    for path in reversed(list(missing)):
+        path.mkdir(to_folder_mode(mode), exist_ok=True)
+        sync_folder(path.parent)
 
 
 def move_file(source: Path, target: Path) -> None:
@@ -81,7 +107,7 @@ def move_file(source: Path, target: Path) -> None:
         except OSError as error:
             if error.errno != errno.EXDEV:
                 raise
-            write_atomically(target, source.read_bytes())
+            write_atomically(target, source.read_bytes(), source.stat().st_mode & 0o666)
             source.unlink()
         sync_folder(source.parent)
 

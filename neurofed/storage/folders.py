@@ -8,6 +8,7 @@ from pathlib import Path
 
 from neurofed.errors import ConfigError
 from neurofed.storage.files import convert_write_errors, make_folder, sync_folder
+from neurofed.storage.modes import get_private_mode, to_folder_mode
 from neurofed.storage.run_folder import BASELINES_FOLDER
 
 
@@ -65,7 +66,7 @@ def _try_make_folder(folder: Path) -> bool:
     """Make a folder; False if the name exists already."""
     with convert_write_errors(folder):
         try:
-            folder.mkdir()
+            folder.mkdir(to_folder_mode(get_private_mode()))
         except FileExistsError:
             return False
         sync_folder(folder.parent)

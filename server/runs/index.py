@@ -24,6 +24,7 @@ from neurofed.options.plan import has_finished_model, read_plan
 from neurofed.options.standing import format_wait_condition, is_standing
 from neurofed.report.data import headline
 from neurofed.storage.files import make_folder
+from neurofed.storage.modes import make_private
 from neurofed.storage.run_folder import EVENTS_FILE
 from neurofed.v1.control_pb2 import RunEntry, RunState
 from neurofed.v1.monitor_pb2 import Snapshot
@@ -84,6 +85,8 @@ class RunStore:
                 rows = self._database.execute(f"SELECT position, {_COLUMNS} FROM runs ORDER BY position")  # noqa: S608
                 self._rows = {row[1]: _parse_row(row) for row in rows}
         self._sync_with_logs()
+        for run_id in self._rows:
+            make_private(folder / run_id)
 
     def rows(self) -> list[IndexRow]:
         """The runs in the order of their submission."""

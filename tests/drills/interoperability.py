@@ -35,6 +35,7 @@ from support.results import finish, make_parser, must
 
 from neurofed.revision import commit
 from neurofed.storage.files import write_atomically
+from neurofed.storage.modes import PUBLIC
 
 _LIMIT = 1e-5
 _PACKAGES = ("nir", "onnxruntime", "snntorch", "spikingjelly")
@@ -105,7 +106,7 @@ def _update_results(file: Path, rows: Sequence[Row], musts: Sequence[Row]) -> No
         kept = [entry for entry in results[table] if entry.get(key) not in replaced]
         results[table] = kept + [{**entry, "commit": commit()} for entry in entries]
         print(*entries, sep="\n")
-    write_atomically(file, (json.dumps(results, indent=1) + "\n").encode())
+    write_atomically(file, (json.dumps(results, indent=1) + "\n").encode(), PUBLIC)
 
 
 def _rows(source: str, kinds: Sequence[NetworkKind]) -> list[Row]:

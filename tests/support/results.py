@@ -15,6 +15,7 @@ from typing import Any
 
 from neurofed.revision import commit
 from neurofed.storage.files import write_atomically
+from neurofed.storage.modes import PUBLIC
 
 Row = dict[str, Any]
 _OPERATORS: Mapping[str, Callable[[float, float], bool]] = {">=": operator.ge, "<=": operator.le, "==": operator.eq}
@@ -77,7 +78,7 @@ def finish(
         }
         if others := _find_other_processors(result, options.json):
             result["other_processors"] = others
-        write_atomically(options.json, (json.dumps(result, indent=1) + "\n").encode())
+        write_atomically(options.json, (json.dumps(result, indent=1) + "\n").encode(), PUBLIC)
 
 
 def list_commits(result: Mapping[str, Any]) -> list[str]:

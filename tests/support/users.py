@@ -54,3 +54,18 @@ def call_as_stranger(address: str, *methods: str) -> list[str]:
     need_root()
     command = [sys.executable, "-c", _CALL, address, *methods]
     return subprocess.check_output(command, text=True).splitlines()
+
+
+@contextlib.contextmanager
+def use_umask(umask: int):
+    """Files and processes that are made meanwhile get this umask."""
+    before = os.umask(umask)
+    try:
+        yield
+    finally:
+        os.umask(before)
+
+
+def get_mode(path) -> int:
+    """The permission bits of a file or folder."""
+    return path.stat().st_mode & 0o7777

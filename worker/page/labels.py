@@ -175,7 +175,7 @@ class Labeller:
             for source, target in step.moves:
                 if target not in missing:
                     _remove_empty_folders(source)  # a later step has made them
-                    _make_folders(source.parent)
+                    make_folder(source.parent)
                     move_file(target, source)
                     self._count(step, -1)
             self._steps.pop()
@@ -203,7 +203,7 @@ class Labeller:
             if len(classes.folders) >= MAX_CLASSES:
                 raise ConfigError(f"a data set can have at most {MAX_CLASSES} classes: use one of them")
             _check_name(name, [*classes.folders, *known])
-        _make_folders(folder)
+        make_folder(folder)
         classes.folders[name] = folder
         return folder
 
@@ -256,7 +256,7 @@ class Labeller:
     def _move(self, step: Step, moves: Iterable[tuple[Path, Path]]) -> None:
         try:
             for source, target in moves:
-                _make_folders(target.parent)
+                make_folder(target.parent)
                 move_file(source, target)
                 step.moves.append((source, target))
                 self._count(step, 1)
@@ -286,9 +286,3 @@ def _remove_empty_folders(folder: Path) -> None:
     for parent, _, _ in os.walk(folder, topdown=False):
         with contextlib.suppress(OSError):  # it has files
             Path(parent).rmdir()
-
-
-def _make_folders(folder: Path) -> None:
-    """Each must be on the disk before a file is in it."""
-    for parent in (*reversed(folder.parents), folder):
-        make_folder(parent)

@@ -16,6 +16,7 @@ from PIL import Image as Pillow
 
 from neurofed.errors import ConfigError
 from neurofed.storage.files import write_atomically
+from neurofed.storage.modes import find_copy_mode
 from workloads.data import images, videos
 from workloads.data.image_metadata import add_xmp, read_metadata
 from workloads.data.image_origin import ImageOrigin
@@ -47,15 +48,16 @@ strings, which takes several times as long and finds few in an enlarged photo. `
 
 @dataclass(frozen=True, slots=True)
 class ImageWriter:
-    """Writes an image to `target`, with Pillow's name of the format and its options."""
+    """Writes an image to `target`, with Pillow's name of the format, its options, and the file's mode."""
 
     target: Path
     file_format: str
     options: dict[str, Any]
+    mode: int
 
     def write(self, image: Pillow.Image) -> None:
         """Write the file, completely or not at all. Raises `StorageError`, and the error of `encode`."""
-        write_atomically(self.target, [self.encode(image).getvalue()])
+        write_atomically(self.target, [self.encode(image).getvalue()], self.mode)
 
     def encode(self, image: Pillow.Image) -> io.BytesIO:
         """The content of the file. Raises `ConfigError` if the format cannot store the image."""
@@ -150,7 +152,8 @@ def prepare_enlarging(
     options = metadata.build_save_options(target, file_format, size) | _SAVE_OPTIONS.get(file_format, {})
     if origin:
         add_xmp(options, file_format, origin.encode())
-    writer, corner = ImageWriter(target, file_format, options), np.s_[:MIN_SIDE, :MIN_SIDE]
+    writer = ImageWriter(target, file_format, options, find_copy_mode([source], target))
+    corner = np.s_[:MIN_SIDE, :MIN_SIDE]
     writer.encode(Pillow.fromarray(colour[corner] if alpha is None else np.dstack([colour[corner], alpha[corner]])))
     return np.ascontiguousarray(colour), None if alpha is None else np.ascontiguousarray(alpha), writer
 

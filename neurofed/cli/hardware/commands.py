@@ -312,8 +312,9 @@ def _write_sweep(folder: Path, data: dict[str, Any]) -> None:
 
 def _write_text(path: Path, text: str) -> None:
     from neurofed.storage.files import write_atomically
+    from neurofed.storage.modes import PUBLIC
 
-    write_atomically(path, text.encode())
+    write_atomically(path, text.encode(), PUBLIC)
 
 
 def _format_json(data: Any) -> str:

@@ -391,6 +391,8 @@ def test_a_board_brings_its_folders(tmp_path: Path, board: Callable[..., subproc
     assert settings.read_text() == written, "without --data they stay"
 
     (tmp_path / "camera.txt").write_text("rtsp://me:$ecret@cam/1\n")
+    (tmp_path / "bin/getent").write_text("#!/bin/sh\necho neurofed-data:x:900:\n")
+    (tmp_path / "bin/getent").chmod(0o755)
     done = board("--camera", str(tmp_path / "camera.txt"), "--page", "0.0.0.0:8080")
     assert "ecret" not in done.stdout + done.stderr
     assert board().returncode == done.returncode == 0
@@ -401,10 +403,12 @@ def test_a_board_brings_its_folders(tmp_path: Path, board: Callable[..., subproc
     assert [bool(folder.stat().st_mode & 0o2000) for folder in folders] == [True, False]
     assert f"{tmp_path}[video]" in (tmp_path / "calls").read_text()
     assert "PrivateDevices" not in rights.read_text()
+    assert "Environment=NEUROFED_SHARE_WITH_GROUP=1\n" in rights.read_text()
     assert board("--camera", "/dev/video0").returncode == 0
     assert "PrivateDevices=no" in rights.read_text()
     assert board("--camera", "off", "--page", "off").returncode == 0
     assert (settings.read_text(), rights.exists(), "CAMERA" in options.read_text()) == (written, False, False)
+    assert "SupplementaryGroups=neurofed-data" in settings.with_name("group.conf").read_text(), "for the old frames"
 
     assert board("--data", f"camera={folders[0]}").returncode == 0
     assert "door" not in settings.read_text()

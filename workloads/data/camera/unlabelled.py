@@ -18,6 +18,7 @@ from typing import Final
 
 from neurofed.errors import ConfigError, DataError
 from neurofed.storage.files import convert_write_errors, make_folder, move_file, write_atomically
+from neurofed.storage.modes import make_private
 from neurofed.storage.temporary import temporary_file
 from workloads.data.camera.occasions import OccasionTracker, Scene, find_scene
 from workloads.data.camera.snapshots import CLIP_ENDING, IMAGE_ENDING, CameraFile
@@ -54,6 +55,7 @@ class UnlabelledFolder:
         names = self._list_names()
         if names and not (folder / UNLABELLED_MARK).exists():
             raise ConfigError(f"{folder} already has files: a camera's frames need a new or empty folder")
+        make_private(folder)
         mark_unlabelled(folder)
         self._recent = {ending: RecentThumbnails() for ending in (IMAGE_ENDING, CLIP_ENDING)}
         for path in (folder / name for name in sorted(names)[-REMEMBERED:]):

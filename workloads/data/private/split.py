@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import functools
 import os
 import shutil
 from collections import Counter
@@ -14,7 +15,8 @@ from typing import Any, Final
 import numpy as np
 
 from neurofed.errors import ConfigError, DataError
-from neurofed.storage.files import convert_write_errors, write_atomically
+from neurofed.storage.files import convert_write_errors, make_folder, write_atomically
+from neurofed.storage.modes import find_copy_mode
 from workloads.data.captions import format_captions
 from workloads.data.clip_paths import ClipPath
 from workloads.data.private.caption_table import CAPTIONS, has_caption_table
@@ -305,6 +307,8 @@ def _ensure_training(shares: list[list[int]], trainable: Sequence[bool], groups:
 def write_partition(partition: FolderPartition, target: Path, on_file: Callable[[], object]) -> int:
     """Make the folders, with hard links, or with copies if the disk does not support links.
 
+    The parts are as private as their source, and not more, because a container or a service may have to read them.
+
     Args:
         partition: which worker gets which examples.
         target: a new or an empty folder outside the one that is divided.
@@ -322,18 +326,21 @@ def write_partition(partition: FolderPartition, target: Path, on_file: Callable[
         raise ConfigError(f"{target} exists and is not an empty folder; choose a new one")
     if target.resolve().is_relative_to(partition.folder.resolve()):
         raise ConfigError(f"{target} is inside {partition.folder}; choose a folder outside it")
+    mode = _find_mode(partition, target)
     copied = 0
     try:
         for name, part in partition.parts.items():
+            make_folder(target / name, mode)
             if partition.captions:
-                _write_table(target / name / CAPTIONS, partition.captions[name])
+                write_atomically(target / name / CAPTIONS, partition.captions[name].encode(), mode)
             if part.labels:
-                _write_table(target / name / LABELS, part.labels)
+                write_atomically(target / name / LABELS, part.labels.encode(), mode)
             if part.options:
-                write_atomically(target / name / RECORD_FILE, f"{format_options(part.options)}\n".encode())
+                write_atomically(target / name / RECORD_FILE, f"{format_options(part.options)}\n".encode(), mode)
             if name not in (TEST, VALIDATION) and _needs_sides(examples := list(part.examples.values())):
-                write_atomically(target / name / SIDES_FILE, format_sides(examples))
+                write_atomically(target / name / SIDES_FILE, format_sides(examples), mode)
             for path, source in part.files.items():
+                make_folder((target / name / path).parent, mode)
                 copied += not _link_or_copy(partition.folder / source, target / name / path)
                 on_file()
     except BaseException:
@@ -343,10 +350,12 @@ def write_partition(partition: FolderPartition, target: Path, on_file: Callable[
     return copied
 
 
-def _write_table(path: Path, text: str) -> None:
-    with convert_write_errors(path):
-        path.parent.mkdir(parents=True, exist_ok=True)
-        path.write_text(text, encoding="utf-8")
+def _find_mode(partition: FolderPartition, target: Path) -> int:
+    """The mode for all but the examples, which keep their own. Tables count, because labels become folder names."""
+    examples = (partition.folder / source for part in partition.parts.values() for source in part.files.values())
+    folders = {example.resolve().parent for example in examples}
+    tables = [path for path in partition.folder.rglob("*") if is_table(path.name) and path.is_file()]
+    return find_copy_mode([partition.folder, *folders, *tables], target)
 
 
 def _needs_sides(examples: Sequence[Example]) -> bool:
@@ -357,12 +366,11 @@ def _needs_sides(examples: Sequence[Example]) -> bool:
 
 def _link_or_copy(source: Path, target: Path) -> bool:
     """Make a hard link, or a copy if that fails. Returns True for a link."""
-    with convert_write_errors(target):
-        target.parent.mkdir(parents=True, exist_ok=True)
     try:
         target.hardlink_to(source.resolve())
     except OSError:
-        with source.open("rb") as file, convert_write_errors(target), target.open("xb") as copy:
+        create = functools.partial(os.open, mode=find_copy_mode([source], target))
+        with source.open("rb") as file, convert_write_errors(target), open(target, "xb", opener=create) as copy:
             shutil.copyfileobj(file, copy)
         with contextlib.suppress(OSError):  # with the same time, the copy shares the original's entries in the cache
             status = source.stat()

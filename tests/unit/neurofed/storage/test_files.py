@@ -8,8 +8,7 @@ from pathlib import Path
 import pytest
 
 from neurofed.errors import StorageError
-from neurofed.security import private
-from neurofed.storage.files import make_folder, write_atomically
+from neurofed.storage.files import make_folder, make_private_folder, write_atomically
 
 
 def test_a_link_stays_and_its_target_is_written(tmp_path: Path) -> None:
@@ -34,7 +33,7 @@ def test_write_atomically_writes_to_a_pipe() -> None:
 
 def test_what_is_in_the_way_is_said(tmp_path: Path) -> None:
     (tmp_path / "file").touch()
-    for make in (make_folder, private.make_folder, lambda path: write_atomically(path, b"")):
+    for make in (make_folder, make_private_folder, lambda path: write_atomically(path, b"")):
         with pytest.raises(StorageError, match="choose another"):
             make(tmp_path / "file" / "below")
     with pytest.raises(StorageError, match="choose another"):
