@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
 import ctypes
 import os
 import platform
@@ -18,6 +17,7 @@ from pathlib import Path
 
 from neurofed.doctor.finding import Finding, failure, ok, warning
 from neurofed.storage.files import write_atomically
+from neurofed.system.memory import read_limit_bytes
 from neurofed.units import data
 
 OLDEST_PYTHON = (3, 11)
@@ -33,7 +33,6 @@ _GPU_DRIVERS = (Path("/dev/nvidiactl"), Path("/dev/nvhost-gpu"), Path("/dev/kfd"
 """Files of the drivers for NVIDIA's cards, for Jetson boards, and for AMD's cards."""
 _JETSON_RELEASE_FILE = Path("/etc/nv_tegra_release")
 """Exists on Jetson boards."""
-_CGROUP_LIMIT_FILES = ("memory.max", "memory/memory.limit_in_bytes")
 """Files with the memory limit, for control groups version 2 and 1."""
 
 
@@ -162,11 +161,7 @@ def check_memory(meminfo: Path = Path("/proc/meminfo"), groups: Path = Path("/sy
         return warning(
             "memory", f"cannot read the free memory from {meminfo}: check it by hand, for example with `free`"
         )
-    limits = []
-    for name in _CGROUP_LIMIT_FILES:
-        with contextlib.suppress(OSError, ValueError):  # no file, or "max"
-            limits.append(int((groups / name).read_text()))
-    most = min([available, *limits])
+    most = min(available, read_limit_bytes(meminfo.parent, groups) or available)
     got = f"{data(most)} {'as the limit' if most < available else 'free'}"
     if most < MIN_MEMORY_BYTES:
         return failure(

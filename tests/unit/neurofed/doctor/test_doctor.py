@@ -100,7 +100,7 @@ def test_kernels_are_wished_for_but_not_needed(tmp_path: Path) -> None:
         (700_000, None, "", "warning", "717 MB free"),
         (100_000, None, "", "failure", "102 MB free"),
         (4_000_000, "memory.max", "max\n", "ok", "4.10 GB free"),
-        (4_000_000, "memory.max", "300000000\n", "failure", "300 MB as the limit"),
+        (4_000_000, "worker.service/memory.max", "300000000\n", "failure", "300 MB as the limit"),
         (4_000_000, "memory/memory.limit_in_bytes", "800000000\n", "warning", "800 MB as the limit"),
         (4_000_000, "memory/memory.limit_in_bytes", "9223372036854771712\n", "ok", "4.10 GB free"),
     ],
@@ -110,6 +110,8 @@ def test_memory_is_the_least_of_what_is_free_and_what_is_allowed(
 ) -> None:
     info, groups = tmp_path / "meminfo", tmp_path / "groups"
     info.write_text(f"MemTotal:  8000000 kB\nMemAvailable:  {free_kib} kB\n")
+    (tmp_path / "self").mkdir()
+    (tmp_path / "self/cgroup").write_text("0::/worker.service\n4:memory:/\n")
     if file:
         (groups / file).parent.mkdir(parents=True)
         (groups / file).write_text(limit)
