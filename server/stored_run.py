@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any
 from neurofed import metrics
 from neurofed.errors import CheckpointError, UnknownNameError
 from neurofed.events.log import fold_beginning, read_evaluation
+from neurofed.options.compatibility import adds_noise, protects_examples
 from neurofed.options.model_choice import BEST, ModelChoice
 from neurofed.options.plan import read_plan
 from neurofed.privacy.guarantee import describe_guarantee
@@ -108,6 +109,8 @@ class StoredRun:
             or is_compared
             or (went_back and checkpoint.model_round == read_best_round(self.folder, checkpoint.round_number))
         )
+        # Epsilon does not cover the workers' exact scores. Under `dp-examples` they send none
+        hides_scores = run.data and adds_noise(run) and not protects_examples(run) and plan.choice_data == "reported"
         return TrainedModel(
             run.workload,
             self.resolve_settings(checkpoint),
@@ -117,7 +120,7 @@ class StoredRun:
             checkpoint.model,
             self.beginning.run_id,
             checkpoint.model_round,
-            scores=self._read_scores(checkpoint.model_round),
+            scores={} if hides_scores else self._read_scores(checkpoint.model_round),
             privacy_spent=Lineage.read(run, checkpoint).privacy_spent(run, checkpoint),
             selected=selected,
             guarantee=describe_guarantee(run, groups=checkpoint.state.get(metrics.GROUPS)),

@@ -11,7 +11,6 @@ from pathlib import Path
 from neurofed.errors import ConfigError, DataError
 from neurofed.events.summary import one_line
 from neurofed.local_fleet import LocalData
-from neurofed.options.compatibility import protects_examples
 from neurofed.v1.control_pb2 import RunSpec
 from workloads import registry
 from workloads.data.private.groups import describe_groups, find_private_group
@@ -66,8 +65,6 @@ def _check_listings(data: LocalData, run_spec: RunSpec, settings: object, layout
         for warning in listing.list_warnings():
             _LOG.warning("%s: %s", folder.name, one_line(warning, _MAX_LINE_CHARS))
     _warn_of_other_kinds(listings, layout)
-    if protects_examples(run_spec):
-        _warn_of_shared_groups(listings)
     return _describe_reading(listings)
 
 
@@ -118,18 +115,21 @@ def _warn_of_other_kinds(listings: Mapping[Path, Listing], layout: Layout) -> No
         )
 
 
-def _warn_of_shared_groups(listings: Mapping[Path, Listing]) -> None:
-    """Each worker clips a group alone. Only the owner knows whether equal names on two workers are one group."""
+def require_separate_groups(data: LocalData, run_spec: RunSpec) -> None:
+    """Raise `ConfigError` if two workers have a group of the same name. Each would clip it alone."""
+    layout = registry.find_layout(registry.resolve_settings(run_spec)) or Layout(())
     owners: dict[str, Path] = {}
-    shared = set()
-    for folder, listing in listings.items():
-        for entry in listing.entries.values():
-            group = find_private_group(entry, listing.options)
+    for folder in data.list_folders(run_spec.workers):
+        try:
+            listing = read_folder(folder, layout)
+        except (OSError, ConfigError):  # its worker cannot read it either, and says so
+            continue
+        trained = (one for one in listing.examples if not (listing.divided and one.held_out))
+        for example in trained:
+            group = find_private_group(listing.entries[example.path], listing.options)
             if group and owners.setdefault(group, folder) != folder:
-                shared.add(group)
-    if shared:
-        _LOG.warning(
-            "several workers have groups of the same name (%d), such as %r. If these belong together, epsilon does not "
-            "hold for them: repeat `neurofed data split`",
-            *(len(shared), min(shared)),
-        )
+                raise ConfigError(
+                    f"--privacy {run_spec.privacy}: {owners[group].name} and {folder.name} both have the group "
+                    f"{group!r}, so epsilon would not hold for it: move each group to one worker, as `neurofed data "
+                    "split` does, or rename groups that only share their name"
+                )

@@ -13,7 +13,7 @@ from neurofed.api.memory_check import require_memory
 from neurofed.client import AggregatorClient
 from neurofed.errors import RunNotFoundError, RunStateError
 from neurofed.events.log import fold_log
-from neurofed.local_fleet import LocalData, LocalFleet, find_worker_folders, require_same_data
+from neurofed.local_fleet import TEST_FOLDER, LocalData, LocalFleet, find_worker_folders, require_same_data
 from neurofed.options import spec
 from neurofed.options.compatibility import RunSetup, is_strategy_object, protects_examples
 from neurofed.options.plan import has_final_model
@@ -179,7 +179,8 @@ def prepare_local_run(
         raise RunStateError(f"the run {run_id!r} already exists in {out}: choose another name, or resume it")
     if not resume:
         validation.choose_strategy(run_spec)
-    setup = RunSetup(baselines=baselines, has_strategy_object=bool(strategy))
+    has_test_data = data_folder is None or (data_folder / TEST_FOLDER).is_dir()
+    setup = RunSetup(test_data=has_test_data, baselines=baselines, has_strategy_object=bool(strategy))
     settings = validation.check(run_spec, chips, replace(setup, engine="simulation") if simulation_processes else setup)
     require_memory(run_spec, min(simulation_processes or run_spec.workers, run_spec.workers), devices, data_folder)
     if not resume:
@@ -194,6 +195,10 @@ def prepare_local_run(
         from neurofed.api.local_examples import check_examples  # it imports the decoders
 
         reading = check_examples(data, run_spec)
+    if data and protects_examples(run_spec) and not completed:
+        from neurofed.api.local_examples import require_separate_groups
+
+        require_separate_groups(data, run_spec)
     name = resume or run_id or reserve_run_id(out)
     return LocalRun(run_spec, tuple(chips), out, name, bool(resume), data, baselines, completed, strategy, reading)
 

@@ -48,6 +48,7 @@ class RunSetup:
         threshold: the fewest workers that secure aggregation needs.
         baselines: whether each worker is also trained alone, and one model on all data.
         has_classes: whether the workload takes its classes from the workers' folders.
+        learns_classes: whether the run would get names of classes from the workers.
         has_strategy_object: whether this process has the object that the run's strategy names.
     """
 
@@ -57,6 +58,7 @@ class RunSetup:
     threshold: int = 0
     baselines: bool = False
     has_classes: bool = True
+    learns_classes: bool = False
     has_strategy_object: bool = False
 
 
@@ -224,6 +226,12 @@ CONFLICTS: Final = (
              "--strategy tree sends the sum of one round, so it cannot be used with --buffer"),
 
     # -- privacy
+    Conflict(lambda run, setup: adds_noise(run) and setup.learns_classes,
+             "--privacy {run.privacy} cannot take the names of classes from the workers, because a name could reveal "
+             "one of them: add --set workload.classes=A,B, and leave out --new-classes"),
+    Conflict(lambda run, setup: adds_noise(run) and run.max_drop and not setup.test_data,
+             "--privacy {run.privacy} does not cover the workers' scores, by which --max-drop would choose the model: "
+             "give the aggregator test data, or leave out --max-drop"),
     Conflict(lambda run, _: _is_private(run) and run.buffer,
              "--privacy {run.privacy} cannot be used with --buffer, because a worker could be in one sum twice"),
     Conflict(lambda run, _: _is_private(run) and run.strategy not in ("", *MEAN_RULES),

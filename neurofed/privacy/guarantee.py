@@ -111,7 +111,7 @@ class Guarantee:
 
     def describe(self, *, groups: bool) -> dict[str, Any]:
         """The promise for JSON. `groups` is whether any worker's folder has groups."""
-        unit = "one group of images, or one image outside the groups," if groups else "one image"
+        unit = "one worker's images of one group, or one image outside the groups," if groups else "one image"
         return {
             "epsilon": self.epsilon,
             "delta": self.delta,

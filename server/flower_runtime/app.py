@@ -67,7 +67,8 @@ def new_run(
         StorageError: if the folder cannot be written.
     """
     validation.choose_strategy(run_spec)
-    settings = validation.check(run_spec, setup=RunSetup(has_strategy_object=has_strategy_object))
+    setup = RunSetup(test_data=run_spec.data in tests, has_strategy_object=has_strategy_object)
+    settings = validation.check(run_spec, setup=setup)
     default_rounds = spec.has_default_rounds(run_spec)
     run_spec.rounds = run_spec.rounds or settings.rounds
     registry.set_min_partition_size(run_spec)

@@ -21,7 +21,7 @@ from neurofed.scoring.best import SELECTED
 from neurofed.storage.files import make_folder, write_atomically
 from neurofed.v1.control_pb2 import RunSpec
 from server.aggregation.base import Array, Model
-from server.models.lineage import UNKNOWN_DATA, Lineage, PrivacySpent, get_data_key
+from server.models.lineage import UNKNOWN_DATA, Lineage, PrivacySpent, count_inherited_cost
 from server.privacy import resolve_protection
 from server.stored_run import StoredRun
 from workloads import registry
@@ -153,7 +153,7 @@ def check_initial(runs: Path, run: RunSpec, rounds: int) -> None:
     """
     if run.initial:
         initial = load_initial(runs, run.initial)
-        resolve_protection(run, rounds, initial.privacy_spent.get(get_data_key(run)) or 0.0)
+        resolve_protection(run, rounds, count_inherited_cost(run, initial.privacy_spent))
         run.settings.update(find_inherited_values(run.workload, run.preset, initial.settings, run.settings))
         inherit_frozen_files(run, initial)
 

@@ -9,6 +9,7 @@ from typing import Any, Final
 
 from neurofed.errors import ConfigError
 from neurofed.options import spec
+from neurofed.options.compatibility import adds_noise
 from neurofed.transport.record_names import BEGUN, BODY_FROM, FROZEN_FILE
 from neurofed.v1.control_pb2 import RunSpec
 from server.own_data import CLASSES_SETTING
@@ -70,19 +71,13 @@ class Lineage:
         return not checkpoint.model_round and bool(checkpoint.state.get(_STATE_KEY, {}).get("random_head"))
 
     def inherited_cost(self, run: RunSpec) -> float:
-        """What the runs before have spent on this run's data; 0 if that cannot be counted."""
-        return self.inherited_privacy.get(get_data_key(run)) or 0.0
+        """What the runs before have spent on this run's data. Errors are those of `count_inherited_cost`."""
+        return count_inherited_cost(run, self.inherited_privacy)
 
     def describe_privacy(self, run: RunSpec) -> list[str]:
         """Notes on what the epsilon of a run covers."""
-        notes = []
-        if self.inherited_cost(run):
-            notes.append("epsilon includes what the initial model has spent on the same data")
-        if self.inherited_privacy.get(get_data_key(run), 0.0) is None:
-            notes.append("the initial model has learned from data of the same name without noise: epsilon omits that")
-        elif UNKNOWN_DATA in self.inherited_privacy:
-            notes.append("there is no full record of how the initial model was trained: epsilon may omit some of it")
-        return notes
+        note = "epsilon includes what the initial model has spent on the same data"
+        return [note] if self.inherited_cost(run) else []
 
     def privacy_spent(self, run: RunSpec, checkpoint: Checkpoint) -> PrivacySpent:
         """What this run has spent until a checkpoint, with the runs before it."""
@@ -119,6 +114,24 @@ class Lineage:
             config[BODY_FROM] = config["initial"]
             config["initial"] = ""
         return config
+
+
+def count_inherited_cost(run: RunSpec, spent: PrivacySpent) -> float:
+    """What a run's initial model has spent on the run's data; 0 for a run without differential privacy.
+
+    Raises:
+        ConfigError: if the run would report an epsilon, although none holds for its initial model.
+    """
+    if not adds_noise(run):
+        return 0.0
+    cost = spent.get(get_data_key(run), 0.0)
+    if cost is None or UNKNOWN_DATA in spent:
+        reason = "has learned these data without this noise" if cost is None else "has no full record of its training"
+        raise ConfigError(
+            f"--privacy {run.privacy}: no epsilon holds, because the model {run.initial!r} of --initial {reason}: "
+            "start without --initial, or from a model that has learned only other data"
+        )
+    return cost
 
 
 def get_data_key(run: RunSpec) -> str:

@@ -13,7 +13,7 @@ from neurofed.options.compatibility import RunSetup, is_strategy_object, protect
 from neurofed.privacy.guarantee import Guarantee
 from neurofed.v1.control_pb2 import RunSpec
 from server.aggregation import BUILT_IN, rule
-from server.own_data import takes_classes
+from server.own_data import lacks_classes, takes_classes
 from server.privacy import SecAggSettings, find_protection, resolve_protection
 from server.rounds.selection import ALL, find_selection
 from workloads import registry
@@ -61,7 +61,8 @@ def check(run: RunSpec, chips: Iterable[str] = (), setup: RunSetup = RunSetup())
     if shortage := describe_shortage(settings, calibrates=True):
         raise ConfigError(shortage)
     takes_turns = choose(run.codec or spec.CODECS[0], spec.settings_of(run, "codec"), run.workers).up.turns > 1
-    setup = replace(setup, takes_turns=takes_turns, has_classes=takes_classes(run))
+    learns_classes = bool(run.data) and (run.new_classes or lacks_classes(run))
+    setup = replace(setup, takes_turns=takes_turns, has_classes=takes_classes(run), learns_classes=learns_classes)
     if protects_examples(run) and (obstacle := describe_settings(settings).privacy_obstacle):
         raise ConfigError(f"--privacy {run.privacy} {obstacle}")
     registry.require_no_conflict(run, setup)  # before the noise, which needs an extra

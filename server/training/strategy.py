@@ -11,13 +11,20 @@ from flwr.serverapp import Grid
 from neurofed.codecs import choose
 from neurofed.errors import ConfigError
 from neurofed.options import spec
-from neurofed.options.compatibility import is_strategy_object, protects_examples
+from neurofed.options.compatibility import (
+    RunSetup,
+    adds_noise,
+    is_strategy_object,
+    protects_examples,
+    require_compatible,
+)
 from neurofed.v1.control_pb2 import RunSpec
 from server.aggregation import rule
 from server.aggregation.base import Model
 from server.aggregation.tree import TREE
 from server.fleet.quarantine import Quarantine
 from server.models.lineage import Lineage
+from server.own_data import CLASSES_SETTING
 from server.privacy import SecAggSettings, protect_rule, resolve_protection
 from server.privacy.secagg_strategy import SecAggStrategy
 from server.rounds.admission import StepPlan
@@ -55,6 +62,9 @@ def create_strategy(grid: Grid, prepared: PreparedRun, lineage: Lineage, shared:
 
         parts = StrategyParts(run, task, policy, quarantine, services.emit, exchange, services.evaluation_thread.wait)
         return (services.create_strategy or partial(_create_carried_strategy, services))(parts)
+    if adds_noise(run):  # an earlier version may have begun the run with options for which no epsilon holds
+        learns_classes = run.new_classes or CLASSES_SETTING in services.read_snapshot().data.settings
+        require_compatible(run, RunSetup(test_data=prepared.inputs.has_test_data, learns_classes=learns_classes))
     spent = lineage.inherited_cost(run)
     protection = resolve_protection(run, rounds, spent)
     plain_rule = rule(run.strategy, spec.settings_of(run, "strategy"))

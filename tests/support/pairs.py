@@ -3,6 +3,7 @@
 `PYTHONPATH=tests python -m support.pairs` counts the pairs.
 """
 
+import contextlib
 import functools
 import itertools
 import random
@@ -10,7 +11,8 @@ from types import SimpleNamespace
 
 from neurofed.errors import ConfigError
 from neurofed.options import spec
-from neurofed.options.compatibility import EXAMPLE_PRIVACY, RunSetup, find_conflicts, find_sums_obstacle
+from neurofed.options.compatibility import EXAMPLE_PRIVACY, RunSetup, adds_noise, find_conflicts, find_sums_obstacle
+from server.own_data import takes_classes
 from server.runs import validation
 
 ROUNDS, LOCAL_STEPS, REPLAY, CLIP = 3, 2, 3, 0.25
@@ -148,6 +150,9 @@ def to_run(row):
         run.settings["batch_size"] = "150"
     if run.privacy == EXAMPLE_PRIVACY:
         run.settings["classes"] = "left,right"
+    elif adds_noise(run) and run.data:
+        with contextlib.suppress(ConfigError):  # the row is refused anyway
+            run.settings.update({"classes": "left,right"} if takes_classes(run) else {})
     return run
 
 
@@ -166,8 +171,11 @@ def _is_valid(levels):
 
 
 def _is_accepted(row):
+    run = to_run(row)
+    if adds_noise(run) and run.initial:  # the rows' initial models have learned the same data without noise
+        return False
     try:
-        validation.check(to_run(row), setup=_setup(row))
+        validation.check(run, setup=_setup(row))
     except ConfigError:
         return False
     return True
@@ -265,7 +273,8 @@ def list_new_class_rows():
     videos = {**_DEFAULTS, **fixed, "workload": "tclsta"}
     pretrained = {**_DEFAULTS, **fixed, "image network": "backbone", "replay": "yes"}
     without_sums = {**videos, "image network": "last stage, random head"}
-    return [pretrained, videos, without_sums, *_list_rows_with(fixed)]
+    rows = _list_rows_with(fixed, lambda row: not row["privacy"].startswith("dp") and _is_accepted(row))
+    return [pretrained, videos, without_sums, *rows]
 
 
 def list_renewal_rows():

@@ -5,7 +5,7 @@ import sys
 import pytest
 from support.common import need
 
-from neurofed.api.local_examples import check_examples
+from neurofed.api.local_examples import check_examples, require_separate_groups
 from neurofed.errors import ConfigError
 from neurofed.local_fleet import LocalData
 from neurofed.v1.control_pb2 import RunSpec
@@ -30,11 +30,14 @@ def test_photos_without_classes_are_refused_for_a_classifier(tmp_path):
         check(tmp_path, ["a.png"])
 
 
-@pytest.mark.parametrize("privacy", ["", "dp-examples"])
-def test_a_group_on_two_workers_is_a_warning_for_its_epsilon(tmp_path, caplog, privacy):
-    lines = check(tmp_path, ["cat/ann/a.png", "dog/ann/b.png"], privacy=privacy)
-    assert "one group in all classes" in lines[1]
-    assert ("such as 'ann'. If these belong together, epsilon does not hold" in caplog.text) == bool(privacy)
+def test_a_group_on_two_workers_is_refused_only_if_epsilon_must_cover_it(tmp_path):
+    assert "one group in all classes" in check(tmp_path, ["cat/ann/a.png", "dog/ann/b.png"])[1]
+    run = RunSpec(workload="image-classification", preset="pretrained", data="own", workers=2, privacy="dp-examples")
+    with pytest.raises(ConfigError, match="worker-0 and worker-1 both have the group 'ann'"):
+        require_separate_groups(LocalData("own", tmp_path), run)
+    for group in list(tmp_path.glob("worker-1/*/ann")):
+        group.rename(group.with_name("bob"))
+    require_separate_groups(LocalData("own", tmp_path), run)
 
 
 @pytest.mark.parametrize(

@@ -1,28 +1,34 @@
 """Whole runs with privacy, on a grid without a network: reports, resuming, what is refused before the start."""
 
+import contextlib
 import shutil
 import sys
 
 import numpy as np
 import pytest
 from support.apps import AppGrid
+from support.folders import write_image, write_parts
 
 from neurofed import metrics
 from neurofed.api import trained_model
 from neurofed.errors import ConfigError, CredentialsError, UnknownSettingError
 from neurofed.events.log import EventLog
 from neurofed.options import spec
+from neurofed.options.compatibility import RunSetup
 from neurofed.privacy import accountant
 from neurofed.report.data import report_data
 from neurofed.report.html import render_html
 from neurofed.storage.run_folder import PRIVACY_KEY_FILE
 from neurofed.v1 import monitor_pb2
+from neurofed.v1.control_pb2 import RunSpec
 from server.aggregation import rule
 from server.flower_runtime.app import new_run
+from server.models.lineage import UNKNOWN_DATA, Lineage
 from server.privacy import SecAggSettings, find_protection, protect_rule
 from server.privacy.central import AdaptiveDPSettings, DPSettings
 from server.rounds.checkpoint import CheckpointStore
 from server.runs import validation
+from server.runs.run import Run
 from server.training.services import AppServices
 from server.training_app import run_app
 from worker.client_app import build_app
@@ -139,10 +145,73 @@ def test_epsilon_carries_over_through_runs_and_model_files(tmp_path):
 
 
 @pytest.mark.slow
-def test_a_run_says_that_its_epsilon_omits_a_training_without_noise(tmp_path):
+def test_no_epsilon_is_reported_after_a_training_without_noise(tmp_path):
     pytest.importorskip("dp_accounting", reason="needs the extra `privacy`")
     continued(tmp_path / "open", run_of("none", rounds=1))
-    assert "without noise: epsilon omits that" in continued(tmp_path / "next", run_of(noise=0.01, rounds=1), "open")[1]
+    trained_model.write(trained_model.load_from_run("open", tmp_path), file := tmp_path / "m.safetensors")
+    for privacy, initial in (("dp", "open"), ("dp-adaptive", "open"), ("dp", str(file))):
+        with pytest.raises(ConfigError, match="has learned these data without this noise"):
+            continued(tmp_path / "next", run_of(privacy, noise=0.01, rounds=1), initial)
+
+
+@pytest.mark.parametrize(
+    ("spent", "says"),
+    [
+        ({"public": None, "own": 2.0}, ""),
+        ({"own": None}, "without this noise"),
+        ({UNKNOWN_DATA: None}, "no full record"),
+    ],
+)
+def test_a_resumed_run_needs_a_record_of_noise_for_its_own_data(spent, says):
+    run, lineage = RunSpec(data="own", privacy="dp", initial="first"), Lineage(inherited_privacy=spent)
+    assert lineage.inherited_cost(RunSpec(data="own", privacy="none")) == 0
+    with pytest.raises(ConfigError, match=says) if says else contextlib.nullcontext():
+        assert lineage.inherited_cost(run) == 2.0
+
+
+def on_local_images(privacy="dp", **options):
+    run = spec.default_spec()
+    run.MergeFrom(RunSpec(workload="image-classification", preset="tiny", data="own", workers=3, rounds=1, **options))
+    run.privacy, run.privacy_settings["noise"] = privacy, "0.5"
+    return run
+
+
+@pytest.mark.parametrize("privacy", ["dp", "dp-adaptive"])
+@pytest.mark.parametrize(
+    ("options", "says"),
+    [
+        ({}, "cannot take the names of classes"),
+        ({"settings": {"classes": "a,b"}, "new_classes": True, "every_s": 9}, "cannot take the names of classes"),
+        ({"settings": {"classes": "a,b"}, "max_drop": 0.1}, "does not cover the workers' scores"),
+    ],
+)
+def test_nothing_exact_from_the_workers_may_shape_the_model(privacy, options, says):
+    with pytest.raises(ConfigError, match=says):
+        validation.check(on_local_images(privacy, **options), setup=RunSetup(test_data=False))
+
+
+@pytest.mark.slow
+def test_a_stored_run_with_the_workers_classes_does_not_go_on(tmp_path):
+    pytest.importorskip("dp_accounting", reason="needs the extra `privacy`")
+    stored = Run(tmp_path / "r")
+    stored.log.emit(monitor_pb2.RunSubmitted(run_id="r", spec=on_local_images(), version="0.9.0"))
+    stored.log.emit(monitor_pb2.DataAgreed(name="own", classes=["a", "b"], settings={"classes": "a,b"}))
+    with contextlib.closing(stored.log), pytest.raises(ConfigError, match="cannot take the names of classes"):
+        run_app(stored.services, AppGrid({}), stored.snapshot.spec, 1)
+
+
+@pytest.mark.slow
+def test_a_private_model_has_no_exact_scores_of_the_workers(tmp_path):
+    pytest.importorskip("dp_accounting", reason="needs the extra `privacy`")
+    write_parts(tmp_path / "parts", write_image, [4, 4, 4])
+    logged = new_run(tmp_path / "r", on_local_images(settings={"classes": "left,right"}))
+    logged.log.emit(monitor_pb2.DataAgreed(name="own", classes=["left", "right"]))
+    grid = AppGrid(dict.fromkeys((2, 3, 4), build_app()))
+    for node in grid.apps:
+        grid.configs[node] = {"data-own": f"{tmp_path}/parts/worker-{node - 2}", "state-dir": f"{tmp_path}/{node}"}
+    logged.train_with(lambda: run_app(logged.services, grid, logged.snapshot.spec, 1))
+    assert metrics.ACCURACY in logged.snapshot.rounds[-1].metrics
+    assert not trained_model.load_from_run("r", tmp_path).scores
 
 
 @pytest.mark.slow
