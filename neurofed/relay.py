@@ -8,6 +8,7 @@ import logging
 import os
 import signal
 from dataclasses import dataclass, field, replace
+from functools import partial
 from pathlib import Path
 
 import grpc
@@ -20,10 +21,11 @@ from neurofed.security.file_names import RENEWED_FOLDER
 from neurofed.security.options import Security
 from neurofed.storage.files import write_atomically
 from neurofed.transport.buffers import Rope
-from neurofed.v1 import records_pb2
+from neurofed.v1 import fleet_pb2, records_pb2
 from server.access import AggregatorPorts
 from server.fleet.service import FleetService
 from server.relay_app import Relay
+from worker import board
 from worker.link.fleet_client import FleetClient, WorkerIdentity
 from worker.link.jobs import RunningTask, TaskCancelled
 from worker.state import default_folder
@@ -88,6 +90,7 @@ async def _serve(options: RelayOptions) -> None:
         execute,
         credentials=security.credentials(split_address(options.address)[0]),
         still_wanted=lambda: not options.parent_pid or os.getppid() == options.parent_pid,
+        heartbeat=partial(_create_heartbeat, execute.relay),
         offers=execute.relay.offers,
     )
     serving = asyncio.ensure_future(client.serve())
@@ -101,6 +104,12 @@ async def _serve(options: RelayOptions) -> None:
         await asyncio.sleep(0.2)
         await server.stop(_SHUTDOWN_GRACE_S)
         await access.close()
+
+
+def _create_heartbeat(relay: Relay) -> fleet_pb2.Heartbeat:
+    heartbeat = board.heartbeat()
+    heartbeat.refused.extend(relay.list_refused())
+    return heartbeat
 
 
 class _RelayExecutor:

@@ -4,13 +4,15 @@ from __future__ import annotations
 
 import contextlib
 import os
+import subprocess
+import sys
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import NamedTuple
 
 from support.testbed import plugin
-from support.testbed.processes import ChildProcess, Fleet, stub_run
+from support.testbed.processes import ChildProcess, Fleet
 
 _WORKERS_MODULE = "echo_workers"
 _WORKERS_SCRIPT = """
@@ -26,6 +28,16 @@ async def serve():
 asyncio.run(serve())
 """
 """It is text, because it also runs with the code of an earlier version."""
+_SUBMIT_SCRIPT = """
+import sys
+from neurofed.client import AggregatorClient
+from support.testbed.processes import stub_run
+
+address, run_id, workers, rounds, size_bytes = sys.argv[1:]
+with AggregatorClient(address) as client:
+    client.submit(stub_run(int(workers), int(rounds), model_bytes=int(size_bytes)), run_id)
+"""
+"""An aggregator takes runs only from its own version."""
 
 
 class RoundTimes(NamedTuple):
@@ -60,7 +72,8 @@ class EchoFleet:
         """A run with a model of this size. Version 0.8 measures no downloads and uploads, so they are NaN there."""
         self.runs += 1
         run_id = f"run-{self.runs}"
-        self.fleet.submit(run_id, stub_run(self.workers, rounds, model_bytes=size_bytes))
+        arguments = map(str, (self.fleet.address, run_id, self.workers, rounds, size_bytes))
+        subprocess.run([sys.executable, "-c", _SUBMIT_SCRIPT, *arguments], env=self.environment, check=True)
         if not self.fleet.finish(run_id):
             raise RuntimeError(f"the run has failed: {self.fleet.aggregator.last_words()}")
         found = []

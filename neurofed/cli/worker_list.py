@@ -97,6 +97,7 @@ def _worker_to_dict(entry: WorkerEntry) -> JsonObject:
         "state": worker_state_name(entry.state),
         "condition": worker_condition(entry),
         "quarantined": entry.quarantined,
+        "refusal": entry.refusal,
         "chip": entry.chip,
         "version": entry.version,
         "device": entry.device,
@@ -151,6 +152,8 @@ def _list_warnings(entries: Sequence[WorkerEntry]) -> list[str]:
     warnings = [str(fault) for entry in entries for fault in find_data_faults(entry)]
     for entry in entries:
         is_connected = entry.state != WorkerState.WORKER_STATE_LOST
+        if entry.refusal:
+            warnings.append(adapt_commands(f"{entry.name} {entry.refusal}"))
         if entry.model_problem:
             warnings.append(f"{entry.name} {entry.model_problem}")
         if is_connected and entry.serving_problem:

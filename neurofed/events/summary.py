@@ -25,6 +25,7 @@ WORKER_SYMBOLS: Final = {
     "quarantined": "⊘",
     "lost": "✕",
     "removed": "−",
+    "refused": "≠",
     "away": "?",
     "leaving": "→",
     "left": "○",
@@ -179,10 +180,11 @@ def find_worker_states(snapshot: Snapshot) -> dict[str, str]:
     """The current state of each worker of a run, as all views show it: a key of `WORKER_SYMBOLS`."""
     newest = snapshot.rounds[-1] if snapshot.rounds else snapshot.sums_round
     in_round = {part.name: worker_state_name(part.state) for part in newest.workers}
-    return in_round | {
+    states = in_round | {
         worker.name: _find_worker_state(worker, in_round.get(worker.name, "idle"), snapshot.state)
         for worker in snapshot.workers
     }
+    return states | {worker.name: "refused" for worker in snapshot.refused if worker.name in states}
 
 
 def _find_worker_state(worker: WorkerView, in_round: str, run_state: int) -> str:
@@ -204,10 +206,11 @@ def worker_condition(entry: WorkerEntry) -> str:
     """What a worker's heartbeat says, with or without a run: a key of `WORKER_SYMBOLS`, such as `idle` or `training`.
 
     `resting` means that it pauses to cool down. A worker that is not connected has `left` if it was drained. It is
-    `away` after an orderly stop, `removed` if its certificate is revoked, and `lost` otherwise.
+    `away` after an orderly stop, `removed` if its certificate is revoked, `refused` if it has another version, and
+    `lost` otherwise.
     """
-    if entry.revoked:
-        return "removed"
+    if entry.revoked or entry.refusal:
+        return "removed" if entry.revoked else "refused"
     if entry.state == WorkerState.WORKER_STATE_LOST:
         stopped = "left" if entry.drained else "away"
         return stopped if entry.leaving else "lost"

@@ -118,4 +118,6 @@ def explain_missing_data(data_name: str, workers: Sequence[WorkerEntry]) -> str:
     offers = list_offers(workers)
     if all(offer.name != data_name for offer in offers) and (faults := list_data_faults(data_name, workers)):
         return f"no worker offers the data {data_name!r}. {faults[0]}"
+    if refused := [worker for worker in workers if worker.refusal]:
+        return f"{describe_missing_data(data_name, offers)}. {refused[0].name} {refused[0].refusal}"
     return describe_missing_data(data_name, offers)

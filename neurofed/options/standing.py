@@ -35,6 +35,7 @@ def format_wait_condition(wait: RunPaused | Snapshot) -> str:
         f"the workers have {wait.until_examples} examples" if wait.until_examples else "",
         f"it is {format_utc(wait.until_unix_s)}" if wait.until_unix_s else "",
         f"{wait.until_workers} of the workers can train" if wait.until_workers else "",
+        "the refused workers are upgraded" if wait.until_upgraded else "",
     ]
     return f"until {' and '.join(filter(None, parts))}" if any(parts) else ""
 

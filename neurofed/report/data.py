@@ -340,6 +340,7 @@ def _describe_run(snapshot: Snapshot) -> JsonObject:
         "until_examples": snapshot.until_examples or None,
         "until_unix_s": finite(snapshot.until_unix_s) or None,
         "until_workers": snapshot.until_workers or None,
+        "until_upgraded": snapshot.until_upgraded,
         "standing": summarize_standing_run(snapshot),
     }
 

@@ -72,7 +72,7 @@ def _describe_workers(problem: str, reasons: Mapping[str, str]) -> str:
 
 
 def _describe_unreadable(rounds: Sequence[RoundView]) -> str:
-    """Only training finds damaged files, and older workers report their unreadable ones only with an update."""
+    """Only training finds damaged files, so the workers report them with their updates."""
     newest = {w.name: w.metrics for view in rounds for w in view.workers if w.state == WORKER_STATE_DONE}
     extents = {}
     for name, reported in newest.items():

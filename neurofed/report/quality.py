@@ -21,6 +21,7 @@ from neurofed.options.standing import is_standing
 from neurofed.report.best import is_selected
 from neurofed.report.gain import describe_worse_result
 from neurofed.report.lost_work import find_lost_work
+from neurofed.report.refused import REFUSED_WORKERS, describe_refused
 from neurofed.report.unfinished import UNFINISHED, describe_unfinished_run
 from neurofed.report.unscored import NO_SCORE, describe_unscored_run
 from neurofed.scoring.best import PSNR, SELECTED, balances_classes, format_score, get_score_title
@@ -31,6 +32,7 @@ from neurofed.v1.monitor_pb2 import RoundView, Snapshot
 
 WARNING_TITLES: Final[Mapping[str, str]] = {
     UNFINISHED: "The newest model awaits its final head refit",
+    REFUSED_WORKERS: "A worker is refused because of its version",
     "other-code": "A process had old or other code of your package",
     "lost-classes": "A removed worker has taken classes with it",
     "quarantine": "A worker is in quarantine",
@@ -78,7 +80,7 @@ class ModelQuality:
         accuracy: fraction of correct examples.
         balanced_accuracy: mean recall of the classes. If a worker does not disclose its counts by class, it is the
             mean of the workers' values, weighted by their examples. Each covers only the classes that it holds out.
-        scores: the counts behind them. None under secure aggregation, and with workers of an older version.
+        scores: the counts behind them. None under secure aggregation, and in the logs of early versions.
         remark: which counts by class are missing, and why. Empty if none is.
         selected: whether the examples behind these scores have helped to choose the model.
     """
@@ -164,8 +166,16 @@ def find_warnings(snapshot: Snapshot) -> list[ScoreWarning]:
     texts["unknown-classes"] = _describe_unknown_classes(snapshot.unknown_test_classes)
     texts["still-rising"] = _describe_rise(snapshot, scores.examples if scores else 0)
     texts |= find_lost_work(snapshot)
+    texts[REFUSED_WORKERS] = _describe_refused(snapshot)
     texts["other-code"] = _describe_other_code(snapshot)
     return [ScoreWarning(kind, one_line(texts[kind], 1000)) for kind in WARNING_TITLES if texts.get(kind)]
+
+
+def _describe_refused(snapshot: Snapshot) -> str:
+    text = describe_refused(snapshot.refused)
+    if text and snapshot.until_upgraded:
+        return f"{text} To train without a worker, stop it, and run `neurofed workers --forget NAME`."
+    return text
 
 
 def _describe_other_code(snapshot: Snapshot) -> str:
@@ -222,7 +232,7 @@ def _describe_missing_counts(snapshot: Snapshot, scores: Scores | None, *, by_wo
     if by_workers and is_masked(snapshot.spec):
         return "Under secure aggregation, workers send no counts. So there is no interval and no score by class."
     if by_workers and scores is None:
-        return "A worker, relay or aggregator is of an older version. So there is no interval and no score by class."
+        return "The workers have sent no counts. So there is no interval and no score by class."
     if by_workers and snapshot.confusion_round <= snapshot.scored_round:  # else a restart has undone the newest round
         return f"The workers keep their counts by class. {allow} allows precision, recall and the confusion matrix."
     return ""

@@ -7,6 +7,8 @@ from typing import Final
 
 from neurofed.version import __version__
 
+USER_AGENT_PREFIX: Final = "neurofed/"
+"""A command states its version after this, in the user agent of its calls."""
 _MINOR_VERSION: Final = re.compile(r"([0-9]{1,9})\.([0-9]{1,9})")
 _PUBLIC_VERSION: Final = re.compile(r"[0-9][0-9a-z.]{0,39}")
 

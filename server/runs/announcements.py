@@ -1,14 +1,15 @@
-"""Foresees, from a run's options and the workers' offers, that it will have no score or no round of sums."""
+"""Foresees, from a run's options and the workers' offers, that it will lack workers, a score or a round of sums."""
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Sequence
 
 from neurofed.options.compatibility import find_last_sums_obstacle, find_sums_obstacle, protects_examples
+from neurofed.report.refused import REFUSED_WORKERS, describe_refused
 from neurofed.report.unscored import NO_SCORE, explain_missing_score
 from neurofed.secagg.messages import MIN_WORKERS
 from neurofed.v1.control_pb2 import Announcement, RunSpec
-from neurofed.v1.fleet_pb2 import DataOffer
+from neurofed.v1.fleet_pb2 import DataOffer, RefusedWorker
 from server.aggregation.tree import TREE
 from server.own_data import DataOwner, Participants, combine_held_out, expects_no_score, takes_classes
 from workloads import registry
@@ -25,6 +26,13 @@ def list_announcements(run: RunSpec, workers: Iterable[DataOwner], *, has_test_d
     if text := _describe_missing_sums(run, offers):
         announcements.append(Announcement(kind="no-sums", title="The run will have no head refit", text=text))
     return announcements
+
+
+def announce_refused(workers: Sequence[RefusedWorker]) -> list[Announcement]:
+    """An announcement if workers that may have the run's data cannot join because of their version."""
+    if not workers:
+        return []
+    return [Announcement(kind=REFUSED_WORKERS, title="The run will lack workers", text=describe_refused(workers))]
 
 
 def _describe_missing_sums(run: RunSpec, offers: Collection[DataOffer]) -> str:

@@ -40,7 +40,7 @@ from server.fleet.service import FleetService
 from server.models.initial import check_initial, store_model_file
 from server.models.versions import choose_version
 from server.runs import validation
-from server.runs.announcements import list_announcements
+from server.runs.announcements import announce_refused, list_announcements
 from server.runs.deletion import empty_trash, list_predicting, move_to_trash
 from server.runs.health import StandingRunHealth
 from server.runs.index import RunStore, make_entry
@@ -145,7 +145,9 @@ class RunManager:
 
     def list_announcements(self, run_spec: RunSpec) -> list[Announcement]:
         """What a run would lack with the present workers. Raises `ConfigError` for a wrong setting."""
-        return list_announcements(run_spec, self._fleet.workers(), has_test_data=run_spec.data in self._test_folders)
+        has_test_data = run_spec.data in self._test_folders
+        lacking = list_announcements(run_spec, self._fleet.workers(), has_test_data=has_test_data)
+        return [*announce_refused(self._fleet.list_refused(run_spec.data)), *lacking]
 
     def store_model(self, file_name: str, content: bytes) -> str:
         """Keep a model file for runs that start from it, see `store_model_file`."""
@@ -434,7 +436,7 @@ class RunManager:
             run = self._runs.get(row.entry.run_id)
             if not run or run.log.closed or run.log.state != RunState.RUN_STATE_WAITING:
                 continue
-            if self._single_run or run.may_take_turn(workers):
+            if self._single_run or run.may_take_turn(self._fleet):
                 return run, row.position
             if not workers:  # no later run could train either, so the order stays
                 break

@@ -13,6 +13,7 @@ from neurofed.report.data import JsonObject
 from neurofed.revision import commit, version
 from neurofed.security.expiry import CertificateExpiry
 from neurofed.storage.disk import DiskSpace, measure_disk
+from neurofed.transport.peer_version import format_version
 from neurofed.v1.control_pb2 import RunState
 from neurofed.v1.monitor_pb2 import Snapshot
 from server.runs.health import MissedRounds, StandingRunHealth, count_missed_rounds
@@ -66,6 +67,10 @@ def evaluate_rules(
     settled = settled or len(connected) == len(expected)
     if run:
         yield from _check_run(run)
+    for board in expected:
+        if board["refusal"]:
+            labels = {"worker": board["name"], "version": format_version(board["version"])}
+            yield ActiveAlert("NeuroFedWorkerRefused", labels, f"{board['name']} {board['refusal']}")
     yield from _check_participation(expected if settled else connected, run, standing)
     for board in connected:  # the last heartbeat of any other board is out of date
         yield from _check_heartbeat(board)
@@ -138,7 +143,7 @@ def _check_participation(
         name = board["name"]
         labels = {"worker": name}
         limit_s = _AWAY_S if board["condition"] == "away" else _LOST_S
-        if not board["connected"] and board["heartbeat_age_s"] > limit_s:
+        if not (board["connected"] or board["refusal"]) and board["heartbeat_age_s"] > limit_s:
             yield ActiveAlert("NeuroFedWorkerLost", labels)
         if name in quarantined:
             yield ActiveAlert("NeuroFedQuarantine", labels)

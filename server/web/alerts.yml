@@ -45,6 +45,13 @@ groups:
         annotations:
           summary: "A certificate has expired, or will within 30 days: {{ printf `%s %s` $labels.role $labels.name }}"
           action: "A worker renews its own while it is connected; if it does not, see its log. For the others, run `neurofed provision renew`. See docs/boards.md."
+      - alert: NeuroFedWorkerRefused
+        expr: max without (alert) (neurofed_alert{alert="NeuroFedWorkerRefused"})
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "Cannot join with neurofed {{ $labels.version }}: {{ $labels.worker }}"
+          action: "Paste the output of `neurofed invite --upgrade` on each board, or upgrade the aggregator if it is the older one. Until then, a board predicts with the model that it has, and its runs wait."
       - alert: NeuroFedWorkerVersion
         expr: max without (alert) (neurofed_alert{alert="NeuroFedWorkerVersion"})
         for: 5m

@@ -187,6 +187,7 @@ def board_view(entry: WorkerEntry) -> JsonObject:
         "condition": worker_condition(entry),
         "symbol": WORKER_SYMBOLS.get(worker_condition(entry), ""),
         "quarantined": entry.quarantined,
+        "refusal": entry.refusal,
         "chip": entry.chip,
         "version": entry.version,
         "device": entry.device,

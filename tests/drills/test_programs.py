@@ -23,6 +23,7 @@ NEEDS = {
     "deploy": "engine",
     "interoperability": "snntorch spikingjelly peers data",
     "maintenance": "engine",
+    "minor_upgrade": "engine root",
     "monitor": "chromium playwright",
     "slow_line": "root ip tc nft",
     "soak": "",

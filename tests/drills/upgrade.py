@@ -1,7 +1,8 @@
 """Upgrades boards in the middle of a run, one of them to a version that cannot start.
 
 A board is a container with systemd, where `deploy/edge/install.sh` has installed a worker. The boards get the next
-version one after the other. Needs root, and an engine of `deploy/ci/engine.sh` with the images of `deploy/ci/image.sh`.
+patch version one after the other. `minor_upgrade` is the drill for a new minor version.
+Needs root, and an engine of `deploy/ci/engine.sh` with the images of `deploy/ci/image.sh`.
 It takes some minutes, with `--quick` too, which upgrades two boards: the first installation takes most of them.
 """
 
@@ -24,12 +25,15 @@ from support.results import finish, make_parser, must
 from neurofed.cluster.containers import connect
 from neurofed.errors import EngineError
 from neurofed.storage.run_folder import EVENTS_FILE
+from neurofed.version import __version__
 
 ROOT = Path(__file__).resolve().parents[2]
 UNIT = "neurofed-worker"
 NEUROFED = "/opt/neurofed/bin/neurofed"
 INSTALL = ("sh", "/boards/first/install.sh")
-_ENGINE_FOLDER = Path(os.environ.get("NEUROFED_ENGINE_DIR", "/var/tmp/neurofed-engine"))
+ENGINE_HOST = "172.17.0.1"
+"""The engine's own address, in the network of deploy/ci/engine.sh."""
+ENGINE_FOLDER = Path(os.environ.get("NEUROFED_ENGINE_DIR", "/var/tmp/neurofed-engine"))
 _CGROUPS = Path("/sys/fs/cgroup")
 _NAME = "neurofed-upgrade"
 _HOST = f"{_NAME}-aggregator"
@@ -39,6 +43,7 @@ _RUN = ("--preset", "tiny", "--run-id", "r", "--set", "workload.local_epochs=4")
 _ROUNDS_PER_BOARD = 200
 """A fast processor trains over 60 rounds while one board installs its packages."""
 _PATIENCE_S = 900.0
+_LATER_BUILD = ".".join([*__version__.split(".")[:2], "99.dev"])
 _UPDATES, _DURING = "least updates of a round", "upgrades during the run"
 _NEXT, _OLD = "boards with the next version", "boards back on the old version"
 _BACK = "bad version: from restart to joined with the old one, s"
@@ -112,6 +117,14 @@ class Board:
         """Run a command of neurofed as a service of its own."""
         self("systemd-run", "--unit", unit, "--setenv=HOME=/root", "--working-directory=/srv", NEUROFED, *command)
 
+    def use_mirror(self) -> None:
+        """Let pip and apt take their packages from the mirror of `deploy/ci/engine.sh`."""
+        mirror = f"http://{ENGINE_HOST}:3141"
+        index = f"[global]\nno-index = true\nfind-links = {mirror}/wheels/\ntrusted-host = {ENGINE_HOST}"
+        self("sh", "-c", f"echo '{index}\n[install]\ncompile = false' >/etc/pip.conf")
+        source = f"deb [trusted=yes] {mirror}/debs ./"
+        self("sh", "-c", f"rm /etc/apt/sources.list.d/*; echo '{source}' >/etc/apt/sources.list")
+
     def wait_for_systemd(self) -> None:
         """Wait until the board has started."""
         wait_until(lambda: self.try_command("systemctl", "is-system-running")[1] == "running\n", "systemd")
@@ -126,15 +139,21 @@ def wait_until(holds: Callable[[], bool], what: str) -> None:
         time.sleep(0.5)
 
 
+def find_dependencies() -> Path:
+    """The folder with the wheels that NeuroFed needs."""
+    dependencies = next(iter((ENGINE_FOLDER / "wheels").glob("*")), None)
+    if dependencies is None:
+        raise FileNotFoundError(f"no wheels in {ENGINE_FOLDER}; run deploy/ci/image.sh")
+    return dependencies
+
+
 def wheel_folders(folder: Path) -> dict[str, Path]:
     """Make wheels of this checkout, as three versions: `first`, `next`, and `broken`, whose worker cannot start.
 
     Returns:
         For each folder of a board, the folder here: the wheels with their names, and the dependencies as `wheels`.
     """
-    dependencies = next(iter((_ENGINE_FOLDER / "wheels").glob("*")), None)
-    if dependencies is None:
-        raise FileNotFoundError(f"no wheels in {_ENGINE_FOLDER}; run deploy/ci/image.sh")
+    dependencies = find_dependencies()
     for name in ("first", "next", "broken"):
         (folder / name).mkdir()
     command = [sys.executable, "-m", "pip", "wheel", "-q", "--no-deps", "-w", str(folder / "first"), str(ROOT)]
@@ -147,8 +166,8 @@ def wheel_folders(folder: Path) -> dict[str, Path]:
 
 
 def _repack(wheel: Path, folder: Path, index: str, changes: Mapping[str, tuple[bytes, bytes]] | None = None) -> None:
-    """Copy a wheel as version 9.0.devNUMBER, and replace text in some of its files."""
-    old, new = wheel.name.split("-")[1], f"9.0.dev{index}"
+    """Copy a wheel as a later build of the same minor version, and replace text in some of its files."""
+    old, new = wheel.name.split("-")[1], _LATER_BUILD + index
     with (
         zipfile.ZipFile(wheel) as source,
         zipfile.ZipFile(folder / wheel.name.replace(old, new), "w", zipfile.ZIP_DEFLATED) as copy,
@@ -188,7 +207,7 @@ def upgrade(board: Board, version: str) -> tuple[int, float]:
 def _fleet(engine: Any, size: int) -> Iterator[tuple[Board, list[Board]]]:
     """An aggregator and boards that have joined it. All of them are copies of one board."""
     engine.api.timeout = _PATIENCE_S  # an installation says nothing for minutes
-    with tempfile.TemporaryDirectory(dir=_ENGINE_FOLDER) as name, ExitStack() as stack:
+    with tempfile.TemporaryDirectory(dir=ENGINE_FOLDER) as name, ExitStack() as stack:
         folder = Path(name)
         _provision(folder / "pki", size)
         mounts = {**wheel_folders(folder), "/given": folder, "/edge": ROOT / "deploy/edge"}
@@ -289,7 +308,7 @@ def upgrade_drill(engine: Any, size: int, rounds: int) -> dict[str, Any]:
         _UPDATES: min(updates),
         "exit code of the run": int(end.get("exit_code", 0)),
         _DURING: during,
-        _NEXT: sum(version == "9.0.dev9998" for version in after.values()),
+        _NEXT: sum(version == f"{_LATER_BUILD}9998" for version in after.values()),
         _OLD: int(after[f"board-{bad}"] == before[f"board-{bad}"]),
         "exit code of the bad upgrade": ends[bad - 1][0],
         "from restart to joined, longest, s": max(s for index, (_, s) in enumerate(ends, 1) if index != bad),

@@ -16,7 +16,7 @@ from pathlib import Path
 
 import numpy as np
 import pytest
-from drills.upgrade import NEUROFED, Board, wait_until
+from drills.upgrade import ENGINE_HOST, NEUROFED, Board, wait_until
 from support.backbones import write_tiny_resnet
 from support.browser import launch_browser, upload
 from support.common import need
@@ -26,8 +26,7 @@ from support.testbed.processes import free_port
 
 pytestmark = [pytest.mark.e2e, pytest.mark.timeout(1800)]
 
-HOST = "172.17.0.1"
-"""The engine's own address, in the network of deploy/ci/engine.sh."""
+HOST = ENGINE_HOST
 REMOVE_ALL = "docker compose --profile '*' down --volumes --remove-orphans"
 FOLDERS = (*(f"parts/worker-{number}" for number in range(1, 6)), "board")
 
@@ -110,14 +109,7 @@ def start_board(name, videos):
     board = Board(engine, name, {"/srv/videos": videos[0] / "board"}, "bridge")
     try:
         board.wait_for_systemd()
-        mirror = f"http://{HOST}:3141"
-        index = f"[global]\nno-index = true\nfind-links = {mirror}/wheels/\ntrusted-host = {HOST}"
-        board("sh", "-c", f"echo '{index}\n[install]\ncompile = false' >/etc/pip.conf")
-        board(
-            "sh",
-            "-c",
-            f"rm /etc/apt/sources.list.d/*; echo 'deb [trusted=yes] {mirror}/debs ./' >/etc/apt/sources.list",
-        )
+        board.use_mirror()
         yield board
     finally:
         board.container.remove(force=True, v=True)

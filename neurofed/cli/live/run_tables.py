@@ -64,6 +64,7 @@ STATE_STYLES: Final = {
     "standing": "green",
     "stalled": "red",
     "quarantined": "red",
+    "refused": "red",
 }
 """Colours of the states of runs and workers."""
 

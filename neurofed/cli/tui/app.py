@@ -52,7 +52,7 @@ is that of the last step, and after an update that of the round.
 own held-out examples.
 
 Press any key to close this help."""
-_OPTIONAL_LINES: Final = ("preparation", "scores", "warnings", "standing")
+_OPTIONAL_LINES: Final = ("preparation", "scores", "warnings", "refused", "standing")
 """Their height changes, and they are hidden while they are empty."""
 _REDRAW_INTERVAL_S: Final = 0.25
 _RESUMABLE_STATES: Final = frozenset(
@@ -132,6 +132,7 @@ class MonitorApp(App[None]):
         yield Static(id="loss", classes="line")
         yield Static(id="scores")
         yield Static(id="warnings")
+        yield Static(id="refused")
         yield Static(id="standing")
         yield DataTable[Text](cursor_type="row", cell_padding=0, header_height=2, id="workers")
         yield Static(id="events")
@@ -234,6 +235,7 @@ class MonitorApp(App[None]):
             "loss": render_curve(snapshot, loss),
             "scores": Text("\n").join(filter(None, (render_score_line(snapshot), render_gain(snapshot)))),
             "warnings": render_warning_titles(snapshot),
+            "refused": panels.render_refused(snapshot),
             "standing": panels.render_standing(snapshot),
         }
         for name in _OPTIONAL_LINES:

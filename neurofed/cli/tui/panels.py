@@ -18,7 +18,9 @@ from neurofed.options.standing import format_planned_rounds, format_wait_conditi
 from neurofed.report.data import headline, worker_data
 from neurofed.report.lines import format_standing_run
 from neurofed.report.own_data import get_worker_scores
+from neurofed.report.refused import describe_refused
 from neurofed.report.tables import get_metric_formatter
+from neurofed.system.commands import adapt_commands
 from neurofed.v1.monitor_pb2 import Snapshot, WorkerRound, WorkerView
 
 _USUAL_HEARTBEAT_S: Final = 8.0
@@ -106,6 +108,11 @@ def render_standing(snapshot: Snapshot) -> Text:
     return _make_clipped_text(
         "\n".join([*lines, f"waits {waits}"] if lines and (waits := format_wait_condition(snapshot)) else lines)
     )
+
+
+def render_refused(snapshot: Snapshot) -> Text:
+    """The workers that have another version. The text wraps, because it ends with a command."""
+    return Text(adapt_commands(one_line(describe_refused(snapshot.refused))), "red")
 
 
 def get_curve_metrics(snapshot: Snapshot) -> tuple[str, str]:

@@ -4,7 +4,7 @@ import { nameOf } from "./models.js";
 import { ownFigures } from "./own.js";
 import { bytes, count, duration, joules, MISSING, number, percent } from "./shared/format.js";
 
-const GONE = new Set(["lost", "left", "away", "no-data", "removed"]);
+const GONE = new Set(["lost", "left", "away", "no-data", "removed", "refused"]);
 
 /** The texts of a row's last columns: data, address, version and last contact. */
 export function listCells({ board, invitation, ageS }) {
@@ -73,6 +73,7 @@ export function findProblem(member, state) {
 
 function findReason({ board, inRun, state: now }, state) {
   if (now === "removed") return "its certificate is revoked";
+  if (board?.refusal) return board.refusal;
   const [fault] = board?.data_faults ?? [];
   const lack = fault && `the data folder '${fault.data}' ${fault.problem}${fault.extent ? ` (${fault.extent})` : ""}`;
   if (now === "no-data") return fault?.data === state.run.data?.name && lack ? lack : `does not have the data set ${state.run.data?.name ?? ""}`;
@@ -88,7 +89,7 @@ function findReason({ board, inRun, state: now }, state) {
 /** The last answer, and the figures of the recent ones; none for a board that answers no predictions. */
 function answerFigures({ board, ageS }) {
   const { activity } = board;
-  if (!activity) return board.serves ? [["answers", "not reported: update the worker"]] : [];
+  if (!activity) return [];
   if (activity.withheld) return [["answers", "kept private (--data-tells name)"]];
   const { last_class: label, last_unknown: unknown, answers } = activity, when = activity.last_age_s === null ? "" : ago(activity.last_age_s + ageS);
   const share = (name, value, isHigh) => [name, percent(value, 0), "counted", `of the last ${answers}`, isHigh && "warn"];
@@ -124,7 +125,6 @@ const dataOf = ({ data }) => Object.entries(data).map(([name, examples]) => (exa
 /** The models with which a board answers, the default first. */
 function modelsOf({ serves, models: held }) {
   if (!serves) return "";
-  if (!held) return "not reported: update the worker";
   return held.map((model) => (held.length > 1 ? `${model.data}: ${nameOf(model)}` : nameOf(model))).join(", ") || "none yet";
 }
 

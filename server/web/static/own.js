@@ -47,6 +47,7 @@ export const until = (wait) => [
   wait.until_examples && `the workers have ${count(Number(wait.until_examples))} examples`,
   wait.until_unix_s && `it is ${day(wait.until_unix_s)}`,
   wait.until_workers && `${wait.until_workers} of the workers can train`,
+  wait.until_upgraded && "the refused workers are upgraded",
 ].filter(Boolean).join(" and ");
 
 /** A run's state for people. A standing run that continues by itself is `standing`, or after an error `stalled`. */

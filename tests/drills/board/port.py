@@ -1,9 +1,9 @@
 """The prediction port: the share of requests that eight parallel callers get answered, also beside four slow uploads.
 
 A worker with the preset `tiny` gets generated JPEG files of 640 x 480 pixels. The callers neither pause nor retry. A
-slow upload sends ten bytes a second. `--released` is a checkout of commit 56632f8, whose worker is asked in turns.
+slow upload sends ten bytes a second.
 
-PYTHONPATH=tests python -m drills.board.port [--released FOLDER] [--quick] [--json FILE]
+PYTHONPATH=tests python -m drills.board.port [--quick] [--json FILE]
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ import io
 import os
 import tempfile
 import time
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor, wait
 from http import HTTPStatus
 from http.client import HTTPConnection
@@ -21,7 +21,7 @@ from pathlib import Path
 
 import numpy as np
 from PIL import Image
-from support.results import Row, finish, make_parser, must
+from support.results import Row, finish, must, parse_arguments
 from support.testbed.processes import ChildProcess, free_port
 
 from neurofed.client import AggregatorClient
@@ -29,7 +29,6 @@ from neurofed.events.summary import is_over
 from neurofed.local_fleet import LocalFleet
 from neurofed.options.spec import default_spec
 
-_CHECKOUT = Path(__file__).parents[3]
 _CALLERS, _SLOW_UPLOADS = 8, 4
 _TIMEOUT_S = 300
 
@@ -72,31 +71,28 @@ def measure_callers(worker: ChildProcess, port: int, content: bytes, requests: i
 
 
 @contextlib.contextmanager
-def run_workers(folder: Path, checkouts: Mapping[str, Path]) -> Iterator[dict[str, tuple[ChildProcess, int]]]:
-    """Context manager: a worker of each checkout that has a trained model, and its port."""
+def run_worker(folder: Path) -> Iterator[tuple[ChildProcess, int]]:
+    """Context manager: a worker that has a trained model, and its port."""
     for number in range(20):
         (class_folder := folder / "data" / f"class-{number % 2}").mkdir(parents=True, exist_ok=True)
         (class_folder / f"{number}.jpg").write_bytes(make_jpeg(number))
     run = default_spec()
     run.workload, run.preset, run.data = "image-classification", "tiny", "camera"
-    run.workers, run.rounds = len(checkouts), 2
+    run.workers, run.rounds = 1, 2
     with LocalFleet("127.0.0.1:0", folder / "runs", folder / "logs", ()) as fleet, contextlib.ExitStack() as ending:
-        workers = {}
-        for name, checkout in checkouts.items():
-            port, environment = free_port(), {**os.environ, "PYTHONPATH": str(checkout), "PYTHONSAFEPATH": "1"}
-            command = ["neurofed", "worker", "join", fleet.address, "--name", name, "--serve", str(port)]
-            own = ["--data", f"camera={folder / 'data'}", "--state-dir", str(folder / name), "--threads", "1"]
-            workers[name] = ChildProcess([*command, *own], folder / f"{name}.log", environment), port
-            ending.callback(workers[name][0].kill)
+        port = free_port()
+        command = ["neurofed", "worker", "join", fleet.address, "--name", "board", "--serve", str(port)]
+        own = ["--data", f"camera={folder / 'data'}", "--state-dir", str(folder / "board"), "--threads", "1"]
+        worker = ChildProcess([*command, *own], folder / "board.log", dict(os.environ))
+        ending.callback(worker.kill)
         with AggregatorClient(fleet.address) as client:
             client.submit(run)
             deadline_s = time.monotonic() + _TIMEOUT_S
             while not all(is_over(entry.state) for entry in client.runs()) and time.monotonic() < deadline_s:
                 time.sleep(0.5)
-        for worker, port in workers.values():
-            if not is_answered(port, make_jpeg(0)):
-                raise RuntimeError(f"a worker does not predict: {worker.last_words()}")
-        yield workers
+        if not is_answered(port, make_jpeg(0)):
+            raise RuntimeError(f"the worker does not predict: {worker.last_words()}")
+        yield worker, port
 
 
 def _read_cpu_s(worker: ChildProcess) -> float:
@@ -106,20 +102,16 @@ def _read_cpu_s(worker: ChildProcess) -> float:
 
 def main() -> None:
     """Run the drill."""
-    options = make_parser(__doc__)
-    options.add_argument("--released", type=Path, help="a checkout of commit 56632f8")
-    given = options.parse_args()
-    checkouts = {"ours": _CHECKOUT, **({"56632f8": given.released.resolve()} if given.released else {})}
+    given = parse_arguments(__doc__)
     seeds, requests = ((0,), 40) if given.quick else ((0, 1, 2), 200)
-    with tempfile.TemporaryDirectory() as folder, run_workers(Path(folder), checkouts) as workers:
+    with tempfile.TemporaryDirectory() as folder, run_worker(Path(folder)) as (worker, port):
         rows = [
-            {"variant": f"{name}, {slow} slow uploads", "seed": seed}
-            | measure_callers(*workers[name], make_jpeg(seed), requests, slow)
+            {"variant": f"ours, {slow} slow uploads", "seed": seed}
+            | measure_callers(worker, port, make_jpeg(seed), requests, slow)
             for seed in seeds
             for slow in (0, _SLOW_UPLOADS)
-            for name in workers
         ]
-    answered = min(row["answered_percent"] for row in rows if row["variant"].startswith("ours"))
+    answered = min(row["answered_percent"] for row in rows)
     target = must("eight parallel callers beside four slow uploads, answered, %", answered, ">=", 100)
     finish("board.port", given, seeds, rows, [target], ("starlette", "uvicorn"))
 

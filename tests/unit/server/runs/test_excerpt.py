@@ -31,7 +31,9 @@ def test_a_run_of_any_length_is_read_over_the_link(tmp_path: Path) -> None:
         for number in range(1, 12):
             stage.play("r", *a_round(number, ["a"]), m.TaskFailed(worker="b", round=number, reason="x" * 1_000_000))
         whole = stage.runs.get("r").snapshot
-        with grpc.insecure_channel(stage.address, options=channels.OPTIONS) as channel:
+        with grpc.insecure_channel(
+            stage.address, options=[*channels.OPTIONS, ("grpc.primary_user_agent", "test")]
+        ) as channel:
             ask = MonitorServiceStub(channel).GetSnapshot
             newest = ask(m.GetSnapshotRequest(run_id="r"), timeout=60)
             rest = ask(m.GetSnapshotRequest(run_id="r", before_round=newest.snapshot.rounds[0].round), timeout=60)
