@@ -76,6 +76,7 @@ _WITHOUT_OPTION = {
     "NEUROFED_KERNELS": "`reference` replaces our kernels by torch. `fused` with `TRITON_INTERPRET=1` runs the GPU "
     "kernels on the CPU.",
     "NEUROFED_LISTEN": "On Flower's engines: the `HOST:PORT` at which `neurofed monitor` can watch the run.",
+    "NEUROFED_PACKAGE_KEY": "The key with which a board decrypts your packages. The invitation sets it.",
     "NEUROFED_PROXY": "The HTTP proxy through which a machine reaches the aggregator, as `http://HOST:PORT`.",
     "NEUROFED_REALESRGAN_URL": "A mirror of the folder with the two published files of Real-ESRGAN.",
     "NEUROFED_RUNS": "On Flower's engines: the folder that holds the runs. Default: `runs`.",
