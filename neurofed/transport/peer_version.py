@@ -5,22 +5,21 @@ from __future__ import annotations
 import re
 from typing import Final
 
-from neurofed.version import __version__
+from neurofed.version import __version__, parse_minor
 
 USER_AGENT_PREFIX: Final = "neurofed/"
 """A command states its version after this, in the user agent of its calls."""
-_MINOR_VERSION: Final = re.compile(r"([0-9]{1,9})\.([0-9]{1,9})")
 _PUBLIC_VERSION: Final = re.compile(r"[0-9][0-9a-z.]{0,39}")
 
 
 def is_compatible(version: str) -> bool:
     """Whether a peer of this version may work with this process."""
-    return _parse_minor(version) == _parse_minor(__version__)
+    return parse_minor(version) == parse_minor(__version__)
 
 
 def is_newer(version: str) -> bool:
     """Whether a peer has a later minor version than this process."""
-    return _parse_minor(version) > _parse_minor(__version__)
+    return parse_minor(version) > parse_minor(__version__)
 
 
 def format_version(version: str) -> str:
@@ -35,9 +34,3 @@ def describe_refusal(version: str) -> str:
     if is_newer(version):
         return f"{problem}: upgrade the aggregator"
     return f"{problem}: on a board, paste the output of `neurofed invite --upgrade`; elsewhere, install that version"
-
-
-def _parse_minor(version: str) -> tuple[int, ...]:
-    """The major and minor number; empty if the text is no version."""
-    found = _MINOR_VERSION.match(version)
-    return tuple(map(int, found.groups())) if found else ()

@@ -42,5 +42,7 @@ def _find_other_version(agent: str) -> str:
     """The version of a caller that must be refused; empty for any other caller."""
     if agent.startswith(_PYTHON_AGENT):
         return "0.9 or older"
-    stated = agent.removeprefix(USER_AGENT_PREFIX)
-    return "" if stated == agent or is_compatible(stated) else format_version(stated)
+    if not agent.startswith(USER_AGENT_PREFIX):
+        return ""
+    stated = agent.removeprefix(USER_AGENT_PREFIX).partition(" ")[0]  # gRPC appends its own versions
+    return "" if is_compatible(stated) else format_version(stated)
