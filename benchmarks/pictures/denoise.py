@@ -1,7 +1,8 @@
-"""`upscale --denoise` with the default network, on the middle of BSD200's last 30 photos. A seed draws the noise.
+"""How `upscale` treats noise, on the middle of BSD200's last 30 photos and on generated pages. A seed draws the noise.
 
-Scores are the Y-PSNR minus that of bicubic interpolation. `suggested` is the share of the inputs for which `upscale`
-suggests the option.
+Scores are the Y-PSNR minus that of bicubic interpolation: by default, with `--no-denoise`, and with `--denoise`.
+`detected` is the share of the inputs whose noise is removed by default. `worst_db` is the largest loss of one image
+against `--no-denoise`. The last variant fine-tunes the network on noisy pairs of 100 other photos, once for all seeds.
 
 python -m benchmarks.pictures.denoise [--quick] [--json FILE]
 """
@@ -14,48 +15,64 @@ from collections.abc import Mapping, Sequence
 from functools import partial
 
 import numpy as np
+import numpy.typing as npt
 import torch
 from support.results import finish, must, parse_arguments
 
-from benchmarks.pictures.camera_noise import add_coarse_noise
+from benchmarks.pictures.camera_noise import add_coarse_noise, train
 from benchmarks.pictures.perceptual import cut_middle
-from benchmarks.pictures.pretrained import score_pairs
 from benchmarks.pictures.shipped import read_photos
 from benchmarks.support.ledger import Row, mean_of, summarise
 from workloads.super_resolution.loading import load_network
-from workloads.super_resolution.photos.denoising import CLEARLY_NOISY, measure_noise, remove_noise
+from workloads.super_resolution.photos.degradation import compress_jpeg
+from workloads.super_resolution.photos.denoising import CLEARLY_NOISY, measure_noise, prepare_input
 from workloads.super_resolution.photos.images import Image, generate_leaves
-from workloads.super_resolution.photos.pairs import ImagePair
+from workloads.super_resolution.photos.pages import generate_page
+from workloads.super_resolution.photos.quality import measure_psnr
 from workloads.super_resolution.photos.resize import shrink, to_bytes
 from workloads.super_resolution.photos.upsampling import Upsampler, upsample_bicubic
 from workloads.super_resolution.settings import FAST_NETWORKS
 from workloads.super_resolution.training.fast_training import Degrade
+from workloads.super_resolution.training.recipe import FastRecipe
 
 
 def _add_white_noise(low: Image, rng: np.random.Generator, level: float) -> Image:
     return to_bytes(low + level * rng.standard_normal(low.shape))
 
 
-_STRONG = "noise of 20 grey levels"
+_add_strong_noise = partial(_add_white_noise, level=20)
+_CLEAN, _STRONG = "clean", "noise of 20 grey levels"
+_CLEAN_TEXT, _NOISY_TEXT, _TRAINED = "text, clean", "text, noise of 20", "noise of 20, network trained on it"
 _NOISES: Mapping[str, Degrade] = {
-    "clean": lambda low, _rng: low,
+    _CLEAN: lambda low, _rng: low,
+    "JPEG of quality 60": lambda low, _rng: compress_jpeg(low, 60),
+    "noise of 5 grey levels": partial(_add_white_noise, level=5),
     "noise of 10 grey levels": partial(_add_white_noise, level=10),
-    _STRONG: partial(_add_white_noise, level=20),
+    _STRONG: _add_strong_noise,
+    "noise of 20, then JPEG of quality 75": lambda low, rng: compress_jpeg(_add_strong_noise(low, rng), 75),
     "coarse noise": add_coarse_noise,
 }
+_CHOICES = {"default_db": None, "plain_db": False, "denoised_db": True}
+_PAGE_SEED = 1000
 
 
-def measure(enlarge: Upsampler, originals: Sequence[Image], noise: str, seed: int) -> Row:
-    """The row of one kind of noise."""
+def measure(variant: str, enlarge: Upsampler, originals: Sequence[Image], degrade: Degrade, seed: int) -> Row:
+    """The row of one kind of input."""
     rng, began_s = np.random.default_rng(seed), time.process_time()
-    pairs = [ImagePair(original, _NOISES[noise](shrink(original, 4), rng)) for original in originals]
-    bicubic = score_pairs(upsample_bicubic, pairs)
+    lows = [degrade(shrink(original, 4), rng) for original in originals]
+
+    def score(method: Upsampler, denoise: bool | None) -> npt.NDArray[np.float64]:
+        results = (method(prepare_input(low, denoise)) for low in lows)
+        return np.array(list(map(measure_psnr, results, originals)))
+
+    bicubic = score(upsample_bicubic, False)
+    gains = {figure: score(enlarge, denoise) - bicubic for figure, denoise in _CHOICES.items()}
     return {
-        "variant": noise,
+        "variant": variant,
         "seed": seed,
-        "plain_db": score_pairs(enlarge, pairs) - bicubic,
-        "denoised_db": score_pairs(lambda low: enlarge(remove_noise(low)), pairs) - bicubic,
-        "suggested": statistics.mean(measure_noise(pair.low) > CLEARLY_NOISY for pair in pairs),
+        **{figure: float(each.mean()) for figure, each in gains.items()},
+        "worst_db": float((gains["plain_db"] - gains["default_db"]).max()),
+        "detected": statistics.mean(measure_noise(low) > CLEARLY_NOISY for low in lows),
         "cpu_s": time.process_time() - began_s,
     }
 
@@ -64,11 +81,31 @@ def main() -> None:
     """Run the benchmark."""
     options = parse_arguments(__doc__)
     torch.set_num_threads(1)
-    originals = [generate_leaves(0, 0, 96)] if options.quick else list(map(cut_middle, read_photos()[-30:]))
-    enlarge, seeds = load_network(FAST_NETWORKS[4]).build_enlarger(), (0, 1, 2)
-    rows = [measure(enlarge, originals, noise, seed) for noise in _NOISES for seed in seeds]
-    target = must(f"{_STRONG}: gain with --denoise, dB", mean_of(rows, _STRONG, "denoised_db"), ">=", 0.5)
-    finish("pictures.denoise", options, seeds, summarise(rows), [target])
+    photos = [generate_leaves(0, 0, 192)] if options.quick else read_photos()
+    originals = list(map(cut_middle, photos[-30:]))
+    pages = [generate_page(_PAGE_SEED, index, 192) for index in range(len(originals))]
+    shipped, seeds = load_network(FAST_NETWORKS[4]).build_enlarger(), (0, 1, 2)
+    recipe = FastRecipe(steps=1 if options.quick else 600, lr=1e-3, clean=0, degraded=2)
+    variants = {
+        **{name: (shipped, originals, degrade) for name, degrade in _NOISES.items()},
+        _CLEAN_TEXT: (shipped, pages, _NOISES[_CLEAN]),
+        _NOISY_TEXT: (shipped, pages, _add_strong_noise),
+        _TRAINED: (train(photos[:100], recipe, _add_strong_noise), originals, _add_strong_noise),
+    }
+    rows = [measure(name, *variant, seed) for name, variant in variants.items() for seed in seeds]
+
+    def find_loss_db(variant: str) -> float:
+        return mean_of(rows, variant, "plain_db") - mean_of(rows, variant, "default_db")
+
+    max_losses_db = {**dict.fromkeys(variants, 0.05), _NOISY_TEXT: 0.2, _TRAINED: 0.2}
+    targets = [
+        must(f"{_STRONG}: gain by default, dB", mean_of(rows, _STRONG, "default_db"), ">=", 0.5),
+        *(
+            must(f"{name}: loss against --no-denoise, dB", find_loss_db(name), "<=", limit)
+            for name, limit in max_losses_db.items()
+        ),
+    ]
+    finish("pictures.denoise", options, seeds, summarise(rows), targets)
 
 
 if __name__ == "__main__":

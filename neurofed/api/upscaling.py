@@ -24,7 +24,8 @@ if TYPE_CHECKING:
 SCALES = (2, 4)
 FORMATS = {"png": ".png", "jpeg": ".jpg", "webp": ".webp", "tiff": ".tif"}
 """The formats that can be chosen by name, with the endings of their files."""
-_DENOISED = "-denoised"
+_DENOISE_MARKS = {None: "", True: "-denoised", False: "-with-noise"}
+"""What the record of a result has behind its model, for each value of `denoise`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -55,7 +56,7 @@ class ScaledModel(NamedTuple):
     scale: int
     student: Any
     digest: str = ""
-    denoises: bool = False
+    denoise: bool | None = None
 
 
 class _LoadedModel(NamedTuple):
@@ -82,7 +83,7 @@ def upscale(
     model: StrPath = "",
     out: StrPath = "runs",
     overwrite: bool = False,
-    denoise: bool = False,
+    denoise: bool | None = None,
 ) -> list[UpscaledImage]:
     """Enlarge image files, as `neurofed upscale` does. Grey, alpha, colour profile, EXIF data and DPI are kept.
 
@@ -98,7 +99,8 @@ def upscale(
             texture. Their files may be named too.
         out: folder of the runs, for a name.
         overwrite: replace earlier results of another image or model. Without it, such an image has an `error`.
-        denoise: remove noise first. It helps on noisy photos, and costs fine texture on clean ones.
+        denoise: by default, clear noise is removed first. False keeps it. True also removes faint and coarse noise,
+            which costs fine texture on clean photos.
 
     Returns:
         An entry for each image, in order. One that cannot be enlarged has an `error`.
@@ -117,29 +119,29 @@ def upscale(
     return [upscale_one(scaled, job, overwrite=overwrite) for job in jobs]
 
 
-def load_scaled_model(scale: int | None, run: str, student: str, out: Path, *, denoise: bool = False) -> ScaledModel:
+def load_scaled_model(scale: int | None, run: str, name: str, out: Path, *, denoise: bool | None = None) -> ScaledModel:
     """The model for the arguments of `upscale`. The log says if a model of the factor 4 has to serve for 2."""
     from neurofed.transport.tensors import model_digest
     from workloads.notices import warn_once
 
     if scale not in (None, *SCALES):
         raise ConfigError(f"scale: expected 2 or 4, got {scale!r}")
-    if run and student:
+    if denoise not in _DENOISE_MARKS:
+        raise ConfigError(f"denoise: expected True, False or None, got {denoise!r}")
+    if run and name:
         raise ConfigError("give either a run or a model, not both")
-    model, weights, own_scale = _load_from_run(run, out) if run else _load_from_file(student, scale or 4)
+    model, weights, own_scale = _load_from_run(run, out) if run else _load_from_file(name, scale or 4)
     digest = model_digest(weights) if model.records_origin else ""
     if denoise and not model.handles_noise:
-        raise ConfigError(f"denoise: the workload of {run or student} cannot remove noise: leave this option out")
+        raise ConfigError(f"denoise: the workload of {run or name} cannot remove noise: leave this option out")
     if scale in (None, own_scale):
         scaled = ScaledModel(model.enlarge, own_scale, model.student, digest, denoise)
     elif model.enlarge_and_halve is None:
-        raise ConfigError(f"scale: {run or student} enlarges only by {own_scale}, got {scale}: leave the scale out")
+        raise ConfigError(f"scale: {run or name} enlarges only by {own_scale}, got {scale}: leave the scale out")
     else:
-        warn_once(f"{run or student} enlarges by 4, so its results are halved: this takes as long as a scale of 4")
+        warn_once(f"{run or name} enlarges by 4, so its results are halved: this takes as long as a scale of 4")
         scaled = ScaledModel(model.enlarge_and_halve, 2, None, digest, denoise)
-    if denoise or not (run or student):  # another model may have learned to remove noise itself
-        return scaled._replace(enlarge=partial(scaled.enlarge, noise="remove" if denoise else "report"))
-    return scaled
+    return scaled._replace(enlarge=partial(scaled.enlarge, denoise=denoise)) if model.handles_noise else scaled
 
 
 def list_jobs(images: Sequence[Path], output: Path | None, scale: int, file_format: str) -> list[UpscalingJob]:
@@ -166,8 +168,7 @@ def upscale_one(
     from workloads.data.image_origin import ImageOrigin
 
     try:
-        suffix = _DENOISED if model.denoises else ""
-        origin = ImageOrigin.of_source(job.source, f"{model.digest}-x{model.scale}{suffix}")
+        origin = ImageOrigin.of_source(job.source, f"{model.digest}-x{model.scale}{_DENOISE_MARKS[model.denoise]}")
         if job.target.exists() and not job.replaces and _keeps_result(job, origin, overwrite=overwrite):
             return UpscaledImage(job.source, job.target)
         record = {"origin": origin} if model.digest else {}
@@ -192,12 +193,16 @@ def _keeps_result(job: UpscalingJob, origin: ImageOrigin, *, overwrite: bool) ->
     if overwrite:
         return False
     other = "model" if recorded.image == origin.image else "image"
-    if other == "model" and recorded.model.removesuffix(_DENOISED) == origin.model.removesuffix(_DENOISED):
-        other = "choice of --denoise"
+    if other == "model" and _drop_denoise_mark(recorded.model) == _drop_denoise_mark(origin.model):
+        other = "choice of --denoise or --no-denoise"
     raise ConfigError(
         f"{job.source}: {job.target} is the result of another {other}: replace it with --overwrite, or choose another "
         "place with -o"
     )
+
+
+def _drop_denoise_mark(model: str) -> str:
+    return model.removesuffix(_DENOISE_MARKS[True]).removesuffix(_DENOISE_MARKS[False])
 
 
 def _load_from_file(name: str, shipped_scale: int) -> _LoadedModel:

@@ -52,7 +52,7 @@ class FileUpscaler(NamedTuple):
     records_origin: bool = False
     """Whether both functions take the keyword `origin`, a `workloads.data.image_origin.ImageOrigin` for the result."""
     handles_noise: bool = False
-    """Whether they take the keyword `noise`: `keep`, `report` or `remove`."""
+    """Whether they take the keyword `denoise`, as `neurofed.upscale` does."""
 
 
 def adapt_upscale(upscale: Callable[[Mapping[str, Any], Path, Path], tuple[int, int]]) -> Upscaler:

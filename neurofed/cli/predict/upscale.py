@@ -56,9 +56,7 @@ _FILE_TYPE = click.Path(dir_okay=False, path_type=Path)
 )
 @click.option(
     "--model",
-    "--student",
     "model_name",
-    envvar=["NEUROFED_UPSCALE_MODEL_NAME", "NEUROFED_UPSCALE_STUDENT"],
     default="",
     type=click.Path(),
     metavar="NAME_OR_FILE",
@@ -68,9 +66,10 @@ _FILE_TYPE = click.Path(dir_okay=False, path_type=Path)
     "Real-ESRGAN's compact kind work too, as .pth or .safetensors.",
 )
 @click.option(
-    "--denoise",
-    is_flag=True,
-    help="Remove noise first. It helps on noisy photos, and costs fine texture on clean ones.",
+    "--denoise/--no-denoise",
+    default=None,
+    help="By default, clear noise is removed first. --no-denoise keeps it. --denoise also removes faint and coarse "
+    "noise, which costs fine texture on clean photos.",
 )
 @out_option
 @click.option(
@@ -80,14 +79,16 @@ _FILE_TYPE = click.Path(dir_okay=False, path_type=Path)
     help="File for the result, or folder for several. Default: NAME-x4.png beside each image.",
 )
 @click.option("--overwrite", is_flag=True, help="Replace earlier results of another image or model.")
-@click.option("--onnx", type=_FILE_TYPE, help="Write the model to this ONNX file (extra `onnx`).")
+@click.option(
+    "--onnx", type=_FILE_TYPE, help="Write the network, which removes no noise, to this ONNX file (extra `onnx`)."
+)
 def upscale(
     images: tuple[Path, ...],
     scale: str | None,
     file_format: str | None,
     run_id: str,
     model_name: str,
-    denoise: bool,
+    denoise: bool | None,
     out: Path,
     output: Path | None,
     overwrite: bool,

@@ -39,6 +39,7 @@ from workloads.super_resolution.common.losses import report_pixel_error
 from workloads.super_resolution.common.muon import Muon
 from workloads.super_resolution.common.plots import plot_comparison
 from workloads.super_resolution.photos.datasets import EvaluationPair, PatchSource, PrivatePatches, SharedPatches
+from workloads.super_resolution.photos.denoising import prepare_input
 from workloads.super_resolution.photos.images import Image
 from workloads.super_resolution.photos.latent import BLOCK
 from workloads.super_resolution.photos.pairs import PAIR_READER, fit_pair
@@ -205,8 +206,9 @@ class UpscalingTask(BaseTask[Settings, M]):
 
         def restore(path: Path) -> Restoration:
             pair = _read_whole_pair(path, partners.get(path))
-            ours = enlarge(pair.low)
-            before = {name: reference(pair.low) for name, reference in self._references.items()}
+            low = prepare_input(pair.low)
+            ours = enlarge(low)
+            before = {name: reference(low) for name, reference in self._references.items()}
             return Restoration(
                 self.measure_main_score(ours, pair.original),
                 self.measure_main_score(upsample_bicubic(pair.low), pair.original),

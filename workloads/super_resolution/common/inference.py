@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
-from typing import Any, Literal, TypeAlias
+from typing import Any, TypeAlias
 
 import numpy as np
 import numpy.typing as npt
@@ -23,9 +23,8 @@ from torch import Tensor
 from neurofed.system.memory import reserve_memory
 from workloads.data import image_files, transparency
 from workloads.data.image_origin import ImageOrigin
-from workloads.notices import warn_once
 from workloads.progress import Progress, ignore_progress
-from workloads.super_resolution.photos.denoising import CLEARLY_NOISY, measure_noise, remove_noise
+from workloads.super_resolution.photos.denoising import prepare_input
 from workloads.super_resolution.photos.images import Image
 from workloads.super_resolution.photos.latent import BLOCK, CHANNELS, extract_detail, local_contrast, to_image
 from workloads.super_resolution.photos.resize import resize, to_bytes
@@ -36,8 +35,6 @@ Enlarge = Callable[[Tensor, Tensor], Tensor]
 """A function from the noise of x_T and from y, both (1, 48, h, w) with even h and w, to the result in the latent."""
 Tile = tuple[int, int, npt.NDArray[Any]]
 """The first row and column of a part of the result, and its pixels (H, W, 3), where white is 255."""
-NoiseHandling: TypeAlias = Literal["keep", "report", "remove"]
-"""`report` keeps an image's noise too, but logs a warning if it is strong."""
 TILE, MARGIN = 128, 24
 """Size of a tile, and of the margin around it, in blocks of the latent. Both are even."""
 _NOISE_PERIOD = 64
@@ -170,16 +167,18 @@ def upscale_file(
     source: Path,
     target: Path,
     origin: ImageOrigin | None = None,
-    noise: NoiseHandling = "keep",
+    denoise: bool | None = None,
 ) -> tuple[int, int]:
     """Enlarge an image file. The network computes the colours, and then alpha. A grey image stays grey.
+
+    `upscale`, `predict`, serving workers and the dashboard all call this function, so they give the same image.
 
     Args:
         enlarger: the network. A plain function gets the whole image, and has a factor of 4.
         source: the image file. It is not changed.
         target: the file for the result.
         origin: the record for that file.
-        noise: what to do about the image's noise.
+        denoise: as in `prepare_input`. By default, clear noise is removed first.
 
     Returns:
         Rows and columns of the result.
@@ -193,7 +192,7 @@ def upscale_file(
     size = width, height = factor * colour.shape[1], factor * colour.shape[0]
     bytes_per_pixel = _BYTES_PER_PIXEL if alpha is None or alpha.all() else _BYTES_PER_TRANSPARENT_PIXEL
     with reserve_memory(height * width * bytes_per_pixel, f"{source}: a result of {width}x{height} pixels"):
-        colour = _handle_noise(source, colour, alpha, noise)
+        colour = _denoise_visible(colour, alpha, denoise)
         if alpha is None:
             result = _enlarge_channels(enlarger, colour, size)
         elif alpha.min() == alpha.max():
@@ -205,15 +204,11 @@ def upscale_file(
     return height, width
 
 
-def _handle_noise(source: Path, colour: Image, alpha: Image | None, noise: NoiseHandling) -> Image:
-    if noise == "remove":
-        denoised = remove_noise(colour)
-        if alpha is not None:
-            denoised[alpha == 0] = colour[alpha == 0]
-        return denoised
-    if noise == "report" and (level := measure_noise(colour)) > CLEARLY_NOISY:
-        warn_once(f"{source} seems to have noise of {level:.0f} grey levels, which the network sharpens: try --denoise")
-    return colour
+def _denoise_visible(colour: Image, alpha: Image | None, denoise: bool | None) -> Image:
+    prepared = prepare_input(colour, denoise)
+    if alpha is not None and prepared is not colour:
+        prepared[alpha == 0] = colour[alpha == 0]
+    return prepared
 
 
 def _enlarge_with_alpha(
@@ -254,9 +249,9 @@ def build_file_upscaler(enlarger: Enlarger, student: Any) -> FileUpscaler:
         progress: Progress,
         halve: bool = False,
         origin: ImageOrigin | None = None,
-        noise: NoiseHandling = "keep",
+        denoise: bool | None = None,
     ) -> tuple[int, int]:
-        return upscale_file(replace(enlarger, progress=progress, halve=halve), source, target, origin, noise)
+        return upscale_file(replace(enlarger, progress=progress, halve=halve), source, target, origin, denoise)
 
     halving = partial(enlarge, halve=True) if enlarger.scale == BLOCK else None
     return FileUpscaler(enlarge, student, halving, records_origin=True, handles_noise=True)

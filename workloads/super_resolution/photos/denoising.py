@@ -2,6 +2,9 @@
 
 Overlapping blocks are shrunk in their cosine transform (Yu and Sapiro 2011). The noise's power at each frequency is
 that of the flattest blocks, so it may be coarse or coloured. It is taken to be the same all over the photo.
+
+Text and fine textures have no flat block, and would pass for noise. Two signs tell them from it: noise is as strong
+at the highest frequencies as at the others, and it leaves no line of a block even.
 """
 
 from __future__ import annotations
@@ -11,13 +14,14 @@ import math
 import numpy as np
 import torch
 from scipy.fft import dct  # type: ignore[import-untyped]
+from scipy.special import chdtri  # type: ignore[import-untyped]
 from torch import Tensor
 
 from workloads.super_resolution.photos.images import Image
 from workloads.super_resolution.photos.resize import to_bytes
 
-CLEARLY_NOISY = 12.0
-"""In grey levels. The shipped networks were trained on noise up to this level, and take more for detail."""
+CLEARLY_NOISY = 10.0
+"""In grey levels. Below this level, removing noise costs more texture than it gains."""
 _SIDE, _STRIDE = 8, 2
 _MARGIN = _SIDE - _STRIDE
 _TILE = 256
@@ -26,21 +30,40 @@ _FLAT_SHARE, _MIN_BLOCKS, _MOST_BLOCKS = 0.1, 16, 20_000
 _MAX_CLIPPED_SHARE = 0.5
 _THRESHOLD = 2.0
 """A coefficient of so many standard deviations of the noise is halved."""
+_IS_HIGH_FREQUENCY = (torch.arange(_SIDE)[:, None] + torch.arange(_SIDE)).flatten() >= 10
+_EVEN_SHARE = 0.05
+_EVEN_VARIANCE = float(chdtri(_SIDE - 1, 1 - _EVEN_SHARE)) / (_SIDE - 1)
+"""In white noise of variance 1, the share `_EVEN_SHARE` of the lines has less variance than this."""
 
 
 def measure_noise(image: Image) -> float:
-    """The standard deviation in grey levels of the white noise in an image (H, W) or (H, W, 3).
+    """The standard deviation in grey levels of the white noise in an image (H, W) or (H, W, 3)."""
+    blocks = _sample_blocks(_drop_equal_channels(image))
+    return _estimate_level(blocks, _estimate_spectrum(blocks))
 
-    It is a median over the frequencies, because the texture of a clean photo is strong only at the low ones.
+
+def prepare_input(image: Image, denoise: bool | None = None) -> Image:
+    """The image (H, W) or (H, W, 3) as a network should get it. A grey image stays grey.
+
+    Args:
+        image: the user's image. It is not changed.
+        denoise: None removes the noise if it is clear, and else returns `image`. True removes all that looks like
+            noise, even if it is faint or coarse. False returns `image`.
     """
-    power = _estimate_spectrum(_drop_equal_channels(image))
-    return float(power.mean(0).median().sqrt())
+    if denoise is not None and not denoise:
+        return image
+    blocks = _sample_blocks(_drop_equal_channels(image))
+    spectrum = _estimate_spectrum(blocks)
+    if denoise:
+        return _shrink_image(image, spectrum)
+    level = _estimate_level(blocks, spectrum)
+    return _shrink_image(image, _limit_spectrum(spectrum, level)) if level > CLEARLY_NOISY else image
 
 
-def remove_noise(image: Image) -> Image:
-    """The image (H, W) or (H, W, 3) with less noise. A grey image stays grey."""
+def _shrink_image(image: Image, spectrum: Tensor) -> Image:
+    """Remove noise of this spectrum, tile by tile."""
     channels = _drop_equal_channels(image)
-    limits = _THRESHOLD**2 * _estimate_spectrum(channels)
+    limits = _THRESHOLD**2 * spectrum
     height, width = channels.shape[:2]
     padding = [(_MARGIN, _MARGIN + side % _STRIDE) for side in (height, width)]
     padded, result = np.pad(channels, (*padding, (0, 0)), mode="symmetric"), np.empty_like(channels)
@@ -63,22 +86,44 @@ def _build_transform(channels: int) -> Tensor:
     return torch.kron(colours.contiguous(), torch.kron(_COSINES.contiguous(), _COSINES.contiguous()))
 
 
-def _estimate_spectrum(image: Image) -> Tensor:
-    """The noise's variance (C, 64) in each coefficient. It is 0 for a block's mean, and for a tiny or plain image."""
+def _sample_blocks(image: Image) -> Tensor:
+    """Blocks (N, C, 8, 8) from all over an image (H, W, C). There are none if it has too few that can show noise."""
     height, width, channels = image.shape
     if min(height, width) < _SIDE:
-        return torch.zeros(channels, _SIDE**2)
+        return torch.zeros(0, channels, _SIDE, _SIDE)
     stride = max(_STRIDE, math.ceil(math.sqrt(height * width / _MOST_BLOCKS)))
     windows = np.lib.stride_tricks.sliding_window_view(image, (_SIDE, _SIDE), (0, 1))[::stride, ::stride]
-    blocks = torch.from_numpy(windows.reshape(-1, channels, _SIDE**2).astype(np.float32))
+    blocks = torch.from_numpy(windows.reshape(-1, channels, _SIDE, _SIDE).astype(np.float32))
     # A black frame or a white sky has lost its noise
-    blocks = blocks[((blocks == 0) | (blocks == 255)).float().mean((1, 2)) < _MAX_CLIPPED_SHARE]
-    if len(blocks) < _MIN_BLOCKS:
+    blocks = blocks[((blocks == 0) | (blocks == 255)).float().mean((1, 2, 3)) < _MAX_CLIPPED_SHARE]
+    return blocks if len(blocks) >= _MIN_BLOCKS else blocks[:0]
+
+
+def _estimate_spectrum(blocks: Tensor) -> Tensor:
+    """The variance (C, 64) of each coefficient in the flattest blocks. It is 0 for a block's mean."""
+    count, channels = blocks.shape[:2]
+    if not count:
         return torch.zeros(channels, _SIDE**2)
-    power = (blocks.flatten(1) @ _build_transform(channels).T).square().view_as(blocks)
+    power = (blocks.flatten(1) @ _build_transform(channels).T).square().view(count, channels, -1)
     power[..., 0] = 0
-    flattest = power.sum((1, 2)).argsort(stable=True)[: max(_MIN_BLOCKS, round(_FLAT_SHARE * len(power)))]
+    flattest = power.sum((1, 2)).argsort(stable=True)[: max(_MIN_BLOCKS, round(_FLAT_SHARE * count))]
     return power[flattest].mean(0)
+
+
+def _estimate_level(blocks: Tensor, spectrum: Tensor) -> float:
+    """The image's content raises each of these estimates, so the lowest one is the best."""
+    if not len(blocks):
+        return 0.0
+    of_lines = [blocks.var(axis).quantile(_EVEN_SHARE) / _EVEN_VARIANCE for axis in (2, 3)]
+    return math.sqrt(min(map(float, (spectrum[:, _IS_HIGH_FREQUENCY].mean(), *of_lines))))
+
+
+def _limit_spectrum(spectrum: Tensor, level: float) -> Tensor:
+    """The part of a spectrum that noise of this level can explain. The brightness has what the colours leave of it."""
+    total = len(spectrum) * level**2
+    limits = torch.full((len(spectrum), 1), total)
+    limits[0] = max(level**2, total - float(spectrum[1:, _IS_HIGH_FREQUENCY].mean(1).sum()))
+    return spectrum.minimum(limits)
 
 
 def _shrink(tile: Image, limits: Tensor) -> Image:
