@@ -26,8 +26,9 @@ RELEASES: Final = {
     "0.6": "98202758",
     "0.7": "5526de31",
     "0.8": "78dfdcee",
+    "0.9": "27386827",
 }
-NEXT_RELEASE: Final = "0.9"
+NEXT_RELEASE: Final = "0.10"
 
 
 def list_result_files() -> list[Path]:

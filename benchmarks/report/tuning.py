@@ -74,7 +74,9 @@ TUNING: Final[Mapping[str, Tuning]] = {
     ),
     "pictures.pretrained": Tuning("validation data", "Validation images also choose the best worker alone."),
     "pictures.default_run": Tuning("nothing to choose", "The settings are not tuned."),
-    "pictures.denoise": Tuning("validation data", "The denoiser was tried on other photos, and on generated images."),
+    "pictures.denoise": Tuning(
+        "validation data", "The detector and the denoiser were chosen on the other 170 photos, and on other pages."
+    ),
     "paper_parts": Tuning(
         "validation data",
         "Validation digits chose the settings of TAD-SR, and validation clips chose the captioners' gains. The gain "

@@ -25,18 +25,19 @@ def tabulate_perceptual(benchmarks: Benchmarks) -> ResultTable:
 
 
 def tabulate_denoising(benchmarks: Benchmarks) -> ResultTable:
-    """The default network with and without `--denoise`."""
+    """The default network with each way to treat noise."""
     lines = {}
     for row in benchmarks["pictures.denoise"].rows:
         rows = benchmarks["pictures.denoise"].select(variant=row["variant"])
-        gains = [rows.average(figure, _SIGNED) for figure in ("plain_db", "denoised_db")]
-        lines[row["variant"]] = [*gains, rows.average("suggested")]
+        gains = [rows.average(figure, _SIGNED) for figure in ("default_db", "plain_db", "denoised_db")]
+        lines[row["variant"]] = [*gains, rows.average("detected")]
     return ResultTable(
         [
-            "30 photos: gain over bicubic interpolation, dB (measured)",
-            "without `--denoise`",
+            "30 images: gain over bicubic interpolation, dB (measured)",
+            "by default",
+            "with `--no-denoise`",
             "with `--denoise`",
-            "photos for which `upscale` suggests it",
+            "images that are denoised by default",
         ],
         lines,
     )
