@@ -241,8 +241,10 @@ class SumsCollector:
         for reply in self._send(config, entries):
             replies += 1
             if (node_id := reply.metadata.src_node_id) in relays:
-                self._pool.accept(_ROUND, reply, relays[node_id], self._failures)
-            elif node_id in by_node and by_node[node_id].add(reply) and REFIT_COST in config:
+                is_added = self._pool.accept(_ROUND, reply, relays[node_id], self._failures)
+            else:
+                is_added = node_id in by_node and by_node[node_id].add(reply)
+            if is_added and REFIT_COST in config:
                 self._report_cost(node_id, config[REFIT_COST], reply.content)
         if replies < len(entries):  # Flower's engines give no reply in place of a late one
             self._failures.append(f"{len(entries) - replies} workers: {LATE} {self._pool.timeout_s:g} s")
@@ -250,7 +252,7 @@ class SumsCollector:
         return sessions
 
     def _report_cost(self, node_id: int, round_number: int, records: RecordDict) -> None:
-        """Log a worker's cost of a refit."""
+        """Log the cost of a refit on a worker, or on all workers of a relay."""
         reported = {name: value for record in flower.metric_records(records).values() for name, value in record.items()}
         cost = {name: value for name, value in reported.items() if isinstance(value, float) and 0 <= value < math.inf}
         if cost:

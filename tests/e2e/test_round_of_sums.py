@@ -167,6 +167,24 @@ def test_ctrl_c_does_the_last_sums(federation, command):
 
 
 @pytest.mark.slow
+def test_a_relay_reports_the_cost_of_its_workers_final_refit(federation):
+    write_parts(federation.folder / "parts", write_image, [6, 8, 10])
+    chosen = ("--workload=image-classification", "--preset=tiny", "--set=workload.last_sums=true", "--rounds=1")
+    file = federation.folder / "relay"
+    federation.start_server("--out", "runs")
+    federation.start("relay", federation.address, "--name", "relay", "--workers", "3", "--address-file", str(file))
+    federation.wait_until(file.exists, "the relay")
+    for index in range(3):
+        _join(federation, file.read_text(), index)
+    relayed = federation.train(*chosen, "--data", "camera", "--strategy", "tree", run_id="r", workers=1)
+    _simulate(federation, chosen, 3)
+    flat = federation.report("simulated")["final"]
+    assert flat["backbone_j"] > 0
+    for cost in ("backbone_j", "energy_j"):
+        assert relayed["final"][cost] == pytest.approx(flat[cost])
+
+
+@pytest.mark.slow
 def test_a_relay_and_workers_beside_it_give_the_totals_of_a_flat_federation(federation):
     chosen, file = _prepare(federation, [4, 6, 8] * 2), federation.folder / "relay"
     federation.start_server("--out", "runs")

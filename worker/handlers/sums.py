@@ -76,6 +76,6 @@ def _compute_sums(
     sums = trainer.compute_sums(
         tensors, step, task.partition, task.partitions, on_progress, only_trained_part=task.sums_only_trained_part
     )
-    if task.separates_refit_cost:
+    if task.asks_for_refit_cost:
         return sums, disclose_training(trainer.run, compute_refit_cost(trainer, task, state, own_data, tensors))
     return sums, disclose_training(trainer.run, compute_sums_cost(trainer, task, own_data))

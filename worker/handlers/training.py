@@ -29,7 +29,7 @@ from worker.task import (
     TaskConfig,
 )
 from worker.trainer import LocalOptions, ProgressCallback
-from worker.training.backbone_cost import add_backbone_cost, add_last_sums_cost
+from worker.training.backbone_cost import add_backbone_cost
 from worker.training.gradient_correction import ScaffoldCorrection, add_proximal_term
 from worker.training.measured_step import is_described
 from workloads.training.constants import load_constants, omit_tensors
@@ -69,7 +69,6 @@ def train(
     result = trainer.train(model, task.partition, task.partitions, task.round_number, on_step, prepare, options)
 
     add_backbone_cost(result.metrics, trainer, task, state, own_data)
-    add_last_sums_cost(result.metrics, trainer, task)
     if own_data is not None:
         result.metrics.update(compute_data_metrics(own_data, state.store.folder))
     trained = flower.to_record(omit_tensors(result.arrays, constants))

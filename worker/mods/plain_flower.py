@@ -7,12 +7,7 @@ from flwr.clientapp.typing import ClientAppCallable
 
 from neurofed import flower, metrics
 from neurofed.errors import ConfigError
-from neurofed.transport.record_names import (
-    ARRAYS,
-    EVALUATE,
-    METRICS,
-    REFIT_COST,
-)
+from neurofed.transport.record_names import ARRAYS, EVALUATE, METRICS
 from worker.handlers.messages import read_inputs, read_update, replace_inputs
 from worker.handlers.trainers import Trainers
 from worker.mods.codec import has_codec
@@ -39,7 +34,7 @@ def adapt_plain_flower(trainers: Trainers, message: Message, context: Context, c
     model = sent
     if not has_codec(config):
         model = _fit_to_network(sent, trainer)
-        config = {**config, OMITS_STEP: True, REFIT_COST: 0}  # its strategies ask for no head refit
+        config = {**config, OMITS_STEP: True}
 
     reply = call_next(replace_inputs(message, model, config), context)
 

@@ -54,13 +54,6 @@ def compute_refit_cost(
     return cost
 
 
-def add_last_sums_cost(values: dict[str, float | int], trainer: Trainer, task: TaskConfig) -> None:
-    """Add the final refit to the metrics of the last round, for relays and aggregators that do not ask for its cost."""
-    run = trainer.run
-    if run.trace and task.round_number == run.rounds and not task.separates_refit_cost and trainer.has_only_last_sums:
-        add_metrics(values, _compute_forward_cost(trainer, task))
-
-
 def _identify_examples(trainer: Trainer, task: TaskConfig, own_data: OwnData | None) -> Array:
     if own_data is None:
         return np.arange(trainer.task.partition_sizes(task.partitions)[task.partition])
