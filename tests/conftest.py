@@ -20,7 +20,7 @@ LONGEST_FILES = (
     "e2e/test_cluster.py",
     "e2e/test_tutorials.py",
     "browser/test_mission.py",
-    "e2e/test_mixed_versions.py",
+    "e2e/test_version_rule.py",
     "e2e/test_keep_learning.py",
     "e2e/test_round_of_sums.py",
     "e2e/test_package.py",

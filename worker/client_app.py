@@ -8,6 +8,7 @@ same app runs in NeuroFed's own worker, in the simulator, and on Flower's own ru
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from functools import partial
 
 from flwr.clientapp import ClientApp
@@ -25,6 +26,7 @@ from worker.mods.masking import mask_model, mask_sums
 from worker.mods.plain_flower import adapt_plain_flower
 from worker.mods.privacy import guard_paths, guard_privacy, hide_errors, working_on
 from worker.mods.unchanged import leave_out_unchanged
+from worker.mods.version import check_version
 from worker.privacy.app import PrivateTasks
 from worker.privacy.secagg_app import add_secagg_queries
 from worker.trainer import ProgressCallback
@@ -36,6 +38,7 @@ def build_app(
     chip_name: str = DEFAULT_CHIP,
     on_model: ModelCallback = ignore_model,
     report_features: FeatureCallback = lambda _position: None,
+    first_mods: Sequence[Mod] = (),
 ) -> ClientApp:
     """Create the ClientApp.
 
@@ -44,11 +47,12 @@ def build_app(
         chip_name: the chip to emulate if the run does not name one.
         on_model: called with each global model, before the work on it.
         report_features: called while a task computes features.
+        first_mods: they see each task before all other mods.
     """
     trainers = Trainers(chip_name)  # each owns one CoreGroup
     noisy_tasks = PrivateTasks(trainers.get, partial(working_on, report_features))
     guards: list[Mod] = [partial(guard_privacy, noisy_tasks.forget), guard_paths, partial(hide_errors, report_features)]
-    app = ClientApp(mods=guards)
+    app = ClientApp(mods=[*first_mods, *guards])
 
     model_mods: list[Mod] = [partial(adapt_plain_flower, trainers), partial(apply_codec, trainers)]
     app.train(mods=[*model_mods, leave_out_unchanged, mask_model])(partial(train, trainers, on_model, report))
@@ -61,4 +65,5 @@ def build_app(
     return app
 
 
-app = build_app()
+app = build_app(first_mods=[check_version])
+"""The app for Flower's engines."""

@@ -1,6 +1,6 @@
 """The counts behind a classifier's scores as two lists of integers, for replies and events.
 
-They are lists because older aggregators ignore lists, whereas they would average single numbers.
+They are lists because the aggregator averages single numbers.
 """
 
 from __future__ import annotations

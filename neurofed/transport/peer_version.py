@@ -9,6 +9,8 @@ from neurofed.version import __version__, parse_minor
 
 USER_AGENT_PREFIX: Final = "neurofed/"
 """A command states its version after this, in the user agent of its calls."""
+UNSTATED_VERSION: Final = "0.9 or older"
+"""The version of a command, or of an app on Flower's engines, that states none."""
 _PUBLIC_VERSION: Final = re.compile(r"[0-9][0-9a-z.]{0,39}")
 
 
@@ -34,3 +36,8 @@ def describe_refusal(version: str) -> str:
     if is_newer(version):
         return f"{problem}: upgrade the aggregator"
     return f"{problem}: on a board, paste the output of `neurofed invite --upgrade`; elsewhere, install that version"
+
+
+def describe_mismatch(peer: str, peer_version: str, aggregator_version: str) -> str:
+    """Why a command, or a node of Flower's engines, cannot work with the aggregator."""
+    return f"{peer} has neurofed {peer_version}, but the aggregator has {aggregator_version}: upgrade the older one"

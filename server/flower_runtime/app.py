@@ -99,7 +99,7 @@ def run_alone(grid: Grid, context: Context) -> None:
     run = new_run(folder, spec.from_run_config(context.run_config))
     log_progress(run)
     files = FrozenFileSender(grid, run.log.emit, spec.get_round_timeout_s(run.snapshot.spec))
-    observed = ObservedGrid(grid, run.log.emit, files=files)
+    observed = ObservedGrid(grid, run.log.emit, files=files, checks_versions=True)
 
     def work() -> None:
         _agree_on_data(run)

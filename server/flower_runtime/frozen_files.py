@@ -66,7 +66,7 @@ class FrozenFileSender:
                 answer = {} if reply.has_error() else dict(flower.config_records(reply.content).get(CONFIG) or {})
                 if not isinstance(offset := answer.get("offset"), int) or not 0 <= offset <= content.size:
                     reason = flower.get_failure_reason(reply) or "no valid answer"
-                    text = f"{names[node]} cannot receive a frozen file; update its neurofed if it is older: {reason}"
+                    text = f"{names[node]} cannot receive a frozen file: {reason}"
                     if node not in self._noted:
                         self._noted.add(node)
                         self._emit(monitor_pb2.RunNoted(text=one_line(text)))

@@ -14,8 +14,10 @@ from google.protobuf.message import Message as Payload
 from neurofed import flower
 from neurofed.errors import DataError
 from neurofed.events.summary import one_line
-from neurofed.transport.record_names import EVALUATE
+from neurofed.transport.peer_version import UNSTATED_VERSION, describe_mismatch
+from neurofed.transport.record_names import EVALUATE, VERSION
 from neurofed.v1 import monitor_pb2
+from neurofed.version import __version__
 from server.flower_runtime.frozen_files import FrozenFileSender
 from server.rounds.grid import BaseGrid, create_received_event, read_round
 
@@ -28,6 +30,7 @@ class ObservedGrid(BaseGrid):
         emit: writes an event to the run's log.
         chips: the chips of the workers, by worker name, as far as they are known.
         files: sends the frozen files that tasks name; None if the workers can read the run's folder.
+        checks_versions: whether the nodes may have another version. Each task and each reply then states its own.
     """
 
     def __init__(
@@ -36,18 +39,20 @@ class ObservedGrid(BaseGrid):
         emit: Callable[[Payload], object],
         chips: Mapping[str, str] | None = None,
         files: FrozenFileSender | None = None,
+        *,
+        checks_versions: bool = False,
     ) -> None:
-        self._files = files
+        self._files, self._checks_versions = files, checks_versions
         self._grid, self._emit, self._chips = grid, emit, chips or {}
         self._names: dict[int, str] = {}
         self._scored: dict[int, list[weakref.ref[ArrayRecord]]] = {}
 
     def can_deliver(self, digest: str) -> bool:
-        """Whether all workers have a frozen file. It is sent now, because Flower's nodes do not report a version."""
+        """Whether all workers have a frozen file. It is sent now, because a node may fail to store it."""
         return not self._files or self._files.deliver(digest, {node.node_id: node.name for node in self.get_nodes()})
 
     def can_omit_tensors(self) -> bool:
-        """Not on Flower's engines, whose nodes do not report a version."""
+        """Not on Flower's engines, whose nodes keep nothing in memory between two tasks."""
         return isinstance(self._grid, BaseGrid) and self._grid.can_omit_tensors()
 
     def await_return(self, names: Collection[str], timeout_s: float) -> None:
@@ -101,6 +106,8 @@ class ObservedGrid(BaseGrid):
         if self._files:
             self._files.send_missing(messages, self._names)
         for message in messages:
+            if self._checks_versions:
+                _state_version(message)
             self._emit(
                 monitor_pb2.TaskSent(
                     worker=self._worker_name(message.metadata.dst_node_id),
@@ -138,8 +145,9 @@ class ObservedGrid(BaseGrid):
             unanswered.pop(request.metadata.dst_node_id, None)
             if self._files and reply.has_error():
                 self._files.forget(request.metadata.dst_node_id)
-            self._emit_reply(request, reply)
-            yield reply
+            checked = _check_version(request, reply) if self._checks_versions else reply
+            self._emit_reply(request, checked)
+            yield checked
         for node_id, request in unanswered.items():
             reason = "no answer within the round's time limit"
             is_evaluation = request.metadata.message_type == EVALUATE  # missing scores are no failure
@@ -159,6 +167,18 @@ class ObservedGrid(BaseGrid):
 
     def _worker_name(self, node_id: int) -> str:
         return self._names.get(node_id, f"node-{node_id}")
+
+
+def _state_version(task: Message) -> None:
+    for config in flower.config_records(task.content).values():
+        config[VERSION] = __version__
+
+
+def _check_version(request: Message, reply: Message) -> Message:
+    """The reply without its version, or an error if it states none. A node that states one has checked the task's."""
+    if reply.has_error() or reply.content.pop(VERSION, None) is not None:
+        return reply
+    return flower.reply_message(request, None, describe_mismatch("the node", UNSTATED_VERSION, __version__))
 
 
 def _rename_node(node: NodeInfo, name: str) -> NodeInfo:

@@ -9,7 +9,13 @@ from typing import Any, Final, TypeVar, cast
 import grpc
 from google.protobuf.descriptor import ServiceDescriptor
 
-from neurofed.transport.peer_version import USER_AGENT_PREFIX, format_version, is_compatible
+from neurofed.transport.peer_version import (
+    UNSTATED_VERSION,
+    USER_AGENT_PREFIX,
+    describe_mismatch,
+    format_version,
+    is_compatible,
+)
 from neurofed.version import __version__
 
 _PYTHON_AGENT: Final = "grpc-python"
@@ -30,8 +36,7 @@ def _guard(method: _Method) -> _Method:
         agent = next((value for key, value in context.invocation_metadata() or () if key == "user-agent"), "")
         if version := _find_other_version(str(agent)):
             await context.abort(
-                grpc.StatusCode.FAILED_PRECONDITION,
-                f"this command has neurofed {version}, but the aggregator has {__version__}: upgrade the older one",
+                grpc.StatusCode.FAILED_PRECONDITION, describe_mismatch("this command", version, __version__)
             )
         return await method(request, context)
 
@@ -41,7 +46,7 @@ def _guard(method: _Method) -> _Method:
 def _find_other_version(agent: str) -> str:
     """The version of a caller that must be refused; empty for any other caller."""
     if agent.startswith(_PYTHON_AGENT):
-        return "0.9 or older"
+        return UNSTATED_VERSION
     if not agent.startswith(USER_AGENT_PREFIX):
         return ""
     stated = agent.removeprefix(USER_AGENT_PREFIX).partition(" ")[0]  # gRPC appends its own versions

@@ -8,7 +8,7 @@ from typing import Any
 
 import grpc
 
-from neurofed.errors import AccessError, UnknownNameError, UnreachableError, VersionMismatchError
+from neurofed.errors import AccessError, UnknownNameError, UnreachableError
 from neurofed.events.summary import one_line
 from neurofed.link import channels
 from neurofed.link.addresses import split_address
@@ -42,7 +42,6 @@ def request_prediction(
 
     Raises:
         UnknownNameError: if the worker has no model of this name.
-        VersionMismatchError: if it is too old to choose one.
         UnreachableError: if the worker does not answer, or has no model.
     """
     try:
@@ -60,8 +59,6 @@ def request_prediction(
         if error.code() == grpc.StatusCode.NOT_FOUND:
             raise UnknownNameError(one_line(error.details() or "no reason")) from None
         raise convert_error(error, address) from None
-    if model not in ("", answer.data, answer.run_id):
-        raise VersionMismatchError(f"the worker at {address} is too old to choose a model: update it, or omit --model")
     return read_response(answer, file), one_line(answer.chip)
 
 

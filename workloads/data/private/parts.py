@@ -84,7 +84,7 @@ def _find_new_path(example: Example, listing: Listing) -> str:
 def _reads_back(by_path: Mapping[str, Example], listing: Listing) -> bool:
     """Whether a folder with these paths gives the same examples. A class may be called `AC/DC`, `.22` or `train`.
 
-    The layout must be clear even without its record, which a copy may lose, and which older workers do not read.
+    The layout must be clear even without its record, which a copy may lose.
     """
     names = {name for path in by_path for name in path.split("/")}
     if listing.frames or not all(name and "\0" not in name and may_be_data(name) for name in names):

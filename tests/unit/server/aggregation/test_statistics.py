@@ -51,7 +51,7 @@ def test_the_largest_statistics_overflow_nowhere():
     np.testing.assert_equal(of(FEDAVG, [largest] * 3), largest.model)
     np.testing.assert_equal(of(TREE, [Update(of(PARTIAL, [largest] * 2), 1 << 23)]), largest.model)
     with pytest.raises(UpdateError, match="could overflow"):
-        encode_weighted(largest.model, 1, 3)  # as it must be encoded in a round with an older worker
+        encode_weighted(largest.model, 1, 3)  # as a small tensor
 
 
 @pytest.mark.parametrize("start", [-65.0, 1000.0, 1e6])
