@@ -18,6 +18,7 @@ from torch import Tensor, nn
 from neurofed.errors import ConfigError
 from workloads import partition
 from workloads.base import Batch, evaluate_classifier
+from workloads.class_sizes import parse_class_sizes
 from workloads.data.clip_length import measure_median_length_s
 from workloads.data.dataset import Dataset, Indices, Labelled, Splits
 from workloads.notices import warn_once
@@ -27,7 +28,7 @@ from workloads.registry import MIN_PARTITION_SIZE
 from workloads.samples import describe_prediction
 from workloads.settings import ClassificationSettings, DatasetSettings, require
 from workloads.task import BaseTask, Loss, M, RoundContext, as_task, evaluation_mode
-from workloads.training.balancing import BalancedLoss
+from workloads.training.balancing import BalancedLoss, adjust_loss
 from workloads.training.optimizers import create_optimizer
 
 S = TypeVar("S", bound=DatasetSettings)
@@ -234,12 +235,17 @@ class ClassificationTask(DatasetTask[C, M, Labelled]):
             f"a classifier needs at least two classes, found {', '.join(self.classes) or 'none'}; "
             "put each class into its own folder, or name the classes in workload.classes",
         )
-        if settings.balance_classes:
-            require(
-                (self.loss_is_cross_entropy or type(self).loss is ClassificationTask.loss) and as_task(self) is self,
-                f"setting 'balance_classes': {type(self).__name__} has its own `loss`, `optimizer` or `train_batches`; "
-                "remove the setting",
-            )
+        require(
+            self.has_adjustable_loss or not settings.balance_classes,
+            f"setting 'balance_classes': {type(self).__name__} has its own `loss`, `optimizer` or `train_batches`; "
+            "remove the setting",
+        )
+        self._class_sizes = parse_class_sizes(settings.class_sizes, len(self.classes))
+
+    @property
+    def has_adjustable_loss(self) -> bool:
+        """Whether the task trains with a cross-entropy, which can be balanced."""
+        return (self.loss_is_cross_entropy or type(self).loss is ClassificationTask.loss) and as_task(self) is self
 
     @abstractmethod
     def encode(self, arrays: Array, rng: np.random.Generator | None = None) -> Tensor:
@@ -254,9 +260,10 @@ class ClassificationTask(DatasetTask[C, M, Labelled]):
         return nn.functional.cross_entropy(outputs, targets)
 
     def create_loss(self, model: M, context: RoundContext) -> Loss:
-        """`loss`. With the setting `balance_classes`, it is adjusted to the classes of the worker's partition."""
+        """`loss`, adjusted to the setting `class_sizes`, or with `balance_classes` to the worker's own classes."""
         if not self.settings.balance_classes:
-            return self.loss
+            adjusts = self._class_sizes and self.has_adjustable_loss
+            return adjust_loss(self.loss, self._class_sizes) if adjusts else self.loss
         labels = self.data.train.labels[self._divide_once(context.partitions).indices[context.partition]]
         if len(np.unique(labels)) == 1:
             warn_once(

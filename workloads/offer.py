@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from pathlib import Path
 
 from neurofed.v1.fleet_pb2 import DataOffer, HeldOut, LabelKind
@@ -21,6 +22,7 @@ def create_offer_of_all_kinds(data_name: str, folder: Path, content: FolderConte
             offer.others.append(create_offer(data_name, folder, other))
     for part in (offer, *offer.others):
         part.held_out = _find_held_out(content.listings[part.kind])
+        part.class_examples.update(Counter(one.label for one in content.listings[part.kind].examples if one.label))
     return offer
 
 

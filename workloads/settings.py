@@ -11,6 +11,7 @@ from neurofed.errors import ConfigError
 from neurofed.options.settings import NeverOpened, P, Range, S, from_preset, override, parse, require
 from neurofed.options.spec import MAX_WORKERS
 from neurofed.storage.folders import expand_home
+from workloads.class_sizes import EVEN, parse_class_sizes
 
 __all__ = [
     "ClassificationSettings",
@@ -129,7 +130,24 @@ class ClassificationSettings(DatasetSettings):
     micro_batch: Annotated[int, Range(0)] = 0
     """Number of examples of a batch that are in memory at once; 0 means all. Batch norms see only these."""
     balance_classes: bool = False
-    """Whether rare classes count as much as frequent ones. Each worker adjusts its loss to its own class counts."""
+    """Whether each worker adjusts its loss to its own class counts. Without it, `class_sizes` balances the classes."""
+    class_sizes: PlainText = ""
+    """Relative sizes of all workers' classes, such as `180,9`, or `even` for no balancing. Empty lets the run count."""
+
+    def __post_init__(self) -> None:
+        super().__post_init__()
+        parse_class_sizes(self.class_sizes)
+        require(
+            not (self.balance_classes and self.class_sizes),
+            "setting 'class_sizes' has no effect with workload.balance_classes=true: remove one of them",
+        )
+
+    @property
+    def balances_head(self) -> bool | None:
+        """Whether a head refit treats all classes as equally frequent. None leaves that to its totals."""
+        if self.class_sizes == EVEN:
+            return False
+        return self.balance_classes or None
 
 
 def data_folder(folder: str, data: str, *, used: bool = True) -> Path:

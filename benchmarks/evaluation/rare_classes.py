@@ -74,10 +74,11 @@ def _link(folder: Path, files: dict[str, list[Path]]) -> Path:
 def train_and_evaluate(parts: Path, test: Path, seed: int, preset: str, rounds: int, balance: bool) -> dict[str, Any]:
     """Train and score as a user does."""
     run_id, out = f"balance-{balance}", parts.with_name(f"{parts.name}-runs")
+    setting = "workload.balance_classes=true" if balance else "workload.class_sizes=even"
     command = [
         *(sys.executable, "-m", "neurofed", "simulate", "--workload", WORKLOAD, "--preset", preset, "--workers", "3"),
         *("--rounds", str(rounds), "--seed", str(seed), "--processes", "1", "--data", f"camera={parts}"),
-        *("--out", str(out), "--run-id", run_id, "--set", f"workload.balance_classes={str(balance).lower()}"),
+        *("--out", str(out), "--run-id", run_id, "--set", setting),
     ]
     subprocess.run(command, check=True, stdout=subprocess.DEVNULL)
     result = neurofed.evaluate(test, run=run_id, out=out).to_json()
@@ -129,7 +130,7 @@ def measure_balancing(*, quick: bool) -> dict[str, Any]:
                 scores = [validate_method(method, parts[case][s], images.validation, s, preset, rounds) for s in seeds]
                 rows.append({"method": method, "workers": case, "balanced_accuracy": scores})
         rows.append({"model": "always deer", "balanced_accuracy": 0.5, "recall_deer": 1.0, "recall_dog": 0.0})
-        for name, balance in (("default", False), ("balance_classes", True)):
+        for name, balance in (("no balancing", False), ("balance_classes", True)):
             print(name, file=sys.stderr)
             runs = [
                 train_and_evaluate(parts["all have dogs"][s], images.test, s, preset, rounds, balance) for s in seeds

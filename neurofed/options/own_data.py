@@ -52,10 +52,14 @@ def is_class_name(name: str) -> bool:
 
 
 def limit_offer_size(offer: fleet_pb2.DataOffer, count: int) -> fleet_pb2.DataOffer:
-    """One of `count` offers. If its list of classes is too long, the list is removed."""
+    """One of `count` offers. If it is too long, it loses the counts of its classes, and then their names."""
+    if offer.ByteSize() > MAX_OFFERS_BYTES // count:
+        for part in (offer, *offer.others):
+            part.class_examples.clear()
     for part in (*reversed(offer.others), offer):
         if len(part.classes) > MAX_CLASSES or offer.ByteSize() > MAX_OFFERS_BYTES // count:
             del part.classes[:]
+            part.class_examples.clear()
     return offer
 
 
@@ -88,6 +92,8 @@ def validate_offers(offers: Iterable[fleet_pb2.DataOffer]) -> dict[str, fleet_pb
                 f"the offered data set {offer.name!r} has an invalid list of {len(classes)} classes: it must be "
                 f"sorted, with at most {MAX_CLASSES} distinct, printable names"
             )
+        if not all(0 <= count <= offer.examples for count in offer.class_examples.values()):
+            raise DataError(f"the offered data set {offer.name!r} has an invalid number of examples in a class")
     return {offer.name: offer for offer in offers}
 
 

@@ -277,7 +277,7 @@ class Scores:
         return self.sums.interval
 
     def find_warnings(self, *, balances: bool = False) -> list[ScoreWarning]:
-        """The reasons not to trust the accuracy, the gravest first. `balances`: the model had `balance_classes`."""
+        """The reasons not to trust the accuracy, the gravest first. `balances`: the run has balanced its classes."""
         missed = _describe_never_predicted(self.confusion, balances)
         texts = {
             "majority-class": _describe_baseline(self),
@@ -442,6 +442,9 @@ def _describe_baseline(scores: Scores) -> str:
     present = sum(row.examples > 0 for row in confusion.by_class) if confusion else 0
     if confusion is None or present < 2:
         return ""
+    is_uneven = confusion.baseline - 1 / present > MAX_BALANCED_GAP
+    if is_uneven and confusion.balanced_accuracy - 1 / present > MAX_BALANCED_GAP:
+        return ""  # the model finds rare classes, which may cost more accuracy than it gains
     accuracy = confusion.correct / confusion.examples
     if accuracy <= confusion.baseline:
         verdict, reason = "no better", ""
@@ -471,7 +474,7 @@ def _describe_never_predicted(confusion: Confusion | None, balances: bool) -> st
 
 
 def _advise(balances: bool) -> str:
-    remedy = "for more --rounds" if balances else "with --set workload.balance_classes=true"
+    remedy = "for more --rounds" if balances else "with the class sizes, as in --set workload.class_sizes=180,9"
     return f"Add examples of rare classes, or train {remedy}."
 
 

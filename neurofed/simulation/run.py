@@ -302,6 +302,6 @@ def _describe_data(run: RunSpec, data: LocalData, clients: Iterable[Client]) -> 
 
 
 def _scan_client_data(data: LocalData, client: str) -> _ClientData:
-    watch = FolderWatch({data.name: data.find_folder(client)})
+    watch = FolderWatch({data.name: data.find_folder(client)}, "counts")  # the folders are the user's own
     watch.look()
     return _ClientData(client, {offer.name: offer for offer in watch.offers})

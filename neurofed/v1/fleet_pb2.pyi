@@ -329,6 +329,26 @@ class DataOffer(_message.Message):
 
     DESCRIPTOR: _descriptor.Descriptor
 
+    @_typing.final
+    class ClassExamplesEntry(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        KEY_FIELD_NUMBER: _builtins.int
+        VALUE_FIELD_NUMBER: _builtins.int
+        key: _builtins.str
+        value: _builtins.int
+        def __init__(
+            self,
+            *,
+            key: _builtins.str = ...,
+            value: _builtins.int = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "value", b"value"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
     NAME_FIELD_NUMBER: _builtins.int
     KIND_FIELD_NUMBER: _builtins.int
     EXAMPLES_FIELD_NUMBER: _builtins.int
@@ -338,6 +358,7 @@ class DataOffer(_message.Message):
     OTHERS_FIELD_NUMBER: _builtins.int
     HELD_OUT_FIELD_NUMBER: _builtins.int
     TRUSTS_AGGREGATOR_FIELD_NUMBER: _builtins.int
+    CLASS_EXAMPLES_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     """name is the name by which runs select the data."""
     kind: _builtins.str
@@ -360,6 +381,10 @@ class DataOffer(_message.Message):
     def others(self) -> _containers.RepeatedCompositeFieldContainer[Global___DataOffer]:
         """others are the other kinds of examples in the same folder, for runs that cannot use this kind. They have no others."""
 
+    @_builtins.property
+    def class_examples(self) -> _containers.ScalarMap[_builtins.str, _builtins.int]:
+        """class_examples are the numbers of examples by class. A worker reports them only with `--data-tells counts`."""
+
     def __init__(
         self,
         *,
@@ -372,10 +397,11 @@ class DataOffer(_message.Message):
         others: _abc.Iterable[Global___DataOffer] | None = ...,
         held_out: Global___HeldOut.ValueType = ...,
         trusts_aggregator: _builtins.bool | None = ...,
+        class_examples: _abc.Mapping[_builtins.str, _builtins.int] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_trusts_aggregator", b"_trusts_aggregator", "trusts_aggregator", b"trusts_aggregator"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_trusts_aggregator", b"_trusts_aggregator", "classes", b"classes", "deleted", b"deleted", "examples", b"examples", "held_out", b"held_out", "kind", b"kind", "labels", b"labels", "name", b"name", "others", b"others", "trusts_aggregator", b"trusts_aggregator"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_trusts_aggregator", b"_trusts_aggregator", "class_examples", b"class_examples", "classes", b"classes", "deleted", b"deleted", "examples", b"examples", "held_out", b"held_out", "kind", b"kind", "labels", b"labels", "name", b"name", "others", b"others", "trusts_aggregator", b"trusts_aggregator"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__trusts_aggregator: _TypeAlias = _typing.Literal["trusts_aggregator"]  # noqa: Y015
     _WhichOneofArgType__trusts_aggregator: _TypeAlias = _typing.Literal["_trusts_aggregator", b"_trusts_aggregator"]  # noqa: Y015

@@ -17,6 +17,7 @@ from dataclasses import replace
 from typing import NamedTuple
 
 from neurofed import metrics
+from neurofed.scoring.best import balances_classes
 from neurofed.scoring.verdict import MIN_WINSORISED, estimate_gain
 from neurofed.transport.record_names import CANDIDATE
 from neurofed.v1.monitor_pb2 import RunNoted
@@ -101,8 +102,13 @@ class MaxDrop(Stage):
         has_trained_fallback = current.number > 1 or self._context.plan.has_trained_start
         return has_trained_fallback and (current.ends_cycle or not self._context.judges_only_finished(current.number))
 
+    @property
+    def _metric(self) -> str:
+        """Balancing trades accuracy for balanced accuracy, so a run that balances its classes guards the latter."""
+        return self._run.max_drop_metric or (metrics.BALANCED_ACCURACY if balances_classes(self._run) else "")
+
     def _compare(self, current: Round) -> ScoreComparison:
-        metric = self._run.max_drop_metric
+        metric = self._metric
         if self._scorer.evaluator.has_test_data:
             return ScoreComparison(self._score_here(current.fallback), self._score_here(current.model), metric)
         old = self._scorer.score_fallback(current)
@@ -116,7 +122,7 @@ class MaxDrop(Stage):
         return metrics.parts(scores, metrics.VALIDATION) if uses_validation_data else scores
 
     def _note_limits(self, round_number: int, comparison: ScoreComparison) -> None:
-        wanted = self._run.max_drop_metric
+        wanted = self._metric
         if not comparison.has_both_scores:
             text = "cannot check its model, because no held-out example was scored"
         elif wanted not in ("", comparison.compared_metric):

@@ -41,6 +41,7 @@ from server.rounds.stages import Stage, StageContext
 from server.rounds.strategy import RuleStrategy
 from server.sums.head_refit import HeadRefit
 from server.sums.steps import SumsRunner
+from server.training.class_balance import ClassBalance
 from server.training.preparation import PreparedRun
 from server.training.services import AppServices, format_run_path
 from server.training.strategy import create_strategy
@@ -62,12 +63,14 @@ class Federation:
         strategy: makes their tasks and aggregates their updates.
         config: the configuration that each task carries.
         runner: does the head refits; None if the run has none.
+        balance: tells the workers the sizes of the classes.
     """
 
     grid: Grid
     strategy: RuleStrategy
     config: dict[str, Any]
     runner: SumsRunner | None
+    balance: ClassBalance
 
 
 def create_federation(grid: Grid, prepared: PreparedRun, start: Checkpoint) -> Federation:
@@ -80,8 +83,15 @@ def create_federation(grid: Grid, prepared: PreparedRun, start: Checkpoint) -> F
     if not services.only_finishes:
         services.emit(_create_started_event(grid, prepared, shared, start.round_number + 1))
     pool = strategy.create_pool(grid)
-    runner = SumsRunner(run, prepared.task, sums, pool, config, services.folder, strategy.bases) if sums else None
-    return Federation(grid, strategy, config, runner)
+
+    def renew_config() -> None:
+        config.update(origin.task_config(run, services.begun_unix_s))
+
+    balance = ClassBalance(run, prepared.task, services.emit, renew_config)
+    runner = None
+    if sums:
+        runner = SumsRunner(run, prepared.task, sums, pool, config, services.folder, strategy.bases, balance.follow)
+    return Federation(grid, strategy, config, runner, balance)
 
 
 def create_loop(prepared: PreparedRun, federation: Federation, plan: RunPlan, origin: Lineage) -> RoundLoop:

@@ -53,6 +53,7 @@ def start_run(grid: Grid, prepared: PreparedRun) -> RoundLoop:
     start = _create_first_checkpoint(run, prepared.task, prepared.network, inputs.rounds, services)
     require_aggregable(prepared.parts.select_shared(start.model))
     federation = create_federation(grid, prepared, start)
+    federation.balance.start()
     runner = federation.runner
     if runner and runner.method.before_training and not run.initial:
         start = _sum_round_zero(runner, prepared.network, start, prepared.parts, federation.strategy)

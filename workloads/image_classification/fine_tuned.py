@@ -90,7 +90,7 @@ class FineTunedClassification(BackboneClassification[TunedClassifier]):
         return trace_sums(self, self.partition_indices(partitions)[partition][: self._batch_images].tolist(), passes=2)
 
     def apply_totals(self, model: TunedClassifier, step: int, totals: Sums) -> None:
-        balanced = self.settings.balance_classes
+        balanced = self.settings.balances_head
         if head := apply_example_totals(model.statistics, step, totals, balanced=balanced, discriminant=True):
             model.load_logits(head, on_trained_stages=self._has_trained_stages(model))
 

@@ -126,7 +126,7 @@ class PretrainedClassification(BackboneClassification[FeatureClassifier]):
         return self.frozen.trace(partial(self.extract_features, np.stack(images)), len(images))
 
     def apply_totals(self, model: FeatureClassifier, step: int, totals: Sums) -> None:
-        if ridge := apply_example_totals(model.statistics, step, totals, balanced=self.settings.balance_classes):
+        if ridge := apply_example_totals(model.statistics, step, totals, balanced=self.settings.balances_head):
             model.load_ridge(ridge, on_trained_stages=self._has_trained_stages(model))
 
     def create_validation(self) -> SumsValidation[FeatureClassifier]:
@@ -140,10 +140,10 @@ class PretrainedClassification(BackboneClassification[FeatureClassifier]):
 
         def apply_totals(totals: Sums) -> None:
             ridge, factor = choose_ridge_and_factor(path, totals)
-            model.load_ridge(path.solve(ridge, balanced=self.settings.balance_classes))
+            model.load_ridge(path.solve(ridge, balanced=self.settings.balances_head))
             model.scale_logits(factor)
 
-        return ValidationQuery(pack_path(path), VALIDATION_SIZE, apply_totals)
+        return ValidationQuery(pack_path(path, balanced=self.settings.balances_head), VALIDATION_SIZE, apply_totals)
 
     def _sum_left_out(
         self,
@@ -154,8 +154,7 @@ class PretrainedClassification(BackboneClassification[FeatureClassifier]):
         report: Callable[[int, int], None],
     ) -> Sums:
         reader = self._create_reader(model, partition, partitions, report)
-        balanced = self.settings.balance_classes
-        return sum_left_out(model.statistics, arrays, reader, model.estimate_logits, balanced=balanced)
+        return sum_left_out(model.statistics, arrays, reader, model.estimate_logits)
 
     def private_head(self) -> PrivateHeadMethod[FeatureClassifier]:
         return PrivateHeadMethod(

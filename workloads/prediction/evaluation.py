@@ -15,6 +15,7 @@ from neurofed.scoring.evaluation import CIDER, Comparison, FolderEvaluation, Sco
 from neurofed.scoring.scores import MIN_CLASS_EXAMPLES, Scores, ScoreWarning, Tally
 from neurofed.units import format_quantity
 from workloads import registry
+from workloads.class_sizes import parse_class_sizes
 from workloads.data.clip_length import measure_median_length_s
 from workloads.data.clip_paths import ClipPath
 from workloads.data.private.class_names import create_class_matcher
@@ -86,7 +87,7 @@ def evaluate_folder(
         actions=actions,
         left_out=unused | {e.path: f"the model has no class {e.label!r}" for e in unknown} | scan.failed,
         warnings=[
-            *(scores.find_warnings(balances=describe_settings(model.settings).balance_classes) if scores else ()),
+            *(scores.find_warnings(balances=_balances_classes(model.settings)) if scores else ()),
             *(_warn_of_comparison(comparison) if comparison else ()),
             *_warn_of_unlike(len(unlike), len(unknown_scores)),
             *_warn_of_loose_clips(predictor, folder, examples),
@@ -178,6 +179,11 @@ def _concatenate(inputs: Sequence[Tensor]) -> Tensor:
 
 def _list_unused(listing: Listing) -> dict[str, tuple[Reason, str]]:
     return {path: why for path, why in sorted(listing.left_out.items()) if why.reason != Reason.SYSTEM}
+
+
+def _balances_classes(settings: object) -> bool:
+    traits = describe_settings(settings)
+    return traits.balance_classes or bool(parse_class_sizes(traits.class_sizes or ""))
 
 
 def _describe_layout(listing: Listing) -> str:

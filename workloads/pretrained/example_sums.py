@@ -93,7 +93,7 @@ def sum_examples(statistics: FeatureStatistics, step: int, reader: ExampleReader
 
 
 def apply_example_totals(
-    statistics: FeatureStatistics, step: int, totals: Sums, *, balanced: bool, discriminant: bool = False
+    statistics: FeatureStatistics, step: int, totals: Sums, *, balanced: bool | None, discriminant: bool = False
 ) -> RidgeHead | None:
     """`FeatureStatistics.apply_totals` for the totals of `sum_examples`."""
     size = statistics.sum_sizes[step]

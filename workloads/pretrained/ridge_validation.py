@@ -16,7 +16,7 @@ from torch import Tensor
 
 from workloads.pretrained.confidence import CONFIDENCE_SIZE, fit_logit_factor, sum_confidences
 from workloads.pretrained.example_sums import ExampleReader, ExampleRow
-from workloads.pretrained.statistics import RIDGES, FeatureStatistics, RidgePath, Sums, compute_class_factors
+from workloads.pretrained.statistics import RIDGES, FeatureStatistics, RidgePath, Sums
 
 _CHUNK_EXAMPLES: Final = 512
 _MAX_GROUP_EXAMPLES: Final = 512
@@ -26,12 +26,13 @@ _MAX_GROUP_SHARE: Final = 0.6
 _MIN_INFLUENCE_GAP: Final = 1e-4
 _ERROR_LEVELS: Final = 1 << 12
 _MAX_ERROR: Final = 4.0
-_ROW_SIZE: Final = 1 + CONFIDENCE_SIZE
+_ROW_SIZE: Final = 2 + CONFIDENCE_SIZE
 VALIDATION_SIZE: Final = 1 + len(RIDGES) * _ROW_SIZE
-"""The sums are the number of examples in groups, and for each ridge term the squared error and the confidences."""
+"""The sums are the number of examples in groups, and for each ridge term the squared error, the weight of the right
+answers, and the confidences."""
 
 
-def pack_path(path: RidgePath) -> dict[str, Any]:
+def pack_path(path: RidgePath, *, balanced: bool | None) -> dict[str, Any]:
     """The arrays that workers need. With few examples, most eigenvectors have no variance and are left out."""
     used = slice(-path.examples, None)
     return {
@@ -39,6 +40,7 @@ def pack_path(path: RidgePath) -> dict[str, Any]:
         "variances": path.variances[used].float().numpy(),
         "projected": path.projected[:, used].float().numpy(),
         "shares": path.shares.float().numpy(),
+        "factors": path.choose_factors(balanced).float().numpy(),
     }
 
 
@@ -48,8 +50,6 @@ def sum_left_out(
     arrays: Mapping[str, Any],
     reader: ExampleReader,
     compute_logits: Callable[[Tensor], Tensor],
-    *,
-    balanced: bool,
 ) -> Sums:
     """A worker's sums.
 
@@ -58,14 +58,14 @@ def sum_left_out(
         arrays: the result of `pack_path`.
         reader: the examples that are in the totals.
         compute_logits: what the network makes of ridge scores.
-        balanced: whether the classifier treats all classes as equally frequent.
     """
     axes = torch.tensor(arrays["axes"]).float()
     variances = torch.tensor(arrays["variances"]).double()
     projected = torch.tensor(arrays["projected"]).double()
     shares = torch.tensor(arrays["shares"]).double()
     examples = float(statistics.examples)
-    factors = compute_class_factors(shares) if balanced else torch.ones_like(shares)
+    factors = torch.tensor(arrays["factors"]).double()
+    answer_weights = (factors.square() * _ERROR_LEVELS).round()  # in a balanced head, all classes weigh the same
     sums = np.zeros(VALIDATION_SIZE, np.int64)
     for groups in _join_equal_sizes(_divide_groups(reader.iter_groups(), shares * examples)):
         sums[0] += sum(len(group) for group in groups if len(group) > 1)
@@ -80,24 +80,26 @@ def sum_left_out(
             gap = (1 + _MIN_INFLUENCE_GAP) * torch.eye(rotated.shape[1]) - influence
             errors = torch.linalg.solve(gap, targets - shares - scaled @ projected.T)
             row_sums[0] += int((errors.square().sum(2).clamp_max(_MAX_ERROR) * _ERROR_LEVELS).round().sum())
-            row_sums[1:] += sum_confidences(compute_logits((targets - errors).flatten(0, 1) * factors), labels)
+            logits = compute_logits((targets - errors).flatten(0, 1) * factors)
+            row_sums[1] += int(answer_weights[labels[logits.float().argmax(1) == labels]].sum())
+            row_sums[2:] += sum_confidences(logits, labels)
     return sums
 
 
 def choose_ridge_and_factor(path: RidgePath, totals: Sums) -> tuple[float, float]:
     """The ridge term, and the factor on its logits. Errors are those of `fit_logit_factor`.
 
-    The term with the most right answers wins, and of those the one of least squared error. Without groups the term
+    The term whose right answers weigh most wins, and of those the one of least squared error. Without groups the term
     stays that of generalised cross-validation, which is less noisy.
     """
     rows = totals[1:].reshape(-1, _ROW_SIZE)
     if totals[0] > 0:
         squared_errors = rows[:, 0]
-        correct = rows[:, 2]
+        correct = rows[:, 1]
         index = int(np.lexsort((squared_errors, -correct))[0])
     else:
         index = RIDGES.index(path.estimate_ridge())
-    return RIDGES[index], fit_logit_factor(rows[index, 1:])
+    return RIDGES[index], fit_logit_factor(rows[index, 2:])
 
 
 def _divide_groups(groups: Iterable[list[ExampleRow]], class_sizes: Tensor) -> Iterator[list[ExampleRow]]:

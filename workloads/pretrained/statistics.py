@@ -23,6 +23,7 @@ from torch import Tensor, nn
 from neuro_engine.built_in import mark_workload_module
 from neuro_engine.kernels.choice import is_exporting
 from neurofed.errors import DataError, UpdateError
+from workloads.class_sizes import should_balance
 
 Sums: TypeAlias = npt.NDArray[np.int64]
 Batches: TypeAlias = Iterable[tuple[Tensor, Tensor]]
@@ -265,7 +266,7 @@ class FeatureStatistics(nn.Module):
         step: int,
         totals: Sums,
         *,
-        balanced: bool = False,
+        balanced: bool | None = None,
         tune_ridge: bool = True,
         distinct: int = 0,
         discriminant: bool = False,
@@ -275,7 +276,7 @@ class FeatureStatistics(nn.Module):
         Args:
             step: 0, and then 1.
             totals: the sum of all workers' `compute_sums`.
-            balanced: whether the classifier treats all classes as equally frequent.
+            balanced: whether the classifier treats all classes as equally frequent. With None, if they are uneven.
             tune_ridge: if false, the classifier has the detector's ridge term, and is not balanced.
             distinct: the number of examples, if the totals have some of them several times.
             discriminant: whether the classifier is a linear discriminant, whose scores are logits.
@@ -294,6 +295,7 @@ class FeatureStatistics(nn.Module):
             return RidgeHead(weight.float(), shares.float(), self._ridge)
         _require_possible(0 <= distinct <= examples)
         if discriminant:
+            balanced = should_balance(shares.tolist(), balanced)
             return _fit_discriminant(covariance, targets, shares, distinct or examples, balanced=balanced)
         path = RidgePath.decompose(covariance, targets, shares, distinct or examples)
         return path.solve(path.estimate_ridge(), balanced=balanced)
@@ -408,14 +410,17 @@ class RidgePath(NamedTuple):
 
         return min(RIDGES, key=estimate_error)
 
-    def solve(self, ridge: float, *, balanced: bool) -> RidgeHead:
+    def choose_factors(self, balanced: bool | None) -> Tensor:
+        """(classes,) the factors on the scores. For `balanced`, see `FeatureStatistics.apply_totals`."""
+        if should_balance(self.shares.tolist(), balanced):
+            return compute_class_factors(self.shares)
+        return torch.ones_like(self.shares)
+
+    def solve(self, ridge: float, *, balanced: bool | None) -> RidgeHead:
         """The classifier with a ridge term. For `balanced` and errors, see `FeatureStatistics.apply_totals`."""
-        weight = (self.projected / (self.variances + ridge)) @ self.axes.T
-        bias = self.shares
-        if balanced:
-            factors = compute_class_factors(self.shares)
-            weight = weight * factors[:, None]
-            bias = bias * factors
+        factors = self.choose_factors(balanced)
+        weight = (self.projected / (self.variances + ridge)) @ self.axes.T * factors[:, None]
+        bias = self.shares * factors
         _require_possible(float(weight.abs().max()) <= _LEVELS)
         return RidgeHead(weight.float(), bias.float(), ridge)
 
@@ -427,6 +432,9 @@ def _fit_discriminant(
 
     With many classes it is better than ridge regression, in which a class between two others is masked. Its own logits
     are far too confident, so they are scaled down until the mean of a class leads the next class by a fixed margin.
+
+    Equal priors are not enough to balance it: the mean of a rare class fits its few examples, and new ones fall short
+    of it. So the class factors multiply the odds too.
     """
     present = shares > 0
     means = targets[present] / shares[present, None]
@@ -442,7 +450,10 @@ def _fit_discriminant(
     temperature = max(1.0, float(margins @ shares[present]) / _MARGIN_LOGITS) if len(means) > 1 else 1.0
     weight, bias = torch.zeros_like(targets), torch.full_like(shares, _ABSENT_LOGIT)
     weight[present] = directions / temperature
-    bias[present] = (offsets if balanced else offsets + shares[present].log()) / temperature
+    if balanced:
+        bias[present] = offsets / temperature + compute_class_factors(shares)[present].log()
+    else:
+        bias[present] = (offsets + shares[present].log()) / temperature
     _require_possible(float(weight.abs().max()) <= _LEVELS)
     return RidgeHead(weight.float(), bias.float(), ridge)
 

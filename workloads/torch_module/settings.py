@@ -8,6 +8,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field, fields, make_dataclass
 from typing import Annotated, ClassVar, Literal, get_origin
 
+from workloads.class_sizes import parse_class_sizes
 from workloads.settings import ClassificationSettings, Count, PlainText, Range, require
 from workloads.torch_module.definition import ModuleDefinition
 
@@ -91,6 +92,10 @@ def check_settings(workload: ModuleDefinition, settings: ModuleSettings) -> None
     require(
         not settings.balance_classes or not (workload.loss or workload.own_loop),
         "setting 'balance_classes' adjusts the default loss: remove it, or loss=, step= and train=",
+    )
+    require(
+        not parse_class_sizes(settings.class_sizes) or not (workload.loss or workload.own_loop),
+        "setting 'class_sizes' adjusts the default loss: remove it, or loss=, step= and train=",
     )
     require(
         settings.partition == "iid" or not workload.data.clients,

@@ -26,6 +26,7 @@ from neuro_engine.network import SpikingNetwork
 from neurofed.errors import ConfigError
 from workloads import registry
 from workloads.base import Batch
+from workloads.class_sizes import parse_class_sizes
 from workloads.data.dataset import Indices, Splits, file_splits
 from workloads.data.torch_datasets import Pair, is_class, split_example, stack_inputs
 from workloads.dataset_task import DatasetTask, parse_classes
@@ -46,7 +47,7 @@ from workloads.torch_module.site_data import create_site_splits
 from workloads.torch_module.trial import TrialResult, are_identical, run_trial
 from workloads.torch_module.unused_outputs import UnusedOutput, find_unused_outputs
 from workloads.torch_module.wrapped_optimizers import is_private
-from workloads.training.balancing import BalancedLoss
+from workloads.training.balancing import BalancedLoss, adjust_loss
 from workloads.training.last_sums import Progress, create_last_sums
 from workloads.training.personal import personal_names
 from workloads.training.random_state import preserve_random_state, seed_globally
@@ -452,6 +453,8 @@ class ModuleTask(DatasetTask[ModuleSettings, SpikingNetwork, Pair]):
 
     def create_loss(self, model: SpikingNetwork, context: RoundContext) -> Loss:
         if not self.settings.balance_classes:
+            if sizes := parse_class_sizes(self.settings.class_sizes, len(self.classes)):
+                return adjust_loss(self.loss, sizes)
             return partial(self.prepared.compute_loss, model)
         labels = self.data.train.labels[self._divide_once(context.partitions).indices[context.partition]]
         return BalancedLoss(self.loss, labels, len(self.classes))
@@ -497,7 +500,7 @@ class ModuleTask(DatasetTask[ModuleSettings, SpikingNetwork, Pair]):
                     yield head.compute_features(model, batch)[:count], batch.targets[:count]
                 report(min(start + size, len(indices)), len(indices))
 
-        return create_last_sums(head.find_layer, read_features, balanced=self.settings.balance_classes)
+        return create_last_sums(head.find_layer, read_features, balanced=self.settings.balances_head)
 
     def evaluate(self, model: SpikingNetwork) -> dict[str, float]:
         """Accuracy, loss and the user's metrics, as far as they exist. Also by client, if each has a test set."""

@@ -1,13 +1,17 @@
-"""The loss of the setting `balance_classes`: cross-entropy with logit adjustment, also called balanced softmax.
+"""Balanced losses: cross-entropy with logit adjustment, also called balanced softmax.
 
-In training, the logarithm of each class's frequency on this worker is added to its logit. The network then has no
-reason to learn these frequencies, and predicts as if all classes were equally frequent. A class that the worker lacks
-gets no gradient, so the worker does not unlearn it.
+In training, the logarithm of each class's frequency is added to its logit. The network then has no reason to learn
+these frequencies, and predicts as if all classes were equally frequent.
+
+    setting `class_sizes`      the frequencies on all workers together. Every worker has the same loss.
+    setting `balance_classes`  those on this worker. A class that it lacks gets no gradient, so it is not unlearned.
 
 A task's own training loop gets this loss from `task.start_round`, not from `task.loss`.
 """
 
 from __future__ import annotations
+
+from collections.abc import Sequence
 
 import torch
 from torch import Tensor
@@ -17,6 +21,12 @@ from workloads.task import Loss
 
 _ABSENT = -1e4
 """In place of the logarithm of 0. Its exponential is exactly 0, and it fits float16."""
+
+
+def adjust_loss(loss: Loss, sizes: Sequence[float]) -> Loss:
+    """A cross-entropy of log-probabilities (B, ..., classes), balanced for classes of these sizes."""
+    offsets = (torch.tensor(sizes, dtype=torch.float64) / max(sizes)).log().float()
+    return lambda outputs, targets: loss((outputs + offsets.to(outputs.device)).log_softmax(-1), targets)
 
 
 class BalancedLoss:

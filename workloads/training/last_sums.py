@@ -44,7 +44,7 @@ class LastLayer(NamedTuple):
         return FeatureStatistics(features, classes, self.limit)
 
     @torch.no_grad()
-    def refit(self, totals: Sums, *, balanced: bool) -> None:
+    def refit(self, totals: Sums, *, balanced: bool | None) -> None:
         """Set weight and bias in place. Raises `UpdateError` if no examples can have these totals."""
         statistics = self.create_statistics()
         head = statistics.apply_totals(0, totals, balanced=balanced, discriminant=True)
@@ -55,14 +55,17 @@ class LastLayer(NamedTuple):
 
 
 def create_last_sums(
-    find_layer: Callable[[M], LastLayer], read_features: Callable[[M, int, int, Progress], Batches], *, balanced: bool
+    find_layer: Callable[[M], LastLayer],
+    read_features: Callable[[M, int, int, Progress], Batches],
+    *,
+    balanced: bool | None,
 ) -> SumsMethod[M]:
     """The one step that refits a model's last layer.
 
     Args:
         find_layer: finds it in a model.
         read_features: yields its inputs and their classes, for a model, a partition and the number of partitions.
-        balanced: whether the layer treats all classes as equally frequent.
+        balanced: whether the layer treats all classes as equally frequent. With None, if they are uneven.
     """
 
     def list_sizes(model: M) -> Sequence[int]:
@@ -108,7 +111,7 @@ def create_readout_sums(task: ClassificationTask[Any, M], steps: int, limit: flo
                 yield _compute_features(model, batch.inputs), batch.targets
             report(min(start + size, len(indices)), len(indices))
 
-    return create_last_sums(find_layer, read_features, balanced=task.settings.balance_classes)
+    return create_last_sums(find_layer, read_features, balanced=task.settings.balances_head)
 
 
 def _get_readout(model: SpikingNetwork) -> Readout:

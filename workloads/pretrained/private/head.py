@@ -16,6 +16,7 @@ from typing import Any, Final, NamedTuple, TypeAlias
 import numpy as np
 import numpy.typing as npt
 
+from workloads.class_sizes import are_uneven
 from workloads.pretrained.private import sums
 from workloads.pretrained.private.clipping import Floats
 from workloads.pretrained.private.sums import Query, Step
@@ -33,6 +34,7 @@ Release: TypeAlias = Callable[[Query, float], NoisyTotal]
 """Answers a query. It spends the given fraction of the privacy that the run has left."""
 
 _MEAN_SHARE, _SPREAD_SHARE, _AXES_SHARE, _DISTANCE_SHARE = 0.06, 0.02, 0.027, 0.01
+_CLASSES_SHARE: Final = 0.01
 _MIN_UNITS_PER_NOISE: Final = 500
 """With more units than so many times the noise of their mean, it pays to estimate spreads and principal axes too."""
 _AXES, _AXES_STEPS = 8, 3
@@ -49,7 +51,7 @@ _MOMENTUM: Final = 0.6
 
 @dataclass(slots=True)
 class PrivateHead:
-    """The state of the training. `mean`, `scale`, `axes` and `weight` are those of `Query`.
+    """The state of the training. `mean`, `scale`, `axes`, `weight` and `offsets` are those of `Query`.
 
     Attributes:
         velocity: the moving mean of the gradients.
@@ -63,6 +65,7 @@ class PrivateHead:
     axes: Floats
     weight: Floats
     velocity: Floats
+    offsets: Floats
     units: float = 1.0
     unit_size: float = 1.0
     threshold: float = 0.0
@@ -79,17 +82,19 @@ class PrivateHead:
             release: asks the workers.
         """
         zeros = np.zeros((classes, len(mean)))
-        head = cls(mean, np.full(len(mean), std), zeros[:0], zeros, zeros)
+        head = cls(mean, np.full(len(mean), std), zeros[:0], zeros, zeros, np.zeros(classes))
         noise = head._estimate_mean(release)
         if head.units > _MIN_UNITS_PER_NOISE * noise:
             head._estimate_spread(emphasis, release)
             head._estimate_axes(release)
         head._estimate_threshold(release)
+        head._estimate_offsets(release)
         return head
 
     @classmethod
     def from_arrays(cls, arrays: Mapping[str, npt.NDArray[Any]]) -> PrivateHead:
-        """The inverse of `arrays`."""
+        """The inverse of `arrays`. A checkpoint without `offsets` has had none in its rounds."""
+        arrays = {"offsets": np.zeros(len(arrays["weight"])), **arrays}
         stored = {field.name: arrays[field.name] for field in dataclasses.fields(cls)}
         values: dict[str, Any] = {name: array if array.ndim else float(array) for name, array in stored.items()}
         return cls(**values)
@@ -114,7 +119,7 @@ class PrivateHead:
         self.weight = self.weight - min(pace / (noise * math.sqrt(rounds)), _MAX_STEP / self.units) * self.velocity
 
     def _ask(self, step: Step) -> Query:
-        return Query(step, self.mean, self.scale, self.axes, self.weight)
+        return Query(step, self.mean, self.scale, self.axes, self.weight, self.offsets)
 
     def _estimate_mean(self, release: Release) -> float:
         """Returns the noise."""
@@ -137,6 +142,15 @@ class PrivateHead:
             self.axes = np.linalg.qr(axes.T).Q.T
             axes, _ = release(self._ask(Step.AXES), _AXES_SHARE)
         self.axes = np.linalg.qr(axes.T).Q.T
+
+    def _estimate_offsets(self, release: Release) -> None:
+        """Balance the classes if they are uneven by more than the noise explains."""
+        totals, noise = release(self._ask(Step.CLASSES), _CLASSES_SHARE)
+        counts = totals[:, 0].clip(max(noise, 1.0))
+        largest_error = noise * math.sqrt(2 * math.log(len(counts)))  # the usual maximum of so many normal errors
+        smallest, largest = counts.min() + largest_error, counts.max() - largest_error
+        if largest > smallest and are_uneven([smallest, largest]):
+            self.offsets = np.log(counts / counts.max())
 
     def _estimate_threshold(self, release: Release) -> None:
         """Scale the features to a usual length, and fit a log-normal distribution to the lengths above it.

@@ -53,6 +53,8 @@ class Step(StrEnum):
 
     MEAN = "mean"
     """The features, and the number and sizes of the units."""
+    CLASSES = "classes"
+    """The number of units of each class. A unit with several classes is divided among them."""
     SPREAD = "spread"
     """The magnitudes of the standardised features."""
     AXES = "axes"
@@ -75,6 +77,7 @@ class Query:
         scale: (F,) what they are then divided by.
         axes: (A, F) principal axes of the result. The head sees them damped.
         weight: (classes, F) the head.
+        offsets: (classes,) what the gradient adds to the logits, see `workloads.training.balancing`.
     """
 
     step: Step
@@ -82,12 +85,14 @@ class Query:
     scale: Floats
     axes: Floats
     weight: Floats
+    offsets: Floats
 
     @classmethod
     def parse(cls, step: object, arrays: Mapping[str, npt.NDArray[Any]], classes: int, features: int) -> Query:
         """The inverse of `arrays`. Raises `DataError` if the question does not fit the model."""
         axes = min(len(np.atleast_1d(arrays.get("axes", ()))), _MAX_AXES)
         shapes = {"mean": (features,), "scale": (features,), "axes": (axes, features), "weight": (classes, features)}
+        shapes["offsets"] = (classes,)
         fits = {name: array.shape for name, array in arrays.items()} == shapes and step in tuple(Step)
         if not fits or not all(array.dtype == np.float32 and np.isfinite(array).all() for array in arrays.values()):
             raise DataError(f"expected one of the steps {', '.join(Step)}, and finite tensors of the shapes {shapes}")
@@ -96,7 +101,8 @@ class Query:
     @property
     def arrays(self) -> dict[str, npt.NDArray[np.float32]]:
         """The tensors of a task."""
-        return {name: getattr(self, name).astype(np.float32) for name in ("mean", "scale", "axes", "weight")}
+        names = ("mean", "scale", "axes", "weight", "offsets")
+        return {name: getattr(self, name).astype(np.float32) for name in names}
 
     @property
     def shape(self) -> tuple[int, int]:
@@ -104,6 +110,7 @@ class Query:
         features = len(self.mean)
         return {
             Step.MEAN: (1, features + 2),
+            Step.CLASSES: (len(self.weight), 1),
             Step.SPREAD: (1, features),
             Step.AXES: (len(self.axes), features),
             Step.GRADIENT: (len(self.weight), features),
@@ -149,7 +156,7 @@ def compute_sums(
 ) -> npt.NDArray[np.int64]:
     """The sums of a worker. `turn` chooses among the examples of large groups, and `trace` counts the engines' work."""
     sums = np.zeros(query.shape, np.int64)
-    head = _EngineHead(query.weight) if query.step is Step.GRADIENT else None
+    head = _EngineHead(query.weight, query.offsets) if query.step is Step.GRADIENT else None
     with np.errstate(all="ignore"):
         for indices, sizes in examples.iter_batches(turn):
             standardised = (examples.features[indices] - query.mean) / query.scale
@@ -157,18 +164,22 @@ def compute_sums(
                 right = round_right(normalize(damp_axes(standardised, query.axes)))
                 sums += head.sum_gradients(right, examples.labels[indices], trace)
             else:
-                left, right = _compute_factors(query, standardised, sizes)
+                left, right = _compute_factors(query, standardised, examples.labels[indices], sizes)
                 sums += np.einsum("uil,uir->lr", round_left(left, right := round_right(right)), right).astype(np.int64)
     return sums
 
 
-def _compute_factors(query: Query, standardised: Floats, sizes: Floats) -> tuple[Floats, Floats]:
+def _compute_factors(
+    query: Query, standardised: Floats, labels: npt.NDArray[np.int64], sizes: Floats
+) -> tuple[Floats, Floats]:
     """The left and the right vectors of a step other than the gradient."""
     ones, root = np.ones((*standardised.shape[:2], 1)), math.sqrt(standardised.shape[2])
     if query.step is Step.MEAN:
         features = limit_length(standardised / (MEAN_RADIUS * root))
         octaves = ones * np.minimum(np.log2(sizes) / SIZE_OCTAVES, 1)[:, None, None]
         return ones, np.concatenate([MEAN_WEIGHT * features, COUNT_WEIGHT * ones, SIZE_WEIGHT * octaves], axis=2)
+    if query.step is Step.CLASSES:
+        return (labels[..., None] == np.arange(len(query.weight))).astype(np.float64), ones
     if query.step is Step.SPREAD:
         return ones, normalize(np.abs(standardised))
     if query.step is Step.AXES:
@@ -180,7 +191,8 @@ def _compute_factors(query: Query, standardised: Floats, sizes: Floats) -> tuple
 class _EngineHead:
     """The head on the FP and WG engines. They store float16 and add in float32, which is exact for these numbers."""
 
-    def __init__(self, weight: Floats) -> None:
+    def __init__(self, weight: Floats, offsets: Floats) -> None:
+        self._offsets = offsets
         # No partial sum of a logit then reaches 2^24
         levels = min(LEFT_LEVELS, (1 << 23) / RIGHT_LEVELS / math.sqrt(weight.shape[1]))
         self._weight_step = float(np.abs(weight).max()) / levels or 1.0
@@ -197,6 +209,7 @@ class _EngineHead:
         with torch.enable_grad(), self._network.recording(trace):
             outputs = self._network(torch.from_numpy(right / RIGHT_LEVELS).float().flatten(0, 1)[None])
             logits = outputs.detach().double().numpy().reshape(*labels.shape, -1) * (LEFT_LEVELS * self._weight_step)
+            logits += self._offsets
             odds = np.exp(logits - logits.max(axis=2, keepdims=True))
             errors = odds / odds.sum(axis=2, keepdims=True) - (labels[..., None] == np.arange(odds.shape[2]))
             outputs.backward(torch.from_numpy(round_left(errors / CLIP, right) / LEFT_LEVELS).flatten(0, 1).to(outputs))

@@ -112,8 +112,8 @@ class EventClassifier(ClassificationTask[Settings, SpikingNetwork]):
         calibrate(model, self.encode(events), _CALIBRATION_RATE)
 
     def create_loss(self, model: SpikingNetwork, context: RoundContext) -> Loss:
-        """Labels are smoothed, except with `balance_classes`, which gives a worker's missing classes no gradient."""
-        if self.settings.balance_classes:
+        """Labels are smoothed, unless the loss is balanced. Smoothing would then favour rare and missing classes."""
+        if self.settings.balance_classes or self._class_sizes:
             return super().create_loss(model, context)
         return partial(nn.functional.cross_entropy, label_smoothing=_LABEL_SMOOTHING)
 

@@ -158,7 +158,7 @@ class MotionTask(MotionStreamTask[MotionClassifier]):
         return torch.cat([self.encode(view), self.encode(view.repeat(self._copies, 0), rng)], 1)
 
     def apply_totals(self, model: MotionClassifier, step: int, totals: Sums) -> None:
-        balanced = self.settings.balance_classes
+        balanced = self.settings.balances_head
         if head := model.statistics.apply_totals(step, totals, balanced=balanced, discriminant=True):
             model.load_logits(head, on_trained_stages=self.is_trained(model))
 

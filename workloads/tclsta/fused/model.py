@@ -37,7 +37,7 @@ class FusedClassifier(MotionClassifier):
         super().__init__(backbone, settings, names)
         self.summary_sizes = list(sizes.values())
         self._score_factors = [FINE_MOTION_FACTOR if name.startswith("motion") else 1.0 for name in sizes]
-        self.linear = LinearHeads(self.summary_sizes, names, balanced=settings.balance_classes, ridge=FINE_RIDGE)
+        self.linear = LinearHeads(self.summary_sizes, names, balanced=settings.balances_head, ridge=FINE_RIDGE)
         self.register_buffer("head_weights", torch.full((1, len(sizes)), EQUAL_WEIGHT))
         self.register_buffer("stream_weights", torch.ones(2))
 

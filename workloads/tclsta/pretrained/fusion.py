@@ -19,6 +19,7 @@ from torch import Tensor, nn
 
 from neuro_engine.built_in import mark_workload_module
 from neurofed.errors import UpdateError
+from workloads.class_sizes import are_uneven
 from workloads.pretrained.statistics import (
     DETECTOR_RIDGE,
     FeatureStatistics,
@@ -48,13 +49,14 @@ class LinearHeads(nn.Module):
     Args:
         sizes: number of features of each of the E summaries.
         class_names: the K classes.
-        balanced: whether the scores treat all classes as equally frequent.
+        balanced: whether the scores treat all classes as equally frequent. With None, if they are uneven.
         ridge: see `FeatureStatistics`.
 
     Attributes:
         weight: (K, sum of the sizes).
         shares: (K,) the fraction of the training clips in each class. `scale_scores` multiplies it too.
-        summed_classes: `checksum_classes` when sums set the heads, or 0.
+        summed_classes: `checksum_classes` when sums set the heads, or 0. It is negative if the heads are balanced
+            because these sums had uneven classes. So a stored model answers as it did when it was fitted.
     """
 
     weight: Tensor
@@ -62,7 +64,7 @@ class LinearHeads(nn.Module):
     summed_classes: Tensor
 
     def __init__(
-        self, sizes: Sequence[int], class_names: Sequence[str], *, balanced: bool, ridge: float = DETECTOR_RIDGE
+        self, sizes: Sequence[int], class_names: Sequence[str], *, balanced: bool | None, ridge: float = DETECTOR_RIDGE
     ) -> None:
         super().__init__()
         self._sizes = list(sizes)
@@ -77,7 +79,11 @@ class LinearHeads(nn.Module):
     @property
     def has_sums(self) -> bool:
         """Whether summed statistics of these very classes have set the heads."""
-        return bool(self.summed_classes == self._checksum)
+        return bool(self.summed_classes.abs() == self._checksum)
+
+    @property
+    def _is_balanced(self) -> bool:
+        return bool(self._balanced or self.summed_classes < 0)
 
     @property
     def _heads(self) -> list[tuple[FeatureStatistics, Tensor]]:
@@ -93,7 +99,7 @@ class LinearHeads(nn.Module):
         """Estimates (B, K) of the classes' probabilities, from scores (B, K, E) and weights (K, E)."""
         shares = self.shares * self.has_sums
         fused = (scores * weights).sum(2) + shares
-        return fused * compute_class_factors(shares) if self._balanced else fused
+        return fused * compute_class_factors(shares) if self._is_balanced else fused
 
     def compute_unknown_scores(self, summaries: Sequence[Tensor], weights: Tensor) -> Tensor | None:
         """(B,): the heads' `FeatureStatistics.unknown_scores`, weighted like their scores. None without sums."""
@@ -155,7 +161,7 @@ class LinearHeads(nn.Module):
 
     def scale_scores(self, factor: float) -> None:
         """Multiply the result of `fuse`. The factor has no tensor of its own, so earlier versions read the model."""
-        if self._balanced:  # `fuse` divides by the root of the shares
+        if self._is_balanced:  # `fuse` divides by the root of the shares
             factor *= factor
         self.weight.mul_(factor)
         self.shares.mul_(factor)
@@ -187,7 +193,8 @@ class LinearHeads(nn.Module):
         products = torch.from_numpy(parts[-1]).double().view(self._classes, len(self._sizes) + 1, -1) / _SCORE_LEVELS**2
         if not torch.equal(products, products.mT) or float(torch.linalg.eigvalsh(products).min()) < -1e-3:
             raise UpdateError("no clips can have these totals, so a worker has sent wrong feature statistics")
-        self.summed_classes.fill_(self._checksum)
+        is_uneven = self._balanced is None and are_uneven(self.shares.tolist())
+        self.summed_classes.fill_(-self._checksum if is_uneven else self._checksum)
         return products
 
 

@@ -146,7 +146,7 @@ class FeatureStreams(TwoStreams):
         self._classes = classes
         fine = isinstance(layout, FineLayout)
         ridge = FINE_RIDGE if fine else DETECTOR_RIDGE
-        self.linear = LinearHeads(layout.summary_sizes, class_names, balanced=s.balance_classes, ridge=ridge)
+        self.linear = LinearHeads(layout.summary_sizes, class_names, balanced=s.balances_head, ridge=ridge)
         self._score_factors = torch.where(self.select_heads("motion") & fine, FINE_MOTION_FACTOR, 1.0)
         self.coincidences = CoincidenceHead(s.channels, classes, clock) if fine else None
         rows = {"fixed": 0, "co-attention": 0, "global": 1}.get(s.collaboration, classes)

@@ -132,9 +132,15 @@ def test_a_model_that_always_says_deer_gets_three_warnings():
     found = warnings_of(score([0] * 98 + [1] * 2, [0] * 100))
     assert "98.0 % is no better than the majority class: always answering 'deer'" in found["majority-class"]
     assert "'dog' (2 examples) is never predicted" in found["never-predicted"]
-    assert "workload.balance_classes=true" in found["never-predicted"]
-    assert "balance_classes" not in str(score([0] * 98 + [1] * 2, [0] * 100).find_warnings(balances=True))
+    assert "workload.class_sizes" in found["never-predicted"]
+    assert "class_sizes" not in str(score([0] * 98 + [1] * 2, [0] * 100).find_warnings(balances=True))
     assert "fewer than 10: 'dog'" in found["few-examples"]
+
+
+def test_a_model_that_finds_the_rare_class_is_not_called_as_poor_as_the_majority():
+    found = score([0] * 380 + [1] * 20, [0] * 355 + [1] * 44 + [0])
+    assert found.accuracy < found.confusion.baseline
+    assert not warnings_of(found)
 
 
 def test_a_good_model_gets_no_warning_unless_its_frames_are_of_few_scenes():

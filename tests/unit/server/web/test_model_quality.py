@@ -62,7 +62,7 @@ def test_a_model_that_calls_every_dog_a_deer_warns_on_every_view(tmp_path):
             for number in range(count):
                 Image.frombytes("RGB", (16, 16), rng.randbytes(768)).save(folder / f"{number}.png")
     (tmp_path / "run.toml").write_text('workload = "image-classification"\nclients = 2\nrounds = 9')
-    options = f"{tmp_path}/run.toml --preset tiny --rounds 2 --processes 1 --run-id r"
+    options = f"{tmp_path}/run.toml --preset tiny --rounds 2 --processes 1 --run-id r --set workload.class_sizes=even"
     done = CliRunner().invoke(cli, ["simulate", *options.split(), "--out", tmp_path, "--data", f"c={tmp_path}/boards"])
     assert done.exit_code == 0, done.output
     assert done.stdout.count("round 2/2: accuracy 95.2 %") == 1

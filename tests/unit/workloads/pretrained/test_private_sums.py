@@ -25,7 +25,7 @@ def make_examples(sizes):
 def make_query(step, scale=1.0, weight=1.0):
     rng = np.random.default_rng(1)
     axes, weights = rng.normal(size=(2, FEATURES)) / 10, weight * rng.normal(size=(CLASSES, FEATURES))
-    return Query(step, np.full(FEATURES, 3.0), np.full(FEATURES, scale), axes, weights)
+    return Query(step, np.full(FEATURES, 3.0), np.full(FEATURES, scale), axes, weights, np.zeros(CLASSES))
 
 
 @pytest.mark.slow
@@ -47,10 +47,10 @@ def test_the_largest_change_by_one_unit_is_the_sensitivity(step):
 
 def test_the_engines_compute_and_count_the_clipped_gradients():
     examples, query, trace = make_examples([1] * 20 + [5]), make_query(Step.GRADIENT, weight=5.0), Trace()
-    query = replace(query, axes=query.axes[:0])
+    query = replace(query, axes=query.axes[:0], offsets=-np.arange(CLASSES, dtype=float))
     inputs = examples.features - query.mean
     inputs /= np.linalg.norm(inputs, axis=1, keepdims=True)
-    odds = np.exp(inputs @ query.weight.T)
+    odds = np.exp(inputs @ query.weight.T + query.offsets)
     errors = odds / odds.sum(1, keepdims=True) - np.eye(CLASSES)[examples.labels]
     gradients = [errors[unit].T @ inputs[unit] / len(unit) for unit in examples.units]
     expected = sum(gradient / max(CLIP, np.linalg.norm(gradient)) for gradient in gradients)
@@ -76,6 +76,24 @@ def test_the_head_learns_and_marks_few_of_its_examples_as_unknown(noise, axes):
     assert ((standardised @ head.logit_weight.T).argmax(1) == examples.labels).mean() > 0.9
     assert ((standardised**2).sum(1) > head.threshold).mean() < 0.1
     assert ((2 * standardised) ** 2).sum(1).min() > head.threshold
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("rare", "noise", "is_balanced"), [(10, 1.0, True), (10, 60.0, False), (100, 10.0, False)])
+def test_the_head_is_balanced_if_the_classes_differ_by_more_than_the_noise(rare, noise, is_balanced):
+    examples, rng = make_examples([1] * 100 * CLASSES), np.random.default_rng(2)
+    dropped = set(np.flatnonzero(examples.labels == 0)[rare:])
+    examples = replace(examples, units=[unit for unit in examples.units if unit[0] not in dropped])
+
+    def release(query, _share):
+        return NoisyTotal(compute_sums(query, examples) / SENSITIVITY + rng.normal(0, noise, query.shape), noise)
+
+    head = PrivateHead.start(np.full(FEATURES, 2.5), 1.0, np.ones(FEATURES), CLASSES, release)
+    assert head.offsets.any() == is_balanced
+    if is_balanced:
+        assert np.exp(head.offsets[0]) == pytest.approx(0.1, abs=0.03)
+        stored = {name: array for name, array in head.arrays.items() if name != "offsets"}
+        assert not PrivateHead.from_arrays(stored).offsets.any(), "a stored run continues as it began"
 
 
 @pytest.mark.parametrize("change", [{"mean": np.full(FEATURES, np.nan, np.float32)}, {"weight": np.zeros(3)}, {}])

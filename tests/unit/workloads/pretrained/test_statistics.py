@@ -139,3 +139,15 @@ def test_balancing_does_not_let_the_noise_of_a_rare_class_win():
         found.append(float((predicted == labels).float().mean()))
     assert found[1] > found[0]
     assert (predicted[labels > 0] == 0).float().mean() < 0.15, "dividing by the whole share gives 0.4"
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("discriminant", [False, True])
+@pytest.mark.parametrize(("rare", "is_balanced"), [(20, False), (19, True)])
+def test_a_head_is_balanced_by_default_if_a_class_is_under_half_of_the_largest(discriminant, rare, is_balanced):
+    x, y = draw(400, 1)
+    keep = torch.cat([(y == label).nonzero()[: 40 if label else rare, 0] for label in range(CLASSES)])
+    heads = {one: fit(x[keep], y[keep], balanced=one, discriminant=discriminant)[1] for one in (None, False, True)}
+    assert torch.equal(heads[None].weight, heads[is_balanced].weight)
+    assert torch.equal(heads[None].bias, heads[is_balanced].bias)
+    assert heads[True].bias[0] > heads[False].bias[0]

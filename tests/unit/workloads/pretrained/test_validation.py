@@ -46,7 +46,7 @@ def validate(size, groups, *, grouped=True):
     rows = [ExampleRow(0, x[None], y[None]) for x, y in zip(features, labels, strict=True)]
     step, scores = size if grouped else 1, []
     reader = SimpleNamespace(iter_groups=lambda: (rows[n : n + step] for n in range(0, len(rows), step)))
-    sums = sum_left_out(statistics, pack_path(path), reader, lambda x: scores.append(x) or 8 * x, balanced=False)
+    sums = sum_left_out(statistics, pack_path(path, balanced=False), reader, lambda x: scores.append(x) or 8 * x)
     return statistics(features).double(), labels, path, sums, scores
 
 
@@ -71,7 +71,7 @@ def test_near_copies_get_a_larger_ridge_term_if_they_are_left_out_together():
     assert together >= 4 * alone
 
 
-@pytest.mark.parametrize("balanced", [False, True])
+@pytest.mark.parametrize("balanced", [False, True, None])
 def test_the_linear_heads_of_videos_scale_all_scores_alike(balanced):
     heads, summaries = LinearHeads([4], "ab", balanced=balanced), torch.rand(12, 4)
     sessions = [([x[None]], torch.tensor([int(n < 3)])) for n, x in enumerate(summaries)]
@@ -80,6 +80,18 @@ def test_the_linear_heads_of_videos_scale_all_scores_alike(balanced):
     before = heads.fuse(heads([summaries]), torch.ones(2, 1))
     heads.scale_scores(1.7)
     torch.testing.assert_close(heads.fuse(heads([summaries]), torch.ones(2, 1)), 1.7 * before)
+
+
+@pytest.mark.parametrize("fitted_with", [False, None])
+def test_stored_heads_of_videos_answer_as_they_were_fitted(fitted_with):
+    summaries = torch.rand(12, 4, generator=torch.Generator().manual_seed(0))
+    sessions = [([x[None]], torch.tensor([int(n < 3)])) for n, x in enumerate(summaries)]
+    fitted, loaded = (LinearHeads([4], "ab", balanced=balanced) for balanced in (fitted_with, None))
+    for step in range(2):
+        fitted.apply_totals(step, fitted.compute_sums(step, sessions))
+    loaded.load_state_dict(fitted.state_dict())
+    frequent, rare = loaded.fuse(torch.zeros(1, 2, 1), torch.ones(2, 1))[0].tolist()
+    assert frequent / rare == pytest.approx(3 if fitted_with is False else 3**0.5)
 
 
 def test_a_person_is_one_group_in_all_classes_but_files_of_the_same_name_are_not(tmp_path):

@@ -1,4 +1,4 @@
-"""The setting `balance_classes`."""
+"""The losses of the settings `balance_classes` and `class_sizes`."""
 
 import numpy as np
 import pytest
@@ -13,7 +13,7 @@ from worker.trainer import LocalOptions, Trainer
 from workloads.data.dataset import ArrayDataset, Splits
 from workloads.image_classification import WORKLOAD
 from workloads.image_classification.task import ImageClassification
-from workloads.training.balancing import BalancedLoss
+from workloads.training.balancing import BalancedLoss, adjust_loss
 from workloads.training.parameters import state_arrays
 
 BALANCED = {"balance_classes": "true"}
@@ -43,6 +43,27 @@ def test_classes_of_equal_size_have_the_plain_loss():
 def test_a_model_that_knows_nothing_is_not_pushed_to_the_frequent_class():
     labels = [0] * 19 + [1]
     assert gradient(labels, torch.zeros(20, 2), labels).sum(0).tolist() == pytest.approx([0, 0], abs=1e-6)
+
+
+def test_with_the_sizes_of_all_workers_their_gradients_cancel_although_each_has_one_class():
+    logits = torch.zeros(20, 2, requires_grad=True)
+    loss = adjust_loss(cross_entropy, (190, 10))
+    (19 * loss(logits[:19], torch.tensor([0] * 19)) + loss(logits[19:], torch.tensor([1]))).backward()
+    assert logits.grad.all(), "a worker with one class still learns"
+    assert logits.grad.sum(0).tolist() == pytest.approx([0, 0], abs=1e-6)
+
+
+@pytest.mark.parametrize(
+    ("settings", "cause"),
+    [
+        *(({"class_sizes": text}, "a number above 0") for text in ("a,b", "1,0", "1,nan", "1,", "1,inf")),
+        ({"class_sizes": "2,1"}, "each of the 10 classes"),
+        ({"class_sizes": "even", **BALANCED}, "remove one of them"),
+    ],
+)
+def test_class_sizes_that_cannot_be_used_are_refused(settings, cause):
+    with pytest.raises(ConfigError, match=cause):
+        ImageClassification(WORKLOAD.settings("tiny", settings), 0)
 
 
 def test_a_class_that_the_worker_lacks_gets_no_gradient_unless_it_is_replayed():
