@@ -45,14 +45,36 @@ PYTHON = (
     "workloads.plugin",
     "workloads.settings",
     "workloads.partition",
-    "workloads.own_data",
     "workloads.prediction",
     "workloads.samples",
     "server.aggregation.base",
     "neurofed.client",
     "neurofed.errors",
+    "neuro_engine.extras.install_command",
+    "neuro_engine.models.pretrained.ConvertedBackbone",
+    "neuro_engine.models.pretrained.convert_backbone",
+    "neuro_engine.models.pretrained.load_backbone",
+    "neuro_engine.models.topology.Block",
+    "neuro_engine.models.topology.Conv",
+    "neuro_engine.models.topology.Pool",
+    "neuro_engine.kernels.build.find",
+    "neuro_engine.threads.use_threads",
+    "server.aggregation.Family",
+    "workloads.data.images.read_image",
+    "workloads.data.synthetic.moving_actions.MOTIONS",
+    "workloads.data.synthetic.moving_actions.MovingActions",
+    "workloads.data.videos.is_video",
+    "workloads.own_data.Example",
+    "workloads.own_data.KINDS",
+    "workloads.own_data.Layout",
+    "workloads.own_data.OwnData",
+    "workloads.own_data.TakesOwnData",
+    "workloads.own_data.list_examples",
+    "workloads.own_data.parse_class_names",
+    "workloads.rules.WorkloadConflict",
+    "workloads.tclsta.fine_tuned.clips.ChangeReader",
 )
-"""Modules that users build upon: their names are kept in tests/golden/python_api.txt, too."""
+"""The public modules, and the public names of internal modules. tests/golden/python_api.txt has their signatures."""
 _METRIC_MODULES = ("neurofed.metrics", "workloads.super_resolution.common.base_task", "workloads.interpolation.task")
 _PROVENANCES = ("Measured", "Counted", "Modelled")
 _WITHOUT_OPTION = {
@@ -212,7 +234,7 @@ def chips() -> str:
 
 
 def python() -> str:
-    """The modules that users build upon, from their docstrings."""
+    """The public names, from their docstrings."""
     return "\n".join(["# Python", *(f"\n::: {name}" for name in PYTHON)]) + "\n"
 
 

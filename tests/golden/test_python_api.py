@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import difflib
+import re
 import runpy
 from collections.abc import Iterator
 from pathlib import Path
@@ -18,29 +19,48 @@ REWRITE = "python tests/golden/test_python_api.py"
 def _surface() -> list[str]:
     import griffe
 
-    modules = runpy.run_path(str(ROOT / "docs/site/pages.py"))["PYTHON"]
+    public = runpy.run_path(str(ROOT / "docs/site/pages.py"))["PYTHON"]
     loader = griffe.GriffeLoader(search_paths=[ROOT])
-    for package in sorted({name.partition(".")[0] for name in modules}):
+    for package in sorted({name.partition(".")[0] for name in public}):
         loader.load(package)
     loader.resolve_aliases()
-    return sorted(line for name in modules for line in _names(loader.modules_collection[name], name))
+    return sorted(line for name in public for line in _describe(loader.modules_collection[name], name))
 
 
-def _names(place: Any, path: str) -> Iterator[str]:
-    """A line for each public name of a module or class, by griffe's rules: `__all__`, else no leading underscore."""
-    for name, member in place.members.items():
-        if not member.is_public or member.is_module or name in ("__init__", "__post_init__"):
-            continue
-        found = member.final_target if member.is_alias else member
-        own = f"{path}.{name}"
-        if found.is_function:
-            yield str(found.signature(name=own))
-        elif found.is_class:
+def _describe(member: Any, path: str) -> Iterator[str]:
+    """A line for a name and each of its public members, by griffe's rules: `__all__`, else no leading underscore."""
+    found = member.final_target if member.is_alias else member
+    if found.is_function:
+        yield str(found.signature(name=path))
+    elif found.is_attribute:
+        if not str(found.value).startswith("TypeVar("):
+            yield path
+    else:
+        if found.is_class:
             begin = found.all_members.get("__init__")
-            yield str(begin.signature(name=own, return_type=False)) if begin else own
-            yield from _names(found, own)
-        else:
-            yield own
+            yield str(begin.signature(name=path, return_type=False)) if begin else path
+        for name, inner in found.members.items():
+            if inner.is_public and not inner.is_module and name not in ("__init__", "__post_init__"):
+                yield from _describe(inner, f"{path}.{name}")
+
+
+def test_the_manual_the_examples_and_the_template_import_only_public_names() -> None:
+    public = {line.partition("(")[0] for line in GOLDEN.read_text().splitlines()}
+    pages = [ROOT / "README.md", *ROOT.glob("docs/**/*.md")]
+    programs = [
+        *ROOT.glob("examples/*.py"),
+        *ROOT.glob("examples/*.ipynb"),
+        *ROOT.glob("neurofed/cli/template/**/*.py"),
+    ]
+    imports = re.compile(r"from ((?:neurofed|neuro_engine|workloads|server|worker)\b[\w.]*) import \(?([\w, ]+)")
+    shown = {
+        f"{module}.{name.split()[0]}"
+        for file in (*pages, *programs)
+        for module, names in imports.findall(file.read_text())
+        for name in names.split(",")
+    }
+    assert "neuro_engine.layers.SpikingLinear" in shown
+    assert shown - public - {name.rpartition(".")[0] for name in public} == set()
 
 
 @pytest.mark.slow

@@ -12,8 +12,10 @@ from collections.abc import Iterable, Sequence
 from pathlib import Path
 
 from neurofed.errors import ConfigError, DataError
-from workloads.data.private.caption_table import CAPTION, Caption, CaptionTable
-from workloads.data.private.listing import Example, Layout, Listing, read_folder
+from workloads.data.private.caption_rows import CAPTION
+from workloads.data.private.caption_table import Caption, CaptionTable
+from workloads.data.private.held_out import Example
+from workloads.data.private.listing import Layout, Listing, read_folder
 from workloads.data.tables import FILE
 from workloads.notices import warn_once
 

@@ -12,7 +12,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from workloads.data.private.examples import Array, Decode, OwnData
-from workloads.data.private.listing import Example
+from workloads.data.private.held_out import Example
 
 E = TypeVar("E")
 Indices: TypeAlias = NDArray[np.int64]

@@ -21,12 +21,10 @@ from neuro_engine.built_in import mark_workload_module
 from neuro_engine.layers import EngineLayer, Readout, SpikingLinear, engine_layers
 from neuro_engine.neuron import LIF
 from workloads.image_classification.settings import Settings
-from workloads.pretrained.classifier import LinearClassifier
-from workloads.pretrained.classifier import SummedClassifier as SummedClassifier  # noqa: PLC0414 - its released place
+from workloads.pretrained.classifier import LinearClassifier, SummedClassifier
 from workloads.pretrained.family import Backbone, BackboneShape
 from workloads.pretrained.network import WithBackbone
-from workloads.pretrained.stages import PooledStages as PooledStages  # noqa: PLC0414 - its place in version 0.3
-from workloads.pretrained.stages import TunedStages
+from workloads.pretrained.stages import PooledStages, TunedStages
 from workloads.pretrained.statistics import FeatureStatistics, RidgeHead
 
 _MIN_HIDDEN, _MIN_HIDDEN_PER_CLASS = 128, 12

@@ -16,10 +16,11 @@ from workloads.data.dataset import Labelled
 from workloads.dataset_task import ClassificationTask
 from workloads.image_classification.advice import advise_on_preset
 from workloads.image_classification.inference import describe_file_input
-from workloads.image_classification.model import PretrainedClassifier, SummedClassifier, build_frozen_stages
+from workloads.image_classification.model import PretrainedClassifier, build_frozen_stages
 from workloads.image_classification.settings import Settings
 from workloads.prediction import FileInput
 from workloads.pretrained.backbone import FrozenBackbone
+from workloads.pretrained.classifier import SummedClassifier
 from workloads.pretrained.confidence import CONFIDENCE_SIZE, fit_logit_factor, sum_batch_confidences
 from workloads.pretrained.example_sums import ExampleReader, list_sum_sizes, sum_examples
 from workloads.pretrained.family import Backbone

@@ -13,7 +13,6 @@ from workloads.data.dataset import Labelled, Splits
 from workloads.data.distortion import distort, normalize_contrast
 from workloads.data.transforms import MIN_STD, Pixels, as_tensor, augment, encode
 from workloads.dataset_task import ClassificationTask
-from workloads.family import create_task as create_task  # noqa: PLC0414 (a released path)
 from workloads.image_classification.datasets import generate_calibration_images, load_images
 from workloads.image_classification.inference import choose_samples, describe_file_input, draw_samples
 from workloads.image_classification.settings import Settings

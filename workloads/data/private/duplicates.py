@@ -14,7 +14,7 @@ from PIL import Image
 from workloads.data.clip_paths import ClipPath
 from workloads.data.frame_folders import list_source_files
 from workloads.data.images import Bytes
-from workloads.data.private.listing import Example
+from workloads.data.private.held_out import Example
 
 T = TypeVar("T")
 K = TypeVar("K", bound=Hashable)

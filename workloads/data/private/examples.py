@@ -20,7 +20,7 @@ from workloads.data.private.caption_table import CaptionTable
 from workloads.data.private.class_names import create_class_matcher
 from workloads.data.private.disk_cache import CacheEntry, DiskCache
 from workloads.data.private.file_digest import read_file_version
-from workloads.data.private.listing import Example
+from workloads.data.private.held_out import Example
 from workloads.data.private.renames import apply_renames
 
 CACHE_BYTES: Final = 64 << 20

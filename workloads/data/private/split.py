@@ -25,6 +25,7 @@ from workloads.data.private.duplicates import find_equal_files, group_by
 from workloads.data.private.groups import advise_on_sessions
 from workloads.data.private.held_out import (
     SIDES_FILE,
+    Example,
     balance_sides,
     enlarge_held_out,
     format_sides,
@@ -34,7 +35,7 @@ from workloads.data.private.held_out import (
 from workloads.data.private.labels.json_exports import NEEDED_COLUMNS
 from workloads.data.private.labels.table_names import BINARY_ENDINGS, LABELS, has_label_name, is_table
 from workloads.data.private.labels.video_tables import has_time_ranges
-from workloads.data.private.listing import KINDS, Example, Layout, Listing, read_content, read_folder
+from workloads.data.private.listing import KINDS, Layout, Listing, read_content, read_folder
 from workloads.data.private.parts import Part, arrange_part
 from workloads.data.private.reading_options import RECORD_FILE, advise_option, format_options
 from workloads.data.private.split_names import ADVICE_WITHOUT_TRAINING

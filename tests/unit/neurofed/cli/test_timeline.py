@@ -23,7 +23,7 @@ from neurofed.events.log import EventLog
 from neurofed.v1.control_pb2 import RunSpec
 from neurofed.v1.monitor_pb2 import ModelEvaluated
 from workloads import registry
-from workloads.data.private.listing import Example
+from workloads.data.private.held_out import Example
 from workloads.own_data import OwnData
 from workloads.prediction import Prediction
 from workloads.prediction.timeline import join_windows, read_clip_s
