@@ -1,4 +1,8 @@
-"""Finds the source files of a plug-in, and their digest. It is the same for a wheel and an editable installation."""
+"""Finds the source files of a plug-in, and their digest.
+
+The digest ignores comments, docstrings and empty lines. It is the same for a wheel and an editable installation, and
+under each version of Python. That is why it hashes the text: syntax trees and tokens differ between these versions.
+"""
 
 from __future__ import annotations
 
@@ -7,17 +11,22 @@ import contextlib
 import functools
 import hashlib
 import importlib.util
+import io
 import os
-from collections.abc import Iterator
+import tokenize
+from collections.abc import Callable, Iterator
 from importlib.metadata import Distribution, EntryPoint
 from pathlib import Path
 from typing import NamedTuple
 
 from neurofed.python_parsing import parse_with_retries
 
+_BEFORE_STATEMENT = (tokenize.NEWLINE, tokenize.INDENT, tokenize.DEDENT)
+
 
 class _SourceFile(NamedTuple):
-    sha256: bytes
+    code_sha256: bytes
+    text_sha256: bytes
     imports: frozenset[str]
 
 
@@ -50,11 +59,20 @@ def find_source_files(point: EntryPoint) -> dict[str, Path]:
 
 
 def compute_source_digest(point: EntryPoint) -> str:
-    """The SHA-256 digest of the files of `find_source_files`, as they are on the disk now; empty if there are none."""
+    """The SHA-256 digest of the code in `find_source_files`, as it is on the disk now; empty if there is none."""
+    return _combine_digests(point, lambda file: file.code_sha256)
+
+
+def compute_text_digest(point: EntryPoint) -> str:
+    """The digest of the same files with their comments. Runs of version 0.9 have stored this one."""
+    return _combine_digests(point, lambda file: file.text_sha256)
+
+
+def _combine_digests(point: EntryPoint, get_digest: Callable[[_SourceFile], bytes]) -> str:
     files = find_source_files(point)
     digest = hashlib.sha256()
     for name, path in files.items():
-        digest.update(os.fsencode(name) + b"\0" + _read_file(path).sha256)
+        digest.update(os.fsencode(name) + b"\0" + get_digest(_read_file(path)))
     return digest.hexdigest() if files else ""
 
 
@@ -96,17 +114,48 @@ def _read_file(path: Path) -> _SourceFile:
         status = path.stat()
         return _parse_file(path, (status.st_ctime_ns, status.st_size, status.st_ino))
     except OSError:  # an editor is replacing it
-        return _SourceFile(b"", frozenset())
+        return _SourceFile(b"", b"", frozenset())
 
 
 @functools.lru_cache(maxsize=8192)  # each heartbeat of a worker asks
 def _parse_file(path: Path, _version: object) -> _SourceFile:
     content = path.read_bytes().replace(b"\r\n", b"\n")  # git may convert them
+    code = content
     modules: list[str] = []
-    with contextlib.suppress(SyntaxError, ValueError):  # the import reports it
+    with contextlib.suppress(SyntaxError, ValueError, tokenize.TokenError):  # the import reports it
         for node in ast.walk(parse_with_retries(ast.parse, content)):
             if isinstance(node, ast.Import):
                 modules += [alias.name for alias in node.names]
             elif isinstance(node, ast.ImportFrom) and node.module and not node.level:
                 modules.append(node.module)
-    return _SourceFile(hashlib.sha256(content).digest(), frozenset(name.partition(".")[0] for name in modules))
+        code = _remove_comments(importlib.util.decode_source(content)).encode()
+    imports = frozenset(name.partition(".")[0] for name in modules)
+    return _SourceFile(hashlib.sha256(code).digest(), hashlib.sha256(content).digest(), imports)
+
+
+def _remove_comments(source: str) -> str:
+    """Valid source without its comments, docstrings and empty lines. The lines of other strings do not change."""
+    lines = dict(enumerate(source.split("\n"), start=1))
+    tokens = list(tokenize.generate_tokens(io.StringIO(source).readline))
+    for token in tokens:
+        number = token.start[0]
+        if token.type == tokenize.COMMENT:
+            lines[number] = lines[number].removesuffix(token.string)
+        elif token.type in (tokenize.NEWLINE, tokenize.NL, tokenize.ENDMARKER):
+            if code := lines.get(number, "").rstrip():
+                lines[number] = code
+            else:
+                lines.pop(number, None)
+    for docstring in _find_docstrings(tokens):
+        for number in range(docstring.start[0], docstring.end[0] + 1):
+            del lines[number]
+    return "\n".join(lines.values())
+
+
+def _find_docstrings(tokens: list[tokenize.TokenInfo]) -> Iterator[tokenize.TokenInfo]:
+    """The plain strings that are a whole statement. An f-string is none, because it runs code."""
+    code = [token for token in tokens if token.type not in (tokenize.COMMENT, tokenize.NL)]
+    for before, token, after in zip([None, *code], code, code[1:], strict=False):
+        is_plain = token.type == tokenize.STRING and token.string.lstrip("rR")[0] in "'\""
+        if is_plain and (before is None or before.type in _BEFORE_STATEMENT) and after.type == tokenize.NEWLINE:
+            yield token

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any
 from neuro_engine.entry_points import find_entry_points
 from neuro_engine.extras import install_command
 from neurofed.errors import ConfigError, UnknownNameError, nearest
-from neurofed.plugin_source import compute_source_digest, get_top_level_name
+from neurofed.plugin_source import compute_source_digest, compute_text_digest, get_top_level_name
 
 if TYPE_CHECKING:
     from neurofed.v1.fleet_pb2 import PluginCode
@@ -89,6 +89,16 @@ def describe_code(group: str, name: str) -> PluginCode | None:
         return None
     package = _read_name(point.dist)
     return PluginCode(name=name, package=package, version=version, sha256=sha256, is_edited=sha256 != on_disk[1])
+
+
+def has_code(group: str, name: str, stored_sha256: str) -> bool:
+    """Whether this process has the code of a plug-in that a run of any version has stored the digest of."""
+    code = describe_code(group, name)
+    if code is None:
+        return False
+    if code.sha256 == stored_sha256:
+        return True
+    return not code.is_edited and compute_text_digest(installed(group)[name]) == stored_sha256
 
 
 def describe_workloads() -> list[PluginCode]:

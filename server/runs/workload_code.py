@@ -92,7 +92,8 @@ class CodeCheck:
         strategy = plugins.describe_code(STRATEGY_GROUP, self._run.strategy)
         edited = dict.fromkeys(code.package for code in (workload, strategy) if code and code.is_edited)
         lines = [f"{package} was edited, but the aggregator still has the old code: restart it" for package in edited]
-        if workload and self._recorded.sha256 not in ("", workload.sha256):
+        submitted = self._recorded.sha256
+        if workload and submitted and not plugins.has_code(plugins.WORKLOAD_GROUP, self._run.workload, submitted):
             lines.append(
                 f"the run was submitted with {format_code(self._recorded)}, and continues with "
                 f"{format_code(workload)}: for a result of one code, submit a new run"
