@@ -86,7 +86,7 @@ def main() -> None:
     pages = [generate_page(_PAGE_SEED, index, 192) for index in range(len(originals))]
     shipped, seeds = load_network(FAST_NETWORKS[4]).build_enlarger(), (0, 1, 2)
     recipe = FastRecipe(steps=1 if options.quick else 600, lr=1e-3, clean=0, degraded=2)
-    variants = {
+    variants: dict[str, tuple[Upsampler, Sequence[Image], Degrade]] = {
         **{name: (shipped, originals, degrade) for name, degrade in _NOISES.items()},
         _CLEAN_TEXT: (shipped, pages, _NOISES[_CLEAN]),
         _NOISY_TEXT: (shipped, pages, _add_strong_noise),
@@ -95,7 +95,7 @@ def main() -> None:
     rows = [measure(name, *variant, seed) for name, variant in variants.items() for seed in seeds]
 
     def find_loss_db(variant: str) -> float:
-        return mean_of(rows, variant, "plain_db") - mean_of(rows, variant, "default_db")
+        return float(statistics.mean(row["plain_db"] - row["default_db"] for row in rows if row["variant"] == variant))
 
     max_losses_db = {**dict.fromkeys(variants, 0.05), _NOISY_TEXT: 0.2, _TRAINED: 0.2}
     targets = [

@@ -121,7 +121,7 @@ def local_run_options(function: F) -> F:
             "data",
             metavar="[NAME=]FOLDER",
             help="Train on local data from FOLDER/worker-0, FOLDER/worker-1 and so on; see `neurofed data split`. "
-            "Without --workload, the kind of the files decides the workload and the preset.",
+            "The kind of the files decides the workload and the preset, unless you name them.",
         ),
         device_option("training and evaluation", several=True),
         out_option,

@@ -98,10 +98,11 @@ def list_parts() -> dict[str, list[str]]:
 def list_workloads(offers: Sequence[DataOffer]) -> list[JsonObject]:
     """The installed workloads, with what the page needs to offer their presets.
 
-    `data_presets` has the preset that a run gets on the offered data of each name.
+    `data_presets` has the preset that a run gets on the offered data of each name. The empty name stands for data that
+    a worker offers later.
     """
     found: list[JsonObject] = []
-    data_names = sorted({offer.name for offer in offers})
+    data_names = sorted({"", *(offer.name for offer in offers)})
     for name in registry.available():
         try:
             workload = registry.load(name)

@@ -116,7 +116,7 @@ function chooseWorkload() {
 function chooseData() {
   const data = field("data").value, { presets } = workload();
   const names = Object.keys(presets).filter((name) => !data || holders(data, presets[name]).length);
-  const suggested = data && workload().data_presets[data];
+  const suggested = data && (workload().data_presets[data] ?? workload().data_presets[""]);
   field("preset").replaceChildren(...names.map((name) => h("option", { value: name, title: presets[name].description || null }, name === suggested ? `${name} (suggested)` : name)));
   field("preset").value = [picked, suggested, !data && workload().demo_preset, "small", names[0]].find((name) => names.includes(name));
   choosePreset();
