@@ -29,8 +29,9 @@ def find_ignored_settings(run: RunSpec, unused: Mapping[str, str], defaults: Ite
     from workloads.traits import describe_settings
 
     try:
-        unused = {**describe_settings(registry.resolve_settings(run)).unused_settings, **unused}
-        unread = registry.find_unread_settings(run)
+        settings = registry.resolve_settings(run)
+        unused = {**describe_settings(settings).unused_settings, **unused}
+        unread = registry.find_unread_settings(run, settings)
     except ConfigError:  # the checks of the run report it, and the workload may be on the aggregator only
         return {}
     found = {name: unused[name] for name in defaults if name in unused}

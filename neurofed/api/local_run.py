@@ -95,7 +95,7 @@ class LocalRun:
         worker_chips = tuple(itertools.islice(itertools.cycle(self.chips), self.spec.workers))
         resume, page = self.run_id if self.resumed else None, None if http == "off" else http
         logs = self.folder / LOGS_FOLDER
-        allowed = list(list_named_values(self.spec).values())  # the user of this machine has named them
+        allowed = [value for _, value in list_named_values(self.spec)]  # the user of this machine has named them
         with (
             LocalFleet(listen, self.out, logs, worker_chips, resume, page, self.data, devices, allowed) as fleet,
             AggregatorClient(fleet.address) as client,

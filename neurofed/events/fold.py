@@ -11,11 +11,11 @@ from operator import attrgetter
 from typing import Any, Final
 
 from neurofed import metrics
+from neurofed.compat.presets import find_earlier_preset
 from neurofed.events.preparation import describe_download, describe_sums, parse_earlier_sums
 from neurofed.events.summary import EVALUATED_BY_WORKERS, find_evaluator, is_over, one_line
 from neurofed.events.upgrades import describe_upgrade, find_version
 from neurofed.options.cost_rule import CostRule
-from neurofed.options.earlier_presets import add_earlier_values
 from neurofed.options.plan import has_finished_model, read_plan
 from neurofed.options.standing import format_wait_condition
 from neurofed.scoring.best import find_best_round, forget_best_rounds, record_best_round, restart_best_rounds
@@ -110,7 +110,7 @@ def _on_run_submitted(snapshot: Snapshot, event: monitor_pb2.RunSubmitted) -> No
     snapshot.run_id = event.run_id
     run = snapshot.spec
     run.CopyFrom(event.spec)
-    run.settings.update(add_earlier_values(run.workload, run.preset, event.version, run.settings))
+    run.resolved_settings.update(find_earlier_preset(run.workload, run.preset, event.version, run.settings))
     snapshot.version = event.version
     snapshot.commit = event.commit
     if event.HasField("code"):

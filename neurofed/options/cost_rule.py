@@ -1,4 +1,4 @@
-"""The versions of the rule for what goes through DRAM. A run keeps the rule that it began with."""
+"""The versions of the rule for what goes through DRAM. They say what the energies in a stored log mean."""
 
 from __future__ import annotations
 
@@ -6,14 +6,14 @@ from enum import StrEnum
 from functools import lru_cache
 from typing import TYPE_CHECKING
 
-from neurofed.options.earlier_presets import is_older
+from neurofed.compat.versions import is_older
 
 if TYPE_CHECKING:
     from neuro_engine.chip import Chip
 
 
 class CostRule(StrEnum):
-    """Tasks and reports contain the values."""
+    """Reports contain the values."""
 
     V0_7 = "0.7"
     """Also that of all earlier versions: in training, all activations go through DRAM."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 from enum import IntEnum
 from typing import Final
 
-from neurofed.options.earlier_presets import is_older
+from neurofed.compat.versions import is_older
 
 
 class ReadingRules(IntEnum):

@@ -13,6 +13,7 @@ from typing import Any, Final
 from neurofed import metrics
 from neurofed.errors import DataError
 from neurofed.events.summary import EVALUATED_BY_WORKERS
+from neurofed.options.settings import key_to_field
 from neurofed.report.cost_rules import describe_different_rules
 from neurofed.report.data import PROVENANCE, JsonObject
 from neurofed.report.own_data import score_range
@@ -57,6 +58,7 @@ def compare_runs(reports: Sequence[JsonObject], simulations: Sequence[JsonObject
     headline = _choose_common_metric(reports)
     options = _collect_by_key([report["spec"] for report in reports])
     options |= _collect_by_key([report["settings"] for report in reports], "settings.")
+    options |= _find_preset_changes(reports)
     options |= _collect_by_key([{name: report[name] for name in _COMPARED_FACTS} for report in reports])
     options |= _collect_by_key([report.get("package") or {} for report in reports], "package.")
     options |= _collect_by_key(simulations)
@@ -106,6 +108,19 @@ def read_simulation_options(folder: Path) -> JsonObject:
     except (OSError, ValueError, KeyError, TypeError, AttributeError) as error:
         raise DataError(f"cannot read {folder / SIMULATION_FILE}: {error}") from None
     return options
+
+
+def _find_preset_changes(reports: Sequence[JsonObject]) -> dict[str, list[Any]]:
+    """The settings that no user has changed, and that differ because a preset of the same name has changed."""
+    if len({(report["workload"], report["preset"]) for report in reports}) > 1:
+        return {}
+    named = {key_to_field(key) for report in reports for key in (*report["settings"], *report["spec"])}
+    resolved = _collect_by_key([report.get("resolved_settings", {}) for report in reports])
+    return {
+        f"settings.{name}": values
+        for name, values in resolved.items()
+        if name not in named and None not in values and not _all_equal(values)
+    }
 
 
 def _collect_by_key(tables: Sequence[JsonObject], prefix: str = "") -> dict[str, list[Any]]:

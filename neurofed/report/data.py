@@ -19,6 +19,7 @@ from neurofed.events.summary import (
 )
 from neurofed.events.upgrades import describe_upgrade
 from neurofed.options.plan import has_finished_model, read_plan
+from neurofed.options.settings import key_to_field
 from neurofed.options.spec import CHOICES
 from neurofed.report.baselines import summarize_baselines
 from neurofed.report.best import summarize_best_round
@@ -333,6 +334,7 @@ def _describe_run(snapshot: Snapshot) -> JsonObject:
         "cost_rules": list_cost_rules(snapshot),
         "spec": _options_to_dict(spec),
         "settings": _settings_to_dict(spec),
+        "resolved_settings": _resolved_settings_to_dict(spec),
         "parameters": snapshot.parameters,
         "model_bytes": snapshot.model_bytes,
         "started_unix_s": snapshot.started_unix_s,
@@ -353,13 +355,12 @@ def _list_notes(snapshot: Snapshot) -> list[str]:
 
 def _options_to_dict(spec: RunSpec) -> JsonObject:
     """All options of the run, except the settings."""
-    tables = {choice.settings for choice in CHOICES.values()}
-    values = {field.name: getattr(spec, field.name) for field in spec.DESCRIPTOR.fields if field.name not in tables}
+    values = {field.name: getattr(spec, field.name) for field in spec.DESCRIPTOR.fields if not field.is_repeated}
     return {key: None if isinstance(v, float) and not math.isfinite(v) else v for key, v in values.items()}
 
 
 def _settings_to_dict(spec: RunSpec) -> JsonObject:
-    """The workload's settings, then the others with a prefix, such as `strategy.lr`."""
+    """The workload's changed settings, then the others with a prefix, such as `strategy.lr`."""
     settings = {}
     for kind, choice in CHOICES.items():
         prefix = "" if kind == "workload" else f"{kind}."
@@ -367,6 +368,12 @@ def _settings_to_dict(spec: RunSpec) -> JsonObject:
             {prefix + key: _decode_setting(text) for key, text in sorted(getattr(spec, choice.settings).items())}
         )
     return settings
+
+
+def _resolved_settings_to_dict(spec: RunSpec) -> JsonObject:
+    """All settings of the workload."""
+    texts = {**spec.resolved_settings, **{key_to_field(key): text for key, text in spec.settings.items()}}
+    return {name: _decode_setting(text) for name, text in sorted(texts.items())}
 
 
 def _break_down_costs(snapshot: Snapshot) -> JsonObject:

@@ -169,6 +169,26 @@ class RunSpec(_message.Message):
         def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
         def WhichOneof(self, oneof_group: _Never) -> None: ...
 
+    @_typing.final
+    class ResolvedSettingsEntry(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        KEY_FIELD_NUMBER: _builtins.int
+        VALUE_FIELD_NUMBER: _builtins.int
+        key: _builtins.str
+        value: _builtins.str
+        def __init__(
+            self,
+            *,
+            key: _builtins.str = ...,
+            value: _builtins.str = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "value", b"value"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
     WORKLOAD_FIELD_NUMBER: _builtins.int
     PRESET_FIELD_NUMBER: _builtins.int
     WORKERS_FIELD_NUMBER: _builtins.int
@@ -206,6 +226,7 @@ class RunSpec(_message.Message):
     BURST_FIELD_NUMBER: _builtins.int
     MAX_DROP_METRIC_FIELD_NUMBER: _builtins.int
     NEW_CLASSES_FIELD_NUMBER: _builtins.int
+    RESOLVED_SETTINGS_FIELD_NUMBER: _builtins.int
     workload: _builtins.str
     """workload names an installed workload."""
     preset: _builtins.str
@@ -290,7 +311,7 @@ class RunSpec(_message.Message):
     """new_classes lets a standing run add the classes that appear on the workers, at the start of a burst."""
     @_builtins.property
     def settings(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]:
-        """settings are the workload's own settings, such as `carry_state`, as text."""
+        """settings are the workload's settings that the user or the aggregator has changed, such as `carry_state`, as text."""
 
     @_builtins.property
     def strategy_settings(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]:
@@ -307,6 +328,12 @@ class RunSpec(_message.Message):
     @_builtins.property
     def privacy_settings(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]:
         """privacy_settings are the privacy mechanism's own settings, as text."""
+
+    @_builtins.property
+    def resolved_settings(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]:
+        """resolved_settings are all settings of the workload at the run's submission, as text, except a plug-in's texts. The
+        aggregator fills them in. They take the place of the preset's values, and `settings` replace them.
+        """
 
     def __init__(
         self,
@@ -348,10 +375,11 @@ class RunSpec(_message.Message):
         burst: _builtins.int = ...,
         max_drop_metric: _builtins.str = ...,
         new_classes: _builtins.bool = ...,
+        resolved_settings: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["buffer", b"buffer", "burst", b"burst", "chip", b"chip", "codec", b"codec", "codec_settings", b"codec_settings", "data", b"data", "equal_weights", b"equal_weights", "every_s", b"every_s", "initial", b"initial", "join_timeout_s", b"join_timeout_s", "late_layers", b"late_layers", "local_steps", b"local_steps", "max_drop", b"max_drop", "max_drop_metric", b"max_drop_metric", "max_staleness", b"max_staleness", "min_workers", b"min_workers", "new_classes", b"new_classes", "new_examples", b"new_examples", "preset", b"preset", "privacy", b"privacy", "privacy_settings", b"privacy_settings", "replay", b"replay", "round_timeout_s", b"round_timeout_s", "rounds", b"rounds", "scale_work", b"scale_work", "seed", b"seed", "selection", b"selection", "selection_settings", b"selection_settings", "settings", b"settings", "stall_timeout_s", b"stall_timeout_s", "strategy", b"strategy", "strategy_settings", b"strategy_settings", "trace", b"trace", "updates", b"updates", "warm_up", b"warm_up", "workers", b"workers", "workload", b"workload"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["buffer", b"buffer", "burst", b"burst", "chip", b"chip", "codec", b"codec", "codec_settings", b"codec_settings", "data", b"data", "equal_weights", b"equal_weights", "every_s", b"every_s", "initial", b"initial", "join_timeout_s", b"join_timeout_s", "late_layers", b"late_layers", "local_steps", b"local_steps", "max_drop", b"max_drop", "max_drop_metric", b"max_drop_metric", "max_staleness", b"max_staleness", "min_workers", b"min_workers", "new_classes", b"new_classes", "new_examples", b"new_examples", "preset", b"preset", "privacy", b"privacy", "privacy_settings", b"privacy_settings", "replay", b"replay", "resolved_settings", b"resolved_settings", "round_timeout_s", b"round_timeout_s", "rounds", b"rounds", "scale_work", b"scale_work", "seed", b"seed", "selection", b"selection", "selection_settings", b"selection_settings", "settings", b"settings", "stall_timeout_s", b"stall_timeout_s", "strategy", b"strategy", "strategy_settings", b"strategy_settings", "trace", b"trace", "updates", b"updates", "warm_up", b"warm_up", "workers", b"workers", "workload", b"workload"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

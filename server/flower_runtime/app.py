@@ -22,22 +22,17 @@ from flwr.serverapp import Grid, ServerApp
 from neurofed.errors import ConfigError, RunFailedError
 from neurofed.options import spec
 from neurofed.options.compatibility import RunSetup, require_compatible
-from neurofed.revision import commit, version
-from neurofed.v1 import monitor_pb2
 from neurofed.v1.control_pb2 import RunSpec
 from server.flower_runtime.frozen_files import FrozenFileSender
 from server.flower_runtime.grid import ObservedGrid
 from server.flower_runtime.monitor import serve_monitor
 from server.flower_runtime.progress import log_progress, log_summary
-from server.models.initial import check_initial, import_initial
 from server.own_data import agree_on_data, lacks_classes
-from server.runs import validation
 from server.runs.joining import await_run
 from server.runs.run import Run
-from server.runs.workload_code import describe_run_code
+from server.runs.submission import prepare_submission
 from server.training.services import AppServices
 from server.training_app import build_app, run_app
-from workloads import registry
 
 __all__ = ["AppServices", "app", "build_app", "new_run", "run_alone", "run_app"]
 app = ServerApp()
@@ -66,25 +61,11 @@ def new_run(
         RunStateError: if another process is writing to the run.
         StorageError: if the folder cannot be written.
     """
-    validation.choose_strategy(run_spec)
     setup = RunSetup(test_data=run_spec.data in tests, has_strategy_object=has_strategy_object)
-    settings = validation.check(run_spec, setup=setup)
-    default_rounds = spec.has_default_rounds(run_spec)
-    run_spec.rounds = run_spec.rounds or settings.rounds
-    registry.set_min_partition_size(run_spec)
-    import_initial(folder.parent, run_spec)
-    check_initial(folder.parent, run_spec, run_spec.rounds)
+    submitted = prepare_submission(run_spec, folder.parent, setup, is_local=True)
     run = Run(folder, tests)
-    run.log.emit(
-        monitor_pb2.RunSubmitted(
-            run_id=run.run_id,
-            spec=run_spec,
-            version=version(),
-            commit=commit(),
-            default_rounds=default_rounds,
-            code=describe_run_code(run_spec),
-        )
-    )
+    submitted.run_id = run.run_id
+    run.log.emit(submitted)
     return run
 
 
@@ -109,7 +90,8 @@ def run_alone(grid: Grid, context: Context) -> None:
             lambda: sorted(node.name for node in observed.get_nodes()),
             lambda: time.sleep(_POLL_S),
         )
-        build_app(run.services)(observed, context)
+        stored = dict(spec.to_run_config(run.snapshot.spec))  # Flower's configuration lacks what the submission added
+        build_app(run.services)(observed, Context(context.run_id, context.node_id, {}, context.state, stored))
 
     listen = os.environ.get(LISTEN_VARIABLE)
     with serve_monitor(run, listen) if listen else contextlib.nullcontext():

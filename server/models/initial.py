@@ -13,9 +13,9 @@ from typing import NamedTuple
 import numpy as np
 
 from neuro_engine.layer_names import format_tensor_name
+from neurofed.compat.presets import find_inherited_values
 from neurofed.errors import ConfigError, DataError, NeuroFedError
 from neurofed.options import spec
-from neurofed.options.earlier_presets import find_inherited_values
 from neurofed.options.model_choice import BEST, split_model_choice
 from neurofed.scoring.best import SELECTED
 from neurofed.storage.files import make_folder, write_atomically

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import copy
 from collections.abc import Mapping
 from dataclasses import asdict, dataclass, field
 from typing import Any, Final
@@ -107,8 +108,10 @@ class Lineage:
 
     def task_config(self, run: RunSpec, begun_unix_s: float) -> dict[str, Any]:
         """The configuration that each task of the run carries."""
-        run = self.set_classes(run)
-        files = {FROZEN_FILE + name: sha for name, sha in frozen.list_digests(registry.resolve_settings(run)).items()}
+        run = copy.copy(self.set_classes(run))
+        settings = registry.resolve_settings(run)
+        registry.store_settings(run, settings)  # as they are now, with the classes and the digests of frozen files
+        files = {FROZEN_FILE + name: sha for name, sha in frozen.list_digests(settings).items()}
         config = {**spec.to_task_config(run), **files, BEGUN: begun_unix_s}
         if self.random_head:  # workers predict with the model of round 0 only if the run has `initial`
             config[BODY_FROM] = config["initial"]

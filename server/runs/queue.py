@@ -31,15 +31,13 @@ from neurofed.options import spec
 from neurofed.options.compatibility import RunSetup
 from neurofed.options.model_choice import split_model_choice
 from neurofed.options.standing import format_wait_condition
-from neurofed.revision import commit, version
 from neurofed.storage.folders import reserve_run_id
 from neurofed.storage.run_folder import EVENTS_FILE
 from neurofed.v1 import monitor_pb2
 from neurofed.v1.control_pb2 import Announcement, ModelInUse, RunEntry, RunSpec, RunState
 from server.fleet.service import FleetService
-from server.models.initial import check_initial, store_model_file
+from server.models.initial import store_model_file
 from server.models.versions import choose_version
-from server.runs import validation
 from server.runs.announcements import announce_refused, list_announcements
 from server.runs.deletion import empty_trash, list_predicting, move_to_trash
 from server.runs.health import StandingRunHealth
@@ -47,8 +45,7 @@ from server.runs.index import RunStore, make_entry
 from server.runs.model_distribution import ModelDistributor
 from server.runs.models_in_use import ModelsInUse
 from server.runs.run import Run
-from server.runs.workload_code import describe_run_code
-from workloads import registry
+from server.runs.submission import prepare_submission
 
 _LOG = logging.getLogger(__name__)
 _INDEXED_EVENTS = frozenset(
@@ -115,27 +112,16 @@ class RunManager:
             StorageError: if the run cannot be written to the disk.
         """
         spec.validate(run_spec)
-        validation.choose_strategy(run_spec)
-        settings = validation.check(run_spec, setup=RunSetup(test_data=run_spec.data in self._test_folders))
-        default_rounds = spec.has_default_rounds(run_spec)
-        run_spec.rounds = run_spec.rounds or settings.rounds
-        registry.set_min_partition_size(run_spec)
-        check_initial(self._folder, run_spec, run_spec.rounds)
+        setup = RunSetup(test_data=run_spec.data in self._test_folders)
+        submitted = prepare_submission(run_spec, self._folder, setup)
         with self._changed:
             run_id = spec.require_run_id(run_id) if run_id else reserve_run_id(self._folder)
             if _has_events(self._folder / run_id / EVENTS_FILE):
                 raise ConfigError(f"a run named {run_id!r} already exists; choose another name, or resume that run")
             run = self._open(run_id)
+            submitted.run_id = run_id
             try:
-                payload = monitor_pb2.RunSubmitted(
-                    run_id=run_id,
-                    spec=run_spec,
-                    version=version(),
-                    commit=commit(),
-                    default_rounds=default_rounds,
-                    code=describe_run_code(run_spec),
-                )
-                run.log.emit(payload)
+                run.log.emit(submitted)
             except NeuroFedError:
                 run.log.close()
                 del self._runs[run_id]

@@ -71,12 +71,6 @@ def test_a_stored_run_is_reported_as_it_was(stored: Any, name: str) -> None:
     done = stored.command("report", name, "--json")
     assert done.returncode == 0, done.stderr
     now = json.loads(done.stdout)
-    if name == "tuned":  # its preset has another default, so the run names the one that it has trained with
-        before["settings"]["recipe"] = "direct"
-    if name == "cut-loose":
-        before["settings"]["span_s"] = 0
-    if name == "cut-resnet":
-        before["settings"]["measure_norms"] = False
     for figure in ("run_id", "state", "rounds_planned", "settings", "parameters", "headline"):
         assert now[figure] == before[figure], figure
     assert now["final"].get("round") == before["final"].get("round", now["final"]["round"])

@@ -6,35 +6,25 @@ import subprocess
 import sys
 
 import pytest
-from support.releases import unpack_release
+from support.releases import COMMITS, unpack_release
 
-from neurofed.options.earlier_presets import add_earlier_values
+from neurofed.compat.presets import find_earlier_preset
 from workloads import registry
+from workloads.stored_settings import restore_settings
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow]
 
-CHANGED_PRESETS = {
-    ("image-classification", "fine-tuned"),
-    ("image-classification", "resnet18"),
-    ("image-classification", "resnet18-counts"),
-    ("image-classification", "traffic-signs"),
-    ("tclsta", "loose"),
-    ("video-captioning", "pretrained"),
-    ("video-captioning", "clip"),
-}
 PRINT_PRESETS = """
-import dataclasses, json
+import dataclasses, json, pathlib
 from workloads import registry
-print(json.dumps([(w.name, p, dataclasses.asdict(s)) for w in registry.load_all() for p, s in w.presets.items()]))
+names = [name for name in registry.available() if pathlib.Path("workloads", name.replace("-", "_")).is_dir()]
+print(json.dumps([(n, p, dataclasses.asdict(s)) for n in names for p, s in registry.load(n).presets.items()]))
 """
 
 
-@pytest.mark.parametrize("version", ["0.5.0", "0.6.0", "0.7.0", "0.8.0"])
-def test_each_changed_value_of_a_preset_is_known(tmp_path, version):
+@pytest.mark.parametrize("version", COMMITS)
+def test_a_stored_run_gets_the_values_that_its_preset_had(tmp_path, version):
     printed = subprocess.check_output([sys.executable, "-c", PRINT_PRESETS], cwd=unpack_release(version, tmp_path))
     for name, preset, values in json.loads(printed):
-        earlier = add_earlier_values(name, preset, version, {})
-        settings = registry.load(name).settings(preset, earlier)
-        defaults = {field.name: field.default for field in dataclasses.fields(settings)}
-        assert dataclasses.asdict(settings) == {**defaults, **values}, (name, preset)
-        assert not earlier or (name, preset) in CHANGED_PRESETS
+        settings = restore_settings(registry.load(name), preset, find_earlier_preset(name, preset, version, {}), {})
+        assert dataclasses.asdict(settings).items() >= values.items(), (name, preset)

@@ -13,6 +13,7 @@ from pathlib import Path
 
 import pytest
 from support.common import need
+from support.releases import COMMITS, unpack_release
 
 from neurofed.security.options import Security
 from neurofed.security.pki import Pki
@@ -22,9 +23,7 @@ from worker.state import StateStore
 
 pytestmark = pytest.mark.e2e
 
-ROOT = Path(__file__).resolve().parents[2]
 RELEASED = Path(os.environ.get("NEUROFED_DATA", "../shared/data")).parent / "released"
-COMMITS = ("bbfda05", "56632f8", "14e04a4f", "11feaa6a", "4d13a6c4", "98202758", "5526de31", "78dfdcee", "27386827")
 PROVISION = """
 import datetime, json, pathlib, sys
 import neurofed.security.pki as module
@@ -42,7 +41,7 @@ def copy_runs(commit, folder):
     return shutil.copytree(RELEASED / commit / "runs", folder / "runs", copy_function=shutil.copyfile)
 
 
-@pytest.mark.parametrize("commit", COMMITS)
+@pytest.mark.parametrize("commit", COMMITS.values())
 def test_each_stored_state_of_a_worker_loads(tmp_path, commit):
     files = list(copy_runs(commit, tmp_path).glob("*/state/worker-*/*/*/round-*.safetensors"))
     assert files
@@ -60,21 +59,17 @@ def test_a_stored_privacy_budget_is_still_spent(tmp_path):
     assert [one["epsilon"] for one in spent] == pytest.approx([8] * 3, abs=0.05)
 
 
-def provision(commit, folder):
+def provision(version, folder):
     """Let a release make the folder `pki`. Returns its authority's fingerprint, and the revoked serial numbers."""
-    command = ["git", "archive", commit, "neurofed", "neuro_engine"]
-    archive = subprocess.run(command, cwd=ROOT, capture_output=True, check=False)
-    if archive.returncode:
-        pytest.skip("needs a clone with its history")
     source = folder / "source"
     source.mkdir()
-    subprocess.run(["tar", "-x"], input=archive.stdout, cwd=source, check=True)
+    unpack_release(version, source)
     return json.loads(subprocess.check_output([sys.executable, "-c", PROVISION, folder / "pki"], cwd=source))
 
 
-@pytest.mark.parametrize("commit", COMMITS)
-def test_certificates_revocations_and_tokens_keep_their_meaning(tmp_path, commit):
-    made = provision(commit, tmp_path)
+@pytest.mark.parametrize("version", COMMITS)
+def test_certificates_revocations_and_tokens_keep_their_meaning(tmp_path, version):
+    made = provision(version, tmp_path)
     pki = Pki(tmp_path / "pki")
     assert (pki.ca.fingerprint, pki.list_revoked()) == (made["ca"], set(made["revoked"]))
     assert {peer.name for peer in pki.list_issued()} == {"server", "operator", "viewer", "kept", "lost"}
@@ -84,9 +79,9 @@ def test_certificates_revocations_and_tokens_keep_their_meaning(tmp_path, commit
     assert pki.ca.tokens.redeem(token.secret, "new", "key").holders == {"key": "new"}
 
 
-@pytest.mark.parametrize("commit", [COMMITS[0], COMMITS[-1]])
-def test_workers_join_with_a_certificate_or_a_token_unless_it_is_revoked(federation, commit):
-    provision(commit, federation.folder)
+@pytest.mark.parametrize("version", ["0.1.0", "0.9.0"])
+def test_workers_join_with_a_certificate_or_a_token_unless_it_is_revoked(federation, version):
+    provision(version, federation.folder)
     enrols = ("--enrol-dir", "pki/ca", "--enrol-listen", "127.0.0.1:0")
     server = federation.start_server("--out", "runs", "--tls-dir", "pki/server", *enrols)
     enrolment = re.search(r"enrolling workers at (\S+)", federation.log_of(server))[1]

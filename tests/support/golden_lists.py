@@ -7,8 +7,15 @@ from pathlib import Path
 
 GOLDEN = Path(__file__).parents[1] / "golden"
 EXTEND = "NEUROFED_EXTEND_GOLDEN"
-_DATA_TABLES = (".energy_by_part", ".dram_by_class", ".spike_rates", ".gradient_densities", ".examples")
-"""Their keys depend on what was counted."""
+_DATA_TABLES = (
+    ".energy_by_part",
+    ".dram_by_class",
+    ".spike_rates",
+    ".gradient_densities",
+    ".examples",
+    ".resolved_settings",
+)
+"""Their keys depend on the workload, or on what was counted."""
 
 
 def read_list(file):

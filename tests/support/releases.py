@@ -9,7 +9,17 @@ import pytest
 from server.boards.project_files import PACKAGES
 
 ROOT = Path(__file__).resolve().parents[2]
-COMMITS = {"0.5.0": "4d13a6c4", "0.6.0": "98202758", "0.7.0": "5526de31", "0.8.0": "78dfdcee", "0.9.0": "27386827"}
+COMMITS = {
+    "0.1.0": "bbfda05",
+    "0.2.0": "56632f8",
+    "0.3.0": "14e04a4f",
+    "0.4.0": "11feaa6a",
+    "0.5.0": "4d13a6c4",
+    "0.6.0": "98202758",
+    "0.7.0": "5526de31",
+    "0.8.0": "78dfdcee",
+    "0.9.0": "27386827",
+}
 
 
 def unpack_release(version, folder):

@@ -28,20 +28,20 @@ ALLOW_VARIABLE: Final = "NEUROFED_ALLOW"
 _CHIP_OPTION: Final = "--chip"
 
 
-def list_named_values(run: RunSpec) -> dict[str, str]:
-    """The texts of a run that a worker might open, by their option. Those of an installed preset are left out.
+def list_named_values(run: RunSpec) -> list[tuple[str, str]]:
+    """The texts of a run that a worker might open, each after its option, except those of an installed preset.
 
     Raises:
         ConfigError: if the workload is not installed.
     """
     presets = registry.load(run.workload).presets
-    named = {_CHIP_OPTION: run.chip} if run.chip and run.chip not in available() else {}
-    for key, value in sorted(run.settings.items()):
+    named = [(_CHIP_OPTION, run.chip)] if run.chip and run.chip not in available() else []
+    for key, value in sorted({*run.settings.items(), *run.resolved_settings.items()}):
         name = key_to_field(key)
         known = [getattr(preset, name) for preset in presets.values() if hasattr(preset, name)]
         # The workload itself refuses an unknown setting or preset
         if known and value not in known and _may_be_opened(presets.get(run.preset), name, value):
-            named[f"workload.{key}"] = value
+            named.append((f"workload.{key}", value))
     return named
 
 
@@ -53,7 +53,7 @@ def require_allowed(run: RunSpec, node: Mapping[str, Any]) -> None:
         ConfigError: if the workload or a setting is not known here, or a frozen file has no digest.
     """
     if node.get(ALLOW) is not True:
-        for option, value in list_named_values(run).items():
+        for option, value in list_named_values(run):
             allowed = _read_allowed(node, option)
             if not _is_allowed(value, allowed) or _overlaps_other_data(value, run, node):
                 raise PrivateError(

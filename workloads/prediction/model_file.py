@@ -12,9 +12,9 @@ from typing import Any, Final
 import numpy as np
 
 from neuro_engine.chip import Chip, ChipError
+from neurofed.compat.presets import find_earlier_preset
 from neurofed.errors import ConfigError, DataError, UnknownChipError
 from neurofed.options import spec
-from neurofed.options.earlier_presets import add_earlier_values
 from neurofed.options.settings import format_value
 from neurofed.storage import frozen_store, state_file
 from neurofed.storage.frozen_store import FrozenStore
@@ -29,6 +29,7 @@ from workloads.prediction import FileAnswer, FileInput
 from workloads.prediction.predictor import Predictor
 from workloads.prediction.timeline import read_clip_s
 from workloads.pretrained import frozen
+from workloads.stored_settings import restore_settings
 from workloads.task import as_task
 
 FORMAT: Final = 2
@@ -205,8 +206,9 @@ def read(path: Path) -> TrainedModel:
         raise DataError(f"{path}: model files of version {version} are not supported; install a newer NeuroFed")
     try:
         workload, preset = metadata["workload"], metadata["preset"]
-        stored = add_earlier_values(workload, preset, metadata.get("neurofed", ""), metadata["settings"])
-        settings = registry.load(workload).settings(preset, stored)
+        stored = metadata["settings"]
+        values = find_earlier_preset(workload, preset, metadata.get("neurofed", ""), stored) | stored
+        settings = restore_settings(registry.load(workload), preset, values, stored)
         _load_frozen_files(path, settings, arrays)
         spent = metadata.get("privacy_spent")
         return TrainedModel(

@@ -172,3 +172,11 @@ def test_the_texts_of_a_users_model_need_a_type_or_the_owners_consent(board):
             require_allowed(run, board | {"allow-2": value})
             with pytest.raises(PrivateError, match=r"workload\.source"):
                 require_allowed(run, board | ({"allow": "."} if value else {}))
+
+
+@pytest.mark.parametrize("changed", [{}, {"folder": ""}])
+def test_resolved_settings_are_checked_like_changed_ones(tmp_path, changed):
+    run = describe_run(resolved_settings={"folder": str(tmp_path)}, settings=changed)
+    with pytest.raises(PrivateError, match=r"workload\.folder"):
+        require_allowed(run, {})
+    require_allowed(run, {"allow-0": str(tmp_path)})

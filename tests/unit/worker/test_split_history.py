@@ -11,9 +11,9 @@ import pytest
 from support.archives import extract_archive
 from support.folders import write_folder, write_image
 
+from neurofed.compat.presets import find_earlier_preset
 from neurofed.errors import ConfigError
 from neurofed.options import spec
-from neurofed.options.earlier_presets import add_earlier_values
 from neurofed.v1.control_pb2 import RunSpec
 from server.models.lineage import Lineage
 from server.own_data import load_test_data
@@ -167,7 +167,7 @@ def test_a_run_of_version_0_4_ignores_a_table_of_splits_in_shared_folders(tmp_pa
     )
     for version, tested, held_out in (("0.4.0", 8, sum(is_held_out(file.stem) for file in files)), ("0.5.0", 4, 4)):
         stored = copy.deepcopy(run)
-        stored.settings.update(add_earlier_values(run.workload, run.preset, version, run.settings))
+        stored.resolved_settings.update(find_earlier_preset(run.workload, run.preset, version, run.settings))
         assert len(load_test_data(tmp_path / "train", stored, version).test) == tested
         assert len(registry.load(run.workload).prepare(registry.resolve_settings(stored), 0).data.test) == held_out
 

@@ -1,8 +1,8 @@
 """What the views say while a run prepares its backbone and its features."""
 
+from neurofed.compat.versions import is_earlier_default_timeout
 from neurofed.events.fold import fold
 from neurofed.options import spec
-from neurofed.options.earlier_presets import is_earlier_default_timeout
 from neurofed.report.lines import SnapshotChanges
 from neurofed.v1.monitor_pb2 import Event, Snapshot
 from server.web.alert_rules import count_missing_workers

@@ -48,7 +48,7 @@ def test_a_run_configuration_is_the_run(run, trace):
 
 
 def test_every_field_of_a_run_is_in_its_configuration():
-    assert len(spec.to_run_config(spec.default_spec())) == len(RunSpec.DESCRIPTOR.fields)
+    assert len(spec.to_run_config(RunSpec(resolved_settings={"lr": "1"}))) == len(RunSpec.DESCRIPTOR.fields)
 
 
 def test_missing_keys_take_their_defaults_and_others_are_ignored():

@@ -90,7 +90,18 @@ def test_what_was_asked_for_differently_stands_apart() -> None:
     apart = {"settings.lr": [0.1, None], "settings.strategy.lr": [2, None], "settings.depth": [None, 3]}
     assert data["different"] == {"seed": [1, 2], **apart}
     assert (data["same"]["workload"], data["same"]["min_workers"]) == ("video-classification", 0)
-    assert set(data["same"]) >= {f.name for f in c.RunSpec.DESCRIPTOR.fields} - {"settings", "seed"} - SETTINGS
+    assert (
+        set(data["same"])
+        >= {f.name for f in c.RunSpec.DESCRIPTOR.fields} - {"settings", "resolved_settings", "seed"} - SETTINGS
+    )
+
+
+def test_a_preset_that_has_changed_between_two_runs_stands_apart() -> None:
+    data = compared(
+        a_run("one", [0.5], resolved_settings={"lr": "0.1", "size": "8", "frames": "4"}),
+        a_run("two", [0.5], resolved_settings={"lr": "0.2", "size": "8", "frames": "6"}, settings={"frames": "6"}),
+    )
+    assert data["different"] == {"settings.lr": [0.1, 0.2], "settings.frames": [None, 6]}
 
 
 def test_curves_tell_what_was_spent_until_each_round() -> None:

@@ -13,9 +13,9 @@ from neuro_engine.models.pretrained import stages
 from neuro_engine.models.pretrained.spiking_resnet import round_input
 from neuro_engine.models.pretrained.trainable import list_trainable_convs
 from neuro_engine.trace import Engine, Trace
+from neurofed.compat.presets import find_earlier_preset
 from neurofed.errors import ConfigError
 from neurofed.options import spec
-from neurofed.options.earlier_presets import add_earlier_values
 from neurofed.transport.tensors import MAX_ABS
 from worker.trainer import Trainer
 from workloads.data.distortion import shift, warp_or_shift
@@ -200,7 +200,7 @@ def test_a_setting_without_effect_is_refused_by_name(name, value):
     ("version", "number", "rates"), [("0.4.0", 1, [1e-3, 7e-3]), ("0.5.0", 1, [2e-4, 4e-4]), ("0.5.0", 2, [1e-3, 2e-3])]
 )
 def test_a_stored_run_keeps_its_recipe(values, textures, version, number, rates):
-    trainer, model = open_trainer(add_earlier_values(WORKLOAD.name, "fine-tuned", version, values), textures)
+    trainer, model = open_trainer(find_earlier_preset(WORKLOAD.name, "fine-tuned", version, values) | values, textures)
     optimizer = trainer.task.start_round(model.train(), 0, 1, number).optimizer
     assert [group["lr"] for group in optimizer.param_groups] == pytest.approx(rates)
 

@@ -14,7 +14,6 @@ import neurofed
 from neuro_engine.chip import Chip
 from neurofed.errors import ConfigError, DataError
 from neurofed.options import spec
-from neurofed.options.earlier_presets import add_earlier_values, find_inherited_values
 from neurofed.report.cost_remark import describe_cost
 from server.models.initial import InitialModel, transfer_weights
 from worker.trainer import Trainer
@@ -162,14 +161,6 @@ def test_a_model_file_of_clip_predicts_without_data_and_source_and_onnx_is_refus
     assert prediction.label == "right"
     with pytest.raises(ConfigError, match=r"optical flow.*export FILE\.safetensors"):
         prepare_export(model, "ONNX")
-
-
-def test_a_run_takes_the_earlier_network_from_its_initial_model():
-    earlier = add_earlier_values("tclsta", "pretrained", "0.3.0", {"hidden": "8"})
-    old, new = (WORKLOAD.settings("pretrained", settings) for settings in (earlier, {}))
-    given = {"local_epochs": "1"}
-    assert given | find_inherited_values("tclsta", "pretrained", old, given) == earlier | given
-    assert not find_inherited_values("tclsta", "pretrained", new, {})
 
 
 @pytest.mark.slow
