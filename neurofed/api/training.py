@@ -85,7 +85,8 @@ def run(
         workload: what to train: a name, or an object such as that of `define_workload`. An object that no entry point
             names trains in this process, with simulated workers and without a dashboard.
         preset: named settings of the workload. None is the one that suits `data`, or `small` without them.
-        workers: how many workers to start. None is 5, or one for each Dataset of a workload object.
+        workers: how many workers to start. None is one for each folder of `data`, or for each Dataset of a workload
+            object, or else 5.
         rounds: federated rounds; 0 means as many as the preset says.
         seed: decides the partition, the order of the examples, generated data and the initial weights. A module that
             you pass keeps its weights; pass a function that makes it, to let the seed draw them.
@@ -142,8 +143,8 @@ def run(
             chosen |= {"codec": codec, "strategy": own.name if own else strategy, "data": data_name}
             chosen |= {"workload": name, "chip": chips[0] if len(chips) == 1 else ""}
             devices = find_devices(parse_devices(str(options.pop("device", "cpu")), several=not in_process))
-            if workers is None and not (resume or data_name):
-                chosen["workers"] = _count_clients(workload)
+            if workers is None and not resume:
+                chosen["workers"] = _count_clients(workload, data_folder)
             clients = parse_participation(per_round, client_dropout, deadline_s, population)
             _check_participation(clients, in_process=in_process, resumes=bool(resume))
             run_spec = build_spec(*clients.select({**chosen, **options}, settings))
@@ -243,10 +244,12 @@ def _warn_of_ignored(local_run: LocalRun, provided: Workload[Any] | None, *, in_
             warn_of_no_effect(name, "on simulated clients: deadline_s limits their time")
 
 
-def _count_clients(workload: object) -> int | None:
-    """The number of clients of a workload that has a Dataset for each."""
+def _count_clients(workload: object, data_folder: Path | None) -> int | None:
+    """The number of clients that have a folder, or else a Dataset of the workload. None if the data do not tell."""
     from workloads.torch_module import ModuleWorkload
 
+    if data_folder:
+        return min(LocalData("", data_folder).count_workers(), spec.MAX_WORKERS) or None
     return (workload.data.clients or None) if isinstance(workload, ModuleWorkload) else None
 
 

@@ -46,7 +46,7 @@ def split_options(
     name, folder = split_local_data_option(options["data"])
     of_run["data"] = name or (_name_data(folder, resumed) if folder else "")
     if folder and not resumed:
-        of_run |= choose_options(of_run, folder, named=bool(name), counts_workers=counts_workers)
+        of_run |= choose_options(of_run, folder, counts_workers=counts_workers)
     of_run |= choose_workload_of_preset(of_run)
     if not resumed:
         of_run |= choose_demo_preset(of_run)

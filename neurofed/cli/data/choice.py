@@ -80,15 +80,12 @@ def _prefer_owner(workload: str, preset: str) -> str:
     return owners[0] if len(owners) == 1 else workload
 
 
-def choose_options(options: Mapping[str, Any], folder: Path, *, named: bool, counts_workers: bool) -> dict[str, Any]:
+def choose_options(options: Mapping[str, Any], folder: Path, *, counts_workers: bool) -> dict[str, Any]:
     """The options that a folder on this machine decides. They are printed.
-
-    A default stays where it works with `--data NAME=FOLDER`, so that such a command keeps its meaning.
 
     Args:
         options: those of the run.
         folder: has a folder for each worker.
-        named: whether `--data` has a NAME.
         counts_workers: whether the user has left the number of workers open.
 
     Raises:
@@ -107,7 +104,7 @@ def choose_options(options: Mapping[str, Any], folder: Path, *, named: bool, cou
         choice = choose_workload(data.name, offers, _select_workload_settings(options["settings"]))
         content = f"{choice.content} in {content}"
         chosen = _select_open_options(workload=_prefer_owner(choice.workload, options["preset"]), preset=choice.preset)
-    if counts_workers and count not in (0, options["workers"]) and (chosen or not named or count < options["workers"]):
+    if counts_workers and count not in (0, options["workers"]):
         chosen["workers"] = count
     if chosen:
         _print_choice(content, chosen)

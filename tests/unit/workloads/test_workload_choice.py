@@ -129,3 +129,26 @@ def test_workers_with_another_kind_of_data_are_not_waited_for(tmp_path):
         offer(tmp_path / "3", "a/1.mp4 b/2.mp4"),
     ]
     assert choose_workload("own", offers) == ("image-classification", "pretrained", 2, "3 images of 2 classes")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("folders", [2, 7])
+def test_each_folder_gets_a_worker_unless_the_user_names_their_number(tmp_path, monkeypatch, folders):
+    def stop(run, *_, **__):
+        raise Decided(run)
+
+    def count_workers(call, *arguments, **options):
+        with pytest.raises(Decided) as decided:
+            call(*arguments, **options)
+        return decided.value.args[0].workers
+
+    monkeypatch.chdir(tmp_path)
+    for number in range(folders):
+        offer(tmp_path / "parts" / f"worker-{number}", "a/1.png b/2.png")
+    for module in ("cli.run", "cli.simulate", "api.training"):
+        monkeypatch.setattr(f"neurofed.{module}.prepare_local_run", stop)
+    for command in ("run", "simulate"):
+        line = f"{command} --workload image-classification --data own=parts"
+        assert count_workers(CliRunner().invoke, cli, line, catch_exceptions=False) == folders
+        assert count_workers(CliRunner().invoke, cli, f"{line} --workers 1", catch_exceptions=False) == 1
+    assert count_workers(neurofed.run, "image-classification", data={"own": "parts"}) == folders
