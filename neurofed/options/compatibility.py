@@ -281,11 +281,16 @@ def find_conflicts(run: RunSpec, setup: RunSetup, *, refused: bool) -> list[str]
     return [row.text.format(run=run, setup=setup) for row in rows]
 
 
+def trusts_all_workers(run: RunSpec) -> bool:
+    """Whether the run's aggregation rule is known to take a mean, which does not limit one worker's influence."""
+    return run.strategy in ("", *MEAN_RULES, "scaffold", "tree")
+
+
 def find_sums_obstacle(run: RunSpec) -> str:
     """Why the options of a run allow no round of sums (`server.sums.collection`); empty if they do."""
     if adds_noise(run):
         return f"exact feature statistics would break the guarantee of --privacy {run.privacy}"
-    if run.strategy not in ("", *MEAN_RULES, "scaffold", "tree"):
+    if not trusts_all_workers(run):
         return f"--strategy {run.strategy} could not limit what one worker adds to the masked feature statistics"
     return "with --buffer, no round waits for all workers" if run.buffer else ""
 

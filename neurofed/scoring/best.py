@@ -33,7 +33,7 @@ _BLIND_MARGIN: Final = 0.02
 
 def balances_classes(run: RunSpec) -> bool:
     """Whether a run has `workload.balance_classes`, or numbers in `workload.class_sizes`."""
-    settings = {key_to_field(key): text for key, text in run.settings.items()}
+    settings = {**run.resolved_settings, **{key_to_field(key): text for key, text in run.settings.items()}}
     has_sizes = "," in settings.get("class_sizes", "")
     return has_sizes or bool(parse("balance_classes", bool, settings.get("balance_classes", False)))
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
-from neurofed import metrics
 from neurofed.options.compatibility import protects_examples
 from neurofed.v1.control_pb2 import RunSpec
 from server.planning import (
@@ -51,8 +50,6 @@ def prepare_run(run: RunSpec, settings: Any, services: AppServices) -> PreparedR
     """Make the task and the network of a run, and open the aggregator's data."""
     traits = describe_settings(settings)
     task = as_task(registry.load(run.workload).prepare(settings, run.seed))
-    if run.max_drop and not run.max_drop_metric and traits.balance_classes:
-        run.max_drop_metric = metrics.BALANCED_ACCURACY  # balancing trades accuracy for it
     data = AggregatorData(run, task, services.test_folder, services.read_snapshot().version)
     if services.evaluated_round < 0:
         services.emit_notes(data.notes)

@@ -74,6 +74,7 @@ from neurofed.v1.monitor_pb2 import DataAgreed, RunSubmitted
 from server.aggregation.exact import ExactSum
 from server.choice.max_drop import ScoreComparison
 from server.flower_runtime.app import new_run, run_app
+from server.own_data import takes_classes
 from server.rounds import aggregator_data
 from server.rounds.grid import BaseGrid, create_received_event
 from server.rounds.loop import RoundLoop
@@ -575,6 +576,17 @@ def test_each_option_meets_each_other(group, tmp_path, spy, sources):
     rows = covering_array().rows
     for index in np.array_split(range(len(rows)), ROW_GROUPS)[group].tolist():
         check_noted_row(rows[index], index, tmp_path, spy, sources)
+
+
+@pytest.mark.drill
+@pytest.mark.slow
+def test_class_sizes_meet_each_option(tmp_path, spy, sources, monkeypatch):
+    """The stated sizes are wrong, so a head refit also changes the setting during the run."""
+    rows = [(row, to_run(row)) for row in covering_array().rows if row["balance"] == "no"]
+    monkeypatch.setitem(FACTORS["balance"], "no", {"settings": {"class_sizes": "1,3"}})
+    for index, (row, run) in enumerate(rows):
+        if run.data and takes_classes(run) and run.privacy != "dp-examples":
+            check_noted_row(row, index, tmp_path, spy, sources)
 
 
 @pytest.mark.drill

@@ -433,8 +433,7 @@ def _fit_discriminant(
     With many classes it is better than ridge regression, in which a class between two others is masked. Its own logits
     are far too confident, so they are scaled down until the mean of a class leads the next class by a fixed margin.
 
-    Equal priors are not enough to balance it: the mean of a rare class fits its few examples, and new ones fall short
-    of it. So the class factors multiply the odds too.
+    A balanced one has equal priors. Class factors, as for ridge scores, would cost accuracy on trained features.
     """
     present = shares > 0
     means = targets[present] / shares[present, None]
@@ -450,10 +449,7 @@ def _fit_discriminant(
     temperature = max(1.0, float(margins @ shares[present]) / _MARGIN_LOGITS) if len(means) > 1 else 1.0
     weight, bias = torch.zeros_like(targets), torch.full_like(shares, _ABSENT_LOGIT)
     weight[present] = directions / temperature
-    if balanced:
-        bias[present] = offsets / temperature + compute_class_factors(shares)[present].log()
-    else:
-        bias[present] = (offsets + shares[present].log()) / temperature
+    bias[present] = (offsets if balanced else offsets + shares[present].log()) / temperature
     _require_possible(float(weight.abs().max()) <= _LEVELS)
     return RidgeHead(weight.float(), bias.float(), ridge)
 
