@@ -360,7 +360,7 @@ def test_the_aggregator_and_its_workers_read_by_the_rules_of_the_runs_version(va
     for name in ("worker-0", "test"):
         write_clips(tmp_path / "parts" / name, ["red"], 0)
         (tmp_path / "parts" / name / "neurofed-data.toml").write_text('group = "person"')
-    monkeypatch.setattr("server.flower_runtime.app.version", lambda: "0.6.0")
+    monkeypatch.setattr("server.runs.submission.version", lambda: "0.6.0")
     monkeypatch.setattr("neurofed.api.local_examples.check_examples", lambda *_: [])  # only a new run is checked
     done = simulate(tmp_path / "parts", values, tmp_path / "runs", "--clients", "1", "--rounds", "1")
     assert done.exit_code == 0, done.output
