@@ -23,7 +23,7 @@ from benchmarks.pretrained.photos import PhotoSet
 from neuro_engine.convert import from_ann
 from neuro_engine.models import prepare_input, pretrained
 from neuro_engine.models.pretrained.calibration_images import CALIBRATION_IMAGES, make_calibration_images
-from workloads.data.transforms import SquareReader
+from workloads.readers.squares import SquareReader
 
 IMAGES, BATCH = 48, 16
 RESNET50 = "timm/resnet50.a1_in1k"

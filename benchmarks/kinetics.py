@@ -30,10 +30,11 @@ from neuro_engine.models.pretrained.source import find_xclip_source
 from neuro_engine.models.pretrained.xclip.conversion import load_float_tower
 from neuro_engine.models.pretrained.xclip.layout import SIZE
 from workloads.data.dataset import file_splits
-from workloads.data.videos import read_frames
 from workloads.own_data import Example, OwnData
+from workloads.readers.clips.joint import FrameReader
+from workloads.readers.videos import read_frames
 from workloads.tclsta import WORKLOAD
-from workloads.tclsta.fused.clips import FrameReader, create_reader
+from workloads.tclsta.fused.clips import create_reader
 from workloads.tclsta.fused.frozen_streams import XclipStream
 from workloads.tclsta.fused.model import FusedClassifier
 from workloads.tclsta.fused.task import summarise_clips

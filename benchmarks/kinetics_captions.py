@@ -34,9 +34,9 @@ from neuro_engine.models.pretrained.xclip.layout import SIZE
 from worker.memory import reuse_heap
 from workloads.data.captions import join_words
 from workloads.data.private.disk_cache import DiskCache
-from workloads.data.videos import read_frames
 from workloads.own_data import CAPTIONS, OwnData
-from workloads.tclsta.fused.clips import FrameReader
+from workloads.readers.clips.joint import FrameReader
+from workloads.readers.videos import read_frames
 from workloads.video_captioning.datasets import CaptionSplits, open_source
 from workloads.video_captioning.pretrained import embedding_task
 from workloads.video_captioning.pretrained.embedding_model import EmbeddingCaptioner

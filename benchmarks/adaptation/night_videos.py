@@ -22,7 +22,7 @@ from workloads.data.camera.crop import WHOLE_FRAME
 from workloads.data.camera.limits import KEEP_MAX_FILES, UNLABELLED_FOLDER
 from workloads.data.camera.snapshots import CLIP_ENDING, CameraFile, ClipFrame, encode_jpeg, write_clip
 from workloads.data.camera.unlabelled import UnlabelledFolder
-from workloads.data.video_stream import import_av
+from workloads.readers.video_stream import import_av
 
 _BOARDS = 3
 _DAY_CLIPS = 20

@@ -29,8 +29,8 @@ from neurofed.simulation import run as simulation
 from neurofed.storage.files import write_atomically
 from neurofed.storage.run_folder import REPORT_FILE
 from workloads import registry
-from workloads.data.transforms import SquareReader
 from workloads.image_classification.task import ImageClassification
+from workloads.readers.squares import SquareReader
 
 SEED = 0
 BINARY, COUNTS, RELU = "binary", "counts", "ReLU"

@@ -24,9 +24,9 @@ from neuro_engine.chip import Chip
 from neuro_engine.core_group import CoreGroup
 from neuro_engine.layers import BinaryResidual
 from neuro_engine.models import Classifier
-from workloads.data.transforms import SquareReader
 from workloads.image_classification import WORKLOAD
 from workloads.image_classification.binary_resnet.task import BinaryResNetClassification
+from workloads.readers.squares import SquareReader
 
 OURS = "NeuroFed"
 _FORMATS = {"SpikingJelly": torch.contiguous_format, "SpikingJelly, channels last": torch.channels_last}

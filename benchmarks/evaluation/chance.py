@@ -22,7 +22,7 @@ from neurofed.scoring.best import estimate_margin
 from neurofed.simulation import run as simulation
 from neurofed.v1.monitor_pb2 import Event
 from server.rounds.evaluation import NodeScores
-from workloads.data.transforms import SquareReader
+from workloads.readers.squares import SquareReader
 from workloads.task import evaluation_mode
 from workloads.training.parameters import load_state
 

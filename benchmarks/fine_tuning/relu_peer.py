@@ -22,9 +22,9 @@ from benchmarks.pretrained.photos import Photos, PhotoSet
 from benchmarks.support.ledger import Row
 from neuro_engine.models.pretrained.relu_resnet import ReluResNet, load_relu_network
 from workloads.data.distortion import shift, warp_or_shift
-from workloads.data.transforms import SquareReader
 from workloads.image_classification.settings import Settings
 from workloads.own_data import Layout, list_examples
+from workloads.readers.squares import SquareReader
 
 _HEAD_LR_FACTOR = 5.0
 """The head starts from zeros."""

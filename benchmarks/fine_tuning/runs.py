@@ -24,9 +24,9 @@ from neurofed.v1.control_pb2 import RunSpec
 from worker.trainer import Trainer
 from workloads import registry
 from workloads.data.private.reading_options import OPTIONS_FILE
-from workloads.data.transforms import SquareReader
 from workloads.dataset_task import ClassificationTask
 from workloads.own_data import Example, Layout, OwnData, format_class_names, list_examples
+from workloads.readers.squares import SquareReader
 from workloads.task import evaluation_mode
 from workloads.training.parameters import load_state, state_arrays
 

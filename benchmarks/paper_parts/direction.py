@@ -16,8 +16,8 @@ from PIL import Image
 
 from benchmarks.paper_parts.central import train_task
 from benchmarks.pretrained.federation import write_tiny_backbone
-from workloads.data.videos import Bytes
 from workloads.own_data import CAPTIONS, OwnData, list_examples
+from workloads.readers.videos import Bytes
 from workloads.super_resolution.photos.images import iter_package_photos
 from workloads.video_captioning import WORKLOAD
 from workloads.video_captioning.pretrained.task import PretrainedCaptioning

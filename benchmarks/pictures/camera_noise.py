@@ -21,13 +21,14 @@ from support.results import finish, make_parser
 from benchmarks.pictures.judges import Judges
 from benchmarks.pictures.perceptual import cut_middle, read_camera_pairs, score
 from benchmarks.pictures.shipped import read_photos
+from workloads.readers.images import to_bytes
 from workloads.super_resolution.common.pretrained import FAST_NETWORKS, resolve_path
 from workloads.super_resolution.integer.fast import load_fast_network
 from workloads.super_resolution.photos.degradation import blur_kernel, compress_jpeg, convolve, degrade_mildly
 from workloads.super_resolution.photos.images import Image, generate_leaves
 from workloads.super_resolution.photos.pairs import ImagePair
 from workloads.super_resolution.photos.patch_dataset import PatchDataset
-from workloads.super_resolution.photos.resize import shrink, to_bytes
+from workloads.super_resolution.photos.resize import shrink
 from workloads.super_resolution.photos.upsampling import Upsampler
 from workloads.super_resolution.training.fast_training import Degrade, find_drawn_side, train_fast_network
 from workloads.super_resolution.training.recipe import FastRecipe

@@ -23,13 +23,14 @@ from benchmarks.pictures.camera_noise import add_coarse_noise, train
 from benchmarks.pictures.perceptual import cut_middle
 from benchmarks.pictures.shipped import read_photos
 from benchmarks.support.ledger import Row, mean_of, summarise
+from workloads.readers.denoising import CLEARLY_NOISY, measure_noise, prepare_input
+from workloads.readers.images import to_bytes
 from workloads.super_resolution.loading import load_network
 from workloads.super_resolution.photos.degradation import compress_jpeg
-from workloads.super_resolution.photos.denoising import CLEARLY_NOISY, measure_noise, prepare_input
 from workloads.super_resolution.photos.images import Image, generate_leaves
 from workloads.super_resolution.photos.pages import generate_page
 from workloads.super_resolution.photos.quality import measure_psnr
-from workloads.super_resolution.photos.resize import shrink, to_bytes
+from workloads.super_resolution.photos.resize import shrink
 from workloads.super_resolution.photos.upsampling import Upsampler, upsample_bicubic
 from workloads.super_resolution.settings import FAST_NETWORKS
 from workloads.super_resolution.training.fast_training import Degrade

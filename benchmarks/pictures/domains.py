@@ -17,9 +17,10 @@ from support.archives import extract_archive
 from support.places import data_folder
 
 from benchmarks.pictures.shipped import read_photos
+from workloads.readers.images import to_bytes
 from workloads.super_resolution.photos.degradation import blur_kernel, compress_jpeg
 from workloads.super_resolution.photos.pages import draw_word
-from workloads.super_resolution.photos.resize import resize, to_bytes
+from workloads.super_resolution.photos.resize import resize
 
 WORKERS = 5
 _WORKER_FONTS = (

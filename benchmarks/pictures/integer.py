@@ -27,9 +27,9 @@ from benchmarks.pictures.shipped import DEGRADATIONS, NOISY_JPEG, measure_qualit
 from benchmarks.support.ledger import Ledger, Row, make_parser, mean_of, summarise
 from benchmarks.support.snn import timing
 from neuro_engine.chip import Chip
-from workloads.data.images import read_image
 from workloads.prediction.chip_cost import prediction_cost
 from workloads.prediction.counted_network import CountedNetwork
+from workloads.readers.images import read_image
 from workloads.super_resolution.common.inference import PixelEnlarger
 from workloads.super_resolution.common.pretrained import FAST_NETWORKS, STUDENTS
 from workloads.super_resolution.loading import load_network

@@ -37,7 +37,7 @@ from benchmarks.pictures.shipped import read_photos, run_upscale, write_mosaic
 from benchmarks.support.ledger import Ledger, Row, make_parser, mean_of, summarise
 from benchmarks.support.snn import timing
 from benchmarks.support.versions import time_command
-from workloads.data.images import read_image
+from workloads.readers.images import read_image, to_bytes
 from workloads.super_resolution.esrgan.losses import measure_texture_db
 from workloads.super_resolution.integer.model import IntegerUpscaler
 from workloads.super_resolution.loading import load_network
@@ -45,7 +45,7 @@ from workloads.super_resolution.photos.degradation import compress_jpeg
 from workloads.super_resolution.photos.images import Image, generate_leaves
 from workloads.super_resolution.photos.pairs import ImagePair
 from workloads.super_resolution.photos.quality import measure_psnr
-from workloads.super_resolution.photos.resize import shrink, to_bytes
+from workloads.super_resolution.photos.resize import shrink
 from workloads.super_resolution.photos.upsampling import Upsampler, upsample_bicubic
 from workloads.super_resolution.settings import FAST_NETWORKS
 

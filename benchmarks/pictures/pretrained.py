@@ -38,8 +38,8 @@ from neuro_engine.chip import Chip
 from neuro_engine.core_group import CoreGroup
 from neurofed.options.spec import DEFAULT_CHIP
 from neurofed.simulation.baselines.stopping import has_stalled, is_best
-from workloads.data.images import read_image
 from workloads.own_data import OwnData, list_examples
+from workloads.readers.images import read_image
 from workloads.super_resolution import WORKLOAD
 from workloads.super_resolution.integer.model import IntegerUpscaler
 from workloads.super_resolution.integer.task import IntegerSuperResolution

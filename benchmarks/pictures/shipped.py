@@ -28,6 +28,7 @@ from support.places import data_folder
 from support.results import finish, must
 
 from benchmarks.support.ledger import Ledger, Row, make_parser, mean_of, summarise
+from workloads.readers.images import to_bytes
 from workloads.super_resolution.common.inference import Enlarger
 from workloads.super_resolution.common.pretrained import PHOTOS, STUDENTS, resolve_path
 from workloads.super_resolution.distilled.photo_student import load_student
@@ -39,7 +40,7 @@ from workloads.super_resolution.photos.images import (
     iter_package_photos,
 )
 from workloads.super_resolution.photos.quality import measure_psnr
-from workloads.super_resolution.photos.resize import enlarge, shrink, to_bytes
+from workloads.super_resolution.photos.resize import enlarge, shrink
 
 SEEDS = (0, 1, 2)
 NOISY_JPEG = "noise 5, JPEG 60"

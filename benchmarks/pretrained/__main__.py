@@ -33,8 +33,8 @@ from benchmarks.pretrained.relu import measure_frozen_relu
 from benchmarks.support.ledger import Ledger, Row, make_parser
 from neuro_engine.models.pretrained import DEFAULT_BACKBONE, DEFAULT_SPIKES, MAX_SPIKES
 from neurofed.scoring.scores import GroupSums
-from workloads.data.transforms import SquareReader
 from workloads.image_classification import WORKLOAD
+from workloads.readers.squares import SquareReader
 
 OURS, LARGE, RANDOM, CONV3, FLOWER = "pretrained", "ResNet-50", "random head", "conv3", "Flower"
 TRAINED, RELU, LARGE_RELU = "head after five rounds", "frozen ReLU ResNet-18", "frozen ReLU ResNet-50"

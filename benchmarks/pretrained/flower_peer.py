@@ -27,7 +27,7 @@ from benchmarks.pretrained.relu import scale_pixels
 from benchmarks.support.ledger import Ledger, Row
 from neuro_engine.models.pretrained import load_relu_network
 from neurofed import flower
-from workloads.data.transforms import SquareReader
+from workloads.readers.squares import SquareReader
 
 _Tensors = dict[str, Tensor]
 _BATCH, _HEAD_LR_FACTOR, _LAST_LR_FACTOR = 16, 10.0, 0.3

@@ -12,8 +12,8 @@ import torch
 from support.datasets import split_with_links, unpack_photos
 from torch import Tensor
 
-from workloads.data.transforms import SquareReader
 from workloads.own_data import Layout, list_examples
+from workloads.readers.squares import SquareReader
 
 WORKERS = 5
 PARTITIONS = {

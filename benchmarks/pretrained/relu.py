@@ -14,7 +14,7 @@ from torch import Tensor
 from benchmarks.pretrained.photos import PhotoSet
 from benchmarks.support.ledger import Row
 from neuro_engine.models.pretrained import load_relu_network
-from workloads.data.transforms import SquareReader
+from workloads.readers.squares import SquareReader
 
 _MEAN, _STD = torch.tensor([[0.485, 0.456, 0.406], [0.229, 0.224, 0.225]]).view(2, 3, 1, 1)
 

@@ -14,9 +14,9 @@ from sklearn.preprocessing import StandardScaler
 from benchmarks.pretrained.relu import scale_pixels
 from benchmarks.support.ledger import Row
 from neuro_engine.models.pretrained import load_relu_network
-from workloads.data.events.frames import Floats
-from workloads.data.videos import Bytes, read_video
-from workloads.tclsta.data.decoding import compute_flow
+from workloads.readers.clips.pairs import compute_flow
+from workloads.readers.events.frames import Floats
+from workloads.readers.videos import Bytes, read_video
 
 _FLOW_SIDE, _FLOW_PAIRS, _CELLS, _DIRECTIONS = 96, 12, 6, 8
 

@@ -15,7 +15,7 @@ from support.archives import extract_archive
 from support.places import data_folder
 
 from workloads.data.synthetic.moving_actions import CLASSES, MovingActions, labels
-from workloads.data.videos import Bytes, read_frames, read_video
+from workloads.readers.videos import Bytes, read_frames, read_video
 
 ACTIONS, TOPICS, DISTANT, DIGITS = "weizmann9", "topics8", "weizmann9 from afar", "digits"
 FILMS, FILMS_2, FILMS_3 = "jhmdb", "jhmdb, split 2", "jhmdb, split 3"

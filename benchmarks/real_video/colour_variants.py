@@ -24,13 +24,13 @@ from benchmarks.real_video import clip_sets
 from benchmarks.real_video.clip_sets import EXERCISES, FILMS
 from benchmarks.real_video.motion_twins import AttentiveStages, TwinTask, set_head, train_round
 from benchmarks.support.ledger import Ledger, Row
-from workloads.data.events.frames import Floats
-from workloads.data.motion.shake import ShakeTracker
-from workloads.data.videos import Bytes, VideoWindow
 from workloads.own_data import Array, Example, OwnData, format_class_names
+from workloads.readers.clips.changes import STEPS_PER_INTERVAL, ChangeReader, saturate, select_strong
+from workloads.readers.events.frames import Floats
+from workloads.readers.motion.shake import ShakeTracker
+from workloads.readers.videos import Bytes, VideoWindow
 from workloads.task import evaluation_mode
 from workloads.tclsta import WORKLOAD
-from workloads.tclsta.fine_tuned.clips import STEPS_PER_INTERVAL, ChangeReader, saturate, select_strong
 from workloads.tclsta.fine_tuned.images import compose_images, vary_space, vary_time
 from workloads.tclsta.fine_tuned.model import STAGES, MotionClassifier, MotionStages
 from workloads.tclsta.settings import COLOURS, PRESETS

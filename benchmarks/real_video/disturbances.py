@@ -14,7 +14,7 @@ import cv2
 import numpy as np
 from support.grey_videos import RATE, write_grey
 
-from workloads.data.events.frames import Floats
+from workloads.readers.events.frames import Floats
 
 _FADE_FRAMES = 12
 _PERSON_LEVEL = 40

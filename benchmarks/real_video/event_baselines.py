@@ -14,9 +14,9 @@ from neuro_engine.models import BuildOptions
 from neuro_engine.models.building import build_modules
 from neuro_engine.models.topology import Readout
 from neuro_engine.network import SpikingNetwork
-from workloads.data.events.steps import POLARITIES
 from workloads.own_data import Array, OwnData, list_examples
 from workloads.plugin import Plugin
+from workloads.readers.events.steps import POLARITIES
 from workloads.tclsta import WORKLOAD
 from workloads.tclsta.event_camera.task import EventClassifier
 from workloads.tclsta.settings import PRESETS

@@ -36,13 +36,14 @@ from neurofed import metrics
 from neurofed.api.trained_model import load_from_run
 from workloads.data.private.disk_cache import LIMIT_VARIABLE
 from workloads.data.private.split import partition_folder, write_partition
-from workloads.data.videos import Video
 from workloads.own_data import Array, OwnData, list_examples
+from workloads.readers.clips.windows import PARTS, WINDOWS
+from workloads.readers.videos import Video
 from workloads.tclsta import WORKLOAD
 from workloads.tclsta.loose import sums
 from workloads.tclsta.loose.model import HEADS, WindowClassifier
 from workloads.tclsta.loose.task import LooseTask
-from workloads.tclsta.loose.windows import PARTS, WINDOWS, convert_iou
+from workloads.tclsta.loose.windows import convert_iou
 from workloads.tclsta.settings import Settings
 from workloads.training.parameters import load_state
 

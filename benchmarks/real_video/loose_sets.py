@@ -19,8 +19,8 @@ from support.grey_videos import RATE, write_grey
 
 from benchmarks.real_video import clip_sets
 from benchmarks.real_video.disturbances import read_grey
-from workloads.data.events.frames import Floats
 from workloads.data.private.duplicates import group_by
+from workloads.readers.events.frames import Floats
 
 LOOSE, TIGHT = "loose", "tight"
 TIMES_FILE: Final = "times.csv"

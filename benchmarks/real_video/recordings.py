@@ -27,7 +27,7 @@ from benchmarks.real_video.clip_sets import EXERCISES, GESTURES
 from benchmarks.real_video.disturbances import read_grey, resample
 from benchmarks.real_video.gestures import OURS, find_actions, measure_alone, open_model, score_folder
 from benchmarks.support.ledger import Ledger, Row, mean_of, subtract
-from workloads.data.events.frames import Floats
+from workloads.readers.events.frames import Floats
 from workloads.tclsta import WORKLOAD
 
 PLAIN, SLOW = "encoded again", "five times slower"

@@ -13,11 +13,11 @@ from scipy.stats import t as t_distribution  # type: ignore[import-untyped]
 from benchmarks.support.ledger import Row
 from benchmarks.tad_sr.feature_distance import STAGES, FeatureDistance, compare_features
 from benchmarks.tad_sr.pairs import degrade
+from workloads.readers.images import to_bytes
 from workloads.super_resolution.common.inference import Enlarge
 from workloads.super_resolution.photos.images import Image
 from workloads.super_resolution.photos.latent import to_image, to_latent
 from workloads.super_resolution.photos.quality import measure_psnr
-from workloads.super_resolution.photos.resize import to_bytes
 from workloads.super_resolution.photos.upsampling import upsample_to_latent
 
 MEASURES = "distance", "four_stages", "psnr_db"

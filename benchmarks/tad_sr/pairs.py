@@ -6,11 +6,11 @@ import numpy as np
 import torch
 from torch import Tensor
 
+from workloads.readers.images import to_bytes
 from workloads.super_resolution.photos.degradation import compress_jpeg
 from workloads.super_resolution.photos.images import Image
 from workloads.super_resolution.photos.latent import to_latent
 from workloads.super_resolution.photos.patches import downsample_bicubic, shuffle_channels
-from workloads.super_resolution.photos.resize import to_bytes
 from workloads.super_resolution.photos.upsampling import upsample_to_latent
 
 _CLEAN_SHARE, _MAX_NOISE, _QUALITIES = 0.15, 10.0, (40, 91)

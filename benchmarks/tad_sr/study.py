@@ -16,7 +16,7 @@ from benchmarks.tad_sr.pairs import draw_pairs
 from benchmarks.tad_sr.students import NoisyStudent, distil_student
 from benchmarks.tad_sr.teacher import fine_tune_teacher
 from neurofed.storage.files import write_atomically
-from workloads.data.images import read_image
+from workloads.readers.images import read_image
 from workloads.settings import require
 from workloads.super_resolution.common.pretrained import PHOTOS, resolve_path
 from workloads.super_resolution.distilled.denoiser import Teacher

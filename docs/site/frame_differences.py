@@ -17,9 +17,9 @@ import numpy as np
 import torch
 from PIL import Image, ImageDraw, ImageFont
 
-from workloads.data.motion.change import ChangeMeter
-from workloads.data.videos import Bytes
-from workloads.tclsta.fine_tuned.clips import ChangeReader
+from workloads.readers.clips.changes import ChangeReader
+from workloads.readers.motion.change import ChangeMeter
+from workloads.readers.videos import Bytes
 from workloads.tclsta.fine_tuned.images import compose_images
 from workloads.tclsta.settings import COLOURS, PRESETS
 

@@ -16,7 +16,7 @@ from workloads import registry
 from workloads.data.private.groups import describe_groups, find_private_group
 from workloads.data.private.listing import KINDS, FolderLoader, Layout, Listing, read_content, read_folder
 from workloads.data.private.walk import Reason
-from workloads.data.videos import is_video
+from workloads.readers.videos import is_video
 
 _MAX_LINE_CHARS = 1000
 _LOG = logging.getLogger(__name__)

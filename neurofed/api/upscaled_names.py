@@ -12,9 +12,9 @@ from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from pathlib import Path
 
-from workloads.data.images import ENDINGS
 from workloads.data.private.folders import format_file_names, list_files_recursively
 from workloads.notices import warn_once
+from workloads.readers.images import ENDINGS
 
 _RESULT_SUFFIXES = ("-x2", "-x4")
 

@@ -22,12 +22,12 @@ from neurofed.errors import DataError, NeuroFedError
 from neurofed.storage.temporary import temporary_file
 from neurofed.system.memory import is_shortage, limit_growth
 from server.stored_run import StoredRun
-from workloads.data.images import read_image
 from workloads.own_data import KINDS, describe_read_error
 from workloads.prediction import FileAnswer, Prediction
 from workloads.prediction.capture import capture_file
 from workloads.prediction.predictor import Predictor
 from workloads.prediction.thumbnails import draw_thumbnail
+from workloads.readers.images import read_image
 
 MAX_SIDE: Final = 512
 """Most rows and columns that a model enlarges for the page. Of a larger image, it gets the centre."""

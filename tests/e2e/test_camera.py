@@ -39,9 +39,9 @@ from worker.serving.model import ServedModel
 from workloads.data.camera.address import parse_address
 from workloads.data.camera.live import LiveCamera
 from workloads.data.camera.snapshots import CameraFile
-from workloads.data.videos import Video, read_video
 from workloads.prediction import Prediction
 from workloads.prediction.camera import ModelInput, choose_window_s, needs_label
+from workloads.readers.videos import Video, read_video
 
 pytestmark = pytest.mark.e2e
 need("av", "video")

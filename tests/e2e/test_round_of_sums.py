@@ -12,7 +12,7 @@ from support.folders import write_image, write_parts
 
 import neurofed
 from neurofed.storage import state_file
-from workloads.data.transforms import SquareReader
+from workloads.readers.squares import SquareReader
 
 pytestmark = pytest.mark.e2e
 

@@ -32,8 +32,8 @@ from support.testbed.link import Link
 from support.testbed.processes import free_port
 
 from neuro_engine.models.pretrained import DEFAULT_BACKBONE, find_source
-from workloads.data.images import read_image
-from workloads.data.transforms import SquareReader
+from workloads.readers.images import read_image
+from workloads.readers.squares import SquareReader
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow, pytest.mark.timeout(900)]
 

@@ -15,8 +15,8 @@ from workloads.data.private.check import check_folder
 from workloads.data.private.inspection import inspect_files
 from workloads.data.private.listing import read_folder
 from workloads.data.private.split import partition_folder, write_partition
-from workloads.data.transforms import SquareReader
 from workloads.own_data import Layout, OwnData
+from workloads.readers.squares import SquareReader
 
 FOLDERS = ("train", "Training", "test", "val", "images", "cat", "dog", "7", "青\u3000信号", "runs", "@eaDir", ".git")
 FILES = (*(f"{n}.png" for n in range(12)), "0_0.png", "0_1.png", "bad.png", "empty.png", "._1.png", "a.zip", "README")

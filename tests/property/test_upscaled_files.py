@@ -9,8 +9,8 @@ import pytest
 from PIL import Image, ImageCms
 
 import neurofed
-from workloads.data.images import read_image
 from workloads.notices import collect_warnings
+from workloads.readers.images import read_image
 
 SIDE = 16
 ENDINGS = {

@@ -16,7 +16,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from support.testbed.processes import LEASH, free_port
-from workloads.data.video_stream import import_av
+from workloads.readers.video_stream import import_av
 
 Frame = NDArray[np.uint8]
 """RGB, (H, W, 3)."""

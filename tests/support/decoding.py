@@ -17,7 +17,7 @@ from neurofed.local_fleet import LocalData
 from neurofed.simulation import run as simulation
 from support.backbones import write_tiny_resnet
 from support.gestures import CLASSES, FRAMES, draw_gesture
-from workloads.data.video_stream import VideoStream
+from workloads.readers.video_stream import VideoStream
 
 _TAKES = 5
 

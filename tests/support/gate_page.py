@@ -7,7 +7,7 @@ from typing import Any
 
 from neurofed.errors import DataError
 from support.browser import Look
-from workloads.data.images import read_image
+from workloads.readers.images import read_image
 
 MARKUP = "<img src=x onerror=window.hacked=1>"
 

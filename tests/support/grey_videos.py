@@ -10,7 +10,7 @@ from typing import Any
 import av
 import numpy as np
 
-from workloads.data.events.frames import Floats
+from workloads.readers.events.frames import Floats
 
 RATE = 15
 

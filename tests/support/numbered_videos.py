@@ -5,7 +5,7 @@ from fractions import Fraction
 import numpy as np
 
 from support.common import need
-from workloads.data.videos import Video
+from workloads.readers.videos import Video
 
 BITS = 10
 SIDE = 8 * BITS

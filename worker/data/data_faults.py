@@ -6,9 +6,9 @@ import os
 from dataclasses import replace
 from pathlib import Path
 
-from workloads.data.clip_paths import find_source
 from workloads.data.private.listing import FolderContent, Listing
 from workloads.data.private.walk import LeftOut, Reason
+from workloads.readers.clip_paths import find_source
 
 
 def leave_out_unreadable(folder: Path, content: FolderContent) -> FolderContent:

@@ -8,8 +8,8 @@ from typing import Final
 
 from PIL import Image
 
-from workloads.data import videos
-from workloads.data.images import read_image
+from workloads.readers import videos
+from workloads.readers.images import read_image
 
 _SIDE: Final = 400
 _LARGE_SIDE: Final = 1280

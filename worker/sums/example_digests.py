@@ -11,9 +11,9 @@ from typing import Final, NamedTuple
 
 import xxhash
 
-from workloads.data.clip_paths import ClipPath
-from workloads.data.frame_folders import list_source_files
 from workloads.own_data import Example
+from workloads.readers.clip_paths import ClipPath
+from workloads.readers.frame_folders import list_source_files
 
 _PIECES: Final = 16
 _PIECE_BYTES: Final = 1 << 16

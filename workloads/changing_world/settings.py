@@ -8,7 +8,7 @@ from types import MappingProxyType
 from typing import Annotated, Literal
 
 from workloads.backbones import choose_width
-from workloads.data.fit import Fit
+from workloads.readers.fit import Fit
 from workloads.settings import ClassificationSettings, Count, NonNegative, Range, Rounds
 from workloads.training.footprint import estimate_image_classifier
 from workloads.traits import Footprint

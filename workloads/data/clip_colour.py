@@ -11,7 +11,7 @@ from typing import Final
 import numpy as np
 
 from neurofed.errors import ConfigError, DataError
-from workloads.data.videos import read_frames
+from workloads.readers.videos import read_frames
 
 _MAX_VIDEOS: Final = 3
 _SIDE: Final = 16

@@ -12,7 +12,7 @@ from numpy.typing import NDArray
 
 from neurofed.errors import ConfigError, DataError
 from workloads.data.private.disk_cache import DiskCache
-from workloads.data.videos import Video, is_video
+from workloads.readers.videos import Video, is_video
 
 _MAX_VIDEOS = 16
 

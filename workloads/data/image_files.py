@@ -17,10 +17,11 @@ from PIL import Image as Pillow
 from neurofed.errors import ConfigError
 from neurofed.storage.files import write_atomically
 from neurofed.storage.modes import find_copy_mode
-from workloads.data import images, videos
 from workloads.data.image_metadata import add_xmp, read_metadata
 from workloads.data.image_origin import ImageOrigin
-from workloads.data.images import (
+from workloads.notices import warn_once
+from workloads.readers import images, videos
+from workloads.readers.images import (
     PILLOW_ERRORS,
     DecodedImage,
     create_ink_transform,
@@ -28,8 +29,7 @@ from workloads.data.images import (
     open_image,
     reduce_grey,
 )
-from workloads.data.transparency import fill_invisible
-from workloads.notices import warn_once
+from workloads.readers.transparency import fill_invisible
 
 Image = npt.NDArray[Any]
 Enlarge = Callable[[Image], Image]

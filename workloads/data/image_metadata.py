@@ -14,8 +14,8 @@ from PIL.ExifTags import IFD, Base
 from PIL.PngImagePlugin import PngImageFile, PngInfo
 
 from workloads.data import adobe_rgb
-from workloads.data.images import PILLOW_ERRORS
 from workloads.notices import warn_once
+from workloads.readers.images import PILLOW_ERRORS
 
 _DESCRIPTIVE_TAGS = (
     *(Base.DocumentName, Base.ImageDescription, Base.Make, Base.Model, Base.Software, Base.DateTime, Base.Artist),

@@ -13,8 +13,8 @@ from numpy.typing import NDArray
 from neurofed.errors import ConfigError, DataError
 from workloads.data.private.disk_cache import DiskCache
 from workloads.data.private.file_digest import read_file_version
-from workloads.data.video_stream import VideoStream, convert_video_errors
-from workloads.data.videos import Video
+from workloads.readers.video_stream import VideoStream, convert_video_errors
+from workloads.readers.videos import Video
 
 Times = NDArray[np.float64]
 

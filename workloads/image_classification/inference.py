@@ -9,10 +9,11 @@ from dataclasses import replace
 import numpy as np
 from torch import Tensor
 
-from workloads.data.transforms import Pixels, SquareReader, as_tensor
+from workloads.data.transforms import Pixels, as_tensor
 from workloads.image_classification.settings import Settings
 from workloads.own_data import KINDS, format_class_names
 from workloads.prediction import FileInput, TensorInput
+from workloads.readers.squares import SquareReader
 from workloads.samples import Sample
 
 _FITS = {"crop": "cropped to a square at its centre", "pad": "padded with black to a square", "stretch": "stretched"}

@@ -9,11 +9,11 @@ from typing import Annotated, ClassVar, Literal
 
 from neuro_engine.models.pretrained import CLIP_BACKBONE, DEFAULT_BACKBONE, DEFAULT_SPIKES, MAX_SPIKES
 from workloads.backbone_constants import BINARY_RESNET, BINARY_RESNET_WEIGHTS, PHOTO_SIDE, RANDOM_WEIGHTS
-from workloads.data.fit import Fit
 from workloads.family import FamilySettings
 from workloads.own_data import Layout
 from workloads.pretrained.frozen import FrozenFile
 from workloads.pretrained.settings import FROZEN_FILES
+from workloads.readers.fit import Fit
 from workloads.settings import ClassificationSettings, Count, PlainText, Range, Rounds
 
 _MAX_STAGES = 4

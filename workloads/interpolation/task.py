@@ -33,7 +33,6 @@ from neurofed.scoring.evaluation import Comparison
 from workloads.base import Batch
 from workloads.data.image_files import Image
 from workloads.data.image_metrics import mean_squared_error, mse_to_psnr, psnr
-from workloads.data.images import Bytes
 from workloads.data.private.examples import iter_examples, iter_held_out
 from workloads.data.private.photos import PhotoReader
 from workloads.data.synthetic.leaves import dead_leaves
@@ -49,6 +48,7 @@ from workloads.prediction import FileAnswer
 from workloads.prediction.capture import capture_file
 from workloads.prediction.restoration import Restoration, compare_with_bicubic
 from workloads.prediction.scan import FileScan
+from workloads.readers.images import Bytes
 from workloads.samples import Sample
 from workloads.settings import require
 from workloads.task import BaseTask, Loss, RoundContext

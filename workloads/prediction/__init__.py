@@ -13,8 +13,8 @@ if TYPE_CHECKING:
 
     from neuro_engine.network import SpikingNetwork
     from neurofed.scoring.evaluation import Comparison
-    from workloads.data.videos import FrameFormat, VideoWindow
     from workloads.prediction.scan import FileScan
+    from workloads.readers.videos import FrameFormat, VideoWindow
 
 UNKNOWN_ABOVE: Final = 1.0
 """An example is unknown if its `Prediction.unknown_score` is higher."""

@@ -6,12 +6,12 @@ from collections import defaultdict
 from collections.abc import Iterable, Sequence
 
 from neurofed.scoring.actions import MIN_OVERLAP, Action, ActionScores, count_right
-from workloads.data.clip_paths import ClipPath
 from workloads.own_data import Example
 from workloads.prediction import Prediction
 from workloads.prediction.predictor import Predictor
 from workloads.prediction.scan import FileScan
 from workloads.prediction.timeline import join_windows
+from workloads.readers.clip_paths import ClipPath
 
 
 def group_ranges(examples: Iterable[Example]) -> dict[str, list[Action]]:

@@ -17,7 +17,6 @@ from neurofed.units import format_quantity
 from workloads import registry
 from workloads.class_sizes import parse_class_sizes
 from workloads.data.clip_length import measure_median_length_s
-from workloads.data.clip_paths import ClipPath
 from workloads.data.private.class_names import create_class_matcher
 from workloads.data.private.listing import Listing, read_folder
 from workloads.data.private.walk import Reason
@@ -27,6 +26,7 @@ from workloads.prediction.action_evaluation import group_ranges, score_actions
 from workloads.prediction.model_file import TrainedModel
 from workloads.prediction.predictor import Predictor
 from workloads.prediction.scan import FileScan
+from workloads.readers.clip_paths import ClipPath
 from workloads.traits import describe_settings
 
 ShowProgress = Callable[[int], AbstractContextManager[Callable[[], object]]]

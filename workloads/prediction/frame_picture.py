@@ -7,7 +7,7 @@ import io
 import numpy as np
 from PIL import Image
 
-from workloads.data.videos import FrameFormat, VideoWindow
+from workloads.readers.videos import FrameFormat, VideoWindow
 from workloads.samples import png
 
 PICTURE_FORMAT = FrameFormat(384, colour=True, fit="pad")

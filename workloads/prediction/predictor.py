@@ -17,19 +17,17 @@ from neuro_engine.chip import Chip
 from neuro_engine.trace import Trace
 from neurofed.errors import CheckpointError, ConfigError, DataError
 from workloads.base import FederatedTask
-from workloads.data.motion.actions import find_actions
-from workloads.data.motion.change import FRAME_FORMAT
-from workloads.data.motion.pauses import find_spans, is_still
-from workloads.data.motion.stretches import ASSUMED_ACTION_S
 from workloads.data.private.listing import is_archive
-from workloads.data.videos import Video, VideoWindow
-from workloads.notices import warn_once
 from workloads.own_data import KINDS, describe_read_error
 from workloads.prediction import STILL_WARNING, UNKNOWN_ABOVE, FileAnswer, FileInput, Prediction, WindowInput
 from workloads.prediction.cost_table import CostTable
 from workloads.prediction.counted_network import CountedNetwork
 from workloads.prediction.frame_picture import PICTURE_FORMAT, add_frame, announce_frame
-from workloads.prediction.timeline import ASSUMED_CLIP_S, LONG_CLIPS, check_window, is_long
+from workloads.prediction.timeline import check_window
+from workloads.readers.motion.pauses import is_still
+from workloads.readers.motion.stretches import ASSUMED_ACTION_S
+from workloads.readers.timeline import LONG_CLIPS, Timeline, find_shown_range, is_long
+from workloads.readers.videos import Video, VideoWindow
 from workloads.training.parameters import load_state
 
 _Counted = tuple[Prediction, Trace | None]
@@ -128,6 +126,12 @@ class Predictor:
         """See `WindowInput`."""
         return isinstance(self.input_spec.windows, WindowInput) and self.input_spec.windows.finds_actions
 
+    @property
+    def timeline(self) -> Timeline:
+        """How the model divides a long video."""
+        windows = self.input_spec.windows
+        return Timeline(self.clip_s, self.finds_actions, windows.span_s if isinstance(windows, WindowInput) else None)
+
     def advise_on_length(self, video_s: float) -> str:
         """Why a model that `finds_actions` may fail on a whole video of this length; else empty."""
         if not (self.finds_actions and self.clip_s and video_s > _LOOSE_CLIPS * self.clip_s):
@@ -142,7 +146,8 @@ class Predictor:
         """The timeline of a model that `finds_actions`, also for a short video."""
         try:
             with self._open_video(file, draw=False) as video:
-                yield from self._predict_windows(file, self._iter_actions(file, video), False, None)
+                windows = replace(self.timeline, finds_actions=True).iter_windows(file, video)
+                yield from self._predict_windows(file, windows, False, None)
         except (ConfigError, DataError, OSError) as error:
             yield Prediction(file, (), describe_read_error(file, error))
 
@@ -175,16 +180,10 @@ class Predictor:
                 yield whole if window_s in (None, math.inf) else _add_warning(whole, advice)
                 return
             with self._open_video(file, draw=draw) as video:
-                assumed_s = ASSUMED_ACTION_S if self.finds_actions else ASSUMED_CLIP_S
-                too_long = window_s is None and is_long(video.length_s, self.clip_s or assumed_s)
-                if too_long and divide and self.finds_actions:
-                    yield from self._predict_windows(file, self._iter_actions(file, video), draw, boxes)
-                    return
-                if too_long and divide and isinstance(windows, WindowInput) and windows.span_s:
-                    yield from self._predict_windows(file, self._iter_spans(file, video, windows.span_s), draw, boxes)
-                    return
+                too_long = window_s is None and self.timeline.is_long(video)
                 if too_long and divide:
-                    window_s = self._choose_window_s()
+                    yield from self._predict_windows(file, self.timeline.iter_windows(file, video), draw, boxes)
+                    return
                 if window_s is None or window_s == math.inf:
                     whole = self._add_cost(partial(self._run_on_window, file, video.as_window(), draw, boxes))
                     yield whole if window_s else self._warn_of_length(whole, video.length_s, too_long=too_long)
@@ -215,31 +214,14 @@ class Predictor:
             return _add_warning(whole, _UNKNOWN_LENGTH)
         return _add_warning(whole, self.advise_on_length(video_s)) if whole.unknown else whole
 
-    def _iter_spans(self, file: Path, video: Video, span_s: float) -> Iterator[VideoWindow]:
-        spans = find_spans(video.open_in_format(FRAME_FORMAT), min(span_s, self._choose_window_s()))
-        return _iter_found(file, video, spans)
-
-    def _iter_actions(self, file: Path, video: Video) -> Iterator[VideoWindow]:
-        return _iter_found(file, video, find_actions(video.open_in_format(FRAME_FORMAT), self.clip_s))
-
     def _predict_windows(
         self, file: Path, windows: Iterable[VideoWindow], draw: bool, boxes: Path | None
     ) -> Iterator[Prediction]:
         for window in windows:
             part = self._add_cost(partial(self._run_on_window, file, window, draw, boxes))
-            video_s = window.video.length_s  # it shrinks if this window has found that the rest is damaged
-            if window.start_s < video_s:
-                delay_s = window.video.delay_s  # the times are those that a player shows
-                end_s = min(window.end_s, video_s) + delay_s
-                yield replace(part, start_s=window.start_s + delay_s, end_s=end_s, video_s=video_s + delay_s)
-
-    def _choose_window_s(self) -> float:
-        if self.clip_s is None:
-            warn_once(
-                f"the model does not record how long its clips were, so windows last {ASSUMED_CLIP_S:g} s: "
-                "give the length of its clips with --window SECONDS"
-            )
-        return self.clip_s or ASSUMED_CLIP_S
+            if shown := find_shown_range(window):
+                video_s = window.video.length_s + window.video.delay_s
+                yield replace(part, start_s=shown[0], end_s=shown[1], video_s=video_s)
 
     def _add_cost(self, run_model: Callable[[], _Counted]) -> Prediction:
         with torch.no_grad():
@@ -300,15 +282,6 @@ class Predictor:
         if ending not in endings and any(ending in kind_endings for kind_endings in KINDS.values()):
             verb = "reads" if isinstance(self.input_spec, FileAnswer) else "classifies"
             raise DataError(f"this model {verb} {kinds}, got a file that ends with {ending}")
-
-
-def _iter_found(file: Path, video: Video, ranges: Iterable[tuple[float, float]]) -> Iterator[VideoWindow]:
-    has_found = False
-    for start_s, end_s in ranges:
-        has_found = True
-        yield VideoWindow(video, start_s, end_s)
-    if not has_found:
-        warn_once(f"{file}: found no action, because too little moves; --window SECONDS answers for each window")
 
 
 def _add_warning(prediction: Prediction, warning: str) -> Prediction:

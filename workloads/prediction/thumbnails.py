@@ -9,10 +9,10 @@ import numpy as np
 from PIL import Image
 
 from neurofed.errors import DataError
-from workloads.data.images import Bytes, read_image
-from workloads.data.videos import is_video, read_frames
 from workloads.own_data import KINDS
 from workloads.prediction import FileAnswer, FileInput
+from workloads.readers.images import Bytes, read_image
+from workloads.readers.videos import is_video, read_frames
 
 _SIDE = 256
 """Most rows and columns, in pixels."""

@@ -16,21 +16,12 @@ from neurofed.errors import ConfigError
 from workloads.prediction import Prediction
 
 MIN_WINDOW_S: Final = 0.1
-ASSUMED_CLIP_S: Final = 10.0
-"""The window of a model that does not know its clips. Those of the usual data sets last 3 to 15 seconds."""
-LONG_CLIPS: Final = 3
-"""A video is long if it lasts longer than this number of clips. Clips of one data set differ about so much."""
 
 
 def read_clip_s(scores: Mapping[str, float]) -> float | None:
     """The usual length of a model's clips, to two digits, from its scores. None if they do not have it."""
     clip_s = scores.get(metrics.CLIP_S, 0.0)
     return max(MIN_WINDOW_S, float(f"{clip_s:.2g}")) if 0 < clip_s < math.inf else None
-
-
-def is_long(video_s: float, clip_s: float | None) -> bool:
-    """Whether a video is too long for one answer of a model whose clips last `clip_s`."""
-    return video_s > LONG_CLIPS * (clip_s or ASSUMED_CLIP_S)
 
 
 def check_window(window_s: float | None) -> None:

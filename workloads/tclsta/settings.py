@@ -12,7 +12,6 @@ from neuro_engine.models.pretrained.source import XCLIP_BACKBONE
 from neuro_engine.models.topology import Conv, Flatten, Layer, Pool
 from workloads.backbone_constants import COLOURS as COLOURS  # noqa: PLC0414 (the folders import only the settings)
 from workloads.backbone_constants import HOG as HOG  # noqa: PLC0414 (the folders import only the settings)
-from workloads.data.fit import Fit
 from workloads.family import FamilySettings
 from workloads.own_data import Layout
 from workloads.pretrained.frozen import FrozenFile, Recipe, split_pin
@@ -22,6 +21,7 @@ from workloads.pretrained.settings import (
     plan_backbone,
 )
 from workloads.pretrained.xclip import is_xclip, plan_tower
+from workloads.readers.fit import Fit
 from workloads.settings import ClassificationSettings, Count, Epochs, NonNegative, PlainText, Range, Rounds
 
 Family: TypeAlias = Literal["two-streams", "motion-only", "events", "pretrained", "fine-tuned", "fused", "loose"]

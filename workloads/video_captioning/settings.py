@@ -10,11 +10,11 @@ from typing import TYPE_CHECKING, Annotated, ClassVar, Literal, TypeAlias
 from neuro_engine.models import BackboneSpec
 from neuro_engine.models.pretrained import CLIP_BACKBONE, DEFAULT_SPIKES, MAX_SPIKES
 from workloads.backbones import choose_video_channels
-from workloads.data.fit import Fit
 from workloads.family import FamilySettings
 from workloads.own_data import Layout as OwnLayout
 from workloads.pretrained.frozen import FrozenFile
 from workloads.pretrained.settings import FROZEN_FILES, TEXT_TOWER_FILE, VIDEO_BACKBONE
+from workloads.readers.fit import Fit
 from workloads.settings import Count, DatasetSettings, Epochs, NonNegative, PlainText, Range, Rounds
 
 if TYPE_CHECKING:

@@ -17,12 +17,12 @@ from neurofed.scoring.evaluation import Comparison
 from workloads.backbones import blame_setting
 from workloads.base import Batch
 from workloads.data.captions import Words, join_words
-from workloads.data.videos import FrameFormat, VideoWindow
 from workloads.family import create_task
 from workloads.own_data import KINDS, OwnData
 from workloads.prediction import FileAnswer, WindowAnswer, WindowCaption
 from workloads.prediction.capture import capture_file
 from workloads.prediction.scan import FileScan
+from workloads.readers.videos import FrameFormat, VideoWindow
 from workloads.samples import Sample, png
 from workloads.task import evaluation_mode
 from workloads.training.parameters import load_state

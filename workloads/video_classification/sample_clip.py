@@ -12,8 +12,8 @@ from PIL import Image
 
 from neurofed.errors import DataError
 from neurofed.storage.files import write_atomically
-from workloads.data.images import open_image
 from workloads.data.synthetic.moving_actions import CLASSES, MovingActions
+from workloads.readers.images import open_image
 from workloads.video_classification.settings import Settings
 
 SAMPLE_ENDING: Final = ".clip"

@@ -8,7 +8,7 @@ from types import MappingProxyType
 from typing import Annotated
 
 from workloads.backbones import choose_width
-from workloads.data.fit import Fit
+from workloads.readers.fit import Fit
 from workloads.settings import ClassificationSettings, Count, Epochs, NonNegative, Range
 from workloads.tclsta import settings as tclsta
 from workloads.training.footprint import BYTES_PER_LABEL, count_network

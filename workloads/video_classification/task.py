@@ -16,12 +16,12 @@ from workloads.backbones import choose_width
 from workloads.data.dataset import Dataset, Labelled, Splits
 from workloads.data.synthetic.moving_actions import CLASSES, Floats, MovingActions, Split, labels
 from workloads.data.transforms import as_tensor
-from workloads.data.videos import ENDINGS, FrameFormat, VideoWindow
 from workloads.dataset_task import ClassificationTask
 from workloads.family import create_reader as create_tclsta_reader
 from workloads.family import create_task as create_tclsta
 from workloads.own_data import Array, Decode, OwnData
 from workloads.prediction import FileInput, TensorInput, WindowInput, put_time_first
+from workloads.readers.videos import ENDINGS, FrameFormat, VideoWindow
 from workloads.samples import Sample
 from workloads.task import AnyTask
 from workloads.tclsta.settings import Settings as TclstaSettings

@@ -30,9 +30,9 @@ from support.testbed.processes import LEASH, Fleet, free_port
 
 import neurofed
 from neurofed.errors import LinkError
-from workloads.data.images import read_image
 from workloads.data.private import disk_cache
-from workloads.data.video_stream import import_av
+from workloads.readers.images import read_image
+from workloads.readers.video_stream import import_av
 
 Row = dict[str, Any]
 _RUN = "yard"

@@ -20,12 +20,12 @@ from workloads.data.camera.snapshots import (
     encode_jpeg,
     write_clip,
 )
-from workloads.data.clip_paths import TimeRange
-from workloads.data.fit import find_content_size
-from workloads.data.motion.actions import ActionFinder
-from workloads.data.motion.change import FRAME_FORMAT, MIN_STEP_S
-from workloads.data.opencv import import_opencv
 from workloads.notices import warn_once
+from workloads.readers.clip_paths import TimeRange
+from workloads.readers.fit import find_content_size
+from workloads.readers.motion.actions import ActionFinder
+from workloads.readers.motion.change import FRAME_FORMAT, MIN_STEP_S
+from workloads.readers.opencv import import_opencv
 
 _MAX_WAITING: Final = 8
 

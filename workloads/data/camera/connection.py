@@ -16,7 +16,7 @@ from workloads.data.camera.crop import WHOLE_FRAME, Crop
 from workloads.data.camera.device import read_device_format
 from workloads.data.camera.jpeg_over_http import read_jpeg_packets
 from workloads.data.camera.login import REFUSED, explain_rtsp_refusal
-from workloads.data.video_stream import MAX_PIXELS, import_av
+from workloads.readers.video_stream import MAX_PIXELS, import_av
 
 STALL_S: Final = 10.0
 """A camera that sends nothing for this time has stalled."""

@@ -17,7 +17,7 @@ import httpx
 
 from neurofed.errors import AccessError, LinkError, NeuroFedError
 from workloads.data.camera.login import REFUSED, answer_challenges, create_tls_context
-from workloads.data.video_stream import import_av
+from workloads.readers.video_stream import import_av
 
 _SNAPSHOT_EVERY_S: Final = 0.5
 _MAX_FRAME_BYTES: Final = 32 << 20

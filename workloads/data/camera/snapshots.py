@@ -12,7 +12,7 @@ from PIL import Image
 
 from workloads.data.camera.connection import LiveFrame
 from workloads.data.camera.crop import Crop
-from workloads.data.video_stream import import_av
+from workloads.readers.video_stream import import_av
 
 IMAGE_ENDING: Final = ".jpg"
 CLIP_ENDING: Final = ".mkv"

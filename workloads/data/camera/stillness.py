@@ -11,7 +11,7 @@ from numpy.typing import NDArray
 from PIL import Image
 
 from workloads.data.camera.snapshots import CLIP_ENDING, CameraFile
-from workloads.data.video_stream import import_av
+from workloads.readers.video_stream import import_av
 
 MAX_AGE_S: Final = 30.0
 """After this time the model answers again, so a change that hides in the noise is found late, but is found."""

@@ -9,8 +9,8 @@ import numpy as np
 from numpy.typing import NDArray
 
 from workloads.data.camera.snapshots import CLIP_ENDING
-from workloads.data.transforms import SquareReader
-from workloads.data.videos import read_frames
+from workloads.readers.squares import SquareReader
+from workloads.readers.videos import read_frames
 
 Thumbnail: TypeAlias = NDArray[np.uint8]
 """RGB, (frames, H, W, 3)."""

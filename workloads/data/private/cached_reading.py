@@ -7,8 +7,8 @@ from pathlib import Path
 
 from workloads.data.clip_length import read_length_s
 from workloads.data.private.disk_cache import Array, DiskCache
-from workloads.data.video_decoder import share_decoders
-from workloads.data.videos import is_video
+from workloads.readers.video_decoder import share_decoders
+from workloads.readers.videos import is_video
 
 
 def decode_file(cache: DiskCache, path: Path, decode: Callable[[Path], Array]) -> Array:

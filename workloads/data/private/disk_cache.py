@@ -36,10 +36,10 @@ from neuro_engine.kernels.build import cache_folder
 from neurofed import revision
 from neurofed.errors import ConfigError
 from neurofed.storage.npy_lock import NPY_LOCK
-from workloads.data.clip_paths import ClipPath, find_source
-from workloads.data.frame_folders import list_source_files
 from workloads.data.private.file_digest import hash_files, read_file_version
 from workloads.notices import warn_once
+from workloads.readers.clip_paths import ClipPath, find_source
+from workloads.readers.frame_folders import list_source_files
 
 Array = npt.NDArray[Any]
 FOLDER_VARIABLE: Final = "NEUROFED_EXAMPLE_CACHE"

@@ -10,7 +10,6 @@ from typing import Final, NamedTuple
 
 from neurofed.errors import DataError
 from neurofed.system.processors import count_cores
-from workloads.data.events import Sensor, read_recording
 from workloads.data.private.cached_reading import decode_file
 from workloads.data.private.disk_cache import DiskCache
 from workloads.data.private.duplicates import THUMBNAIL_SIDE, create_thumbnail
@@ -18,10 +17,11 @@ from workloads.data.private.examples import Array, Decode, describe_read_error
 from workloads.data.private.held_out import Example
 from workloads.data.private.listing import KINDS
 from workloads.data.private.pair_scenes import show_one_scene
-from workloads.data.transforms import SquareReader, read_reduced
-from workloads.data.video_decoder import share_decoders
-from workloads.data.videos import Video, is_video
 from workloads.notices import collect_warnings
+from workloads.readers.events import Sensor, read_recording
+from workloads.readers.squares import SquareReader, read_reduced
+from workloads.readers.video_decoder import share_decoders
+from workloads.readers.videos import Video, is_video
 
 _BATCH_FILES: Final = 256
 """Files that wait for a thread at one time. Each takes 2 KB while it waits."""

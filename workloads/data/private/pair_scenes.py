@@ -8,7 +8,7 @@ import numpy as np
 import numpy.typing as npt
 from PIL import Image, ImageFilter
 
-from workloads.data.images import Bytes
+from workloads.readers.images import Bytes
 
 _SIDE: Final = 48
 """Images are compared with at most this shorter side, so that noise and a small shift matter little."""

@@ -13,7 +13,7 @@ from typing import Final
 import numpy as np
 
 from neurofed.errors import DataError
-from workloads.data.images import Bytes, open_strips, read_image
+from workloads.readers.images import Bytes, open_strips, read_image
 
 REDUCED_SIDE: Final = 1024
 """Least number of rows and columns to which a large photo is reduced."""

@@ -28,6 +28,8 @@ from workloads.prediction.capture import capture_file
 from workloads.prediction.restoration import Restoration, compare_with_bicubic
 from workloads.prediction.scan import FileScan
 from workloads.progress import Progress, ignore_progress
+from workloads.readers.denoising import prepare_input
+from workloads.readers.images import to_bytes
 from workloads.samples import Sample
 from workloads.settings import data_folder, require
 from workloads.super_resolution.common.inference import (
@@ -39,13 +41,11 @@ from workloads.super_resolution.common.losses import report_pixel_error
 from workloads.super_resolution.common.muon import Muon
 from workloads.super_resolution.common.plots import plot_comparison
 from workloads.super_resolution.photos.datasets import EvaluationPair, PatchSource, PrivatePatches, SharedPatches
-from workloads.super_resolution.photos.denoising import prepare_input
 from workloads.super_resolution.photos.images import Image
 from workloads.super_resolution.photos.latent import BLOCK
 from workloads.super_resolution.photos.pairs import PAIR_READER, fit_pair
 from workloads.super_resolution.photos.patches import downsample_bicubic
 from workloads.super_resolution.photos.quality import MIN_TEST_SIDE, mean_scores, measure_psnr, score_image
-from workloads.super_resolution.photos.resize import to_bytes
 from workloads.super_resolution.photos.upsampling import Upsampler, upsample_bicubic
 from workloads.super_resolution.settings import FAST_NETWORKS, Settings
 from workloads.task import BaseTask, FileUpscaler, LocalTraining, RoundContext, Upscaler

@@ -6,7 +6,6 @@ norms over positions there are therefore no seams: each pixel is the same as if 
 
 from __future__ import annotations
 
-import itertools
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, replace
@@ -17,24 +16,21 @@ from typing import Any, TypeAlias
 import numpy as np
 import numpy.typing as npt
 import torch
-from PIL import Image as Pillow
 from torch import Tensor
 
 from neurofed.system.memory import reserve_memory
-from workloads.data import image_files, transparency
+from workloads.data import image_files
 from workloads.data.image_origin import ImageOrigin
 from workloads.progress import Progress, ignore_progress
-from workloads.super_resolution.photos.denoising import prepare_input
+from workloads.readers.enlarging import Tile, enlarge_pixels, iter_tiles, pad_to_multiple
 from workloads.super_resolution.photos.images import Image
 from workloads.super_resolution.photos.latent import BLOCK, CHANNELS, extract_detail, local_contrast, to_image
-from workloads.super_resolution.photos.resize import resize, to_bytes
+from workloads.super_resolution.photos.resize import resize
 from workloads.super_resolution.photos.upsampling import Upsampler, upsample_bicubic, upsample_to_latent
 from workloads.task import FileUpscaler
 
 Enlarge = Callable[[Tensor, Tensor], Tensor]
 """A function from the noise of x_T and from y, both (1, 48, h, w) with even h and w, to the result in the latent."""
-Tile = tuple[int, int, npt.NDArray[Any]]
-"""The first row and column of a part of the result, and its pixels (H, W, 3), where white is 255."""
 TILE, MARGIN = 128, 24
 """Size of a tile, and of the margin around it, in blocks of the latent. Both are even."""
 _NOISE_PERIOD = 64
@@ -77,22 +73,12 @@ class _Tiling(ABC):
     def _iter_windows(
         self, low: Image, tile: int, margin: int, enlarge: Callable[[slice, slice], npt.NDArray[Any]]
     ) -> Iterator[Tile]:
-        """`enlarge` gets the rows and columns of each tile with its margin. They may end beyond the image."""
-        height, width = low.shape[:2]
-        factor = self.factor
-        corners = list(itertools.product(range(0, height, tile), range(0, width, tile)))
-        for done, (top, left) in enumerate(corners, start=1):
-            rows, columns = (slice(max(0, start - margin), start + tile + margin) for start in (top, left))
+
+        def enlarge_to_factor(rows: slice, columns: slice) -> npt.NDArray[Any]:
             large = enlarge(rows, columns)
-            pixels = resize(large, large.shape[0] // 2, large.shape[1] // 2) if self.halve else large
-            inner = pixels[factor * (top - rows.start) :, factor * (left - columns.start) :]
-            yield (
-                factor * top,
-                factor * left,
-                inner[: factor * min(tile, height - top), : factor * min(tile, width - left)],
-            )
-            del large, pixels, inner  # else two tiles would be in memory
-            self.progress(done, len(corners))
+            return resize(large, large.shape[0] // 2, large.shape[1] // 2) if self.halve else large
+
+        return iter_tiles(low, self.factor, tile, margin, enlarge_to_factor, self.progress)
 
 
 @dataclass(frozen=True, slots=True)
@@ -122,8 +108,7 @@ class TiledEnlarger(_Tiling):
     def iter_tiles(self, low: Image) -> Iterator[Tile]:
         stride = BLOCK // self.scale
         tile, margin = stride * self.tile, stride * self.margin
-        height, width = low.shape[:2]
-        padded = np.pad(low, ((0, -height % (2 * stride)), (0, -width % (2 * stride)), (0, 0)), mode="edge")
+        padded = pad_to_multiple(low, 2 * stride)
         generator = torch.Generator().manual_seed(self.seed)
         noise = torch.randn(1, CHANNELS, _NOISE_PERIOD, _NOISE_PERIOD, generator=generator)
         repeats = [min(side, tile + 2 * margin) // stride // _NOISE_PERIOD + 2 for side in padded.shape[:2]]
@@ -189,55 +174,18 @@ def upscale_file(
     factor = enlarger.factor if isinstance(enlarger, Enlarger) else BLOCK
     max_pixels = image_files.MAX_PIXELS * BLOCK**2 // factor**2
     colour, alpha, writer = image_files.prepare_enlarging(source, target, factor, max_pixels, origin=origin)
-    size = width, height = factor * colour.shape[1], factor * colour.shape[0]
+    width, height = factor * colour.shape[1], factor * colour.shape[0]
     bytes_per_pixel = _BYTES_PER_PIXEL if alpha is None or alpha.all() else _BYTES_PER_TRANSPARENT_PIXEL
     with reserve_memory(height * width * bytes_per_pixel, f"{source}: a result of {width}x{height} pixels"):
-        colour = _denoise_visible(colour, alpha, denoise)
-        if alpha is None:
-            result = _enlarge_channels(enlarger, colour, size)
-        elif alpha.min() == alpha.max():
-            result = _enlarge_channels(enlarger, colour, size)
-            result.putalpha(int(alpha[0, 0]))
-        else:
-            result = _enlarge_with_alpha(enlarger, colour, alpha, size)
-        writer.write(result)
+        writer.write(enlarge_pixels(colour, alpha, factor, partial(_iter_pass, enlarger), denoise))
     return height, width
 
 
-def _denoise_visible(colour: Image, alpha: Image | None, denoise: bool | None) -> Image:
-    prepared = prepare_input(colour, denoise)
-    if alpha is not None and prepared is not colour:
-        prepared[alpha == 0] = colour[alpha == 0]
-    return prepared
-
-
-def _enlarge_with_alpha(
-    enlarger: Enlarger | Upsampler, colour: Image, alpha: Image, size: tuple[int, int]
-) -> Pillow.Image:
-    """The shape of a logo is all in its alpha, so that gets the network too."""
-    result = _enlarge_channels(_report_as_half(enlarger, 0), transparency.fill_outline_band(colour, alpha), size)
-    result_alpha = _enlarge_channels(_report_as_half(enlarger, 1), alpha, size)
-    transparency.restore_flat_alpha(result_alpha, alpha)
-    transparency.restore_outline_band(result, result_alpha, colour, alpha)
-    result.putalpha(result_alpha)
-    return result
-
-
-def _report_as_half(enlarger: Enlarger | Upsampler, half: int) -> Enlarger | Upsampler:
+def _iter_pass(enlarger: Enlarger | Upsampler, low: Image, number: int, passes: int) -> Iterator[Tile]:
     if not isinstance(enlarger, Enlarger):
-        return enlarger
-    return replace(enlarger, progress=lambda done, total: enlarger.progress(half * total + done, 2 * total))
-
-
-def _enlarge_channels(enlarger: Enlarger | Upsampler, low: Image, size: tuple[int, int]) -> Pillow.Image:
-    """Grey (H, W) or RGB. The network would tint a grey photo, also one that is stored as RGB."""
-    rgb = low[..., None].repeat(3, axis=2) if low.ndim == 2 else low
-    is_grey = np.array_equal(rgb[..., 0], rgb[..., 1]) and np.array_equal(rgb[..., 0], rgb[..., 2])
-    result = Pillow.new("L" if low.ndim == 2 else "RGB", size)
-    for top, left, pixels in enlarger.iter_tiles(rgb) if isinstance(enlarger, Enlarger) else [(0, 0, enlarger(rgb))]:
-        result.paste(Pillow.fromarray(to_bytes(pixels.mean(axis=2) if is_grey else pixels)), (left, top))
-        del pixels
-    return result
+        return iter([(0, 0, enlarger(low))])
+    report = enlarger.progress
+    return replace(enlarger, progress=lambda done, total: report(number * total + done, passes * total)).iter_tiles(low)
 
 
 def build_file_upscaler(enlarger: Enlarger, student: Any) -> FileUpscaler:

@@ -7,11 +7,12 @@ from typing import Any
 import numpy as np
 import numpy.typing as npt
 
+from workloads.readers.images import to_bytes
 from workloads.samples import Sample
 from workloads.super_resolution.photos.datasets import EvaluationPair
 from workloads.super_resolution.photos.latent import BLOCK
 from workloads.super_resolution.photos.quality import measure_psnr
-from workloads.super_resolution.photos.resize import enlarge, to_bytes
+from workloads.super_resolution.photos.resize import enlarge
 
 _DETAIL_SIDE = 64
 _WHITE = 255

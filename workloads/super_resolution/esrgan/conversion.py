@@ -10,7 +10,7 @@ import torch.nn.functional as F
 from safetensors.torch import save
 from torch import Tensor
 
-from workloads.data.images import read_image
+from workloads.readers.images import read_image
 from workloads.super_resolution.common.published import check_shapes
 from workloads.super_resolution.esrgan.model import MAX_SPIKES, check_size, list_layer_names
 from workloads.super_resolution.integer.conversion import CALIBRATION_FILE, PATCH_SIDE

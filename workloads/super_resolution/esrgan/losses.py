@@ -14,9 +14,9 @@ import torch
 import torch.nn.functional as F
 from torch import Tensor
 
+from workloads.readers.images import to_bytes
 from workloads.super_resolution.photos.images import Image
 from workloads.super_resolution.photos.latent import BLOCK, decode, to_pixels
-from workloads.super_resolution.photos.resize import to_bytes
 
 _DETAIL_WEIGHT, _GRID_WEIGHT, _DOTS_WEIGHT = 3.0, 2.0, 0.5
 _WINDOW_PIXELS = 8

@@ -17,7 +17,7 @@ from safetensors.torch import save
 from torch import Tensor
 
 from neuro_engine.spike_units import round_to_spikes
-from workloads.data.images import read_image
+from workloads.readers.images import read_image
 from workloads.super_resolution.common.published import check_shapes
 from workloads.super_resolution.integer import imdn
 from workloads.super_resolution.integer.graph import INPUT, ConvNode, gather_channels

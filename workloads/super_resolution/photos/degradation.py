@@ -13,9 +13,10 @@ import numpy as np
 import numpy.typing as npt
 from PIL import Image as Pillow
 
+from workloads.readers.images import to_bytes
 from workloads.super_resolution.photos.images import Image
 from workloads.super_resolution.photos.latent import BLOCK
-from workloads.super_resolution.photos.resize import resize, to_bytes
+from workloads.super_resolution.photos.resize import resize
 
 _Float = npt.NDArray[np.float64]
 _Bounds = tuple[float, float]

@@ -16,12 +16,11 @@ import numpy.typing as npt
 
 from neuro_engine.extras import install_command
 from neurofed.errors import ConfigError, DataError
-from workloads.data.images import ENDINGS, read_image
 from workloads.data.private.folders import list_files, list_files_recursively
 from workloads.data.private.pairs import has_pair_names, is_small_side
 from workloads.data.synthetic.leaves import dead_leaves
 from workloads.notices import warn_once
-from workloads.super_resolution.photos.resize import to_bytes
+from workloads.readers.images import ENDINGS, read_image, to_bytes
 
 Image = npt.NDArray[np.uint8]
 Split = Literal["train", "test"]

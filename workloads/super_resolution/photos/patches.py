@@ -9,9 +9,10 @@ import numpy.typing as npt
 import torch
 from torch import Tensor
 
+from workloads.readers.images import to_bytes
 from workloads.super_resolution.photos.images import Image
 from workloads.super_resolution.photos.latent import BLOCK, to_latent
-from workloads.super_resolution.photos.resize import resize, shrink, to_bytes
+from workloads.super_resolution.photos.resize import resize, shrink
 from workloads.super_resolution.photos.upsampling import upsample_to_latent
 
 _MIN_SCALE = 0.5

@@ -13,9 +13,9 @@ import numpy as np
 import numpy.typing as npt
 
 from workloads.data.image_metrics import Image, luma, psnr, ssim, ssim_terms
+from workloads.readers.images import to_bytes
 from workloads.settings import require
 from workloads.super_resolution.photos.latent import BLOCK
-from workloads.super_resolution.photos.resize import to_bytes
 
 _Float = npt.NDArray[np.float64]
 _GMSD_C = 170.0

@@ -16,6 +16,7 @@ import numpy.typing as npt
 import torch
 
 from workloads.data.resampling import keys_cubic
+from workloads.readers.images import to_bytes
 
 Image = npt.NDArray[Any]
 _Float = npt.NDArray[np.float64]
@@ -53,12 +54,6 @@ def shrink(image: npt.NDArray[np.uint8], factor: int) -> npt.NDArray[np.uint8]:
 def enlarge(image: Image, factor: int) -> _Float:
     """Enlarge the height and width of an image by `factor`. The result is neither rounded nor clipped."""
     return resize(image, image.shape[0] * factor, image.shape[1] * factor)
-
-
-def to_bytes(image: Image) -> npt.NDArray[np.uint8]:
-    """Round and clip an image to 8 bits."""
-    levels: npt.NDArray[np.uint8] = np.rint(np.clip(image, 0, 255)).astype(np.uint8)
-    return levels
 
 
 @functools.lru_cache(maxsize=64)

@@ -14,6 +14,7 @@ import torch.nn.functional as F
 from PIL import Image as Pillow
 from torch import Tensor
 
+from workloads.readers.images import to_bytes
 from workloads.settings import require
 from workloads.super_resolution.common.losses import measure_luma_errors
 from workloads.super_resolution.integer.fast import FastUpscaler, save_fast_network
@@ -22,7 +23,7 @@ from workloads.super_resolution.photos.images import Image
 from workloads.super_resolution.photos.latent import to_pixels
 from workloads.super_resolution.photos.patch_dataset import PatchDataset
 from workloads.super_resolution.photos.patches import vary_colours
-from workloads.super_resolution.photos.resize import shrink, to_bytes
+from workloads.super_resolution.photos.resize import shrink
 from workloads.super_resolution.training.loop import Progress, TrainingLoop
 from workloads.super_resolution.training.recipe import FastRecipe
 from workloads.super_resolution.training.revival import revive_channels

@@ -16,7 +16,7 @@ from torch import Tensor
 from neuro_engine.extras import pin_torch, pip_command
 from neurofed.errors import ConfigError
 from workloads.data.image_metrics import Image
-from workloads.super_resolution.photos.resize import to_bytes
+from workloads.readers.images import to_bytes
 
 ImageScorer = Callable[[Image, Image], dict[str, float]]
 """A function that scores an enlarged image against its original. Both are (H, W, 3), where white is 255."""

@@ -11,8 +11,8 @@ from pathlib import Path
 import numpy as np
 
 from neurofed.storage.files import convert_write_errors
-from workloads.data.events.frames import Floats
 from workloads.data.private.examples import CACHE_BYTES
+from workloads.readers.events.frames import Floats
 
 
 class Spool:

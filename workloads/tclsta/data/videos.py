@@ -27,9 +27,9 @@ from neurofed.errors import ConfigError, DataError
 from workloads.data.private.folders import format_file_names, list_files
 from workloads.data.private.walk import UNLABELLED_MARK
 from workloads.data.published_lists import HMDB_SUFFIX, UCF_NAME, match_lines, read_hmdb_list, read_ucf_list
-from workloads.data.videos import ENDINGS, find_video
 from workloads.notices import warn_once
 from workloads.own_data import may_be_data
+from workloads.readers.videos import ENDINGS, find_video
 from workloads.settings import require
 
 _OLYMPIC_LINE = re.compile("(.+)")

@@ -18,17 +18,24 @@ from neuro_engine.models.building import build_modules
 from neuro_engine.models.topology import output_shape
 from neuro_engine.network import SpikingNetwork
 from workloads.data.dataset import Dataset, Indices, Labelled, Splits, file_splits
-from workloads.data.events import Sensor
-from workloads.data.events.frames import Events, Floats
-from workloads.data.events.recordings import FORMATS
-from workloads.data.events.steps import POLARITIES, count_in_steps, counts_to_spikes, sample_events, vary_sample
+from workloads.data.event_sets import FORMATS
 from workloads.data.transforms import as_tensor
 from workloads.dataset_task import ClassificationTask, parse_classes
 from workloads.own_data import KINDS, Array, OwnData, format_class_names
 from workloads.prediction import FileInput, TensorInput, put_time_first
+from workloads.readers.events import Sensor
+from workloads.readers.events.frames import Events, Floats
+from workloads.readers.events.steps import (
+    POLARITIES,
+    EventSampler,
+    count_in_steps,
+    counts_to_spikes,
+    sample_events,
+    vary_sample,
+)
 from workloads.settings import data_folder
 from workloads.task import Loss, RoundContext
-from workloads.tclsta.data.datasets import EventSampler, GeneratedClips, Recordings
+from workloads.tclsta.data.datasets import GeneratedClips, Recordings
 from workloads.tclsta.settings import Settings
 
 _CALIBRATION_CLIPS, _CALIBRATION_RATE = 12, 0.02

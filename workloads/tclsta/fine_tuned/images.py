@@ -10,8 +10,8 @@ import torch
 import torch.nn.functional as F
 from torch import Tensor
 
-from workloads.data.videos import Bytes
-from workloads.tclsta.fine_tuned.clips import STEPS_PER_INTERVAL
+from workloads.readers.clips.changes import STEPS_PER_INTERVAL
+from workloads.readers.videos import Bytes
 
 _MAX_INPUT: Final = 3.9
 """The converted backbone takes standardised values up to 4."""

@@ -22,8 +22,8 @@ from workloads.pretrained.family import Backbone
 from workloads.pretrained.settings import open_backbone
 from workloads.pretrained.statistics import Sums
 from workloads.progress import Progress
+from workloads.readers.clips.changes import ChangeReader
 from workloads.task import Loss, RoundContext, ValidationQuery, evaluation_mode
-from workloads.tclsta.fine_tuned.clips import ChangeReader
 from workloads.tclsta.fine_tuned.feature_cache import FeatureCache
 from workloads.tclsta.fine_tuned.images import compose_images, compose_varied_images, make_moving_maps
 from workloads.tclsta.settings import Settings

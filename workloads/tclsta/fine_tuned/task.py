@@ -15,17 +15,17 @@ from torch import Tensor
 from neuro_engine.trace import Trace
 from workloads.base import Batch
 from workloads.data.dataset import Labelled, Splits
-from workloads.data.motion.change import FRAME_FORMAT
 from workloads.data.private.duplicates import group_by
 from workloads.own_data import KINDS, Array, OwnData, format_class_names
 from workloads.prediction import FileInput, TensorInput, WindowInput
 from workloads.pretrained.statistics import Sums
 from workloads.progress import Progress
+from workloads.readers.clips.changes import MAX_VIEWS, ChangeReader
+from workloads.readers.motion.change import FRAME_FORMAT
 from workloads.samples import MAX_SAMPLES, Sample, png
 from workloads.task import SumsMethod, SumsValidation, evaluation_mode
 from workloads.tclsta.advice import advise_after_poor_run
 from workloads.tclsta.data.video_files import load_video_files
-from workloads.tclsta.fine_tuned.clips import MAX_VIEWS, ChangeReader
 from workloads.tclsta.fine_tuned.images import draw_images
 from workloads.tclsta.fine_tuned.model import MotionClassifier
 from workloads.tclsta.fine_tuned.stream_task import MotionStreamTask

@@ -13,8 +13,8 @@ from neurofed import metrics
 from workloads.own_data import Array
 from workloads.pretrained import frozen
 from workloads.pretrained.xclip import is_xclip, open_tower
-from workloads.tclsta.fused.clips import FrameReader
-from workloads.tclsta.pretrained.clips import LEVELS
+from workloads.readers.clips.joint import FrameReader
+from workloads.readers.clips.views import LEVELS
 from workloads.tclsta.pretrained.extractor import FeatureExtractor
 from workloads.tclsta.settings import Settings
 

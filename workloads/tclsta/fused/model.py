@@ -10,10 +10,10 @@ from torch import Tensor
 from neuro_engine.built_in import mark_workload_module
 from workloads.pretrained.family import Backbone
 from workloads.pretrained.network import WithBackbone
-from workloads.tclsta.fine_tuned.clips import MAX_VIEWS
+from workloads.readers.clips.changes import MAX_VIEWS
+from workloads.readers.clips.views import LEVELS
 from workloads.tclsta.fine_tuned.model import MotionClassifier
 from workloads.tclsta.fused.frozen_streams import FrozenStreams
-from workloads.tclsta.pretrained.clips import LEVELS
 from workloads.tclsta.pretrained.fusion import EQUAL_WEIGHT, LinearHeads
 from workloads.tclsta.pretrained.model import FINE_MOTION_FACTOR, FINE_RIDGE, LOGITS_PER_SCORE
 from workloads.tclsta.settings import Settings

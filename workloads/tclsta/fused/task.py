@@ -15,8 +15,6 @@ from neuro_engine.layers import Readout
 from neuro_engine.trace import Trace
 from workloads.base import Batch
 from workloads.data.dataset import Dataset, Labelled, Splits
-from workloads.data.motion.change import FRAME_FORMAT
-from workloads.data.videos import VideoWindow
 from workloads.own_data import Array, OwnData
 from workloads.prediction import FileInput, WindowInput
 from workloads.pretrained.backbone import trace_network
@@ -24,16 +22,19 @@ from workloads.pretrained.features import FeatureDataset
 from workloads.pretrained.statistics import RidgeHead, Sums
 from workloads.pretrained.xclip import is_xclip
 from workloads.progress import Progress
+from workloads.readers.clips.joint import JointReader
+from workloads.readers.clips.views import LEVELS
+from workloads.readers.motion.change import FRAME_FORMAT
+from workloads.readers.videos import VideoWindow
 from workloads.samples import png
 from workloads.task import SumsMethod, ValidationQuery
 from workloads.tclsta.data.video_files import load_video_files
 from workloads.tclsta.fine_tuned.model import MotionClassifier
 from workloads.tclsta.fine_tuned.task import MotionTask
-from workloads.tclsta.fused.clips import JointReader, create_reader
+from workloads.tclsta.fused.clips import create_reader
 from workloads.tclsta.fused.frozen_streams import FrozenStreams, create_streams
 from workloads.tclsta.fused.model import FusedClassifier, FusedNetwork
 from workloads.tclsta.fused.stream_weights import LOSS_SUMS_SIZE, discount_motion, fit_stream_weights, sum_losses
-from workloads.tclsta.pretrained.clips import LEVELS
 from workloads.tclsta.pretrained.fusion import Session, fit_fusion
 from workloads.tclsta.settings import Settings
 

@@ -16,7 +16,8 @@ from neuro_engine.built_in import mark_workload_module
 from neuro_engine.layers import Readout
 from workloads.pretrained.classifier import SummedClassifier
 from workloads.pretrained.statistics import FeatureStatistics, RidgeHead
-from workloads.tclsta.loose.windows import PREDICTION_WINDOWS, compute_attention, create_smoothing
+from workloads.readers.clips.windows import PREDICTION_WINDOWS
+from workloads.tclsta.loose.windows import compute_attention, create_smoothing
 
 HEADS: Final = 4
 """Sums fit the mean head first. Each later head is fitted to the windows that the one before it prefers."""

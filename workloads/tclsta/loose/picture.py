@@ -8,7 +8,7 @@ import numpy as np
 from PIL import Image, ImageDraw
 from torch import Tensor
 
-from workloads.data.videos import Bytes
+from workloads.readers.videos import Bytes
 from workloads.tclsta.fine_tuned.images import draw_images
 from workloads.tclsta.loose.windows import spread_over_parts
 from workloads.tclsta.settings import COLOURS

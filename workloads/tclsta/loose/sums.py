@@ -18,9 +18,10 @@ from torch import Tensor
 
 from workloads.pretrained.confidence import CONFIDENCE_SIZE, fit_logit_factor, sum_confidences
 from workloads.pretrained.statistics import Sums
+from workloads.readers.clips.windows import WINDOWS
 from workloads.tclsta.fused.stream_weights import LOSS_SUMS_SIZE, OCTAVES, fit_stream_weights, sum_losses
 from workloads.tclsta.loose.model import HEADS, WindowClassifier, standardise
-from workloads.tclsta.loose.windows import WINDOWS, compute_attention, count_prediction_windows
+from workloads.tclsta.loose.windows import compute_attention, count_prediction_windows
 
 FIRST_WEIGHTED_STEP: Final = 2
 _MEAN_FACTORS: Final = (OCTAVES[:, 1] - OCTAVES[:, 0]).mul(3).round().unique().div(3).exp2()

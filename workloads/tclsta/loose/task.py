@@ -15,26 +15,26 @@ from torch import Tensor
 from neuro_engine.trace import Trace
 from workloads.base import Batch
 from workloads.data.dataset import Labelled, Splits
-from workloads.data.motion.change import FRAME_FORMAT
 from workloads.data.private.duplicates import group_by
-from workloads.data.videos import VideoWindow
 from workloads.own_data import KINDS, Array, OwnData, format_class_names
 from workloads.prediction import FileInput, TensorInput, WindowInput
 from workloads.pretrained.features import FeatureDataset
 from workloads.pretrained.frozen import find_digest
 from workloads.pretrained.statistics import Sums
 from workloads.progress import Progress
+from workloads.readers.clips.windows import PREDICTION_WINDOWS, WINDOWS, WindowReader
+from workloads.readers.motion.change import FRAME_FORMAT
+from workloads.readers.videos import VideoWindow
 from workloads.samples import MAX_SAMPLES, Sample, png
 from workloads.task import RoundContext, SumsMethod, SumsValidation, ValidationQuery, evaluation_mode
 from workloads.tclsta.data.video_files import load_video_files
 from workloads.tclsta.fine_tuned.model import MotionStages
 from workloads.tclsta.fine_tuned.stream_task import MotionStreamTask
 from workloads.tclsta.loose import sums
-from workloads.tclsta.loose.clips import WindowReader
 from workloads.tclsta.loose.model import CLASS_BUFFERS, WindowClassifier
 from workloads.tclsta.loose.picture import draw_attention
 from workloads.tclsta.loose.sums import Clip
-from workloads.tclsta.loose.windows import PREDICTION_WINDOWS, WINDOWS, compute_attention, count_prediction_windows
+from workloads.tclsta.loose.windows import compute_attention, count_prediction_windows
 from workloads.tclsta.settings import Settings
 
 _MAX_GROUP_WINDOWS: Final = 48 * len(WINDOWS)

@@ -12,19 +12,8 @@ import torch
 import torch.nn.functional as F
 from torch import Tensor
 
-PARTS: Final = 12
-"""A window begins and ends at one of so many equal parts of its span."""
-_PREDICTION_STARTS: Final = {12: (0,), 6: (0, 6), 3: (1, 3, 5, 7, 8), 2: (0, 2, 4, 6, 8, 10)}
-_OTHER_STARTS: Final = {6: (3,), 4: (0, 2, 4, 6, 8), 3: (0, 2, 4, 6, 9), 2: (1, 3, 5, 7, 9)}
-WINDOWS: Final = tuple(
-    (start, start + length)
-    for starts_by_length in (_PREDICTION_STARTS, _OTHER_STARTS)
-    for length, starts in starts_by_length.items()
-    for start in starts
-)
-"""The first part of each window, and the one after its last. The sums have all windows."""
-PREDICTION_WINDOWS: Final = sum(map(len, _PREDICTION_STARTS.values()))
-"""A prediction has only the first so many, because each window costs a pass through the backbone."""
+from workloads.readers.clips.windows import PARTS, PREDICTION_WINDOWS, WINDOWS
+
 _MIN_IOU, _FULL_IOU = 0.3, 0.8
 _SHARPNESS: Final = 2.0
 """The factor on a clip's scores before the softmax, in units of their standard deviation."""

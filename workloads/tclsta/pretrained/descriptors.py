@@ -14,7 +14,7 @@ import torch
 import torch.nn.functional as F
 from torch import Tensor
 
-from workloads.tclsta.pretrained.motion import DIRECTIONS, FINE_HISTOGRAM_SHAPE
+from workloads.readers.clips.motion import DIRECTIONS, FINE_HISTOGRAM_SHAPE
 
 MAX_CONTRAST: Final = 6.0
 """Where the results of `normalise` are cut off when they are stored. Their root mean square is nearly 1."""

@@ -9,8 +9,8 @@ from torch import Tensor
 
 from workloads.own_data import Array
 from workloads.pretrained.backbone import FrozenBackbone
+from workloads.readers.clips.views import LEVELS, ViewReader
 from workloads.tclsta.pretrained import features
-from workloads.tclsta.pretrained.clips import LEVELS, ViewReader
 from workloads.tclsta.settings import HOG, Settings
 
 

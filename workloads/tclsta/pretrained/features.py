@@ -17,7 +17,8 @@ import torch.nn.functional as F
 from torch import Tensor
 
 from workloads.pretrained.family import Backbone, BackboneShape
-from workloads.tclsta.pretrained.clips import LEVELS, ClipViews, split_vector
+from workloads.readers.clips.motion import FINE_HISTOGRAM_SHAPE, HISTOGRAM_SHAPE
+from workloads.readers.clips.views import LEVELS, ClipViews, split_vector
 from workloads.tclsta.pretrained.descriptors import (
     GRID_SIZE,
     MAX_CONTRAST,
@@ -26,7 +27,6 @@ from workloads.tclsta.pretrained.descriptors import (
     summarise_grid,
     summarise_moments,
 )
-from workloads.tclsta.pretrained.motion import FINE_HISTOGRAM_SHAPE, HISTOGRAM_SHAPE
 
 VERSION: Final = 1
 """Raise it when the same backbone and video give other features, so that caches are renewed."""

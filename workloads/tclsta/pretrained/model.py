@@ -23,7 +23,7 @@ from workloads.pretrained.backbone import compute_maps
 from workloads.pretrained.family import Backbone
 from workloads.pretrained.network import WithBackbone
 from workloads.pretrained.statistics import DETECTOR_RIDGE
-from workloads.tclsta.pretrained.clips import LEVELS, ViewReader, split_vector
+from workloads.readers.clips.views import LEVELS, ViewReader, split_vector
 from workloads.tclsta.pretrained.descriptors import MAX_CONTRAST
 from workloads.tclsta.pretrained.features import FeatureLayout, FineLayout, StaticFeatures, compute_hog, describe_spikes
 from workloads.tclsta.pretrained.fusion import EQUAL_WEIGHT, LinearHeads

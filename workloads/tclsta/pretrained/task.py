@@ -20,12 +20,12 @@ from workloads.prediction import FileInput, WindowInput
 from workloads.pretrained.confidence import CONFIDENCE_SIZE, fit_logit_factor, sum_confidences
 from workloads.pretrained.features import FeatureDataset
 from workloads.pretrained.statistics import Sums
+from workloads.readers.clips.views import LEVELS, ClipViews
 from workloads.samples import Sample, png
 from workloads.task import RoundContext, SumsMethod, SumsValidation, ValidationQuery
 from workloads.tclsta.advice import advise_after_poor_run
 from workloads.tclsta.data.video_files import load_video_files
 from workloads.tclsta.pretrained import descriptors, features
-from workloads.tclsta.pretrained.clips import LEVELS, ClipViews
 from workloads.tclsta.pretrained.extractor import FeatureExtractor
 from workloads.tclsta.pretrained.fusion import EQUAL_WEIGHT, Session, fit_fusion
 from workloads.tclsta.pretrained.model import FeatureStreams, VideoClassifier

@@ -9,14 +9,14 @@ import numpy as np
 import torch
 from numpy.typing import NDArray
 
-from workloads.data.events.frames import clips_to_inputs
-from workloads.data.events.recordings import FORMATS
-from workloads.data.videos import FrameFormat, VideoWindow
+from workloads.data.event_sets import FORMATS
 from workloads.own_data import KINDS, format_class_names
 from workloads.prediction import FileInput, TensorInput, WindowInput
+from workloads.readers.events.frames import clips_to_inputs
+from workloads.readers.videos import FrameFormat, VideoWindow
 from workloads.settings import require
 from workloads.tclsta.data import videos
-from workloads.tclsta.data.datasets import FileDecoder, needs_colour
+from workloads.tclsta.data.datasets import create_decoder, needs_colour
 from workloads.tclsta.settings import Settings
 from workloads.tclsta.two_streams.model import MOTION_CHANNELS
 
@@ -44,7 +44,7 @@ def describe_file_input(settings: Settings, classes: tuple[str, ...]) -> FileInp
         side = FORMATS[s.data].sensor
         own = replace(own, sensor=f"{side}x{side}", motion="events")
         endings = KINDS["recordings"]
-    decode = FileDecoder.from_settings(own)
+    decode = create_decoder(own)
     windows = WindowInput(decode.frame_format, lambda window: _to_batch(decode.read_window(window)))
     return FileInput(classes, endings, lambda path: _to_batch(decode(path)), own, windows=windows)
 

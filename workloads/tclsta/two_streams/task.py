@@ -21,12 +21,12 @@ from workloads.data.transforms import as_tensor
 from workloads.dataset_task import ClassificationTask
 from workloads.own_data import Array, OwnData
 from workloads.prediction import FileInput, put_time_first
+from workloads.readers.clips.pairs import DECODED_SIDE
 from workloads.samples import Sample
 from workloads.settings import require
 from workloads.task import M, RoundContext, evaluation_mode
 from workloads.tclsta.data import videos
 from workloads.tclsta.data.datasets import GeneratedClips, load_splits
-from workloads.tclsta.data.decoding import DECODED_SIDE
 from workloads.tclsta.settings import Settings
 from workloads.tclsta.two_streams.collaboration import group_parameters
 from workloads.tclsta.two_streams.inference import describe_clips, describe_file_input

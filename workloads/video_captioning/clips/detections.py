@@ -14,7 +14,7 @@ import numpy as np
 from neurofed.errors import DataError
 from workloads.data.private.file_digest import read_file_version
 from workloads.data.tables import Column, Row, read_table
-from workloads.data.videos import Video, VideoWindow
+from workloads.readers.videos import Video, VideoWindow
 from workloads.video_captioning.clips.regions import Regions, collect_regions, suppress_overlaps
 from workloads.video_captioning.settings import Settings
 

@@ -14,8 +14,8 @@ from neurofed.errors import ConfigError, DataError
 from neurofed.storage.text_files import CELL_PADDING, read_json, read_lines
 from workloads.data.captions import split_words
 from workloads.data.private.folders import format_file_names
-from workloads.data.videos import find_video
 from workloads.notices import warn_once
+from workloads.readers.videos import find_video
 
 Split = Literal["train", "validation", "test"]
 _FILE_AND_CLIP = re.compile(r"(.+?)[\s,;\"]+([^\s,;\"]+)")

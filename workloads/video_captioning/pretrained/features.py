@@ -18,7 +18,7 @@ from torch import Tensor
 
 from workloads.data.private.cached_reading import read_feature_input
 from workloads.data.private.disk_cache import DiskCache
-from workloads.data.videos import Bytes
+from workloads.readers.videos import Bytes
 from workloads.video_captioning.clips.regions import Regions, describe_geometry, find_map_regions, pool_boxes
 from workloads.video_captioning.datasets import FrameSampler
 from workloads.video_captioning.graph import Floats

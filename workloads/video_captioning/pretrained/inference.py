@@ -9,8 +9,8 @@ import numpy as np
 import torch
 
 from workloads.data.captions import Words
-from workloads.data.videos import Bytes
 from workloads.prediction import UNKNOWN_ABOVE
+from workloads.readers.videos import Bytes
 from workloads.video_captioning.clips.regions import Regions
 from workloads.video_captioning.graph import Floats
 from workloads.video_captioning.inference import CaptionWriter

@@ -19,11 +19,11 @@ from neuro_engine.engines.storage import widen
 from neuro_engine.layers import SpikingLinear
 from neuro_engine.spike_units import rounding_neuron
 from neuro_engine.surrogate import rectangle
-from workloads.data.videos import Bytes
 from workloads.pretrained.backbone import compute_maps
 from workloads.pretrained.family import Backbone
 from workloads.pretrained.network import WithBackbone
 from workloads.pretrained.statistics import FeatureStatistics
+from workloads.readers.videos import Bytes
 from workloads.video_captioning.decoder import EncodedClips
 from workloads.video_captioning.graph import Floats
 from workloads.video_captioning.model import CaptionNetwork

@@ -30,8 +30,6 @@ from neurofed.errors import UpdateError
 from neurofed.scoring.evaluation import Comparison
 from workloads.base import Batch
 from workloads.data.captions import Words, join_words
-from workloads.data.transforms import fit_image
-from workloads.data.videos import Bytes, FrameFormat, VideoWindow
 from workloads.own_data import KINDS, OwnData
 from workloads.prediction import FileAnswer, WindowAnswer, WindowCaption
 from workloads.prediction.capture import capture_file
@@ -41,6 +39,8 @@ from workloads.pretrained.calibration import calibrate_statistics
 from workloads.pretrained.progress import FeatureCounter
 from workloads.pretrained.statistics import Sums
 from workloads.pretrained.stored_counts import read_counts
+from workloads.readers.squares import fit_image
+from workloads.readers.videos import Bytes, FrameFormat, VideoWindow
 from workloads.samples import Sample, png
 from workloads.settings import require
 from workloads.task import RoundContext, SumsMethod, evaluation_mode

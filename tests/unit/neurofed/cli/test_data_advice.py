@@ -14,8 +14,8 @@ from support.numbered_videos import write_numbered
 
 from neurofed.cli import cli
 from neurofed.errors import NeuroFedError
-from workloads.data.clip_paths import ClipPath
 from workloads.data.private.listing import Layout, read_folder, scan_folder
+from workloads.readers.clip_paths import ClipPath
 
 DATA = Path("data")
 PETS = {f"{number}.png": ("cat", "dog")[number % 2] for number in range(8)}

@@ -59,8 +59,8 @@ def test_check_without_a_workload_chooses_as_a_run_does(write, arguments, chosen
 
 def test_check_opens_videos_of_classes_for_all_streams_of_fused(monkeypatch):
     write_folder(Path("clips"), write_video, 2, 2)
-    from workloads.tclsta.fine_tuned.clips import ChangeReader
-    from workloads.tclsta.pretrained.clips import ViewReader
+    from workloads.readers.clips.changes import ChangeReader
+    from workloads.readers.clips.views import ViewReader
 
     Path("clips/captions.csv").unlink()
     opened = []

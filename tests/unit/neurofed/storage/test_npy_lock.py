@@ -8,8 +8,8 @@ import pytest
 from flwr.app import ArrayRecord
 
 from neurofed import flower
-from workloads.data.events.arrays import read_npy, read_npz
 from workloads.data.private.disk_cache import DiskCache
+from workloads.readers.events.arrays import read_npy, read_npz
 
 
 @pytest.mark.parametrize("kind", ["cache", "npy", "npz", "flower"])

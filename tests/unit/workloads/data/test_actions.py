@@ -11,8 +11,8 @@ from support.gestures import FRAMES, RATE, draw_gesture, draw_scene, draw_wall, 
 from neurofed.scoring.actions import Action, ActionScores, count_right
 from workloads.data.camera.action_clips import ActionBuffer
 from workloads.data.camera.connection import LiveFrame
-from workloads.data.motion.actions import ActionFinder, find_actions
-from workloads.data.motion.change import FRAME_FORMAT, ChangeMeter
+from workloads.readers.motion.actions import ActionFinder, find_actions
+from workloads.readers.motion.change import FRAME_FORMAT, ChangeMeter
 
 DISTURBANCES = {
     "none": lambda frame, rng: frame,

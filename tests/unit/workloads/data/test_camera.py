@@ -27,7 +27,7 @@ from workloads.data.camera.snapshots import CameraFile, ClipBuffer, JpegEncoder
 from workloads.data.camera.stillness import MAX_AGE_S, StillScene
 from workloads.data.camera.unlabelled import UnlabelledFolder
 from workloads.data.private.listing import scan_folder
-from workloads.data.videos import Video, read_video
+from workloads.readers.videos import Video, read_video
 
 av = need("av", "video")
 NOW = datetime(2026, 1, 2, 3, 4, 5, tzinfo=UTC)

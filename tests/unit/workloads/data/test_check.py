@@ -8,13 +8,13 @@ from PIL import Image
 from support.common import need
 
 from workloads import registry
-from workloads.data import transforms
 from workloads.data.private.check import SplitSizes, check_folder
 from workloads.data.private.inspection import inspect_files
 from workloads.data.private.listing import read_folder
-from workloads.data.transforms import SquareReader
 from workloads.image_classification.settings import PRESETS
 from workloads.own_data import Layout, list_examples
+from workloads.readers import squares
+from workloads.readers.squares import SquareReader
 
 IMAGES = Layout(("images",))
 ANY_FOLDERS = Layout(("images",), by_class=False)
@@ -206,7 +206,7 @@ def test_clips_are_opened_too(tmp_path):
 def test_the_check_says_what_the_crop_cuts_off(folder, monkeypatch):
     for name, size in {"wide": (160, 90), "tall": (30, 40), "almost square": (20, 21)}.items():
         Image.new("RGB", size).save(folder / "cat" / f"{name}.png")
-    monkeypatch.setattr(transforms, "_MAX_WHOLE_PIXELS", 2000)
+    monkeypatch.setattr(squares, "MAX_WHOLE_PIXELS", 2000)
     read = registry.create_file_reader("image-classification", PRESETS["small"])
     finding = checked(folder, read=read).findings["cropped"]
     assert finding.items == [("25 to 44 % of the frame is cut off", "files: 2")]

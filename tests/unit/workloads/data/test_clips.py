@@ -6,11 +6,11 @@ from PIL import Image
 from support.common import need
 
 from neurofed.errors import DataError
-from workloads.data.clip_paths import ClipPath, TimeRange
 from workloads.data.private.disk_cache import DiskCache
-from workloads.data.video_stream import VideoStream
-from workloads.data.videos import Video, read_frames, read_video
 from workloads.notices import collect_warnings
+from workloads.readers.clip_paths import ClipPath, TimeRange
+from workloads.readers.video_stream import VideoStream
+from workloads.readers.videos import Video, read_frames, read_video
 
 SCENE = np.kron(np.random.default_rng(0).integers(0, 256, (8, 160, 3), np.uint8), np.ones((4, 4, 1), np.uint8))
 

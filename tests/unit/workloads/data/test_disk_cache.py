@@ -14,10 +14,10 @@ import pytest
 from PIL import Image
 
 from neurofed.errors import ConfigError
-from workloads.data import transforms
 from workloads.data.private import disk_cache
 from workloads.data.private.disk_cache import DiskCache
 from workloads.own_data import DecodeCache
+from workloads.readers import squares
 
 MIB = 1 << 20
 
@@ -62,10 +62,10 @@ def pass_time(monkeypatch, seconds):
 def test_a_second_run_decodes_nothing(tmp_path, monkeypatch):
     monkeypatch.setenv("NEUROFED_EXAMPLE_CACHE", str(tmp_path))
     Image.new("RGB", (40, 20), "red").save(tmp_path / "a.png")
-    first = {fit: DecodeCache().read(tmp_path / "a.png", transforms.SquareReader(8, fit)) for fit in ("crop", "pad")}
-    monkeypatch.setattr(transforms, "open_strips", None)
+    first = {fit: DecodeCache().read(tmp_path / "a.png", squares.SquareReader(8, fit)) for fit in ("crop", "pad")}
+    monkeypatch.setattr(squares, "open_strips", None)
     for fit, pixels in first.items():
-        assert np.array_equal(DecodeCache().read(tmp_path / "a.png", transforms.SquareReader(8, fit)), pixels)
+        assert np.array_equal(DecodeCache().read(tmp_path / "a.png", squares.SquareReader(8, fit)), pixels)
     assert not np.array_equal(*first.values())
     assert all(not path.stat().st_mode & 0o077 for path in tmp_path.glob("decoded-examples/**/*"))
     assert not (tmp_path / "decoded-examples").stat().st_mode & 0o077

@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 from support.common import need
 
 from neurofed.errors import ConfigError, DataError
-from workloads.data.events import Sensor, common, prophesee, read_recording
+from workloads.readers.events import Sensor, common, prophesee, read_recording
 
 
 def made(count=400, seed=0, columns=128, rows=128, last_us=300_000):

@@ -13,10 +13,10 @@ from support.common import need
 
 from neurofed.errors import DataError
 from neurofed.system import memory
-from workloads.data import images, transforms
-from workloads.data.images import ENDINGS, read_image
 from workloads.data.private import photos
-from workloads.data.transforms import SquareReader, fit_image
+from workloads.readers import images, squares
+from workloads.readers.images import ENDINGS, read_image
+from workloads.readers.squares import SquareReader, fit_image
 
 
 def noise(rows, columns, channels=3):
@@ -88,7 +88,7 @@ def test_metadata_of_a_png_may_be_large_or_damaged(tmp_path):
 def test_pillow_prints_no_warning(tmp_path):
     Image.new("L", (12000, 9000)).save(tmp_path / "large.jpg")
     (tmp_path / "exif.jpg").write_bytes(jpeg(exif=b"Exif\0\0II*\0\x08\0\0\0\x09\0damaged"))
-    code = "import sys, workloads.data.images as i\nfor n in sys.argv[1:]: i.read_image(i.Path(n), at_least=8)"
+    code = "import sys, workloads.readers.images as i\nfor n in sys.argv[1:]: i.read_image(i.Path(n), at_least=8)"
     done = subprocess.run(
         [sys.executable, "-c", code, *tmp_path.iterdir()], capture_output=True, text=True, check=False
     )
@@ -110,7 +110,7 @@ def test_strips_give_the_same_as_the_whole_image(tmp_path, monkeypatch, orientat
     assert np.array_equal(photos.PhotoReader(4)(path), photos._halve(photos._halve(whole)))
     box = (15.5, 0, 85.5, 70) if orientation < 5 else (0, 15.5, 70, 85.5)
     released = Image.fromarray(whole).resize((32, 32), Image.Resampling.BOX, box)
-    monkeypatch.setattr(transforms, "_MAX_WHOLE_PIXELS", 1)
+    monkeypatch.setattr(squares, "MAX_WHOLE_PIXELS", 1)
     assert np.array_equal(SquareReader(32)(path), released)
     assert np.array_equal(fit_image(whole, 32), released)
 

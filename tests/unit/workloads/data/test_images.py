@@ -12,8 +12,8 @@ from PIL import ExifTags, TiffImagePlugin
 from PIL import Image as Pillow
 
 from neurofed.errors import DataError
-from workloads.data import images
-from workloads.data.images import read_image
+from workloads.readers import images
+from workloads.readers.images import read_image
 
 GREY = np.arange(0, 240, dtype=np.uint8).reshape(12, 20)
 """Pixels that every kind below shows."""

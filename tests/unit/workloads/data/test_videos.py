@@ -10,10 +10,11 @@ import pytest
 from support.common import need
 
 from neurofed.errors import DataError
-from workloads.data import video_decoder, video_stream, videos
-from workloads.data.video_stream import VideoStream
-from workloads.data.videos import FrameFormat, Video, check_video, read_frames, read_video
-from workloads.tclsta.data.decoding import DECODED_SIDE, read_pairs
+from workloads.readers import video_decoder, video_stream, videos
+from workloads.readers.clips.pairs import DECODED_SIDE
+from workloads.readers.video_stream import VideoStream
+from workloads.readers.videos import FrameFormat, Video, check_video, read_frames, read_video
+from workloads.tclsta.data.decoding import read_pairs
 from workloads.video_captioning.datasets import read_clip
 
 av = need("av", "video")

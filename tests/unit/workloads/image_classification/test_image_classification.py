@@ -15,12 +15,13 @@ from neuro_engine.models import backbone_names
 from neurofed import metrics
 from neurofed.errors import ConfigError
 from workloads.base import CountsBatches
-from workloads.data import transforms
-from workloads.data.images import open_strips, read_image
-from workloads.data.transforms import SquareReader, augment, encode, fit_image
+from workloads.data.transforms import augment, encode
 from workloads.image_classification import WORKLOAD
 from workloads.image_classification.datasets import load_digits
 from workloads.own_data import OwnData, TakesOwnData, list_examples
+from workloads.readers import squares
+from workloads.readers.images import open_strips, read_image
+from workloads.readers.squares import SquareReader, fit_image
 from workloads.samples import ShowsSamples
 from workloads.samples import encoded as encoded_picture
 
@@ -350,7 +351,7 @@ def cifar10(tmp_path_factory):
 @pytest.mark.parametrize("scheme", ["iid", "dirichlet"])
 def test_the_published_protocol_divides_cifar10_and_reads_only_what_a_batch_needs(cifar10, scheme, monkeypatch):
     read = []
-    monkeypatch.setattr(transforms, "open_strips", lambda path, **size: read.append(path) or open_strips(path, **size))
+    monkeypatch.setattr(squares, "open_strips", lambda path, **size: read.append(path) or open_strips(path, **size))
     settings = WORKLOAD.settings("fedsnn-cifar10", {"folder": str(cifar10), "partition": scheme})
     task = WORKLOAD.prepare(settings, 0)
     sizes = task.partition_sizes(settings.clients)

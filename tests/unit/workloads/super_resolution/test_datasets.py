@@ -8,7 +8,7 @@ import pytest
 import torch
 
 from neurofed.errors import ConfigError, DataError
-from workloads.data.images import read_image
+from workloads.readers.images import read_image
 from workloads.settings import override
 from workloads.super_resolution.distilled import distillation
 from workloads.super_resolution.distilled.datasets import TeacherTargets

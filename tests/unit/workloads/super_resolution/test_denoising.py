@@ -14,11 +14,12 @@ from neurofed.cli import cli
 from neurofed.v1.control_pb2 import RunSpec
 from server.web.upload_process import answer_file
 from worker.serving.model import MODEL_FILE, ServedModel
-from workloads.super_resolution.photos import denoising
-from workloads.super_resolution.photos.denoising import measure_noise, prepare_input
+from workloads.readers import denoising
+from workloads.readers.denoising import measure_noise, prepare_input
+from workloads.readers.images import to_bytes
 from workloads.super_resolution.photos.pages import generate_page
 from workloads.super_resolution.photos.quality import measure_psnr
-from workloads.super_resolution.photos.resize import enlarge, shrink, to_bytes
+from workloads.super_resolution.photos.resize import enlarge, shrink
 
 
 def draw_discs(side):

@@ -25,6 +25,7 @@ from neurofed.scoring.best import choose_score
 from neurofed.v1.control_pb2 import RunSpec
 from workloads.prediction.model_file import TrainedModel
 from workloads.pretrained import frozen
+from workloads.readers.images import to_bytes
 from workloads.super_resolution import WORKLOAD
 from workloads.super_resolution.esrgan import source
 from workloads.super_resolution.esrgan.losses import _measure_dots, measure_texture_db, perceptual_loss
@@ -34,7 +35,6 @@ from workloads.super_resolution.onnx_file import write_onnx
 from workloads.super_resolution.photos.images import generate_leaves
 from workloads.super_resolution.photos.latent import to_latent, to_pixels
 from workloads.super_resolution.photos.quality import measure_psnr
-from workloads.super_resolution.photos.resize import to_bytes
 from workloads.training.parameters import state_arrays
 
 LOW = generate_leaves(0, 0, 48)[:37, :42]

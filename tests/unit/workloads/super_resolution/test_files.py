@@ -9,8 +9,8 @@ from PIL import Image as Pillow
 
 from neurofed.errors import ConfigError, DataError
 from workloads.data import image_files
-from workloads.data.images import read_image
 from workloads.notices import collect_warnings
+from workloads.readers.images import read_image
 from workloads.super_resolution.common.inference import upscale_file
 from workloads.super_resolution.photos.resize import enlarge
 

@@ -18,11 +18,11 @@ from neurofed.version import __version__
 from workloads import registry
 from workloads.own_data import OwnData, list_examples
 from workloads.prediction import model_file
+from workloads.readers.images import to_bytes
 from workloads.super_resolution import WORKLOAD
 from workloads.super_resolution.distilled.task import SuperResolution
 from workloads.super_resolution.photos.latent import to_image
 from workloads.super_resolution.photos.patches import downsample_bicubic
-from workloads.super_resolution.photos.resize import to_bytes
 from workloads.super_resolution.photos.upsampling import upsample_to_latent
 
 

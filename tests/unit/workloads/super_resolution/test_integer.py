@@ -23,6 +23,7 @@ from neuro_engine.kernels.native.integer import IntegerNetwork, MapFormat, Step
 from neuro_engine.trace import Engine, Trace
 from neurofed.errors import ConfigError, DataError
 from workloads.pretrained import frozen
+from workloads.readers.images import to_bytes
 from workloads.super_resolution import WORKLOAD
 from workloads.super_resolution.__main__ import main
 from workloads.super_resolution.integer import source
@@ -32,7 +33,7 @@ from workloads.super_resolution.loading import load_network
 from workloads.super_resolution.onnx_file import write_onnx
 from workloads.super_resolution.photos.images import generate_leaves
 from workloads.super_resolution.photos.latent import to_pixels
-from workloads.super_resolution.photos.resize import enlarge, to_bytes
+from workloads.super_resolution.photos.resize import enlarge
 from workloads.super_resolution.training.revival import revive_channels
 from workloads.training.parameters import load_state, state_arrays
 

@@ -18,6 +18,7 @@ from neurofed.events.fold import fold_all
 from neurofed.v1.control_pb2 import RunSpec
 from neurofed.v1.monitor_pb2 import Event, RunSubmitted
 from workloads import registry
+from workloads.readers.images import to_bytes
 from workloads.super_resolution import WORKLOAD
 from workloads.super_resolution.common.inference import enlarge_image, suppress_grain
 from workloads.super_resolution.common.pretrained import FAST_NETWORKS, PHOTOS, STUDENTS, resolve_path
@@ -28,7 +29,7 @@ from workloads.super_resolution.photos import images
 from workloads.super_resolution.photos.degradation import compress_jpeg
 from workloads.super_resolution.photos.latent import to_latent
 from workloads.super_resolution.photos.quality import measure_psnr
-from workloads.super_resolution.photos.resize import enlarge, shrink, to_bytes
+from workloads.super_resolution.photos.resize import enlarge, shrink
 from workloads.super_resolution.photos.upsampling import upsample_bicubic
 from workloads.training.parameters import state_arrays
 

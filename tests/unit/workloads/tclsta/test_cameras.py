@@ -6,8 +6,8 @@ import numpy as np
 import pytest
 from support.common import clip_inputs
 
-from workloads.data.events.frames import clips_to_inputs
 from workloads.data.synthetic.moving_actions import MovingActions
+from workloads.readers.events.frames import clips_to_inputs
 from workloads.tclsta import WORKLOAD
 from workloads.tclsta.data.cameras import create_cameras
 from workloads.tclsta.data.datasets import load_splits

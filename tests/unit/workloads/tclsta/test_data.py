@@ -14,9 +14,10 @@ from hypothesis import strategies as st
 from support.common import clip_inputs
 
 from neurofed.errors import ConfigError, DataError
-from workloads.data.events.frames import Events, clips_to_inputs, emulate_events, events_to_input
-from workloads.data.events.recordings import list_dvs_gesture, list_nmnist, read_aedat31, read_nmnist
+from workloads.data.event_sets import list_dvs_gesture, list_nmnist
 from workloads.data.synthetic.actions import ALL_MOTIONS, MOTIONS, Actions, draw_digit, trace_motion
+from workloads.readers.events.frames import Events, clips_to_inputs, emulate_events, events_to_input
+from workloads.readers.events.packed import read_aedat31, read_nmnist
 from workloads.tclsta import WORKLOAD
 from workloads.tclsta.data.datasets import load_splits
 from workloads.tclsta.data.spool import Spool

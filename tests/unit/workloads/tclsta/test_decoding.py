@@ -8,11 +8,11 @@ from support.gestures import draw_scene
 
 from neuro_engine.geometry import Geometry
 from neuro_engine.trace import Engine, EngineCount, Trace, weights_updated
-from workloads.data import video_decoder
-from workloads.data.motion.actions import find_actions
-from workloads.data.motion.change import FRAME_FORMAT
-from workloads.data.videos import FrameFormat
 from workloads.pretrained.stored_counts import read_counts
+from workloads.readers import video_decoder
+from workloads.readers.motion.actions import find_actions
+from workloads.readers.motion.change import FRAME_FORMAT
+from workloads.readers.videos import FrameFormat
 
 need("av", "video")
 

@@ -11,9 +11,9 @@ import neurofed
 from neurofed.errors import ConfigError
 from neurofed.local_fleet import LocalData
 from neurofed.simulation import run as simulation
-from workloads.data.events import Sensor
-from workloads.data.events.frames import Events
-from workloads.data.events.steps import count_in_steps, counts_to_spikes, sample_events, vary_sample
+from workloads.readers.events import Sensor
+from workloads.readers.events.frames import Events
+from workloads.readers.events.steps import count_in_steps, counts_to_spikes, sample_events, vary_sample
 from workloads.tclsta import WORKLOAD
 
 SENSOR = Sensor(128, 128)

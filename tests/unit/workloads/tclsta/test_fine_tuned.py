@@ -20,13 +20,13 @@ from neurofed.api.trained_model import load_from_run
 from neurofed.errors import ConfigError, UpdateError
 from neurofed.local_fleet import LocalData
 from neurofed.simulation import run as simulation
-from workloads.data.motion.change import ChangeMeter
 from workloads.prediction import model_file
 from workloads.prediction.onnx_file import write_onnx
 from workloads.prediction.timeline import join_windows
+from workloads.readers.clips.changes import ChangeReader
+from workloads.readers.clips.other_people import remove_bystanders, remove_passer_by
+from workloads.readers.motion.change import ChangeMeter
 from workloads.tclsta import WORKLOAD
-from workloads.tclsta.fine_tuned.clips import ChangeReader
-from workloads.tclsta.fine_tuned.other_people import remove_bystanders, remove_passer_by
 from workloads.tclsta.fused.stream_weights import discount_motion, fit_stream_weights, sum_losses
 
 

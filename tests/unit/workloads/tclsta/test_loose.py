@@ -21,12 +21,12 @@ from neurofed.simulation import run as simulation
 from workloads.own_data import OwnData, list_examples
 from workloads.prediction import STILL_WARNING
 from workloads.prediction.onnx_file import write_onnx
+from workloads.readers.clips.windows import PARTS, PREDICTION_WINDOWS, WINDOWS, WindowReader
 from workloads.tclsta import WORKLOAD
 from workloads.tclsta.advice import advise_after_poor_run
 from workloads.tclsta.loose import sums
-from workloads.tclsta.loose.clips import WindowReader
 from workloads.tclsta.loose.model import HEADS, WindowClassifier
-from workloads.tclsta.loose.windows import PARTS, PREDICTION_WINDOWS, WINDOWS, spread_over_parts
+from workloads.tclsta.loose.windows import spread_over_parts
 from workloads.training.parameters import load_state, state_arrays
 
 FEATURES, NAMES = 24, "abcd"

@@ -5,8 +5,9 @@ import pytest
 import torch
 from support.common import need
 
-from workloads.tclsta.pretrained import descriptors, motion
-from workloads.tclsta.pretrained.clips import ViewReader
+from workloads.readers.clips import motion
+from workloads.readers.clips.views import ViewReader
+from workloads.tclsta.pretrained import descriptors
 
 SIDE = 192
 

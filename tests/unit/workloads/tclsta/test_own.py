@@ -17,8 +17,8 @@ from neurofed.errors import ConfigError
 from neurofed.v1.control_pb2 import RunSpec
 from workloads import registry
 from workloads.base import CountsBatches
-from workloads.data.events.frames import Events, events_to_input, recording_to_input
 from workloads.own_data import DecodeCache, OwnData, TakesOwnData, list_examples
+from workloads.readers.events.frames import Events, events_to_input, recording_to_input
 from workloads.tclsta import WORKLOAD
 
 DATA = Path(os.environ.get("NEUROFED_DATA", "absent")) / "video"

@@ -157,7 +157,7 @@ def test_no_group_is_in_two_parts_and_no_clip_is_lost(groups, parts, seed):
 @pytest.mark.parametrize("method", ["dis", "farneback", "tvl1"])
 def test_flow_of_a_moved_picture_is_its_movement(method):
     need("cv2", "video")
-    from workloads.tclsta.data.decoding import compute_flow
+    from workloads.readers.clips.pairs import compute_flow
 
     noise = np.random.default_rng(0).random((13, 13))
     import cv2

@@ -147,7 +147,7 @@ def film(path, clip):
 
 def test_a_video_comes_in_even_steps_and_grey(tmp_path):
     need("av", "video")
-    from workloads.data.videos import check_video
+    from workloads.readers.videos import check_video
     from workloads.video_captioning.datasets import read_clip
 
     levels = np.arange(0, 250, 25, dtype=np.uint8)

@@ -11,8 +11,8 @@ from typing import Final
 import numpy as np
 from numpy.typing import NDArray
 
-from workloads.data.opencv import import_opencv
-from workloads.data.videos import Bytes
+from ..opencv import import_opencv
+from ..videos import Bytes
 
 _CELL_PIXELS: Final = 2
 _MIN_MOVING_LEVELS: Final = 3

@@ -8,9 +8,9 @@ from collections.abc import Iterator
 from itertools import groupby
 from typing import Final, NamedTuple
 
-from workloads.data.clip_paths import TimeRange
-from workloads.data.motion.change import MIN_STEP_S, ChangeMeter, measure_moving_shares
-from workloads.data.videos import Bytes, Video, VideoWindow
+from ..clip_paths import TimeRange
+from ..videos import Bytes, Video, VideoWindow
+from .change import MIN_STEP_S, ChangeMeter, measure_moving_shares
 
 PAUSE_S: Final = 1.0
 """A shorter rest belongs to the movement around it."""

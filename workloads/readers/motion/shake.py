@@ -8,9 +8,9 @@ from typing import Final
 
 import numpy as np
 
-from workloads.data.events.frames import Floats
-from workloads.data.opencv import import_opencv
-from workloads.data.videos import Bytes
+from ..events.frames import Floats
+from ..opencv import import_opencv
+from ..videos import Bytes
 
 _CELL_PIXELS: Final = 16
 """Each cell gives at most one corner, so that a patterned shirt cannot outvote a plain room."""

@@ -5,11 +5,16 @@ A recording is read once, as a sample of its events. Each epoch varies the sampl
 
 from __future__ import annotations
 
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
 import numpy as np
 from numpy.typing import NDArray
 
-from workloads.data.events.common import Sensor
-from workloads.data.events.frames import Events, Floats
+from . import read_recording
+from .common import Sensor
+from .frames import Events, Floats
 
 POLARITIES = 2
 _CANDIDATES_PER_EVENT = 16
@@ -70,3 +75,24 @@ def counts_to_spikes(counts: NDArray[np.intp]) -> NDArray[np.bool_]:
     """Whether each pixel has enough events for a spike."""
     spikes: NDArray[np.bool_] = counts > int(_SPIKE_FRACTION * counts.sum() / max(1, np.count_nonzero(counts)))
     return spikes
+
+
+@dataclass(frozen=True, slots=True)
+class EventSampler:
+    """Reads a recording as a sample of `count` events. `sensor` is for files that do not contain its size."""
+
+    count: int
+    sensor: Sensor | None
+
+    @classmethod
+    def from_settings(cls, settings: Any) -> EventSampler:
+        """The sampler of a task: one event for each pixel and time step."""
+        return cls(settings.frames * settings.size**2, Sensor.parse(settings.sensor) if settings.sensor else None)
+
+    @property
+    def cache_key(self) -> str:
+        return repr(self)
+
+    def __call__(self, path: Path) -> NDArray[np.float16]:
+        """The result of `sample_events`. Errors are as in `read_recording`."""
+        return sample_events(*read_recording(path, self.sensor), self.count)

@@ -7,19 +7,29 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from itertools import groupby
 from pathlib import Path
-from typing import Final, Self
+from typing import Any, Final, Self
 
 import numpy as np
 
-from neurofed.errors import DataError
-from workloads.data.motion.change import ChangeMeter
-from workloads.data.motion.pauses import PAUSE_S, MovingFrame, has_pause, iter_moving_frames, shows_movement
-from workloads.data.videos import Bytes, VideoWindow
-from workloads.notices import warn_once
-from workloads.tclsta.fine_tuned.clips import ChangeReader, choose_step_s
-from workloads.tclsta.loose.windows import PARTS, WINDOWS
-from workloads.tclsta.settings import Settings
+from ..host import DataError, warn_once
+from ..motion.change import ChangeMeter
+from ..motion.pauses import PAUSE_S, MovingFrame, has_pause, iter_moving_frames, shows_movement
+from ..videos import Bytes, VideoWindow
+from .changes import ChangeReader, choose_step_s
 
+PARTS: Final = 12
+"""A window begins and ends at one of so many equal parts of its span."""
+_PREDICTION_STARTS: Final = {12: (0,), 6: (0, 6), 3: (1, 3, 5, 7, 8), 2: (0, 2, 4, 6, 8, 10)}
+_OTHER_STARTS: Final = {6: (3,), 4: (0, 2, 4, 6, 8), 3: (0, 2, 4, 6, 9), 2: (1, 3, 5, 7, 9)}
+WINDOWS: Final = tuple(
+    (start, start + length)
+    for starts_by_length in (_PREDICTION_STARTS, _OTHER_STARTS)
+    for length, starts in starts_by_length.items()
+    for start in starts
+)
+"""The first part of each window, and the one after its last. The sums have all windows."""
+PREDICTION_WINDOWS: Final = sum(map(len, _PREDICTION_STARTS.values()))
+"""A prediction has only the first so many, because each window costs a pass through the backbone."""
 _MAX_KEPT_FRAMES: Final = 1024
 
 
@@ -40,7 +50,7 @@ class WindowReader(ChangeReader):
     max_spans: int = 4
 
     @classmethod
-    def from_settings(cls, settings: Settings) -> Self:
+    def from_settings(cls, settings: Any) -> Self:
         """The reader of training clips."""
         plain = ChangeReader.from_settings(settings)
         return cls(plain.steps, plain.side, cuts_pauses=settings.span_s > 0, span_s=settings.span_s)

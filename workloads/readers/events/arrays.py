@@ -18,10 +18,8 @@ from typing import Any, Final
 import numpy as np
 from numpy.typing import NDArray
 
-from neuro_engine.extras import pip_command
-from neurofed.errors import ConfigError, DataError
-from neurofed.storage.npy_lock import NPY_LOCK
-from workloads.data.events.common import (
+from ..host import NPY_LOCK, ConfigError, DataError, pip_command
+from .common import (
     MAX_EVENTS,
     MAX_SIDE,
     ReaderResult,
@@ -31,7 +29,7 @@ from workloads.data.events.common import (
     unwrap_clock,
     wrap_errors,
 )
-from workloads.data.events.frames import Events
+from .frames import Events
 
 Array = NDArray[Any]
 _COLUMN_NAMES: Final = {

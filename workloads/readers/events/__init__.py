@@ -9,20 +9,14 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
-from neurofed.errors import DataError
-from workloads.data.events import aedat, arrays, prophesee
-from workloads.data.events.common import (
-    MAX_OUTSIDE_FRACTION,
-    EventRecording,
-    ReaderResult,
-    Sensor,
-    check_size,
-    find_inside,
-)
-from workloads.data.events.recordings import NMNIST_ENDINGS, NMNIST_SENSOR, read_nmnist
+from ..host import DataError
+from . import aedat, arrays, prophesee
+from .common import MAX_OUTSIDE_FRACTION, EventRecording, ReaderResult, Sensor, check_size, find_inside
+from .packed import NMNIST_ENDINGS, NMNIST_SENSOR, read_nmnist
 
-__all__ = ["EventRecording", "Sensor", "read_recording"]
+__all__ = ["ENDINGS", "EventRecording", "Sensor", "read_recording"]
 
+ENDINGS: Final = (".bin", ".bs2", ".aedat", ".aedat4", ".raw", ".dat", ".npy", ".npz", ".h5", ".hdf5")
 _READERS_BY_MAGIC: Final[dict[bytes, Callable[[Path, Sensor | None], ReaderResult]]] = {
     b"#!AER-DAT4": aedat.read_v4,
     b"#!AER-DAT3": aedat.read_v3,

@@ -8,9 +8,9 @@ from typing import Final
 import numpy as np
 from numpy.typing import NDArray
 
-from workloads.data.events.frames import Floats
-from workloads.data.opencv import import_opencv
-from workloads.data.videos import Bytes
+from ..events.frames import Floats
+from ..opencv import import_opencv
+from ..videos import Bytes
 
 Box = tuple[slice, slice]
 _BLACK_LEVEL: Final = 20

@@ -12,20 +12,10 @@ from typing import Final
 
 import numpy as np
 
-from neuro_engine.extras import install_command
-from neurofed.errors import ConfigError, DataError
-from neurofed.storage.npy_lock import NPY_LOCK
-from workloads.data.events.common import (
-    MAX_EVENTS,
-    ReaderResult,
-    Sensor,
-    concatenate_events,
-    parse_text_header,
-    read_words,
-    unwrap_clock,
-)
-from workloads.data.events.frames import Events
-from workloads.data.events.recordings import read_aedat31
+from ..host import NPY_LOCK, ConfigError, DataError, install_command
+from .common import MAX_EVENTS, ReaderResult, Sensor, concatenate_events, parse_text_header, read_words, unwrap_clock
+from .frames import Events
+from .packed import read_aedat31
 
 _CAMERA: Final = re.compile(r"(dvs|davis|tmpdiff)\D{0,3}(\d{3})", re.IGNORECASE)
 _SENSORS: Final = {
@@ -39,10 +29,9 @@ _SENSORS: Final = {
 _RECORD: Final = np.dtype([("address", ">u4"), ("time_us", ">u4")])
 _ANY_SIDE: Final = 1 << 15
 _DECODER_SCRIPT: Final = """
-import sys
+import importlib, sys
 sys.path.insert(0, sys.argv[1])  # the folder of our packages, because the working folder may have others of that name
-from workloads.data.events.aedat import write_events
-write_events(sys.argv[2])
+importlib.import_module(sys.argv[2]).write_events(sys.argv[3])
 """
 
 
@@ -92,8 +81,8 @@ def read_v4(path: Path, _sensor: Sensor | None) -> ReaderResult:
     """
     if importlib.util.find_spec("aedat") is None:
         raise ConfigError(f"AEDAT 4 files need a package: run {install_command('events')}")
-    root = Path(__file__).parents[3]
-    command = [sys.executable, "-P", "-c", _DECODER_SCRIPT, str(root), str(path)]
+    root = Path(__file__).parents[__name__.count(".")]
+    command = [sys.executable, "-P", "-c", _DECODER_SCRIPT, str(root), __name__, str(path)]
     process = subprocess.run(command, capture_output=True, check=False)
     if process.returncode:
         last_line = process.stderr.decode(errors="replace").rstrip("\n").rpartition("\n")[2]

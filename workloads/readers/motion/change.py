@@ -7,11 +7,11 @@ from typing import Final
 
 import numpy as np
 
-from workloads.data.events.frames import Floats
-from workloads.data.motion.fixed_parts import Box, LogoFinder, StampFinder, find_picture
-from workloads.data.motion.shake import ShakeTracker
-from workloads.data.opencv import import_opencv
-from workloads.data.videos import Bytes, FrameFormat
+from ..events.frames import Floats
+from ..opencv import import_opencv
+from ..videos import Bytes, FrameFormat
+from .fixed_parts import Box, LogoFinder, StampFinder, find_picture
+from .shake import ShakeTracker
 
 FRAME_FORMAT: Final = FrameFormat(176, fit="pad")
 """Frames are compared in grey, with this longer side."""

@@ -6,8 +6,8 @@ import math
 from collections import deque
 from typing import Final
 
-from workloads.data.clip_paths import TimeRange
-from workloads.data.motion.change import MIN_STEP_S
+from ..clip_paths import TimeRange
+from .change import MIN_STEP_S
 
 ASSUMED_ACTION_S: Final = 3.0
 """The times below are for actions of up to this length. For longer ones, they grow in proportion."""

@@ -6,11 +6,11 @@ import math
 from collections.abc import Callable, Iterator
 from typing import Final
 
-from workloads.data.clip_paths import TimeRange
-from workloads.data.motion.change import ChangeMeter, measure_moving_shares
-from workloads.data.motion.stretches import ASSUMED_ACTION_S, StretchCutter
-from workloads.data.video_stream import ROUNDING_S
-from workloads.data.videos import Bytes, Video
+from ..clip_paths import TimeRange
+from ..video_stream import ROUNDING_S
+from ..videos import Bytes, Video
+from .change import ChangeMeter, measure_moving_shares
+from .stretches import ASSUMED_ACTION_S, StretchCutter
 
 _READ_S: Final = 4.0
 _HELD_FRAMES: Final = 3

@@ -11,8 +11,8 @@ from typing import Any, Final, NamedTuple
 import numpy as np
 from numpy.typing import NDArray
 
-from neurofed.errors import ConfigError, DataError
-from workloads.data.events.frames import Events, Integers
+from ..host import ConfigError, DataError
+from .frames import Events, Integers
 
 MAX_EVENTS: Final = 1 << 25
 """Most events in a recording. They take 800 MiB of memory."""

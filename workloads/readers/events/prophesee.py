@@ -14,8 +14,8 @@ from typing import Any, Final, NamedTuple
 import numpy as np
 from numpy.typing import NDArray
 
-from neurofed.errors import DataError
-from workloads.data.events.common import (
+from ..host import DataError
+from .common import (
     MAX_OUTSIDE_FRACTION,
     ReaderResult,
     Sensor,
@@ -25,7 +25,7 @@ from workloads.data.events.common import (
     read_words,
     unwrap_clock,
 )
-from workloads.data.events.frames import Events, Integers
+from .frames import Events, Integers
 
 Words = NDArray[np.uint32]
 Shorts = NDArray[np.uint16]

@@ -6,19 +6,18 @@ import math
 from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import TYPE_CHECKING, Any, Final, Literal, NamedTuple
 
 import numpy as np
 
-from neurofed.errors import DataError
-from workloads.data.fit import Fit
-from workloads.data.opencv import import_opencv
-from workloads.data.videos import Bytes, FrameFormat, Video, VideoWindow
-from workloads.own_data import KINDS
-from workloads.tclsta.data.decoding import Motion, compute_flow
-from workloads.tclsta.pretrained import motion
-from workloads.tclsta.pretrained.motion import SquareRegion
-from workloads.tclsta.settings import Features, Settings
+from .. import events
+from ..fit import Fit
+from ..host import DataError
+from ..opencv import import_opencv
+from ..videos import Bytes, FrameFormat, Video, VideoWindow
+from . import motion
+from .motion import SquareRegion
+from .pairs import Motion, compute_flow
 
 if TYPE_CHECKING:
     from torch import Tensor
@@ -55,10 +54,10 @@ class ViewReader:
     size: int
     motion: Motion
     fit: Fit
-    features: Features = "coarse"
+    features: Literal["coarse", "fine"] = "coarse"
 
     @classmethod
-    def from_settings(cls, settings: Settings) -> ViewReader:
+    def from_settings(cls, settings: Any) -> ViewReader:
         """The reader of a task."""
         return cls(settings.frames, settings.size, settings.motion, settings.fit, settings.features)
 
@@ -79,7 +78,7 @@ class ViewReader:
 
     def __call__(self, path: Path) -> Bytes:
         """Read a whole file. Errors are those of `Video`."""
-        if path.suffix.lower() in KINDS["recordings"]:
+        if path.suffix.lower() in events.ENDINGS:
             raise DataError(f"{path}: workload.backbone needs videos, but this is an event recording")
         with self.frame_format.open(path) as video:
             return self.read_window(video.as_window())

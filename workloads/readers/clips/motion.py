@@ -10,9 +10,9 @@ from typing import Final, NamedTuple
 
 import numpy as np
 
-from workloads.data.events.frames import Floats
-from workloads.data.opencv import import_opencv
-from workloads.data.videos import Bytes
+from ..events.frames import Floats
+from ..opencv import import_opencv
+from ..videos import Bytes
 
 FLOW_SIDE: Final = 96
 """Rows and columns of the images between which the flow is computed."""

@@ -1,0 +1,1 @@
+"""The readers of the video classifiers. Each turns a window of a video into one array."""
