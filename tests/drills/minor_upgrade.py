@@ -93,6 +93,9 @@ def _upgrade_aggregator(aggregator: Board) -> None:
     aggregator("systemctl", "stop", "aggregator")
     aggregator("sh", "-c", "/opt/neurofed/a/bin/python -m pip install --quiet --pre /given/new/*.whl")
     aggregator.start("upgraded", *_SERVER)
+    while not _read_board(aggregator):
+        if aggregator.try_command("systemctl", "is-failed", "upgraded")[0] == 0:
+            raise RuntimeError(f"the upgraded aggregator has failed: {aggregator('journalctl', '--unit', 'upgraded')}")
 
 
 def _read_board(aggregator: Board) -> dict[str, Any]:
@@ -132,7 +135,7 @@ def minor_upgrade_drill(engine: Any) -> dict[str, bool]:
             "the list has the end of its certificate": "Its certificate is not renewed" in listed,
             "the refused process predicts": _predicts(board) and board.unit("MainPID") == process,
             "the run says that it waits": "refused workers are upgraded" in aggregator(NEUROFED, "runs", *_OPERATOR),
-            "the run has no further round": _count_events(aggregator, "round_started") <= rounds + 1,
+            "the run has no further round": _count_events(aggregator, "round_aggregated") == rounds,
         }
 
         invitation = aggregator("sh", "-c", f"{NEUROFED} invite --upgrade {' '.join(_OPERATOR)} --json")
