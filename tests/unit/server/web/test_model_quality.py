@@ -129,7 +129,7 @@ def test_a_relay_passes_on_the_sum_of_the_counts_that_its_workers_allow():
     assert below.scores.confusion.matrix == [[316, 4], [6, 194]]
 
 
-def test_an_older_worker_counts_for_the_accuracy_so_there_is_no_interval():
+def test_a_worker_without_counts_is_used_for_the_accuracy_so_there_is_no_interval():
     workers = combine_scores([read_scores(reply(GOOD), ANIMALS), read_scores({"num-examples": 260, "accuracy": 0.0})])
     assert (workers["accuracy"], workers.scores) == (pytest.approx(255 / 520), None)
 
