@@ -472,6 +472,10 @@ def _on_models_compared(snapshot: Snapshot, event: monitor_pb2.ModelsCompared) -
     snapshot.comparison.CopyFrom(event)
 
 
+def _on_replacement_checked(snapshot: Snapshot, event: monitor_pb2.ReplacementChecked) -> None:
+    (snapshot.deployment if event.earlier_run else snapshot.replacement).CopyFrom(event)
+
+
 def _on_samples_published(snapshot: Snapshot, event: monitor_pb2.SamplesPublished) -> None:
     snapshot.samples.CopyFrom(event)
 
@@ -489,8 +493,10 @@ def _on_checkpoint_written(snapshot: Snapshot, event: monitor_pb2.CheckpointWrit
         snapshot.models_refused += 1
         forget_best_rounds(snapshot, event.round)  # older versions do not mark its scores as refused
         snapshot.scored_round = event.model_round
-        if snapshot.plan.sums_after_training:  # it may have been unfinished until now
+        if snapshot.model_round != event.model_round:  # a whole cycle is refused
             snapshot.model_round = event.model_round
+            for worker in snapshot.workers:
+                worker.scores.clear()
         return
     snapshot.model_round, snapshot.model_since_unix_s = event.round, snapshot.updated_unix_s
     if snapshot.HasField("burst") and snapshot.rounds:

@@ -8,7 +8,7 @@ from typing import Literal, TypeAlias
 
 from neurofed import metrics
 from neurofed.options.compatibility import find_sums_obstacle
-from neurofed.options.standing import ends_burst, is_standing
+from neurofed.options.standing import ends_burst, find_burst_start, is_standing
 from neurofed.v1.control_pb2 import RunSpec, RunState
 from neurofed.v1.monitor_pb2 import RunPlanned, Snapshot
 
@@ -20,7 +20,7 @@ logs of version 0.4: there, the best reported score had to exceed that of the st
 ScoredData: TypeAlias = Literal["validation", "workers", "test", "reported"]
 """The aggregator's validation data, the workers' held-out examples, or the test data. `reported` means the test data
 if there are any, and else the workers' examples."""
-StageName: TypeAlias = Literal["head-refit", "keep-better", "drift", "max-drop"]
+StageName: TypeAlias = Literal["head-refit", "keep-better", "drift", "max-drop", "guard"]
 """A feature that takes part in the rounds, see `server.rounds.stages`."""
 
 
@@ -36,7 +36,7 @@ class RunPlan:
         validates_sums: whether sums end with a step on left-out examples.
         choice: which model the run or a burst keeps.
         choice_data: the examples that choose this model, and the best round.
-        max_drop_data: the examples on which `--max-drop` compares.
+        max_drop_data: the examples on which `--max-drop` and the guard look for a loss.
         trusts_training: whether the trained model is kept if the examples are too few to decide.
     """
 
@@ -64,15 +64,20 @@ class RunPlan:
         """The stages of the run's rounds, in their order. A plain run has none."""
         wanted: dict[StageName, bool] = {
             "head-refit": self.start == "sums" or self.sums_in_bursts or self.sums_after_training,
-            "keep-better": self.choice != "last" or self.awaits_sums(run),
+            "keep-better": self.choice != "last" or self.awaits_sums(run) or self.holds_back_models(run),
             "drift": is_standing(run) and bool(run.data) and not run.buffer,
             "max-drop": bool(run.max_drop),
+            "guard": self.guards_model(run),
         }
         return [name for name, is_wanted in wanted.items() if is_wanted]
 
     def chooses_final_model(self, run: RunSpec) -> bool:
         """Whether the run ends with a choice between round 0 and later rounds. A standing run chooses in each burst."""
         return self.choice != "last" and not is_standing(run)
+
+    def guards_model(self, run: RunSpec) -> bool:
+        """Whether training may replace a model that is already in use: after `--initial`, and in each later cycle."""
+        return self.start == "initial" or is_standing(run)
 
     def awaits_sums(self, run: RunSpec) -> bool:
         """Whether a trained model is unfinished until sums have refitted its head. Nobody gets it by default."""
@@ -84,13 +89,16 @@ class RunPlan:
 
     def holds_back_models(self, run: RunSpec) -> bool:
         """Whether some rounds make models that boards must not get, because their comparison comes later."""
-        if self.choice != "compared" or not self.has_trained_start or self.skips_rounds:
+        compares_with_start = self.choice == "compared" and self.has_trained_start and not self.skips_rounds
+        if not compares_with_start and not self.guards_model(run):
             return False
         return not is_standing(run) or max(run.burst, run.warm_up) > 1
 
     def holds_back(self, run: RunSpec, round_number: int) -> bool:
         """Whether the model after this round still awaits its comparison."""
-        return self.holds_back_models(run) and round_number < self.rounds and not ends_burst(run, round_number)
+        has_earlier_model = self.has_trained_start or find_burst_start(run, round_number) > 1
+        is_within_cycle = round_number < self.rounds and not ends_burst(run, round_number)
+        return self.holds_back_models(run) and has_earlier_model and is_within_cycle
 
     def select_choosing_scores(self, scores: Mapping[str, float]) -> Mapping[str, float]:
         """Those of a model's scores that rank it. Without any on `choice_data`, the reported ones must do."""
@@ -114,6 +122,13 @@ def has_finished_model(snapshot: Snapshot) -> bool:
     return snapshot.model_round > 0 or read_plan(snapshot).has_trained_start
 
 
+def keeps_earlier_model(snapshot: Snapshot) -> bool:
+    """Whether a run has refused the model of its newest round, or the user has gone back to an earlier one."""
+    if not snapshot.rounds or not snapshot.rounds[-1].checkpointed or snapshot.unfinished_round:
+        return False
+    return snapshot.model_round < snapshot.rounds[-1].round and has_finished_model(snapshot)
+
+
 def has_final_model(snapshot: Snapshot) -> bool:
     """Whether a run is completed, and a resume would not change its model."""
     return snapshot.state == RunState.RUN_STATE_COMPLETED and not snapshot.unfinished_round
@@ -123,7 +138,8 @@ def needs_sums_at_stop(snapshot: Snapshot) -> bool:
     """Whether a stop first finishes the newest model. If that would have to beat an earlier one, the earlier stays."""
     if not snapshot.unfinished_round:
         return False
-    keeps_last = read_plan(snapshot).choice == "last" and not snapshot.spec.max_drop
+    plan = read_plan(snapshot)
+    keeps_last = plan.choice == "last" and not snapshot.spec.max_drop and not plan.guards_model(snapshot.spec)
     return keeps_last or not has_finished_model(snapshot)
 
 

@@ -18,7 +18,7 @@ from neurofed.events.summary import (
     worker_state_name,
 )
 from neurofed.events.upgrades import describe_upgrade
-from neurofed.options.plan import has_finished_model, read_plan
+from neurofed.options.plan import has_finished_model, keeps_earlier_model, read_plan
 from neurofed.options.settings import key_to_field
 from neurofed.options.spec import CHOICES
 from neurofed.report.baselines import summarize_baselines
@@ -242,7 +242,7 @@ def find_final_round(snapshot: Snapshot) -> int | None:
     """The round of the run's model, if newer ones are unfinished or not chosen. None means the newest round."""
     if has_finished_model(snapshot) and any(view.unfinished for view in snapshot.rounds[-2:]):
         return snapshot.scored_round
-    return snapshot.model_round if snapshot.HasField("hand_over") else None
+    return snapshot.model_round if snapshot.HasField("hand_over") or keeps_earlier_model(snapshot) else None
 
 
 def summarize_rounds(

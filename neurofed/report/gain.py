@@ -206,7 +206,7 @@ def _warn_of_outvoted_workers(snapshot: Snapshot) -> str:
 
 
 def _describe_final_loss(snapshot: Snapshot) -> str:
-    """Without a comparison, as after `--initial` or a stop."""
+    """After a stop, or a loss that was not significant."""
     gain = summarize_gain(snapshot)
     if gain and is_over(snapshot.state) and _is_loss(gain["score"], gain["before"], gain["after"]):
         return _describe_change(gain["score"], gain["before"], gain["after"])

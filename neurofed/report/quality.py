@@ -22,6 +22,7 @@ from neurofed.report.best import is_selected
 from neurofed.report.gain import describe_worse_result
 from neurofed.report.lost_work import find_lost_work
 from neurofed.report.refused import REFUSED_WORKERS, describe_refused
+from neurofed.report.replacement import NOT_DEPLOYED, REFUSED_MODEL, describe_refused_model, describe_undeployed_model
 from neurofed.report.unfinished import UNFINISHED, describe_unfinished_run
 from neurofed.report.unscored import NO_SCORE, describe_unscored_run
 from neurofed.scoring.best import PSNR, SELECTED, balances_classes, format_score, get_score_title
@@ -40,6 +41,8 @@ WARNING_TITLES: Final[Mapping[str, str]] = {
     "unreadable-data": "A worker cannot read many of its examples",
     "skipped-steps": "Training steps were skipped",
     "silent-layers": "Layers never fire",
+    REFUSED_MODEL: "The run has kept its earlier model",
+    NOT_DEPLOYED: "The boards have kept another run's model",
     "worse-than-start": "Training has lowered a score",
     "majority-class": "No better than the majority class",
     "baseline": "No better than a method without a model",
@@ -158,6 +161,8 @@ def find_warnings(snapshot: Snapshot) -> list[ScoreWarning]:
         texts["never-predicted"] = texts["rare-classes"] = ""
     texts |= find_sums_warnings(snapshot)
     texts[UNFINISHED] = describe_unfinished_run(snapshot)
+    texts[REFUSED_MODEL] = describe_refused_model(snapshot)
+    texts[NOT_DEPLOYED] = describe_undeployed_model(snapshot)
     texts["worse-than-start"] = describe_worse_result(snapshot)
     texts[NO_SCORE] = describe_unscored_run(snapshot)
     texts["baseline"] = _describe_baseline(snapshot)

@@ -13,7 +13,7 @@ from neurofed import metrics, units
 from neurofed.events.fold import count_held_out
 from neurofed.events.summary import finite, is_over, one_line
 from neurofed.options.model_choice import BEST
-from neurofed.options.plan import has_finished_model
+from neurofed.options.plan import has_finished_model, keeps_earlier_model
 from neurofed.options.standing import is_standing
 from neurofed.plugins import find_workload, is_built_in_workload
 from neurofed.report.gain import name_scored_examples
@@ -153,7 +153,7 @@ def _describe_unfinished(snapshot: Snapshot, name: str) -> str:
 
 
 def _keeps_start(snapshot: Snapshot) -> bool:
-    return snapshot.hand_over.automatic and not snapshot.scored_round
+    return (snapshot.hand_over.automatic or keeps_earlier_model(snapshot)) and not snapshot.scored_round
 
 
 def _describe_course(snapshot: Snapshot, name: str, rounds: int) -> str:

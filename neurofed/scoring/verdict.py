@@ -165,6 +165,15 @@ def judge_gain(name: str, pairs: Sequence[ScorePair], candidates: int = 1) -> Ve
     return "not-better" if combined.total + combined.error < combined.useful else "undecided"
 
 
+def is_significant_loss(name: str, pairs: Sequence[ScorePair]) -> bool:
+    """Whether the first model is better beyond chance. It also is if only its scores are finite."""
+    known = [pair for pair in pairs if math.isfinite(pair.before)]
+    if known and not any(math.isfinite(pair.after) for pair in known):
+        return True
+    swapped = [pair._replace(before=pair.after, after=pair.before) for pair in known]
+    return judge_gain(name, swapped) in ("better", "better-for-one")
+
+
 def find_clear_changes(name: str, pairs: Sequence[ScorePair]) -> tuple[list[int], list[int]]:
     """The indices of the pairs that show a clear gain by themselves, and of those that show a clear loss."""
     gains = _measure_gains(name, pairs)

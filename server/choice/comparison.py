@@ -14,7 +14,16 @@ from neurofed.options.plan import RunPlan
 from neurofed.scoring.best import choose_score, is_fraction
 from neurofed.scoring.paired import list_example_scores, name_pair, sum_differences
 from neurofed.scoring.scores import Evaluation, PairedSums
-from neurofed.scoring.verdict import ScorePair, decide_by_mean, decide_by_test, has_mean_risen, judge_gain, read_verdict
+from neurofed.scoring.verdict import (
+    ASSUMED_EXAMPLES,
+    ScorePair,
+    decide_by_mean,
+    decide_by_test,
+    has_mean_risen,
+    is_significant_loss,
+    judge_gain,
+    read_verdict,
+)
 from neurofed.transport.record_names import CANDIDATE, COMPARED
 from neurofed.v1.control_pb2 import RunSpec
 from neurofed.v1.monitor_pb2 import ModelsCompared
@@ -89,6 +98,18 @@ class ModelJudge:
                 compared.examples = min(sum(before[node].examples for node in nodes), 2**63 - 1)
             compared.verdict = read_verdict(compared)
         return compared
+
+    def finds_loss(self, before: NodeScores, after: NodeScores, compared: ModelsCompared) -> bool:
+        """Whether the scores that `compare` has judged show a significant loss.
+
+        A model with a better mean has lost nothing, whatever single workers find: their scenes may have changed. An
+        unknown number of examples counts as a small test set.
+        """
+        nodes = sorted(before.keys() & after.keys())
+        pairs = [self._pair(before[node], after[node], compared.score, 0) for node in nodes]
+        if not compared.examples:
+            pairs = [ScorePair(pair.before, pair.after, ASSUMED_EXAMPLES) for pair in pairs]
+        return not has_mean_risen(compared) and is_significant_loss(compared.score, pairs)
 
     def compare_rounds(
         self, score_round: Callable[[int], NodeScores], last: int, best: int | None, best_scores: Scores | None = None

@@ -9,6 +9,7 @@ from neurofed.events.log import EventLog, fold_rounds, read_evaluation
 from neurofed.options import spec
 from neurofed.options.compatibility import is_strategy_object
 from neurofed.options.model_choice import BEST, ModelChoice
+from neurofed.options.standing import is_standing
 from neurofed.scoring.best import find_best_round
 from neurofed.storage.run_folder import CHECKPOINTS_FOLDER, EVENTS_FILE
 from neurofed.v1.control_pb2 import ModelEntry
@@ -105,7 +106,11 @@ def choose_version(store: CheckpointStore, log: EventLog, model_round: int) -> N
     name = run.strategy or spec.STRATEGIES[0]
     settings = spec.settings_of(run, "strategy")
     shared = not is_strategy_object(run) and rule(name, settings).sends_memory
+    replaced = store.newest()
     roll_back(store, model_round, keep_memory=shared)
+    # The end of the cycle is compared with the chosen model. While the newest is unfinished, the fallback must stay
+    if is_standing(run) and replaced and replaced.is_finished:
+        store.save_fallback(store.newest() or replaced)
     evaluated = read_evaluation(store.folder.parent / EVENTS_FILE, model_round)
     log.emit(ModelChosen(model_round=model_round, confusion=evaluated.confusion))
 

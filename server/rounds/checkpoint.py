@@ -37,6 +37,8 @@ _PINNED_FILE = re.compile(r"pinned-(\d{6,})\.safetensors")
 """The name of the checkpoint whose model the user has pinned."""
 _FALLBACK_FILE = re.compile(r"finished-(\d{6,})\.safetensors")
 """The name of the run's fallback: its last usable model before the newest training cycle."""
+_REFUSED_FILE = re.compile(r"refused-(\d{6,})\.safetensors")
+"""The name of the newest model that the run has refused because it was worse."""
 UNFINISHED_KEY: Final = "unfinished"
 """In the state of a checkpoint: whether its model still awaits its final head refit."""
 MODEL_ROUND_KEY: Final = "model-of"
@@ -115,6 +117,17 @@ class CheckpointStore:
                 later.unlink(missing_ok=True)
         return path
 
+    def save_refused(self, checkpoint: Checkpoint) -> None:
+        """Write a model that the run does not keep, in place of the last such one. The user may still choose it.
+
+        Raises:
+            StorageError: if the file cannot be written.
+        """
+        path = self._write(checkpoint, "refused")
+        for other in self._list_files(_REFUSED_FILE):
+            if other != path:
+                other.unlink(missing_ok=True)
+
     def load_fallback(self) -> Checkpoint | None:
         """The newest fallback, or else the end of the last cycle. None if the run has had no usable model."""
         return next(self._load_valid(_FALLBACK_FILE, _KEPT_FILE), None)
@@ -181,9 +194,10 @@ class CheckpointStore:
                     path.unlink()
 
     def load_all(self) -> list[Checkpoint]:
-        """All valid checkpoints: the newest first, and the replaced, kept, best, pinned ones and fallbacks last."""
+        """All valid checkpoints: the newest first, and the replaced, kept, best, pinned and other ones last."""
         # In this order, a checkpoint that is renamed meanwhile is still found
-        return list(self._load_valid(_ROUND_FILE, _REPLACED_FILE, _KEPT_FILE, _BEST_FILE, _PINNED_FILE, _FALLBACK_FILE))
+        kinds = _ROUND_FILE, _REPLACED_FILE, _KEPT_FILE, _BEST_FILE, _PINNED_FILE, _FALLBACK_FILE, _REFUSED_FILE
+        return list(self._load_valid(*kinds))
 
     def _load_valid(self, *patterns: re.Pattern[str]) -> Iterator[Checkpoint]:
         for pattern in patterns:

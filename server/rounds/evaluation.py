@@ -88,6 +88,11 @@ class Evaluator:
         """Whether models can be scored here."""
         return self._test is not None
 
+    @property
+    def has_validation_data(self) -> bool:
+        """Whether there is a second set of examples for that."""
+        return self._validate is not None
+
     def score(self, model: GlobalModel) -> Scores:
         """Wait for the scores of a model. They are empty without test data."""
         return self.thread.submit(lambda: self._score_once(model)).result()

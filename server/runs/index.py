@@ -20,7 +20,7 @@ from typing import Any
 from neurofed.errors import DataError
 from neurofed.events.log import fold_log
 from neurofed.events.summary import energy_j, is_finished, is_over, run_state_name
-from neurofed.options.plan import has_finished_model, read_plan
+from neurofed.options.plan import has_finished_model, keeps_earlier_model, read_plan
 from neurofed.options.standing import format_wait_condition, is_standing
 from neurofed.report.data import headline
 from neurofed.storage.files import make_folder
@@ -164,7 +164,8 @@ class RunStore:
 def make_entry(snapshot: Snapshot, energy: float | None) -> RunEntry:
     """The entry of a run, from its snapshot and the energy of all its rounds in joules."""
     latest = next((view.metrics for view in reversed(snapshot.rounds) if is_finished(view)), snapshot.initial_metrics)
-    if snapshot.unfinished_round and is_over(snapshot.state) and has_finished_model(snapshot):
+    has_ended_unfinished = snapshot.unfinished_round and is_over(snapshot.state) and has_finished_model(snapshot)
+    if has_ended_unfinished or keeps_earlier_model(snapshot):
         by_round = {0: snapshot.initial_metrics, **{view.round: view.metrics for view in snapshot.rounds}}
         latest = by_round.get(snapshot.model_round, Snapshot().initial_metrics)
     if snapshot.HasField("hand_over") and snapshot.model_round == snapshot.hand_over.model_round:

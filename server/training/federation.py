@@ -25,6 +25,7 @@ from neurofed.v1.fleet_pb2 import HeldOut
 from server.aggregation.base import Model
 from server.aggregation.tree import TREE
 from server.choice.drift import Drift
+from server.choice.guard import Guard
 from server.choice.keep_better import KeepBetter
 from server.choice.max_drop import MaxDrop
 from server.models.lineage import Lineage
@@ -107,7 +108,7 @@ def create_loop(prepared: PreparedRun, federation: Federation, plan: RunPlan, or
     scorer = Scorer(run, config, strategy, grid, evaluator, services.emit)
     awaits_refit = federation.runner is not None and plan.awaits_sums(run) and not parts.personal
     context = StageContext(run, plan, scorer, parts, services.emit, awaits_refit)
-    stages = _create_stages(context, prepared.task, federation.runner, services)
+    stages = _create_stages(context, prepared.task, federation.runner, origin, services)
     save = partial(_save_checkpoint, run=run, services=services)
     return RoundLoop(context, config, strategy, grid, save, stages, services.between_rounds, origin.state)
 
@@ -155,7 +156,7 @@ def _create_started_event(grid: Grid, prepared: PreparedRun, shared: Model, firs
 
 
 def _create_stages(
-    context: StageContext, task: AnyTask, runner: SumsRunner | None, services: AppServices
+    context: StageContext, task: AnyTask, runner: SumsRunner | None, origin: Lineage, services: AppServices
 ) -> list[Stage]:
     """The stages that the run's plan lists."""
     run = context.run
@@ -172,6 +173,7 @@ def _create_stages(
         "keep-better": lambda: KeepBetter(context, services.checkpoints, services.read_snapshot, add_classes, advise),
         "drift": lambda: Drift(context),
         "max-drop": lambda: MaxDrop(context),
+        "guard": lambda: Guard(context, services.checkpoints, services.read_snapshot, add_classes, origin.state),
     }
     extra = [create_extra(context) for create_extra in services.extra_stages]
     return [*extra, *(create[name]() for name in context.plan.list_stages(run))]

@@ -352,7 +352,7 @@ def _standing_metrics(run: JsonObject, boards: list[JsonObject]) -> Iterator[Met
         ("run_awaited_workers", "Workers that a waiting run needs to continue.", run["until_workers"]),
     ):
         yield gauge(name, description, value)
-    yield counter("models_refused", "New models that --max-drop has refused.", standing.get("models_refused"))
+    yield counter("models_refused", "New models that the run has refused as worse.", standing.get("models_refused"))
     drift = [
         ((worker, metric), change)
         for worker, changes in standing.get("drift", {}).items()

@@ -14,7 +14,7 @@ CONFLICTS: tuple[WorkloadConflict[Settings], ...] = (
     ),
     WorkloadConflict(
         lambda run, _settings, _setup: run.initial and not run.max_drop,
-        "--initial has no effect: each round of interpolation collects its statistics anew",
+        "--initial has no effect on the training: each round of interpolation collects its statistics anew",
         refused=False,
     ),
     WorkloadConflict(

@@ -102,6 +102,10 @@ _EVENT_FORMATTERS: Final[Mapping[str, Callable[[Any], str]]] = {
     ),
     "refit_cost_received": lambda e: f"round {e.round}: {e.worker} reported the cost of its head refit",
     "models_compared": lambda e: f"round {e.round} compared with its start: {e.verdict}",
+    "replacement_checked": lambda e: (
+        f"round {e.round} {'replaces' if e.replaces else 'does not replace'} {e.earlier_run or 'round'}"
+        f"{'@' if e.earlier_run else ' '}{e.earlier_round}"
+    ),
     "baselines_planned": lambda e: f"training {len(e.steps)} baselines",
     "baseline_evaluated": lambda e: _append_reason(f"baseline {e.name}, round {e.round}", _format_scores(e.metrics)),
     "run_upgraded": describe_upgrade,

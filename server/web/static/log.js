@@ -45,6 +45,8 @@ const WORDS = {
   run_planned: (e) => `planned: ${e.rounds ?? 0} rounds, start: ${e.start}`,
   sums_finished: (e) => `round ${e.round}: ${e.obstacle ? "no head refit" : `head refit with ${e.contributors} workers`}`,
   refit_cost_received: (e) => `round ${e.round}: ${e.worker} reported the cost of its head refit`,
+  replacement_checked: (e) =>
+    `round ${e.round ?? 0} ${e.replaces ? "replaces" : "does not replace"} ${e.earlier_run ? `${e.earlier_run}@` : "round "}${e.earlier_round ?? 0}`,
   models_compared: (e) => `round ${e.round} compared with its start: ${e.verdict}`,
   baselines_planned: () => "training the baselines",
   baseline_evaluated: (e) => `baseline ${e.name}: round ${e.round} evaluated`,

@@ -12,6 +12,7 @@ from support.folders import write_folder, write_image
 from support.linear_plugin import WORKLOAD
 
 from neurofed import flower, metrics
+from neurofed.events.log import EventLog
 from neurofed.options import spec
 from neurofed.options.plan import read_plan
 from neurofed.report.data import report_data
@@ -20,7 +21,7 @@ from neurofed.transport.record_names import SUMS_QUERY
 from neurofed.v1.control_pb2 import RunSpec, RunState
 from server.flower_runtime.app import new_run, run_app
 from server.flower_runtime.grid import ObservedGrid
-from server.models.versions import load_version
+from server.models.versions import choose_version, load_version
 from server.runs.run import Run
 from worker import client_app
 from workloads import registry
@@ -259,12 +260,65 @@ def test_a_burst_keeps_its_start_unless_training_is_better_also_after_a_restart(
     assert fleet.run.snapshot.comparison.keeps_trained == keeps_trained
 
 
-def test_a_worse_result_after_initial_is_kept_with_a_warning(fleet):
+def read_warnings(report):
+    return {one["kind"]: one["text"] for one in report["warnings"]}
+
+
+@pytest.mark.parametrize(
+    ("data", "options", "examples"),
+    [
+        ("test", {}, "20 test"),
+        ("val", {}, "30 validation"),
+        ("", {}, "24 held-out"),
+        ("", {"privacy": "secure-aggregation"}, "the held-out"),
+    ],
+)
+def test_a_run_keeps_its_initial_model_if_training_ruins_it(fleet, data, options, examples):
+    if data == "val":
+        fleet.write("val", 0, 30)
+    elif not data:
+        shutil.rmtree(fleet.folder / "test")
     fleet.train({}, "first")
-    report = fleet.train(HARMFUL, initial="first", rounds=4)
-    assert (report["final"]["round"], report["best"]["round"]) == (4, 0)
-    assert report["warnings"][0]["kind"] == "worse-than-start"
-    assert load_version(fleet.run.folder, "best").model_round == 0
+    initial = fleet.load()
+    report = fleet.train(HARMFUL, initial="first", rounds=4, **options)
+    np.testing.assert_equal(fleet.load(), initial)
+    assert (report["final"]["round"], report["final"]["accuracy"]) == (0, 1)
+    warnings = read_warnings(report)
+    assert f"100.0 % → 0.0 % (-100.0 points) on {examples} examples" in warnings["refused-model"]
+    assert "`neurofed models run --use 4`" in warnings["refused-model"]
+    assert "worse-than-start" not in warnings
+
+    with EventLog(fleet.run.folder / "events.jsonl") as log:
+        choose_version(fleet.run.checkpoints, log, 4)
+        report = report_data(log.snapshot())
+    assert (load_version(fleet.run.folder).model_round, report["final"]["accuracy"]) == (4, 0)
+    assert "refused-model" not in read_warnings(report)
+
+
+def test_under_differential_privacy_only_the_aggregators_data_guard_the_initial_model(fleet):
+    need("dp_accounting", "privacy")
+    options = {"privacy": "dp", "privacy_settings": {"noise": "0.01"}}
+    fleet.train(SHIPPED, "first", **options)
+    assert fleet.train(HARMFUL, "guarded", initial="first", rounds=4, **options)["final"]["round"] == 0
+    shutil.rmtree(fleet.folder / "test")
+    report = fleet.train(HARMFUL, initial="first", rounds=4, **options)
+    assert report["final"]["round"] == 4
+    assert any("without a comparison: epsilon would not cover" in note for note in report["notes"])
+    assert '"purpose": "candidate"' not in (fleet.run.folder / "events.jsonl").read_text()
+
+
+@pytest.mark.parametrize("has_test_data", [True, False])
+def test_a_cycle_follows_the_workers_labels_unless_the_aggregators_data_contradict_them(fleet, has_test_data):
+    fleet.train({}, "first")
+    for node in "234":
+        fleet.swap_labels(node)
+    if not has_test_data:
+        shutil.rmtree(fleet.folder / "test")
+    fleet.interrupt_round_two(HARMFUL, initial="first", every_s=1, burst=4, rounds=4)
+    fleet.resume()
+    checked = fleet.run.snapshot.replacement
+    assert (checked.before, checked.after) == ((1, 0) if has_test_data else (0, 1))
+    assert fleet.run.snapshot.model_round == load_version(fleet.run.folder).model_round == (0 if has_test_data else 4)
 
 
 def test_under_differential_privacy_the_workers_examples_choose_nothing(fleet):

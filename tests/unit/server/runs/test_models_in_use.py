@@ -132,8 +132,8 @@ def test_a_standing_run_yields_only_to_a_later_one_until_it_ends(runs):
     assert runs.model == "new@2"
     runs.stop("new")
     assert runs.model == "new@2"
-    runs.train("old", 1)
-    assert runs.model == "old@5"
+    runs.train("old", 2)
+    assert runs.model == "old@6"
     runs.stop("old")
     runs.submit("last", 2)
     assert runs.model == "last@2"

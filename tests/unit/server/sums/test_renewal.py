@@ -306,7 +306,7 @@ def test_the_sums_of_a_refused_model_are_pending_until_a_later_burst(tmp_path, m
     with monkeypatch.context() as patch:
         patch.setattr("server.choice.max_drop.ScoreComparison.is_worse", lambda *_: True)
         assert int(boards.train(2)[0].statistics.examples) == 36
-    assert "--max-drop" in find_sums_warnings(boards.run.snapshot).get("pending-sums", "")
+    assert "because it is worse" in find_sums_warnings(boards.run.snapshot).get("pending-sums", "")
     assert int(boards.train(3)[0].statistics.examples) == 36 + 2 * 12
     assert not find_sums_warnings(boards.run.snapshot)
 
