@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import functools
 from dataclasses import replace
+from typing import Final
 
 from neurofed.options.compatibility import adds_noise
 from neurofed.options.plan import ScoredData
@@ -19,13 +20,17 @@ from server.choice.comparison import ModelJudge
 from server.rounds.evaluation import NodeScores
 from server.rounds.stages import StageContext
 
+UNCOVERED_CHOICE: Final = (
+    "epsilon would not cover a choice on the workers' examples, and the aggregator has no test data"
+)
+
 
 def find_obstacle(context: StageContext) -> str:
     """Why a run may not compare its models; empty if it may."""
     if context.parts.personal:
         return "personal layers suit only the newest model"
     if adds_noise(context.run) and _choose_data(context) == "workers":
-        return "epsilon would not cover a choice on the workers' examples, and the aggregator has no test data"
+        return UNCOVERED_CHOICE
     return ""
 
 
