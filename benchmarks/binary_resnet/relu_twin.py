@@ -25,6 +25,6 @@ RELU_TWIN = Plugin(
     "the network of resnet18 with ReLUs, for a comparison",
     dict.fromkeys(("small", "resnet18-counts"), PRESETS["resnet18-counts"]),
     f"{__name__}:ReluClassification",
-    file_reader="workloads.data.transforms:SquareReader.from_settings",
+    file_reader="workloads.readers.squares:SquareReader.from_settings",
     chips={"resnet18-counts": "vcu128_x5"},
 )

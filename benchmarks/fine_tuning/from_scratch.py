@@ -74,5 +74,5 @@ FROM_SCRATCH = Plugin(
     "the networks of traffic-signs, for a comparison",
     {"small": ComparedSettings(**dataclasses.asdict(PRESETS["traffic-signs"]) | {"last_sums": False})},
     f"{__name__}:ComparedClassification",
-    file_reader="workloads.data.transforms:SquareReader.from_settings",
+    file_reader="workloads.readers.squares:SquareReader.from_settings",
 )

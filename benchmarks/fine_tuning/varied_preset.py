@@ -56,6 +56,6 @@ VARIED = Plugin(
     "the preset fine-tuned, for an ablation",
     dict.fromkeys(("small", "fine-tuned"), VariedSettings(**dataclasses.asdict(_GRADUAL))),
     f"{__name__}:VariedClassification",
-    file_reader="workloads.data.transforms:SquareReader.from_settings",
+    file_reader="workloads.readers.squares:SquareReader.from_settings",
     codecs={"fine-tuned": "int8"},
 )
