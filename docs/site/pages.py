@@ -102,6 +102,7 @@ _WITHOUT_OPTION = {
     "NEUROFED_PROXY": "The HTTP proxy through which a machine reaches the aggregator, as `http://HOST:PORT`.",
     "NEUROFED_REALESRGAN_URL": "A mirror of the folder with the two published files of Real-ESRGAN.",
     "NEUROFED_RUNS": "On Flower's engines: the folder that holds the runs. Default: `runs`.",
+    "NEUROFED_SHARE_WITH_GROUP": "With 1, the group of a private file may use it too, as far as the umask allows.",
     "NEUROFED_TRACES": "With `otlp`, rounds are sent as OpenTelemetry traces.",
     "NEUROFED_WORKERS": "The default of `--workers` for `neurofed submit`.",
 }

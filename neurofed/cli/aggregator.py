@@ -72,8 +72,8 @@ def submit(
 ) -> None:
     """Submit a run to the aggregator's queue. It starts once earlier runs have ended and its workers have joined.
 
-    With --data, the workers' data decide the preset unless you name one. Without --workload, they also decide the
-    workload and the number of workers. Otherwise the variable NEUROFED_WORKERS replaces the default of --workers.
+    With --data, the workers' data decide the preset unless you name one. If you name no workload, they also decide
+    the workload and the number of workers. Otherwise the variable NEUROFED_WORKERS replaces the default of --workers.
 
     RUN.TOML holds options, such as rounds = 20. Its table [settings] has the workload's settings;
     [strategy-settings], [codec-settings] and so on have the others. Flags and environment variables override the file.
