@@ -443,6 +443,20 @@ TABLES: Final[Mapping[str, Sequence[Table]]] = {
         )
         for part in ("test", "validation")
     ),
+    "rare_classes": tuple(
+        Table(
+            f"{title} on {part} images, mean of three seeds",
+            "measured",
+            ("model", "set"),
+            {name: ""},
+            "variant",
+            only={"scored_on": part},
+            show=units.percent,
+            derive=average("scored_on", "model", "set", "variant"),
+        )
+        for part in ("test", "validation")
+        for name, title in (("balanced_accuracy", "Balanced accuracy"), ("accuracy", "Plain accuracy"))
+    ),
     "batch_norms": (
         Table(
             "Points of accuracy that a model gains if its batch-norm statistics are recomputed",

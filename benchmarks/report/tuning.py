@@ -130,6 +130,7 @@ TUNING: Final[Mapping[str, Tuning]] = {
     "interpolation": Tuning(
         "test data", "The method was tuned on these ten images. The record `pictures` scores it on other images."
     ),
+    "rare_classes": Tuning("validation data", "A third of the training images chose how strongly to balance."),
     "batch_norms": Tuning("nothing to choose", "The rule for recomputing the statistics is not tuned."),
     "skew": Tuning(
         "test data",

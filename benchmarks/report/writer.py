@@ -53,7 +53,7 @@ _DEFAULT_REASONS: Final = {_MISSED: "The cause is not known.", _NOT_MEASURED: "T
 
 SUBJECTS: Final[Mapping[str, str]] = {
     "The main job and the presets": "main_job suite",
-    "Images": "paper_federation binary_resnet pretrained clip fine_tuning backbone_conversion evaluation",
+    "Images": "paper_federation binary_resnet pretrained clip fine_tuning backbone_conversion evaluation rare_classes",
     "Videos and captions": "real_video kinetics kinetics_captions pauses",
     "Super-resolution and interpolation": "pictures tad_sr interpolation",
     "The papers' parts": "paper_parts",

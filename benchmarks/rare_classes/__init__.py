@@ -1,0 +1,1 @@
+"""Whether a classifier finds rare classes by default."""

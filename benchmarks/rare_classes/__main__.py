@@ -1,0 +1,109 @@
+"""Whether a classifier finds rare classes by default, and how validation images chose the rule.
+
+The features of the preset `pretrained` are computed once. Each seed draws another training set from them: traffic signs
+and waste as uneven as they are, and blood cells with long tails. The accuracy is that on equally uneven data.
+
+Of the powers that were tried on the validation images, the product has those with the highest sum of both accuracies.
+The test images then score the product's heads. Whole runs are scored on generated images.
+"""
+
+from __future__ import annotations
+
+import statistics
+import tempfile
+from collections.abc import Iterator, Mapping, Sequence
+from pathlib import Path
+
+import torch
+from support.backbones import write_tiny_resnet
+from support.results import finish, must, parse_arguments
+
+from benchmarks.pretrained.photos import PhotoSet
+from benchmarks.rare_classes.heads import EPSILON, VARIANTS, Heads
+from benchmarks.rare_classes.runs import train_and_score, write_parts
+from benchmarks.rare_classes.sets import FeatureSet, draw_long_tail, read_set, score
+from benchmarks.support.ledger import Row
+
+_CASES = {
+    "traffic signs": ("gtsrb32", 1),
+    "waste": ("trashnet", 1),
+    "blood 1:10": ("blood", 10),
+    "blood 1:30": ("blood", 30),
+}
+"""The set of each case, and the ratio by which its classes are thinned."""
+_MILD_CASES = {f"blood 1:{ratio:g}": ("blood", ratio) for ratio in (1.5, 2, 3)}
+_PRIVATE = f"dp-examples, epsilon {EPSILON}"
+_GENERATED = "cracks 1:20"
+
+
+def measure_case(
+    case: str, features: FeatureSet, ratio: float, settings: Mapping[str, str], seed: int
+) -> Iterator[Row]:
+    """The candidates on the validation images, and the product on the test images."""
+    training = draw_long_tail(features.pool, ratio, seed)
+    heads, validation, test = Heads(training, settings), features.validation.features, features.test.features
+    trials = {("validation", "ridge"): heads.try_ridge(validation)}
+    if case not in _MILD_CASES:
+        trials |= {
+            ("validation", "loss, IID"): heads.try_losses(validation, seed, skewed=False),
+            ("validation", "loss, few classes each"): heads.try_losses(validation, seed, skewed=True),
+            ("test", "ridge"): heads.fit_ridge(test),
+            ("test", "discriminant"): heads.fit_discriminant(test),
+            ("test", _PRIVATE): heads.fit_private(test, seed),
+        }
+    for (part, model), variants in trials.items():
+        for variant, logits in variants:
+            scores = score(logits, getattr(features, part).labels, training)
+            yield {"scored_on": part, "model": model, "set": case, "variant": variant, "seed": seed, **scores}
+
+
+def measure_runs(work: Path, presets: Mapping[str, Mapping[str, str]], seed: int) -> Iterator[Row]:
+    """Each preset with these settings, in each variant."""
+    folder = write_parts(work / f"cracks-{seed}", seed)
+    for preset, settings in presets.items():
+        for variant, changes in VARIANTS.items():
+            names = {"scored_on": "test", "model": f"run of {preset}", "set": _GENERATED, "variant": variant}
+            yield {**names, "seed": seed, **train_and_score(folder, preset, {**settings, **changes}, seed)}
+
+
+def list_targets(rows: Sequence[Row]) -> Iterator[Row]:
+    """For each model, over its sets and seeds."""
+
+    def find_mean(model: str, variant: str, name: str) -> float:
+        chosen = (row for row in rows if (row["scored_on"], row["model"], row["variant"]) == ("test", model, variant))
+        return 100 * statistics.fmean(row[name] for row in chosen)
+
+    for model in dict.fromkeys(row["model"] for row in rows if row["scored_on"] == "test"):
+        gain, change = (
+            find_mean(model, "default", name) - find_mean(model, "no balancing", name)
+            for name in ("balanced_accuracy", "accuracy")
+        )
+        yield must(f"{model}: points of balanced accuracy that the default gains", gain, ">=", 1)
+        yield must(f"{model}: points of accuracy that the default loses", -change, "<=", 5)
+        if model.startswith("run"):
+            found = find_mean(model, "default", "balanced_accuracy")
+            yield must(f"{model}: balanced accuracy of the default, percent", found, ">=", 75)
+
+
+def main() -> None:
+    """Measure all cases."""
+    options = parse_arguments(__doc__)
+    seeds = (0,) if options.quick else (0, 1, 2)
+    cases = {"digits 1:10": ("digits", 10)} if options.quick else _CASES | _MILD_CASES
+    torch.set_num_threads(1)
+    rows: list[Row] = []
+    with tempfile.TemporaryDirectory() as folder:
+        work = Path(folder)
+        settings: dict[str, str] = {}
+        if options.quick:
+            settings = {"backbone": str(write_tiny_resnet(work / "tiny.safetensors")), "size": "16", "stages": "2"}
+        sets = {name: read_set(PhotoSet.unpack(name, work), settings) for name in dict(cases.values())}
+        for seed in seeds:
+            for case, (name, ratio) in cases.items():
+                rows += measure_case(case, sets[name], ratio, settings, seed)
+            rows += measure_runs(work, {"pretrained": settings, "tiny" if options.quick else "small": {}}, seed)
+    finish("rare_classes", options, seeds, rows, list(list_targets(rows)))
+
+
+if __name__ == "__main__":
+    main()
