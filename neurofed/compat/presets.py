@@ -72,14 +72,22 @@ def find_earlier_preset(workload: str, preset: str, version: str, changes: Mappi
     for difference in _list_differences(workload, preset):
         if minor in difference.minors:
             values |= difference.values
-    if workload == _IMAGES and minor == 4 and changes.get("folder"):
-        values["tables"] = "0.4"
+    if workload == _IMAGES and changes.get("folder"):
+        values["tables"] = "0.4" if minor <= 4 else "0.9"
     return values
 
 
 def find_inherited_values(workload: str, preset: str, initial: object, changes: Mapping[str, str]) -> dict[str, str]:
     """The settings that a new run takes from its `initial` model, whose weights fit only the earlier values."""
     given = set(map(key_to_field, changes))
+    inherited = _inherit_network(workload, preset, initial, given)
+    tables = getattr(initial, "tables", "current")
+    if workload == _IMAGES and tables != "current" and changes.get("folder") and "tables" not in given:
+        inherited["tables"] = tables  # today's held-out set may have examples that the model was trained on
+    return inherited
+
+
+def _inherit_network(workload: str, preset: str, initial: object, given: set[str]) -> dict[str, str]:
     for difference in _list_differences(workload, preset):
         earlier, marks = difference.values, difference.marks
         if names := [name for name in difference.inherited if getattr(initial, name, None) == float(earlier[name])]:

@@ -11,10 +11,8 @@ from typing import TYPE_CHECKING, Any
 from flwr.serverapp import Grid
 
 from neurofed.events.summary import one_line
-from neurofed.options import spec
 from neurofed.options.own_data import MAX_CLASSES
 from neurofed.options.plan import RunPlan, StageName
-from neurofed.options.reading_rules import ReadingRules
 from neurofed.options.standing import ends_burst
 from neurofed.report.uncounted import MAX_UNCOUNTED_LAYERS
 from neurofed.scoring.best import find_best_round
@@ -128,14 +126,12 @@ def _create_task_config(inputs: PlanInputs, origin: Lineage, services: AppServic
         config[HOLD_OUT] = True
     if not inputs.has_test_data and services.read_snapshot().data.held_out == HeldOut.HELD_OUT_ON_REQUEST:
         config[NEEDS_SCORE] = True
-    if inputs.run.data:
-        config[spec.READING_RULES_KEY] = int(ReadingRules.from_version(services.read_snapshot().version))
     return config
 
 
 def _release_unused_examples(config: dict[str, Any], plan: RunPlan) -> None:
     """If the first sums have failed, the run compares no models. Workers then hold out no examples for that."""
-    if plan.choice == "last" and config.get(spec.READING_RULES_KEY, 0) >= ReadingRules.V0_8:
+    if plan.choice == "last":
         config.pop(HOLD_OUT, None)
 
 

@@ -50,7 +50,7 @@ def prepare_run(run: RunSpec, settings: Any, services: AppServices) -> PreparedR
     """Make the task and the network of a run, and open the aggregator's data."""
     traits = describe_settings(settings)
     task = as_task(registry.load(run.workload).prepare(settings, run.seed))
-    data = AggregatorData(run, task, services.test_folder, services.read_snapshot().version)
+    data = AggregatorData(run, task, services.test_folder)
     if services.evaluated_round < 0:
         services.emit_notes(data.notes)
     network = task.build_model()

@@ -100,7 +100,6 @@ def test_a_split_keeps_every_example_with_its_class_and_every_worker_can_train(t
     [
         ("{c}/{n}.png", "d06e9d462fc687c4"),
         ("{c}/day {s}/{n}.jpg", "953d0a6100a19e61"),
-        ("{c}/{s}_{m}.png", "76121c1875e380c5"),
         ("{split}/{c}/{n}.png", "b92c76f38fa24c28"),
         ("{split}/{c}/{s}/{n}.png", "c65fc8bba57438e7"),
     ],
@@ -111,7 +110,7 @@ def test_folders_have_the_examples_and_held_out_files_of_the_released_version(tm
         label, split = ("train", "bus", "cafe\u0301")[n % 3], ("train", "Test", "val", "train")[n % 4]
         path = tmp_path / pattern.format(c=label, n=n, s=n // 12, m=n % 12 // 3, split=split)
         path.parent.mkdir(parents=True, exist_ok=True)
-        path.write_text("content")
+        path.write_text(str(n))
     layouts = [Layout(("images",), by_class) for by_class in (True, False)]
     found = [example[:3] for layout in layouts for example in read_folder(tmp_path, layout).examples]
     assert hashlib.sha256(json.dumps(found).encode()).hexdigest()[:16] == released

@@ -21,8 +21,8 @@ from workloads.data.camera.limits import KEEP_MAX_FILES, UNLABELLED_FOLDER
 from workloads.data.camera.unlabelled import REPLACED_FOLDER, delete_oldest, list_unlabelled, mark_unlabelled
 from workloads.data.private.class_folders import ClassFolders, check_new_class, find_class_folders, find_class_path
 from workloads.data.private.class_names import normalize_name
-from workloads.data.private.layouts import Entry
 from workloads.data.private.listing import Listing
+from workloads.data.private.manifest import Entry
 from workloads.data.private.renames import record_rename
 
 DISCARDED_FOLDER: Final = ".discarded"

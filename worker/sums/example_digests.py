@@ -2,22 +2,19 @@
 
 from __future__ import annotations
 
-import functools
 import os
 from collections import Counter
 from collections.abc import Iterable
 from pathlib import Path
-from typing import Final, NamedTuple
+from typing import NamedTuple
 
 import xxhash
 
+from workloads.data.private.file_digest import hash_content
+from workloads.data.private.walk import FileVersion
 from workloads.own_data import Example
 from workloads.readers.clip_paths import ClipPath
 from workloads.readers.frame_folders import list_source_files
-
-_PIECES: Final = 16
-_PIECE_BYTES: Final = 1 << 16
-"""Of a larger file, evenly spaced pieces are read. A board's videos can have many gigabytes."""
 
 
 class ExampleDigest(NamedTuple):
@@ -58,18 +55,7 @@ def _hash_content(folder: Path, path: str) -> int:
     digest = xxhash.xxh3_64(time_range.encode())
     try:
         for file in list_source_files(folder / path):
-            status = file.stat()
-            digest.update(_hash_file(str(file), status.st_size, status.st_ino, status.st_ctime_ns))
+            digest.update(hash_content(str(file), FileVersion.from_status(file.stat())))
     except OSError:  # it has gone since the folder was listed
         return hash_path(folder, path)
     return digest.intdigest()
-
-
-@functools.lru_cache(maxsize=1 << 18)
-def _hash_file(path: str, size_bytes: int, _inode: int, _changed_ns: int) -> bytes:
-    digest = xxhash.xxh3_64(seed=size_bytes)
-    with Path(path).open("rb") as file:
-        for offset in range(0, size_bytes, max(_PIECE_BYTES, size_bytes // _PIECES)):
-            file.seek(offset)
-            digest.update(file.read(_PIECE_BYTES))
-    return digest.digest()

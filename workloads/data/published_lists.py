@@ -15,7 +15,7 @@ from neurofed.errors import DataError
 from neurofed.storage.text_files import read_lines
 
 UCF_NAME: Final = re.compile(r"v_.+_g(\d+)_c\d+")
-HMDB_SUFFIX: Final = re.compile(r"_(?:f|h|l|u)_(?:cm|nm)_np\d_(?:ba|fr|le|ri)_(?:bad|goo|med)_\d+")
+HMDB_SUFFIX: Final = re.compile(r"_(?:f|h|l|u)_(?:cm|nm)_np\d+_(?:ba|fr|le|ri)_(?:bad|goo|med)_\d+")
 _UCF_LINE: Final = re.compile(r"((?:.*/)?v_.+_g\d+_c\d+(?:\.\w+)?)(?:[\s,;\"].*)?")
 _HMDB_LINE: Final = re.compile(r"(.+?)[\s,;\"]+([012])")
 """What a line of each kind of list contains. Names of classes and files may have spaces."""

@@ -36,6 +36,7 @@ _INDEX_TITLE = re.compile(r"|unnamed\d+|index|level0")
 _CLOCK = re.compile(r"(?:([0-9]{1,4}):)?([0-9]{1,6}):([0-5]?[0-9](?:[.,][0-9]+)?)")
 _HEAD_CHARS = 1 << 17
 """A stream finds its layout in about so much text, and has no longer line."""
+_OPEN_QUOTE = "a cell begins with a quotation mark that is not closed: close it, or remove it"
 ExtraCells = Literal["refuse", "ignore", "join"]
 
 
@@ -134,17 +135,14 @@ class TableStream:
         positions = dict(sorted(positions.items(), key=lambda item: item[1]))
         titles = {name: self.titles[at] for name, at in positions.items()}
         records = []
-        try:
-            _require_text(Record(1, list(self.titles)))
-            _refuse_equal_titles(Record(1, list(self.titles)), positions.values(), columns)
-            for record in self.iter_records():
-                _refuse_extra_cells([record], len(self.titles), titled=True)
-                records.append(Record(record.line, [record.get(at) for at in positions.values()]))
-                _require_text(records[-1])
-            order = {name: at for at, name in enumerate(positions)}
-            return Table(titles, _convert(records, columns, order, self.delimiter))
-        except _LineError as problem:
-            raise DataError("line {}: {}".format(*problem.args)) from None
+        _require_text(Record(1, list(self.titles)))
+        _refuse_equal_titles(Record(1, list(self.titles)), positions.values(), columns)
+        for record in self.iter_records():
+            _refuse_extra_cells([record], len(self.titles), titled=True)
+            records.append(Record(record.line, [record.get(at) for at in positions.values()]))
+            _require_text(records[-1])
+        order = {name: at for at, name in enumerate(positions)}
+        return Table(titles, _convert(records, columns, order, self.delimiter))
 
 
 class _Layout(NamedTuple):
@@ -155,8 +153,11 @@ class _Layout(NamedTuple):
     records: list[Record]
 
 
-class _LineError(Exception):
-    """Its arguments are the number of a line, and what is wrong there."""
+class LineError(DataError):
+    """What is wrong in a line of a table."""
+
+    def __init__(self, line: int, cause: str) -> None:
+        super().__init__(f"line {line}: {cause}")
 
 
 def read_table(
@@ -182,7 +183,7 @@ def read_table(
     lines = unicodedata.normalize("NFC", read_text(path, what, error)).split("\n")
     ordered = [column for column in columns if not column.needs_title]
     try:
-        delimiter, header, records = _find_layout(lines, columns)
+        delimiter, header, records = _find_layout(lines, columns, _parse)
         if header:
             header, positions = _locate_columns(header, records, columns)
             width = len(header.cells)
@@ -201,19 +202,18 @@ def read_table(
         elif extra_cells != "ignore" or (header and any(len(cells) <= width for _, cells in records)):
             _refuse_extra_cells(records, width, bool(header))
         return Table(titles, _convert(records, columns, positions, delimiter))
-    except _LineError as problem:
-        line, cause = problem.args
-        raise error(f"{path}, line {line}: {cause}") from None
+    except LineError as problem:
+        raise error(f"{path}, {problem}") from None
 
 
 def stream_table(path: Path, columns: Sequence[Column]) -> TableStream:
     """Find the delimiter and the titles in the first lines of a CSV file. `columns` are those that it probably has.
 
     Raises:
-        DataError: if a line is too long, also while the rows are read.
+        DataError: if a line is too long, also while the rows are read. These raise `LineError` for an open quotation.
         OSError: if the file cannot be read.
     """
-    delimiter, header, records = _find_layout(_read_head(path), columns)
+    delimiter, header, records = _find_layout(_read_head(path), columns, _parse_until_error)
     if header is None and records and _has_only_titles(records):
         header = records.pop(0)
     titles_line, titles = header or (0, [])
@@ -253,10 +253,12 @@ def _read_head(path: Path) -> list[str]:
     return head
 
 
-def _find_layout(lines: Sequence[str], columns: Sequence[Column]) -> _Layout:
+def _find_layout(
+    lines: Sequence[str], columns: Sequence[Column], parse: Callable[[Iterable[str], str], Iterator[Record]]
+) -> _Layout:
     """The one decision on the delimiter and the row of titles, for whole tables and for streams."""
     delimiter = _choose_delimiter(lines, columns)
-    return _Layout(delimiter, *_split_header(list(_parse(lines, delimiter)), columns))
+    return _Layout(delimiter, *_split_header(list(parse(lines, delimiter)), columns))
 
 
 def _has_only_titles(records: Sequence[Record]) -> bool:
@@ -271,31 +273,35 @@ def _has_only_titles(records: Sequence[Record]) -> bool:
 
 def _require_text(record: Record) -> None:
     if any(map(NOT_TEXT.search, record.cells)):
-        raise _LineError(record.line, NOT_TEXT_ADVICE)
+        raise LineError(record.line, NOT_TEXT_ADVICE)
 
 
 def _parse(lines: Iterable[str], delimiter: str) -> Iterator[Record]:
-    """The rows that are not empty. A line with a stray quotation mark is one row.
+    """The rows that are not empty.
 
-    A lenient reader would put the following rows into the open cell. A strict one would refuse the table before the
-    survey of a folder has seen which examples it names.
+    Raises:
+        LineError: if a quotation mark is not closed. The reader has then put the following rows into its cell.
     """
     texts = ("\n" if at == 0 and _SEP_LINE.fullmatch(line) else f"{line}\n" for at, line in enumerate(lines))
-    ahead, behind = itertools.tee(texts)  # `behind` stays at the start of the row, whose line is `number`
+    parsed, raw = itertools.tee(texts)
+    reader = csv.reader(parsed, delimiter=delimiter, skipinitialspace=True)
     number = 1
-    while True:
-        reader, first = csv.reader(ahead, delimiter=delimiter, skipinitialspace=True, strict=True), number
-        with contextlib.suppress(csv.Error):
-            for cells in reader:
-                yield from _trim(number, cells)
-                number += len(list(itertools.islice(behind, first + reader.line_num - number)))
-            return
-        try:
-            yield from _trim(number, next(csv.reader([next(behind)], delimiter=delimiter, skipinitialspace=True)))
-        except csv.Error:
-            raise _LineError(number, f"a cell has more than {csv.field_size_limit():,} characters") from None
-        ahead, behind = itertools.tee(behind)
-        number += 1
+    try:
+        for cells in reader:
+            text = "".join(itertools.islice(raw, reader.line_num + 1 - number))
+            if any("\n" in cell and '"' + cell.replace('"', '""') + '"' not in text for cell in cells):
+                raise LineError(number, _OPEN_QUOTE)
+            yield from _trim(number, cells)
+            number = reader.line_num + 1
+    except csv.Error:
+        too_long = f"a cell has more than {csv.field_size_limit():,} characters"
+        raise LineError(number, _OPEN_QUOTE if reader.line_num > number else too_long) from None
+
+
+def _parse_until_error(lines: Iterable[str], delimiter: str) -> Iterator[Record]:
+    """For a look at a table: the delimiter may be wrong, or the lines may end within a cell."""
+    with contextlib.suppress(LineError):
+        yield from _parse(lines, delimiter)
 
 
 def _trim(line: int, cells: Iterable[str]) -> Iterator[Record]:
@@ -313,7 +319,8 @@ def _choose_delimiter(lines: Sequence[str], columns: Sequence[Column]) -> str:
     needed = sum(column.required for column in columns)
 
     def rate(delimiter: str) -> tuple[int, ...]:
-        head = [cells for _, cells in itertools.islice(_parse(lines, delimiter), _HEAD_ROWS) if len(cells) >= needed]
+        records = itertools.islice(_parse_until_error(lines, delimiter), _HEAD_ROWS)
+        head = [cells for _, cells in records if len(cells) >= needed]
         return (
             any(_has_all_titles(cells, columns) for cells in head) and delimiter != " ",
             sum(_is_data(cells, columns) for cells in head),
@@ -425,7 +432,7 @@ def _locate_columns(
         positions.update(zip(missing, unknown, strict=True))
     elif missing:
         found = ", ".join(repr(title[:40]) for title in header.cells[:12] if title)
-        raise _LineError(header.line, f"no column has the title {missing[0]!r}: rename one of {found}")
+        raise LineError(header.line, f"no column has the title {missing[0]!r}: rename one of {found}")
     return header, dict(sorted(positions.items(), key=lambda item: item[1]))
 
 
@@ -435,14 +442,14 @@ def _refuse_equal_titles(header: Record, positions: Iterable[int], columns: Sequ
     titles = [normalize_title(cell) for cell in header.cells]
     for at in positions:
         if titles.count(titles[at]) > 1 and header.cells[at] not in stated:
-            raise _LineError(header.line, f"two columns have the title {header.cells[at]!r}: rename or remove one")
+            raise LineError(header.line, f"two columns have the title {header.cells[at]!r}: rename or remove one")
 
 
 def _refuse_extra_cells(records: Iterable[Record], width: int, titled: bool) -> None:
     for line, cells in records:
         if len(cells) > width:
             advice = "put quotes around a cell that contains the delimiter" + ("" if titled else ", or add titles")
-            raise _LineError(line, f"expected {width} cells, got {len(cells)} in {_quote_row(cells)}: {advice}")
+            raise LineError(line, f"expected {width} cells, got {len(cells)} in {_quote_row(cells)}: {advice}")
 
 
 def _join_prose(records: Sequence[Record], width: int, delimiter: str, lines: Sequence[str]) -> list[Record]:
@@ -488,13 +495,13 @@ def _parse_number(cell: str, column: Column, marks: set[str], line: int) -> floa
         return 3600 * int(clock[1] or 0) + 60 * int(clock[2]) + float(clock[3].replace(",", "."))
     if _THOUSANDS.fullmatch(cell) and cell[-4] not in marks:
         readings = f"{cell.replace(cell[-4], '')} or {float(cell.replace(',', '.')):.4f}"
-        raise _LineError(line, f"{column.name} {cell!r} has two readings: write {readings}")
+        raise LineError(line, f"{column.name} {cell!r} has two readings: write {readings}")
     value = float(cell.replace(",", ".")) if _NUMBER.fullmatch(cell) else math.nan
     if not math.isfinite(value) or (column.kind is int and not value.is_integer()):
         expected = "a whole number" if column.kind is int else "a number"
         if column.is_time:
             expected = "a time such as 62.5 or 1:02.5"
-        raise _LineError(line, f"expected {expected} for {column.name}, got {repr(cell[:40]) if cell else 'nothing'}")
+        raise LineError(line, f"expected {expected} for {column.name}, got {repr(cell[:40]) if cell else 'nothing'}")
     return int(value) if column.kind is int else value
 
 

@@ -40,8 +40,8 @@ class Settings(FamilySettings, ClassificationSettings):
     """`digits`: scikit-learn's handwritten digits. `folder`: those in `folder`. `own`: each worker's (`--data`)."""
     folder: str = ""
     """For data `folder`: a folder CLASS/FILE that exists on every machine. Each worker trains on its part."""
-    tables: Literal["current", "0.4"] = "current"
-    """The rules by which the tables and groups of `folder` are read. A stored run of version 0.4 keeps its own."""
+    tables: Literal["current", "0.4", "0.9"] = "current"
+    """A stored run has its version here, and holds out only what that version held out of `folder`."""
     classes: str = ""
     """Names of the classes, separated by commas. Empty means all in `folder`, or all that the workers have."""
     size: Annotated[int, Range(8)] = 32

@@ -36,8 +36,8 @@ _READ_OPTION = click.option(
     metavar="KEY=VALUE",
     help=(
         "State how FOLDER is read, as its neurofed-data.toml does: label=TITLE names a column of its table, and so do "
-        "file, split, group, start and end. Other keys: layout, tables, sessions, tracks, frame_rate, fold. "
-        "Repeatable."
+        "file, split, group, start and end. Other keys: layout, format, tables, sessions, tracks, frame_rate, "
+        "fold. Repeatable."
     ),
 )
 
@@ -76,6 +76,7 @@ def check(
     """Check that a workload can train on FOLDER. Opens every file and lists the problems.
 
     Small copies of the examples stay in the cache for the run; NEUROFED_EXAMPLE_CACHE_MIB=0 prevents that.
+    The format of FOLDER's labels is recorded in its hidden file .neurofed-data.toml.
     The exit code is 0 if the workload can train on the folder, else 10.
     """
     from neurofed.cli.data.choice import choose_for_check
@@ -129,6 +130,7 @@ def _check_one_folder(folder: Path, run: RunSpec, settings: object, stated: Mapp
     from workloads.data.private.check import FolderReport, check_folder
     from workloads.data.private.inspection import inspect_files
     from workloads.data.private.listing import Layout, read_content, read_folder
+    from workloads.data.private.reading_options import RECORD_FILE, record_format
 
     layout = registry.find_layout(settings) or Layout(())
     classes = _parse_classes(run.settings.get("classes", ""))
@@ -149,6 +151,9 @@ def _check_one_folder(folder: Path, run: RunSpec, settings: object, stated: Mapp
             report = replace(
                 report, findings={**report.findings, **_list_advice(settings, run.preset, folder, listing)}
             )
+            has_one_format = len(listing.formats) == 1 and not other_kinds
+            if has_one_format and not report.obstacle and record_format(folder, min(listing.formats)):
+                report = replace(report, layout=f"{report.layout}; its format is now recorded in {RECORD_FILE}")
     return report
 
 
@@ -202,7 +207,7 @@ def _describe_next_step(folder: Path, run_options: Sequence[str], read_pairs: Se
         if (parts / "worker-0").is_dir() or (parts / "worker-1").is_dir():
             return _describe_training(parts, run_options)
     target = f"{folder.resolve()}-parts" if Path.cwd().is_relative_to(folder.resolve()) else f"{folder.name}-parts"
-    arguments = [str(folder), target, *(f"--read={pair}" for pair in read_pairs)]
+    arguments = [_format_path(folder), _format_path(Path(target)), *(f"--read={pair}" for pair in read_pairs)]
     with_options = " with these options in its neurofed-data.toml" if read_pairs else ""
     command = format_command(f"data split {shlex.join(arguments)}")
     return f"next, give it to a worker{with_options}, or split it between several: {command}"
@@ -211,15 +216,22 @@ def _describe_next_step(folder: Path, run_options: Sequence[str], read_pairs: Se
 def _describe_training(parts: Path, run_options: Sequence[str] = ()) -> str:
     """How to train on the result of `data split`. Compose's workers need it as a mount."""
     if read_deployment() != "compose":
-        return (
-            f"next, to train on this machine: {format_command(f'run --data {shlex.join([str(parts), *run_options])}')}"
-        )
+        command = format_command(f"run --data {shlex.join([_format_path(parts), *run_options])}")
+        return f"next, to train on this machine: {command}"
     folders = {"WORKER": parts, "TEST": parts / "test", "VALIDATION": parts / "val"}
     settings = [f"NEUROFED_{name}_DATA={_find_host_path(path)}" for name, path in folders.items() if path.is_dir()]
     return (
         f"next, write {' and '.join(settings)} into deploy/.env, run `docker compose up --detach --wait`, "
         "and press New run on the dashboard"
     )
+
+
+def _format_path(path: Path) -> str:
+    """A path that no command takes for an option, a home folder or NAME=FOLDER."""
+    first = str(path).partition("/")[0]
+    if first.startswith("~"):  # a command would expand it also after ./
+        return str(path.absolute())
+    return f"./{path}" if first.startswith("-") or "=" in first else str(path)
 
 
 def _find_host_path(path: Path) -> str:

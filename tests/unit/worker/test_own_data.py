@@ -17,7 +17,7 @@ def _fill(folder, names):
     for name in names.split():
         path = folder / name
         path.parent.mkdir(parents=True, exist_ok=True)
-        path.write_bytes(b"some bytes")
+        path.write_text(name)
 
 
 def _files(own):
@@ -91,3 +91,13 @@ def test_a_worker_tells_no_more_than_it_shall(tmp_path, tells, told):
     _fill(tmp_path / "missing", "cat/9.png")
     watch.look()
     assert [offer.name for offer in watch.offers] == ["camera", "door"]
+
+
+def test_a_worker_notices_new_files_and_edited_tables_without_a_scan(tmp_path):
+    _fill(tmp_path, "a.png b.png")
+    watch = FolderWatch({"camera": tmp_path})
+    for name, text in (("c.png", "c"), ("labels.csv", "file,label\na,cat"), ("labels.csv", "file,label\na,tiger")):
+        watch.look()
+        assert not watch.has_changed()
+        (tmp_path / name).write_text(text)
+        assert watch.has_changed()

@@ -16,9 +16,7 @@ from neurofed.errors import ConfigError
 from neurofed.options import spec
 from neurofed.v1.control_pb2 import RunSpec
 from server.models.lineage import Lineage
-from server.own_data import load_test_data
 from worker.data.local_splits import continue_splits
-from worker.data.offers import FolderWatch
 from worker.data.own_data import OwnFolder
 from worker.data.split_history import _hash_units, pack_paths
 from worker.state import State, StateStore
@@ -37,7 +35,7 @@ def _fill(folder, label, sizes):
     for session, size in sizes.items():
         (folder / label / session).mkdir(parents=True, exist_ok=True)
         for number in range(size):
-            (folder / label / session / f"{number}.png").write_bytes(b"some bytes")
+            (folder / label / session / f"{number}.png").write_text(f"{label} {session} {number}")
 
 
 @pytest.fixture
@@ -94,19 +92,19 @@ def test_a_class_that_was_all_trained_on_holds_out_a_new_session(folder, tmp_pat
 
 
 @pytest.mark.slow
-def test_a_run_of_a_released_worker_keeps_its_split_and_warns(folder, tmp_path, caplog):
+def test_a_run_of_version_0_3_holds_out_only_what_the_names_held_out_and_warns(folder, tmp_path, caplog):
     stored = State(1, {"list": pack_paths(list_examples(folder, IMAGES))})
     StateStore(tmp_path / "state").save("old", "data-camera", stored)
     (again,) = _split(folder, tmp_path / "again", 1)
     for number in (1, 2, 3):
-        assert _held(_load(again, tmp_path / "state", "old", number)) == set(HELD[:2])
-    assert "does not represent cat (21 of 30 held out), dog (0 of 20 held out)" in caplog.text
+        assert _held(_load(again, tmp_path / "state", "old", number)) == {HELD[1]}
+    assert "does not represent dog (0 of 20 held out)" in caplog.text
     assert _held(_load(again, tmp_path / "state", "next", 1, initial="old")) == {HELD[1]}
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("earlier", [True, False])
-def test_other_groups_hold_out_nothing_that_was_trained_on_and_an_earlier_run_keeps_its_own(folder, tmp_path, earlier):
+def test_other_groups_hold_out_nothing_that_was_trained_on(folder, tmp_path, earlier):
     before = _load(folder, tmp_path / "state", "old", 1)
     if earlier:
         arrays = {"trained": _hash_units(e.unit for e in before.train), "held-out": _hash_units(_held(before))}
@@ -114,50 +112,22 @@ def test_other_groups_hold_out_nothing_that_was_trained_on_and_an_earlier_run_ke
     rows = (f"{one.path},{HELD[5 + number % 20]}\n" for number, one in enumerate(before.train))
     (folder / "people.csv").write_text(f"file,group\n{before.test[0].path},{KEPT[30]}\n" + "".join(rows))
     resumed = _load(folder, tmp_path / "state", "old", 2)
-    assert (resumed.train == before.train) == earlier
     continued = _load(folder, tmp_path / "state", "new", 1, initial="old")
     assert HELD[5] in {example.unit for example in continued.train}
     for own in (resumed, continued):
         assert {example.path for example in before.train}.isdisjoint(example.path for example in own.test)
 
 
-def test_a_new_run_holds_out_the_validation_split_and_a_stored_one_the_test_split(tmp_path):
+def test_new_and_stored_runs_hold_out_the_validation_split(tmp_path):
     for split in ("train", "val", "test"):
         _fill(tmp_path / "data" / split, "cat", {f"in {split}": 1})
     StateStore(tmp_path / "state").save("old", "data-camera", State(1, {"list": pack_paths([])}))
     for _ in range(2):
         assert _held(_load(tmp_path / "data", tmp_path / "state", "new", 1)) == {"in val"}
-        assert _held(_load(tmp_path / "data", tmp_path / "state", "old", 2)) == {"in test"}
+        assert _held(_load(tmp_path / "data", tmp_path / "state", "old", 2)) == {"in val"}
 
 
-@pytest.mark.parametrize(
-    ("folders", "name", "titles", "row"),
-    [
-        (("cat", "dog"), "clips.csv", "file,label,start,end", "{file},{label},1,2"),
-        (("cat", "dog"), "clips.csv", "file,label,start,end", "{file},{label},soon,later"),
-        (("cat", "dog"), "clips.csv", "file,label", "{file},cat\n{file},dog\n{file},fox"),
-        (("cat", "dog"), "labels.xlsx", "", ""),
-        (("0", "1"), "clips.csv", "file,split", "{file},test"),
-        (("videos", "videos"), "labels.csv", "file,label,start,end", "{file},{label},1,2"),
-        (("videos", "videos"), "labels.csv", "file,label,start", "{file},{label},1"),
-    ],
-)
-def test_a_run_of_version_0_4_keeps_its_examples_whatever_its_table_has(tmp_path, folders, name, titles, row):
-    labels = zip(folders, ("cat", "dog"), strict=True)
-    files = {f"{folder}/{label}{number}.mp4": label for folder, label in labels for number in range(12)}
-    _write_distinct(data := tmp_path / "data", files)
-    (data / name).write_text("\n".join([titles, *(row.format(file=file, label=files[file]) for file in files)]))
-    store = StateStore(tmp_path / "state")
-    store.save("old", "data-camera", State(1, {"list": pack_paths([])}))
-    watch = FolderWatch({"camera": data}, state=store.folder)
-    watch.look()
-    assert watch.offers
-    own = OwnFolder("camera", {"data-camera": str(data)}).load_round(Layout(("clips",)), store, "old", 2)
-    sides = {example.path: example.held_out for example in (*own.train, *own.test)}
-    assert sides == {file: is_held_out(Path(file).stem) for file in files}
-
-
-def test_a_run_of_version_0_4_ignores_a_table_of_splits_in_shared_folders(tmp_path):
+def test_a_run_of_version_0_4_scores_no_file_of_a_shared_folder_that_it_has_trained_on(tmp_path):
     write_folder(tmp_path, write_image, 8, 0)
     files = sorted(path.relative_to(tmp_path / "train") for path in tmp_path.glob("train/*/*"))
     rows = (f"{file},{'test' if number % 2 else 'train'}\n" for number, file in enumerate(files))
@@ -165,10 +135,9 @@ def test_a_run_of_version_0_4_ignores_a_table_of_splits_in_shared_folders(tmp_pa
     run = RunSpec(
         workload="image-classification", preset="tiny", settings={"data": "folder", "folder": f"{tmp_path}/train"}
     )
-    for version, tested, held_out in (("0.4.0", 8, sum(is_held_out(file.stem) for file in files)), ("0.5.0", 4, 4)):
+    for version, held_out in (("0.4.0", sum(is_held_out(file.stem) for file in files[1::2])), ("0.5.0", 4)):
         stored = copy.deepcopy(run)
         stored.resolved_settings.update(find_earlier_preset(run.workload, run.preset, version, run.settings))
-        assert len(load_test_data(tmp_path / "train", stored, version).test) == tested
         assert len(registry.load(run.workload).prepare(registry.resolve_settings(stored), 0).data.test) == held_out
 
 

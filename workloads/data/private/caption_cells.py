@@ -25,7 +25,7 @@ def split_cell(cell: str) -> list[str]:
     """The captions in a cell. Raises `DataError` if it is nested in an unknown way."""
     if not _NESTED_START.match(cell) or _PROSE_END.search(cell):
         return [cell]
-    for parse in (json.loads, _parse_python):
+    for parse in (json.loads, parse_python):
         with contextlib.suppress(*PARSE_ERRORS):
             return _list_texts(parse(cell))
     raise DataError(
@@ -34,8 +34,8 @@ def split_cell(cell: str) -> list[str]:
     )
 
 
-def _parse_python(cell: str) -> object:
-    """NumPy writes no commas between strings, so Python would join them."""
+def parse_python(cell: str) -> object:
+    """The value of a literal. NumPy writes no commas between strings, so Python would join them."""
     with_commas = _STRING.sub(lambda found: f"{found[1]}," if found[2] else found[1], cell)
     return parse_with_retries(ast.literal_eval, with_commas)
 

@@ -22,7 +22,6 @@ from workloads.data.private.held_out import Example
 from workloads.data.private.inspection import Inspection
 from workloads.data.private.labels.table_names import LABELS
 from workloads.data.private.listing import KINDS, Layout, Listing
-from workloads.data.private.reading_options import advise_option
 from workloads.data.private.split_names import ADVICE_WITHOUT_TRAINING, match_splits
 from workloads.data.private.walk import LeftOut, Reason
 
@@ -32,7 +31,6 @@ MIN_UNITS: Final = 10
 _NOTABLE_CROP_PERCENT: Final = 10
 
 _DUPLICATE_ADVICE: Final = {
-    "held-out doubles": "these are held out and trained on, which makes the scores too good: keep one of each",
     "held-out near doubles": "the first is held out and looks the same as the second, which is trained on, so the "
     "scores are too good: keep one of each, or put both into one session",
     "doubles in several classes": "keep the one in the right class",
@@ -43,6 +41,7 @@ _LEFT_OUT_ADVICE: Final = {
     Reason.UNREADABLE: "training leaves these files out: replace them, or delete them",
     Reason.CLOSED: "these folders cannot be opened, so their files are not used: change their permissions",
     Reason.LINK: "these links are not followed: correct them, or delete them",
+    Reason.COPY: "these are in a test split and also in training, so they are not scored: keep one of each",
     Reason.NO_CAPTION: "training leaves these files out: add them to the table of captions",
     Reason.NO_PARTNER: "these images are not used: give each a small or a large partner of the same name",
     Reason.PAIR_SIZE: "these images are not used: make the large one of a pair four times as wide and high",
@@ -155,11 +154,6 @@ def check_folder(
             "these seem to show different things, so a run leaves them out: check whether their numbers are shifted",
             [(example.path, example.partner) for example in used if inspected[example.path].has_other_scene],
         ),
-        "frames of one track": Finding(
-            "names like these look like TRACK_FRAME, but each file is held out on its own, which makes the scores too "
-            f"good: put each track into a folder, as `neurofed data split` does, or {advise_option('tracks', True)}",
-            [(example.path,) for example in used[:1] if listing.ungrouped_tracks],
-        ),
         "other kinds": Finding(
             "a run trains on one kind of data: for another one, give these options to the check and to the run",
             list((other_kinds or {}).items()),
@@ -262,7 +256,11 @@ def _find_obstacle(layout: Layout, used: Sequence[Example], left_out: Mapping[st
     if all(example.held_out for example in used):
         advice = f"add more, or {ADVICE_WITHOUT_TRAINING}"
         return f"all {len(used)} {kinds} are held out, so none is left for training; {advice}"
-    classes = {example.label for example in used}
+    return describe_unusable_classes({example.label for example in used})
+
+
+def describe_unusable_classes(classes: Collection[str]) -> str:
+    """Why a run refuses these classes, and what to do. Empty if it does not."""
     if len(classes) > MAX_CLASSES:
         return (
             f"expected at most {MAX_CLASSES} classes, got {len(classes)}: if these are sessions, put them into classes"
@@ -327,8 +325,7 @@ def _find_uncaptioned(folder: Path, listing: Listing, clips: Sequence[Example]) 
 
 def _find_duplicates(folder: Path, used: Sequence[Example], inspected: Mapping[str, Inspection]) -> dict[str, Finding]:
     found = group_by(find_equal_files(folder, used), _classify_duplicates)
-    equal = {example.path for group in found.get("held-out doubles", ()) for example in group if example.held_out}
-    compared = (example for example in used if inspected[example.path].thumbnail and example.path not in equal)
+    compared = (example for example in used if inspected[example.path].thumbnail)
     near = []
     for alike in group_by(compared, lambda example: len(inspected[example.path].thumbnail)).values():
         sides = [[example for example in alike if example.held_out == held_out] for held_out in (True, False)]
@@ -342,8 +339,6 @@ def _find_duplicates(folder: Path, used: Sequence[Example], inspected: Mapping[s
 
 
 def _classify_duplicates(group: Sequence[Example]) -> str:
-    if len({example.held_out for example in group}) > 1:
-        return "held-out doubles"
     return "doubles in several classes" if len({example.label for example in group}) > 1 else "doubles"
 
 

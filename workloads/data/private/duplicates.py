@@ -35,13 +35,12 @@ def group_by(values: Iterable[T], key: Callable[[T], K]) -> dict[K, list[T]]:
     return groups
 
 
-def find_equal_files(folder: Path, examples: Sequence[Example], *, across_sides: bool = False) -> list[list[Example]]:
+def find_equal_files(folder: Path, examples: Sequence[Example]) -> list[list[Example]]:
     """Groups of examples with the same content. A file is read whole only if another has its size and its start.
 
     Args:
         folder: the folder of the examples.
         examples: files, folders of frames, or time ranges, which are equal only if their times are.
-        across_sides: True for only the groups with both held-out and training examples.
 
     Raises:
         OSError: if a file was deleted in the meantime.
@@ -50,8 +49,6 @@ def find_equal_files(folder: Path, examples: Sequence[Example], *, across_sides:
     for describe in (_read_size, _hash_start, _hash_file):
         key = partial(_describe_example, folder, lru_cache(maxsize=16)(describe))  # ranges share their recording
         groups = [same for group in groups for same in group_by(group, key).values() if len(same) > 1]
-        if across_sides:
-            groups = [group for group in groups if len({example.held_out for example in group}) > 1]
     return groups
 
 

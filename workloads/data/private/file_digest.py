@@ -2,14 +2,18 @@
 
 from __future__ import annotations
 
+import functools
 from collections.abc import Iterable
 from pathlib import Path
 
 import xxhash
 
 from workloads.data.frame_folders import list_source_files
+from workloads.data.private.walk import FileVersion
 
 _CHUNK_BYTES = 1 << 18
+_PIECES, _PIECE_BYTES = 16, 1 << 16
+"""Of a larger file, `hash_content` reads evenly spaced pieces. A board's videos can have many gigabytes."""
 
 
 def read_file_version(path: Path) -> tuple[int, ...]:
@@ -40,4 +44,15 @@ def hash_files(files: Iterable[Path], *, only_ends: bool = False) -> bytes:
                 digest.update(chunk)
                 if only_ends:
                     file.seek(max(file.tell(), status.st_size - _CHUNK_BYTES))
+    return digest.digest()
+
+
+@functools.lru_cache(maxsize=1 << 18)
+def hash_content(path: str, version: FileVersion) -> bytes:
+    """A digest of a file's content. Each version is read once. Raises `OSError` if it cannot be read."""
+    digest = xxhash.xxh3_64(seed=version.size_bytes)
+    with open(path, "rb") as file:  # noqa: PTH123  # `Path` would take as long as a small file
+        for offset in range(0, version.size_bytes, max(_PIECE_BYTES, version.size_bytes // _PIECES)):
+            file.seek(offset)
+            digest.update(file.read(_PIECE_BYTES))
     return digest.digest()

@@ -13,7 +13,7 @@ from neurofed.errors import ConfigError
 from workloads.data.clip_paths import ClipPath
 from workloads.data.frame_folders import select_frames
 from workloads.data.private.class_names import normalize_name
-from workloads.data.private.layouts import Entry
+from workloads.data.private.manifest import Entry
 from workloads.data.private.walk import get_name, get_parent
 
 

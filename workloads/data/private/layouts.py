@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
 from functools import cached_property
 from typing import Final
 
 from neurofed.errors import ConfigError
 from workloads.data.private.class_names import normalize_name
+from workloads.data.private.manifest import Arrangement, Entry
 from workloads.data.private.split_names import TRAIN, is_container, match_splits, parse_split
 
 _MAX_STRAY_FOLDERS: Final = 3
@@ -20,42 +20,6 @@ _STRAY_FRACTION: Final = 0.1
 def create_ambiguity_error(first: str, second: str, advice: str) -> ConfigError:
     """The error for a folder that can be read in two ways."""
     return ConfigError(f"the layout has two readings: either {first}, or {second}; {advice}")
-
-
-@dataclass(slots=True)
-class Entry:
-    """A file that may become an example.
-
-    Attributes:
-        path: its path in the folder; for a time range or a folder of frames, as `clip_paths` writes it.
-        name: its path below the folders of its split and its class.
-        split: as `parse_split` names it; empty if the owner has not divided the data.
-        label: its class; empty if it has none.
-        group: as `groups` defines it; empty if it stands alone.
-        table_group: the group that a table gives it.
-    """
-
-    path: str
-    name: str
-    split: str = ""
-    label: str = ""
-    group: str = ""
-    table_group: str = ""
-
-
-@dataclass(slots=True)
-class Arrangement:
-    """How the folders are read.
-
-    Attributes:
-        pattern: for the user, such as `SPLIT/CLASS/FILE`.
-        entries: the files in this pattern.
-        split_folders: the split of each folder that is one, also of an empty one. Below classes, only its name counts.
-    """
-
-    pattern: str
-    entries: list[Entry]
-    split_folders: dict[str, str] = field(default_factory=dict)
 
 
 class _Folder:

@@ -23,7 +23,8 @@ from neurofed.errors import DataError
 from workloads.data.images import open_image
 from workloads.data.private.class_names import normalize_name
 from workloads.data.private.file_digest import read_file_version
-from workloads.data.private.layouts import Arrangement, create_ambiguity_error, recognise_layout
+from workloads.data.private.layouts import create_ambiguity_error, recognise_layout
+from workloads.data.private.manifest import Arrangement
 from workloads.data.private.reading_options import PAIRS, advise_option
 from workloads.data.private.walk import LeftOut, Reason, get_ending, remove_ending
 

@@ -20,26 +20,28 @@ from neurofed.storage.modes import find_copy_mode
 from workloads.data.captions import format_captions
 from workloads.data.clip_paths import ClipPath
 from workloads.data.private.caption_table import CAPTIONS, has_caption_table
-from workloads.data.private.class_names import describe_similar_classes
-from workloads.data.private.duplicates import find_equal_files, group_by
+from workloads.data.private.check import describe_unusable_classes
+from workloads.data.private.copies import join_copies
+from workloads.data.private.duplicates import group_by
 from workloads.data.private.groups import advise_on_sessions
 from workloads.data.private.held_out import (
     SIDES_FILE,
     Example,
+    GroupName,
     balance_sides,
     enlarge_held_out,
     format_sides,
     is_held_out,
     set_sides,
 )
-from workloads.data.private.labels.json_exports import NEEDED_COLUMNS
+from workloads.data.private.labels.json_tables import NEEDED_COLUMNS
 from workloads.data.private.labels.table_names import BINARY_ENDINGS, LABELS, has_label_name, is_table
-from workloads.data.private.labels.video_tables import has_time_ranges
+from workloads.data.private.labels.timed_text import has_time_ranges
 from workloads.data.private.listing import KINDS, Layout, Listing, read_content, read_folder
 from workloads.data.private.parts import Part, arrange_part
 from workloads.data.private.reading_options import RECORD_FILE, advise_option, format_options
 from workloads.data.private.split_names import ADVICE_WITHOUT_TRAINING
-from workloads.data.private.walk import Reason, get_ending, get_name, remove_ending
+from workloads.data.private.walk import UNFINISHED_SPLIT, Reason, get_ending, get_name, remove_ending
 from workloads.partition import Scheme, divide
 
 TEST: Final = "test"
@@ -104,7 +106,7 @@ def partition_folder(
         OSError: if the folder cannot be read.
     """
     listing = _read_listing(folder, stated)
-    if problem := describe_similar_classes(listing.classes):
+    if problem := describe_unusable_classes(listing.classes):
         raise ConfigError(f"{folder}: {problem}")
     captioned = bool(listing.captions.path)
     test_examples = listing.test_examples() if listing.divided else []
@@ -115,7 +117,7 @@ def partition_folder(
     ]
     examples = balance_sides(examples, listing.settled)
     examples = enlarge_held_out(examples, listing.settled, len(workers), gives_score=not listing.divided)
-    groups = list(group_by(examples, lambda one: listing.entries[one.path].group or (one.label, one.unit)).values())
+    groups = list(group_by(examples, lambda one: one.group).values())
     if not groups:
         advice = ADVICE_WITHOUT_TRAINING if test_examples else "see `neurofed data check`"
         raise ConfigError(f"{folder}: there are no examples to divide; {advice}")
@@ -126,8 +128,7 @@ def partition_folder(
         trainable = [True] * len(groups)
     if sum(trainable) < len(workers):
         raise ConfigError(_describe_lack_of_groups(folder, listing, trainable, len(workers)))
-    warnings = [*listing.list_warnings(), *_warn_of_copies(folder, examples, [*test_examples, *listing.validation])]
-    warnings += _check_unread_tables(folder, listing)
+    warnings = [*listing.list_warnings(), *_check_unread_tables(folder, listing)]
     rng = np.random.default_rng(seed)
     if scheme == "iid":
         shares = _balance_classes(groups, len(workers), rng)
@@ -172,7 +173,7 @@ def _read_listing(folder: Path, stated: Mapping[str, Any] | None) -> Listing:
 def _read_all_kinds(folder: Path, stated: Mapping[str, Any] | None) -> Listing:
     """The main kind of data, with other kinds that are labelled like it and do not change how it is read."""
     content = read_content(folder, stated)
-    main = content.listings[content.find_main_kind()]
+    main = join_copies(folder, content.listings[content.find_main_kind()])
     alike = {}
     for kind, listing in content.listings.items():
         has_like_classes = len(listing.classes) > 1 or listing.classes & main.classes or not main.classes
@@ -246,27 +247,11 @@ def _advise_on_groups(listing: Listing) -> str:
     return advise_on_sessions(entries, listing.options)
 
 
-def _warn_of_copies(folder: Path, of_workers: Sequence[Example], tests: Sequence[Example]) -> list[str]:
-    """Without a test split, the examples that the workers hold out are the test."""
-    examples = [*set_sides(of_workers, ()), *tests] if tests else of_workers
-    groups = find_equal_files(folder, examples, across_sides=True)
-    if not groups:
-        return []
-    copies = sum(example.held_out for group in groups for example in group)
-    paths = {example.held_out: example.path for example in groups[0]}
-    return [
-        f"{copies} of {sum(example.held_out for example in examples)} held-out examples are copies of training "
-        f"examples, such as {paths[True]} of {paths[False]}, so the scores will be too good: keep one of each. "
-        "`neurofed data check` lists all duplicates"
-    ]
-
-
 def _name_unit(example: Example, listing: Listing, *, captioned: bool) -> Example:
     """The example with the unit that it has in a worker's folder, where that decides whether it is held out."""
-    unit = listing.entries[example.path].group
-    if not unit and captioned and listing.splits:
+    unit = example.unit
+    if captioned and listing.splits and not isinstance(unit, GroupName):
         unit = remove_ending(example.path)
-    unit = unit or example.unit
     return example._replace(unit=unit, held_out=example.held_out if unit in listing.settled else is_held_out(unit))
 
 
@@ -308,6 +293,7 @@ def _ensure_training(shares: list[list[int]], trainable: Sequence[bool], groups:
 def write_partition(partition: FolderPartition, target: Path, on_file: Callable[[], object]) -> int:
     """Make the folders, with hard links, or with copies if the disk does not support links.
 
+    The parts are written into a hidden folder, and moved up at the end. While that folder exists, they are refused.
     The parts are as private as their source, and not more, because a container or a service may have to read them.
 
     Args:
@@ -323,31 +309,44 @@ def write_partition(partition: FolderPartition, target: Path, on_file: Callable[
         StorageError: if the files cannot be written. Those already written are removed.
         OSError: if an example cannot be read.
     """
+    staging = target / UNFINISHED_SPLIT
+    if os.path.lexists(staging):
+        raise ConfigError(f"another split has not finished {target}: delete that folder, or choose a new one")
     if target.exists() and (not target.is_dir() or any(target.iterdir())):
         raise ConfigError(f"{target} exists and is not an empty folder; choose a new one")
     if target.resolve().is_relative_to(partition.folder.resolve()):
         raise ConfigError(f"{target} is inside {partition.folder}; choose a folder outside it")
     mode = _find_mode(partition, target)
-    copied = 0
     try:
-        for name, part in partition.parts.items():
-            make_folder(target / name, mode)
-            if partition.captions:
-                write_atomically(target / name / CAPTIONS, partition.captions[name].encode(), mode)
-            if part.labels:
-                write_atomically(target / name / LABELS, part.labels.encode(), mode)
-            if part.options:
-                write_atomically(target / name / RECORD_FILE, f"{format_options(part.options)}\n".encode(), mode)
-            if name not in (TEST, VALIDATION) and _needs_sides(examples := list(part.examples.values())):
-                write_atomically(target / name / SIDES_FILE, format_sides(examples), mode)
-            for path, source in part.files.items():
-                make_folder((target / name / path).parent, mode)
-                copied += not _link_or_copy(partition.folder / source, target / name / path)
-                on_file()
+        copied = sum(_write_part(partition, name, staging / name, mode, on_file) for name in partition.parts)
+        with convert_write_errors(target):
+            for name in partition.parts:
+                (staging / name).rename(target / name)
+            staging.rmdir()
     except BaseException:
-        for name in partition.parts:
+        for name in (*partition.parts, UNFINISHED_SPLIT):
             shutil.rmtree(target / name, ignore_errors=True)
         raise
+    return copied
+
+
+def _write_part(partition: FolderPartition, name: str, folder: Path, mode: int, on_file: Callable[[], object]) -> int:
+    """Returns the number of files that were copied."""
+    part = partition.parts[name]
+    make_folder(folder, mode)
+    if partition.captions:
+        write_atomically(folder / CAPTIONS, partition.captions[name].encode(), mode)
+    if part.labels:
+        write_atomically(folder / LABELS, part.labels.encode(), mode)
+    if part.options:
+        write_atomically(folder / RECORD_FILE, f"{format_options(part.options)}\n".encode(), mode)
+    if name not in (TEST, VALIDATION) and _needs_sides(examples := list(part.examples.values())):
+        write_atomically(folder / SIDES_FILE, format_sides(examples), mode)
+    copied = 0
+    for path, source in part.files.items():
+        make_folder((folder / path).parent, mode)
+        copied += not _link_or_copy(partition.folder / source, folder / path)
+        on_file()
     return copied
 
 

@@ -29,6 +29,8 @@ _RUN_MARKS: Final = frozenset({EVENTS_FILE, CHECKPOINTS_FOLDER})
 UNLABELLED_MARK: Final = ".neurofed-unlabelled"
 """It marks a folder in which a camera keeps frames. Inside the data, such a folder is not a class."""
 _UNLABELLED: Final = f"it has a camera's unlabelled frames (marked by the file {UNLABELLED_MARK})"
+UNFINISHED_SPLIT: Final = ".neurofed-unfinished"
+"""The folder in which `data split` writes its parts. It is gone once all of them are in place."""
 BROKEN_LINK: Final = "its target cannot be opened"
 
 
@@ -38,6 +40,7 @@ class Reason(StrEnum):
     UNREADABLE = "unreadable"
     CLOSED = "closed folders"
     LINK = "unused links"
+    COPY = "copies of training examples"
     NO_CAPTION = "without a caption"
     NO_PARTNER = "without a partner"
     PAIR_SIZE = "pairs of the wrong size"
@@ -65,6 +68,19 @@ class LeftOut(NamedTuple):
         return self.reason == Reason.LINK and self.detail.startswith(BROKEN_LINK)
 
 
+class FileVersion(NamedTuple):
+    """What changes with the content of a file."""
+
+    size_bytes: int
+    inode: int
+    changed_ns: int
+
+    @classmethod
+    def from_status(cls, status: os.stat_result) -> FileVersion:
+        """The version of a file with this status."""
+        return cls(status.st_size, status.st_ino, status.st_ctime_ns)
+
+
 @dataclass(slots=True)
 class FolderTree:
     """What a folder contains. Paths are relative to it, and those of folders end with a slash.
@@ -73,11 +89,13 @@ class FolderTree:
         files: paths of everything that is not a folder, sorted. Empty files and broken links are among them.
         subfolders: names of the folders in each folder.
         left_out: files and whole folders that are not in `files`.
+        versions: those of the files that may be examples, once these have been looked at.
     """
 
     files: list[str] = field(default_factory=list)
     subfolders: dict[str, list[str]] = field(default_factory=dict)
     left_out: dict[str, LeftOut] = field(default_factory=dict)
+    versions: dict[str, FileVersion] = field(default_factory=dict)
 
 
 def walk_folder(folder: Path) -> FolderTree:

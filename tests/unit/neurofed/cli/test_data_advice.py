@@ -13,6 +13,7 @@ from support.common import need
 from support.numbered_videos import write_numbered
 
 from neurofed.cli import cli
+from neurofed.cli.data.options import split_local_data_option
 from neurofed.errors import NeuroFedError
 from workloads.data.private.listing import Layout, read_folder, scan_folder
 from workloads.readers.clip_paths import ClipPath
@@ -149,7 +150,7 @@ def test_something_something_has_its_classes_in_the_templates():
 
 def test_tracks_become_groups():
     draw(f"{label}/{track:05}_{frame:05}.png" for label in "ab" for track in range(3) for frame in range(3))
-    paste(say("check", DATA), "frames of one track")
+    assert "files TRACK_FRAME of one track are a session" in say("check", DATA)
     assert len({example.unit for example in scan_folder(DATA)[1].examples}) == 6
 
 
@@ -293,3 +294,11 @@ def test_under_compose_the_parts_become_mounts(monkeypatch):
         "NEUROFED_WORKER_DATA=${NEUROFED_FILES}/parts",
         "NEUROFED_TEST_DATA=${NEUROFED_FILES}/parts/test",
     ]
+
+
+@pytest.mark.parametrize("name", ["alpha=0.3", "-parts", "~", "my parts"])
+def test_the_printed_command_finds_the_parts_under_any_name(name):
+    draw(f"{label}/{file}" for file, label in PETS.items())
+    said = say("split", DATA, f"./{name}", "--workers", 1)
+    (value,) = shlex.split(said.rpartition("run --data ")[2])
+    assert (value[0] != "-", split_local_data_option(value)) == (True, ("", Path(name).absolute()))

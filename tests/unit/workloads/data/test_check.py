@@ -73,12 +73,10 @@ def test_files_that_cannot_be_read_are_named_with_the_reason_and_not_counted(fol
 
 
 @pytest.mark.slow
-def test_equal_files_on_both_sides_come_first_then_those_with_two_labels(folder):
+def test_equal_files_with_two_labels_come_first(folder):
     image(folder / "cat" / "3.png", 0)
     image(folder / "dog" / "4.png", 1)
-    image(folder / "dog" / f"{HELD_OUT}.png", 31)
     assert list(items(folder).items()) == [
-        ("held-out doubles", [("dog/1.png", "dog/9.png")]),
         ("doubles in several classes", [("cat/1.png", "dog/4.png")]),
         ("doubles", [("cat/0.png", "cat/3.png")]),
     ]

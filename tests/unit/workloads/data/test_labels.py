@@ -18,7 +18,7 @@ PETS = {f"im{number}": ("cat", "dog")[number % 2] for number in range(8)}
 
 
 def write(folder, names, tables=None):
-    for name, text in (dict.fromkeys(names, "content") | (tables or {})).items():
+    for name, text in ({name: name for name in names} | (tables or {})).items():
         (folder / name).parent.mkdir(parents=True, exist_ok=True)
         (folder / name).write_bytes(text if isinstance(text, bytes) else text.encode())
     return folder

@@ -13,7 +13,7 @@ from neurofed.errors import ConfigError
 from workloads.data.private.listing import read_folder
 from workloads.data.private.split import partition_folder, write_partition
 from workloads.data.private.walk import Reason
-from workloads.own_data import Layout, OwnData, find_splits, is_held_out, summarize_folder
+from workloads.own_data import Layout, OwnData, find_splits, summarize_folder
 
 IMAGES = Layout(("images",))
 PETS = ("cat/1.png", "dog/2.png")
@@ -21,7 +21,7 @@ PETS = ("cat/1.png", "dog/2.png")
 
 def write(folder, *names, **tables):
     """Make files, folders (with a slash at the end), and tables (`a__b` is `a/b.csv`)."""
-    files = dict.fromkeys(names, "content") | {f"{name.replace('__', '/')}.csv": text for name, text in tables.items()}
+    files = {name: name for name in names} | {f"{name.replace('__', '/')}.csv": text for name, text in tables.items()}
     for name, text in files.items():
         (folder / name).parent.mkdir(parents=True, exist_ok=True)
         (folder / name).mkdir() if name.endswith("/") else (folder / name).write_text(text)
@@ -290,7 +290,6 @@ def test_the_kaggle_copy_of_gtsrb_is_read(tmp_path, spellings):
     assert len({one.unit for one in read_folder(tmp_path, IMAGES).examples}) == 42
 
 
-def test_frames_in_a_plain_folder_keep_the_sides_that_released_versions_gave_them(tmp_path):
+def test_frames_in_a_plain_folder_are_held_out_with_their_track(tmp_path):
     listing = read_folder(write(tmp_path, *(f"{c}/{track}_{frame}.png" for c, track, frame in TRACKS)), IMAGES)
-    assert all(one.held_out == is_held_out(one.path[2:-4]) for one in listing.examples)
-    assert listing.ungrouped_tracks
+    assert set(Counter(one.path[:-6] for one in listing.examples if one.held_out).values()) == {3}

@@ -30,10 +30,10 @@ ANY_FOLDERS = Layout(("images",), by_class=False)
 
 
 def folder_of(folder, *names):
-    """A folder with these files; they have content."""
+    """A folder with these files; each has its name as its content."""
     for name in names:
         (folder / name).parent.mkdir(parents=True, exist_ok=True)
-        (folder / name).write_bytes(b"content")
+        (folder / name).write_bytes(os.fsencode(name))
     return folder
 
 
@@ -83,7 +83,7 @@ def test_names_that_are_not_utf8_can_be_told(tmp_path):
     folder_of(tmp_path, f"{folder}/{folder}.png")
     (one,) = list_examples(tmp_path, IMAGES)
     assert (one.label, one.unit) == (r"caf\xe9", r"caf\xe9")
-    assert (tmp_path / one.path).read_bytes() == b"content"
+    assert (tmp_path / one.path).read_bytes() == os.fsencode(one.path)
     assert summarize_folder(tmp_path).classes == (r"caf\xe9",)
 
 
@@ -212,9 +212,9 @@ def test_a_file_is_decoded_once_until_it_is_changed(tmp_path):
 
 def test_what_does_not_fit_is_read_anew(tmp_path):
     folder_of(tmp_path, "a", "b", "c")
-    decoded, decode = DecodeCache(limit_bytes=2 * len(b"content")), Counting()
+    decoded, decode = DecodeCache(limit_bytes=2), Counting()
     for _ in range(2):
-        assert [decoded.read(tmp_path / name, decode).tobytes() for name in "abc"] == [b"content"] * 3
+        assert [decoded.read(tmp_path / name, decode).tobytes() for name in "abc"] == [b"a", b"b", b"c"]
     assert decode.read == ["a", "b", "c", "c"]
     (tmp_path / "a").write_bytes(b"")  # makes room
     for name in "acc":
@@ -229,7 +229,9 @@ def test_broken_files_are_left_out_and_told_once(tmp_path, caplog):
     every = [*own.train, *own.test]
     (tmp_path / "cat" / "gone.png").unlink()
     for _ in range(2):
-        assert [(one.path, content.tobytes()) for one, content in own.read(every, text)] == [("cat/a.png", b"content")]
+        assert [(one.path, content.tobytes()) for one, content in own.read(every, text)] == [
+            ("cat/a.png", b"cat/a.png")
+        ]
     assert own.unreadable == {"cat/broken.png", "cat/gone.png"}
     assert sorted(record.getMessage() for record in caplog.records) == [
         f"{tmp_path}/cat/broken.png is left out: expected something else",

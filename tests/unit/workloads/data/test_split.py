@@ -86,11 +86,10 @@ def test_equal_names_are_one_group_unless_the_owner_says_that_they_are_unrelated
 def test_copies_and_groups_in_both_training_and_test_are_named(tmp_path):
     folder = filled(tmp_path / "photos", [f"train/cat/p{n}/a.png" for n in range(4)] + ["test/cat/p1/b.png"])
     (folder / "test/cat/copy.png").write_text("train/cat/p2/a.png")
-    groups, copies = split(folder, tmp_path / "parts")[0].warnings
+    copies, groups = split(folder, tmp_path / "parts")[0].warnings
     assert "both trained and tested on (1), such as 'p1'" in groups
-    assert (
-        "1 of 2 held-out examples are copies of training examples, such as test/cat/copy.png of train/cat/p2" in copies
-    )
+    assert copies == "left out: copies of training examples (1): test/cat/copy.png"
+    assert list(files(tmp_path / "parts/test")) == ["cat/p1/b.png"]
 
 
 def test_each_worker_gets_its_share_of_each_kind_and_stray_kinds_make_no_class(photos, tmp_path):
@@ -184,7 +183,7 @@ def test_what_was_written_before_an_error_is_removed(photos, tmp_path):
     (tmp_path / "parts").mkdir()
 
     def fail():
-        if len(files(tmp_path / "parts")) == 40:
+        if len(list((tmp_path / "parts").rglob("*.png"))) == 40:
             raise StorageError("full")
 
     with pytest.raises(StorageError):
@@ -216,3 +215,21 @@ def test_five_people_and_a_test_split_give_each_of_five_workers_a_person(tmp_pat
     assert [sum(not example.held_out for example in part) for part in parts] == [6] * 5
     with pytest.raises(ConfigError, match="only 4 to divide, because 1 of its 5 is held out"):
         split(tmp_path / "all/train", tmp_path / "undivided", workers=workers)
+
+
+def test_an_unfinished_split_has_no_parts_and_is_refused(photos, tmp_path):
+    target = tmp_path / "parts"
+
+    def look():
+        assert not list(target.glob("[!.]*"))
+        with pytest.raises(ConfigError, match="has not finished"):
+            list_examples(target, Layout(("images",)))
+
+    write_partition(partition_folder(photos, WORKERS, "iid", 0, alpha=1, classes=1), target, look)
+    assert sorted(path.name for path in target.iterdir()) == list(WORKERS)
+
+
+def test_more_classes_than_a_run_can_have_are_not_split(photos, tmp_path, monkeypatch):
+    monkeypatch.setattr("workloads.data.private.check.MAX_CLASSES", 1)
+    with pytest.raises(ConfigError, match="at most 1 classes, got 2"):
+        split(photos, tmp_path / "parts")

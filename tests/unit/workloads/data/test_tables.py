@@ -82,6 +82,8 @@ def test_other_numbers_show_which_mark_is_decimal(read):
         ("file,label,Label\nx.jpg,1,2", (FILE, LABEL), "line 1: two columns have the title 'label'"),
         ("x.jpg,1\ny.jpg,1,2", (FILE, LABEL), "line 2: expected 2 cells, got 3"),
         ("x.jpg,1\ny.jpg," + "a" * 200_000, (FILE, LABEL), "line 2: a cell has more than"),
+        ('x.jpg,"cat\ny.jpg,dog', (FILE, LABEL), "line 1: a cell begins with a quotation mark that is not closed"),
+        ('x.jpg,1\ny.jpg,"cat\nz.jpg,"dog', (FILE, LABEL), "line 2: a cell begins with a quotation mark"),
         ("client,begin,end\n1,0,5,10", TIMES, "line 2: expected 3 cells, got 4"),
         ('1,0,"1,250"', TIMES, "line 1: end '1,250' has two readings: write 1250 or 1.2500"),
         ("1;0;1.250", TIMES, "line 1: end '1.250' has two readings"),
@@ -98,9 +100,9 @@ def test_a_doubtful_table_is_refused_with_line_and_cause(read, text, columns, me
 
 
 def test_prose_may_have_commas_and_stray_quotes(read):
-    text = 'a.mp4,a man, tall, walks\nb.mp4,"never closed\nc.mp4,"Hi" he says\n'
+    text = 'a.mp4,a man, tall, walks\nc.mp4,"Hi" he says\n'
     assert read(text, PROSE, extra_cells="join") == [
-        ("a.mp4", "a man, tall, walks"), ("b.mp4", "never closed"), ("c.mp4", "Hi he says"),
+        ("a.mp4", "a man, tall, walks"), ("c.mp4", "Hi he says"),
     ]  # fmt: skip
     assert read("a.mp4,a man, walking", PROSE, extra_cells="join") == [("a.mp4", "a man, walking")]
     with pytest.raises(DataError, match=r"line 1: expected 2 cells, got 4 .* add titles"):

@@ -19,22 +19,19 @@ REGION_LABEL: Final = "region label"
 """The title that the classes of an export's regions get."""
 _ACTION: Final = Column("action", "activity behavior behaviour gesture")
 """In a table of time ranges, these are titles of the label."""
-_LABEL_STUDIO_TITLES: Final = frozenset(
-    {"annotationid", "annotator", "id", "createdat", "updatedat", "leadtime", "agreement"}
-)
 _TECHNICAL_TITLE = re.compile(r"width|height|size|bytes|channels|format|licen[cs]e|date|duration|fps|frames")
 _PROSE_TITLES: Final = ("caption", "text", "prompt", "sentence", "comment", "notes")
 _PERSON_WORDS: Final = frozenset({"person", "participant", "subject", "patient", "actor", "signer", "user", "session"})
 
 
-def locate_columns(titles: Sequence[str], stated: Mapping[str, str], *, reads_times: bool) -> dict[str, int]:
-    """The position of each column that has its stated title, or a usual one. See `TableSurvey` for `reads_times`."""
-    usual = match_titles(titles, TEXT_COLUMNS) | locate_time_columns(titles, earlier=not reads_times)
-    if is_label_studio(titles) and (choice := find_title(titles, "choice")) is not None:
-        usual["label"] = choice
-    if reads_times and REGION_LABEL in titles:
-        usual["label"] = titles.index(REGION_LABEL)
-    if reads_times and stated.get("start", "start" in usual) and (action := match_titles(titles, (_ACTION,))):
+def locate_columns(
+    titles: Sequence[str], stated: Mapping[str, str], label_title: str = "", *, has_clips: bool
+) -> dict[str, int]:
+    """The position of each column that has its stated title, or a usual one. A format may know its `label_title`."""
+    usual = match_titles(titles, TEXT_COLUMNS) | locate_time_columns(titles, has_clips=has_clips)
+    if (label := find_title(titles, REGION_LABEL if REGION_LABEL in titles else label_title)) is not None:
+        usual["label"] = label
+    if has_clips and stated.get("start", "start" in usual) and (action := match_titles(titles, (_ACTION,))):
         usual.setdefault("label", action[_ACTION.name])
     chosen = {name: at for name, title in stated.items() if (at := find_title(titles, title)) is not None}
     positions = {name: at for name, at in usual.items() if name not in stated and at not in chosen.values()} | chosen
@@ -47,9 +44,7 @@ def locate_columns(titles: Sequence[str], stated: Mapping[str, str], *, reads_ti
 
 def list_other_columns(titles: Sequence[str], positions: Mapping[str, int]) -> list[int]:
     """The positions of the columns that have no meaning yet, and could be labels or groups."""
-    own = _LABEL_STUDIO_TITLES if is_label_studio(titles) else ()
-    others = (at for at, title in enumerate(titles) if normalize_title(title) not in own and not is_index_title(title))
-    return [at for at in others if at not in positions.values()]
+    return [at for at, title in enumerate(titles) if at not in positions.values() and not is_index_title(title)]
 
 
 def may_have_classes(title: str) -> bool:
@@ -60,11 +55,6 @@ def may_have_classes(title: str) -> bool:
 def names_people(title: str) -> bool:
     """Whether a column says who or what was recorded."""
     return not _PERSON_WORDS.isdisjoint(split_into_words(title))
-
-
-def is_label_studio(titles: Sequence[str]) -> bool:
-    """Whether a table is an export of Label Studio, whose users choose the title of the labels."""
-    return {"annotationid", "annotator"}.issubset(map(normalize_title, titles))
 
 
 def is_technical(title: str) -> bool:

@@ -9,7 +9,7 @@ from neurofed.errors import ConfigError
 from workloads.data.private.labels.rows import LabelTable
 from workloads.data.private.labels.survey import TableSurvey, find_label_columns
 from workloads.data.private.labels.table_names import BINARY_ENDINGS, advise_on_caption_name, is_sentence
-from workloads.data.private.layouts import Entry
+from workloads.data.private.manifest import Entry
 from workloads.data.private.reading_options import advise_option
 from workloads.data.private.split_names import TRAIN, are_storage_folders
 from workloads.data.private.walk import get_ending
@@ -64,18 +64,18 @@ def _advise(survey: TableSurvey) -> str:
     return advice
 
 
-def check_rare_labels(survey: TableSurvey, table: LabelTable) -> str:
-    """A warning if the labels hardly repeat, while another column does: `template` in Something-Something."""
+def refuse_rare_labels(survey: TableSurvey, table: LabelTable) -> None:
+    """Raise `ConfigError` if labels hardly repeat, while another column does: `template` in Something-Something."""
     labels = {row.label for row in table.rows} - {""}
     is_rare = len(table.rows) >= _MIN_COMPARED_ROWS and 2 * len(labels) > len(table.rows)
-    if survey.stream is None or not survey.stream.titles or survey.is_elan or not is_rare:
-        return ""
-    if not (positions := find_label_columns(survey, survey.stream)):
-        return ""
-    return (
-        f"{survey.path} has {len(labels)} classes in {len(table.rows)} rows, so another column may have the classes: "
-        f"{_advise_on_columns(survey.stream, positions)}"
-    )
+    if survey.stream is None or "label" not in survey.positions or survey.is_export or not is_rare:
+        return
+    if positions := find_label_columns(survey, survey.stream):
+        raise ConfigError(
+            f"{survey.path} has {len(labels)} classes in {len(table.rows)} rows, so another column may have the "
+            f"classes: {_advise_on_columns(survey.stream, positions)}; else "
+            f"{advise_option('label', survey.get_title('label'))}"
+        )
 
 
 def _advise_on_columns(stream: TableStream, positions: Sequence[int]) -> str:

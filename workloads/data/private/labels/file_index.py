@@ -9,7 +9,7 @@ from urllib.parse import unquote
 
 from workloads.data import videos
 from workloads.data.private.class_names import normalize_name
-from workloads.data.private.layouts import Entry
+from workloads.data.private.manifest import Entry
 from workloads.data.private.split_names import TRAIN, unify_split
 from workloads.data.private.walk import get_ending, get_name, get_parent, remove_ending
 

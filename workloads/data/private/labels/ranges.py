@@ -1,7 +1,7 @@
 """Compares the ranges of a table with their recordings, and turns numbers of frames into seconds.
 
 A range outside its video is left out. One that ends more than 1 s after its video keeps the frames that exist, with a
-warning. Mostly very short ranges get a warning too, because `1.05` may stand for `1:05`. Raw streams do not store their
+warning. A typed table of very short ranges is refused if `1.05` may stand for `1:05`. Raw streams do not store their
 length, so only `data check` finds their impossible ranges.
 
 Clips that were already cut at the table's times are used whole. They count as cut if their names have the times, or if
@@ -19,6 +19,7 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from neurofed.errors import ConfigError
 from workloads.data.clip_paths import TimeRange
 from workloads.data.frame_folders import list_frame_numbers
 from workloads.data.private.labels.assignment import Match
@@ -35,7 +36,6 @@ _RATE_TOLERANCE: Final = 2e-4
 """29.97 stands for 30000/1001 and 23.98 for 24000/1001, but 30 is another rate."""
 _MIN_USUAL_RANGE_S: Final = 0.25
 _SLOW_S: Final = 5.0
-_LABEL_STUDIO_RATE: Final = 24
 
 
 class _ImpossibleRangeError(Exception):
@@ -81,7 +81,11 @@ class RangeFitter:
         self.unused: list[tuple[str, str]] = []
 
     def fit(self, matches: Sequence[Match]) -> list[Match]:
-        """The rows that are possible, with ranges in seconds on the clock of a player."""
+        """The rows that are possible, with ranges in seconds on the clock of a player.
+
+        Raises:
+            ConfigError: if the times have two readings.
+        """
         fitted = [match for match in matches if not match.row.time_range]
         started_s = time.monotonic()
         for match in sorted(matches, key=lambda match: match.entry.path):
@@ -92,13 +96,23 @@ class RangeFitter:
                 self.unused.append((match.place, str(error)))
             if time.monotonic() - started_s > _SLOW_S:
                 warn_once(f"{self._folder / match.table.path}: opening each video once, to compare it with the times")
-        lengths_s = [end_s - start_s for start_s, end_s in filter(None, (match.row.time_range for match in fitted))]
-        if lengths_s and not self._unit.counts_frames and statistics.median(lengths_s) < _MIN_USUAL_RANGE_S:
-            self._doubts["short"] = [
-                f"most ranges in {fitted[0].table.path} last less than {_MIN_USUAL_RANGE_S} s: "
-                "a minute and five seconds is 1:05 or 65, and not 1.05"
-            ]
+        self._refuse_minutes([match for match in fitted if match.row.time_range])
         return sorted(fitted, key=lambda match: match.row.line)
+
+    def _refuse_minutes(self, matches: Sequence[Match]) -> None:
+        """People write 1.05 for 1:05. The owner settles that by stating the column or the table."""
+        is_stated = "start" in self._options.columns or self._options.tables is not None
+        if not matches or is_stated or self._unit != Unit.SECONDS or matches[0].table.is_export:
+            return
+        ranges = list(filter(None, (match.row.time_range for match in matches)))
+        hundredths = [round(100 * time_s, 3) % 100 for times in ranges for time_s in times]
+        is_short = statistics.median(end_s - start_s for start_s, end_s in ranges) < _MIN_USUAL_RANGE_S
+        if is_short and all(number.is_integer() and number < 60 for number in hundredths):
+            table = matches[0].table
+            raise ConfigError(
+                f"most ranges in {table.path} last less than {_MIN_USUAL_RANGE_S} s: a minute and five seconds is 1:05 "
+                f"or 65, and not 1.05. If they are so short, {advise_option('start', table.get_title('start'))}"
+            )
 
     def list_doubts(self) -> Iterator[str]:
         """A warning for each kind of doubt, with its first row."""
@@ -137,20 +151,9 @@ class RangeFitter:
         stated_rate = self._options.frame_rate or match.row.frame_rate
         if clock is None:
             if not stated_rate:
-                usual = _LABEL_STUDIO_RATE if self._unit == Unit.TIMELINE_FRAMES else 30
-                advice = f"replace it, or for {usual} frames a second, {advise_option('frame_rate', usual)}"
+                advice = f"replace it, or for 30 frames a second, {advise_option('frame_rate', 30)}"
                 raise _ImpossibleRangeError(f"the frames of {video} cannot be counted: {advice}")
             return _divide(frames, stated_rate)
-        if self._unit == Unit.TIMELINE_FRAMES:
-            if not stated_rate:
-                text = (
-                    f"the times assume the rate of {video}, but Label Studio counts frames at the frameRate of the tag "
-                    f"<Video> in the project's labeling interface. That is 25 in its template, and "
-                    f"{_LABEL_STUDIO_RATE} if the tag has none: for {_LABEL_STUDIO_RATE}, "
-                    f"{advise_option('frame_rate', _LABEL_STUDIO_RATE)}"
-                )
-                self._add_doubt("rate", match, text)
-            return _divide(frames, stated_rate or clock.frame_rate)
         if stated_rate and not math.isclose(stated_rate, clock.frame_rate, rel_tol=_RATE_TOLERANCE):
             source = "the option frame_rate" if self._options.frame_rate else "the table's column of frame rates"
             text = (
@@ -189,11 +192,11 @@ class RangeFitter:
             return _divide(self._select_frames(match, stated, numbers, rate), rate)
         self._compare(match, stated, 0.0, len(numbers) / rate)
         if not self._options.frame_rate and numbers[-1] > len(numbers):
-            text = (
-                f"{path} has {len(numbers)} frames with numbers up to {numbers[-1]}, but times count from its first "
-                f"image, at {rate:g} images a second: use start_frame and end_frame, or set frame_rate"
+            raise ConfigError(
+                f"{match.place}: {path} has {len(numbers)} frames with numbers up to {numbers[-1]}, so its times have "
+                "two readings: use start_frame and end_frame, or if times count from its first image at "
+                f"{rate:g} images a second, {advise_option('frame_rate', round(rate))}"
             )
-            self._add_doubt("numbers", match, text)
         return stated
 
 

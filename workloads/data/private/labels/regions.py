@@ -1,9 +1,8 @@
 """Gives each region a row, in tables whose cells list the labelled regions of a video as JSON.
 
-{"start": 1.5, "end": 3, "labels": ["fall"]}                          Label Studio, in seconds
-{"ranges": [{"start": 31, "end": 60}], "timelinelabels": ["fall"]}    Label Studio, in frames
-{"segment": [1.5, 3], "label": "fall"}                                ActivityNet and THUMOS
-[1.5, 3]                                                              a column `segment`
+{"start": 1.5, "end": 3, "labels": ["fall"]}
+{"segment": [1.5, 3], "label": "fall"}
+[1.5, 3]                                        in a column `segment`
 
 A region's label is its class. If all regions have the same label, the region's choice is the class.
 """
@@ -17,37 +16,34 @@ from collections.abc import Iterator, Sequence
 from typing import Any, Final, NamedTuple
 
 from neurofed.errors import DataError
-from workloads.data.private.labels.columns import REGION_LABEL, is_label_studio
-from workloads.data.private.labels.json_exports import format_cell
-from workloads.data.private.labels.time_columns import TIMELINE_TITLES, find_time_role
+from workloads.data.private.labels.columns import REGION_LABEL
+from workloads.data.private.labels.json_tables import format_cell
+from workloads.data.private.labels.time_columns import find_time_role
 from workloads.data.tables import Record, TableStream, normalize_title
 
 _HEAD_ROWS: Final = 1000
-_LABEL_KEYS: Final = ("timelinelabels", "labels", "label", "choices")
+_LABEL_KEYS: Final = ("labels", "label", "choices")
 _PAIR_TITLES: Final = ("segment", "interval", "timerange", "timespan")
 
 
 class _Region(NamedTuple):
     start: str
     end: str
-    is_timeline: bool
     label: str = ""
     is_choice: bool = False
 
 
-def expand_regions(stream: TableStream) -> TableStream | None:
-    """The table with a row for each region. None if it has no regions.
+def expand_regions(stream: TableStream, *, is_export: bool) -> TableStream | None:
+    """The table with a row for each region. None if it has no regions. An export may begin with many empty rows.
 
     Raises:
-        DataError: if a cell with regions is damaged, or some regions count frames and others seconds.
+        DataError: if a cell with regions is damaged.
     """
-    head = itertools.islice(stream.iter_records(), None if is_label_studio(stream.titles) else _HEAD_ROWS)
+    head = itertools.islice(stream.iter_records(), None if is_export else _HEAD_ROWS)
     if not any(_read_regions(record, stream.titles) for record in head):
         return None
     rows = [(record, _read_regions(record, stream.titles)) for record in stream.iter_records()]
     regions = [item for _, found in rows for item in found]
-    if len({region.is_timeline for _, region in regions}) > 1:
-        raise DataError("some of its regions count frames, and others seconds: export only one kind")
     labelling = _rank_label_columns(regions)
     with_regions = {at for at, _ in regions}
     for record, found in rows:
@@ -56,7 +52,8 @@ def expand_regions(stream: TableStream) -> TableStream | None:
                 raise DataError(f"line {record.line}: expected regions, got {record.get(at)[:40]!r}: export it again")
     kept = [at for at, title in enumerate(stream.titles) if at not in with_regions and not find_time_role(title)]
     titles = [
-        *(TIMELINE_TITLES if regions[0][1].is_timeline else ("start", "end")),
+        "start",
+        "end",
         *(stream.titles[at] if rank else REGION_LABEL for rank, at in enumerate(labelling)),
         *(stream.titles[at] for at in kept),
     ]
@@ -108,11 +105,5 @@ def _parse_regions(title: str, values: list[Any]) -> Iterator[_Region]:
         label = next((value[key] for key in _LABEL_KEYS if key in value), None)
         if isinstance(label, list) and len(label) == 1:
             (label,) = label
-        if "segment" in value:
-            pairs = [value["segment"]]
-        else:
-            pairs = [(one["start"], one["end"]) for one in value.get("ranges", [value])]
-        for start, end in pairs:
-            yield _Region(
-                format_cell(start), format_cell(end), "ranges" in value, format_cell(label), "choices" in value
-            )
+        start, end = value["segment"] if "segment" in value else (value["start"], value["end"])
+        yield _Region(format_cell(start), format_cell(end), format_cell(label), "choices" in value)

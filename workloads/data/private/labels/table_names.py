@@ -10,11 +10,10 @@ from workloads.data.private.split_names import match_splits, parse_split, split_
 from workloads.data.private.walk import get_ending, get_name, remove_ending
 
 LABELS: Final = "labels.csv"
-ROBOFLOW: Final = "_classes.csv"
-EXPORT_NAMES: Final = (ROBOFLOW, "info.labels", "metadata.jsonl")
 CSV_ENDINGS: Final = (".csv", ".tsv")
 TEXT_ENDINGS: Final = (*CSV_ENDINGS, ".txt")
-ELAN_ENDING: Final = ".eaf"
+ANNOTATION_ENDINGS: Final = (".eaf",)
+"""The own files of programs that annotate videos."""
 JSON_ENDINGS: Final = (".json", ".jsonl", ".ndjson", ".labels")
 BINARY_ENDINGS: Final = (".xlsx", ".xls", ".ods", ".parquet", ".mat")
 """These cannot be read, so only their names tell of labels."""
@@ -30,7 +29,7 @@ def is_table(path: str) -> bool:
     ending = get_ending(path)
     if ending in BINARY_ENDINGS:
         return has_label_name(path) or _get_stem(path) == "metadata"
-    if ending not in (*TEXT_ENDINGS, *JSON_ENDINGS, ".xml", ELAN_ENDING):
+    if ending not in (*TEXT_ENDINGS, *JSON_ENDINGS, ".xml", *ANNOTATION_ENDINGS):
         return False
     return _OTHER_WORDS.isdisjoint(split_into_words(_get_stem(path)))
 

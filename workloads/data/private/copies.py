@@ -1,0 +1,91 @@
+"""Puts files with equal content into one group, so that no copy of a training file is scored.
+
+Each copy joins its original, which is the first such file that has a group, or else the first. The other files of the
+copy's group stay where they are: one black frame in each session must not make all sessions one group.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from collections import defaultdict
+from collections.abc import Hashable, Iterable, Mapping, Sequence
+from dataclasses import replace
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from workloads.data.clip_paths import ClipPath
+from workloads.data.private.file_digest import hash_content
+from workloads.data.private.held_out import Example, GroupName
+from workloads.data.private.walk import LeftOut, Reason
+
+if TYPE_CHECKING:
+    from workloads.data.private.listing import Listing
+
+
+def join_copies(folder: Path, listing: Listing) -> Listing:
+    """The listing with each copy in the group of its original. The owner's test splits lose the copies of training."""
+    by_source: dict[str, list[Example]] = defaultdict(list)
+    for example in (*listing.examples, *listing.validation):
+        by_source[ClipPath.parse(example.path).source if "#" in example.path else example.path].append(example)
+    changed: dict[str, Example] = {}
+    originals: dict[str, str] = {}
+    unscored: dict[str, LeftOut] = {}
+    for sources in _find_equal_sources(folder, by_source, listing):
+        examples = [example for source in sources for example in by_source[source]]
+        if listing.divided:
+            unscored |= _find_trained_copies(examples)
+            examples = [example for example in examples if not example.held_out]
+        for copy, original in _pair_with_originals(examples):
+            unit = GroupName(original.unit)
+            changed[original.path] = original._replace(unit=unit)
+            changed[copy.path] = copy._replace(unit=unit, held_out=original.held_out)
+            originals[copy.path] = original.path
+    if not changed and not unscored:
+        return listing
+    entries = {path: entry for path, entry in listing.entries.items() if path not in unscored}
+    for path, first in originals.items():
+        entries[path] = replace(entries[path], group=entries[first].group)
+    return replace(
+        listing,
+        examples=[changed.get(one.path, one) for one in listing.examples if one.path not in unscored],
+        validation=[one for one in listing.validation if one.path not in unscored],
+        entries=entries,
+        left_out={**listing.left_out, **unscored},
+        originals=originals,
+    )
+
+
+def _find_equal_sources(folder: Path, sources: Iterable[str], listing: Listing) -> list[list[str]]:
+    """Files, or folders of frames, with the same content. One is read only if another has its size."""
+    versions = listing.versions
+    by_size: dict[Hashable, list[str]] = defaultdict(list)
+    for source in sources:
+        by_size[tuple(versions[file].size_bytes for file in listing.frames.get(source, (source,)))].append(source)
+    by_content: dict[Hashable, list[str]] = defaultdict(list)
+    prefix = f"{folder}/"
+    for source in (source for alike in by_size.values() if len(alike) > 1 for source in alike):
+        with contextlib.suppress(OSError):  # an unreadable file equals no other
+            files = listing.frames.get(source, (source,))
+            by_content[tuple(hash_content(prefix + file, versions[file]) for file in files)].append(source)
+    return [equal for equal in by_content.values() if len(equal) > 1]
+
+
+def _find_trained_copies(examples: Sequence[Example]) -> dict[str, LeftOut]:
+    """The held-out examples among those of equal files that have the times of a training example."""
+    training = {ClipPath.parse(one.path).time_range: one.path for one in reversed(examples) if not one.held_out}
+    twins = {one.path: training.get(ClipPath.parse(one.path).time_range) for one in examples if one.held_out}
+    return {path: LeftOut(Reason.COPY, f"it is a copy of {twin}") for path, twin in twins.items() if twin}
+
+
+def _pair_with_originals(examples: Sequence[Example]) -> list[tuple[Example, Example]]:
+    """Each example of a copied file, with its original: the range with its times, or else the first one."""
+    ranked = sorted(examples, key=lambda example: (not isinstance(example.unit, GroupName), example.path))
+    clips = [ClipPath.parse(example.path) for example in ranked]
+    first: Mapping[Hashable, Example] = {
+        clip.time_range: example for clip, example in zip(clips, ranked, strict=True) if clip.source == clips[0].source
+    }
+    return [
+        (example, first.get(clip.time_range, ranked[0]))
+        for clip, example in zip(clips, ranked, strict=True)
+        if clip.source != clips[0].source
+    ]
