@@ -15,9 +15,9 @@ from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 
 import torch
-from support.backbones import write_tiny_resnet
 from support.results import finish, must, parse_arguments
 
+from benchmarks.pretrained.federation import write_tiny_backbone
 from benchmarks.pretrained.photos import PhotoSet
 from benchmarks.rare_classes.heads import EPSILON, VARIANTS, Heads
 from benchmarks.rare_classes.runs import train_and_score, write_parts
@@ -96,7 +96,7 @@ def main() -> None:
         work = Path(folder)
         settings: dict[str, str] = {}
         if options.quick:
-            settings = {"backbone": str(write_tiny_resnet(work / "tiny.safetensors")), "size": "16", "stages": "2"}
+            settings = {"backbone": write_tiny_backbone(work), "size": "16", "stages": "2"}
         sets = {name: read_set(PhotoSet.unpack(name, work), settings) for name in dict(cases.values())}
         for seed in seeds:
             for case, (name, ratio) in cases.items():

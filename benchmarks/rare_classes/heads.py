@@ -20,6 +20,7 @@ from workloads.image_classification.private import load_head, start_head
 from workloads.pretrained.private.head import NoisyTotal
 from workloads.pretrained.private.sums import PrivateExamples, Query, compute_sums
 from workloads.pretrained.statistics import compute_class_factors
+from workloads.task import Loss
 from workloads.training.balancing import BalancedLoss, adjust_loss
 
 Logits = Iterator[tuple[str, Tensor]]
@@ -71,7 +72,7 @@ class Heads:
         generator = torch.Generator().manual_seed(seed)
         owners = labels % _WORKERS if skewed else torch.randint(_WORKERS, labels.shape, generator=generator)
         shares = [self._training.select(owners == worker) for worker in owners.unique()]
-        losses = {
+        losses: dict[str, list[Loss]] = {
             "no balancing": [cross_entropy] * len(shares),
             "own counts": [BalancedLoss(cross_entropy, share.labels.numpy(), len(self._sizes)) for share in shares],
             **{f"power {p:g}": [adjust_loss(cross_entropy, (self._sizes**p).tolist())] * len(shares) for p in (0.5, 1)},
