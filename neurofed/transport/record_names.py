@@ -15,6 +15,8 @@ PURPOSE, IN_USE, CANDIDATE, HAND_OUT = "purpose", "in-use", "candidate", "hand-o
 """
 COMPARED = "compared-model"
 """Entry of a CANDIDATE: its number in a comparison, which begins with 0. It asks for paired sums."""
+UNSEEN_BY = "unseen-by"
+"""Entry of a CANDIDATE: the name of another run. Held-out examples that this run has trained on are not scored."""
 NEEDS_SCORE = "needs-score"
 """Entry of a task: the run has no score unless workers with few groups hold one out."""
 HOLD_OUT = "hold-out"

@@ -77,6 +77,11 @@ class Scorer:
         config = {**self._create_config(round_number, model), PURPOSE: purpose, MODEL_ROUND: model.round_number}
         return self._strategy.score_at_workers(round_number, model.arrays, config, self._grid)
 
+    def score_foreign_model(self, round_number: int, model: GlobalModel, config: Mapping[str, Any]) -> NodeScores:
+        """As `score_at_workers`, for the model of another run. `config` describes its network."""
+        config = {**config, PURPOSE: CANDIDATE, MODEL_ROUND: model.round_number}
+        return self._strategy.score_at_workers(round_number, model.arrays, config, self._grid, is_foreign=True)
+
     def score_fallback(self, current: Round) -> NodeScores:
         """The workers' scores of a round's fallback. They are asked only once."""
         if current.fallback_scores is None:

@@ -331,11 +331,14 @@ class RuleStrategy(Strategy):
         return combine_scores(self._read_scores(round_number, replies).values())
 
     def score_at_workers(
-        self, round_number: int, arrays: ArrayRecord, config: Mapping[str, Any], grid: Grid
+        self, round_number: int, arrays: ArrayRecord, config: Mapping[str, Any], grid: Grid, *, is_foreign: bool = False
     ) -> dict[int, WorkerScores]:
-        """Let the workers of the round score a model, which is sent without a codec. Returns the scores by node."""
+        """Let the workers of the round score a model, which is sent without a codec. Returns the scores by node.
+
+        A foreign model is another run's, so it has none of this run's frozen layers.
+        """
         task_round = max(1, round_number)  # before the training, the workers have the files of round 1
-        arrays, entries = self._policy.frozen.leave_out(task_round, arrays, grid)
+        arrays, entries = (arrays, {}) if is_foreign else self._policy.frozen.leave_out(task_round, arrays, grid)
         content = TaskContent(task_round, {**config, **entries}, {}, arrays)
         nodes = frozenset(self._assigner.assigned_nodes) or None  # all, if this process has trained no round
         tasks = self._assigner.create_evaluation_tasks(content, grid, round_number, nodes)
