@@ -31,6 +31,7 @@ from server.boards.registry import BoardRegistry
 from server.fleet.certificates import FleetCertificates
 from server.fleet.roster_file import ROSTER_FILE
 from server.fleet.service import FleetService
+from server.runs.ownership import own_folder
 from server.runs.queue import RunManager
 from server.runs.services import SERVICES, add_services
 from workloads.training import device
@@ -97,11 +98,17 @@ async def serve(options: ServerOptions) -> None:
         AddressInUseError: if a port is taken.
         ConfigError: if an address needs TLS and there are no certificate files.
         RunNotFoundError: if there is no run to resume.
+        RunStateError: if another aggregator owns the folder of the runs.
         SecurityError: if a key or certificate cannot be used.
         UnfitError: if this machine does not have the device.
     """
     ports = AggregatorPorts(options.listen, options.security, options.tls_revoked)
     web = _create_web_server(options)
+    with contextlib.nullcontext() if options.parent_pid else own_folder(options.out):
+        await _serve_folder(options, ports, web)
+
+
+async def _serve_folder(options: ServerOptions, ports: AggregatorPorts, web: WebServer | None) -> None:
     heap.retain_freed_memory(_LARGE_BYTES, _SPARE_BYTES, heaps=1)
     _set_threads(options.torch_threads)
     device.use(options.device, options.device_sharers)

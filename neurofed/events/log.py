@@ -129,7 +129,8 @@ def to_json_line(event: Event) -> str:
 class EventLog:
     """Numbers the events of a run, writes them to its log, and calls the subscribers.
 
-    An existing file is continued. All methods can be called from any thread.
+    An existing file is continued. All methods can be called from any thread. With `read_only`, the log is closed from
+    the start. It then needs no writable disk, and does not keep a writer out.
 
     Raises:
         DataError: if a complete line is not an event.
@@ -137,7 +138,7 @@ class EventLog:
         StorageError: if the file cannot be read or written.
     """
 
-    def __init__(self, path: Path, *, clock: Callable[[], float] = time.time) -> None:
+    def __init__(self, path: Path, *, clock: Callable[[], float] = time.time, read_only: bool = False) -> None:
         self._path = path
         self._clock = clock
         self._lock = threading.RLock()
@@ -147,25 +148,40 @@ class EventLog:
         self._torn = False
         self._unwritten: list[Event] = []
         with convert_write_errors(path):
-            self._file = path.open("ab", buffering=0)
+            self._file = path.open("rb" if read_only else "ab", buffering=0)
         try:
             with convert_write_errors(path):
-                self._lock_and_replay()
+                if read_only:
+                    self._file.close()
+                    self._replay()
+                else:
+                    self._lock_and_replay()
         except BaseException:
             self._file.close()
             raise
 
     def _lock_and_replay(self) -> None:
         """Lock the file, fold its events, and remove an incomplete last line."""
-        try:
-            fcntl.flock(self._file, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        except BlockingIOError:
-            raise RunStateError(f"another process is writing to {self._path}: stop the other aggregator") from None
+        self._take_lock(self._file.fileno(), fcntl.LOCK_EX)
+        self._replay()
+        self._file.truncate(self._size)
+        sync_folder(self._path.parent)
+
+    def _replay(self) -> None:
         for line_number, line in enumerate(_read_complete_lines(self._path), start=1):
             self._history.fold(_parse_event(line, self._path, line_number))
             self._size += len(line)
-        self._file.truncate(self._size)
-        sync_folder(self._path.parent)
+
+    def _take_lock(self, descriptor: int, kind: int) -> None:
+        try:
+            fcntl.flock(descriptor, kind | fcntl.LOCK_NB)
+        except BlockingIOError:
+            raise RunStateError(f"another process is writing to {self._path}: stop the other aggregator") from None
+
+    def require_no_writer(self) -> None:
+        """Raise `RunStateError` if this closed log is open elsewhere, so that its snapshot will be out of date."""
+        with self._path.open("rb") as file:
+            self._take_lock(file.fileno(), fcntl.LOCK_SH)
 
     @property
     def state(self) -> RunState.ValueType:

@@ -23,6 +23,7 @@ from neuro_engine.kernels.build import cache_folder
 from neurofed.errors import DataError
 from neurofed.storage.files import convert_write_errors, make_folder, sync_folder, write_atomically
 from neurofed.storage.run_folder import FROZEN_FOLDER
+from neurofed.storage.state_file import read_facts_text
 from neurofed.transport.framing import CHUNK_BYTES
 from neurofed.transport.record_names import FROZEN_FILE
 
@@ -122,8 +123,13 @@ class FrozenStore:
             return []
 
     def prune(self, in_use: Collection[str]) -> None:
-        """Delete the files that were used longest ago, until `KEEP_BYTES` are left. Those `in_use` stay."""
+        """Delete the files that were used longest ago, until `KEEP_BYTES` are left.
+
+        Those `in_use` stay, and so do those of the model files beside the store, such as a worker's deployed models.
+        """
         with contextlib.suppress(OSError):  # another process may prune too
+            facts = "".join(map(read_facts_text, self.folder.parent.glob("*.safetensors")))
+            in_use = [*in_use, *_DIGEST.findall(facts)]
             files = [(path.stat(), path) for path in self.folder.iterdir() if _DIGEST.search(path.name)]
             total_bytes = sum(status.st_size for status, _ in files)
             for status, path in sorted(files, key=lambda file: file[0].st_mtime):

@@ -85,13 +85,18 @@ def read(path: Path) -> tuple[dict[str, Array], dict[str, Any]]:
         raise DataError(f"the state file {path} is missing or damaged: {error}") from error
 
 
-def is_state_file(path: Path) -> bool:
-    """Whether a file has the header of one. Model files do, and the weights of other programs do not."""
+def read_facts_text(path: Path) -> str:
+    """The JSON data of a state file as text, without reading or checking its tensors. Empty for any other file."""
     try:
         with safetensors.safe_open(os.fspath(path), framework="numpy") as file:
-            return "facts" in (file.metadata() or {})
+            return str((file.metadata() or {}).get("facts", ""))
     except (OSError, safetensors.SafetensorError):
-        return False
+        return ""
+
+
+def is_state_file(path: Path) -> bool:
+    """Whether a file has the header of one. Model files do, and the weights of other programs do not."""
+    return bool(read_facts_text(path))
 
 
 def _compute_checksum(facts: str, arrays: Mapping[str, Array]) -> str:

@@ -7,14 +7,16 @@ strategy, and a digest. A file is either complete or does not exist. So after a 
 from __future__ import annotations
 
 import contextlib
+import json
 import os
 import re
-from collections.abc import Callable, Iterator, Mapping
+import threading
+from collections.abc import Callable, Collection, Iterator, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Final
 
-from neurofed.errors import CheckpointError, DataError
+from neurofed.errors import CheckpointError, DataError, StorageError
 from neurofed.storage import state_file
 from neurofed.storage.files import convert_write_errors, remove_temporaries, sync_folder, write_atomically
 from neurofed.transport.tensors import Array, select_prefixed
@@ -39,6 +41,21 @@ _FALLBACK_FILE = re.compile(r"finished-(\d{6,})\.safetensors")
 """The name of the run's fallback: its last usable model before the newest training cycle."""
 _REFUSED_FILE = re.compile(r"refused-(\d{6,})\.safetensors")
 """The name of the newest model that the run has refused because it was worse."""
+_USED_FILE = re.compile(r"used-(\d{6,})\.safetensors")
+"""The name of a model that is still in use, after the last other checkpoint with it was deleted."""
+_ALL_FILES = (
+    _ROUND_FILE,
+    _REPLACED_FILE,
+    _KEPT_FILE,
+    _BEST_FILE,
+    _PINNED_FILE,
+    _FALLBACK_FILE,
+    _REFUSED_FILE,
+    _USED_FILE,
+)
+"""In this order, a checkpoint that is renamed during a search is still found."""
+_DELETING = threading.Lock()
+"""Two threads could otherwise each delete one of the two copies of a model."""
 UNFINISHED_KEY: Final = "unfinished"
 """In the state of a checkpoint: whether its model still awaits its final head refit."""
 MODEL_ROUND_KEY: Final = "model-of"
@@ -79,10 +96,15 @@ class Checkpoint:
 
 
 class CheckpointStore:
-    """The checkpoints of one run, in one folder."""
+    """The checkpoints of one run, in one folder.
 
-    def __init__(self, folder: Path) -> None:
-        self.folder = folder
+    Args:
+        folder: the folder.
+        list_used_rounds: returns the rounds whose models are in use. The store never deletes the last copy of these.
+    """
+
+    def __init__(self, folder: Path, list_used_rounds: Callable[[], Collection[int]] = tuple) -> None:
+        self.folder, self._list_used_rounds = folder, list_used_rounds
 
     def save(self, checkpoint: Checkpoint, best_round: int | None = None) -> Path:
         """Write a checkpoint, and delete all but the newest ones and that of `best_round`. Returns its path.
@@ -93,16 +115,15 @@ class CheckpointStore:
         path = self._write(checkpoint)
         last_old = checkpoint.round_number - KEEP_CHECKPOINTS
         replaced = [old for old in self._list_files(_REPLACED_FILE) if _parse_round(old) <= last_old]
+        unneeded = [old for old in self._list_files(_FALLBACK_FILE)[1:] if _parse_round(old) not in (0, best_round)]
         # A replaced checkpoint comes last, as it has the model that its round made
         for old in (*self._list_files(_BEST_FILE), *self._list_files()[KEEP_CHECKPOINTS:], *replaced):
             if _parse_round(old) != best_round:
-                old.unlink(missing_ok=True)
+                unneeded.append(old)
                 continue
             with convert_write_errors(old):
                 old.replace(self.folder / f"best-{best_round:06d}.safetensors")
-        for old in self._list_files(_FALLBACK_FILE)[1:]:
-            if _parse_round(old) not in (0, best_round):
-                old.unlink(missing_ok=True)
+        self._delete([*unneeded, *self._list_files(_USED_FILE)])
         return path
 
     def save_fallback(self, checkpoint: Checkpoint) -> Path:
@@ -112,9 +133,8 @@ class CheckpointStore:
             StorageError: if the file cannot be written.
         """
         path = self._write(checkpoint, "finished")
-        for later in self._list_files(_FALLBACK_FILE):  # they are of rounds that the run now repeats
-            if _parse_round(later) > checkpoint.round_number:
-                later.unlink(missing_ok=True)
+        later = [other for other in self._list_files(_FALLBACK_FILE) if _parse_round(other) > checkpoint.round_number]
+        self._delete(later)  # they are of rounds that the run now repeats
         return path
 
     def save_refused(self, checkpoint: Checkpoint) -> None:
@@ -124,9 +144,7 @@ class CheckpointStore:
             StorageError: if the file cannot be written.
         """
         path = self._write(checkpoint, "refused")
-        for other in self._list_files(_REFUSED_FILE):
-            if other != path:
-                other.unlink(missing_ok=True)
+        self._delete([other for other in self._list_files(_REFUSED_FILE) if other != path])
 
     def load_fallback(self) -> Checkpoint | None:
         """The newest fallback, or else the end of the last cycle. None if the run has had no usable model."""
@@ -155,8 +173,7 @@ class CheckpointStore:
         path = self.folder / f"kept-{suffix}"
         with convert_write_errors(path):
             write_atomically(path, (self.folder / f"round-{suffix}").read_bytes())
-        for old in self._list_files(_KEPT_FILE)[KEEP_BURSTS:]:
-            old.unlink(missing_ok=True)
+        self._delete(self._list_files(_KEPT_FILE)[KEEP_BURSTS:])
 
     def replace(self, newer: Checkpoint) -> None:
         """Replace the checkpoint of the same round. `load_all` still returns the replaced one, until it is old.
@@ -176,7 +193,11 @@ class CheckpointStore:
         Raises:
             StorageError: if the file cannot be written.
         """
-        name = f"pinned-{checkpoint.model_round:06d}.safetensors"
+        self._write_model(checkpoint, "pinned")
+
+    def _write_model(self, checkpoint: Checkpoint, kind: str) -> None:
+        """Write a checkpoint under the round of its model."""
+        name = f"{kind}-{checkpoint.model_round:06d}.safetensors"
         state = dict(checkpoint.state)
         state.pop(MODEL_ROUND_KEY, None)
         memory = {_MEMORY_PREFIX + key: array for key, array in checkpoint.memory.items()}
@@ -188,16 +209,41 @@ class CheckpointStore:
 
     def unpin(self, kept_round: int | None = None) -> None:
         """Delete the pinned checkpoints, except that with the model of `kept_round`."""
-        for path in self._list_files(_PINNED_FILE):
-            if _parse_round(path) != kept_round:
-                with contextlib.suppress(OSError):
-                    path.unlink()
+        with contextlib.suppress(StorageError):
+            self._delete([path for path in self._list_files(_PINNED_FILE) if _parse_round(path) != kept_round])
+
+    def find_pinned_round(self) -> int | None:
+        """The round of the newest pinned model; None if there is none."""
+        return next(map(_parse_round, self._list_files(_PINNED_FILE)), None)
+
+    def delete_unused(self) -> None:
+        """Delete the models that have only stayed because they were in use, and are no longer."""
+        with contextlib.suppress(StorageError):
+            self._delete(self._list_files(_USED_FILE))
+
+    def _delete(self, paths: Collection[Path]) -> None:
+        """Delete checkpoints, but keep each model that is in use. Only this method deletes any."""
+        used_rounds = self._list_used_rounds() if paths else ()
+        with _DELETING:
+            for path in paths:
+                model = _identify_model(path) if used_rounds else None
+                with convert_write_errors(path):
+                    if model is None or model[0] not in used_rounds or self._has_other_copy(path, *model):
+                        path.unlink(missing_ok=True)
+                    elif model[0] == _parse_round(path):
+                        path.replace(self.folder / f"used-{model[0]:06d}.safetensors")
+                    else:
+                        with contextlib.suppress(DataError):  # a damaged file has no model to keep
+                            self._write_model(_load(path), "used")
+                        path.unlink()
+
+    def _has_other_copy(self, path: Path, model_round: int, is_finished: bool) -> bool:
+        others = (other for pattern in _ALL_FILES for other in self._list_files(pattern) if other != path)
+        return any(_identify_model(other) in ((model_round, is_finished), (model_round, True)) for other in others)
 
     def load_all(self) -> list[Checkpoint]:
-        """All valid checkpoints: the newest first, and the replaced, kept, best, pinned and other ones last."""
-        # In this order, a checkpoint that is renamed meanwhile is still found
-        kinds = _ROUND_FILE, _REPLACED_FILE, _KEPT_FILE, _BEST_FILE, _PINNED_FILE, _FALLBACK_FILE, _REFUSED_FILE
-        return list(self._load_valid(*kinds))
+        """All valid checkpoints: the newest first, and those that stay for another reason last."""
+        return list(self._load_valid(*_ALL_FILES))
 
     def _load_valid(self, *patterns: re.Pattern[str]) -> Iterator[Checkpoint]:
         for pattern in patterns:
@@ -245,6 +291,16 @@ def _link_or_copy(path: Path, other: Path) -> None:
 
 def _parse_round(path: Path) -> int:
     return int(path.stem.partition("-")[2])
+
+
+def _identify_model(path: Path) -> tuple[int, bool] | None:
+    """The round of a checkpoint's model, and whether it is finished. None if the file's header is damaged."""
+    try:
+        facts = json.loads(state_file.read_facts_text(path))
+        checkpoint = Checkpoint(facts["round"], {}, facts["state"])
+        return checkpoint.model_round, checkpoint.is_finished
+    except (ValueError, KeyError, TypeError, AttributeError):
+        return None
 
 
 def _load(path: Path) -> Checkpoint:

@@ -1,87 +1,38 @@
-"""Decides which model the boards predict with, for each data name, and stores that in `runs/in-use.json`.
+"""Decides which model the boards predict with, for each data name.
 
 The boards follow one run: they get each model that it accepts, after any comparison with its start. A pin holds them at
-one model meanwhile.
+one model meanwhile. Unless an operator chooses, a model replaces the deployed one only in `ModelsInUse._propose`.
 """
 
 from __future__ import annotations
 
-import json
 import logging
 import threading
 import time
 from collections.abc import Callable, Iterable
-from dataclasses import asdict, dataclass, replace
+from dataclasses import replace
 from pathlib import Path
-from typing import Any, Final
+from typing import Final
 
-from neurofed.errors import CheckpointError, ConfigError, NeuroFedError, RunNotFoundError, StorageError
+from neurofed.errors import CheckpointError, ConfigError, DataError, NeuroFedError, RunNotFoundError, StorageError
 from neurofed.events.log import fold_beginning
 from neurofed.events.summary import is_over
 from neurofed.options.plan import read_plan
-from neurofed.options.spec import require_run_id
 from neurofed.options.standing import is_standing
 from neurofed.report.in_use import describe_missing
-from neurofed.storage.files import write_atomically
-from neurofed.storage.run_folder import CHECKPOINTS_FOLDER, EVENTS_FILE
-from neurofed.storage.text_files import read_json
+from neurofed.storage.run_folder import EVENTS_FILE
 from neurofed.v1.control_pb2 import ModelInUse, RunEntry, RunSpec
 from neurofed.v1.monitor_pb2 import Snapshot
+from server.models.deployments import DataChoice, RunModel, read_choices, set_aside_choices, write_choices
+from server.models.usage import open_checkpoints
 from server.models.versions import load_version, load_versions, require_version
 from server.planning import is_trained
-from server.rounds.checkpoint import Checkpoint, CheckpointStore
+from server.rounds.checkpoint import Checkpoint
 from workloads import registry
 from workloads.traits import describe_settings
 
 _LOG = logging.getLogger(__name__)
-IN_USE_FILE: Final = "in-use.json"
-_VERSION: Final = 1
 _KEEP_RUNS: Final = 50
-
-
-@dataclass(frozen=True, slots=True)
-class RunModel:
-    """A model of a run.
-
-    Attributes:
-        run_id: the run.
-        begun_unix_s: when the run was submitted. It distinguishes runs with the same name.
-        round_number: the round that made the model.
-    """
-
-    run_id: str
-    begun_unix_s: float
-    round_number: int
-
-    def is_of(self, run: Snapshot | RunEntry) -> bool:
-        """Whether a run has made this model."""
-        return (self.run_id, self.begun_unix_s) == (run.run_id, run.started_unix_s)
-
-
-@dataclass(frozen=True, slots=True)
-class DataChoice:
-    """The choice for one data name.
-
-    Attributes:
-        followed: the newest model of the run that the boards follow.
-        standing: whether that is a standing run.
-        chosen_unix_s: when the user chose that run; 0 if it has taken over by itself.
-        pinned: the model that the boards keep instead.
-        runs: the last runs that have trained on the data, oldest first.
-        chosen_after: the run that was submitted last before the user chose. Unlike the time, it needs no correct clock.
-    """
-
-    followed: RunModel
-    standing: bool
-    chosen_unix_s: float = 0.0
-    pinned: RunModel | None = None
-    runs: tuple[str, ...] = ()
-    chosen_after: str = ""
-
-    @property
-    def model(self) -> RunModel:
-        """The model in use."""
-        return self.pinned or self.followed
 
 
 class ModelsInUse:
@@ -95,20 +46,22 @@ class ModelsInUse:
 
     def __init__(self, folder: Path, list_runs: Callable[[], Iterable[RunEntry]], *, stored: bool = True) -> None:
         self._folder, self._list_runs = folder, list_runs
-        self._path = folder / IN_USE_FILE if stored else None
+        self._is_stored = stored
         self._lock = threading.RLock()
-        self._saved = _read_choices(self._path) if self._path else {}
-        self._choices = dict(self._saved)
-        if self._saved:
-            self._check_choices()
-        elif stored:
-            self._choose_from_runs()
-        self._save_or_warn()
+        self._choices: dict[str, DataChoice] = {}
+        self._saved: dict[str, DataChoice] | None = {}
+        if stored:
+            self._load()
 
     def list_models(self) -> dict[str, RunModel]:
         """The models in use by data name, in the order in which the names got their first model."""
         with self._lock:
             return {data: choice.model for data, choice in self._choices.items()}
+
+    def get_choices(self) -> dict[str, DataChoice]:
+        """The choices by data name. On a full disk, they are newer than the stored ones."""
+        with self._lock:
+            return dict(self._choices)
 
     def follows(self, run: Snapshot) -> bool:
         """Whether boards may predict with the models in the tasks of a run."""
@@ -121,8 +74,6 @@ class ModelsInUse:
     def entries(self) -> list[ModelInUse]:
         """The choices, as the control service and the page show them."""
         known = {run.run_id: run for run in self._list_runs()}
-        with self._lock:
-            choices = dict(self._choices)
         return [
             ModelInUse(
                 data=data,
@@ -134,7 +85,7 @@ class ModelsInUse:
                 missing=self._find_run(choice.model) is None,
                 run_ids=[name for name in reversed(choice.runs) if name in known and (self._folder / name).is_dir()],
             )
-            for data, choice in choices.items()
+            for data, choice in self.get_choices().items()
         ]
 
     def observe(self, run: Snapshot, last_round: int, model_round: int) -> None:
@@ -151,17 +102,15 @@ class ModelsInUse:
         is_offered = model_round or plan.start in ("sums", "shipped")  # the model of `--initial` is another run's
         with self._lock:
             choice = self._choices.get(data)
-            if choice and choice.followed.is_of(run):
-                self._choices[data] = replace(choice, followed=model)
-            elif is_offered and (choice is None or self._takes_over(run, last_round, choice)):
-                self._choices[data] = _follow(choice, run, model)
-                _LOG.info("%s", _describe_choice(data, self._choices[data]))
+            is_followed = choice is not None and choice.followed.is_of(run)
+            if is_followed or (is_offered and (choice is None or self._takes_over(run, last_round, choice))):
+                self._propose(run, model)
             elif choice and last_round >= run.spec.rounds:
                 kept = f"{_format_data(data)}: the workers keep the model of run {choice.model.run_id}"
                 _LOG.info("%s; `neurofed use %s` gives them that of the new run", kept, run.run_id)
             if data in self._choices:
                 self._choices[data] = _add_run(self._choices[data], run.run_id)
-            self._save_or_warn()
+            self.save_or_warn()
 
     def follow(self, run: Snapshot) -> None:
         """Let the boards follow a run, and end a pin.
@@ -183,7 +132,7 @@ class ModelsInUse:
             CheckpointError: if this model is not stored, or not trained.
             StorageError: if the choice cannot be stored. It is then unchanged.
         """
-        store = self._open_checkpoints(run.run_id)
+        store = open_checkpoints(self._folder / run.run_id)
         checkpoint = require_version(load_versions(store), model_round)
         model = _require_trained(run, checkpoint)
         with self._lock:
@@ -220,7 +169,17 @@ class ModelsInUse:
                 else:
                     del self._choices[data]
                     self._choose_from_runs()
-            self._save_or_warn()
+            self.save_or_warn()
+
+    def _propose(self, run: Snapshot, candidate: RunModel) -> None:
+        """Replace the followed model by a newer one of its run, or by that of a run whose turn it is."""
+        data = run.spec.data
+        choice = self._choices.get(data)
+        if choice and choice.followed.is_of(run):
+            self._choices[data] = replace(choice, followed=candidate)
+        else:
+            self._choices[data] = _follow(choice, run, candidate)
+            _LOG.info("%s", _describe_choice(data, self._choices[data]))
 
     def _takes_over(self, run: Snapshot, last_round: int, choice: DataChoice) -> bool:
         """Whether a run replaces the one that the boards follow."""
@@ -241,10 +200,8 @@ class ModelsInUse:
         return is_newer and not still_stands
 
     def _has_enlarging_run(self, choice: DataChoice) -> bool:
-        try:
-            return _enlarges_images(fold_beginning(self._folder / choice.followed.run_id / EVENTS_FILE).spec)
-        except NeuroFedError:  # the list of runs has logged the reason
-            return False
+        run = self._read_beginning(choice.followed.run_id)
+        return run is not None and _enlarges_images(run.spec)
 
     def _find_run(self, model: RunModel) -> RunEntry | None:
         """The run of a model; None if its folder was deleted or renamed."""
@@ -252,40 +209,61 @@ class ModelsInUse:
             return None
         return next((run for run in self._list_runs() if model.is_of(run)), None)
 
-    def _open_checkpoints(self, run_id: str) -> CheckpointStore:
-        return CheckpointStore(self._folder / run_id / CHECKPOINTS_FOLDER)
-
     def _load_finished(self, run_id: str) -> Checkpoint | None:
         checkpoint = load_version(self._folder / run_id)
         return checkpoint if checkpoint and checkpoint.is_finished else None
 
+    def _load(self) -> None:
+        try:
+            stored = read_choices(self._folder)
+        except DataError as error:
+            _LOG.warning("%s, so the deployed models are chosen again: check them with `neurofed use`", error)
+            stored = None
+            try:
+                set_aside_choices(self._folder)
+            except StorageError as failure:
+                _LOG.warning("%s", failure)
+        self._choices = dict(stored or {})
+        if stored:
+            self._saved = None  # the file or its copy may need a repair
+            self._check_choices()
+        else:
+            self._choose_from_runs()
+        if stored is None:
+            self._restore_pins()
+        self.save_or_warn()
+
     def _check_choices(self) -> None:
         """Take up what has happened to the runs while no aggregator ran."""
-        for data, choice in self._choices.items():
+        for data, choice in self.get_choices().items():
             if self._find_run(choice.model) is None:
                 _LOG.warning("%s: %s", _format_data(data), describe_missing(choice.model.run_id))
-            if self._find_run(choice.followed) and (newest := self._read_newest(choice.followed.run_id)):
-                if self._awaits_comparison(choice.followed.run_id, newest.round_number):
-                    continue
-                followed = replace(choice.followed, round_number=newest.model_round)
-                self._choices[data] = replace(choice, followed=followed)
+            run = self._read_beginning(choice.followed.run_id) if self._find_run(choice.followed) else None
+            newest = self._read_newest(run.run_id) if run else None
+            if run and newest and not read_plan(run).holds_back(run.spec, newest.round_number):
+                self._propose(run, replace(choice.followed, round_number=newest.model_round))
 
-    def _awaits_comparison(self, run_id: str, last_round: int) -> bool:
+    def _restore_pins(self) -> None:
+        """Without stored choices, the pinned checkpoints tell what was pinned."""
+        for entry in self._list_runs():
+            pinned_round = open_checkpoints(self._folder / entry.run_id).find_pinned_round()
+            if pinned_round is not None and (run := self._read_beginning(entry.run_id)):
+                model = RunModel(run.run_id, run.started_unix_s, pinned_round)
+                choice = self._choices.get(run.spec.data) or _follow(None, run, model)
+                self._choices[run.spec.data] = replace(_add_run(choice, run.run_id), pinned=model)
+
+    def _read_beginning(self, run_id: str) -> Snapshot | None:
         try:
-            run = fold_beginning(self._folder / run_id / EVENTS_FILE)
-        except NeuroFedError:  # the list of runs has logged the reason
-            return False
-        return read_plan(run).holds_back(run.spec, last_round)
+            return fold_beginning(self._folder / run_id / EVENTS_FILE)
+        except (NeuroFedError, FileNotFoundError):  # the list of runs has logged the reason
+            return None
 
     def _choose_from_runs(self) -> None:
         """Choose without a stored choice: the newest standing run, else the newest finished run, else any."""
         ranked: dict[str, list[tuple[tuple[bool, bool], Snapshot]]] = {}
         for entry in self._list_runs():
-            try:
-                run = fold_beginning(self._folder / entry.run_id / EVENTS_FILE)
-            except NeuroFedError:  # the list of runs has logged the reason
-                continue
-            if run.spec.data not in self._choices and (entry.round or run.HasField("hand_over")):
+            run = self._read_beginning(entry.run_id)
+            if run and run.spec.data not in self._choices and (entry.round or run.HasField("hand_over")):
                 is_ready = _is_ready(run.spec, entry.round)
                 rank = is_ready and is_standing(run.spec) and not is_over(entry.state), is_ready
                 ranked.setdefault(run.spec.data, []).append((rank, run))
@@ -313,36 +291,21 @@ class ModelsInUse:
         self._choices = choices
         if earlier and (released := earlier.pinned):
             kept = choice.pinned.round_number if choice.pinned and choice.pinned.run_id == released.run_id else None
-            self._open_checkpoints(released.run_id).unpin(kept)
+            open_checkpoints(self._folder / released.run_id).unpin(kept)
         _LOG.info("%s", _describe_choice(data, choice))
 
     def _save(self, choices: dict[str, DataChoice]) -> None:
-        if self._path and choices != self._saved:
-            rows = [{"data": data, **asdict(choice)} for data, choice in choices.items()]
-            write_atomically(self._path, json.dumps({"version": _VERSION, "choices": rows}, indent=1).encode())
+        if self._is_stored and choices != self._saved:
+            write_choices(self._folder, choices)
             self._saved = dict(choices)
 
-    def _save_or_warn(self) -> None:
+    def save_or_warn(self) -> None:
+        """Store the choices if the disk takes them."""
         try:
-            self._save(self._choices)
+            with self._lock:
+                self._save(self._choices)
         except StorageError as error:
             _LOG.warning("the choice of the deployed model is not stored until the next checkpoint: %s", error)
-
-
-def read_round_in_use(folder: Path, run: Snapshot) -> int | None:
-    """The round of a run's model that the boards predict with, by the choices in a folder of runs. This only reads.
-
-    It is -1 if they have another run's model. None means the run's current model, also if there is no choice.
-    """
-    try:
-        (choice,) = (
-            _parse_choice(row) for row in read_json(folder / IN_USE_FILE)["choices"] if row["data"] == run.spec.data
-        )
-    except (ConfigError, OSError, KeyError, TypeError, ValueError):
-        return None
-    if not choice.model.is_of(run):
-        return -1
-    return choice.pinned.round_number if choice.pinned else None
 
 
 def _format_data(data: str) -> str:
@@ -381,32 +344,3 @@ def _require_trained(run: Snapshot, checkpoint: Checkpoint | None) -> RunModel:
     if checkpoint is None or not is_trained(run, checkpoint):
         raise CheckpointError(f"this model of run {run.run_id!r} is not trained: wait until a round has made one")
     return RunModel(run.run_id, run.started_unix_s, checkpoint.model_round)
-
-
-def _read_choices(path: Path) -> dict[str, DataChoice]:
-    """The stored choices. A damaged file has none, and is set aside."""
-    if not path.exists():
-        return {}
-    try:
-        stored = read_json(path)
-        if stored["version"] != _VERSION:
-            raise ValueError(f"its version is {stored['version']!r}")
-        return {str(row["data"]): _parse_choice(row) for row in stored["choices"]}
-    except (ConfigError, KeyError, TypeError, ValueError) as error:
-        _LOG.warning("cannot read %s (%s), so its pins are lost: see `neurofed use`", path, error)
-        try:
-            path.replace(path.with_name(f"{path.name}.damaged"))
-        except OSError as failure:
-            _LOG.warning("cannot set %s aside: %s", path, failure.strerror)
-        return {}
-
-
-def _parse_choice(row: dict[str, Any]) -> DataChoice:
-    def parse_model(model: dict[str, Any]) -> RunModel:
-        return RunModel(require_run_id(model["run_id"]), float(model["begun_unix_s"]), int(model["round_number"]))
-
-    followed, pinned = parse_model(row["followed"]), parse_model(row["pinned"]) if row["pinned"] else None
-    runs = tuple(map(require_run_id, row["runs"]))
-    return DataChoice(
-        followed, bool(row["standing"]), float(row["chosen_unix_s"]), pinned, runs, str(row.get("chosen_after", ""))
-    )

@@ -12,6 +12,7 @@ import threading
 import time
 from collections import defaultdict
 from collections.abc import Mapping
+from functools import partial
 from pathlib import Path
 from types import MappingProxyType
 
@@ -25,11 +26,9 @@ from neurofed.errors import (
     StoppedError,
 )
 from neurofed.events.log import read_events
-from neurofed.events.preparation import join_names
 from neurofed.events.summary import is_over, one_line, run_state_name
 from neurofed.options import spec
 from neurofed.options.compatibility import RunSetup
-from neurofed.options.model_choice import split_model_choice
 from neurofed.options.standing import format_wait_condition
 from neurofed.storage.folders import reserve_run_id
 from neurofed.storage.run_folder import EVENTS_FILE
@@ -37,14 +36,17 @@ from neurofed.v1 import monitor_pb2
 from neurofed.v1.control_pb2 import Announcement, ModelInUse, RunEntry, RunSpec, RunState
 from server.fleet.service import FleetService
 from server.models.initial import store_model_file
+from server.models.usage import open_checkpoints, require_unused
 from server.models.versions import choose_version
 from server.runs.announcements import announce_refused, list_announcements
-from server.runs.deletion import empty_trash, list_predicting, move_to_trash
+from server.runs.deletion import empty_trash, list_trash, move_to_trash
 from server.runs.health import StandingRunHealth
 from server.runs.index import RunStore, make_entry
 from server.runs.model_distribution import ModelDistributor
 from server.runs.models_in_use import ModelsInUse
+from server.runs.ownership import borrow_folder
 from server.runs.run import Run
+from server.runs.shown_models import ShownModels
 from server.runs.submission import prepare_submission
 
 _LOG = logging.getLogger(__name__)
@@ -74,7 +76,11 @@ class RunManager:
         folder: folder that holds the runs.
         fleet: the workers.
         tests: folders of the aggregator's test data, by the name of the workers' data.
-        single_run: whether the aggregator ends with its run. It then leaves the folder's models in use alone.
+        single_run: whether the aggregator ends with its run. It is then a guest in the folder, and leaves the deployed
+            models alone. Any other aggregator must own the folder, see `server.runs.ownership`.
+
+    Attributes:
+        shown: the models that pages offer to pin. Their runs keep them.
     """
 
     def __init__(
@@ -86,7 +92,10 @@ class RunManager:
         single_run: bool = False,
     ) -> None:
         self._folder, self._fleet, self._test_folders = folder, fleet, tests
+        deleted = list_trash(folder)
+        empty_trash(folder)
         self._store = RunStore(folder)
+        self.shown = ShownModels()
         self._runs: dict[str, Run] = {}
         self._changed = threading.Condition(threading.RLock())
         self._read_locks: defaultdict[str, threading.RLock] = defaultdict(threading.RLock)
@@ -95,6 +104,9 @@ class RunManager:
         self._closing = False
         self._single_run = single_run
         self._in_use = ModelsInUse(folder, lambda: [row.entry for row in self._store.rows()], stored=not single_run)
+        for run_id in deleted:
+            if not (folder / run_id).exists():
+                self._in_use.forget(run_id)
         self._distributor = ModelDistributor(folder, fleet, self._in_use, self._find_open_snapshot)
         self._thread = threading.Thread(target=self._train_queued_runs, name="runs", daemon=True)
 
@@ -207,7 +219,7 @@ class RunManager:
 
         Raises:
             RunNotFoundError: if there is no such run.
-            RunStateError: if it has not ended, or boards or other runs need its model.
+            RunStateError: if it has not ended, is in use, or is in another aggregator's folder.
             StorageError: if its folder cannot be moved.
         """
         with self._read_locks[run_id], self._changed:
@@ -219,13 +231,13 @@ class RunManager:
             # A run that has just ended still writes its report.
             if not self._changed.wait_for(lambda: not self._training or self._training.run_id != run_id, _POLL_S):
                 raise RunStateError(f"run {run_id!r} still writes its report: try again")
-            self._require_unused(run_id)
-            move_to_trash(self._folder / run_id)
+            self._move_to_trash(self._folder / run_id)
             self._runs.pop(run_id, None)
             self._store.remove(run_id)
             self._in_use.forget(run_id)
         _LOG.info("run %s is deleted", run_id)
         empty_trash(self._folder)
+        self._in_use.save_or_warn()  # a full disk has room only now
 
     def use_model(self, run_id: str, model_round: int) -> None:
         """Let a run continue from a stored model, and let the boards follow this run.
@@ -259,8 +271,10 @@ class RunManager:
         Raises:
             CheckpointError: if this model is not stored, or not trained.
             RunNotFoundError: if there is no such run.
+            RunStateError: if this aggregator is a guest in its folder.
             StorageError: if the choice cannot be written to the disk.
         """
+        self._require_owner()
         with self._read_locks[run_id]:  # so that it is not deleted meanwhile
             run = self.get(run_id).recent_snapshot
             self._require_folder(run_id)
@@ -273,6 +287,7 @@ class RunManager:
 
     def unpin_model(self, name: str) -> None:
         """End a pin, see `ModelsInUse.unpin`."""
+        self._require_owner()
         self._in_use.unpin(name)
         with self._changed:
             self._changed.notify_all()
@@ -300,8 +315,9 @@ class RunManager:
             if run_id in self._runs:
                 return self._runs[run_id]
             self._require_folder(run_id)  # opening the run would make an empty one
-            run = Run(self._folder / run_id, self._test_folders)
-            run.log.close()
+            run = Run(self._folder / run_id, self._test_folders, read_only=True)
+            if not run.finished:
+                run.log.require_no_writer()
             return run
 
     def entries(self) -> list[RunEntry]:
@@ -342,7 +358,8 @@ class RunManager:
 
     def _open(self, run_id: str) -> Run:
         """Open a run for writing, and update its entry in the list with each event."""
-        run = self._runs[run_id] = Run(self._folder / run_id, self._test_folders)
+        list_shown = partial(self.shown.list_rounds, run_id)
+        run = self._runs[run_id] = Run(self._folder / run_id, self._test_folders, list_shown_rounds=list_shown)
 
         def index(event: monitor_pb2.Event) -> None:
             if event.WhichOneof("payload") in _INDEXED_EVENTS:
@@ -364,20 +381,18 @@ class RunManager:
         run.take_over()
         return run
 
-    def _require_unused(self, run_id: str) -> None:
-        for model in self._in_use.entries():
-            if model.pinned and model.run_id == run_id:
-                raise RunStateError(
-                    f"the model of run {run_id!r} is pinned as the deployed model: choose another one first"
-                )
-            if model.followed_run_id == run_id and (names := list_predicting(self._fleet.workers(), model.data)):
-                raise RunStateError(
-                    f"{join_names(names)} may predict with the model of run {run_id!r}: deploy another model first, "
-                    "or forget the workers that are gone"
-                )
-        for run in self._runs.values():
-            if not run.finished and split_model_choice(run.recent_snapshot.spec.initial)[0] == run_id:
-                raise RunStateError(f"run {run.run_id!r} starts from the model of run {run_id!r}: let it end first")
+    def _move_to_trash(self, folder: Path) -> None:
+        if self._single_run:
+            with borrow_folder(self._folder):
+                require_unused(folder)
+                move_to_trash(folder)
+        else:
+            require_unused(folder, self._in_use.get_choices(), self._fleet.roster())
+            move_to_trash(folder)
+
+    def _require_owner(self) -> None:
+        if self._single_run:
+            raise RunStateError("the aggregator of `neurofed run` deploys no models: do this with `neurofed server`")
 
     def _require_folder(self, run_id: str) -> None:
         if not (self._folder / run_id / EVENTS_FILE).exists():
@@ -435,6 +450,8 @@ class RunManager:
         if awake:
             return
         self._distributor.distribute()
+        for run_id in self.shown.expire():
+            open_checkpoints(self._folder / run_id).delete_unused()
         due_s = [left_s for run in waiting if (left_s := run.recent_snapshot.until_unix_s - time.time()) > 0]
         self._changed.wait(min([_POLL_S, *due_s]))
 

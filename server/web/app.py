@@ -217,7 +217,10 @@ class _Handlers:
         standing = await asyncio.to_thread(self._runs.assess_standing_runs)
         expiries = self._feeds.list_expiries()
         active_alerts = find_alerts(boards, run, self._folder, standing, settled=self._is_settled(), expiries=expiries)
-        models = [model_in_use_to_dict(model) for model in await asyncio.to_thread(self._runs.list_models_in_use)]
+        deployed = await asyncio.to_thread(self._runs.list_models_in_use)
+        for model in deployed:
+            self._runs.shown.add_deployed(model.run_id, model.round)
+        models = list(map(model_in_use_to_dict, deployed))
         invitations = list(map(invitation_to_dict, self._inviter.list_invitations()))
         answer = {"boards": boards, "invitations": invitations, "attention": active_alerts, "models": models}
         return JSONResponse({**answer, "removable": self._inviter.ports is not None})
@@ -279,6 +282,7 @@ class _Handlers:
         feed = await self._feeds.get(request.path_params["run_id"])
         snapshot = await asyncio.to_thread(lambda: feed.run.snapshot)
         stored = await asyncio.to_thread(versions.list_versions, feed.run.checkpoints, snapshot)
+        self._runs.shown.set_listed(snapshot.run_id, (model.round for model in stored))
         return JSONResponse({"headline": headline(snapshot), "models": list(map(model_entry_to_dict, stored))})
 
     async def choose_model(self, request: Request) -> Response:

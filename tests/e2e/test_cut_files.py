@@ -130,7 +130,7 @@ READERS = {
     f"parts/*/{RECORD_FILE}": lambda path: list_examples(path.parent, Layout(("images",))),
     "runs/index.sqlite*": _read_index,
     "runs/fleet.json": lambda path: sorted(load_roster(path, None)),
-    "runs/in-use.json": lambda _: ModelsInUse(RUNS, list).list_models(),
+    "runs/*in-use.json*": lambda _: ModelsInUse(RUNS, list).list_models(),
     "runs/r/events.jsonl": fold_log,
     "runs/r/report.*": _write_report,
     "runs/r/checkpoints/*": _read_checkpoint,

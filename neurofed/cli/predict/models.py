@@ -117,8 +117,8 @@ def _list_remote_models(address: str, security: Security, run_id: str, use: Mode
 def _list_local_models(events: Path, use: ModelChoice) -> list[ModelEntry]:
     from neurofed.events.log import EventLog, fold_log
     from server.models import versions
+    from server.models.deployments import read_round_in_use
     from server.rounds.checkpoint import CheckpointStore
-    from server.runs.models_in_use import read_round_in_use
 
     store = CheckpointStore(events.parent / CHECKPOINTS_FOLDER)
     if use is not None:

@@ -1,4 +1,6 @@
+import errno
 import fcntl
+import os
 from contextlib import contextmanager
 from types import SimpleNamespace
 
@@ -10,6 +12,11 @@ import neurofed
 from neurofed.errors import RunNotFoundError, RunStateError
 from neurofed.events.log import EventLog
 from neurofed.v1.monitor_pb2 import CheckpointWritten, RoundStarted
+from server.fleet.roster_file import ROSTER_FILE, encode_roster, load_roster, save_roster
+from server.fleet.workers import Worker
+from server.models.deployments import COPY_FILE, DAMAGED_FILE, IN_USE_FILE, read_choices
+from server.runs.deletion import move_to_trash
+from server.runs.ownership import own_folder
 from server.runs.queue import RunManager
 
 SPEC = neurofed.run_spec("video-classification", preset="tiny", rounds=1)
@@ -25,8 +32,8 @@ def folder(tmp_path):
 
 
 @contextmanager
-def manage(folder, *workers):
-    runs = RunManager(folder, SimpleNamespace(workers=lambda: list(workers)))
+def manage(folder, *workers, **options):
+    runs = RunManager(folder, SimpleNamespace(roster=lambda: list(workers)), **options)
     try:
         yield runs
     finally:
@@ -34,11 +41,16 @@ def manage(folder, *workers):
 
 
 def board(*, serves, session="1"):
-    return SimpleNamespace(name="gate", session=session, serves=serves, serves_data=(), data={})
+    return Worker("gate", 1, None, session=session, serves=serves)
+
+
+def restart(worker, folder):
+    save_roster(folder / ROSTER_FILE, encode_roster([worker]))
+    return load_roster(folder / ROSTER_FILE, None)["gate"]
 
 
 def test_a_deleted_run_stays_gone_and_the_boards_follow_another(folder):
-    with manage(folder, board(serves=False)) as runs:
+    with manage(folder, restart(board(serves=False), folder)) as runs:
         assert [model.run_id for model in runs.list_models_in_use()] == ["new"]
         runs.delete("new")
         assert [(model.run_id, model.missing) for model in runs.list_models_in_use()] == [("old", False)]
@@ -51,8 +63,9 @@ def test_a_deleted_run_stays_gone_and_the_boards_follow_another(folder):
 
 
 @pytest.mark.parametrize("worker", [board(serves=True), board(serves=False, session="")], ids=["serves", "unknown"])
-def test_a_model_that_boards_use_is_protected(folder, worker):
-    with manage(folder, worker) as runs:
+@pytest.mark.parametrize("is_away", [False, True])
+def test_a_model_that_boards_use_is_protected(folder, worker, is_away):
+    with manage(folder, restart(worker, folder) if is_away else worker) as runs:
         with pytest.raises(RunStateError, match="gate may predict"):
             runs.delete("new")
         runs.choose_model("old")
@@ -77,7 +90,71 @@ def test_unfinished_runs_and_their_initial_models_stay(folder):
             with pytest.raises(RunStateError, match=reason):
                 runs.delete(name)
         runs.stop("next")
+        with pytest.raises(RunStateError, match="'next' starts from"):
+            runs.delete("old")
+        runs.delete("next")
         runs.delete("old")
+
+
+def test_a_completed_run_needs_its_initial_model_no_longer(folder):
+    with manage(folder) as runs:
+        run = runs.submit(neurofed.run_spec("video-classification", preset="tiny", initial="old"), "next")
+        run.log.emit(COMPLETED)
+        runs.delete("old")
+
+
+@pytest.mark.parametrize("damaged", [[IN_USE_FILE], [COPY_FILE], [IN_USE_FILE, COPY_FILE]])
+def test_a_damaged_list_of_deployed_models_loses_no_pin(folder, damaged):
+    with manage(folder) as runs:
+        runs.choose_model("old", 1)
+    for name in damaged:
+        (folder / name).write_text("{")
+    for single_run in (True, False, False):
+        with manage(folder, board(serves=True), single_run=single_run) as runs:
+            for name in ("old", "new"):
+                with pytest.raises(RunStateError):
+                    runs.delete(name)
+    assert read_choices(folder)[""].pinned.run_id == "old"
+    assert (folder / DAMAGED_FILE).exists() == (len(damaged) == 2)
+
+
+def test_a_guest_deletes_nothing_beside_an_aggregator_and_never_a_deployed_model(folder):
+    with own_folder(folder), manage(folder), manage(folder, single_run=True) as guest:
+        with pytest.raises(RunStateError, match="another aggregator uses"), own_folder(folder):
+            pass
+        for change in (guest.delete, guest.choose_model, guest.unpin_model):
+            with pytest.raises(RunStateError, match="neurofed server"):
+                change("old")
+    with manage(folder, single_run=True) as guest:
+        with pytest.raises(RunStateError, match="is deployed"):
+            guest.delete("new")
+        guest.delete("old")
+
+
+def test_an_interrupted_deletion_is_completed_at_the_next_start(folder):
+    with manage(folder):
+        move_to_trash(folder / "new")
+    with manage(folder) as runs:
+        assert [(model.run_id, model.missing) for model in runs.list_models_in_use()] == [("old", False)]
+    assert [path.name for path in folder.iterdir() if path.is_dir()] == ["old"]
+
+
+def test_a_run_is_deleted_from_a_full_disk(folder, monkeypatch):
+    def fail_while_full(create):
+        def call(path, *args, **kwargs):
+            creates = create is not real_open or args[0] & os.O_CREAT
+            if creates and len(list(folder.glob("*/checkpoints"))) == 2:
+                raise OSError(errno.ENOSPC, "No space left on device")
+            return create(path, *args, **kwargs)
+
+        return call
+
+    real_open = os.open
+    with manage(folder) as runs:
+        monkeypatch.setattr(os, "open", fail_while_full(os.open))
+        monkeypatch.setattr(os, "mkdir", fail_while_full(os.mkdir))
+        runs.delete("new")
+    assert read_choices(folder)[""].followed.run_id == "old"
 
 
 @pytest.mark.parametrize("name", ["", "..", ".", "absent"])

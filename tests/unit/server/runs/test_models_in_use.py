@@ -13,10 +13,13 @@ from neurofed.events.log import EventLog, fold_log
 from neurofed.options.plan import RunPlan
 from neurofed.v1 import monitor_pb2 as m
 from neurofed.v1.control_pb2 import RunSpec, RunState
+from server.models.deployments import COPY_FILE, IN_USE_FILE, read_round_in_use
+from server.models.usage import open_checkpoints
 from server.models.versions import load_version
-from server.rounds.checkpoint import MODEL_ROUND_KEY, Checkpoint, CheckpointStore
+from server.rounds.checkpoint import MODEL_ROUND_KEY, Checkpoint
 from server.runs.index import make_entry
-from server.runs.models_in_use import IN_USE_FILE, ModelsInUse, read_round_in_use
+from server.runs.models_in_use import ModelsInUse
+from server.runs.shown_models import ShownModels
 
 STANDING = {"every_s": 60, "burst": 2, "rounds": 99}
 
@@ -26,6 +29,7 @@ class RunsFolder:
 
     def __init__(self, folder):
         self.folder, self.order, self.clock = folder, [], time.time
+        self.shown = ShownModels()
         self.restart()
 
     def restart(self, **options):
@@ -54,7 +58,7 @@ class RunsFolder:
         for _ in range(rounds):
             number = len(self.read(name).rounds) + 1
             model, state = (number, {}) if model_round is None else (model_round, {MODEL_ROUND_KEY: model_round})
-            store = CheckpointStore(self.folder / name / "checkpoints")
+            store = open_checkpoints(self.folder / name, lambda: self.shown.list_rounds(name))
             store.save(Checkpoint(number, {"weight": np.array([model])}, state))
             self.emit(name, m.RoundStarted(round=number), m.CheckpointWritten(round=number))
             self.in_use.observe(self.read(name), number, model)
@@ -164,6 +168,34 @@ def test_a_pinned_model_is_kept_while_its_run_trains(runs):
     assert runs.model == "yard@8"
 
 
+def test_the_models_that_are_shown_or_are_a_start_outlast_the_pruning(runs):
+    runs.submit("yard", 2, rounds=99)
+    runs.shown.add_deployed("yard", 2)
+    runs.submit("tuned", initial="yard@1")
+    runs.train("yard", 5)
+    runs.in_use.pin(runs.read("yard"), 2)
+    assert [load_version(runs.folder / "yard", n).model["weight"] for n in (1, 2)] == [[1], [2]]
+    runs.train("tuned", 1)
+    runs.train("yard", 1)
+    assert not list(runs.folder.glob("yard/checkpoints/used-*"))
+
+
+def test_the_deployed_model_stays_while_a_guest_continues_its_run(runs):
+    runs.submit("door", 1, rounds=99)
+    runs.restart(stored=False)
+    runs.train("door", 4)
+    assert load_version(runs.folder / "door", 1).model["weight"] == [1]
+
+
+def test_an_operators_choice_outlasts_a_damaged_file(runs):
+    runs.submit("door", 2)
+    runs.submit("trial", 2)
+    runs.in_use.follow(runs.read("door"))
+    (runs.folder / IN_USE_FILE).write_text("")
+    runs.restart()
+    assert runs.model == "door@2"
+
+
 def test_a_new_run_with_the_name_of_a_deleted_one_is_another_run(runs, caplog):
     runs.submit("door", 2)
     shutil.rmtree(runs.folder / "door")
@@ -183,6 +215,7 @@ def test_without_a_readable_file_the_runs_decide(runs, content):
     runs.submit("standing", 2, **STANDING, data="audio")
     runs.submit("experiment", 2, data="audio")
     before, path = runs.in_use.entries(), runs.folder / IN_USE_FILE
+    (runs.folder / COPY_FILE).unlink()
     path.unlink() if content is None else path.write_text(content)
     runs.restart()
     assert runs.in_use.entries() == before

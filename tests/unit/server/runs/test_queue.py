@@ -143,8 +143,8 @@ def test_an_old_run_is_read_beside_everything_else(
     reading, paused = threading.Event(), threading.Event()
 
     class LongLog(EventLog):
-        def __init__(self, path: Path) -> None:
-            super().__init__(path)
+        def __init__(self, path: Path, **options: bool) -> None:
+            super().__init__(path, **options)
             reading.set()
             assert paused.wait(60)
 
