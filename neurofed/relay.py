@@ -20,6 +20,7 @@ from neurofed.link.addresses import split_address
 from neurofed.security.file_names import RENEWED_FOLDER
 from neurofed.security.options import Security
 from neurofed.storage.files import write_atomically
+from neurofed.storage.modes import PUBLIC
 from neurofed.transport.buffers import Rope
 from neurofed.v1 import fleet_pb2, records_pb2
 from server.access import AggregatorPorts
@@ -80,7 +81,7 @@ async def _serve(options: RelayOptions) -> None:
     address = access.open(server)
     await server.start()
     if options.address_file:
-        write_atomically(options.address_file, address.encode())
+        write_atomically(options.address_file, address.encode(), PUBLIC)
     execute, security = _RelayExecutor(fleet, options), replace(options.security, check_dates=False)
     with contextlib.suppress(ConfigError):  # without a home folder, only the given files can be renewed
         security = replace(security, renewed=default_folder(options.name) / RENEWED_FOLDER)

@@ -26,8 +26,11 @@ def find_event_log(out: Path, run: str) -> Path:
         RunNotFoundError: if there is no such run; the message lists the runs in `out`.
     """
     for folder in (out / run, Path(run)):
-        if run and (folder / EVENTS_FILE).is_file():
-            return folder / EVENTS_FILE
+        try:
+            if run and (folder / EVENTS_FILE).is_file():
+                return folder / EVENTS_FILE
+        except PermissionError:
+            raise RunNotFoundError(f"{folder} is private to another user: run the command as its owner") from None
     raise RunNotFoundError(f"no run named {run!r} in {out} (known: {', '.join(sorted(list_runs(out))) or 'none'})")
 
 

@@ -3,11 +3,14 @@
 import os
 import subprocess
 import sys
+from pathlib import Path
 
 import pytest
 from support.pictures import pictures
-from support.users import get_mode, use_umask
+from support.users import as_stranger, get_mode, use_umask
 
+from neurofed.api.run_folder import find_event_log
+from neurofed.errors import RunNotFoundError
 from server.runs.index import INDEX_FILE
 
 pytestmark = [pytest.mark.e2e]
@@ -59,3 +62,11 @@ def test_folders_of_an_earlier_version_become_private(federation):
     federation.start_server("--out", "runs")
     federation.wait_for_join(federation.start("worker", "join", federation.address, "--state-dir", str(state)))
     assert [get_mode(folder) for folder in (state, federation.runs, federation.runs / "r")] == [0o700, 0o755, 0o700]
+
+
+def test_another_user_learns_that_a_run_is_private(tmp_path, monkeypatch):
+    (tmp_path / "r").mkdir(0o700)
+    tmp_path.chmod(0o755)
+    monkeypatch.chdir(tmp_path)
+    with as_stranger(), pytest.raises(RunNotFoundError, match="private to another user"):
+        find_event_log(Path(), "r")

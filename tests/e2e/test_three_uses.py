@@ -238,6 +238,33 @@ def test_a_browser_uploads_a_clip_and_gets_its_class(page, videos):
 
 
 @pytest.mark.drill
+def test_a_board_serves_its_administrator_and_hides_its_frames_from_other_users(board):
+    def run_as(user, command):
+        return board.try_command("runuser", "-u", user, "--", "sh", "-c", command)
+
+    python = "/opt/neurofed/a/bin/python"
+    board("sh", "-c", "useradd guest && mkdir /srv/frames /srv/camera")
+    board(python, "-c", "from PIL import Image; Image.effect_noise((64, 48), 50).save('/srv/camera/1.jpg')")
+    board("systemd-run", python, "-m", "http.server", "--bind=127.0.0.1", "--directory=/srv/camera", "8000")
+    videos = ("--data", "own=/srv/videos")
+    camera = ("--data", "frames=/srv/frames", "--camera", "http://127.0.0.1:8000/1.jpg")
+    board("/opt/neurofed/install.sh", *camera, *videos, "--serve", "8070")
+    ask = f"{NEUROFED} predict /srv/camera/1.jpg --worker 127.0.0.1:8071"
+    code, told = run_as("guest", ask)
+    assert (code, "does not serve the user guest" in told) == (53, True), told
+    assert run_as("pi", ask)[0] != 53
+
+    def list_frames():
+        return board("find", "/srv/frames", "-name", "*.jpg", "-printf", "%m %g\n").splitlines()
+
+    wait_until(list_frames, "a frame")
+    assert set(list_frames()) == {"660 neurofed-data"}
+    assert run_as("guest", "ls /srv/frames/unlabelled")[0] != 0
+    board("/opt/neurofed/install.sh", "--camera", "off", "--data", "frames=/srv/frames", *videos)
+    assert board.unit("SupplementaryGroups") == "neurofed-data"
+
+
+@pytest.mark.drill
 def test_the_dialog_gives_the_line_for_an_upgrade_which_keeps_a_changed_option(page, board):
     board("/opt/neurofed/install.sh", "--memory", "900M")
     code, told = board.try_command("/opt/neurofed/install.sh", "--memory", "2G", "--chip", "/etc/hostname")
