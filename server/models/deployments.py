@@ -50,7 +50,6 @@ class DataChoice:
 
     Attributes:
         followed: the newest model of the run that the boards follow.
-        standing: whether that is a standing run.
         chosen_unix_s: when the user chose that run; 0 if it has taken over by itself.
         pinned: the model that the boards keep instead.
         runs: the last runs that have trained on the data, oldest first.
@@ -58,7 +57,6 @@ class DataChoice:
     """
 
     followed: RunModel
-    standing: bool
     chosen_unix_s: float = 0.0
     pinned: RunModel | None = None
     runs: tuple[str, ...] = ()
@@ -133,6 +131,4 @@ def _parse_choice(row: dict[str, Any]) -> DataChoice:
 
     followed, pinned = parse_model(row["followed"]), parse_model(row["pinned"]) if row["pinned"] else None
     runs = tuple(map(require_run_id, row["runs"]))
-    return DataChoice(
-        followed, bool(row["standing"]), float(row["chosen_unix_s"]), pinned, runs, str(row.get("chosen_after", ""))
-    )
+    return DataChoice(followed, float(row["chosen_unix_s"]), pinned, runs, str(row.get("chosen_after", "")))

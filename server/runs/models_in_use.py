@@ -1,7 +1,8 @@
 """Decides which model the boards predict with, for each data name.
 
-The boards follow one run: they get each model that it accepts, after any comparison with its start. A pin holds them at
-one model meanwhile. Unless an operator chooses, a model replaces the deployed one only in `ModelsInUse._propose`.
+The boards follow one run: they get each model that it accepts, after any comparison with its start. They switch to
+another run only after `server.choice.deployment` has compared the two models. A pin holds them at one model meanwhile.
+Unless an operator chooses, a model replaces the deployed one only in `ModelsInUse._propose`.
 """
 
 from __future__ import annotations
@@ -14,7 +15,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
-from neurofed.errors import CheckpointError, ConfigError, DataError, NeuroFedError, RunNotFoundError, StorageError
+from neurofed.errors import CheckpointError, DataError, NeuroFedError, RunNotFoundError, StorageError
 from neurofed.events.log import fold_beginning
 from neurofed.events.summary import is_over
 from neurofed.options.plan import read_plan
@@ -28,8 +29,6 @@ from server.models.usage import open_checkpoints
 from server.models.versions import load_version, load_versions, require_version
 from server.planning import is_trained
 from server.rounds.checkpoint import Checkpoint
-from workloads import registry
-from workloads.traits import describe_settings
 
 _LOG = logging.getLogger(__name__)
 _KEEP_RUNS: Final = 50
@@ -99,18 +98,29 @@ class ModelsInUse:
         model = RunModel(run.run_id, run.started_unix_s, model_round)
         if plan.chooses_final_model(run.spec) and last_round >= plan.rounds and not run.HasField("hand_over"):
             return  # the run may not keep its last model
-        is_offered = model_round or plan.start in ("sums", "shipped")  # the model of `--initial` is another run's
         with self._lock:
             choice = self._choices.get(data)
-            is_followed = choice is not None and choice.followed.is_of(run)
-            if is_followed or (is_offered and (choice is None or self._takes_over(run, last_round, choice))):
+            if choice is None:
+                may_replace = bool(model_round) or plan.has_trained_start
+            else:
+                may_replace = choice.followed.is_of(run) or self._takes_over(run, last_round, model_round, choice)
+            if may_replace:
                 self._propose(run, model)
-            elif choice and last_round >= run.spec.rounds:
+            elif choice and last_round >= run.spec.rounds and not self._awaits_comparison(run, model_round):
                 kept = f"{_format_data(data)}: the workers keep the model of run {choice.model.run_id}"
                 _LOG.info("%s; `neurofed use %s` gives them that of the new run", kept, run.run_id)
             if data in self._choices:
                 self._choices[data] = _add_run(self._choices[data], run.run_id)
             self.save_or_warn()
+
+    def find_rival(self, run: Snapshot, model_round: int) -> RunModel | None:
+        """The model of another run that this one would replace. The run must compare the two, and log the result."""
+        with self._lock:
+            choice = self._choices.get(run.spec.data)
+            if choice is None or choice.followed.is_of(run) or not _is_own_model(run, model_round):
+                return None
+            followed = self._find_run(choice.followed)
+            return choice.followed if followed and self._has_turn(run, choice, followed) else None
 
     def follow(self, run: Snapshot) -> None:
         """Let the boards follow a run, and end a pin.
@@ -165,7 +175,7 @@ class ModelsInUse:
                 if choice.followed.run_id != run_id:
                     self._choices[data] = replace(choice, runs=runs)
                 elif choice.pinned:
-                    self._choices[data] = DataChoice(choice.pinned, False, pinned=choice.pinned, runs=runs)
+                    self._choices[data] = DataChoice(choice.pinned, pinned=choice.pinned, runs=runs)
                 else:
                     del self._choices[data]
                     self._choose_from_runs()
@@ -181,27 +191,25 @@ class ModelsInUse:
             self._choices[data] = _follow(choice, run, candidate)
             _LOG.info("%s", _describe_choice(data, self._choices[data]))
 
-    def _takes_over(self, run: Snapshot, last_round: int, choice: DataChoice) -> bool:
-        """Whether a run replaces the one that the boards follow."""
-        if not _is_ready(run.spec, last_round):
-            return False
-        if (current := self._find_run(choice.followed)) is None:
-            return True
-        if run.spec.data and _enlarges_images(run.spec) and not self._has_enlarging_run(choice):
-            return False  # cameras would stop answering
-        places = {entry.run_id: place for place, entry in enumerate(self._list_runs())}
-        place, chosen_place = places.get(run.run_id, len(places)), places.get(choice.chosen_after)
-        # Choices of earlier versions have only their time
-        is_after_choice = run.started_unix_s > choice.chosen_unix_s if chosen_place is None else place > chosen_place
-        is_newer = place > places[current.run_id] and is_after_choice
-        still_stands = choice.standing and not is_over(current.state)
-        if is_standing(run.spec):
-            return is_newer or not (choice.chosen_unix_s or still_stands)
-        return is_newer and not still_stands
+    def _takes_over(self, run: Snapshot, last_round: int, model_round: int, choice: DataChoice) -> bool:
+        """Whether a run replaces the one that the boards follow. Only a missing model needs no comparison."""
+        if self._find_run(choice.followed) is None:
+            return _is_ready(run.spec, last_round) and _is_own_model(run, model_round)
+        rival = self.find_rival(run, model_round)
+        return rival is not None and _is_compared(run, model_round, rival) and run.deployment.replaces
 
-    def _has_enlarging_run(self, choice: DataChoice) -> bool:
-        run = self._read_beginning(choice.followed.run_id)
-        return run is not None and _enlarges_images(run.spec)
+    def _awaits_comparison(self, run: Snapshot, model_round: int) -> bool:
+        rival = self.find_rival(run, model_round)
+        return rival is not None and not _is_compared(run, model_round, rival)
+
+    def _has_turn(self, run: Snapshot, choice: DataChoice, followed: RunEntry) -> bool:
+        """A run yields to what an operator has chosen since its submission, and to a later run that has not ended."""
+        places = {entry.run_id: place for place, entry in enumerate(self._list_runs())}
+        place = places.get(run.run_id, len(places))
+        chosen_place = places.get(choice.chosen_after)
+        # If that run is deleted, only the time of the choice is left
+        is_after_choice = run.started_unix_s > choice.chosen_unix_s if chosen_place is None else place > chosen_place
+        return is_after_choice and (place > places[followed.run_id] or is_over(followed.state))
 
     def _find_run(self, model: RunModel) -> RunEntry | None:
         """The run of a model; None if its folder was deleted or renamed."""
@@ -317,11 +325,18 @@ def _describe_choice(data: str, choice: DataChoice) -> str:
     return f"{_format_data(data)}: {pin}the workers follow run {choice.followed.run_id}"
 
 
-def _enlarges_images(run: RunSpec) -> bool:
-    try:
-        return describe_settings(registry.resolve_settings(run)).enlarges_images
-    except ConfigError:  # its workload is gone
-        return False
+def _is_own_model(run: Snapshot, model_round: int) -> bool:
+    """Whether a run has made this model. That of `--initial` is another run's."""
+    return model_round > 0 or read_plan(run).start in ("sums", "shipped")
+
+
+def _is_compared(run: Snapshot, model_round: int, rival: RunModel) -> bool:
+    checked = run.deployment
+    return (checked.round, checked.earlier_run, checked.earlier_round) == (
+        model_round,
+        rival.run_id,
+        rival.round_number,
+    )
 
 
 def _is_ready(run: RunSpec, last_round: int) -> bool:
@@ -331,7 +346,7 @@ def _is_ready(run: RunSpec, last_round: int) -> bool:
 
 def _follow(earlier: DataChoice | None, run: Snapshot, model: RunModel) -> DataChoice:
     pinned, runs = (earlier.pinned, earlier.runs) if earlier else (None, ())
-    return _add_run(DataChoice(model, is_standing(run.spec), pinned=pinned, runs=runs), run.run_id)
+    return _add_run(DataChoice(model, pinned=pinned, runs=runs), run.run_id)
 
 
 def _add_run(choice: DataChoice, run_id: str) -> DataChoice:

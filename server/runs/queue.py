@@ -29,7 +29,7 @@ from neurofed.events.log import read_events
 from neurofed.events.summary import is_over, one_line, run_state_name
 from neurofed.options import spec
 from neurofed.options.compatibility import RunSetup
-from neurofed.options.standing import format_wait_condition
+from neurofed.options.standing import format_wait_condition, is_standing
 from neurofed.storage.folders import reserve_run_id
 from neurofed.storage.run_folder import EVENTS_FILE
 from neurofed.v1 import monitor_pb2
@@ -376,7 +376,11 @@ class RunManager:
             elif event.model_chosen.automatic:
                 recent = run.recent_snapshot
                 self._in_use.observe(recent, recent.spec.rounds, event.model_chosen.model_round)
+            elif event.replacement_checked.earlier_run and not is_standing((recent := run.recent_snapshot).spec):
+                # A continual run compares before the checkpoint of its cycle, and any other run after its last one
+                self._in_use.observe(recent, recent.spec.rounds, event.replacement_checked.round)
 
+        run.find_rival = lambda model_round: self._in_use.find_rival(run.recent_snapshot, model_round)
         run.log.subscribe(index)
         run.take_over()
         return run

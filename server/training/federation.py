@@ -22,6 +22,7 @@ from neurofed.v1.control_pb2 import RunSpec
 from neurofed.v1.fleet_pb2 import HeldOut
 from server.aggregation.base import Model
 from server.aggregation.tree import TREE
+from server.choice.deployment import Deployment
 from server.choice.drift import Drift
 from server.choice.guard import Guard
 from server.choice.keep_better import KeepBetter
@@ -107,6 +108,14 @@ def create_loop(prepared: PreparedRun, federation: Federation, plan: RunPlan, or
     awaits_refit = federation.runner is not None and plan.awaits_sums(run) and not parts.personal
     context = StageContext(run, plan, scorer, parts, services.emit, awaits_refit)
     stages = _create_stages(context, prepared.task, federation.runner, origin, services)
+    deployment = Deployment(
+        context=context,
+        classes=prepared.task.classes,
+        test_folder=services.test_folder,
+        read_snapshot=services.read_snapshot,
+        find_rival=services.find_rival,
+    )
+    stages.append(deployment)
     save = partial(_save_checkpoint, run=run, services=services)
     return RoundLoop(context, config, strategy, grid, save, stages, services.between_rounds, origin.state)
 

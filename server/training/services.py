@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING
 from google.protobuf.message import Message as Payload
 
 from neurofed.v1 import monitor_pb2
+from server.models.deployments import RunModel
 from server.rounds.checkpoint import CheckpointStore
 from server.rounds.evaluation import BackgroundThread
 from server.rounds.stages import Stage, StageContext
@@ -37,6 +38,7 @@ class AppServices:
         create_strategy: makes the strategy of an object in the user's script. None takes the rule that the run names.
         may_skip_round: as in `RoundPolicy`.
         only_finishes: whether the run has been stopped, and only gives its newest model the last sums.
+        find_rival: given a round of this run, returns the deployed model of another run that its model would replace.
         extra_stages: make further stages of the rounds. They come before those of the run's plan.
     """
 
@@ -53,6 +55,7 @@ class AppServices:
     create_strategy: Callable[[StrategyParts], RuleStrategy] | None = None
     may_skip_round: Callable[[int], bool] = lambda _round_number: False
     only_finishes: bool = False
+    find_rival: Callable[[int], RunModel | None] = lambda _model_round: None
     extra_stages: Sequence[Callable[[StageContext], Stage]] = ()
 
     @property

@@ -11,6 +11,7 @@ import pytest
 from neurofed.errors import CheckpointError, StorageError
 from neurofed.events.log import EventLog, fold_log
 from neurofed.options.plan import RunPlan
+from neurofed.options.standing import ends_burst
 from neurofed.v1 import monitor_pb2 as m
 from neurofed.v1.control_pb2 import RunSpec, RunState
 from server.models.deployments import COPY_FILE, IN_USE_FILE, read_round_in_use
@@ -54,13 +55,21 @@ class RunsFolder:
         self.emit(name, m.RunSubmitted(run_id=name, spec=RunSpec(**{"data": "camera", "rounds": 2, **options})))
         self.train(name, trained)
 
-    def train(self, name, rounds, model_round=None):
+    def compare(self, name, model_round, *, replaces=True):
+        if rival := self.in_use.find_rival(self.read(name), model_round):
+            names = {"earlier_run": rival.run_id, "earlier_round": rival.round_number}
+            self.emit(name, m.ReplacementChecked(round=model_round, replaces=replaces, **names))
+
+    def train(self, name, rounds, model_round=None, *, is_worse=False):
         for _ in range(rounds):
             number = len(self.read(name).rounds) + 1
             model, state = (number, {}) if model_round is None else (model_round, {MODEL_ROUND_KEY: model_round})
             store = open_checkpoints(self.folder / name, lambda: self.shown.list_rounds(name))
             store.save(Checkpoint(number, {"weight": np.array([model])}, state))
             self.emit(name, m.RoundStarted(round=number), m.CheckpointWritten(round=number))
+            options = self.read(name).spec
+            if number == options.rounds or ends_burst(options, number):
+                self.compare(name, model, replaces=not is_worse)
             self.in_use.observe(self.read(name), number, model)
 
     def stop(self, name):
@@ -126,9 +135,10 @@ def test_refused_and_untrained_models_are_never_used(runs):
 
 
 @pytest.mark.slow
-def test_a_standing_run_yields_only_to_a_later_one_until_it_ends(runs):
+def test_a_run_yields_to_a_later_one_until_that_has_ended(runs):
     runs.submit("old", 2, **STANDING)
-    runs.submit("experiment", 2)
+    runs.submit("experiment")
+    runs.train("experiment", 2, is_worse=True)
     runs.submit("new", 1, **STANDING)
     assert runs.model == "old@2"
     runs.train("new", 1)
@@ -213,7 +223,8 @@ def test_without_a_readable_file_the_runs_decide(runs, content):
     runs.submit("door", 2)
     runs.submit("unfinished", 1)
     runs.submit("standing", 2, **STANDING, data="audio")
-    runs.submit("experiment", 2, data="audio")
+    runs.submit("experiment", data="audio")
+    runs.train("experiment", 2, is_worse=True)
     before, path = runs.in_use.entries(), runs.folder / IN_USE_FILE
     (runs.folder / COPY_FILE).unlink()
     path.unlink() if content is None else path.write_text(content)
@@ -240,14 +251,13 @@ def test_a_choice_that_cannot_be_stored_is_not_made_and_training_goes_on(runs):
     assert runs.model == "door@2"
 
 
-def test_a_run_that_enlarges_images_replaces_a_classifier_only_on_request(runs):
-    enlarges = {"workload": "super-resolution", "preset": "photos"}
-    runs.submit("classes", 2, workload="image-classification", preset="small")
-    runs.submit("large", 2, **enlarges)
-    assert runs.model == "classes@2"
-    runs.in_use.follow(runs.read("large"))
-    runs.submit("larger", 2, **enlarges)
-    assert runs.model == "larger@2"
+def test_a_comparison_counts_only_against_the_model_that_is_still_deployed(runs):
+    runs.submit("first", 2, **STANDING)
+    runs.submit("later", 1)
+    runs.compare("later", 2)
+    runs.train("first", 2)
+    runs.in_use.observe(runs.read("later"), 2, 2)
+    assert runs.model == "first@4"
 
 
 def test_a_run_takes_over_only_after_it_has_chosen_its_model(runs):
@@ -257,6 +267,9 @@ def test_a_run_takes_over_only_after_it_has_chosen_its_model(runs):
     runs.train("later", 2)
     assert runs.model == "first@2"
     runs.emit("later", m.ModelChosen(automatic=True))
+    runs.in_use.observe(runs.read("later"), 2, 0)
+    assert runs.model == "first@2"
+    runs.compare("later", 0)
     runs.in_use.observe(runs.read("later"), 2, 0)
     assert runs.model == "later@0"
 

@@ -1,0 +1,261 @@
+"""The deployed model always exists, and is never much worse than its predecessor unless an operator has chosen it.
+
+Seeds draw runs, training cycles, wrong labels, pins, deletions, crashes and absent boards. The queue, the rounds and
+the workers' apps are the real ones. The test scores each deployed model itself, on images with the right labels.
+"""
+
+import contextlib
+import random
+import shutil
+from dataclasses import replace
+from functools import partial
+from itertools import count
+from types import SimpleNamespace
+
+import numpy as np
+import pytest
+from support.apps import AppGrid
+from support.folders import write_folder, write_image
+from support.linear_plugin import WORKLOAD, read_colour
+
+from neurofed.errors import CheckpointError, RunNotFoundError, RunStateError
+from neurofed.options import spec
+from neurofed.options.standing import ends_burst, is_standing
+from neurofed.report.data import report_data
+from neurofed.v1.control_pb2 import RunSpec
+from server.flower_runtime.app import run_app
+from server.flower_runtime.grid import ObservedGrid
+from server.runs.queue import RunManager
+from server.stored_run import StoredRun
+from worker import client_app
+from workloads import registry
+from workloads.own_data import is_held_out
+
+pytestmark = pytest.mark.slow
+NODES = (2, 3, 4)
+CI_SEEDS, SEEDS, STEPS = 4, 40, 14
+MAX_CHANCE_LOSS = 0.25
+"""Of the 16 or more examples that decide, a loss of over four is significant."""
+PLAIN = {"strategy": "median"}
+"""It prevents the head refit, so the run begins with weights that get every image wrong."""
+CONTINUAL = {"every_s": 1, "burst": 2, "rounds": 99}
+HARMFUL = {"settings": {"learns_wrong": "true"}}
+
+
+class Site:
+    """An aggregator and three boards. Only its caller trains, so nothing depends on time."""
+
+    def __init__(self, folder, *, has_test_data, side=8):
+        self.folder = folder
+        for name, train, held_out in (*((str(node), 12, 8) for node in NODES), ("test", 0, 20)):
+            write_folder(folder / name, partial(write_image, side=side), train, held_out, seed=ord(name[0]))
+        self.tests = {"c": folder / "test"} if has_test_data else {}
+        self.apps = {node: client_app.build_app() for node in NODES}
+        self.names = (f"run-{number}" for number in count())
+        self.watch = lambda: None
+        self._open()
+
+    def _open(self):
+        self.manager = RunManager(self.folder / "runs", SimpleNamespace(workers=list, roster=list), self.tests)
+        self.manager.recover()
+
+    def restart(self):
+        self.manager.close(stop=False)
+        self._open()
+
+    def submit(self, **options):
+        run = spec.default_spec()
+        run.MergeFrom(RunSpec(**{"workload": "colours", "workers": 3, "min_workers": 1, "data": "c", **options}))
+        if run.workload != "super-resolution":
+            run.settings.setdefault("classes", "left,right")
+        run.trace = False
+        return self.manager.submit(run, next(self.names)).run_id
+
+    def train(self, name, absent=(), crash_at=-1):
+        """Train to the end of the run or of a cycle. After a crash before some event, the aggregator restarts."""
+        self.manager.resume(name)
+        run = self.manager.get(name)
+        options, services, events = run.snapshot.spec, run.services, count()
+        grid = AppGrid({node: app for node, app in self.apps.items() if node not in absent})
+        for node in grid.apps:
+            grid.configs[node] = {"data-c": f"{self.folder}/{node}", "state-dir": f"{self.folder}/state-{node}"}
+            grid.configs[node]["run-id"] = name
+
+        def emit(payload):
+            if crash_at in (next(events), payload.DESCRIPTOR.name):
+                raise KeyboardInterrupt
+            services.emit(payload)
+            self.watch()
+
+        def pause_after_cycle():
+            if ends_burst(options, run.snapshot.rounds[-1].round):
+                run.pause(training=True)
+            services.between_rounds()
+
+        watched = replace(services, emit=emit, between_rounds=pause_after_cycle)
+        try:
+            run.train_with(lambda: run_app(watched, ObservedGrid(grid, run.log.emit), options, 1))
+        except KeyboardInterrupt:
+            self.restart()
+            self.watch()
+            return self.train(name, absent)
+        assert not run.snapshot.exit_code, run.snapshot.reason
+        return report_data(run.snapshot)
+
+    def swap_training_labels(self):
+        for node in NODES:
+            for old, new in (("left", "other"), ("right", "left"), ("other", "right")):
+                (self.folder / f"{node}/train/{old}").rename(self.folder / f"{node}/train/{new}")
+
+    @property
+    def deployed(self):
+        return next((f"{model.run_id}@{model.round}" for model in self.manager.list_models_in_use()), None)
+
+    def score_deployed(self):
+        name, _, number = self.deployed.partition("@")
+        model = StoredRun(self.folder / "runs" / name).load_checkpoint(int(number)).model
+        files = sorted(self.folder.glob("test/test/*/*"))
+        colours = np.stack([read_colour(file) for file in files])
+        answers = (colours @ model["layers.readout.weight"].T + model["layers.readout.bias"]).argmax(1)
+        return np.mean(answers == [file.parent.name == "right" for file in files])
+
+
+@pytest.fixture
+def open_site(tmp_path):
+    sites = []
+
+    def open_one(**options):
+        sites.append(Site(tmp_path, **options))
+        return sites[-1]
+
+    with registry.provide(WORKLOAD):
+        yield open_one
+        for site in sites:
+            site.manager.close(stop=False)
+
+
+def find_warning(report):
+    return next((one["text"] for one in report["warnings"] if one["kind"] == "not-deployed"), "")
+
+
+def operate(site, rng):
+    entry = rng.choice(site.manager.entries())
+    with contextlib.suppress(CheckpointError, RunNotFoundError):
+        rng.choice(
+            [
+                lambda: site.manager.choose_model(entry.run_id),
+                lambda: site.manager.choose_model(entry.run_id, rng.randint(max(entry.round - 2, 0), entry.round)),
+                lambda: site.manager.unpin_model("c"),
+                lambda: site.manager.unpin_model("c"),
+            ]
+        )()
+
+
+@pytest.mark.parametrize("seed", [pytest.param(n, marks=[pytest.mark.drill] * (n >= CI_SEEDS)) for n in range(SEEDS)])
+def test_only_an_operator_makes_the_deployed_model_worse(seed, open_site):
+    rng = random.Random(seed)
+    site = open_site(has_test_data=seed % 2 == 0)
+    continual = [site.submit(**CONTINUAL, **rng.choice([{}, PLAIN]))]
+    site.train(continual[0])
+    scores = {site.deployed: site.score_deployed()}
+    history = [site.deployed]
+
+    def watch(*, is_chosen=False):
+        if site.deployed != history[-1]:
+            history.append(site.deployed)
+            scores[site.deployed] = site.score_deployed()
+            assert is_chosen or scores[history[-1]] >= scores[history[-2]] - MAX_CHANCE_LOSS, history
+
+    site.watch = watch
+    for _ in range(STEPS):
+        faults = {
+            "absent": rng.choice([(), (), (rng.choice(NODES),)]),
+            "crash_at": rng.choice([-1, -1, rng.randrange(16), "ReplacementChecked", "CheckpointWritten"]),
+        }
+        match rng.choice(["run", "run", "initial", "cycle", "cycle", "labels", "operator", "delete", "restart"]):
+            case "run":
+                name = site.submit(**rng.choice([{}, PLAIN, PLAIN | HARMFUL, PLAIN | CONTINUAL]))
+                continual += [name] * is_standing(site.manager.get(name).snapshot.spec)
+                site.train(name, **faults)
+            case "initial":
+                site.train(site.submit(initial=site.deployed, rounds=4, **rng.choice([{}, HARMFUL])), **faults)
+            case "cycle":
+                site.train(rng.choice(continual), **faults)
+            case "labels":
+                site.swap_training_labels()
+            case "operator":
+                operate(site, rng)
+                watch(is_chosen=True)
+            case "delete":
+                with contextlib.suppress(RunStateError):
+                    site.manager.delete(rng.choice(site.manager.entries()).run_id)
+            case "restart":
+                site.restart()
+        watch()
+        assert site.score_deployed() == scores[site.deployed]
+
+
+@pytest.mark.parametrize(
+    ("has_test_data", "options", "examples"),
+    [(True, {}, "20 test"), (False, {}, "24 held-out"), (False, {"privacy": "secure-aggregation"}, "the held-out")],
+)
+def test_a_later_run_is_deployed_unless_it_is_worse(open_site, has_test_data, options, examples):
+    site = open_site(has_test_data=has_test_data)
+    site.train(site.submit())
+    site.swap_training_labels()
+    options = {**options, "min_workers": 3}
+    warning = find_warning(site.train(site.submit(**options), crash_at="ReplacementChecked"))
+    assert f"100.0 % → 0.0 % (-100.0 points) on {examples} examples" in warning
+    assert "`neurofed use run-1`" in warning
+    assert site.deployed == "run-0@0"
+    site.swap_training_labels()
+    assert not find_warning(site.train(site.submit(**options), crash_at="ReplacementChecked"))
+    assert site.deployed == "run-2@0"
+
+
+@pytest.mark.parametrize(
+    ("options", "reason"),
+    [
+        ({"settings": {"classes": "left,right,up"}, "workload": "image-classification"}, "other classes (up)"),
+        ({"workload": "super-resolution", "preset": "tiny", "local_steps": 1}, "a model of the workload colours"),
+        ({"privacy": "dp", "privacy_settings": {"noise": "0.1"}, "min_workers": 3}, "epsilon would not cover"),
+    ],
+)
+def test_a_model_that_cannot_be_compared_is_not_deployed(open_site, options, reason):
+    site = open_site(has_test_data=False, side=64)
+    site.train(site.submit())
+    assert reason in find_warning(site.train(site.submit(rounds=1, **options)))
+    assert site.deployed == "run-0@0"
+
+
+@pytest.mark.parametrize("has_test_data", [True, False])
+def test_the_deployed_model_of_another_workload_is_scored_with_its_own_network(open_site, has_test_data):
+    site = open_site(has_test_data=has_test_data)
+    site.train(site.submit())
+    name = site.submit(workload="image-classification", preset="tiny", rounds=1, local_steps=1, late_layers=1)
+    report = site.train(name)
+    checked = site.manager.get(name).snapshot.deployment
+    assert (checked.before, checked.after) == (1, report["final"]["accuracy"])
+
+
+def test_examples_that_the_deployed_model_has_trained_on_do_not_count(open_site):
+    site = open_site(has_test_data=False)
+    rng = np.random.default_rng(0)
+    names = [name for name in map(str, range(99)) if not is_held_out(name)]
+
+    def write(first, last):
+        for node in NODES:
+            for label in ("left", "right"):
+                (folder := site.folder / str(node) / label).mkdir(parents=True, exist_ok=True)
+                for name in names[first:last]:
+                    write_image(folder / name, label, rng, side=8)
+
+    for node in NODES:
+        shutil.rmtree(site.folder / str(node))
+    write(0, 9)  # too few to hold any out
+    site.train(site.submit(**PLAIN))
+    write(9, 10)
+    later = site.submit(**PLAIN)
+    report = site.train(later)
+    assert sum(worker["held_out"] for worker in report["rounds"][-1]["workers"]) == 6
+    assert site.manager.get(later).snapshot.deployment.examples < 6
