@@ -52,7 +52,7 @@ nav:
       - Data: [reference/data-files.md, reference/held-out-set.md, reference/what-workers-send.md]
       - Workloads: [reference/video-presets.md, reference/image-presets.md, reference/captioning.md, reference/upscaling.md, papers.md, reference/own-workloads.md]
       - The chip: [cost-model.md, reference/meter-results.md, engine.md]
-      - Formats and older versions: [formats.md, reference/older-workloads.md]
+      - Stored files and the protocol: [formats.md]
       - Generated from the code:
           - reference/cli.md
           - reference/settings.md

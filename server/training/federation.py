@@ -127,7 +127,7 @@ def lacks_classes(run: RunSpec, stored: Checkpoint, task: AnyTask) -> bool:
 
 def _create_task_config(inputs: PlanInputs, origin: Lineage, services: AppServices) -> dict[str, Any]:
     config = {**origin.task_config(inputs.run, services.begun_unix_s), "num-server-rounds": inputs.rounds}
-    if inputs.traits.is_users_module and inputs.run.strategy != TREE.name:  # an older relay would pass it on
+    if inputs.traits.is_users_module and inputs.run.strategy != TREE.name:  # a relay sends all tensors anyway
         config[MAY_OMIT] = True
     if fingerprint := registry.compute_data_fingerprint(inputs.run):
         config[DATA_FINGERPRINT] = fingerprint
