@@ -14,7 +14,8 @@ import importlib.util
 import io
 import os
 import tokenize
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
+from dataclasses import dataclass
 from importlib.metadata import Distribution, EntryPoint
 from pathlib import Path
 from typing import NamedTuple
@@ -30,6 +31,29 @@ class _SourceFile(NamedTuple):
     imports: frozenset[str]
 
 
+@dataclass(frozen=True, slots=True, eq=False)
+class Source:
+    """The content of a plug-in's Python files, by their names in `find_source_files`."""
+
+    files: Mapping[str, bytes]
+
+    @property
+    def digest(self) -> str:
+        """The SHA-256 digest of the code; empty if there are no files."""
+        return self._combine_digests(lambda file: file.code_sha256)
+
+    @property
+    def text_digest(self) -> str:
+        """The digest of the same files with their comments. Runs of version 0.9 have stored this one."""
+        return self._combine_digests(lambda file: file.text_sha256)
+
+    def _combine_digests(self, get_digest: Callable[[_SourceFile], bytes]) -> str:
+        digest = hashlib.sha256()
+        for name, content in self.files.items():
+            digest.update(os.fsencode(name) + b"\0" + get_digest(_parse_file(content)))
+        return digest.hexdigest() if self.files else ""
+
+
 def get_top_level_name(point: EntryPoint) -> str:
     """The top-level package or module that has the object of an entry point."""
     return point.module.partition(".")[0]
@@ -42,7 +66,7 @@ def find_source_files(point: EntryPoint) -> dict[str, Path]:
     no other distribution's.
     """
     first = get_top_level_name(point)
-    folders = _find_folders(first)
+    folders = find_package_folders(point)
     recorded = _list_recorded_names(point.dist) if point.dist else frozenset()
     has_own_folder = first not in recorded and not any(map(_is_shared, folders))
     files: dict[str, Path] = {}
@@ -52,34 +76,21 @@ def find_source_files(point: EntryPoint) -> dict[str, Path]:
         for folder in folders:
             for path in _list_modules(folder, name):
                 files[path.relative_to(folder).as_posix()] = path
-                imported = _read_file(path).imports - seen
+                imported = _parse_file(_read_file(path)).imports - seen
                 seen |= imported
                 waiting += imported if has_own_folder else imported & recorded
     return dict(sorted(files.items()))
 
 
-def compute_source_digest(point: EntryPoint) -> str:
-    """The SHA-256 digest of the code in `find_source_files`, as it is on the disk now; empty if there is none."""
-    return _combine_digests(point, lambda file: file.code_sha256)
+def read_source(point: EntryPoint) -> Source:
+    """The files of `find_source_files`, as they are on the disk now."""
+    return Source({name: _read_file(path) for name, path in find_source_files(point).items()})
 
 
-def compute_text_digest(point: EntryPoint) -> str:
-    """The digest of the same files with their comments. Runs of version 0.9 have stored this one."""
-    return _combine_digests(point, lambda file: file.text_sha256)
-
-
-def _combine_digests(point: EntryPoint, get_digest: Callable[[_SourceFile], bytes]) -> str:
-    files = find_source_files(point)
-    digest = hashlib.sha256()
-    for name, path in files.items():
-        digest.update(os.fsencode(name) + b"\0" + get_digest(_read_file(path)))
-    return digest.hexdigest() if files else ""
-
-
-def _find_folders(name: str) -> list[Path]:
-    """The folders that have a top-level package or module. Only a namespace package has several."""
+def find_package_folders(point: EntryPoint) -> list[Path]:
+    """The folders that have an entry point's top-level package or module. Only a namespace package has several."""
     try:
-        found = importlib.util.find_spec(name)
+        found = importlib.util.find_spec(get_top_level_name(point))
     except (ImportError, ValueError):
         return []
     if found is None:
@@ -109,17 +120,21 @@ def _list_modules(folder: Path, name: str) -> Iterator[Path]:
         yield from (Path(parent, name) for name in names if name.endswith(".py") and name[:-3].isidentifier())
 
 
-def _read_file(path: Path) -> _SourceFile:
+def _read_file(path: Path) -> bytes:
     try:
         status = path.stat()
-        return _parse_file(path, (status.st_ctime_ns, status.st_size, status.st_ino))
+        return _read_version(path, (status.st_ctime_ns, status.st_size, status.st_ino))
     except OSError:  # an editor is replacing it
-        return _SourceFile(b"", b"", frozenset())
+        return b""
 
 
 @functools.lru_cache(maxsize=8192)  # each heartbeat of a worker asks
-def _parse_file(path: Path, _version: object) -> _SourceFile:
-    content = path.read_bytes().replace(b"\r\n", b"\n")  # git may convert them
+def _read_version(path: Path, _version: object) -> bytes:
+    return path.read_bytes().replace(b"\r\n", b"\n")  # git may convert them
+
+
+@functools.lru_cache(maxsize=8192)
+def _parse_file(content: bytes) -> _SourceFile:
     code = content
     modules: list[str] = []
     with contextlib.suppress(SyntaxError, ValueError, tokenize.TokenError):  # the import reports it

@@ -12,14 +12,14 @@ from typing import TYPE_CHECKING, Any
 from neuro_engine.entry_points import find_entry_points
 from neuro_engine.extras import install_command
 from neurofed.errors import ConfigError, UnknownNameError, nearest
-from neurofed.plugin_source import compute_source_digest, compute_text_digest, get_top_level_name
+from neurofed.plugin_source import Source, get_top_level_name, read_source
 
 if TYPE_CHECKING:
     from neurofed.v1.fleet_pb2 import PluginCode
 
 WORKLOAD_GROUP = "neurofed.workloads"
-_IMPORTED: dict[str, tuple[str, str]] = {}
-"""The version and the digest that each top-level package had at its import. Python keeps that code until it ends."""
+_IMPORTED: dict[str, tuple[str, Source]] = {}
+"""The version and the source that each top-level package had at its import. Python keeps that code until it ends."""
 
 
 def installed(group: str) -> Mapping[str, EntryPoint]:
@@ -84,11 +84,16 @@ def describe_code(group: str, name: str) -> PluginCode | None:
     if point is None or point.dist is None or _is_built_in(point):
         return None
     on_disk = _read_code(point)
-    version, sha256 = _IMPORTED[get_top_level_name(point)] if _is_imported(point) else on_disk
-    if not sha256:
+    version, source = _IMPORTED[get_top_level_name(point)] if _is_imported(point) else on_disk
+    if not (sha256 := source.digest):
         return None
-    package = _read_name(point.dist)
-    return PluginCode(name=name, package=package, version=version, sha256=sha256, is_edited=sha256 != on_disk[1])
+    package, is_edited = _read_name(point.dist), sha256 != on_disk[1].digest
+    return PluginCode(name=name, package=package, version=version, sha256=sha256, is_edited=is_edited)
+
+
+def get_imported_source(point: EntryPoint) -> Source | None:
+    """The files of a plug-in as `load` has imported them. None if it is built in, or was not imported."""
+    return _IMPORTED[get_top_level_name(point)][1] if _is_imported(point) and not _is_built_in(point) else None
 
 
 def has_code(group: str, name: str, stored_sha256: str) -> bool:
@@ -98,7 +103,7 @@ def has_code(group: str, name: str, stored_sha256: str) -> bool:
         return False
     if code.sha256 == stored_sha256:
         return True
-    return not code.is_edited and compute_text_digest(installed(group)[name]) == stored_sha256
+    return not code.is_edited and read_source(installed(group)[name]).text_digest == stored_sha256
 
 
 def describe_workloads() -> list[PluginCode]:
@@ -115,8 +120,8 @@ def _is_imported(point: EntryPoint) -> bool:
     return (name := get_top_level_name(point)) in _IMPORTED and name in sys.modules
 
 
-def _read_code(point: EntryPoint) -> tuple[str, str]:
-    return _read_version(point.dist) if point.dist else "", compute_source_digest(point)
+def _read_code(point: EntryPoint) -> tuple[str, Source]:
+    return _read_version(point.dist) if point.dist else "", read_source(point)
 
 
 @functools.lru_cache(maxsize=32)

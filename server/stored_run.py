@@ -18,10 +18,11 @@ from neurofed.privacy.guarantee import describe_guarantee
 from neurofed.storage import frozen_store
 from neurofed.storage.run_folder import EVENTS_FILE, MODULE_FILE
 from neurofed.v1.monitor_pb2 import Snapshot
-from server.models.lineage import Lineage
+from server.models.lineage import Lineage, find_model_code
 from server.models.versions import load_version, read_best_round
 from server.rounds.checkpoint import Checkpoint
 from workloads import registry
+from workloads.trained_code import TrainedCode, find_trained_code
 
 if TYPE_CHECKING:
     from workloads.prediction.model_file import TrainedModel
@@ -76,13 +77,22 @@ class StoredRun:
             ConfigError: if the workload is not installed here.
         """
         run = self.beginning.spec
+        with self.find_code(checkpoint).provide():
+            return registry.resolve_settings(Lineage.read(run, checkpoint).set_classes(run) if checkpoint else run)
+
+    def find_code(self, checkpoint: Checkpoint | None = None) -> TrainedCode:
+        """The code that trained the model of a checkpoint, or else the installed one.
+
+        Raises:
+            ConfigError: if the workload is not installed here.
+        """
+        run = self.beginning
         try:
-            registry.load(run.workload)
+            return find_model_code(run, checkpoint) if checkpoint else find_trained_code(run.spec.workload, "")
         except UnknownNameError:
             if not (self.folder / MODULE_FILE).is_file():
                 raise
             raise UnknownNameError(self._explain_script()) from None
-        return registry.resolve_settings(run if checkpoint is None else Lineage.read(run, checkpoint).set_classes(run))
 
     def _explain_script(self) -> str:
         name = self.beginning.spec.workload
@@ -124,6 +134,7 @@ class StoredRun:
             privacy_spent=Lineage.read(run, checkpoint).privacy_spent(run, checkpoint),
             selected=selected,
             guarantee=describe_guarantee(run, groups=checkpoint.state.get(metrics.GROUPS)),
+            code_digest=self.find_code(checkpoint).digest,
         )
 
     def _read_scores(self, round_number: int) -> dict[str, float]:

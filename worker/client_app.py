@@ -25,6 +25,7 @@ from worker.mods.codec import apply_codec
 from worker.mods.masking import mask_model, mask_sums
 from worker.mods.plain_flower import adapt_plain_flower
 from worker.mods.privacy import guard_paths, guard_privacy, hide_errors, working_on
+from worker.mods.trained_code import use_trained_code
 from worker.mods.unchanged import leave_out_unchanged
 from worker.mods.version import check_version
 from worker.privacy.app import PrivateTasks
@@ -52,7 +53,7 @@ def build_app(
     trainers = Trainers(chip_name)  # each owns one CoreGroup
     noisy_tasks = PrivateTasks(trainers.get, partial(working_on, report_features))
     guards: list[Mod] = [partial(guard_privacy, noisy_tasks.forget), guard_paths, partial(hide_errors, report_features)]
-    app = ClientApp(mods=[*first_mods, *guards])
+    app = ClientApp(mods=[*first_mods, use_trained_code, *guards])
 
     model_mods: list[Mod] = [partial(adapt_plain_flower, trainers), partial(apply_codec, trainers)]
     app.train(mods=[*model_mods, leave_out_unchanged, mask_model])(partial(train, trainers, on_model, report))

@@ -19,6 +19,9 @@ set -eu
 
 export NEUROFED_HEALTH_FILE=/tmp/healthy
 export NEUROFED_INVITATIONS="${NEUROFED_INVITATIONS:-/runs/.invitations}" # /tls is read-only
+# The saved versions of a user's package must outlast the image, so they are on this container's volume
+case ${1:-} in worker | camera) volume=/state ;; *) volume=/runs ;; esac
+export NEUROFED_CODE_DIR="${NEUROFED_CODE_DIR:-$volume/.code}"
 aggregator=${NEUROFED_AGGREGATOR:-aggregator:9050}
 listen=${NEUROFED_LISTEN:-0.0.0.0:9050}
 

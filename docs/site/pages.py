@@ -81,6 +81,7 @@ _WITHOUT_OPTION = {
     "NEUROFED_ALLOW": "Files and folders that a run may name on this worker, as with `neurofed worker join --allow`. "
     "Colons separate them.",
     "NEUROFED_CACHE": "Folder for compiled kernels and the other caches. Default: `neurofed` in the user's cache.",
+    "NEUROFED_CODE_DIR": "Folder for the saved versions of your packages. Default: `~/.local/state/neurofed/.code`.",
     "NEUROFED_CROSSOVER": "The density of spikes above which all kernels compute densely. It affects rounding.",
     "NEUROFED_DATA": "Folder with the real data of tests and benchmarks.",
     "NEUROFED_DATA_NAME": "In a worker's container: the name of the local data in `/data`.",
@@ -104,6 +105,7 @@ _WITHOUT_OPTION = {
     "NEUROFED_RUNS": "On Flower's engines: the folder that holds the runs. Default: `runs`.",
     "NEUROFED_SHARE_WITH_GROUP": "With 1, the group of a private file may use it too, as far as the umask allows.",
     "NEUROFED_TRACES": "With `otlp`, rounds are sent as OpenTelemetry traces.",
+    "NEUROFED_USE_INSTALLED_CODE": "With 1, a model runs with your installed package, also if other code trained it.",
     "NEUROFED_WORKERS": "The default of `--workers` for `neurofed submit`.",
 }
 

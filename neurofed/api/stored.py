@@ -27,6 +27,8 @@ from neurofed.v1.monitor_pb2 import Event
 if TYPE_CHECKING:
     from torch import nn
 
+    from server.rounds.checkpoint import Checkpoint
+    from server.stored_run import StoredRun
     from workloads.base import FederatedTask, Workload
     from workloads.prediction.model_file import TrainedModel
 
@@ -126,7 +128,7 @@ class Run:
         """
         stored = open_stored_run(self.folder)
         with provide_workload(self):
-            return stored.resolve_settings(stored.find_checkpoint() if self._snapshot.spec.new_classes else None)
+            return stored.resolve_settings(self._find_defining_checkpoint(stored))
 
     def task(self) -> FederatedTask:
         """The run's workload with these settings and the run's seed: its data, and `evaluate(model)`.
@@ -134,7 +136,10 @@ class Run:
         Raises:
             ConfigError: if the workload is not installed here.
         """
-        return self._prepare_task(self.settings())
+        stored = open_stored_run(self.folder)
+        with provide_workload(self):
+            workload = stored.find_code(self._find_defining_checkpoint(stored)).require()
+        return workload.prepare(self.settings(), self._snapshot.spec.seed)
 
     def model(self, version: int | Literal["best"] | None = None) -> nn.Module:
         """A global model, in evaluation mode. On a pretrained backbone it takes features; `network` takes images.
@@ -216,7 +221,7 @@ class Run:
                         f"{path}: a model file needs an installed workload, but a script has defined this one: use "
                         "the ending .onnx or .nir, or save the module after run.load_into(module)"
                     )
-                given = describe_example_input(self._prepare_task(trained.settings))
+                given = describe_example_input(self._prepare_task(trained))
             trained_model.write(trained, path, given)
         return path
 
@@ -224,17 +229,19 @@ class Run:
         with provide_workload(self):
             return open_stored_run(self.folder).load_model(parse_model_choice(version, "version"))
 
-    def _prepare_task(self, settings: object) -> FederatedTask:
-        from workloads import registry
+    def _find_defining_checkpoint(self, stored: StoredRun) -> Checkpoint | None:
+        """The newest checkpoint, if the classes or the code of its model can differ from those of the run's options."""
+        return stored.find_checkpoint() if self._snapshot.spec.new_classes or self._snapshot.code.sha256 else None
 
-        workload = self._workload or registry.load(self._snapshot.spec.workload)
-        return workload.prepare(settings, self._snapshot.spec.seed)
+    def _prepare_task(self, trained: TrainedModel) -> FederatedTask:
+        with provide_workload(self), trained.prepare_task() as task:  # the model of a run has no temporary files
+            return task
 
     def _build_model(self, version: int | Literal["best"] | None) -> tuple[FederatedTask, nn.Module]:
         trained = self._load_model(version)
         from workloads.training.parameters import load_state
 
-        task = self._prepare_task(trained.settings)
+        task = self._prepare_task(trained)
         model = task.build_model()
         try:
             load_state(model, trained.weights)

@@ -10,7 +10,6 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from neurofed.api.run_folder import find_model, open_stored_run
 from neurofed.errors import ConfigError, DataError
 from neurofed.storage.folders import expand_home
 
@@ -231,13 +230,11 @@ def _load_from_model_file(path: Path) -> _LoadedModel:
 
 
 def _load_from_run(run_id: str, out: Path) -> _LoadedModel:
-    folder, choice = find_model(out, run_id)
-    stored = open_stored_run(folder)
-    from workloads import registry
+    from neurofed.api import trained_model
     from workloads.task import as_task
 
-    run, settings = stored.beginning.spec, stored.resolve_settings()
-    if (load := as_task(registry.load(run.workload).prepare(settings, run.seed)).upscaler()) is None:
-        raise ConfigError(f"--run: the workload {run.workload!r} does not upscale images: choose another run")
-    weights = stored.load_checkpoint(choice).model
-    return _LoadedModel(load(weights), weights)
+    trained = trained_model.load_from_run(run_id, out)
+    with trained.prepare_task() as task:
+        if (load := as_task(task).upscaler()) is None:
+            raise ConfigError(f"--run: the workload {trained.workload!r} does not upscale images: choose another run")
+        return _LoadedModel(load(trained.weights), trained.weights)

@@ -36,6 +36,7 @@ from server.rounds.stages import Stage, StageContext
 from server.stored_run import StoredRun
 from workloads import registry
 from workloads.task import as_task
+from workloads.trained_code import get_training_digest
 from workloads.training import device
 from workloads.training.personal import personal_names
 from workloads.traits import describe_settings
@@ -105,6 +106,8 @@ class Deployment(Stage):
             judge = replace(judge, run=copy.copy(self.context.run))
             judge.run.max_drop_metric = judge.run.max_drop_metric or metrics.BALANCED_ACCURACY
         try:
+            if stored.find_code(checkpoint).digest not in ("", get_training_digest(rival_run.workload)):
+                raise _IncomparableError("another version of the package has trained that model")
             before = self._score_rival(judge, rival, rival_run, checkpoint, round_number)
         except (ConfigError, DataError) as error:
             raise _IncomparableError(f"that model cannot be scored here ({one_line(str(error))})") from None

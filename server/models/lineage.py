@@ -1,4 +1,4 @@
-"""What later runs must know of a model besides its weights. Checkpoints have it. Only its classes change in a run."""
+"""What later runs must know of a model besides its weights. Checkpoints have it. Its classes and code can change."""
 
 from __future__ import annotations
 
@@ -11,8 +11,9 @@ from typing import Any, Final
 from neurofed.errors import ConfigError
 from neurofed.options import spec
 from neurofed.options.compatibility import adds_noise
-from neurofed.transport.record_names import BEGUN, BODY_FROM, FROZEN_FILE
+from neurofed.transport.record_names import BEGUN, BODY_FROM, CODE_DIGEST, FROZEN_FILE
 from neurofed.v1.control_pb2 import RunSpec
+from neurofed.v1.monitor_pb2 import Snapshot
 from server.own_data import CLASSES_SETTING
 from server.privacy import resolve_protection
 from server.privacy.central import DPSettings
@@ -21,6 +22,7 @@ from server.rounds.rule_memory import ROUNDS_KEY
 from workloads import registry
 from workloads.own_data import format_class_names
 from workloads.pretrained import frozen
+from workloads.trained_code import TrainedCode, find_trained_code
 
 _STATE_KEY: Final = "lineage"
 UNKNOWN_DATA: Final = "*"
@@ -40,6 +42,7 @@ class Lineage:
         noise: this run's noise multiplier; 0 without differential privacy.
         summed: whether a round of sums has set this run's initial model.
         hands_over: whether a run of version 0.4 compares its models with that one. Later runs store a plan.
+        code_digest: identifies the code of the user's package that trains the run, see `workloads.trained_code`.
     """
 
     classes: tuple[str, ...] = ()
@@ -48,13 +51,15 @@ class Lineage:
     noise: float = 0.0
     summed: bool = False
     hands_over: bool = False
+    code_digest: str = ""
 
     @classmethod
     def read(cls, run: RunSpec, checkpoint: Checkpoint) -> Lineage:
         """The lineage in a checkpoint. Checkpoints of 0.2.0 and earlier have none, so it comes from the run."""
         if stored := checkpoint.state.get(_STATE_KEY):
             origin = tuple(stored["classes"]), stored["random_head"], stored["inherited_privacy"]
-            return cls(*origin, stored["noise"], stored.get("summed", False), stored.get("hands_over", False))
+            later = {name: stored[name] for name in ("summed", "hands_over", "code_digest") if name in stored}
+            return cls(*origin, stored["noise"], **later)
         noise = 0.0
         with contextlib.suppress(ConfigError):  # without the extra `privacy`, the noise is not known
             protection = resolve_protection(run, run.rounds)
@@ -70,6 +75,11 @@ class Lineage:
     def is_untrained(checkpoint: Checkpoint) -> bool:
         """Whether the model of a checkpoint still has its random last layer."""
         return not checkpoint.model_round and bool(checkpoint.state.get(_STATE_KEY, {}).get("random_head"))
+
+    @staticmethod
+    def read_code_digest(checkpoint: Checkpoint) -> str:
+        """The `code_digest` of a checkpoint."""
+        return str(checkpoint.state.get(_STATE_KEY, {}).get("code_digest", ""))
 
     def inherited_cost(self, run: RunSpec) -> float:
         """What the runs before have spent on this run's data. Errors are those of `count_inherited_cost`."""
@@ -113,10 +123,21 @@ class Lineage:
         registry.store_settings(run, settings)  # as they are now, with the classes and the digests of frozen files
         files = {FROZEN_FILE + name: sha for name, sha in frozen.list_digests(settings).items()}
         config = {**spec.to_task_config(run), **files, BEGUN: begun_unix_s}
+        if self.code_digest:
+            config[CODE_DIGEST] = self.code_digest
         if self.random_head:  # workers predict with the model of round 0 only if the run has `initial`
             config[BODY_FROM] = config["initial"]
             config["initial"] = ""
         return config
+
+
+def find_model_code(run: Snapshot, checkpoint: Checkpoint) -> TrainedCode:
+    """The code that trained the model of a checkpoint. A run of version 0.9 has recorded only that of its submission.
+
+    Raises:
+        ConfigError: as `find_trained_code`.
+    """
+    return find_trained_code(run.spec.workload, Lineage.read_code_digest(checkpoint) or run.code.sha256)
 
 
 def count_inherited_cost(run: RunSpec, spent: PrivacySpent) -> float:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from dataclasses import replace
 
 from flwr.serverapp import Grid
 
@@ -20,9 +20,7 @@ from server.rounds.checkpoint import Checkpoint
 from server.rounds.loop import RoundLoop
 from server.training.federation import create_federation, create_loop, lacks_classes
 from server.training.preparation import PreparedRun
-
-if TYPE_CHECKING:
-    pass
+from workloads.trained_code import get_training_digest
 
 
 def resume_run(grid: Grid, prepared: PreparedRun, stored: Checkpoint) -> RoundLoop:
@@ -31,6 +29,9 @@ def resume_run(grid: Grid, prepared: PreparedRun, stored: Checkpoint) -> RoundLo
     has_new_classes = lacks_classes(run, stored, task)
     start = extend_checkpoint(run, stored, task, prepared.network) if has_new_classes else stored
     origin = Lineage.read(run, start)
+    if digest := get_training_digest(run.workload):  # the package may have been edited since the checkpoint
+        origin = replace(origin, code_digest=digest)
+        start = replace(start, state={**start.state, **origin.state})
     snapshot = services.read_snapshot()
     plan = resume_plan(prepared.inputs, snapshot, origin)
     _require_planned_data(plan, prepared.inputs)

@@ -36,6 +36,7 @@ from server.training.preparation import PreparedRun
 from server.training.services import AppServices
 from workloads import registry
 from workloads.task import AnyTask
+from workloads.trained_code import get_training_digest
 from workloads.training.constants import omit_tensors
 from workloads.training.parameters import state_arrays
 
@@ -82,7 +83,7 @@ def _create_first_checkpoint(
         notes += _describe_counting(run, network)
     task.calibrate(network)
     model: Model = state_arrays(network)
-    lineage = Lineage(task.classes)
+    lineage = Lineage(task.classes, code_digest=get_training_digest(run.workload))
     state = {}
     if run.new_classes:
         require_extensible(run, model, task.classes)
@@ -90,7 +91,7 @@ def _create_first_checkpoint(
         initial = load_initial(services.folder.parent, run.initial)
         initial = replace(initial, weights=task.upgrade_weights(initial.weights))
         model, note, random_head = transfer_weights(model, task.classes, task.head_names(network), initial)
-        lineage = Lineage(task.classes, random_head, initial.privacy_spent)
+        lineage = replace(lineage, random_head=random_head, inherited_privacy=initial.privacy_spent)
         state = {"inherited": initial.typical_distance}
         notes.append(note)
     if isinstance(protection := resolve_protection(run, rounds, lineage.inherited_cost(run)), DPSettings):

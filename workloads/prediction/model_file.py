@@ -22,8 +22,7 @@ from neurofed.storage.run_folder import FROZEN_FOLDER
 from neurofed.storage.temporary import temporary_file
 from neurofed.transport.tensors import Array
 from neurofed.version import __version__
-from workloads import registry
-from workloads.base import FederatedTask
+from workloads.base import FederatedTask, Workload
 from workloads.own_data import KINDS
 from workloads.prediction import FileAnswer, FileInput
 from workloads.prediction.predictor import Predictor
@@ -31,6 +30,7 @@ from workloads.prediction.timeline import read_clip_s
 from workloads.pretrained import frozen
 from workloads.stored_settings import restore_settings
 from workloads.task import as_task
+from workloads.trained_code import find_trained_code
 
 FORMAT: Final = 2
 """Version of model files. A reader refuses later ones. A file without frozen files has version 1."""
@@ -62,6 +62,7 @@ class TrainedModel:
         selected: whether it was chosen as the best round's model. Then `scores` were selected on the held-out data.
         data: in a worker's own file, the name of the private data that it is in use for. None in other files.
         guarantee: epsilon, its unit and its meaning, if the run had `--privacy dp-examples`.
+        code_digest: identifies the code of the user's package that trained it, see `workloads.trained_code`.
     """
 
     workload: str
@@ -80,6 +81,7 @@ class TrainedModel:
     selected: bool = False
     data: str | None = None
     guarantee: Mapping[str, Any] | None = None
+    code_digest: str = ""
 
     def predictor(self, chip: str = "") -> Predictor:
         """Build the network.
@@ -88,7 +90,7 @@ class TrainedModel:
             chip: the chip whose time and energy are modelled. By default it is that of the run, if it is known here.
 
         Raises:
-            ConfigError: if the model reads no files.
+            ConfigError: if the model reads no files, or this machine lacks the code that trained it.
             CheckpointError: if the workload builds another network than it did for the run.
         """
         try:
@@ -104,16 +106,24 @@ class TrainedModel:
         """The classes, or the words of a captioning model. Empty for other models."""
         if self.classes:
             return self.classes
-        with self.prepare_task() as task:
+        # `--initial` asks, and may give the weights to other code
+        with self._prepare_task(find_trained_code(self.workload, self.code_digest).workload) as task:
             return as_task(task).classes
 
+    def prepare_task(self) -> contextlib.AbstractContextManager[FederatedTask]:
+        """Context manager: the task of the model, with the files that it needs.
+
+        Raises:
+            ConfigError: if this machine lacks the code that trained the model.
+        """
+        return self._prepare_task(find_trained_code(self.workload, self.code_digest).require())
+
     @contextlib.contextmanager
-    def prepare_task(self) -> Iterator[FederatedTask]:
-        """Context manager: the task of the model, with the files that it needs."""
+    def _prepare_task(self, workload: Workload[Any]) -> Iterator[FederatedTask]:
         with contextlib.ExitStack() as stack:
             paths = {name: str(stack.enter_context(temporary_file(data))) for name, data in self.files.items()}
             settings = dataclasses.replace(self.settings, **paths) if paths else self.settings
-            yield registry.load(self.workload).prepare(settings, self.seed)
+            yield workload.prepare(settings, self.seed)
 
     def reading(self, task: FederatedTask) -> FileInput | FileAnswer:
         """How the model of this task reads files.
@@ -175,6 +185,7 @@ def write(model: TrainedModel, path: Path, *, embed: bool = True) -> None:
         "round": model.round_number,
         **({} if model.data is None else {"data": model.data}),
         **({} if model.guarantee is None else {"guarantee": dict(model.guarantee)}),
+        **({"code_sha256": model.code_digest} if model.code_digest else {}),
     }
     files = {_FILE_PREFIX + name: np.frombuffer(content, np.uint8) for name, content in model.files.items()}
     for name, digest in frozen.list_prediction_digests(settings).items():
@@ -208,7 +219,9 @@ def read(path: Path) -> TrainedModel:
         workload, preset = metadata["workload"], metadata["preset"]
         stored = metadata["settings"]
         values = find_earlier_preset(workload, preset, metadata.get("neurofed", ""), stored) | stored
-        settings = restore_settings(registry.load(workload), preset, values, stored)
+        code = find_trained_code(workload, metadata.get("code_sha256", ""))
+        with code.provide():
+            settings = restore_settings(code.workload, preset, values, stored)
         _load_frozen_files(path, settings, arrays)
         spent = metadata.get("privacy_spent")
         return TrainedModel(
@@ -232,6 +245,7 @@ def read(path: Path) -> TrainedModel:
             selected=bool(metadata.get("scores_selected")),
             data=str(metadata["data"]) if "data" in metadata else None,
             guarantee=dict(metadata["guarantee"]) if "guarantee" in metadata else None,
+            code_digest=code.digest,
         )
     except (AttributeError, KeyError, TypeError, ValueError) as error:
         raise DataError(f"{path}: the model file is damaged ({error!r}); export it again") from None

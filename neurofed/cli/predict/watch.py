@@ -106,7 +106,7 @@ class RunFollower:
         out: folder of the runs.
 
     Attributes:
-        predictor: has the newest model that could be read. It is replaced if the run has taken up a class.
+        predictor: has the newest model that could be read. It is replaced if the run has other classes or code.
     """
 
     def __init__(self, predictor: Predictor, run: str, out: Path) -> None:
@@ -114,6 +114,7 @@ class RunFollower:
         self._folder, self._choice = find_model(out, run)
         self._loaded_round: int | None = None
         self._seen_log: FileVersions | None = None
+        self._code_digest = ""
 
     def reload(self) -> int | None:
         """Load the model if it has changed. Returns its round; None if this has not loaded any."""
@@ -132,11 +133,16 @@ class RunFollower:
             yield file
 
     def _load(self, checkpoint: Checkpoint) -> int:
+        from server.models.lineage import Lineage
+
+        code_digest = Lineage.read_code_digest(checkpoint)
         shapes = {name: tuple(tensor.shape) for name, tensor in self.predictor.trained.state_dict().items()}
-        if shapes == {name: array.shape for name, array in checkpoint.model.items()}:
+        fits = shapes == {name: array.shape for name, array in checkpoint.model.items()}
+        if fits and code_digest == self._code_digest:
             self.predictor.load_weights(checkpoint.model)
             return checkpoint.model_round
         model = load_model(self._run, "", self._out)
         rebuilt = model.predictor()
         rebuilt.chip, self.predictor = self.predictor.chip, rebuilt
+        self._code_digest = code_digest
         return model.round_number
