@@ -60,7 +60,7 @@ data='' # NAME=FOLDER:NAME=FOLDER
 plugins='' # paths of wheels, a line each
 newline='
 '
-group=neurofed-data # may write to the folder of a camera
+group=neurofed-data # the worker's: it may read private data, and write to the folder of a camera
 if ls "$here"/neurofed-*.whl >/dev/null 2>&1; then wheels=$here; fi
 
 fail() {
@@ -225,8 +225,9 @@ check_data() (
   for pair in $data; do
     folder=${pair#*=}
     found=$(unreadable "$folder")
-    [ -z "$found" ] || fail "expected that every user can read $folder, since the worker has a user of its own, got: $found
-  chmod -R o+rX \"$folder\" allows it. Outside of /home, the folders above need o+x, too"
+    [ -z "$found" ] || fail "expected that the worker can read $folder, with a user of its own, got: $found
+  As root, give its group access: groupadd -fr $group && chgrp -R $group \"$folder\" && chmod -R g+rX \"$folder\"
+  Outside of /home, the folders above need o+x, too"
   done
 )
 
@@ -458,7 +459,6 @@ DATA
 # The worker's user changes from start to start, so a group lets it keep and move frames
 write_camera() {
   [ -n "$frames" ] || { rm -f $dropins/camera.conf && return; }
-  getent group $group >/dev/null || groupadd --system $group
   if [ -d "$frames" ]; then
     echo "install.sh: the group $group may write to the folders in $frames"
     find "$frames" -type d -exec chgrp $group {} + -exec chmod g+rwxs {} + ||
@@ -470,8 +470,9 @@ write_camera() {
   case $camera in /dev/*) printf 'PrivateDevices=no\nSupplementaryGroups=video\n' >>$dropins/camera.conf ;; esac
 }
 
-# Only the group can read a camera's frames, and the worker trains on them also after the camera is gone
+# The group can read a camera's frames, and data that other users of the board must not see
 write_group() {
+  getent group $group >/dev/null || groupadd --system $group
   getent group $group >/dev/null || return 0
   printf '# Written by install.sh\n[Service]\nSupplementaryGroups=%s\n' $group >$dropins/group.conf
 }
@@ -509,8 +510,8 @@ write_settings() {
   install -d $dropins
   write_device
   write_data
-  write_camera
   write_group
+  write_camera
   if [ -z "$memory" ] && [ "${new_device%:*}" = cuda ] && ! grep -qsv '^MemoryMax=1G$\|^\[' $dropins/memory.conf; then
     memory=6G # the default is for the CPU
   fi

@@ -28,19 +28,20 @@ _REMEDIES: Final = {
     "compose": _Remedies(
         "Mount or fill the folder of NEUROFED_WORKER_DATA, with a subfolder for each worker. If its disk was mounted "
         "late, run `docker compose restart worker`.",
-        "If user 10001 may not read them, run `chmod -R o+rX` on the folder of NEUROFED_WORKER_DATA. "
-        "`docker compose logs worker` names the files.",
+        "If user 10001 may not read them, run `sudo chgrp -R 10001` and `chmod -R g+rX` on the folder of "
+        "NEUROFED_WORKER_DATA. `docker compose logs worker` names the files.",
     ),
     "board": _Remedies(
         "Mount or fill the folder on the board. If its disk was mounted late, run "
         "`sudo systemctl restart neurofed-worker` there.",
-        "If the service may not read them, run `sudo chmod -R o+rX` on the board's folder. "
-        "`journalctl -u neurofed-worker` names the files.",
+        "If the service may not read them, run `sudo chgrp -R neurofed-data` and `sudo chmod -R g+rX` on the board's "
+        "folder. `journalctl -u neurofed-worker` names the files.",
     ),
     "kubernetes": _Remedies(
         "Fill the pod's data volume. If its disk was mounted late, run "
         "`kubectl -n neurofed rollout restart statefulset/worker`.",
-        "If user 10001 may not read them, run `chmod -R o+rX` on the data volume. The pod's log names the files.",
+        "If user 10001 may not read them, run `chgrp -R 10001` and `chmod -R g+rX` on the data volume. "
+        "The pod's log names the files.",
     ),
     "manual": _Remedies(
         "Mount or fill the folder, which the worker's log names. The worker then finds the examples by itself.",

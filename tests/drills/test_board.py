@@ -67,8 +67,8 @@ def test_a_board_from_its_token_to_its_revoked_certificate(board: Board) -> None
     board("sh", "-c", f"umask 077 && mkdir -p '{CAMERA}/bird' && echo picture >'{CAMERA}/bird/1.png'")
     code, told = board.try_command(*install, *options)
     assert code == 60
-    assert f'chmod -R o+rX "{CAMERA}" allows it' in told
-    board("chmod", "-R", "o+rX", CAMERA)
+    board("sh", "-c", told.partition("give its group access: ")[2].splitlines()[0])
+    assert board("stat", "-c", "%a", f"{CAMERA}/bird/1.png").strip() == "640"
     told = board(*install, *options)
     assert "journalctl -fu neurofed-worker" in told
     # Without an aggregator it waits, and the script has not waited with it

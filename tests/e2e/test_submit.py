@@ -78,4 +78,4 @@ def test_workers_that_lack_their_data_are_named_with_the_remedy(federation, tmp_
     submitted = call("submit --data own --preset tiny --rounds 1 --run-id r").stderr
     assert "10 images of 2 classes on 1 worker" in submitted
     for shown in (submitted, call("monitor r").output):
-        assert shown.count("chmod -R o+rX") == shown.count("docker compose restart worker") == 1
+        assert shown.count("chgrp -R 10001") == shown.count("docker compose restart worker") == 1

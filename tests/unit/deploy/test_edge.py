@@ -528,7 +528,7 @@ def test_the_drop_in_for_a_gpu_is_what_systemd_understands(
         ("camera={folder}/none", "or mount its disk first"),
         ("camera={folder}/a:b", "expected a folder without :"),
         ("door={folder}", "expected each name of --data once"),
-        ("camera={folder}", 'got: {folder}/secret\n  chmod -R o+rX "{folder}"'),
+        ("camera={folder}", "got: {folder}/secret\n  As root, give its group access"),
     ],
 )
 def test_data_that_cannot_be_offered_are_refused_before_anything_changes(
