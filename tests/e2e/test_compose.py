@@ -48,7 +48,7 @@ def parts(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
     for colour in ("red", "blue"):
         (folder / "all" / colour).mkdir(parents=True)
         for number in range(10):
-            Image.new("RGB", (24, 24), colour).save(folder / "all" / colour / f"{number}.png")
+            Image.new("RGB", (24, 24 + number), colour).save(folder / "all" / colour / f"{number}.png")
     parts = folder / "for each worker"
     split = ("data", "split", folder / "all", parts, "--workers", "3")
     subprocess.run([sys.executable, "-m", "neurofed", *split], check=True, capture_output=True)

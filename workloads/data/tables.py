@@ -153,11 +153,9 @@ class _Layout(NamedTuple):
     records: list[Record]
 
 
-class LineError(DataError):
-    """What is wrong in a line of a table."""
-
-    def __init__(self, line: int, cause: str) -> None:
-        super().__init__(f"line {line}: {cause}")
+def create_line_error(line: int, cause: str) -> DataError:
+    """The error for what is wrong in a line of a table."""
+    return DataError(f"line {line}: {cause}")
 
 
 def read_table(
@@ -202,7 +200,7 @@ def read_table(
         elif extra_cells != "ignore" or (header and any(len(cells) <= width for _, cells in records)):
             _refuse_extra_cells(records, width, bool(header))
         return Table(titles, _convert(records, columns, positions, delimiter))
-    except LineError as problem:
+    except DataError as problem:
         raise error(f"{path}, {problem}") from None
 
 
@@ -210,7 +208,7 @@ def stream_table(path: Path, columns: Sequence[Column]) -> TableStream:
     """Find the delimiter and the titles in the first lines of a CSV file. `columns` are those that it probably has.
 
     Raises:
-        DataError: if a line is too long, also while the rows are read. These raise `LineError` for an open quotation.
+        DataError: if a line is too long. Reading the rows raises it too, also for an open quotation mark.
         OSError: if the file cannot be read.
     """
     delimiter, header, records = _find_layout(_read_head(path), columns, _parse_until_error)
@@ -273,14 +271,14 @@ def _has_only_titles(records: Sequence[Record]) -> bool:
 
 def _require_text(record: Record) -> None:
     if any(map(NOT_TEXT.search, record.cells)):
-        raise LineError(record.line, NOT_TEXT_ADVICE)
+        raise create_line_error(record.line, NOT_TEXT_ADVICE)
 
 
 def _parse(lines: Iterable[str], delimiter: str) -> Iterator[Record]:
     """The rows that are not empty.
 
     Raises:
-        LineError: if a quotation mark is not closed. The reader has then put the following rows into its cell.
+        DataError: if a quotation mark is not closed. The reader has then put the following rows into its cell.
     """
     texts = ("\n" if at == 0 and _SEP_LINE.fullmatch(line) else f"{line}\n" for at, line in enumerate(lines))
     parsed, raw = itertools.tee(texts)
@@ -290,17 +288,17 @@ def _parse(lines: Iterable[str], delimiter: str) -> Iterator[Record]:
         for cells in reader:
             text = "".join(itertools.islice(raw, reader.line_num + 1 - number))
             if any("\n" in cell and '"' + cell.replace('"', '""') + '"' not in text for cell in cells):
-                raise LineError(number, _OPEN_QUOTE)
+                raise create_line_error(number, _OPEN_QUOTE)
             yield from _trim(number, cells)
             number = reader.line_num + 1
     except csv.Error:
         too_long = f"a cell has more than {csv.field_size_limit():,} characters"
-        raise LineError(number, _OPEN_QUOTE if reader.line_num > number else too_long) from None
+        raise create_line_error(number, _OPEN_QUOTE if reader.line_num > number else too_long) from None
 
 
 def _parse_until_error(lines: Iterable[str], delimiter: str) -> Iterator[Record]:
     """For a look at a table: the delimiter may be wrong, or the lines may end within a cell."""
-    with contextlib.suppress(LineError):
+    with contextlib.suppress(DataError):
         yield from _parse(lines, delimiter)
 
 
@@ -432,7 +430,7 @@ def _locate_columns(
         positions.update(zip(missing, unknown, strict=True))
     elif missing:
         found = ", ".join(repr(title[:40]) for title in header.cells[:12] if title)
-        raise LineError(header.line, f"no column has the title {missing[0]!r}: rename one of {found}")
+        raise create_line_error(header.line, f"no column has the title {missing[0]!r}: rename one of {found}")
     return header, dict(sorted(positions.items(), key=lambda item: item[1]))
 
 
@@ -442,14 +440,16 @@ def _refuse_equal_titles(header: Record, positions: Iterable[int], columns: Sequ
     titles = [normalize_title(cell) for cell in header.cells]
     for at in positions:
         if titles.count(titles[at]) > 1 and header.cells[at] not in stated:
-            raise LineError(header.line, f"two columns have the title {header.cells[at]!r}: rename or remove one")
+            raise create_line_error(
+                header.line, f"two columns have the title {header.cells[at]!r}: rename or remove one"
+            )
 
 
 def _refuse_extra_cells(records: Iterable[Record], width: int, titled: bool) -> None:
     for line, cells in records:
         if len(cells) > width:
             advice = "put quotes around a cell that contains the delimiter" + ("" if titled else ", or add titles")
-            raise LineError(line, f"expected {width} cells, got {len(cells)} in {_quote_row(cells)}: {advice}")
+            raise create_line_error(line, f"expected {width} cells, got {len(cells)} in {_quote_row(cells)}: {advice}")
 
 
 def _join_prose(records: Sequence[Record], width: int, delimiter: str, lines: Sequence[str]) -> list[Record]:
@@ -495,13 +495,15 @@ def _parse_number(cell: str, column: Column, marks: set[str], line: int) -> floa
         return 3600 * int(clock[1] or 0) + 60 * int(clock[2]) + float(clock[3].replace(",", "."))
     if _THOUSANDS.fullmatch(cell) and cell[-4] not in marks:
         readings = f"{cell.replace(cell[-4], '')} or {float(cell.replace(',', '.')):.4f}"
-        raise LineError(line, f"{column.name} {cell!r} has two readings: write {readings}")
+        raise create_line_error(line, f"{column.name} {cell!r} has two readings: write {readings}")
     value = float(cell.replace(",", ".")) if _NUMBER.fullmatch(cell) else math.nan
     if not math.isfinite(value) or (column.kind is int and not value.is_integer()):
         expected = "a whole number" if column.kind is int else "a number"
         if column.is_time:
             expected = "a time such as 62.5 or 1:02.5"
-        raise LineError(line, f"expected {expected} for {column.name}, got {repr(cell[:40]) if cell else 'nothing'}")
+        raise create_line_error(
+            line, f"expected {expected} for {column.name}, got {repr(cell[:40]) if cell else 'nothing'}"
+        )
     return int(value) if column.kind is int else value
 
 

@@ -76,7 +76,7 @@ def test_the_scores_are_scikit_learns_of_the_predictions(workload, write, own, m
 @pytest.mark.slow
 def test_sessions_are_groups_here_and_in_training_also_if_a_file_is_unreadable():
     store()
-    rng = np.random.default_rng(0)
+    rng = np.random.default_rng(1)
     for index in range(24):
         label = ("left", "right")[index % 2]
         (session := Path("data/test", label, f"day{index % 3}")).mkdir(parents=True, exist_ok=True)

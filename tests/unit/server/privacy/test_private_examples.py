@@ -1,5 +1,6 @@
 """`--privacy dp-examples` with the real apps: the noise in the totals, the workers' own checks, and their budgets."""
 
+import html
 import json
 import shutil
 
@@ -124,7 +125,7 @@ def test_a_run_learns_names_its_unit_and_reports_the_same_of_any_folder(tmp_path
     assert (promise["epsilon"], promise["unit"], promise["lost_or_colluding"]) == (100, "group", 1)
     assert model_file.read(tmp_path / "model.safetensors").guarantee == promise
     assert run_view(done, {})["guarantee"] == promise
-    assert promise["meaning"] in (tmp_path / "run/report.html").read_text()
+    assert promise["meaning"] in html.unescape((tmp_path / "run/report.html").read_text())
 
 
 @pytest.mark.slow
@@ -140,7 +141,7 @@ def test_rounds_without_test_data_have_a_line_and_the_promise_has_plain_numbers(
 def test_a_group_is_one_unit_across_classes_and_no_file_depends_on_another(tmp_path):
     for path in ("blue/1.png", "red/1.png", "blue/ann/1.png", "red/ann/2.png", *(f"red/{n}.png" for n in range(2, 40))):
         (tmp_path / "own" / path).parent.mkdir(parents=True, exist_ok=True)
-        (tmp_path / "own" / path).write_bytes(b"x")
+        (tmp_path / "own" / path).write_text(path)
     folder = OwnFolder("own", {"data-own": str(tmp_path / "own")})
     own, has_groups = folder.load_units(Layout(("images",)), StateStore(tmp_path / "state"), "run")
     assert (len(own.train), len({example.unit for example in own.train}), has_groups) == (42, 41, True)

@@ -191,7 +191,10 @@ def test_a_table_gives_splits_and_groups(tmp_path):
     listing = read_folder(write(tmp_path, "a.png", "b.png", "c.png", labels=table), IMAGES)
     assert listing.examples == [("a.png", "7", False, "x"), ("b.png", "7", True, "y")]
     assert listing.left_out == {"c.png": (Reason.UNUSED_FOLDER, "no split")}
-    assert listing.unused_rows == [("labels.csv, line 5", "there is no example 'd.png'")]
+    assert listing.unused_rows == [
+        ("labels.csv, line 5", "there is no example 'd.png'"),
+        ("c.png", "expected train, val or test, got 'no split'"),
+    ]
     assert listing.description == "FILE; labels from labels.csv (file, label, split, subject); held out: test"
 
 

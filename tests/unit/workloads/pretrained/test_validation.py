@@ -97,6 +97,6 @@ def test_stored_heads_of_videos_answer_as_they_were_fitted(fitted_with):
 def test_a_person_is_one_group_in_all_classes_but_files_of_the_same_name_are_not(tmp_path):
     for name in ("a/7", "a/ann/1", "b/7", "b/ann/ann"):
         (tmp_path / name).parent.mkdir(exist_ok=True)
-        (tmp_path / f"{name}.png").write_bytes(b"never decoded")
+        (tmp_path / f"{name}.png").write_text(f"{name} is never decoded")
     examples = list_examples(tmp_path, Layout(("images",)))
     assert FileDataset(OwnData(tmp_path, examples), examples, "ab", None).groups == ["a/7", "ann", "b/7", "ann"]

@@ -23,7 +23,7 @@ from workloads.data.private.labels.timed_text import (
     list_timed_rows,
     starts_with_word,
 )
-from workloads.data.tables import FILE, Column, LineError, Record, TableStream, match_titles, stream_table
+from workloads.data.tables import FILE, Column, Record, TableStream, create_line_error, match_titles, stream_table
 
 _ENDING: Final = ".eaf"
 _TIME_TITLE: Final = re.compile(r"begin.time.[- _].", re.IGNORECASE)
@@ -116,7 +116,7 @@ def _read_without_titles(file: TableFile, locate: Callable[[Sequence[str]], _Pos
             records.append(Record(line, [video, cells[positions.start], cells[positions.end], label]))
             tiers.append(cells[0])
         elif len(cells) > 1 and records:
-            raise LineError(line, "expected a tier and times such as 00:01:02.500: export it from ELAN again")
+            raise create_line_error(line, "expected a tier and times such as 00:01:02.500: export it from ELAN again")
     stand_in = ""
     if not any(record.cells[-1] for record in records):
         records = [Record(line, [*cells[:-1], tier]) for (line, cells), tier in zip(records, tiers, strict=True)]

@@ -6,7 +6,7 @@ import re
 from collections.abc import Sequence
 from typing import Final
 
-from workloads.data.tables import LineError, Record, TableStream
+from workloads.data.tables import Record, TableStream, create_line_error
 
 ONE_HOT_TITLE: Final = "a column for each class"
 _NO_CLASS: Final = "Unlabeled"
@@ -26,11 +26,11 @@ def is_one_hot(stream: TableStream, positions: Sequence[int]) -> bool:
 
 
 def read_one_hot(record: Record, titles: Sequence[str], positions: Sequence[int]) -> list[str]:
-    """The classes of a row, or one empty label. Raises `LineError` if a cell says neither yes nor no."""
+    """The classes of a row, or one empty label. Raises `DataError` if a cell says neither yes nor no."""
     labels = []
     for at in positions:
         if _YES.fullmatch(cell := record.get(at)):
             labels.append(titles[at])
         elif not _NO.fullmatch(cell):
-            raise LineError(record.line, f"expected 0 or 1 for the class {titles[at]!r}, got {cell[:40]!r}")
+            raise create_line_error(record.line, f"expected 0 or 1 for the class {titles[at]!r}, got {cell[:40]!r}")
     return [label for label in labels if label != _NO_CLASS] or [""]
