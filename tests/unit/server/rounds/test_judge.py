@@ -1,5 +1,7 @@
 """What a run keeps, and the sentence that says why."""
 
+from dataclasses import replace
+
 import numpy as np
 import pytest
 
@@ -10,6 +12,7 @@ from neurofed.scoring.scores import Evaluation
 from neurofed.v1.control_pb2 import RunSpec
 from neurofed.v1.monitor_pb2 import ModelsCompared
 from server.choice.comparison import ModelJudge
+from server.choice.replacement import check_replacement
 from server.rounds.evaluation import WorkerScores
 
 
@@ -102,3 +105,28 @@ def test_a_wrong_claim_of_a_stored_run_is_not_repeated(stored):
     text = describe_comparison(compared, create_judge().plan)
     assert "beyond chance" not in text
     assert "keeps the model of round 3" in text
+
+
+@pytest.mark.parametrize(
+    ("workers", "options", "replaces"),
+    [
+        ([change(100, 3, 6)], {}, True),  # it may be chance
+        ([change(100, 0, 6)], {}, False),
+        ([change(100, 0, 6)], {"max_drop": 0.1}, True),
+        ([change(100, 0, 16)], {"max_drop": 0.1}, False),
+        ([change(20, 0, 10), change(20), change(20)], {}, False),  # one worker's scene is forgotten
+        ([change(40, 30), change(40, 0, 8), change(40, 0, 8)], {}, True),  # one worker's new scene is learned
+        ([change(100, 0, 6)] * 3, {"privacy": "secure-aggregation"}, True),
+        ([change(100, 0, 30)] * 3, {"privacy": "secure-aggregation"}, False),
+    ],
+)
+def test_only_a_significant_loss_prevents_a_replacement(workers, options, replaces):
+    judge = replace(create_judge(), run=RunSpec(**options))
+    masked = "privacy" in options
+    sides = ({node: report(one[side], metrics.ACCURACY, masked) for node, one in enumerate(workers)} for side in (0, 1))
+    assert check_replacement(judge, *sides).replaces == replaces
+
+
+@pytest.mark.parametrize("later", [{}, {0: WorkerScores(5, {"psnr-db": float("nan")})}])
+def test_a_model_without_a_finite_score_replaces_none(later):
+    assert not check_replacement(create_judge(), {0: WorkerScores(5, {"psnr-db": 30.0})}, later).replaces
