@@ -343,7 +343,8 @@ class Pki:
         """Add certificates, and tokens that can still be used, to the server's list of revoked ones.
 
         Args:
-            names: serial numbers, or names, which mean all their certificates and tokens.
+            names: serial numbers, or names, which mean all their certificates and tokens. A token that a holder has
+                used ends too, because the holder could use it again.
 
         Returns:
             The holders of the newly revoked certificates.
@@ -362,7 +363,9 @@ class Pki:
         path = self._root / "server" / REVOKED_FILE
         listed = read_serials(path) if path.exists() else frozenset()  # relays get only this file
         found = [p for p in issued if (p.name in wanted or p.serial in wanted) and p.serial not in listed]
-        withdrawn = {token.serial: f"invitation {token.name!r}" for token in tokens if token.name in wanted}
+        gone = {*wanted, *(peer.name for peer in found)}
+        ended = (token for token in tokens if token.name in wanted or gone.intersection(token.holders.values()))
+        withdrawn = {token.serial: f"invitation {token.name!r}" for token in ended}
         add_serials(path, {peer.serial: str(peer) for peer in found} | withdrawn)
         return found
 

@@ -108,15 +108,20 @@ class BoardRegistry:
             if not self.find_invitations(name):
                 raise ConfigError(f"no worker or invitation has the name {name!r}; see `neurofed workers`")
             return self.withdraw(name)
-        self.revoke_tokens(self.find_invitations(name))
+        records = self.registrar.tokens.list_records()
+        # The board still has the token that it used, and could join with it under any name
+        shared = [one for one in records if name in one.holders.values() and one.is_open(self.revoked)]
+        self.revoke_tokens([*self.find_invitations(name), *shared])
         self._revoke_certificates(name)
         self._fleet.remove(name)
         words = (
             f"{name} is removed. On a board, this deletes its key and caches: sudo /opt/neurofed/install.sh --uninstall"
         )
-        for record in self.registrar.tokens.list_records():
-            if name in record.holders.values() and record.is_open(self.revoked):
-                words += f"\nIts invitation is still valid for other boards. To end that, withdraw {record.name}."
+        for record in shared:
+            words += (
+                f"\nThe invitation {record.name} is withdrawn, because {name} could use it again. Its other boards "
+                "stay. For further boards, make a new invitation."
+            )
         return words
 
     def revoke_tokens(self, records: list[TokenRecord]) -> None:

@@ -9,6 +9,7 @@ from datetime import timedelta
 from pathlib import Path
 
 import pytest
+from cryptography.hazmat.primitives.asymmetric import ec
 from support.lines import HOST, free_ports, is_open, paste
 from support.plugin_package import PACKAGE, install_owls
 
@@ -335,3 +336,23 @@ def test_a_worker_of_compose_is_neither_removed_nor_replaced(pki, name, remedy):
 
     (pki / "server/compose-workers.txt").write_text("worker-1 worker-2 camera\n")
     serve(pki, act)
+
+
+@pytest.mark.parametrize("by_files", [False, True])
+def test_a_removed_board_cannot_use_its_invitation_again(pki, by_files):
+    async def act(inviter, _):
+        registry = inviter.require_registry()
+
+        def enrol(name, fingerprint):
+            return registry.enrol(secret, name, ec.generate_private_key(ec.SECP256R1()).public_key(), fingerprint)
+
+        enrol("pi", "first key")
+        enrol("gate", "another key")
+        Pki(pki).revoke(["pi"]) if by_files else registry.remove("pi")
+        for name in ("pi", "renamed"):
+            with pytest.raises(TokenError, match="withdrawn"):
+                enrol(name, "new key")
+        assert (registry.has_board("pi"), registry.has_board("gate")) == (False, True)
+
+    secret = Pki(pki).ca.tokens.new("hall", timedelta(hours=1), "", uses=5).secret
+    serve(pki, act, enrol_dir=pki / "ca")
