@@ -93,6 +93,7 @@ async def _serve(options: RelayOptions) -> None:
         still_wanted=lambda: not options.parent_pid or os.getppid() == options.parent_pid,
         heartbeat=partial(_create_heartbeat, execute.relay),
         offers=execute.relay.offers,
+        on_ended_runs=fleet.announce_ended,
     )
     serving = asyncio.ensure_future(client.serve())
     for signal_number in (signal.SIGINT, signal.SIGTERM):

@@ -35,7 +35,7 @@ from worker.link.crashes import CrashRecord
 from worker.link.fleet_client import FleetClient, WorkerIdentity
 from worker.link.jobs import Execute
 from worker.privacy.budget import log_budgets
-from worker.state import default_folder
+from worker.state import StateStore, default_folder
 from worker.trainer import ReceivedModel, load_chip
 from workloads import registry
 from workloads.data.camera.address import CameraAddress
@@ -197,6 +197,7 @@ def main(options: WorkerOptions) -> None:
         ),
         offers=lambda: watch.offers,
         frozen_store=FrozenStore(state_dir),
+        on_ended_runs=StateStore(state_dir).free_ended,
     )
     with closing:
         asyncio.run(_serve_until_signal(client))

@@ -8,15 +8,18 @@ STATE/RUN/begun                             when the run was submitted, in secon
 The aggregator or the worker may crash after the state was written, but before the round's checkpoint was. Then the task
 is repeated, and must give the same bits. So the store keeps the states of several rounds, and a task of round r always
 starts from the newest state before r. If the aggregator did not accept the last updates, it names an earlier round.
+
+Only the aggregator knows whether a run can continue. So the states of a run stay until it says that the run has ended.
 """
 
 from __future__ import annotations
 
+import contextlib
 import logging
 import os
 import re
 import shutil
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
@@ -33,12 +36,15 @@ from neurofed.storage.files import (
 )
 from neurofed.storage.folders import state_home
 from neurofed.storage.state_file import Array
+from neurofed.v1.fleet_pb2 import EndedRuns
 
 KEEP_ROUNDS = 4
 """Number of rounds kept of each state. The aggregator may resume from its oldest checkpoint, so this is one more than
 its number of checkpoints."""
 KEEP_RUNS = 16
-"""Number of runs whose states are kept: those with the newest files. If an older run is resumed, it has no state."""
+"""Number of completed runs whose states are kept. A run that starts from one of them needs to know its examples."""
+FLOWER_RUN_PREFIX = "flower-"
+"""Begins the name of a run on Flower's engines."""
 _BEGUN_FILE = "begun"
 """File with the time at which the run was submitted."""
 _STATE_NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,99}")
@@ -87,13 +93,19 @@ class StateStore:
             ConfigError: if `run_id` is not a valid folder name.
             StorageError: if the disk is full or cannot be written.
         """
-        path = self.folder / require_run_id(run_id) / _BEGUN_FILE
-        now = repr(begun_unix_s)
-        known = path.read_text(errors="replace").rstrip("\0") if path.exists() else ""
+        now, known = repr(begun_unix_s), self._read_begun(run_id)
         if begun_unix_s and known != now:
             if not now.startswith(known):  # else the file is missing or cut off
                 self.forget(run_id)
-            write_atomically(path, now.encode())
+            write_atomically(self.folder / run_id / _BEGUN_FILE, now.encode())
+
+    def _read_begun(self, run_id: str) -> str:
+        path = self.folder / require_run_id(run_id) / _BEGUN_FILE
+        return path.read_text(errors="replace").rstrip("\0") if path.exists() else ""
+
+    def list_rounds(self, run_id: str, name: str) -> list[int]:
+        """The rounds that have a file of this state, the newest first. The files may be damaged."""
+        return [round_number for round_number, _ in _list_newest_first(self._get_folder(run_id, name))]
 
     def load(self, run_id: str, name: str, before_round: int) -> State | None:
         """Read the newest undamaged state of a round before `before_round`; None if there is none.
@@ -132,20 +144,36 @@ class StateStore:
         make_private_folder(self.folder)
         make_folder(folder)
         with convert_write_errors(folder):
-            os.utime(folder.parent)  # _forget_old_runs sorts the runs by this time
+            os.utime(folder.parent)  # _forget_oldest sorts the runs by this time
         state_file.write(folder / f"round-{state.round_number:06d}.safetensors", state.arrays, state.facts)
         newest_valid = state.round_number if follows is None else follows
         files = _list_newest_first(folder)
         valid = [path for saved, path in files if saved == state.round_number or saved <= newest_valid]
         for path in {path for _, path in files}.difference(valid[:KEEP_ROUNDS]):
             path.unlink(missing_ok=True)
-        self._forget_old_runs(folder.parent)
 
-    def _forget_old_runs(self, current: Path) -> None:
-        """Keep the `KEEP_RUNS` runs written last. `current` stays also if the clock is behind, as do other folders."""
-        runs = {file.parent.parent for file in self.folder.glob("*/*/round-*.safetensors")} - {current}
-        for run in sorted(runs, key=lambda run: (run.stat().st_mtime, run.name), reverse=True)[KEEP_RUNS - 1 :]:
-            self.forget(run.name)
+    def free_ended(self, ended: EndedRuns) -> None:
+        """Delete the states of deleted runs, and of all but the newest other runs that have ended."""
+        stored = {path.parent.name for path in self.folder.glob(f"*/{_BEGUN_FILE}")}
+        completed = []
+        for run in (run for run in ended.runs if run.run_id in stored):
+            with contextlib.suppress(OSError, ConfigError):
+                if self._read_begun(run.run_id) != repr(run.begun_unix_s):
+                    continue  # it is another run with this name
+                if run.is_deleted:
+                    self.forget(run.run_id)
+                else:
+                    completed.append(self.folder / run.run_id)
+        self._forget_oldest(completed)
+
+    def free_flower_runs(self, current: str) -> None:
+        """Keep the newest runs on Flower's engines. These tell a node of no end, and continue no run."""
+        self._forget_oldest(run for run in self.folder.glob(f"{FLOWER_RUN_PREFIX}*/") if run.name != current)
+
+    def _forget_oldest(self, runs: Iterable[Path]) -> None:
+        with contextlib.suppress(OSError):  # a task is replacing one of them
+            for run in sorted(runs, key=lambda run: (run.stat().st_mtime, run.name), reverse=True)[KEEP_RUNS:]:
+                shutil.rmtree(run, ignore_errors=True)
 
     def forget(self, run_id: str) -> None:
         """Delete all states of a run."""

@@ -36,6 +36,7 @@ class MoreOptions(TypedDict, total=False):
     buffer: int
     max_staleness: int
     join_timeout_s: float
+    allow_other_code: bool
     round_timeout_s: float
     stall_timeout_s: float
     new_examples: int

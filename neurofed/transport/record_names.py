@@ -26,6 +26,8 @@ BURST_ROUND = "burst-round"
 MODEL_ROUND = "model-round"
 """Entry: the round that made the task's model, if it is not the one before `server-round`. With 0 and an empty
 `initial`, a worker does not predict with the model: it is untrained, or not the model in use."""
+FIRST_UPDATE = "first-update"
+"""Entry of a training task: the first round whose update of this worker is part of the model, if there is one."""
 STATE_ROUND = "state-round"
 """Entry: the last round whose update of this worker is part of the model, if it is not the one before `server-round`.
 The worker continues from its state after that round, such as SCAFFOLD's control."""

@@ -611,6 +611,7 @@ class WorkResponse(_message.Message):
     CANCEL_FIELD_NUMBER: _builtins.int
     DRAIN_FIELD_NUMBER: _builtins.int
     RECEIVED_FIELD_NUMBER: _builtins.int
+    ENDED_RUNS_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def task(self) -> Global___Task:
         """task announces a task and its blob."""
@@ -635,6 +636,10 @@ class WorkResponse(_message.Message):
     def received(self) -> Global___Received:
         """received reports how much of the result's blob has arrived."""
 
+    @_builtins.property
+    def ended_runs(self) -> Global___EndedRuns:
+        """ended_runs comes at the start of a stream, and whenever it changes. A relay passes it on to its workers."""
+
     def __init__(
         self,
         *,
@@ -644,16 +649,71 @@ class WorkResponse(_message.Message):
         cancel: Global___Cancel | None = ...,
         drain: Global___Drain | None = ...,
         received: Global___Received | None = ...,
+        ended_runs: Global___EndedRuns | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["cancel", b"cancel", "chunk", b"chunk", "drain", b"drain", "frame", b"frame", "received", b"received", "task", b"task", "verdict", b"verdict"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["cancel", b"cancel", "chunk", b"chunk", "drain", b"drain", "ended_runs", b"ended_runs", "frame", b"frame", "received", b"received", "task", b"task", "verdict", b"verdict"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["cancel", b"cancel", "chunk", b"chunk", "drain", b"drain", "frame", b"frame", "received", b"received", "task", b"task", "verdict", b"verdict"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["cancel", b"cancel", "chunk", b"chunk", "drain", b"drain", "ended_runs", b"ended_runs", "frame", b"frame", "received", b"received", "task", b"task", "verdict", b"verdict"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType_frame: _TypeAlias = _typing.Literal["task", "chunk", "verdict", "cancel", "drain", "received"]  # noqa: Y015
+    _WhichOneofReturnType_frame: _TypeAlias = _typing.Literal["task", "chunk", "verdict", "cancel", "drain", "received", "ended_runs"]  # noqa: Y015
     _WhichOneofArgType_frame: _TypeAlias = _typing.Literal["frame", b"frame"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType_frame) -> _WhichOneofReturnType_frame | None: ...
 
 Global___WorkResponse: _TypeAlias = WorkResponse  # noqa: Y015
+
+@_typing.final
+class EndedRuns(_message.Message):
+    """EndedRuns lists the runs that cannot continue, and are not in use. A worker keeps its state of all other runs."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    RUNS_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def runs(self) -> _containers.RepeatedCompositeFieldContainer[Global___EndedRun]:
+        """runs are in no particular order."""
+
+    def __init__(
+        self,
+        *,
+        runs: _abc.Iterable[Global___EndedRun] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["runs", b"runs"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___EndedRuns: _TypeAlias = EndedRuns  # noqa: Y015
+
+@_typing.final
+class EndedRun(_message.Message):
+    """EndedRun is a run whose state a worker may free."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    RUN_ID_FIELD_NUMBER: _builtins.int
+    BEGUN_UNIX_S_FIELD_NUMBER: _builtins.int
+    IS_DELETED_FIELD_NUMBER: _builtins.int
+    run_id: _builtins.str
+    """run_id is the name of the run."""
+    begun_unix_s: _builtins.float
+    """begun_unix_s is when it was submitted. It distinguishes runs with the same name."""
+    is_deleted: _builtins.bool
+    """is_deleted is true if the worker frees the state at once. Of the other runs, it keeps the newest."""
+    def __init__(
+        self,
+        *,
+        run_id: _builtins.str = ...,
+        begun_unix_s: _builtins.float = ...,
+        is_deleted: _builtins.bool = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["begun_unix_s", b"begun_unix_s", "is_deleted", b"is_deleted", "run_id", b"run_id"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___EndedRun: _TypeAlias = EndedRun  # noqa: Y015
 
 @_typing.final
 class Hello(_message.Message):

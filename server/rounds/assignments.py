@@ -12,7 +12,8 @@ from typing import Any, Protocol, cast, runtime_checkable
 from flwr.app import DEFAULT_TTL, ArrayRecord, ConfigRecord, Message, MessageType, RecordDict
 from flwr.serverapp import Grid
 
-from neurofed.transport.record_names import ARRAYS, CONFIG, EVALUATED, STATE_ROUND
+from neurofed.metrics import MISSING_STATES
+from neurofed.transport.record_names import ARRAYS, CONFIG, EVALUATED, FIRST_UPDATE, STATE_ROUND
 from server.fleet.quarantine import Quarantine
 from server.rounds.grid import BaseGrid, FleetGrid
 from server.rounds.model_exchange import ModelExchange
@@ -70,6 +71,7 @@ class TaskAssigner:
         exchange: encodes models.
         selector: selects the workers of each round. None selects all.
         scale_work: whether workers with slow chips do fewer training steps.
+        note: writes a line to the run's log.
 
     Attributes:
         partitions: assigns partitions to workers.
@@ -87,10 +89,14 @@ class TaskAssigner:
         selector: WorkerSelector | None,
         *,
         scale_work: bool,
+        note: Callable[[str], object] = lambda _text: None,
     ) -> None:
         self.partitions = partitions
         self.assigned_nodes = set[int]()
         self.state_rounds: dict[str, int] = {}
+        self._first_updates: dict[str, int] = {}
+        """For each worker, the first round whose update is part of the model. From then on, it must have a state."""
+        self._note = note
         self.ttl_s = float(DEFAULT_TTL)
         self._quarantine = quarantine
         self._exchange = exchange
@@ -107,6 +113,7 @@ class TaskAssigner:
         return {
             "parts": self.partitions.by_worker,
             "state-rounds": dict(self.state_rounds),
+            "first-updates": dict(self._first_updates),
             "speeds": self._work_scaler.step_s,
             "selection": self._selector.state if self._selector else {},
         }
@@ -115,6 +122,7 @@ class TaskAssigner:
         """Load the state from a checkpoint."""
         self.partitions.by_worker = {str(name): int(partition) for name, partition in state.get("parts", {}).items()}
         self.state_rounds = {str(name): int(last) for name, last in state.get("state-rounds", {}).items()}
+        self._first_updates = {str(name): int(first) for name, first in state.get("first-updates", {}).items()}
         self._work_scaler.step_s = {str(name): float(step_s) for name, step_s in state.get("speeds", {}).items()}
         if self._selector:
             self._selector.restore(state.get("selection", {}))
@@ -181,8 +189,14 @@ class TaskAssigner:
             if allowed_nodes is not None and node_id not in allowed_nodes:
                 continue
             worker_config: dict[str, Any] = {"partition-id": partition} | ({"work": work[name]} if name in work else {})
+            if name not in self.state_rounds:
+                self._first_updates.pop(name, None)
             previous_round = content.round_number - 1  # a relay has no checkpoint, and may be asked to repeat a round
             self.state_rounds[name] = min(self.state_rounds.get(name, previous_round), previous_round)
+            if self._first_updates.get(name, 0) > self.state_rounds[name]:  # that update was undone
+                del self._first_updates[name]
+            if name in self._first_updates or FIRST_UPDATE in content.config:  # a relay gets one with its own task
+                worker_config[FIRST_UPDATE] = self._first_updates.get(name, 0)
             messages.append(self._create_message(content, name, node_id, worker_config))
             self._open_tasks[node_id] = _OpenTask(content.round_number)
             self.assigned_nodes.add(node_id)
@@ -256,6 +270,12 @@ class TaskAssigner:
     def record_update(self, round_number: int, name: str, metrics: Mapping[str, Any], start_round: int) -> None:
         """Record an accepted update: the metrics that came with it, and the round of its task."""
         self.state_rounds[name] = start_round
+        self._first_updates.setdefault(name, start_round)
+        if metrics.get(MISSING_STATES):
+            self._note(
+                f"round {round_number}: the state of {name} in this run is missing or damaged, so the result can "
+                "differ from that of an undisturbed run: its log names what is lost; keep a worker's --state-dir"
+            )
         if self._scale_work:
             self._work_scaler.record_time(name, metrics)
         if self._selector:

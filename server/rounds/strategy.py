@@ -114,7 +114,14 @@ class RuleStrategy(Strategy):
         self._exchange = exchange = exchange or ModelExchange()
         open_to_all = policy.private_data and not policy.fixed_workers
         partitions = GrowingPartitions() if open_to_all else FixedPartitions(policy.partitions)
-        assigner = TaskAssigner(partitions, quarantine, exchange, policy.selector, scale_work=policy.scale_work)
+        assigner = TaskAssigner(
+            partitions,
+            quarantine,
+            exchange,
+            policy.selector,
+            scale_work=policy.scale_work,
+            note=lambda text: emit(monitor_pb2.RunNoted(text=text)),
+        )
         self._assigner = assigner
         assigner.ttl_s = compute_ttl_s(policy.timeout_s)
         self._collector = UpdateCollector(rule, assigner, exchange, quarantine, emit, policy.equal_weights)

@@ -70,6 +70,9 @@ class RunStore:
     Args:
         folder: folder that holds the runs.
 
+    Attributes:
+        missing: the runs that were listed before this start, and whose folders are gone.
+
     Raises:
         StorageError: if the folder cannot be made.
     """
@@ -79,6 +82,7 @@ class RunStore:
         self._folder = folder
         self._lock = threading.Lock()
         self._rows: dict[str, IndexRow] = {}
+        self.missing: list[RunEntry] = []
         self._database = _open(folder / INDEX_FILE)
         if self._database:
             with self._logging_errors():
@@ -131,6 +135,7 @@ class RunStore:
         logs = {path.parent.name: path for path in self._folder.glob(f"*/{EVENTS_FILE}")}
         for run_id in set(self._rows) - set(logs):
             _LOG.warning("run %s is no longer listed, because its folder is missing in %s", run_id, self._folder)
+            self.missing.append(self._rows[run_id].entry)
             self.remove(run_id)
         found = []
         for run_id, path in logs.items():

@@ -40,6 +40,7 @@ from server.models.usage import open_checkpoints, require_unused
 from server.models.versions import choose_version
 from server.runs.announcements import announce_refused, list_announcements
 from server.runs.deletion import empty_trash, list_trash, move_to_trash
+from server.runs.ended_runs import GoneRuns
 from server.runs.health import StandingRunHealth
 from server.runs.index import RunStore, make_entry
 from server.runs.model_distribution import ModelDistributor
@@ -107,11 +108,16 @@ class RunManager:
         for run_id in deleted:
             if not (folder / run_id).exists():
                 self._in_use.forget(run_id)
+        self._gone = GoneRuns(folder)
+        if not single_run:
+            self._gone.add((entry for entry in self._store.missing if entry.run_id in deleted), is_deleted=True)
+            self._gone.add((entry for entry in self._store.missing if entry.run_id not in deleted), is_deleted=False)
         self._distributor = ModelDistributor(folder, fleet, self._in_use, self._find_open_snapshot)
         self._thread = threading.Thread(target=self._train_queued_runs, name="runs", daemon=True)
 
     def start(self) -> None:
         """Start to train the queued runs."""
+        self._announce_ended()
         self._thread.start()
 
     # -- commands of operators
@@ -238,6 +244,8 @@ class RunManager:
         _LOG.info("run %s is deleted", run_id)
         empty_trash(self._folder)
         self._in_use.save_or_warn()  # a full disk has room only now
+        self._gone.add([entry], is_deleted=True)
+        self._announce_ended()
 
     def use_model(self, run_id: str, model_round: int) -> None:
         """Let a run continue from a stored model, and let the boards follow this run.
@@ -394,6 +402,11 @@ class RunManager:
             require_unused(folder, self._in_use.get_choices(), self._fleet.roster())
             move_to_trash(folder)
 
+    def _announce_ended(self) -> None:
+        if not self._single_run:  # the workers of a single run keep their state in its folder
+            with self._changed:
+                self._fleet.announce_ended(self._gone.list_ended(self.entries()))
+
     def _require_owner(self) -> None:
         if self._single_run:
             raise RunStateError("the aggregator of `neurofed run` deploys no models: do this with `neurofed server`")
@@ -424,6 +437,8 @@ class RunManager:
                 self._changed.notify_all()
                 if run.stop_came_too_late and not run.log.closed:
                     self._finish_untrained(run)
+                if run.finished:
+                    self._announce_ended()
 
     def _await_next_run(self) -> tuple[Run, int] | None:
         """Wait for the first run in the queue, and return it with its number; None if the queue is closed."""

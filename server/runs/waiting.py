@@ -19,6 +19,7 @@ from neurofed.v1.monitor_pb2 import BurstStarted, RunPaused, Snapshot
 from server.fleet.workers import Worker
 from server.own_data import Participants, find_new_classes, select_addable_classes
 from server.runs.health import StandingRunHealth, expects_folder, list_without_data
+from server.runs.workload_code import has_run_code, read_own_digest
 
 _FIRST_RETRY_S: Final = 5.0
 _LAST_RETRY_S: Final = 3600.0
@@ -45,6 +46,7 @@ class WaitPolicy:
     ) -> None:
         self._run, self._roster, self._clock, self._disk = run, roster, clock, disk
         self._participants = Participants.from_run(run)
+        self._code_sha256 = read_own_digest(run)
 
     def may_train(self, worker: Worker) -> bool:
         """Whether a board can train now. Only a standing run waits for one that is hot, or whose disk is full."""
@@ -109,7 +111,8 @@ class WaitPolicy:
         return self._disk().has_room(_MODELS_PER_ROUND * snapshot.model_bytes)
 
     def _list_present(self, snapshot: Snapshot) -> list[Worker]:
-        return list_eligible_workers(snapshot, self._participants, self._roster())
+        with_code = (worker for worker in self._roster() if has_run_code(self._run, worker, self._code_sha256))
+        return list_eligible_workers(snapshot, self._participants, with_code)
 
     def _count_examples(self, snapshot: Snapshot) -> dict[str, int]:
         """The examples so far of each board that can train now. Those of the others stay new until they can."""

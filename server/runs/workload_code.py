@@ -37,6 +37,22 @@ def lacks_workload(run: RunSpec, worker: Worker) -> bool:
     return _find_code(worker, run.workload) is None
 
 
+def has_run_code(run: RunSpec, worker: Worker, sha256: str) -> bool:
+    """Whether a worker's code lets it take part in a run. `sha256` is from `read_own_digest` on the aggregator."""
+    if not sha256:
+        return True
+    if lacks_workload(run, worker):
+        return False
+    code = _find_code(worker, run.workload)
+    return code is None or run.allow_other_code or code.sha256 == sha256
+
+
+def read_own_digest(run: RunSpec) -> str:
+    """The digest of this process's code of a run's plug-in; empty if the run has none."""
+    code = plugins.describe_code(plugins.WORKLOAD_GROUP, run.workload)
+    return code.sha256 if code else ""
+
+
 class CodeCheck:
     """The code of one run. For a run without a plug-in, all workers match.
 
@@ -57,19 +73,12 @@ class CodeCheck:
         self._disk_checked_s = -math.inf
 
     def admits(self, worker: Worker) -> bool:
-        """Whether a worker trains. One with other code does so only while too few workers match."""
-        if self._own is None:
-            return True
-        if lacks_workload(self._run, worker):
-            return False
-        if not self._differs(worker):
-            return True
-        able = [other for other in self._list_candidates() if not lacks_workload(self._run, other)]
-        differing = sorted(other.name for other in able if self._differs(other))
-        vacancies = max(0, self._run.workers - (len(able) - len(differing)))
-        if self._run.data:  # a name is no reason to prefer one site's examples to another's
-            return vacancies > 0
-        return worker.name in differing[:vacancies]
+        """Whether a worker's code lets it take part."""
+        return self._own is None or has_run_code(self._run, worker, self._own.sha256)
+
+    def describe_refused(self) -> list[str]:
+        """Lines that name the workers that are left out because they have other code, with the remedy."""
+        return self._describe_faults(worker for worker in self._list_candidates() if not self.admits(worker))
 
     def describe_lacking(self) -> str:
         """A line that names the workers without the package; empty if all have it."""
@@ -102,41 +111,41 @@ class CodeCheck:
 
     def describe_workers(self, name: str = "") -> list[str]:
         """A line for each new fault in the code of one worker or of all, with the names of those that have it."""
-        if self._own is None:
-            return []
+        faults = ((worker, self._describe_fault(worker)) for worker in self._list_candidates(name))
+        new = [(worker, fault) for worker, fault in faults if (worker.name, fault) not in self._reported]
+        self._reported.update((worker.name, fault) for worker, fault in new)
+        return self._describe_faults(worker for worker, _ in new)
+
+    def _describe_faults(self, workers: Iterable[Worker]) -> list[str]:
         names: dict[str, list[str]] = {}
-        for worker in self._list_candidates(name):
-            fault = self._describe_fault(worker, self._own)
-            if fault and (worker.name, fault) not in self._reported:
-                self._reported.add((worker.name, fault))
+        for worker in workers:
+            if fault := self._describe_fault(worker):
                 names.setdefault(fault, []).append(worker.name)
         return [f"{join_names(sorted(found), _SHOWN_NAMES)} {fault}" for fault, found in names.items()]
 
     def _list_candidates(self, name: str = "") -> list[Worker]:
         return [worker for worker in self._list_workers() if name in ("", worker.name) and self._is_candidate(worker)]
 
-    def _differs(self, worker: Worker) -> bool:
-        code = _find_code(worker, self._run.workload)
-        return bool(code and self._own and code.sha256 != self._own.sha256)
-
-    def _describe_fault(self, worker: Worker, own: PluginCode) -> str:
-        code = _find_code(worker, self._run.workload)
-        if code is None or not (self._differs(worker) or code.is_edited):
+    def _describe_fault(self, worker: Worker) -> str:
+        code, own = _find_code(worker, self._run.workload), self._own
+        if code is None or own is None or (code.sha256 == own.sha256 and not code.is_edited):
             return ""
-        effect = "trained with" if self.admits(worker) else "got no task, because of"
+        effect = "trained with" if self.admits(worker) else "cannot take part with"
         if code.is_edited:
             return f"{effect} old code of {own.package}, which was edited since: restart each such worker"
         now = plugins.describe_code(plugins.WORKLOAD_GROUP, self._run.workload)
         remedy = "restart the aggregator first" if now and now.is_edited else _advise_installation(own)
+        if not self.admits(worker):
+            remedy += "; or start a run with --allow-other-code"
         return f"{effect} other code, {format_code(code)}, while the aggregator has {format_code(own)}: {remedy}"
 
 
-def describe_relayed_code(run: RunSpec, worker: Worker) -> str:
-    """A line for a relay's log if its worker lacks the plug-in, or has other code than its disk or the relay has."""
+def describe_relayed_code(run: RunSpec, worker: Worker, sha256: str) -> str:
+    """A line for a relay's log if its worker lacks the plug-in, or has other code than its disk or the run has."""
     if lacks_workload(run, worker):
         return f"{worker.name} lacks the workload {run.workload}: install its package there"
-    code, own = _find_code(worker, run.workload), plugins.describe_code(plugins.WORKLOAD_GROUP, run.workload)
-    if code and (code.is_edited or (own and own.sha256 != code.sha256)):
+    code = _find_code(worker, run.workload)
+    if code and (code.is_edited or code.sha256 != sha256):
         return (
             f"{worker.name} has old or other code, {format_code(code)}: install the run's package there, and restart it"
         )

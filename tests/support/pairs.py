@@ -51,7 +51,8 @@ FACTORS = {
         "top-k both ways": {"codec": "top-k", "codec_settings": {"turns": "false", "down": "top-k"}},
     },
     "privacy": {name: {"privacy": name, "privacy_settings": _PRIVACY_SETTINGS.get(name, {})} for name in spec.PRIVACY},
-    "weighting": {"examples": {}, "equal": {"equal_weights": True}},
+    # `allow_other_code` changes nothing among workers with one code, so it needs no rows of its own
+    "weighting": {"examples": {}, "equal": {"equal_weights": True, "allow_other_code": True}},
     "private data": {"no": {}, "yes": {"data": "own"}},
     "test data": {"no": {}, "yes": {}},
     "initial": {"no": {}, "run": {"initial": "source"}, "file": {"initial": "source.safetensors"}},

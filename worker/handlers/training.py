@@ -9,8 +9,9 @@ from flwr.app import Context, Message, MetricRecord, RecordDict
 from torch import nn
 from torch.optim import Optimizer
 
-from neurofed import flower
+from neurofed import codecs, flower, metrics
 from neurofed.errors import PrivateError
+from neurofed.options import spec
 from neurofed.transport.record_names import (
     ARRAYS,
     CONTROL,
@@ -28,10 +29,12 @@ from worker.task import (
     RoundState,
     TaskConfig,
 )
-from worker.trainer import LocalOptions, ProgressCallback
+from worker.trainer import LocalOptions, ProgressCallback, Trainer
 from worker.training.backbone_cost import add_backbone_cost
 from worker.training.gradient_correction import ScaffoldCorrection, add_proximal_term
 from worker.training.measured_step import is_described
+from worker.training.missing_state import lacks_state
+from worker.training.update_codec import UPDATE_STATE
 from workloads.training.constants import load_constants, omit_tensors
 
 _REPLAY = "replay"
@@ -68,6 +71,8 @@ def train(
     prepare = partial(_prepare_optimizer, task, scaffold)
     result = trainer.train(model, task.partition, task.partitions, task.round_number, on_step, prepare, options)
 
+    if lacks_state(state, task, _list_saved_states(trainer, has_control=scaffold is not None)):
+        result.metrics[metrics.MISSING_STATES] = 1
     add_backbone_cost(result.metrics, trainer, task, state, own_data)
     if own_data is not None:
         result.metrics.update(compute_data_metrics(own_data, state.store.folder))
@@ -79,11 +84,25 @@ def train(
         change, own_control = scaffold.result()
         state.save(CONTROL, own_control)
         records[CONTROL] = flower.to_record(change)
-    if result.state:
-        state.save(_USER_STATE, result.state)
+    if trainer.keeps_state:
+        state.save(_USER_STATE, result.state or {})
     if result.personal:
         state.save(PERSONAL, result.personal)
     return Message(records, reply_to=message)
+
+
+def _list_saved_states(trainer: Trainer, *, has_control: bool) -> list[str]:
+    """The states that each training task of the run saves."""
+    run = trainer.run
+    chosen = codecs.choose(run.codec, spec.settings_of(run, "codec"), run.workers)
+    is_saved = {
+        CONTROL: has_control,
+        PERSONAL: bool(trainer.initial_personal),
+        UPDATE_STATE: not chosen.plain and bool(chosen.feedback),
+        _REPLAY: bool(run.replay),
+        _USER_STATE: trainer.keeps_state,
+    }
+    return [name for name in is_saved if is_saved[name]]
 
 
 def _prepare_optimizer(

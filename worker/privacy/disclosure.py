@@ -32,6 +32,7 @@ _EXACT_METRICS: Final = (
     metrics.STEPS,
     metrics.SKIPPED_STEPS,
     metrics.OWN_LIST,
+    metrics.MISSING_STATES,
     metrics.LINK_BYTES_PER_S,
     metrics.LINK_PJ_PER_BIT,
 )

@@ -21,7 +21,7 @@ from neurofed.transport.tensors import Array, select_prefixed
 _RESIDUAL_PREFIX, _MEMORY_PREFIX = "rest/", "memory/"
 """Prefixes of stored arrays: the unsent part of the updates, and the codec's own arrays for its next call. No parameter
 has a slash in its name."""
-_UPDATE_STATE, _MODEL_STATE = "codec-update", "codec-model"
+UPDATE_STATE, _MODEL_STATE = "codec-update", "codec-model"
 """Names of the stored states."""
 
 
@@ -86,7 +86,7 @@ class UpdateEncoder:
             DataError: if the change has infinite or NaN values.
         """
         change = subtract_models(model, base)
-        arrays = self._store.load(_UPDATE_STATE) if not self._codec.lossless else {}
+        arrays = self._store.load(UPDATE_STATE) if not self._codec.lossless else {}
         if self._feedback:
             _add_residual(change, select_prefixed(arrays, _RESIDUAL_PREFIX), np.float32(self._feedback))
         context = replace(context, memory=select_prefixed(arrays, _MEMORY_PREFIX))
@@ -96,7 +96,7 @@ class UpdateEncoder:
             for name, values in codecs.read(self._codec, encoded.body, base, round_number).items():
                 state[_RESIDUAL_PREFIX + name] = np.subtract(change[name], values, out=change[name])
         if state:
-            self._store.save(_UPDATE_STATE, state)
+            self._store.save(UPDATE_STATE, state)
         return encoded.body
 
 

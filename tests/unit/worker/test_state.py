@@ -14,6 +14,7 @@ import numpy as np
 import pytest
 
 from neurofed.errors import ConfigError, StorageError
+from neurofed.v1.fleet_pb2 import EndedRun, EndedRuns
 from worker.state import KEEP_ROUNDS, KEEP_RUNS, State, StateStore, default_folder
 
 
@@ -55,25 +56,25 @@ def test_runs_and_names_do_not_mix(store: StateStore) -> None:
     _assert_same(store.load("b", "x", 9), _state(3))
 
 
-def test_states_of_old_runs_go(store: StateStore) -> None:
-    (store.folder / "somebody's").mkdir(parents=True)
-    for number in range(KEEP_RUNS + 2):
-        store.save(f"run-{number}", "x", _state(1))
-        os.utime(store.folder / f"run-{number}", (number, number))
-    store.save("run-2", "y", _state(1))
-    store.save("run-1", "x", _state(2))  # begins anew
-    left = sorted(int(run.name.removeprefix("run-")) for run in store.folder.glob("run-*"))
-    assert (store.folder / "somebody's").is_dir()
-    assert left == [1, 2, *range(4, KEEP_RUNS + 2)]
-    assert store.load("run-1", "x", 2) is None
+def test_only_the_states_of_ended_runs_go(store: StateStore) -> None:
+    completed = [f"run-{number:02d}" for number in range(KEEP_RUNS + 2)]
+    for age, name in enumerate(["resting", "deleted", "renewed", *completed]):
+        store.begin(name, 5.0)
+        store.save(name, "x", _state(1))
+        os.utime(store.folder / name, (age, age))
+    ended = [EndedRun(run_id=name, begun_unix_s=5.0) for name in completed]
+    for name, begun_unix_s in (("deleted", 5.0), ("renewed", 4.0), ("..", 5.0)):
+        ended.append(EndedRun(run_id=name, begun_unix_s=begun_unix_s, is_deleted=True))
+    store.free_ended(EndedRuns(runs=ended))
+    assert sorted(run.name for run in store.folder.iterdir()) == ["renewed", "resting", *completed[2:]]
 
 
-def test_a_clock_that_went_back_does_not_cost_the_current_run_its_state(store: StateStore) -> None:
-    for number in range(KEEP_RUNS):
-        store.save(f"run-{number}", "x", _state(1))
-        os.utime(store.folder / f"run-{number}", (4e9, 4e9))
-    store.save("current", "x", _state(1))
-    _assert_same(store.load("current", "x", before_round=2), _state(1))
+def test_a_node_of_flower_keeps_its_newest_runs_and_the_current_one(store: StateStore) -> None:
+    for age, name in enumerate(["resting", *(f"flower-{number}" for number in range(KEEP_RUNS + 2))]):
+        store.save(name, "x", _state(1))
+        os.utime(store.folder / name, (age, age))
+    store.free_flower_runs("flower-0")
+    assert [name for name in ("resting", "flower-0", "flower-1") if store.load(name, "x", 2)] == ["resting", "flower-0"]
 
 
 def test_a_round_done_again_starts_from_the_state_before_it(store: StateStore) -> None:

@@ -1,6 +1,7 @@
 import errno
 import fcntl
 import os
+import shutil
 from contextlib import contextmanager
 from types import SimpleNamespace
 
@@ -32,8 +33,8 @@ def folder(tmp_path):
 
 
 @contextmanager
-def manage(folder, *workers, **options):
-    runs = RunManager(folder, SimpleNamespace(roster=lambda: list(workers)), **options)
+def manage(folder, *workers, announce=lambda _ended: None, **options):
+    runs = RunManager(folder, SimpleNamespace(roster=lambda: list(workers), announce_ended=announce), **options)
     try:
         yield runs
     finally:
@@ -172,3 +173,22 @@ def test_a_run_that_another_process_writes_stays(tmp_path):
         with pytest.raises(RunStateError, match="another process"):
             runs.delete("r")
         assert len(runs.entries()) == 1
+
+
+def test_workers_hear_of_deleted_runs_after_a_restart_and_of_no_run_that_is_needed(folder):
+    def list_ended():
+        announced = []
+        with manage(folder, announce=announced.append) as runs:
+            runs.close(stop=False)
+            runs.start()
+        return {run.run_id: run.is_deleted for run in announced[-1].runs}
+
+    with manage(folder) as runs:
+        for name in ("stopped", "deleted", "moved"):
+            runs.stop(runs.submit(neurofed.run_spec("video-classification", preset="tiny"), name).run_id)
+        runs.delete("deleted")
+    (folder / "archive").mkdir()
+    shutil.move(folder / "moved", folder / "archive/moved")
+    assert list_ended() == {"deleted": True, "moved": False, "old": False}
+    shutil.move(folder / "archive/moved", folder / "moved")
+    assert list_ended() == {"deleted": True, "old": False}
