@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+import dataclasses
 import math
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from functools import cached_property
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -22,7 +23,9 @@ from server.models.lineage import Lineage, find_model_code
 from server.models.versions import load_version, read_best_round
 from server.rounds.checkpoint import Checkpoint
 from workloads import registry
+from workloads.own_data import format_class_names
 from workloads.trained_code import TrainedCode, find_trained_code
+from workloads.traits import describe_settings
 
 if TYPE_CHECKING:
     from workloads.prediction.model_file import TrainedModel
@@ -123,7 +126,7 @@ class StoredRun:
         hides_scores = run.data and adds_noise(run) and not protects_examples(run) and plan.choice_data == "reported"
         return TrainedModel(
             run.workload,
-            self.resolve_settings(checkpoint),
+            _detach_from_folder(self.resolve_settings(checkpoint), Lineage.read(run, checkpoint).classes),
             run.preset,
             run.seed,
             run.chip or next((worker.chip for worker in self.beginning.workers if worker.chip), ""),
@@ -144,3 +147,11 @@ class StoredRun:
             earlier = read_evaluation(self._events, round_number - 1).metrics
             scores = {name: score for name, score in earlier.items() if name == metrics.CLIP_S}
         return {name: score for name, score in sorted(scores.items()) if math.isfinite(score)}
+
+
+def _detach_from_folder(settings: Any, classes: Sequence[str]) -> Any:
+    """A model keeps the classes that it has learned, also if its training folder has changed or is gone."""
+    traits = describe_settings(settings)
+    if not (classes and traits.data == "folder" and traits.takes and traits.classes is not None):
+        return settings
+    return dataclasses.replace(settings, data=registry.OWN, folder="", classes=format_class_names(classes))
