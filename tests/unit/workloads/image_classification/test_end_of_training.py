@@ -12,13 +12,12 @@ from neurofed.simulation import run as simulation
 from neurofed.transport.tensors import is_statistic
 from server.planning import describe_last_sums, find_sums
 from worker.trainer import Trainer
-from workloads.notices import collect_warnings
 from workloads.training.last_sums import weigh_time_steps
 from workloads.training.parameters import load_state, state_arrays
 
 
-def describe_run(**settings):
-    run = neurofed.run_spec("image-classification", preset="tiny", rounds=1)
+def describe_run(rounds=1, **settings):
+    run = neurofed.run_spec("image-classification", preset="tiny", rounds=rounds)
     run.settings.update(settings)
     return run
 
@@ -41,12 +40,9 @@ def simulate(folder, run, per_round=0):
 @pytest.mark.parametrize("micro_batch", ["0", "10"])
 def test_measured_norms_fit_the_final_weights_and_cost_only_forward_passes(micro_batch):
     settings = {"norm": "batch", "micro_batch": micro_batch, "precision": "fp32"}
-    trainer = create_trainer(**settings, measure_norms="true")
-    with collect_warnings() as warnings:
-        measured = train(trainer)
-        assert not warnings
-        stale = train(create_trainer(**settings))
-    assert "workload.measure_norms=true" in warnings[0]
+    trainer = create_trainer(**settings, rounds=2, measure_norms="true")
+    measured, stale = train(trainer), train(create_trainer(**settings, rounds=2))
+    np.testing.assert_equal(train(create_trainer(**settings)).arrays, measured.arrays, "the last round of a short run")
     for name, array in stale.arrays.items():
         assert np.array_equal(array, measured.arrays[name]) != is_statistic(name), name
     for engine, factor in (("fp", 2), ("bp", 1), ("wg", 1)):
