@@ -2,23 +2,34 @@
 
 Torch's global hooks would not do: they come after torch has looked up the forward method, and with them NeuroFed's own
 layers take a slower path in all threads. So a function stands in for torch's call while any thread watches.
+
+`teacher.forward(x)` does not go through torch's call. Such a call shows when the method looks up a parameter or a
+layer. From then on, a function stands in for the forward method of that class too.
 """
 
 from __future__ import annotations
 
+import functools
+import sys
 import threading
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import Any
-from weakref import WeakValueDictionary
+from weakref import WeakSet, WeakValueDictionary
 
 import torch
 from torch import nn
 
 from neuro_engine.meter.listing import list_modules, list_parameters
 from neuro_engine.meter.neurons import is_named_like_neurons, is_neuron_layer
+from neuro_engine.network import SpikingNetwork
 
 _call_in_torch: Callable[..., Any] = nn.Module._call_impl
+_get_in_torch: Callable[..., Any] = nn.Module.__getattr__
+_called_directly = WeakSet[type]([SpikingNetwork])
+"""The classes whose forward methods are called without torch's call. That of NeuroFed's networks looks nothing up."""
+_replaced: dict[type, Callable[..., Any]] = {}
+"""Their own forward methods, while any thread watches."""
 _lock = threading.Lock()
 _watches: dict[int, list[_Watch]] = {}
 """By thread."""
@@ -31,8 +42,11 @@ class _Watch:
         self._is_busy, self._on_call = is_busy, on_call
         self._seen = WeakValueDictionary[int, nn.Module]()
 
+    def is_new(self, module: nn.Module) -> bool:
+        return not (id(vars(module)) in self._own or id(module) in self._seen or self._is_busy())
+
     def notice(self, module: nn.Module) -> None:
-        if id(vars(module)) in self._own or id(module) in self._seen or self._is_busy():
+        if not self.is_new(module):
             return
         self._seen[id(module)] = module
         parts = list_modules(module).values()
@@ -43,11 +57,40 @@ class _Watch:
             self._on_call(module)
 
 
+def _list_watches() -> tuple[_Watch, ...]:
+    return () if torch.compiler.is_compiling() else tuple(_watches.get(threading.get_ident(), ()))
+
+
 def _call_and_notice(module: nn.Module, /, *args: Any, **kwargs: Any) -> Any:
-    if not torch.compiler.is_compiling() and (watches := _watches.get(threading.get_ident())):
-        for watch in tuple(watches):
-            watch.notice(module)
+    for watch in _list_watches():
+        watch.notice(module)
     return _call_in_torch(module, *args, **kwargs)
+
+
+def _get_and_notice(module: nn.Module, name: str) -> Any:
+    for watch in _list_watches():
+        caller = sys._getframe(1)
+        if caller.f_code.co_name == "forward" and watch.is_new(module) and caller.f_locals.get("self") is module:
+            with _lock:
+                _called_directly.add(next(kind for kind in type(module).__mro__ if "forward" in vars(kind)))
+            watch.notice(module)
+    return _get_in_torch(module, name)
+
+
+def _stand_in_for_forward(kind: type) -> None:
+    forward = _replaced[kind] = vars(kind)["forward"]
+
+    @functools.wraps(forward)
+    def notice_and_run(module: nn.Module, /, *args: Any, **kwargs: Any) -> Any:
+        before = vars(module).get("forward")
+        if type(module).forward is notice_and_run:  # otherwise the method of a subclass is running
+            for watch in _list_watches():
+                watch.notice(module)
+        if vars(module).get("forward") is not before:  # a recorder has begun to intercept its calls
+            return module.forward(*args, **kwargs)
+        return forward(module, *args, **kwargs)
+
+    kind.forward = notice_and_run  # type: ignore[attr-defined]
 
 
 @contextmanager
@@ -65,6 +108,9 @@ def watch_other_modules(
     with _lock:
         _watches.setdefault(thread, []).append(watch)
         nn.Module._call_impl = _call_and_notice  # type: ignore[method-assign, assignment]
+        nn.Module.__getattr__ = _get_and_notice  # type: ignore[method-assign]
+        for kind in set(_called_directly) - _replaced.keys():
+            _stand_in_for_forward(kind)
     try:
         yield
     finally:
@@ -74,3 +120,7 @@ def watch_other_modules(
                 del _watches[thread]
             if not _watches:
                 nn.Module._call_impl = _call_in_torch  # type: ignore[method-assign]
+                nn.Module.__getattr__ = _get_in_torch  # type: ignore[method-assign]
+                while _replaced:
+                    kind, forward = _replaced.popitem()
+                    kind.forward = forward  # type: ignore[attr-defined]

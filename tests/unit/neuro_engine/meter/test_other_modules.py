@@ -6,6 +6,7 @@ import threading
 import pytest
 import torch
 import torch.nn.functional as F
+from support.near_copies import nudge
 from support.own_networks import Sequence
 from torch import nn
 
@@ -109,7 +110,7 @@ def test_a_run_counts_the_teacher_of_a_step_and_names_that_of_a_loss(tmp_path, c
     reports = []
     for option in ({"loss": loss}, {"step": step}):
         network = SpikingNetwork({"hidden": SpikingLinear(12, 16, analog_input=True), "scores": Readout(16, 5)})
-        reports.append(neurofed.federate(network, [data], data, rounds=1, out=tmp_path, **option).report)
+        reports.append(neurofed.federate(network, [data], nudge(data), rounds=1, out=tmp_path, **option).report)
     said = "".join(capsys.readouterr())
     assert "leaves out Linear, which loss= calls" in said
     assert "includes other modules that a step calls, as the layers of other#Linear" in said
@@ -127,7 +128,29 @@ def test_the_global_model_of_an_own_round_is_counted(tmp_path):
             context.log(loss=loss)
 
     data = INPUTS[0], torch.arange(4)
-    counts = neurofed.federate(nn.Linear(12, 4), [data], data, rounds=1, train=train, out=tmp_path).report["step"][
-        "counts"
-    ]
+    counts = neurofed.federate(nn.Linear(12, 4), [data], nudge(data), rounds=1, train=train, out=tmp_path).report[
+        "step"
+    ]["counts"]
     assert counts["other#Linear.layer/in_channels"] == counts["layer/in_channels"] == 12
+
+
+class Projection(nn.Module):
+    def __init__(self):
+        super().__init__()
+        self.weight = nn.Parameter(torch.ones(5, 12))
+
+    def forward(self, x):
+        return F.linear(x, self.weight).sum(0)
+
+
+@pytest.mark.parametrize("build", [Projection, lambda: SpikingNetwork({"out": Readout(12, 5, analog_input=True)})])
+def test_a_teacher_that_is_called_by_its_forward_method_is_named_and_counted(build):
+    teacher, student = build(), build_network()
+    forward = type(teacher).forward
+    with neurofed.meter(student) as meter:
+        distil(teacher.forward, student(INPUTS).sum(0))
+    assert meter.uncounted_layers == [f"another module ({type(teacher).__name__})"]
+    _, called = run_step(lambda _, scores: distil(teacher, scores.sum(0)))
+    _, direct = run_step(lambda _, scores: distil(teacher.forward, scores.sum(0)))
+    assert list(direct) == list(called)
+    assert type(teacher).forward is forward
