@@ -53,6 +53,10 @@ def load(group: str, kind: str, name: str, wanted: type[Any], others: Iterable[s
         raise ConfigError(
             f"{kind} {name!r}: cannot import {point.value} ({error}): install its package again"
         ) from error
+    except SystemExit as end:
+        raise ConfigError(
+            f"{kind} {name!r}: importing {point.value} calls sys.exit({end.code!r}): remove that"
+        ) from end
     if not isinstance(found, wanted):
         expected = f"{wanted.__module__}.{wanted.__name__}"
         raise ConfigError(

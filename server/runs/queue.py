@@ -120,6 +120,11 @@ class RunManager:
         self._announce_ended()
         self._thread.start()
 
+    @property
+    def has_died(self) -> bool:
+        """Whether the thread that trains the runs was started, and has ended. No run would train any more."""
+        return self._thread.ident is not None and not self._thread.is_alive()
+
     # -- commands of operators
 
     def submit(self, run_spec: RunSpec, run_id: str = "") -> Run:

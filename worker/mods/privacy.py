@@ -12,6 +12,7 @@ from flwr.clientapp.typing import ClientAppCallable
 from neurofed import flower
 from neurofed.options import spec
 from neurofed.secagg import messages
+from neurofed.system.exits import fail_on_exit
 from neurofed.transport.record_names import (
     EVALUATE,
     FROZEN_PIECE,
@@ -82,5 +83,5 @@ def working_on(report_features: FeatureCallback, message: Message) -> Iterator[N
         report_features(position and disclose_progress(spec.from_run_config(read_config(message)), *position))
 
     is_private = any(map(uses_private_data, flower.config_records(message.content).values()))
-    with hide_private_errors() if is_private else nullcontext(), watch_features(on_features):
+    with hide_private_errors() if is_private else nullcontext(), watch_features(on_features), fail_on_exit():
         yield
