@@ -5,6 +5,7 @@
         UnknownNameError              11   a workload, preset, codec or strategy that is not installed
         UnknownChipError              12   a chip that is neither shipped nor a file
         UnknownSettingError           13   a setting the workload does not have
+        ExampleError                  14   examples that do not fit a user's module
       LinkError                       20   the network between worker, aggregator and user
         AddressInUseError             21
         UnreachableError              22
@@ -71,6 +72,21 @@ class UnknownSettingError(ConfigError):
     """A setting that the workload does not have."""
 
     exit_code = 13
+
+
+class ExampleError(ConfigError):
+    """Examples that do not fit a user's module.
+
+    Args:
+        cause: what is wrong, and what to do. A worker tells it to the aggregator, so it has no value of local data.
+        evidence: the example and its value, for the owner of the data.
+    """
+
+    exit_code = 14
+
+    def __init__(self, cause: str, evidence: str = "") -> None:
+        super().__init__(f"{cause} ({evidence})" if evidence else cause)
+        self.cause = cause
 
 
 class LinkError(NeuroFedError):

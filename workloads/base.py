@@ -148,11 +148,22 @@ class Workload(Protocol[S]):
         """Make the task. The same arguments must give the same task on every machine."""
 
 
+def predict_classes(outputs: torch.Tensor, labels: torch.Tensor) -> torch.Tensor:
+    """The class with the highest score, for scoring. If that score is not finite, a wrong class is counted."""
+    wrong = (labels.long() + 1) % outputs.shape[1]
+    return outputs.argmax(dim=1).where(outputs.amax(dim=1).isfinite(), wrong)
+
+
+def _flatten_column(targets: torch.Tensor) -> torch.Tensor:
+    return targets.flatten() if targets.numel() == len(targets) else targets
+
+
 def evaluate_classifier(
     model: torch.nn.Module,
     batches: Iterable[Batch],
     loss: Callable[[torch.Tensor, torch.Tensor], torch.Tensor],
     tally: Tally | None = None,
+    find_labels: Callable[[torch.Tensor], torch.Tensor] = _flatten_column,
 ) -> Evaluation:
     """Compute the accuracy and the mean loss of a classifier, without gradients.
 
@@ -161,6 +172,7 @@ def evaluate_classifier(
         batches: batches with at least one example.
         loss: mean loss of a batch.
         tally: counts the predictions, if they are part of a larger test set.
+        find_labels: gives the class numbers in the targets of a batch. By default they may be in a column.
 
     Returns:
         `accuracy` and `loss`, both as means over the examples. They carry the scores of the tally, with numbers as
@@ -180,11 +192,12 @@ def evaluate_classifier(
         for batch in batches:
             outputs = predict_batch(model, batch.inputs)
             loss_sum += float(loss(outputs, batch.targets)) * batch.size
-            predicted, classes = outputs.argmax(dim=1), outputs.shape[1]
-            correct += int((predicted == batch.targets).sum())
+            labels, classes = find_labels(batch.targets), outputs.shape[1]
+            predicted = predict_classes(outputs, labels)
+            correct += int((predicted == labels).sum())
             total += batch.size
-            if predicted.shape == batch.targets.shape == (batch.size,):
-                tally.add(batch.targets.long().tolist(), predicted.tolist(), batch.groups)
+            if predicted.shape == labels.shape == (batch.size,):
+                tally.add(labels.long().tolist(), predicted.tolist(), batch.groups)
     model.train(training)
     if not total:
         raise ConfigError("the test set is empty")

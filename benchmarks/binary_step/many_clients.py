@@ -47,9 +47,11 @@ def _draw_clients(count: int) -> list[TensorDataset]:
 
 
 def _federate(clients: list[TensorDataset], rounds: int, after_round: Callable[[], object]) -> None:
+    inputs, labels = clients[0].tensors
+    test = TensorDataset(1 - inputs, labels)  # a run does not score training examples
     with tempfile.TemporaryDirectory() as out, warnings.catch_warnings(action="ignore"):
         neurofed.federate(
-            TinyNetwork(), clients, clients[0], per_round=PER_ROUND, rounds=rounds, lr=_LR, optimizer="sgd",
+            TinyNetwork(), clients, test, per_round=PER_ROUND, rounds=rounds, lr=_LR, optimizer="sgd",
             batch_size=_BATCH, trace=False, out=out, progress=lambda _: after_round(),
         )  # fmt: skip
 

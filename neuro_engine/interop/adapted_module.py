@@ -10,6 +10,7 @@ from torch import Tensor
 
 from neuro_engine.built_in import mark_engine_module
 from neuro_engine.interop.arguments import Inputs
+from neuro_engine.interop.input_kinds import InputKinds, get_input_kinds, mark_analog_inputs, set_input_kinds
 from neuro_engine.interop.module_call import InputLayout, ModuleCall, arrange_batch, restore_batch
 from neuro_engine.interop.module_copy import copy_module
 from neuro_engine.layer_names import OWN_PREFIX
@@ -133,6 +134,8 @@ class AdaptedModule:
         has_clear_time: False if the output's time steps and classes could be either way round.
         first_call: what gives the module's tensors their shapes, if they get these in its first call.
         import_state: undoes `restore_state`, for any `state_dict` of the module.
+        declared_kinds: the layers that take analog values whatever the input is.
+        takes_spikes: whether the layers of `network` are marked for an input of spikes.
     """
 
     network: SpikingNetwork
@@ -146,6 +149,8 @@ class AdaptedModule:
     has_clear_time: bool = True
     first_call: FirstCall | None = None
     import_state: Callable[[State], dict[str, Tensor]] = dict
+    declared_kinds: InputKinds = ()
+    takes_spikes: bool = False
 
     @property
     def layout(self) -> InputLayout:
@@ -164,6 +169,13 @@ class AdaptedModule:
     def build_network(self) -> SpikingNetwork:
         """A copy of the network, in training mode."""
         return copy_module(self.network).train()
+
+    def find_input_kinds(self, inputs: Inputs) -> InputKinds:
+        """Which layers would get analog values for this input of the network."""
+        network = self.build_network()
+        set_input_kinds(network, self.declared_kinds)
+        mark_analog_inputs(network, inputs)
+        return get_input_kinds(network)
 
     def restore_call(self, network: SpikingNetwork) -> ModuleCall:
         """The module with the weights of a network of `build_network`: the one that trains, or else a copy."""

@@ -19,6 +19,7 @@ from torch.nn.parameter import is_lazy
 from neuro_engine.built_in import is_engine_module
 from neuro_engine.interop.adapted_module import AdaptedModule, FirstCall, OwnForwardNetwork, ScoreNetwork, State
 from neuro_engine.interop.arguments import Inputs, to_arguments
+from neuro_engine.interop.input_kinds import are_spikes, get_input_kinds, mark_analog_inputs
 from neuro_engine.interop.module_call import InputLayout, ModuleCall, OutputSelector, arrange_batch
 from neuro_engine.interop.module_conversion import convert_module
 from neuro_engine.interop.module_copy import OriginalModule, copy_module, find_hooked, find_reached_parameters
@@ -26,7 +27,6 @@ from neuro_engine.interop.module_layout import AmbiguousLayoutError, DrawBatch, 
 from neuro_engine.interop.output_axes import find_output_axes
 from neuro_engine.layer_names import OWN_PREFIX
 from neuro_engine.layers import EngineLayer, SpikingLayer
-from neuro_engine.meter.nonzeros import is_binary
 from neuro_engine.network import SpikingNetwork
 from neuro_engine.trace import Trace
 from neuro_engine.uncounted import is_library_neuron
@@ -219,13 +219,9 @@ def _import_own_state(local: State, state: State) -> dict[str, Tensor]:
 @torch.no_grad()
 def _inspect(adapted: AdaptedModule, probe: Inputs) -> AdaptedModule:
     """Set what only a run shows: which layers get values instead of spikes, and where the output has its time."""
-    network, batch = adapted.network, to_arguments(probe)
-    if not (isinstance(batch.first, Tensor) and is_binary(batch.first)):
-        network.layers.follow(True)
-    scratch = copy_module(network).eval()
-    for (_, layer), (_, copied) in zip(network.engine_layers(), scratch.engine_layers(), strict=True):
-        copied.register_forward_pre_hook(partial(_mark_values, layer))
-    output = scratch.layers(adapted.arrange(probe))
+    network = adapted.network
+    adapted = replace(adapted, declared_kinds=get_input_kinds(network), takes_spikes=are_spikes(probe))
+    output = mark_analog_inputs(network, adapted.arrange(probe))
     _try_meter(adapted, probe)
     axes = find_output_axes(adapted.call, probe) if isinstance(network, ScoreNetwork) and output.dim() > 2 else None
     outputs = output.shape[-1] if output.dim() in (2, 3) else 0
@@ -246,8 +242,3 @@ def _try_meter(adapted: AdaptedModule, probe: Inputs) -> None:
     with suppress(Exception), scratch.train().recording(Trace()):  # a trial step reports the module's error
         scratch(adapted.arrange(probe))
     adapted.network.coverage = scratch.coverage
-
-
-def _mark_values(layer: EngineLayer, _copied: nn.Module, inputs: tuple[Any, ...]) -> None:
-    if inputs and isinstance(inputs[0], Tensor):
-        layer.analog_input |= not is_binary(inputs[0])

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -14,6 +15,7 @@ from neurofed.system.progress import show_progress
 if TYPE_CHECKING:
     from neurofed.api.stored import Run
     from neurofed.scoring.evaluation import FolderEvaluation
+    from workloads.prediction.model_file import TrainedModel
 
 
 def evaluate(
@@ -22,7 +24,8 @@ def evaluate(
     """Score a trained model on the files of a folder. On a terminal, it shows a progress bar.
 
     Args:
-        folder: examples in any layout that a worker can use. If it has a test split, only that is scored.
+        folder: examples in any layout that a worker can use. If it has a test split, only that is scored. A
+            workload's `load` reads it, if there is one.
         run: a run, or its name or folder. Its current model is used; `RUN@best` and `RUN@ROUND` choose another.
         model: a file of `neurofed export RUN --model FILE`, in place of a run.
         out: folder of the runs, for a name.
@@ -47,16 +50,26 @@ def evaluate(
 
     with provide_workload(run):
         trained = load_model(str(getattr(run, "folder", run)), str(model), Path(out))
-        predictor = trained.predictor()
-    from workloads.prediction.evaluation import evaluate_folder
-
-    result = evaluate_folder(trained, predictor, folder, lambda files: show_progress(files, "scoring"))
+        result, draw_file = _score(trained, folder)
     if html:
         from neurofed.report.evaluation import render_evaluation
-        from workloads.prediction.thumbnails import draw_thumbnail
 
-        page = render_evaluation(
-            result, lambda file: file.draw() if file.draw else draw_thumbnail(folder / file.path, predictor.input_spec)
-        )
+        page = render_evaluation(result, lambda file: file.draw() if file.draw else draw_file(folder / file.path))
         write_atomically(Path(html), page.encode(errors="replace"))
     return result
+
+
+def _score(trained: TrainedModel, folder: Path) -> tuple[FolderEvaluation, Callable[[Path], bytes]]:
+    """The scores, and a function that draws a file of the folder."""
+    from workloads import registry
+
+    if (layout := registry.find_layout(trained.settings)) and layout.loader:
+        from workloads.torch_module.site_evaluation import evaluate_site
+
+        return evaluate_site(trained, folder), lambda _path: b""
+    from workloads.prediction.evaluation import evaluate_folder
+    from workloads.prediction.thumbnails import draw_thumbnail
+
+    predictor = trained.predictor()
+    result = evaluate_folder(trained, predictor, folder, lambda files: show_progress(files, "scoring"))
+    return result, lambda path: draw_thumbnail(path, predictor.input_spec)

@@ -14,7 +14,7 @@ from neurofed.local_fleet import LocalData
 from neurofed.v1.control_pb2 import RunSpec
 from workloads import registry
 from workloads.data.private.groups import describe_groups, find_private_group
-from workloads.data.private.listing import KINDS, FolderLoader, Layout, Listing, read_content, read_folder
+from workloads.data.private.listing import KINDS, Layout, Listing, read_content, read_folder
 from workloads.data.private.walk import Reason
 from workloads.readers.videos import is_video
 
@@ -32,7 +32,7 @@ def check_examples(data: LocalData, run_spec: RunSpec) -> list[str]:
     settings = registry.resolve_settings(run_spec)
     layout = registry.find_layout(settings) or Layout(())
     if layout.loader:
-        return [_describe_loaded(layout.loader, data.list_folders(run_spec.workers)[0])]
+        return [_check_loaded(run_spec, settings, data.list_folders(run_spec.workers))]
     return _check_listings(data, run_spec, settings, layout)
 
 
@@ -68,10 +68,14 @@ def _check_listings(data: LocalData, run_spec: RunSpec, settings: object, layout
     return _describe_reading(listings)
 
 
-def _describe_loaded(loader: FolderLoader, folder: Path) -> str:
-    """Load one folder here, where the user sees the errors of the workload's function."""
-    own = loader.load(folder)
-    return f"{folder.name}: {len(own.train)} examples for training, {len(own.test)} held out"
+def _check_loaded(run_spec: RunSpec, settings: object, folders: list[Path]) -> str:
+    """Load each folder here, where the user sees the errors of the workload's function, and the examples' values."""
+    from workloads.torch_module.site_check import check_sites
+
+    sites = check_sites(registry.load(run_spec.workload).prepare(settings, run_spec.seed), folders)
+    for warning in (warning for site in sites for warning in site.warnings):
+        _LOG.warning("%s", warning)
+    return f"{sites[0].folder.name}: {sites[0].training} examples for training, {sites[0].held_out} held out"
 
 
 def _require_video_decoder(workload: str, settings: object, path: Path) -> None:

@@ -134,7 +134,7 @@ def profile(
     totals = cost.energy_j, cost.seconds(emulated), cost.cycles, cost.dram_total_bytes
     share = network.coverage.counted_share if network.coverage else 1.0
     notes = [
-        *[note for note in task.list_notes() if note != workload.data.overlap_note],
+        *task.list_module_notes(),
         *describe_guessed_steps(network),
         describe_counted_share(share, uncounted),
     ]

@@ -144,6 +144,8 @@ class Run:
     def model(self, version: int | Literal["best"] | None = None) -> nn.Module:
         """A global model, in evaluation mode. On a pretrained backbone it takes features; `network` takes images.
 
+        That of your own module takes a batch as your DataLoader gives it, and returns the scores (B, outputs).
+
         Args:
             version: `best` for that of the round `report["best"]`, or a stored round. By default it is the newest.
 
@@ -151,7 +153,11 @@ class Run:
             CheckpointError: if this model is not stored, or the workload builds another network than it did.
             ConfigError: if the workload is not installed here.
         """
-        return self._build_model(version)[1]
+        task, model = self._build_model(version)
+        from workloads.torch_module.example_spec import BatchNetwork
+        from workloads.torch_module.task import ModuleTask
+
+        return BatchNetwork(model, task.example_spec).eval() if isinstance(task, ModuleTask) else model
 
     def network(self, version: int | Literal["best"] | None = None) -> nn.Module:
         """The whole network in evaluation mode, with the scaling of its input and a pretrained backbone.

@@ -8,6 +8,7 @@ import pytest
 import torch
 import torch.nn.functional as F
 from support.common import need
+from support.near_copies import nudge
 from support.own_networks import (
     CLASSES,
     BinaryLinear,
@@ -124,11 +125,11 @@ def test_federate_trains_as_the_plain_loop_or_refuses(seed, tmp_path) -> None:
     options = {"optimizer": "sgd", "lr": RATE, "momentum": 0, "precision": "fp32", "batch_size": EXAMPLES}
     options |= {"rounds": 1, "progress": False, "out": tmp_path}
     try:
-        run = neurofed.federate(drawn.module, [data], data, **options)
+        run = neurofed.federate(drawn.module, [data], nudge(data), **options)
     except ConfigError as error:
         assert "layout=" in str(error)  # noqa: PT017 (only a refusal with this remedy may happen)
         layout = "step" if drawn.loop == "outside" else drawn.loop.replace(" ", "-")
-        run = neurofed.federate(drawn.module, [data], data, layout=layout, **options)
+        run = neurofed.federate(drawn.module, [data], nudge(data), layout=layout, **options)
     for ours, theirs in zip(run.load_into(drawn.module).parameters(), plain.parameters(), strict=True):
         torch.testing.assert_close(ours, theirs, atol=2e-5, rtol=1e-4)
     assert run.report["final"]["energy_j"] == pytest.approx(meter.energy_j, rel=0.05)

@@ -4,6 +4,7 @@ import itertools
 
 import pytest
 import torch
+from support.near_copies import nudge
 from torch.utils.data import TensorDataset
 
 import neurofed
@@ -48,7 +49,7 @@ def federate(pair, out):
     torch.manual_seed(0)
     network = torch.nn.Sequential(SpikingLinear(8, 16, analog_input=True), Readout(16, 4))
     common = {"workers": CLIENTS, "rounds": ROUNDS, "steps": 2, "out": out, "progress": False}
-    return neurofed.federate(network, DATA, DATA, **common, **first, **second)
+    return neurofed.federate(network, DATA, nudge(DATA), **common, **first, **second)
 
 
 @pytest.mark.drill

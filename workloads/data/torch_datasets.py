@@ -14,7 +14,7 @@ from PIL import Image
 from torch import Tensor
 
 from neurofed.errors import ConfigError
-from workloads.data.dataset import Dataset, Indices
+from workloads.data.dataset import Indices
 from workloads.data.pil_inputs import ColourImage, FindWhite, GreyImage, convert_image, get_nominal_white
 
 Pair: TypeAlias = tuple[Any, Any]
@@ -25,12 +25,12 @@ _LENGTH_SAMPLES = 32
 _TARGET_COLUMNS = ("label", "labels", "target", "targets", "class", "y")
 
 
-class TorchDataset(Dataset[Pair]):
+class TorchDataset:
     """Data sets with `len` and an index, one after the other.
 
     Args:
         parts: the data sets by their names in error messages. An example is a tuple (inputs ..., target), or a
-            dictionary. A pair of arrays (X, y) is a data set too.
+            dictionary. A pair (X, y) of arrays or lists is a data set too.
         collate: if given, examples stay as they are for this function, and `read` returns None as their targets.
         find_white: gives the scale of PIL images with more than 8 bits.
 
@@ -55,12 +55,20 @@ class TorchDataset(Dataset[Pair]):
         """The indices of each part."""
         return [np.arange(start, end) for start, end in itertools.pairwise(self._starts)]
 
-    def read(self, indices: Sequence[int], variation: int = 0) -> list[Pair]:
+    def locate(self, index: int) -> tuple[str, int]:
+        """The name of an example's part, and its index there."""
+        part, position = self._find_part(index)
+        return self._names[part], position
+
+    def _find_part(self, index: int) -> tuple[int, int]:
+        part = bisect.bisect_right(self._starts, index) - 1
+        return part, int(index) - self._starts[part]
+
+    def read(self, indices: Sequence[int]) -> list[Pair]:
         """Read some examples. Transforms of the data sets apply at each call."""
         examples: list[Pair] = []
         for index in indices:
-            part = bisect.bisect_right(self._starts, index) - 1
-            position = int(index) - self._starts[part]
+            part, position = self._find_part(index)
             example = self._parts[part][position]
             if self.has_length_last and len(example) == 3:
                 example = example[0], example[2], example[1]
@@ -78,13 +86,6 @@ class TorchDataset(Dataset[Pair]):
         examples = self.read(range(0, len(self), max(1, len(self) // _LENGTH_SAMPLES)))
         middle, last = zip(*((_is_length(n, x), _is_length(m, x)) for (x, n), m in examples), strict=True)
         return all(last) and not all(middle)
-
-    @cached_property
-    def labels(self) -> Indices:  # type: ignore[override]
-        """The class of each example; 0 for targets that are no classes. This reads all examples once."""
-        examples = (self.read([index])[0] for index in range(len(self)))
-        targets = (split_batch(self._collate([x]))[1][0] if self._collate else target for x, target in examples)
-        return np.array([target if is_class(target) else 0 for target in targets], np.int64)
 
     @cached_property
     def class_names(self) -> tuple[str, ...]:
@@ -151,23 +152,42 @@ def list_clients(clients: Any, example_axes: int | None = None) -> list[Any] | N
     if hasattr(clients, "load_partition"):
         return [clients.load_partition(index) for index in range(clients.num_partitions)]
     parts = list(clients.values()) if isinstance(clients, Mapping) else clients
-    if not isinstance(parts, list | tuple) or _has_arrays(clients):
+    if not isinstance(parts, list | tuple) or has_columns(clients):
         return None
     if not parts:
         raise ConfigError("clients: the list is empty; pass a Dataset for each client")
-    if _has_arrays(parts[0]) and _has_same_lengths(parts[0]):
-        is_client = example_axes is None or len(parts[0][0].shape) > example_axes
+    if has_columns(parts[0]) and _has_same_lengths(parts[0]):
+        is_client = example_axes is None or _has_inputs(parts[0][0], example_axes)
         return list(parts) if is_client else None
     return None if _is_example(parts[0]) else list(parts)
 
 
-def _has_arrays(value: object) -> bool:
-    """Whether a value is a tuple of arrays, tensors or tables of pandas, such as (X, y) or (X1, X2, y)."""
-    return isinstance(value, tuple) and len(value) > 1 and all(getattr(x, "shape", ()) for x in value)
+def has_columns(value: object) -> bool:
+    """Whether a value is a tuple such as (X, y) or (X1, X2, y), of arrays, tensors, lists or tables of pandas."""
+    if not (isinstance(value, tuple) and len(value) > 1):
+        return False
+    if not all(getattr(x, "shape", ()) or (type(x) is list and x) for x in value):
+        return False
+    return type(value[-1]) is not list or _is_target(value[-1][0])  # two lists of examples are two data sets
 
 
-def _has_same_lengths(arrays: Sequence[Any]) -> bool:
-    return len({x.shape[0] for x in arrays}) == 1
+def _is_target(value: object) -> bool:
+    return all(map(np.isscalar, value)) if type(value) is list else np.isscalar(value) or hasattr(value, "shape")
+
+
+def _has_inputs(column: Any, example_axes: int) -> bool:
+    """Whether an array or a list has the inputs of several examples, and is not one input."""
+    if type(column) is not list:
+        return len(column.shape) > example_axes
+    return isinstance(column[0], Image.Image | tuple | Mapping) or np.ndim(column[0]) >= example_axes
+
+
+def _count_rows(column: Any) -> int:
+    return len(column) if type(column) is list else int(column.shape[0])
+
+
+def _has_same_lengths(columns: Sequence[Any]) -> bool:
+    return len(set(map(_count_rows, columns))) == 1
 
 
 def _is_example(value: object) -> bool:
@@ -176,10 +196,10 @@ def _is_example(value: object) -> bool:
 
 
 class _Rows:
-    """Arrays of the same length as a data set."""
+    """Arrays or lists of the same length as a data set."""
 
     def __init__(self, arrays: Sequence[Any]) -> None:
-        self._arrays = [x if isinstance(x, Tensor) else np.asarray(x) for x in arrays]
+        self._arrays = [x if isinstance(x, Tensor | list) else np.asarray(x) for x in arrays]
 
     def __len__(self) -> int:
         return len(self._arrays[0])
@@ -192,9 +212,9 @@ def to_dataset(name: str, data: Any) -> Any:
     """Data as an object with a length and an index. Raises `ConfigError` if they are empty, or no data set."""
     if isinstance(data, torch.utils.data.DataLoader):
         raise ConfigError(f"{name}: expected a Dataset, got a DataLoader: pass its attribute `dataset`")
-    if _has_arrays(data):
+    if has_columns(data):
         if not _has_same_lengths(data):
-            raise ConfigError(f"{name}: expected (X, y) of the same length, got {[x.shape[0] for x in data]} rows")
+            raise ConfigError(f"{name}: expected (X, y) of the same length, got {[*map(_count_rows, data)]} rows")
         data = _Rows(data)
     indexed = hasattr(data, "__getitem__") and hasattr(data, "__len__") and not hasattr(data, "iloc")
     if not indexed or isinstance(data, str | Mapping | Tensor | np.ndarray | torch.utils.data.IterableDataset):
@@ -222,7 +242,18 @@ def split_example(example: Any, name: str, find_white: FindWhite = get_nominal_w
         inputs = tuple(map(convert, inputs))
     else:
         inputs = convert(inputs)
-    return inputs, convert(target)
+    return inputs, _to_text(target) if _is_text(target) else convert(target)
+
+
+def _is_text(target: Any) -> bool:
+    """Whether a target is the name of a class, which may be in a column."""
+    is_column = len(target) == 1 if type(target) is list else getattr(target, "shape", ()) == (1,)
+    return isinstance(target[0] if is_column else target, str | bytes)
+
+
+def _to_text(target: Any) -> np.ndarray[Any, Any]:
+    text = np.asarray(target).item()
+    return np.asarray(text.decode() if isinstance(text, bytes) else text)
 
 
 def split_batch(batch: Any) -> tuple[Any, Tensor]:
@@ -281,7 +312,7 @@ def _to_array(value: Any, name: str, find_white: FindWhite) -> np.ndarray[Any, A
     if array.dtype.names:
         raise ConfigError(f"{name}: expected frames, got events: give the Dataset a transform such as tonic's ToFrame")
     if array.dtype.kind not in "biuf":
-        raise ConfigError(f"{name}: expected numbers, got {value!r:.60}; classes must be numbers from 0")
+        raise ConfigError(f"{name}: expected numbers, got {value!r:.60}")
     return array
 
 

@@ -15,6 +15,7 @@ from neurofed.scoring.evaluation import CIDER, Comparison, FolderEvaluation, Sco
 from neurofed.scoring.scores import MIN_CLASS_EXAMPLES, Scores, ScoreWarning, Tally
 from neurofed.units import format_quantity
 from workloads import registry
+from workloads.base import predict_classes
 from workloads.class_sizes import parse_class_sizes
 from workloads.data.clip_length import measure_median_length_s
 from workloads.data.private.class_names import create_class_matcher
@@ -147,8 +148,10 @@ def _classify(
         examples, inputs = zip(*batch, strict=True)
         outputs, distances = reading.apply(network, _concatenate(inputs))
         unknown_scores |= {e.path: score for e, score in zip(examples, distances, strict=True) if score is not None}
-        predicted, confidences = outputs.argmax(1).tolist(), outputs.softmax(1).amax(1).nan_to_num().tolist()
-        tally.add([index[e.label] for e in examples], predicted, [e.group for e in examples])
+        labels = [index[example.label] for example in examples]
+        predicted = predict_classes(outputs, torch.tensor(labels)).tolist()
+        confidences = outputs.softmax(1).amax(1).nan_to_num().tolist()
+        tally.add(labels, predicted, [e.group for e in examples])
         mistakes += [
             ScoredFile(example.path, confidence, answer=reading.classes[guess], expected=example.label)
             for example, guess, confidence in zip(examples, predicted, confidences, strict=True)

@@ -91,6 +91,8 @@ def define_workload(
 
     - Inputs become float32 without scaling. Tokens, lengths and masks stay integers.
     - A PIL image becomes (C, H, W) from 0 to 1. A note gives the divisor of images with more than 8 bits.
+    - A label is a class number, also as a float or in a column, a one-hot vector, or a text that `classes` lists.
+    - All examples are checked before they train. Test examples that are training examples too are not scored.
     - Datasets that number their classes differently are matched by `class_to_idx`, `classes` or a `ClassLabel`.
     - Shorter sequences are padded at their end with zeros, or with NaN for `Masked`. An argument `lengths` of the
       forward method gets the original lengths.
@@ -106,13 +108,13 @@ def define_workload(
             Several machines need the function. Its argument `classes` gets the number of classes, and its arguments
             with a number or a text as their default become settings.
         clients: a Dataset for each client, as a list or as a partitioner of flwr-datasets; or one Dataset, which the
-            setting `partition` divides; or a function that returns one of these. A tuple of arrays (X, y) is a Dataset.
+            setting `partition` divides; or a function that returns one of these. A tuple (X, y) is a Dataset.
             All machines must get the same data; for each site's own, use `load`.
         test: the Dataset on which each round's model is scored, or one for each client; or a function that returns it.
             With `--data`, it serves only to try and calibrate the module.
         load: `load(folder)` makes a Dataset of a worker's local folder, for runs with `--data`. A tenth of it is held
             out; return a pair (train, test) to choose. It needs neither `clients` nor `test`.
-        input_shape: of one example, if there is no `test`. Each machine then tries the module on random inputs.
+        input_shape: of one example, if there is no `test`. Each site's examples are compared with it.
         name: the name in reports. In a package, it is the name of the entry point.
         summary: one line for the list of workloads.
         loss: the mean loss of a batch, from the module's output and the targets. By default it is the cross-entropy of
@@ -136,7 +138,7 @@ def define_workload(
             strategy of `flwr.serverapp.strategy`. It replaces `fedavg`, unless the setting `own_strategy` is false.
         metrics: `metrics(model, batches)` returns scores by name. It can iterate once over pairs (inputs, targets).
         read: reads a file as the input of an example. With it, workers can train on local folders (`--data`), and
-            `neurofed predict` classifies files. With `load`, it serves only the latter.
+            `neurofed predict` classifies files. With `load`, it serves only `neurofed predict`.
         files: what `read` reads: `images`, `clips` or `recordings`.
         settings: defaults of the training settings, such as `rounds`, `lr` and `batch_size`. `steps=N` repeats
             examples without time for N time steps. `last_sums=True` refits the last linear layer after training.
@@ -191,7 +193,7 @@ def define_workload(
         if any(hasattr(x, "grad_sample") for x in module.parameters()):  # Opacus would clip scaled gradients
             settings.setdefault("precision", "fp32")
     traits = {
-        "takes": _describe_folders(SiteLoader(load, collate)) if load else Layout((files,)) if read else None,
+        "takes": _describe_folders(SiteLoader(lambda: workload)) if load else Layout((files,)) if read else None,
         "has_own_optimizer": not isinstance(optimizer, str),
         "has_own_round": bool(train),
         "has_local_layers": bool(local),
@@ -200,7 +202,7 @@ def define_workload(
     presets = {"small": override(defaults, {key: format_setting(key, value) for key, value in settings.items()})}
     summary = summary or f"the module {getattr(model, '__name__', type(model).__name__)}"
     create_optimizer = None if isinstance(optimizer, str) else optimizer
-    return ModuleWorkload(
+    workload: ModuleWorkload = ModuleWorkload(
         *(model, clients, test, loss, create_optimizer, layout, output, read, name, summary, presets),
         collate=collate,
         step=step,
@@ -214,6 +216,7 @@ def define_workload(
         module_steps=module_steps,
         original=original,
     )
+    return workload
 
 
 def _check_sites(load: object, input_shape: Any, clients: Any, test: Any) -> tuple[int, ...] | None:

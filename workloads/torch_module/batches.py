@@ -18,7 +18,8 @@ from neuro_engine.interop.module_call import list_forward_parameters
 from neuro_engine.layers import Masked
 from neurofed.errors import ConfigError
 from workloads.data.pil_inputs import ColourImage, GreyImage
-from workloads.data.torch_datasets import Collate, Pair, split_batch, stack_inputs, stack_targets
+from workloads.data.torch_datasets import Collate, Pair, split_batch, stack_inputs
+from workloads.torch_module.targets import TargetReader
 
 _LENGTHS = ("lengths", "length", "lens", "seq_lens", "seq_lengths")
 """Arguments of a forward method that get the lengths of sequences."""
@@ -38,6 +39,9 @@ class Collator:
         lengths: the argument that gets the lengths of the sequences; empty if there is none.
         is_time_first: whether `function` puts the time steps before the batch.
         grey_as_rgb: whether grey images get three equal channels.
+        targets: makes the targets.
+        optional_lengths: an argument with a default that gets the lengths of a padded batch; empty if there is none.
+        unreached_lengths: such an argument that cannot get them, as in a converted module.
     """
 
     function: Collate | None = None
@@ -48,16 +52,31 @@ class Collator:
     lengths: str = ""
     is_time_first: bool = False
     grey_as_rgb: bool = False
+    targets: TargetReader = TargetReader()  # noqa: RUF009 (it is frozen)
+    optional_lengths: str = ""
+    unreached_lengths: str = ""
 
     def __call__(self, examples: Sequence[Pair]) -> tuple[Inputs, Tensor]:
         """The inputs and the targets of a batch. Raises `ConfigError` if the examples do not fit together."""
         inputs = [self.fit_channels(x) for x, _ in examples]
         if self.function is None:
-            return self._repeat(self._stack(inputs)), stack_targets([target for _, target in examples])
+            return self._repeat(self._stack(inputs)), self.targets.stack([target for _, target in examples])
         values, targets = split_batch(self.function(inputs))
         if len(targets) != len(examples):
             raise ConfigError(f"collate: expected targets ({len(examples)}, ...), got {tuple(targets.shape)}")
+        if self.targets.as_numbers:
+            targets = self.targets.stack(targets.numpy(force=True))
         return self._repeat(self._swap_time(self._wrap(values, len(examples)))), targets
+
+    def take_batch(self, values: Any) -> Inputs:
+        """The inputs of a batch that a DataLoader has made, with or without the user's collate function."""
+        first = next(x for x in tree_leaves(values) if isinstance(x, Tensor))
+        if values is first and self.grey_as_rgb and first.dim() == 4 and first.shape[1] == 1:
+            values = first.expand(-1, 3, -1, -1)
+        if values is first and self.lengths:
+            lengths = torch.full(first.shape[:1], first.shape[1])
+            values = {self.parameters[0]: self._wrap(first, 0), self.lengths: lengths}
+        return self._repeat(self._swap_time(self._wrap(values, first.shape[self.is_time_first])))
 
     def fit_channels(self, inputs: Any) -> Any:
         """The inputs of an example, with as many channels in grey images as the module takes."""
@@ -98,9 +117,11 @@ class Collator:
             stack_inputs(column, whole_numbers=self.whole_numbers[n > 0], padding=0.0 if n else self.padding)
             for n, column in enumerate(columns)
         ]
-        if len(tensors) == 1 and self.lengths:
+        is_padded = self.optional_lengths and len(set(map(len, columns[0]))) > 1
+        if len(tensors) == 1 and (self.lengths or is_padded):
             lengths = torch.tensor([len(x) for x in columns[0]])
-            return Arguments({self.parameters[0]: tensors[0], self.lengths: lengths}, len(inputs))
+            argument = self.lengths or self.optional_lengths
+            return Arguments({self.parameters[0]: tensors[0], argument: lengths}, len(inputs))
         if len(tensors) == 1:
             return tensors[0]
         return self._wrap(dict(zip(names, tensors, strict=True)) if type(first) is dict else (*tensors,), len(inputs))
@@ -117,13 +138,15 @@ class Collator:
         return inputs.map(lambda x: repeat_steps(x, self.steps) if x is inputs.first else x)
 
 
-def list_collators(module: nn.Module, sample: Sequence[Pair], function: Collate | None, steps: int) -> list[Collator]:
+def list_collators(
+    module: nn.Module, sample: Sequence[Pair], function: Collate | None, steps: int, targets: TargetReader
+) -> list[Collator]:
     """The ways in which a module may take examples, the most likely one first.
 
     Whole numbers may be pixels and event counts, which layers take as float32, or tokens and lengths.
     """
     parameters = list_forward_parameters(module)
-    base = Collator(function, steps, tuple(parameter.name for parameter in parameters))
+    base = Collator(function, steps, tuple(parameter.name for parameter in parameters), targets=targets)
     if function is not None:
         base = replace(base, is_time_first=_puts_time_first(replace(base, steps=0), sample))
     elif any(isinstance(part, Masked) for part in module.modules()):
@@ -131,6 +154,8 @@ def list_collators(module: nn.Module, sample: Sequence[Pair], function: Collate 
     elif not steps and np.ndim(_get_first(sample[0][0])):
         is_needed = [p.name for p in parameters[1:] if p.default is p.empty or have_different_lengths(sample)]
         base = replace(base, lengths=next((name for name in is_needed if name in _LENGTHS), ""))
+        if not base.lengths and isinstance(sample[0][0], np.ndarray):
+            base = replace(base, optional_lengths=next((p.name for p in parameters[1:] if p.name in _LENGTHS), ""))
     has_grey = [any(isinstance(x, GreyImage) for x in tree_leaves(inputs)) for inputs, _ in sample]
     if function is None and any(isinstance(_get_first(inputs), ColourImage) for inputs, _ in sample):
         base = replace(base, grey_as_rgb=not all(has_grey))

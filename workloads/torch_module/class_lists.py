@@ -5,11 +5,13 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, NamedTuple
 
+import numpy as np
 import torch
 from torch.utils.data import ConcatDataset, Subset
 
-from neurofed.errors import ConfigError
+from neurofed.errors import ConfigError, ExampleError
 from workloads.data.torch_datasets import find_class_numbers, find_target_key, is_class, spread_indices
+from workloads.torch_module.targets import read_label
 from workloads.training.random_state import preserve_random_state
 
 _SAMPLED_EXAMPLES = 32
@@ -51,25 +53,39 @@ def match_classes(parts: Mapping[str, Any]) -> MatchedClasses:
     return MatchedClasses(parts, _find_complete_list(sources) if sources[0].numbers else ())
 
 
-def number_classes(part: str, dataset: Any, names: Sequence[str]) -> Any:
-    """A site's Dataset, whose targets are indices into the run's classes `names`.
+def number_classes(part: str, dataset: Any, names: Sequence[str], test_names: Sequence[str]) -> MatchedClasses:
+    """A site's Dataset, whose targets are indices into the run's classes.
+
+    Args:
+        part: its name in messages.
+        dataset: as `load` has returned it.
+        names: the setting `classes`.
+        test_names: the classes that `test` names. They count if the setting has only numbers.
+
+    Returns:
+        Also the Dataset's classes, if no list could confirm their numbers.
 
     Raises:
-        ConfigError: if it names classes, and their numbers may mean other classes at another site.
+        ExampleError: if it names classes, and their numbers may mean other classes at another site.
     """
     sources = [source for source in _list_sources({part: dataset}) if source.numbers and _uses_its_numbers(source)]
+    found = {name for source in sources for name in source.numbers}
+    are_numbers = list(names) == list(map(str, range(len(names))))
+    if are_numbers and found <= set(test_names) and len(names) in (0, len(test_names)):
+        names = test_names
     common = {name: number for number, name in enumerate(names)}
     if all(source.numbers.items() <= common.items() for source in sources):
-        return dataset
-    found = {name for source in sources for name in source.numbers}
+        return MatchedClasses({part: dataset})
     if found <= common.keys() and all(map(_can_renumber, _list_sources({part: dataset}))):
-        return _renumber(part, dataset, names)
-    are_numbers = list(names) == list(map(str, range(len(names))))
-    if are_numbers and all(len(source.numbers) == len(names) for source in sources):  # it has all classes
-        return dataset
-    raise ConfigError(
-        f"{part}: its classes are {', '.join(sorted(found)[:_CLASSES_SHOWN])}, whose numbers may differ at other "
-        "sites: pass the names of all classes as classes=, in the order of the outputs"
+        return MatchedClasses({part: _renumber(part, dataset, names)})
+    # Sites that have the same classes agree on their numbers if each has sorted them
+    ordered = {name: number for number, name in enumerate(sorted(found, key=str.casefold))}
+    if are_numbers and len(found) == len(names) and all(source.numbers == ordered for source in sources):
+        return MatchedClasses({part: dataset}, tuple(ordered))
+    raise ExampleError(
+        "the Dataset names classes whose numbers may differ at other sites: pass the names of all classes as "
+        "classes=, in the order of the outputs",
+        f"{part} has {', '.join(sorted(found)[:_CLASSES_SHOWN])}",
     )
 
 
@@ -144,7 +160,15 @@ def _uses_its_numbers(source: _Source) -> bool:
     """A client's `classes` may only list what it has, while its targets are the numbers of the whole data set."""
     numbers = set(source.numbers.values())
     targets = _sample_targets(source, _SAMPLED_EXAMPLES)
-    return all(int(target) in numbers or target < 0 for target in targets if is_class(target))
+    labels = [_read_number(target) for target in targets]
+    has_texts = any(isinstance(target, str) for target in targets)
+    return not has_texts and all(label in numbers or label < 0 for label in labels if label is not None)
+
+
+def _read_number(target: Any) -> int | None:
+    """The class in a target of any form but a text. None if there is none."""
+    label = read_label(target) if np.asarray(target).dtype.kind in "biuf" else None
+    return label if isinstance(label, int) else None
 
 
 def _can_renumber(source: _Source) -> bool:
@@ -152,7 +176,7 @@ def _can_renumber(source: _Source) -> bool:
     if not source.numbers or find_class_numbers(source.dataset, unwrap=False) != source.numbers:
         return False
     has_merged_classes = len(set(source.numbers.values())) < len(source.numbers)
-    return not has_merged_classes and all(map(is_class, _sample_targets(source, 1)))
+    return not has_merged_classes and None not in map(_read_number, _sample_targets(source, _SAMPLED_EXAMPLES))
 
 
 def _renumber(part: str, dataset: Any, names: Sequence[str]) -> Any:
@@ -163,12 +187,22 @@ def _renumber(part: str, dataset: Any, names: Sequence[str]) -> Any:
     return _RenumberedDataset(part, dataset, names)
 
 
+def _replace_class(target: Any, number: int, class_count: int) -> Any:
+    """A target of the same form with another class."""
+    if isinstance(target, int | np.integer):
+        return number
+    values = np.asarray(target)
+    new = np.full_like(values, number) if values.size == 1 else (np.arange(class_count) == number).astype(values.dtype)
+    return torch.from_numpy(new) if torch.is_tensor(target) else new
+
+
 class _RenumberedDataset:
     """A Dataset whose targets are indices into `names`."""
 
     def __init__(self, part: str, dataset: Any, names: Sequence[str]) -> None:
         self._part = part
         self._dataset = dataset
+        self._class_count = len(names)
         common = {name: number for number, name in enumerate(names)}
         self._numbers = {own: common[name] for name, own in find_class_numbers(dataset).items()}
 
@@ -178,13 +212,12 @@ class _RenumberedDataset:
     def __getitem__(self, index: int) -> Any:
         example = self._dataset[index]
         key = find_target_key(example, self._part)
-        target = example[key]
-        if target < 0:  # unlabelled
+        target, own = example[key], _read_number(example[key])
+        if own is None or own < 0:  # the check of the examples decides on it
             return example
-        if int(target) not in self._numbers:
-            raise ConfigError(f"{self._part}: the target {int(target)} has no name: add it to the Dataset's classes")
-        number = self._numbers[int(target)]
-        target = torch.tensor(number) if torch.is_tensor(target) else number
+        if own not in self._numbers:
+            raise ExampleError("a target has no name: add it to the Dataset's classes", f"{self._part} has {own}")
+        target = _replace_class(target, self._numbers[own], self._class_count)
         if isinstance(example, Mapping):
             return {**example, key: target}
         return (*example[:-1], target)

@@ -2,16 +2,20 @@
 
 from __future__ import annotations
 
-from typing import Any, NamedTuple
+from dataclasses import dataclass
+from functools import cached_property
+from typing import Any
 
 from neurofed.errors import ConfigError
 from workloads.data.torch_datasets import Collate, TorchDataset, list_clients, to_dataset
 from workloads.torch_module.class_lists import match_classes
-from workloads.torch_module.overlap import describe_overlap
+from workloads.torch_module.overlap import find_unseen
 from workloads.torch_module.pixel_scale import PixelScale
+from workloads.torch_module.survey import SurveyedDataset
 
 
-class ModuleData(NamedTuple):
+@dataclass(frozen=True)
+class ModuleData:
     """The examples of all clients, and those for testing.
 
     Attributes:
@@ -22,17 +26,20 @@ class ModuleData(NamedTuple):
         class_names: the class of each number; empty if the Datasets name none.
         class_note: how the classes of the Datasets differ; empty if they agree.
         pixel_scale: scales their images.
-        overlap_note: says that test examples are training examples too; empty if none is known to be.
     """
 
-    train: TorchDataset
-    test: TorchDataset
+    train: SurveyedDataset
+    test: SurveyedDataset
     clients: int
     has_client_tests: bool
     class_names: tuple[str, ...]
     class_note: str
     pixel_scale: PixelScale
-    overlap_note: str = ""
+
+    @cached_property
+    def unseen(self) -> frozenset[int]:
+        """The test examples that are scored, because no client trains on them. Raises `ExampleError` for none."""
+        return frozenset(find_unseen(*(data.survey(range(len(data))) for data in (self.train, self.test))))
 
     def list_notes(self) -> list[str]:
         """How the examples that were read differ from those of the Datasets."""
@@ -61,12 +68,11 @@ def load_data(clients: Any, test: Any, collate: Collate | None = None) -> Module
     train_parts = _name_parts("clients", clients, parts)
     matched = match_classes(train_parts | test_parts)
     scale = PixelScale(list(matched.parts.values()))
-    train = TorchDataset({name: matched.parts[name] for name in train_parts}, collate, scale.find_white)
-    test_set = TorchDataset({name: matched.parts[name] for name in test_parts}, collate, scale.find_white)
+    train = SurveyedDataset({name: matched.parts[name] for name in train_parts}, collate, scale.find_white)
+    test_set = SurveyedDataset({name: matched.parts[name] for name in test_parts}, collate, scale.find_white)
     train.has_length_last = test_set.has_length_last = test_set.ends_in_length()
     names = matched.names or train.class_names
-    overlap = describe_overlap(parts or [clients], tests or [test]) if has_clients else ""
-    return ModuleData(train, test_set, len(parts or ()), tests is not None, names, matched.note, scale, overlap)
+    return ModuleData(train, test_set, len(parts or ()), tests is not None, names, matched.note, scale)
 
 
 def _list_tests(test: Any, clients: list[Any] | None) -> list[Any] | None:

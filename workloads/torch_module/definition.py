@@ -8,6 +8,8 @@ from functools import cached_property
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from neurofed.system.exits import fail_on_exit
+
 if TYPE_CHECKING:
     from torch import Tensor, nn
     from torch.optim import Optimizer
@@ -62,7 +64,8 @@ class ModuleDefinition:
             from workloads.torch_module.site_data import make_up_examples
 
             test = make_up_examples(self.input_shape or ())
-        return load_data(self.clients, test, self.collate)
+        with fail_on_exit():
+            return load_data(self.clients, test, self.collate)
 
     @cached_property
     def _fingerprint(self) -> str:

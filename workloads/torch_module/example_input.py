@@ -9,7 +9,6 @@ from torch import Tensor
 from neurofed.errors import ConfigError
 from workloads.prediction import TensorInput
 from workloads.prediction.export import CHECKED_BATCH_SIZE
-from workloads.torch_module.batches import repeat_steps
 from workloads.torch_module.task import ModuleTask
 
 
@@ -21,17 +20,11 @@ def describe_example_input(task: object) -> TensorInput | None:
     """
     if not isinstance(task, ModuleTask):
         return None
-    test, adapted, steps = task.workload.data.test, task.adapted, task.settings.steps
+    test, encode, steps = task.workload.data.test, task.example_spec.encode_batch, task.settings.steps
     pairs = test.read(range(min(len(test), CHECKED_BATCH_SIZE)))
     pairs = [(task.prepared.collator.fit_channels(x), target) for x, target in pairs]
-
-    def encode(examples: Tensor) -> Tensor:
-        inputs: Tensor = adapted.arrange(repeat_steps(examples, steps))
-        return inputs
-
     x, collated = pairs[0][0], task.collate(pairs[:1]).inputs
-    is_one_tensor = isinstance(x, np.ndarray) and isinstance(collated, Tensor)
-    if not (is_one_tensor and torch.equal(encode(torch.tensor(x)[None].to(collated.dtype)), collated)):
+    if not (isinstance(x, np.ndarray) and isinstance(collated, Tensor)):
         raise ConfigError(
             "an exported model takes one tensor, but this module takes several inputs, or those of a collate function: "
             "call run.load_into(module), and then torch.onnx.export"

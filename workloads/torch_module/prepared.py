@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any, NamedTuple
 
 import numpy as np
@@ -26,6 +26,7 @@ from workloads.data.torch_datasets import Pair
 from workloads.torch_module.batches import Collator, list_collators
 from workloads.torch_module.definition import ModuleDefinition
 from workloads.torch_module.settings import ModuleSettings
+from workloads.torch_module.targets import TargetReader, to_class_numbers
 from workloads.torch_module.wrapped_optimizers import adapt_optimizer
 
 _NAMES_SHOWN = 3
@@ -93,7 +94,7 @@ class PreparedModule:
     def compute_loss(self, network: SpikingNetwork, scores: Tensor, targets: Tensor) -> Tensor:
         """The cross-entropy of the scores, or the user's loss of what the module has just returned."""
         if self.workload.loss is None:
-            return nn.functional.cross_entropy(scores.float(), targets)
+            return nn.functional.cross_entropy(scores.float(), to_class_numbers(targets))
         outputs = network.last_output if isinstance(network, ScoreNetwork) else None
         return self.call_loss(network, scores if outputs is None else outputs, targets)
 
@@ -140,7 +141,11 @@ class PreparedModule:
 
 
 def prepare_module(
-    workload: ModuleDefinition, module: nn.Module, sample: Sequence[Pair], settings: ModuleSettings
+    workload: ModuleDefinition,
+    module: nn.Module,
+    sample: Sequence[Pair],
+    settings: ModuleSettings,
+    targets: TargetReader,
 ) -> PreparedModule:
     """Adapt a module to its examples and to the user's functions. Raises `ConfigError` if it does not run."""
     original, errors = workload.original or OriginalModule(module), list[ValueError]()
@@ -158,9 +163,12 @@ def prepare_module(
             steps=workload.module_steps or settings.steps,
         )
         notes = (*_describe_changes(module, adapted), *_describe_module_steps(workload, adapted))
+        takes_one_tensor = workload.own_loop or workload.metrics or settings.micro_batch
+        if takes_one_tensor or not isinstance(adapted.network, OwnForwardNetwork):
+            collator = replace(collator, optional_lengths="", unreached_lengths=collator.optional_lengths)
         return PreparedModule(workload, adapted, collator, sample, notes)
 
-    for collator in list_collators(module, sample, workload.collate, settings.steps):
+    for collator in list_collators(module, sample, workload.collate, settings.steps, targets):
         try:
             prepared = adapt(collator, _explain_own_forward(workload))
         except ValueError as error:

@@ -16,8 +16,10 @@ from neuro_engine.network import SpikingNetwork
 from neurofed import metrics
 from neurofed.scoring.scores import Evaluation, Tally
 from workloads.base import Batch, evaluate_classifier
+from workloads.notices import warn_once
 from workloads.task import evaluation_mode
 from workloads.torch_module.prepared import PreparedModule
+from workloads.torch_module.targets import fill_with_class, to_class_numbers
 
 CLIENTS = "clients"
 """`clients/N/SCORE`: a score on the test set of the client with the index N."""
@@ -40,7 +42,7 @@ def loss_ranks_classes(prepared: PreparedModule, size: int) -> bool | None:
     def try_output(target: int, output: int) -> float:
         try:
             outputs = torch.full_like(like, low).index_fill_(class_axis, torch.tensor(output), high)
-            return float(prepared.call_loss(network, outputs, torch.full_like(batch.targets, target)))
+            return float(prepared.call_loss(network, outputs, fill_with_class(batch.targets, target)))
         except Exception:  # the loss may need several outputs, or what a forward pass has left
             return math.nan
 
@@ -73,10 +75,12 @@ def score_module(
     tally, counts, results = Tally(), None, list[dict[str, float]]()
     loss = partial(prepared.compute_loss, network)
     with evaluation_mode(network), preserve_hook_lists(network):
-        for _, read in test_sets:
+        for size, read in test_sets:
             results.append(scores := dict[str, float]())
+            if not size:
+                continue
             if classifies:
-                scores |= (evaluation := evaluate_classifier(network, read(), loss, tally))
+                scores |= (evaluation := evaluate_classifier(network, read(), loss, tally, to_class_numbers))
                 counts = evaluation.scores
             elif has_loss:
                 scores[metrics.LOSS] = _compute_mean_loss(network, read(), loss)
@@ -96,6 +100,11 @@ def _combine(results: Sequence[dict[str, float]], sizes: Sequence[int]) -> dict[
     combined = {}
     for name in dict.fromkeys(name for scores in results for name in scores):
         known = {client: scores[name] for client, scores in enumerate(results) if name in scores}
-        combined[name] = fmean(known.values(), [sizes[client] for client in known])
+        finite = {client: score for client, score in known.items() if math.isfinite(score)} or known
+        if len(finite) < len(known):
+            warn_once(
+                f"{name} is not finite for client {min(known.keys() - finite.keys())}, so its mean leaves that out"
+            )
+        combined[name] = fmean(finite.values(), [sizes[client] for client in finite])
         combined |= {f"{CLIENTS}/{client}/{name}": score for client, score in known.items()}
     return combined

@@ -9,6 +9,7 @@ from dataclasses import dataclass, field, fields, make_dataclass
 from typing import Annotated, ClassVar, Literal, get_origin
 
 from workloads.class_sizes import parse_class_sizes
+from workloads.own_data import format_class_names
 from workloads.settings import ClassificationSettings, Count, PlainText, Range, require
 from workloads.torch_module.definition import ModuleDefinition
 
@@ -34,7 +35,7 @@ class ModuleSettings(ClassificationSettings):
     data: Literal["datasets", "own"] = "datasets"
     """The workload's Datasets, or each worker's private files. `--data` sets `own`."""
     classes: str = ""
-    """Names of the classes, separated by commas. With `--data`, the aggregator sets them."""
+    """Names of the classes, separated by commas, or a JSON list. With `--data`, the aggregator sets them."""
     last_sums: bool = False
     """Whether the last linear layer is refitted from feature statistics after training. It helps if clients have
     different classes."""
@@ -53,6 +54,8 @@ def format_setting(name: str, value: object) -> str:
     """A Python value as the text of a setting. A list, as for `classes` or `lr_drops`, has commas."""
     if name == CLASSES and type(value) is int:
         value = list(range(value))
+    if name == CLASSES and isinstance(value, list | tuple):
+        return format_class_names([str(one) for one in value])
     return ",".join(map(str, value)) if isinstance(value, list | tuple) else str(value)
 
 

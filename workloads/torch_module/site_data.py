@@ -2,49 +2,61 @@
 
 from __future__ import annotations
 
-import hashlib
-import random
 from collections import Counter
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Any, NamedTuple
 
 import numpy as np
-import torch
-from torch.utils._pytree import tree_leaves
 
 from neurofed.errors import ConfigError
 from neurofed.system.memory import is_shortage
-from workloads.data.dataset import Dataset, Splits
 from workloads.data.private.examples import LoadedRow
 from workloads.data.private.file_digest import read_file_version
-from workloads.data.torch_datasets import Collate, Pair, TorchDataset, is_class, split_batch, to_dataset
+from workloads.data.torch_datasets import has_columns, to_dataset
+from workloads.notices import warn_once
 from workloads.own_data import Example, OwnData, is_held_out
 from workloads.torch_module.class_lists import number_classes
+from workloads.torch_module.definition import ModuleDefinition
+from workloads.torch_module.overlap import describe_overlap, find_unseen
+from workloads.torch_module.survey import SurveyedDataset
 from workloads.training.random_state import preserve_random_state
 
 _MADE_UP_EXAMPLES = 32
 
 
 class LoadedFolder(NamedTuple):
-    """A folder's examples, where each is, and whether `load` has chosen the held-out ones. `key` shows changes."""
+    """What `load` has made of a folder.
+
+    Attributes:
+        key: changes with the folder's files.
+        examples: named after their content.
+        rows: the place of each.
+        is_divided: whether `load` has chosen the held-out ones.
+        unmatched_classes: the classes that its Datasets name, if the workload has no list to match them with.
+    """
 
     key: object
     examples: Sequence[Example]
     rows: Mapping[str, LoadedRow]
     is_divided: bool
+    unmatched_classes: tuple[str, ...]
+
+    def to_own_data(self, folder: Path, *, for_test: bool = False) -> OwnData:
+        """The examples for a task. `for_test` holds all of them out, unless `load` has divided them."""
+        takes_all = for_test and not self.is_divided
+        own = OwnData(folder, [one._replace(held_out=True) for one in self.examples] if takes_all else self.examples)
+        own.rows = self.rows
+        return own
 
 
 def load_folder(
-    load: Callable[[Path], Any],
-    folder: Path,
-    classes: Sequence[str],
-    collate: Collate | None,
-    last: LoadedFolder | None,
+    workload: ModuleDefinition, folder: Path, classes: Sequence[str], last: LoadedFolder | None
 ) -> LoadedFolder:
     """Call the user's function, unless no file has changed since the `last` result.
 
-    An example is named after its content. So it stays held out, or not, when others come and go.
+    An example is named after its content. So it stays held out, or not, when others come and go. A test
+    example that is a training example too is left out.
 
     Raises:
         ConfigError: if the function fails, or returns no Datasets of these classes.
@@ -53,65 +65,49 @@ def load_folder(
     key = tuple(classes), [(path, read_file_version(path)) for path in files]
     if last is not None and last.key == key:
         return last
-    examples, rows, copies = [], {}, Counter[str]()
+    assert workload.load is not None
+    data, datasets, unmatched = workload.data, [], tuple[str, ...]()
     with preserve_random_state(0):  # the function may shuffle or split at random
-        parts = _name_parts(_call(load, folder))
-        for position, (name, part) in enumerate(parts.items()):
-            dataset = TorchDataset({name: number_classes(name, to_dataset(name, part), classes)}, collate)
+        for name, part in _name_parts(_call(workload.load, folder)).items():
+            matched = number_classes(name, to_dataset(name, part), classes, data.class_names)
+            datasets.append(dataset := SurveyedDataset(matched.parts, workload.collate, data.pixel_scale.find_white))
             dataset.has_length_last = dataset.ends_in_length()
-            for index, (digest, label) in enumerate(_describe_examples(dataset, collate)):
-                copies[digest] += 1
-                path = f"{digest}-{copies[digest]}"
-                examples.append(Example(path, label, position > 0 if len(parts) > 1 else is_held_out(digest), digest))
-                rows[path] = LoadedRow(dataset, index)
-    return LoadedFolder(key, examples, rows, len(parts) > 1)
+            unmatched = unmatched or matched.names
+    return LoadedFolder(key, *_name_examples(folder, datasets), len(datasets) > 1, unmatched)
+
+
+def _name_examples(folder: Path, datasets: Sequence[SurveyedDataset]) -> tuple[list[Example], dict[str, LoadedRow]]:
+    """The examples of one Dataset, or of a training set and a test set, and their places."""
+    surveys = [dataset.survey(range(len(dataset))) for dataset in datasets]
+    kept: list[Sequence[int]] = [range(len(dataset)) for dataset in datasets]
+    if is_divided := len(datasets) > 1:
+        kept[1] = find_unseen(*surveys)
+        if note := describe_overlap(len(kept[1]), len(surveys[1])):
+            warn_once(f"{folder.name}: {note}")
+    examples, rows, copies = [], {}, Counter[str]()
+    for side, (dataset, survey) in enumerate(zip(datasets, surveys, strict=True)):
+        for index in kept[side]:
+            digest, label = survey[index].digest, survey[index].label
+            copies[digest] += 1
+            path = f"{digest}-{copies[digest]}"
+            held_out = side > 0 if is_divided else is_held_out(digest)
+            examples.append(Example(path, "" if label is None else str(label), held_out, digest))
+            rows[path] = LoadedRow(dataset, index)
+    return examples, rows
 
 
 def _call(load: Callable[[Path], Any], folder: Path) -> Any:
     try:
         return load(folder)
-    except Exception as error:  # the user's code may raise anything
-        if isinstance(error, MemoryError) or is_shortage(error):
+    except (Exception, SystemExit) as error:  # the user's code may raise anything
+        if isinstance(error, MemoryError) or (isinstance(error, Exception) and is_shortage(error)):
             raise
         raise ConfigError(f"load: failed on {folder}: {type(error).__name__}: {error}") from error
 
 
 def _name_parts(loaded: Any) -> dict[str, Any]:
-    is_pair = isinstance(loaded, tuple) and len(loaded) == 2 and not any(getattr(x, "ndim", 0) for x in loaded)
+    is_pair = isinstance(loaded, tuple) and len(loaded) == 2 and not has_columns(loaded)
     return {"load(folder)[0]": loaded[0], "load(folder)[1]": loaded[1]} if is_pair else {"load(folder)": loaded}
-
-
-def _describe_examples(dataset: TorchDataset, collate: Collate | None) -> Iterator[tuple[str, str]]:
-    """The digest of each example's input, and its class; empty if the target is none."""
-    for index in range(len(dataset)):
-        torch.default_generator.manual_seed(0)  # a random transform must not depend on the example's position
-        np.random.seed(0)
-        random.seed(0)
-        ((inputs, target),) = dataset.read([index])
-        if collate:
-            inputs, (target,) = split_batch(collate([inputs]))
-        digest = hashlib.blake2b(digest_size=12)
-        for leaf in tree_leaves(inputs):
-            digest.update(np.asarray(leaf.detach() if torch.is_tensor(leaf) else leaf).tobytes())
-        yield digest.hexdigest(), str(int(target)) if is_class(target) else ""
-
-
-class _SiteDataset(Dataset[Pair]):
-    """Some examples of the Datasets that were loaded."""
-
-    def __init__(self, examples: Sequence[Example], rows: Mapping[str, LoadedRow]) -> None:
-        self._rows = [rows[example.path] for example in examples]
-        self.labels = np.array([int(example.label or 0) for example in examples], np.int64)
-
-    def read(self, indices: Sequence[int], variation: int = 0) -> list[Pair]:
-        rows = (self._rows[index] for index in indices)
-        return [example for row in rows for example in row.dataset.read([row.position])]
-
-
-def create_site_splits(own: OwnData | None, classes: tuple[str, ...]) -> Splits[Pair]:
-    """The data of a task on a folder that was loaded. Without one, as on the aggregator, there are only the classes."""
-    own = own or OwnData(Path(), ())
-    return Splits(_SiteDataset(own.train, own.rows), _SiteDataset(own.test, own.rows), classes, partitioned=False)
 
 
 def make_up_examples(input_shape: Sequence[int]) -> tuple[Any, Any]:

@@ -5,9 +5,10 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from workloads.own_data import OwnData, parse_class_names
+from workloads.torch_module.definition import ModuleDefinition
 
 if TYPE_CHECKING:
     from workloads.torch_module.site_data import LoadedFolder
@@ -18,14 +19,12 @@ class SiteLoader:
     """A `workloads.data.private.listing.FolderLoader`.
 
     Attributes:
-        function: the user's `load`.
-        collate: the user's function of that name.
+        get_workload: gives the workload, which is made after its settings and their loader.
         classes: the run's setting of that name.
         loaded: the newest result for each folder. The loaders of a workload share it.
     """
 
-    function: Callable[[Path], Any]
-    collate: Callable[[list[Any]], Any] | None = None
+    get_workload: Callable[[], ModuleDefinition]
     classes: str = ""
     loaded: dict[Path, LoadedFolder] = field(default_factory=dict)
 
@@ -34,8 +33,5 @@ class SiteLoader:
         from workloads.torch_module.site_data import load_folder
 
         classes = parse_class_names(self.classes)
-        found = self.loaded[folder] = load_folder(self.function, folder, classes, self.collate, self.loaded.get(folder))
-        takes_all = for_test and not found.is_divided
-        own = OwnData(folder, [one._replace(held_out=True) for one in found.examples] if takes_all else found.examples)
-        own.rows = found.rows
-        return own
+        self.loaded[folder] = load_folder(self.get_workload(), folder, classes, self.loaded.get(folder))
+        return self.loaded[folder].to_own_data(folder, for_test=for_test)

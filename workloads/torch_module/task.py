@@ -10,7 +10,7 @@ from contextlib import contextmanager
 from dataclasses import replace
 from functools import cached_property, partial
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any, TypeVar, cast
 
 import numpy as np
 import torch
@@ -19,31 +19,38 @@ from torch import Tensor, nn
 from neuro_engine.calibration import calibrate
 from neuro_engine.interop.adapted_module import AdaptedModule, ScoreNetwork
 from neuro_engine.interop.adapter import needs_calibration
+from neuro_engine.interop.arguments import to_arguments
+from neuro_engine.interop.input_kinds import InputKinds, get_input_kinds, set_input_kinds
 from neuro_engine.interop.module_copy import preserve_hook_lists
 from neuro_engine.layer_names import format_tensor_name
 from neuro_engine.layers import Readout
 from neuro_engine.network import SpikingNetwork
 from neurofed.errors import ConfigError
+from neurofed.system.exits import fail_on_exit
 from workloads import registry
 from workloads.base import Batch
 from workloads.class_sizes import parse_class_sizes
-from workloads.data.dataset import Indices, Splits, file_splits
-from workloads.data.torch_datasets import Pair, is_class, split_example, stack_inputs
+from workloads.data.dataset import Dataset, Indices, Splits, file_splits
+from workloads.data.torch_datasets import Pair, split_example, spread_indices
 from workloads.dataset_task import DatasetTask, parse_classes
+from workloads.notices import warn_once
 from workloads.own_data import KINDS, Array, OwnData
 from workloads.prediction import FileInput, TensorInput
 from workloads.settings import require
 from workloads.task import LocalTraining, Loss, RoundContext, SumsMethod
 from workloads.task.round import OwnResult, RoundHost, find_client
-from workloads.torch_module.batches import Collator, repeat_steps
 from workloads.torch_module.definition import ModuleDefinition
+from workloads.torch_module.example_checks import ExampleChecker, describe_other_scale
+from workloads.torch_module.example_spec import BatchNetwork, ExampleSpec
 from workloads.torch_module.last_layer import find_head
 from workloads.torch_module.local_layers import find_local_names
+from workloads.torch_module.overlap import describe_overlap
 from workloads.torch_module.own_round import OwnRound
 from workloads.torch_module.prepared import PreparedModule, list_names, prepare_module
 from workloads.torch_module.scoring import loss_ranks_classes, score_module
 from workloads.torch_module.settings import CLASSES, ModuleSettings, check_settings, is_module, list_model_settings
-from workloads.torch_module.site_data import create_site_splits
+from workloads.torch_module.survey import ExampleFacts, Examples, SurveyedDataset
+from workloads.torch_module.targets import TargetReader, to_class_numbers
 from workloads.torch_module.trial import TrialResult, are_identical, run_trial
 from workloads.torch_module.unused_outputs import UnusedOutput, find_unused_outputs
 from workloads.torch_module.wrapped_optimizers import is_private
@@ -53,6 +60,7 @@ from workloads.training.personal import personal_names
 from workloads.training.random_state import preserve_random_state, seed_globally
 
 T = TypeVar("T")
+M = TypeVar("M", bound=nn.Module)
 _SAMPLE_EXAMPLES = 32
 _GLOBAL_STREAM = 103
 _LAYOUT_WORDS = {"time-first": "(T, B, ...)", "batch-first": "(B, ...)", "step": "one time step in each call"}
@@ -70,17 +78,25 @@ class ModuleTask(DatasetTask[ModuleSettings, SpikingNetwork, Pair]):
         super().__init__(settings, seed)
         self.micro_batch, self.test_batch_size = settings.micro_batch, settings.micro_batch or settings.batch_size
         test = workload.data.test
+        sampled = range(0, len(test), max(1, len(test) // _SAMPLE_EXAMPLES))[:_SAMPLE_EXAMPLES]
         with preserve_random_state(seed):
-            self._sample = test.read(range(0, len(test), max(1, len(test) // _SAMPLE_EXAMPLES))[:_SAMPLE_EXAMPLES])
-            target = Collator(workload.collate)(self._sample[:1])[1][0]
-        self._has_class_targets = is_class(target)
-        if settings.data == registry.OWN and self.data.classes:  # private folders may have fewer classes
-            self._sample = [(x, np.asarray(n % len(self.data.classes))) for n, (x, _) in enumerate(self._sample)]
+            self._sample = test.read(sampled)
+        self._sample_facts = facts = test.survey(sampled)
+        has_folder_classes = settings.data == registry.OWN and not workload.load
+        is_plain = has_folder_classes or all(one.is_number or isinstance(one.label, str) for one in facts)
+        scores_itself = bool(workload.own_loop and workload.metrics)
+        self._keeps_targets = not is_plain and bool(workload.loss or workload.own_loop)
+        """Whether the user's loss or loop was written for other targets than class numbers, and gets them so."""
+        are_labels = all(one.label is not None for one in facts) and (bool(workload.loss) or not scores_itself)
+        self._has_class_targets = is_plain or are_labels
         require(
-            self._has_class_targets or workload.loss is not None or bool(workload.own_loop and workload.metrics),
-            f"the targets are {str(target.dtype).removeprefix('torch.')} of the shape {tuple(target.shape)}: pass "
-            "loss=, or make them whole class numbers",
+            self._has_class_targets or workload.loss is not None or scores_itself,
+            f"the targets of the shape {facts[0].target_shape} are no class labels: pass loss=, or make them whole "
+            "class numbers",
         )
+        if settings.data == registry.OWN and self.data.classes and not self._keeps_targets:
+            # Private folders may have fewer classes
+            self._sample = [(x, np.asarray(n % len(self.data.classes))) for n, (x, _) in enumerate(self._sample)]
         check_settings(workload, settings)
 
     @cached_property
@@ -93,7 +109,7 @@ class ModuleTask(DatasetTask[ModuleSettings, SpikingNetwork, Pair]):
     def _find_once(self, name: str, find: Callable[[], T]) -> T:
         """The result of a trial, which is the same on every machine and leaves no trace in the user's objects."""
         if name not in self._findings:
-            with preserve_random_state(self.seed), torch.inference_mode(False), torch.enable_grad():
+            with preserve_random_state(self.seed), torch.inference_mode(False), torch.enable_grad(), fail_on_exit():
                 self._findings[name] = find()
         result: T = self._findings[name]
         return result
@@ -101,6 +117,7 @@ class ModuleTask(DatasetTask[ModuleSettings, SpikingNetwork, Pair]):
     def check(self, partitions: int, *, replays: bool = False) -> None:
         """Try the data of each worker, the model and the user's functions, so that mistakes show before a run."""
         self._check_class_lists()
+        self._check_shared_data()
         parts = self.partition_indices(partitions) if self.data.partitioned else []
         batch = self.collate([*self._sample[:2], *self.data.train.read([part[0] for part in parts][:_SAMPLE_EXAMPLES])])
         for name, is_used in (("replay", replays), ("micro_batch", self.micro_batch)):
@@ -118,6 +135,31 @@ class ModuleTask(DatasetTask[ModuleSettings, SpikingNetwork, Pair]):
         personal_names(self, self.adapted.network)  # refuses a wrong `local`
         if sums := self.sums():
             sums.list_sizes(self.adapted.network)  # refuses too wide a layer
+
+    def _check_shared_data(self) -> None:
+        if self.data.partitioned:
+            self._find_once("checked", self._check_examples)
+            _ = self.workload.data.unseen
+
+    def _check_examples(self) -> None:
+        for examples in (self.data.train, self.data.test):
+            if isinstance(examples, Examples):
+                self._checker.check(examples)
+
+    @cached_property
+    def _checker(self) -> ExampleChecker:
+        return ExampleChecker(self.example_spec, self.settings.batch_size)
+
+    def try_training(self) -> None:
+        """Do the trial steps on the site's own examples. Raises `ConfigError` if they fail."""
+        train = self.data.train
+        require(
+            self._trial.takes_one_example or len(train) > 1 or bool(self.adapted.call.fixed_batch),
+            f"{self.prepared.name} cannot train on one example, as a batch norm cannot: add more",
+        )
+        with preserve_random_state(self.seed):
+            sample = train.read(spread_indices(len(train), self._trial_size))
+            self._run_trial(replace(self.prepared, sample=sample, collator=self.example_spec.collator))
 
     def _check_class_lists(self) -> None:
         """Where the Datasets disagree on classes, the outputs and the setting `classes` must fit their common list."""
@@ -152,12 +194,53 @@ class ModuleTask(DatasetTask[ModuleSettings, SpikingNetwork, Pair]):
 
     def datasets(self, own: OwnData | None) -> Splits[Pair]:
         classes = parse_classes(self.settings.classes)
-        if self.settings.data == registry.OWN and self.workload.load:
-            return create_site_splits(own, classes)
-        if self.settings.data == registry.OWN:
+        if self.settings.data != registry.OWN:
+            shared = self.workload.data.train, self.workload.data.test
+            train, test = (Examples(dataset.list_rows(), self._find_class) for dataset in shared)
+            return Splits(train, test, classes)
+        if not self.workload.load:
             return file_splits(own, classes, self._read_file)
-        return Splits(self.workload.data.train, self.workload.data.test, classes)
+        own = own or OwnData(Path(), ())  # the aggregator may have no folder
+        train, test = (Examples([own.rows[x.path] for x in side], self._find_class) for side in (own.train, own.test))
+        return Splits(train, test, classes, partitioned=False)
 
+    def use_own_data(self, own: OwnData) -> None:
+        """See `TakesOwnData`. Raises `ExampleError` if the examples of `load` do not fit their description."""
+        super().use_own_data(own)
+        self._check_examples()
+        if warning := self._describe_other_scale():
+            warn_once(f"{own.folder.name}: {warning}")
+
+    def _describe_other_scale(self) -> str:
+        train = self.data.train
+        return describe_other_scale(self.example_spec, train.survey()) if isinstance(train, Examples) else ""
+
+    @cached_property
+    def example_spec(self) -> ExampleSpec:
+        """What the examples are, and how they become the network's input."""
+        facts, collator = self._sample_facts, self.prepared.collator
+        targets = replace(collator.targets, as_numbers=self._classifies and not self._keeps_targets)
+        return ExampleSpec(
+            shapes=facts[0].shapes,
+            peak=max(one.peak for one in facts),
+            find_white=self.workload.data.pixel_scale.find_white,
+            target_shape=facts[0].target_shape if self._keeps_targets and not self.workload.collate else None,
+            classes=self.classes,
+            collator=replace(collator, targets=targets),
+            adapted=self.adapted,
+        )
+
+    @cached_property
+    def _target_reader(self) -> TargetReader:
+        return TargetReader(self.data.classes or self.workload.data.class_names, as_numbers=not self._keeps_targets)
+
+    def _find_class(self, facts: ExampleFacts) -> int:
+        """The class by which an example is counted and partitioned; 0 if its target is none."""
+        is_plain = facts.is_number or isinstance(facts.label, str)
+        is_label = facts.label is not None and (is_plain or self._classifies or self.workload.own_loop)
+        return self._target_reader.find_number(facts.label, f"{facts.name} has {facts.label!r}") if is_label else 0
+
+    @fail_on_exit()
     def _read_file(self, path: Path) -> Array:
         assert self.workload.read is not None
         find_white = self.workload.data.pixel_scale.find_white
@@ -200,13 +283,8 @@ class ModuleTask(DatasetTask[ModuleSettings, SpikingNetwork, Pair]):
         yield from super()._divide_epoch([*order, *itertools.islice(itertools.cycle(order), filling)])
 
     def collate(self, examples: Sequence[Pair], rng: np.random.Generator | None = None) -> Batch:
-        """A batch for the network. Raises `ConfigError` for a class that has no output."""
-        batch = self.prepared.collate(examples)
-        labels, outputs = batch.targets, self.adapted.outputs
-        if self._classifies and not 0 <= labels.min() <= labels.max() < outputs:
-            wrong = labels[(labels < 0) | (labels >= outputs)][0]
-            raise ConfigError(f"expected classes from 0 to {outputs - 1} for {outputs} outputs, got the class {wrong}")
-        return batch
+        """A batch for the network."""
+        return self.example_spec.collate(examples)
 
     # The model
 
@@ -226,7 +304,7 @@ class ModuleTask(DatasetTask[ModuleSettings, SpikingNetwork, Pair]):
         if not isinstance(module, nn.Module):
             raise ConfigError(f"model: expected its function to return a torch module, got {type(module).__name__}")
         with preserve_hook_lists(module):
-            prepared = prepare_module(workload, module, self._sample, self.settings)
+            prepared = prepare_module(workload, module, self._sample, self.settings, self._target_reader)
         outputs = prepared.adapted.outputs
         require(
             outputs > 1 or workload.loss is not None or bool(workload.own_loop and workload.metrics),
@@ -247,12 +325,12 @@ class ModuleTask(DatasetTask[ModuleSettings, SpikingNetwork, Pair]):
 
     @property
     def _trial(self) -> TrialResult:
-        def run() -> TrialResult:
-            create = partial(self.create_optimizer, context=RoundContext(self.seed))
-            with preserve_hook_lists(self.adapted.network):
-                return run_trial(self.prepared, self._trial_size, create, scales_loss="fp16" in self._wanted_precision)
+        return self._find_once("trial", lambda: self._run_trial(self.prepared))
 
-        return self._find_once("trial", run)
+    def _run_trial(self, prepared: PreparedModule) -> TrialResult:
+        create = partial(self.create_optimizer, context=RoundContext(self.seed))
+        with preserve_hook_lists(self.adapted.network):
+            return run_trial(prepared, self._trial_size, create, scales_loss="fp16" in self._wanted_precision)
 
     @property
     def precision(self) -> str:
@@ -279,9 +357,16 @@ class ModuleTask(DatasetTask[ModuleSettings, SpikingNetwork, Pair]):
         """Whether the largest output is the predicted class. None if the user's functions do not show that."""
         if not (self._has_class_targets and self.adapted.outputs > 1):
             return False
+        if self._keeps_targets and not all(map(self._names_an_output, self._sample_facts)):
+            return False
         if self.workload.loss is None:
             return None if self.workload.own_loop else True
-        return self._find_once("ranks", lambda: loss_ranks_classes(self.prepared, self._trial_size))
+        ranks = self._find_once("ranks", lambda: loss_ranks_classes(self.prepared, self._trial_size))
+        return bool(ranks) if self._keeps_targets else ranks  # whole numbers may be measurements
+
+    def _names_an_output(self, facts: ExampleFacts) -> bool:
+        outputs = self.adapted.outputs
+        return facts.label in range(outputs) and math.prod(facts.target_shape) in (1, outputs)
 
     @property
     def _classifies(self) -> bool:
@@ -301,7 +386,7 @@ class ModuleTask(DatasetTask[ModuleSettings, SpikingNetwork, Pair]):
             bool(names) or self.data.partitioned or not self.workload.load,
             f"model: takes the argument `{CLASSES}`, but only the workers have data: pass classes=, a number or names",
         )
-        return len(names) or int(max(data.train.labels.max(), data.test.labels.max())) + 1
+        return len(names) or _count_labels(data.train, data.test)
 
     @property
     def classes(self) -> tuple[str, ...]:
@@ -321,11 +406,17 @@ class ModuleTask(DatasetTask[ModuleSettings, SpikingNetwork, Pair]):
                 calibrate(model, self.prepared.collate(self._sample).inputs)
 
     def list_notes(self) -> list[str]:
+        """What a run must tell of its module and of shared data. Raises `ExampleError` if those do not fit."""
+        if not self.data.partitioned:
+            return self.list_module_notes()
+        self._check_shared_data()
+        overlap = describe_overlap(len(self.workload.data.unseen), len(self.data.test))
+        return [*self.list_module_notes(), *filter(None, [overlap, self._describe_other_scale()])]
+
+    def list_module_notes(self) -> list[str]:
         """How the run differs from a plain loop over the module, and what its accuracy means."""
         notes, name = [*self.prepared.notes, *self._trial.notes], self.prepared.name
         notes += self.workload.data.list_notes()
-        if self.data.partitioned and self.workload.data.overlap_note:
-            notes.append(self.workload.data.overlap_note)
         if self.workload.local:
             notes.append(
                 "each client scores the model with its own local layers; the stored model has their first values"
@@ -339,7 +430,7 @@ class ModuleTask(DatasetTask[ModuleSettings, SpikingNetwork, Pair]):
             notes.append(f"{name} takes only batches of {size}: repeated examples fill the last one")
         elif not self._trial.takes_one_example:
             notes.append(f"{name} cannot train on one example: a last batch of one joins the batch before")
-        if self._has_class_targets and self.workload.metrics is None:
+        if self._has_class_targets and not self._keeps_targets and self.workload.metrics is None:
             notes += self._describe_accuracy()
         return notes
 
@@ -377,7 +468,7 @@ class ModuleTask(DatasetTask[ModuleSettings, SpikingNetwork, Pair]):
     def _count_test_classes(self) -> int:
         if self.workload.test is None:  # made-up examples tell nothing
             return self.adapted.outputs
-        return int(self.workload.data.test.labels.max()) + 1
+        return _count_labels(self.workload.data.test)
 
     def personal(self, model: SpikingNetwork) -> list[str]:
         """The tensors of the workload's `local`."""
@@ -395,13 +486,42 @@ class ModuleTask(DatasetTask[ModuleSettings, SpikingNetwork, Pair]):
         return list(self._trial.constant_names)
 
     def restore_state(self, model: nn.Module) -> dict[str, Tensor]:
-        return self.adapted.restore_state(model.state_dict())
+        return self.adapted.restore_state(_unwrap(model).state_dict())
 
     # Training and evaluation
 
     def begin_round(self, model: SpikingNetwork, context: RoundContext) -> None:
-        """Seed the generators that dropout and the transforms of Datasets draw from."""
+        """Seed the generators that dropout and the transforms of Datasets draw from, and set the kind of input."""
+        self.fit_input_kinds(model, self.data.train, self._divide_once(context.partitions).indices[context.partition])
         seed_globally(context.torch_seed(_GLOBAL_STREAM))
+
+    def fit_input_kinds(self, model: SpikingNetwork, dataset: Dataset[Pair], indices: Indices | None = None) -> None:
+        """Let the layers count spikes or analog values, as these examples have them; by default all."""
+        indices = np.arange(len(dataset)) if indices is None else indices
+        if not (len(indices) and self.adapted.declared_kinds):
+            return
+        if isinstance(dataset, Examples):
+            has_spikes = all(facts.is_spikes for facts in dataset.survey(indices.tolist()))
+        else:
+            examples = dataset.read(indices[spread_indices(len(indices), _SAMPLE_EXAMPLES)].tolist())
+            has_spikes = all(np.isin(x, (0, 1)).all() for x, _ in examples)
+        if has_spikes == self.adapted.takes_spikes:
+            set_input_kinds(model, get_input_kinds(self.adapted.network))
+        else:
+            set_input_kinds(model, self._find_once("other kinds", self._find_other_kinds))
+
+    def _find_other_kinds(self) -> InputKinds:
+        """The layers' inputs for spikes if the sample has values, and for values if it has spikes."""
+        inputs = self.prepared.draw_batch(self._trial_size).inputs
+        first = to_arguments(inputs).first
+
+        def change(x: Tensor) -> Tensor:
+            if x is not first or not x.is_floating_point():
+                return x
+            return x / 2 + 0.25 if self.adapted.takes_spikes else (x > x.nanmean()).float().where(x.isfinite(), x)
+
+        with preserve_hook_lists(self.adapted.network):
+            return self.adapted.find_input_kinds(change(inputs) if isinstance(inputs, Tensor) else inputs.map(change))
 
     def start_round(
         self, model: SpikingNetwork, partition: int, partitions: int, round_number: int, **options: Any
@@ -497,7 +617,7 @@ class ModuleTask(DatasetTask[ModuleSettings, SpikingNetwork, Pair]):
                 if examples := self.data.train.read(indices[start : start + size]):
                     count = len(examples)
                     batch = self.collate([*examples, *[examples[0]] * (fixed_batch - count)])
-                    yield head.compute_features(model, batch)[:count], batch.targets[:count]
+                    yield head.compute_features(model, batch)[:count], to_class_numbers(batch.targets)[:count]
                 report(min(start + size, len(indices)), len(indices))
 
         return create_last_sums(head.find_layer, read_features, balanced=self.settings.balances_head)
@@ -506,37 +626,59 @@ class ModuleTask(DatasetTask[ModuleSettings, SpikingNetwork, Pair]):
         """Accuracy, loss and the user's metrics, as far as they exist. Also by client, if each has a test set."""
         if next(self.test_batches(), None) is None:
             return {}
-        data, has_loss = self.workload.data, self.workload.loss is not None
-        test_sets = [(len(self.data.test), self.test_batches)]
-        if data.has_client_tests and self.data.test is data.test and self._test_indices is None:
-            test_sets = [(len(part), partial(self._read_test_batches, part)) for part in data.test.list_parts()]
-        return score_module(self.prepared, model, test_sets, classifies=self._classifies, has_loss=has_loss)
+        model, data, test = _unwrap(model), self.workload.data, self.data.test
+        test_sets = [(len(test), self.test_batches)]
+        if data.has_client_tests and self.data.partitioned and self._test_indices is None:
+            parts = [self._keep_unseen(part.tolist()) for part in data.test.list_parts()]
+            test_sets = [(len(part), partial(self._read_test_batches, part)) for part in parts]
+        self.fit_input_kinds(model, test)
+        # Targets with several labels may have had only one each in the sample
+        has_labels = not isinstance(test, Examples) or all(facts.label is not None for facts in test.survey())
+        classifies, has_loss = self._classifies and has_labels, self.workload.loss is not None
+        return score_module(self.prepared, model, test_sets, classifies=classifies, has_loss=has_loss)
 
-    def _read_test_batches(self, indices: Indices) -> Iterator[Batch]:
+    def test_batches(self, dataset: Dataset[Pair] | None = None) -> Iterator[Batch]:
+        """See `DatasetTask`. The test examples that a client trains on are left out."""
+        if dataset is None and self.data.partitioned and self._test_indices is None:
+            return self._read_test_batches(sorted(self.workload.data.unseen))
+        return super().test_batches(dataset)
+
+    def _keep_unseen(self, indices: Sequence[int]) -> Sequence[int]:
+        return [index for index in indices if index in self.workload.data.unseen] if self.data.partitioned else indices
+
+    def _read_test_batches(self, indices: Sequence[int]) -> Iterator[Batch]:
         for start in range(0, len(indices), self.test_batch_size):
-            yield self.collate(self.data.test.read(indices[start : start + self.test_batch_size].tolist()))
+            yield self.collate(self.data.test.read(indices[start : start + self.test_batch_size]))
 
     def list_test_partition(self, partition: int, partitions: int) -> Sequence[int]:
         """The client's test set, or else its share of the common one."""
         data = self.workload.data
-        if not (data.has_client_tests and self.data.test is data.test and partitions == data.clients):
-            return super().list_test_partition(partition, partitions)
-        indices: list[int] = data.test.list_parts()[find_client(partition, partitions)].tolist()
-        return indices
+        if not (data.has_client_tests and self.data.partitioned and partitions == data.clients):
+            return self._keep_unseen(super().list_test_partition(partition, partitions))
+        return self._keep_unseen(data.test.list_parts()[find_client(partition, partitions)].tolist())
 
     def file_input(self) -> FileInput | None:
         """See `BaseTask`. It needs the workload's `read`."""
         if not (self.workload.read and self._classifies):
             return None
-        fit = self.prepared.collator.fit_channels
-        description = "examples as the workload's `read` returns them"
-        tensor = TensorInput("inputs", fit(self._sample[0][0]).shape, description, encode=self._encode)
+        spec, description = self.example_spec, "examples as the workload's `read` returns them"
+        shape = spec.collator.fit_channels(self._sample[0][0]).shape
+        tensor = TensorInput("inputs", shape, description, encode=spec.encode_batch)
 
         def read(path: Path) -> Tensor:
-            return self._encode(stack_inputs([fit(self._read_file(path))]))
+            inputs: Tensor = spec.encode([self._read_file(path)])
+            return inputs
 
         return FileInput(self.classes, KINDS[self.workload.files], read, tensor=tensor)
 
-    def _encode(self, examples: Tensor) -> Tensor:
-        inputs: Tensor = self.adapted.arrange(repeat_steps(examples, self.settings.steps))
-        return inputs
+
+def _count_labels(*datasets: SurveyedDataset) -> int:
+    """The number of classes that the targets show. A one-hot vector has a value for each."""
+    facts = [one for dataset in datasets for one in dataset.survey(range(len(dataset)))]
+    counts = (max(one.label + 1, math.prod(one.target_shape)) for one in facts if isinstance(one.label, int))
+    return max(counts, default=len({one.label for one in facts}))
+
+
+def _unwrap(model: M) -> M:
+    """The network in what `Run.model` returns."""
+    return cast("M", model.network) if isinstance(model, BatchNetwork) else model

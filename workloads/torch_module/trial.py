@@ -26,6 +26,7 @@ from neurofed.transport.tensors import is_statistic
 from workloads.base import Batch
 from workloads.torch_module.own_round import OwnRound
 from workloads.torch_module.prepared import PreparedModule, list_names
+from workloads.torch_module.targets import read_label
 from workloads.torch_module.wrapped_optimizers import PRIVATE_OPTIMIZER_NOTE, is_private
 from workloads.training.random_state import preserve_random_state
 
@@ -133,7 +134,8 @@ def _create_own_round(
     prepared: PreparedModule, network: SpikingNetwork, batch: Batch, optimizer: Optimizer
 ) -> OwnRound:
     def count_labels() -> Tensor:
-        return prepared.count_labels(np.concatenate([batch.targets.numpy()] * _STEPS))
+        labels = [read_label(target) for target in batch.targets.numpy()]
+        return prepared.count_labels(np.array(labels * _STEPS))
 
     return OwnRound(prepared, network, optimizer, 0, lambda: [batch] * _STEPS, _STEPS, count_labels)
 
@@ -254,7 +256,8 @@ class _WriteWatch:
 
     def _read_counters(self) -> dict[tuple[str, str], int]:
         parts = [(path, part) for path, part in self._module.named_modules() if _is_users(part)]
-        return {(path, key): x for path, part in parts for key, x in vars(part).items() if isinstance(x, int)}
+        numbers = {(path, key): x for path, part in parts for key, x in vars(part).items() if isinstance(x, int)}
+        return {(path, key): x for (path, key), x in numbers.items() if key != "training"}  # each round sets the mode
 
     def _is_written(self, name: str, tensor: Tensor) -> bool:
         before, version, values = self._tensors.get(name, (None, 0, tensor))

@@ -25,7 +25,7 @@ from neurofed.system.progress import show_progress
 if TYPE_CHECKING:
     from neurofed.v1.control_pb2 import RunSpec
     from workloads.data.private.check import Finding, FolderReport
-    from workloads.data.private.listing import FolderLoader, Listing
+    from workloads.data.private.listing import Listing
     from workloads.partition import Scheme
 
 _FOLDER_ARGUMENT = click.argument("folder", type=click.Path(path_type=Path))
@@ -98,7 +98,7 @@ def check(
     settings = registry.resolve_settings(run)
     parts = LocalData(registry.OWN, folder)
     if (layout := registry.find_layout(settings)) and layout.loader:
-        _check_loaded(layout.loader, parts.list_folders(parts.count_workers()) or [folder], as_json=as_json)
+        _check_loaded(run, settings, parts.list_folders(parts.count_workers()) or [folder], as_json=as_json)
         return
     reports = {
         part.name: _check_one_folder(part, run, settings, stated)
@@ -157,13 +157,21 @@ def _check_one_folder(folder: Path, run: RunSpec, settings: object, stated: Mapp
     return report
 
 
-def _check_loaded(loader: FolderLoader, folders: list[Path], *, as_json: bool) -> None:
+def _check_loaded(run: RunSpec, settings: object, folders: list[Path], *, as_json: bool) -> None:
     """The check of a workload that loads a worker's folder itself."""
-    loaded = [loader.load(folder) for folder in folders]
-    held_out = sum(len(own.test) for own in loaded)
-    examples = held_out + sum(len(own.train) for own in loaded)
-    counts = {"examples": examples, "held_out": held_out}
-    click.echo(json.dumps(counts) if as_json else f"{examples} examples, of which {held_out} are held out")
+    from workloads import registry
+    from workloads.torch_module.site_check import check_sites
+
+    sites = check_sites(registry.load(run.workload).prepare(settings, run.seed), folders, tries_training=True)
+    for warning in (warning for site in sites for warning in site.warnings):
+        click.echo(f"warning: {warning}", err=True)
+    held_out = sum(site.held_out for site in sites)
+    examples = held_out + sum(site.training for site in sites)
+    if as_json:
+        click.echo(json.dumps({"examples": examples, "held_out": held_out}))
+        return
+    click.echo(f"{examples} examples, of which {held_out} are held out")
+    click.echo(f"the workload {run.workload} can train on this folder")
 
 
 def _has_other_kinds(listing: Listing) -> bool:

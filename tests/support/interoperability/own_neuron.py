@@ -92,7 +92,8 @@ def _compare(name: str, build: Callable[[], nn.Module], shape: tuple[int, ...], 
         epochs.append((began_s, time.process_time()))
 
     with tempfile.TemporaryDirectory() as out:
-        test = TensorDataset(*data[:_BATCH])
+        inputs, labels = data[:_BATCH]
+        test = TensorDataset(inputs.flip(1), labels)  # a run does not score training examples
         neurofed.federate(network, [data], test, rounds=rounds, progress=train_plain_epoch, out=out)
     plain_s = [end - begin for begin, end in epochs[1:]]
     round_s = [after[0] - before[1] for before, after in itertools.pairwise(epochs)]

@@ -9,6 +9,7 @@ import pytest
 import torch
 from PIL import Image
 from support.common import need
+from support.near_copies import nudge
 from torch import nn
 from torch.utils.data import DataLoader, Subset, TensorDataset
 
@@ -165,10 +166,10 @@ def test_a_workload_object_has_the_settings_of_its_function_and_divides_one_data
         return SpikingNetwork({"hidden": SpikingLinear(FEATURES, hidden), "out": Readout(hidden, classes)})
 
     static = TensorDataset(TEST.tensors[0][:, 0], TEST.tensors[1])
-    workload = neurofed.define_workload(create_model, lambda: static, static, name="mine", steps=3, rounds=1)
+    workload = neurofed.define_workload(create_model, lambda: static, nudge(static), name="mine", steps=3, rounds=1)
     settings = {"workload.hidden": 6, "workload.partition": "dirichlet"}
     run = neurofed.run(workload, workers=3, settings=settings, progress=False)
-    assert run.model().layers["out"].weight.shape == (CLASSES, 6)
+    assert run.model().network.layers["out"].weight.shape == (CLASSES, 6)
     assert sum(worker["examples"] for worker in run.rounds[0]["workers"]) == len(static)
     assert next(run.task().train_batches(0, 1, 1, 0)).inputs.shape == (3, 32, FEATURES)
     with pytest.raises(ConfigError, match="unknown workload 'mine'"):
@@ -230,9 +231,9 @@ def test_any_workload_object_trains() -> None:
 def test_other_targets_than_classes_are_scored_by_their_loss() -> None:
     data = TensorDataset(TEST.tensors[0], TEST.tensors[0].mean(1)[:, :CLASSES])
     with pytest.raises(ConfigError, match="pass loss="):
-        neurofed.federate(Net(), [data], data)
+        neurofed.federate(Net(), [data], nudge(data))
     net = Net()
-    run = neurofed.federate(net, [data, data], data, loss=nn.MSELoss(), **QUICK)
+    run = neurofed.federate(net, [data, data], nudge(data), loss=nn.MSELoss(), **QUICK)
     loss = nn.functional.mse_loss(run.load_into(net).eval()(data.tensors[0]), data.tensors[1])
     assert (run.accuracy, run.metrics) == (None, {"loss": pytest.approx(loss.item())})
     assert "<svg" in run._repr_html_()
@@ -259,7 +260,7 @@ def test_noise_of_differential_privacy_reaches_only_what_the_module_trains() -> 
         ({"clients": [TEST, Subset(TEST, [])]}, r"clients\[1\]: the Dataset is empty"),
         (
             {"clients": [TensorDataset(TEST.tensors[0], TEST.tensors[1] + 7)]},
-            "from 0 to 3 for 4 outputs, got the class 7",
+            r"from 0 to 3, for the 4 outputs .*has the class 7",
         ),
         ({"clients": [TensorDataset(TEST.tensors[0][..., :3], TEST.tensors[1])]}, "differ in shape"),
         ({"test": TensorDataset(TEST.tensors[0])}, r"test\[0\]: expected a pair"),
@@ -296,7 +297,7 @@ def test_examples_in_the_forms_of_tonic_and_flwr_datasets() -> None:
     clients = TorchDataset(dict(zip("ab", list_clients(Partitioner()), strict=True)))
     (image, _), _ = clients.read([0, 1])
     assert (image.shape, image[:, 0, 0].tolist()) == ((3, 2, 3), pytest.approx([1, 0, 0.2]))
-    assert clients.labels.tolist() == [0, 1]
+    assert [int(label) for _, label in clients.read([0, 1])] == [0, 1]
     frames = stack_inputs([np.ones((steps, 2), np.int16) for steps in (1, 3)])
     assert frames[..., 0].tolist() == [[1, 0, 0], [1, 1, 1]]
     with pytest.raises(ConfigError, match="ToFrame"):

@@ -12,6 +12,7 @@ import pytest
 import torch
 import torch.nn.functional as F
 from support.common import need
+from support.near_copies import nudge
 from support.places import PEERS
 from torch import nn
 from torch.nn.utils import prune
@@ -432,9 +433,11 @@ def test_the_weights_are_those_of_a_plain_loop(name) -> None:
     chosen = CASES[name]()
     before = {key: x.detach().clone() for key, x in chosen.net.named_parameters()}
     options = {"optimizer": chosen.optimizer} if chosen.optimizer else SGD
-    run = neurofed.federate(chosen.net, [DATA], DATA, loss=chosen.loss, **ONE_CLIENT, **options, **chosen.options)
+    run = neurofed.federate(
+        chosen.net, [DATA], nudge(DATA), loss=chosen.loss, **ONE_CLIENT, **options, **chosen.options
+    )
     assert all(torch.equal(x, before[key]) and x.grad is None for key, x in chosen.net.named_parameters())
-    assert isinstance(run.model(), OwnForwardNetwork) != chosen.converted
+    assert isinstance(run.task().build_model(), OwnForwardNetwork) != chosen.converted
     notes = select_differences(run.report["notes"])
     assert chosen.note in " ".join(notes) if chosen.note else not notes
     assert run.report["final"]["energy_j"] > 0
@@ -451,16 +454,14 @@ def test_the_weights_are_those_of_a_plain_loop(name) -> None:
 
 
 def select_differences(notes):
-    """Without the notes that each run has, on its cost, its scores and its test set."""
+    """Without the notes that each run has, on its cost and its scores."""
     return [
-        note
-        for note in notes
-        if not re.search("modelled cost|the cost includes|; the (loss is|accuracy takes)|examples too", note)
+        note for note in notes if not re.search("modelled cost|the cost includes|; the (loss is|accuracy takes)", note)
     ]
 
 
 def list_notes(net, **options):
-    workload = neurofed.define_workload(net, [DATA], DATA, **options)
+    workload = neurofed.define_workload(net, [DATA], nudge(DATA), **options)
     return " ".join(select_differences(workload.create_task(workload.presets["small"], 0).list_notes()))
 
 
@@ -493,8 +494,8 @@ def test_a_hook_that_clips_gradients_trains_as_in_torch_with_the_default_precisi
     net.fc.weight.register_hook(lambda gradient: gradient.clamp(-1e-3, 1e-3))
     options = {key: value for key, value in ONE_CLIENT.items() if key != "precision"} | SGD
     with pytest.raises((ConfigError, RunError), match="depends on the size of gradients"):
-        neurofed.federate(net, [DATA], DATA, precision="fp16-stochastic", **options)
-    trained = neurofed.federate(net, [DATA], DATA, **options).load_into(Loop())
+        neurofed.federate(net, [DATA], nudge(DATA), precision="fp16-stochastic", **options)
+    trained = neurofed.federate(net, [DATA], nudge(DATA), **options).load_into(Loop())
     Case(net).train_in_torch()
     torch.testing.assert_close(trained.state_dict(), net.state_dict())
 
@@ -504,7 +505,7 @@ def test_an_optimizer_with_parameters_outside_the_module_is_refused() -> None:
     scale = nn.Parameter(torch.ones(()))
     outside = {"loss": lambda y, t: F.cross_entropy(scale * y, t), "optimizer": lambda x: torch.optim.SGD([*x, scale])}
     with pytest.raises(ConfigError, match=r"no part of Loop.*make them attributes of the module"):
-        neurofed.federate(Loop(), [DATA], DATA, progress=False, **outside)
+        neurofed.federate(Loop(), [DATA], nudge(DATA), progress=False, **outside)
     assert scale == 1
 
 
@@ -533,7 +534,7 @@ def test_what_cannot_train_as_in_the_loop_is_refused(tmp_path) -> None:
         (Loop(before=nn.BatchNorm1d(HIDDEN)), {"batch_size": 1}, "cannot train on one example"),
     ]:
         with pytest.raises(ConfigError, match=text):
-            neurofed.federate(module, [DATA], DATA, **options)
+            neurofed.federate(module, [DATA], nudge(DATA), **options)
     assert weight.grad is None
     assert not list(tmp_path.iterdir())
 
@@ -542,7 +543,7 @@ def test_what_cannot_train_as_in_the_loop_is_refused(tmp_path) -> None:
 @pytest.mark.filterwarnings("ignore::DeprecationWarning")
 def test_lazy_layers_and_observers_start_from_test_inputs() -> None:
     net = Loop(before=torch.ao.quantization.FakeQuantize(), after=nn.LazyLinear(HIDDEN))
-    run = neurofed.federate(net, [DATA], DATA, **ONE_CLIENT)
+    run = neurofed.federate(net, [DATA], nudge(DATA), **ONE_CLIENT)
     assert "max_val: infinity cannot be averaged" in " ".join(run.report["notes"])
     assert run.load_into(net).after.weight.shape == (HIDDEN, HIDDEN)
 
@@ -552,7 +553,7 @@ def test_messages_name_a_tensor_as_the_module_does() -> None:
     net = Loop()
     net.fc.bias.data[0] = 1e30
     with pytest.raises(ConfigError, match=r"tensor 'fc\.bias' of the initial model"):
-        neurofed.federate(net, [DATA], DATA, **ONE_CLIENT)
+        neurofed.federate(net, [DATA], nudge(DATA), **ONE_CLIENT)
 
 
 @pytest.mark.slow
@@ -566,7 +567,7 @@ def test_a_constant_that_changes_later_fails_the_run() -> None:
         return 0.0
 
     with pytest.raises(RunError, match="mask: has changed in training"):
-        neurofed.federate(net, [DATA], DATA, step=step, **ONE_CLIENT)
+        neurofed.federate(net, [DATA], nudge(DATA), step=step, **ONE_CLIENT)
 
 
 @pytest.mark.slow
@@ -575,7 +576,7 @@ def test_constants_do_not_travel_and_get_no_noise() -> None:
     net = Loop()
     prune.l1_unstructured(net.fc, "weight", 0.5)
     mask, options = net.fc.weight_mask.clone(), {"privacy": "dp", "settings": {"privacy.noise": 0.1}}
-    run = neurofed.federate(net, [DATA, DATA], DATA, rounds=1, progress=False, **options)
+    run = neurofed.federate(net, [DATA, DATA], nudge(DATA), rounds=1, progress=False, **options)
     assert torch.equal(run.load_into(net).fc.weight_mask, mask)
     (started,) = (event.run_started for event in run.events() if event.HasField("run_started"))
     assert started.parameters == sum(x.numel() for x in net.parameters())
@@ -584,7 +585,7 @@ def test_constants_do_not_travel_and_get_no_noise() -> None:
 @pytest.mark.slow
 def test_a_run_of_the_last_version_resumes_with_its_converted_network() -> None:
     net = Loop(leaky(learn_beta=True))
-    workload = neurofed.define_workload(net, [DATA], DATA, rounds=2)
+    workload = neurofed.define_workload(net, [DATA], nudge(DATA), rounds=2)
     object.__setattr__(workload, "check_training", False)
     whole = neurofed.run(workload, progress=False)
     with pytest.raises(ZeroDivisionError):
@@ -592,7 +593,7 @@ def test_a_run_of_the_last_version_resumes_with_its_converted_network() -> None:
     log = neurofed.open_run("cut").folder / "events.jsonl"
     log.write_text(log.read_text().replace(whole.report["version"], "0.3.0"))
     with pytest.warns(UserWarning, match="would train neurons.beta differently"):
-        resumed = neurofed.federate(net, [DATA], DATA, resume="cut", progress=False)
+        resumed = neurofed.federate(net, [DATA], nudge(DATA), resume="cut", progress=False)
     assert resumed.rounds[-1]["model_sha256"] == whole.rounds[-1]["model_sha256"]
 
 
@@ -601,7 +602,7 @@ def test_a_run_of_the_last_version_resumes_with_its_converted_network() -> None:
 @pytest.mark.parametrize("arrange", [lambda f, s: (f, f, s), lambda f, s: [f, s], lambda f, s: {"z": f, "logits": s}])
 def test_features_are_not_taken_for_scores(arrange, loss):
     with pytest.raises(ConfigError, match=r"16 values for 3 classes.*fc.weight.*untrained.*output="):
-        neurofed.federate(TwoHeads(arrange), [DATA], DATA, loss=loss, **ONE_CLIENT)
+        neurofed.federate(TwoHeads(arrange), [DATA], nudge(DATA), loss=loss, **ONE_CLIENT)
 
 
 @pytest.mark.slow

@@ -1,5 +1,6 @@
 """`federate` reads the classes and the PIL images of all Datasets alike."""
 
+import itertools
 from types import SimpleNamespace
 
 import numpy as np
@@ -13,6 +14,7 @@ import neurofed
 from neurofed.errors import ConfigError
 
 NAMES = ("bird", "cat", "dog", "fox")
+SIZES = itertools.count(1, 0.01)
 
 
 class Folder:
@@ -21,12 +23,13 @@ class Folder:
     def __init__(self, classes, targets=None):
         self.classes = self.shown = list(classes)
         self.targets = targets or range(len(classes))
+        self.size = next(SIZES)  # no two folders share an example
 
     def __len__(self):
         return len(self.targets)
 
     def __getitem__(self, index):
-        return torch.eye(4)[NAMES.index(self.shown[index])], self.targets[index]
+        return self.size * torch.eye(4)[NAMES.index(self.shown[index])], self.targets[index]
 
 
 class Table(Folder):
@@ -123,7 +126,7 @@ def build_convolution(channels):
 )
 def test_images_of_any_depth_have_one_scale(dtype, white, channels):
     bright = np.linspace(0, white, 20).reshape(4, 5)
-    pixels = np.stack([bright, bright / 300]).astype(dtype)
+    pixels = np.stack([bright, bright[::-1] / 300]).astype(dtype)
     client, test = ([(Image.fromarray(x), 0)] for x in pixels)
     task = prepare([client], test, build_convolution(channels))
     expected = torch.tensor(pixels.astype("f4") / white)[:, None].expand(-1, channels, -1, -1)

@@ -6,6 +6,7 @@ import numpy as np
 import pytest
 import torch
 import torch.nn.functional as F
+from support.near_copies import nudge
 from torch import nn
 from torch.nn.utils.rnn import pack_padded_sequence, pad_sequence
 from torch.utils.data import IterableDataset, TensorDataset
@@ -86,33 +87,41 @@ def label(examples):
     return torch.stack([x["kind"] for x in examples])
 
 
-PADDED_TOKENS, TIME_FIRST = pad_sequence(TOKENS, batch_first=True), PADDED.transpose(0, 1)
-RAW = [{"frames": x, "sensors": f, "kind": y, "path": object()} for x, f, y in rows(SEQUENCES, FEATURES, LABELS)]
-FORMS = {
-    "tokens": (Text, rows(TOKENS, LABELS), (PADDED_TOKENS,), {}),
-    "tokens and a mask by name": (
-        Text,
-        [{"mask": x > 5, "tokens": x, "label": y, "speaker": 4, "text": "a"} for x, y in rows(TOKENS, LABELS)],
-        (PADDED_TOKENS, PADDED_TOKENS > 5),
-        {},
-    ),
-    "arrays": (lambda: nn.Linear(6, 3), (FEATURES.double().numpy(), LABELS.numpy()), (FEATURES,), {}),
-    "tables": (lambda: nn.Linear(6, 3), (Table(FEATURES.numpy()), Table(LABELS.numpy())), (FEATURES,), {}),
-    "pixels": (lambda: nn.Linear(6, 3), ((9 * FEATURES).byte(), LABELS), ((9 * FEATURES).floor(),), {}),
-    "two inputs": (Fusion, (PADDED, FEATURES, LABELS), (TIME_FIRST, FEATURES), {}),
-    "two inputs in a tuple": (Fusion, rows(rows(SEQUENCES, FEATURES), LABELS), (TIME_FIRST, FEATURES), {}),
-    "lengths before the target": (Recurrent, TensorDataset(PADDED, LENGTHS, LABELS), (PADDED, LENGTHS), {}),
-    "lengths after the target": (Recurrent, TensorDataset(PADDED, LABELS, LENGTHS), (PADDED, LENGTHS), {}),
-    "lengths that the module names": (Recurrent, rows(SEQUENCES, LABELS), (PADDED, LENGTHS), {}),
-    "masked layers": (make_masked, rows(SEQUENCES, LABELS), (pad_sequence(SEQUENCES, padding_value=np.nan),), {}),
-    "collate with the time first": (Fusion, RAW, (TIME_FIRST, FEATURES), {"collate": pad_time_first}),
-    "collate of one tensor": (
-        lambda: nn.Linear(6, 3),
-        RAW,
-        (FEATURES,),
-        {"collate": lambda examples: (torch.stack([x["sensors"] for x in examples]), label(examples))},
-    ),
-}
+def list_forms(sequences, features, tokens):
+    """For each form: the module, the data, the arguments of its forward method, and options."""
+    padded = pad_sequence(sequences, batch_first=True)
+    padded_tokens, time_first = pad_sequence(tokens, batch_first=True), padded.transpose(0, 1)
+    raw = [{"frames": x, "sensors": f, "kind": y, "path": object()} for x, f, y in rows(sequences, features, LABELS)]
+    return {
+        "tokens": (Text, rows(tokens, LABELS), (padded_tokens,), {}),
+        "tokens and a mask by name": (
+            Text,
+            [{"mask": x > 5, "tokens": x, "label": y, "speaker": 4, "text": "a"} for x, y in rows(tokens, LABELS)],
+            (padded_tokens, padded_tokens > 5),
+            {},
+        ),
+        "arrays": (lambda: nn.Linear(6, 3), (features.double().numpy(), LABELS.numpy()), (features,), {}),
+        "tables": (lambda: nn.Linear(6, 3), (Table(features.numpy()), Table(LABELS.numpy())), (features,), {}),
+        "pixels": (lambda: nn.Linear(6, 3), ((9 * features).byte(), LABELS), ((9 * features).floor(),), {}),
+        "two inputs": (Fusion, (padded, features, LABELS), (time_first, features), {}),
+        "two inputs in a tuple": (Fusion, rows(rows(sequences, features), LABELS), (time_first, features), {}),
+        "lengths before the target": (Recurrent, TensorDataset(padded, LENGTHS, LABELS), (padded, LENGTHS), {}),
+        "lengths after the target": (Recurrent, TensorDataset(padded, LABELS, LENGTHS), (padded, LENGTHS), {}),
+        "lengths that the module names": (Recurrent, rows(sequences, LABELS), (padded, LENGTHS), {}),
+        "masked layers": (make_masked, rows(sequences, LABELS), (pad_sequence(sequences, padding_value=np.nan),), {}),
+        "collate with the time first": (Fusion, raw, (time_first, features), {"collate": pad_time_first}),
+        "collate of one tensor": (
+            lambda: nn.Linear(6, 3),
+            raw,
+            (features,),
+            {"collate": lambda examples: (torch.stack([x["sensors"] for x in examples]), label(examples))},
+        ),
+    }
+
+
+FORMS = list_forms(SEQUENCES, FEATURES, TOKENS)
+TEST_FORMS = list_forms([x / 2 for x in SEQUENCES], FEATURES / 2, [20 - x for x in TOKENS])
+RAW, TEST_RAW = (forms["collate of one tensor"][1] for forms in (FORMS, TEST_FORMS))
 
 
 @pytest.mark.slow
@@ -123,7 +132,8 @@ def test_a_step_and_the_scores_are_those_of_torch(form) -> None:
     expected = copy.deepcopy(net)
     F.cross_entropy(expected(*arguments), LABELS).backward()
     torch.optim.SGD(expected.parameters(), 0.5).step()
-    run = neurofed.federate(net, [data], data, **ONE_STEP, **options)
+    _, test, arguments, _ = TEST_FORMS[form]
+    run = neurofed.federate(net, [data], test, **ONE_STEP, **options)
     torch.testing.assert_close(run.load_into(net).state_dict(), expected.state_dict(), atol=1e-5, rtol=1e-4)
     assert run.metrics["loss"] == pytest.approx(F.cross_entropy(net(*arguments), LABELS).item(), rel=1e-4)
 
@@ -135,13 +145,13 @@ def test_an_own_step_gets_what_collate_returns() -> None:
         return F.cross_entropy(model(*inputs), targets)
 
     shapes = []
-    neurofed.federate(Fusion(), [RAW], RAW, collate=pad_time_first, step=step, **ONE_STEP)
+    neurofed.federate(Fusion(), [RAW], TEST_RAW, collate=pad_time_first, step=step, **ONE_STEP)
     assert shapes[-1] == [(5, COUNT, 8), (COUNT, 6)]
 
 
 @pytest.mark.slow
 def test_each_client_may_have_a_test_set() -> None:
-    clients = [(FEATURES[:7], LABELS[:7]), (FEATURES[7:], LABELS[7:])]
+    clients = [(1 - FEATURES[:7], LABELS[:7]), (1 - FEATURES[7:], LABELS[7:])]
     tests, net = [(FEATURES[:3], LABELS[:3]), (FEATURES[3:], LABELS[3:])], nn.Linear(6, 3)
     count = lambda _model, batches: {"size": sum(len(y) for _, y in batches)}  # noqa: E731
     run = neurofed.federate(net, dict(zip("ab", clients, strict=True)), {"b": tests[1], "a": tests[0]}, **ONE_STEP)
@@ -158,7 +168,13 @@ def test_a_list_of_sequences_with_a_target_for_each_step_is_one_dataset() -> Non
     examples = rows(PADDED, PADDED[..., 0])
     loss = lambda y, t: F.mse_loss(y[..., 0], t)  # noqa: E731
     run = neurofed.federate(
-        nn.Linear(8, 1), examples, examples[:5], workers=2, loss=loss, layout="batch-first", **ONE_STEP
+        nn.Linear(8, 1),
+        examples,
+        rows(PADDED / 2, PADDED[..., 0])[:5],
+        workers=2,
+        loss=loss,
+        layout="batch-first",
+        **ONE_STEP,
     )
     assert [worker["examples"] for worker in run.rounds[0]["workers"]] == [6, 6]
 
@@ -171,7 +187,7 @@ def test_no_example_is_lost_to_a_fixed_batch_size_or_to_a_batch_norm() -> None:
 
     data, options = (FEATURES[:11], LABELS[:11]), {**ONE_STEP, "batch_size": 5}
     for net, sizes in [(Fixed(6, 3), [5, 5, 5]), (nn.Sequential(nn.BatchNorm1d(6), nn.Linear(6, 3)), [5, 6])]:
-        run = neurofed.federate(net, [data, (FEATURES[:2], LABELS[:2])], data, **options)
+        run = neurofed.federate(net, [data, (FEATURES[:2], LABELS[:2])], nudge(data), **options)
         batches = list(run.task().train_batches(0, 2, 1, 0))
         assert [batch.size for batch in batches] == sizes
         assert len(torch.cat([batch.inputs[0] for batch in batches]).unique(dim=0)) == 11
@@ -201,5 +217,5 @@ class Stream(IterableDataset):
 def test_mistakes_are_refused_before_the_run(tmp_path, options, text) -> None:
     data = PADDED, FEATURES, LABELS
     with pytest.raises(ConfigError, match=text):
-        neurofed.federate(**{"model": Fusion(), "clients": [data], "test": data, **options})
+        neurofed.federate(**{"model": Fusion(), "clients": [data], "test": nudge(data), **options})
     assert not list(tmp_path.iterdir())

@@ -4,6 +4,7 @@ import pytest
 import torch
 from click.testing import CliRunner
 from support.common import need
+from support.near_copies import nudge
 from torch import nn
 from torch.utils.data import TensorDataset
 
@@ -56,7 +57,7 @@ def _in_empty_folder(tmp_path, monkeypatch):
 
 
 def train(module, **options):
-    return neurofed.federate(module, [DATA], DATA, rounds=1, run_id="own", progress=False, **options)
+    return neurofed.federate(module, [DATA], nudge(DATA), rounds=1, run_id="own", progress=False, **options)
 
 
 @torch.no_grad()
@@ -76,7 +77,7 @@ def assert_onnx_has_the_scores(run):
 def test_both_files_have_the_outputs_of_the_run_in_a_later_process(make) -> None:
     nir = need("nir", "interop")
     expected = compute_scores(train(make(), steps=STEPS))
-    run = neurofed.open_run("own", workload=neurofed.define_workload(make(), [DATA], DATA))
+    run = neurofed.open_run("own", workload=neurofed.define_workload(make(), [DATA], nudge(DATA)))
     assert_onnx_has_the_scores(run)
     with torch.no_grad():
         outputs = from_nir(nir.read(run.export("own.nir"))).eval()(INPUTS.expand(STEPS, -1, -1)).float()

@@ -7,6 +7,7 @@ import torch
 import torch.nn.functional as F
 from flwr.app import ArrayRecord, ConfigRecord, Context, Message, RecordDict
 from support.common import need
+from support.near_copies import nudge
 from support.own_networks import Integer, Sequence, fire
 from torch import nn
 
@@ -30,7 +31,9 @@ def _in_empty_folder(tmp_path, monkeypatch):
 
 
 def federate(module, **options):
-    return neurofed.federate(module, [DATA], DATA, rounds=1, batch_size=8, precision="fp32", progress=False, **options)
+    return neurofed.federate(
+        module, [DATA], nudge(DATA), rounds=1, batch_size=8, precision="fp32", progress=False, **options
+    )
 
 
 class Function(nn.Module):
@@ -195,7 +198,9 @@ def build_own():
 
 
 def ask_client(build, state, kind):
-    workload = neurofed.define_workload(build, [DATA], DATA, name="mine", precision="fp32", optimizer="sgd", lr=0.1)
+    workload = neurofed.define_workload(
+        build, [DATA], nudge(DATA), name="mine", precision="fp32", optimizer="sgd", lr=0.1
+    )
     with registry.provide(workload):
         flower.set_identity(1, 1)
         config = ConfigRecord({"workload": "mine", "preset": "small", "server-round": 1, "seed": len(build.__name__)})

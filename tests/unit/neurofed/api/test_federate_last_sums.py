@@ -3,6 +3,7 @@
 import pytest
 import torch
 from support.common import need
+from support.near_copies import nudge
 from torch import nn
 from torch.utils.data import TensorDataset
 
@@ -54,7 +55,7 @@ def _in_empty_folder(tmp_path, monkeypatch):
     ],
 )
 def test_the_features_and_the_layer_give_the_modules_probabilities(create):
-    workload = neurofed.define_workload(create(), DATA, DATA)
+    workload = neurofed.define_workload(create(), DATA, nudge(DATA))
     task = workload.create_task(workload.presets["small"], 0)
     head, model, batch = find_head(task.prepared), task.build_model().eval(), task.prepared.draw_batch(5)
     layer = head.find_layer(model)
@@ -66,7 +67,7 @@ def test_the_features_and_the_layer_give_the_modules_probabilities(create):
 @pytest.mark.parametrize("create", [Net, create_ours, create_snntorch])
 def test_last_sums_change_only_the_last_layer_and_separate_the_classes(create):
     module, states, accuracies = create(), [], []
-    for run in [neurofed.federate(module, DATA, DATA, last_sums=on, **ONE_CLASS_EACH) for on in (False, True)]:
+    for run in [neurofed.federate(module, DATA, nudge(DATA), last_sums=on, **ONE_CLASS_EACH) for on in (False, True)]:
         run.load_into(module)
         states.append({name: x.clone() for name, x in module.named_parameters()})
         accuracies.append(run.accuracy)
@@ -80,7 +81,9 @@ def test_a_module_with_a_fixed_batch_size_sums_each_example_once():
     for size in (-1, 16):
         torch.manual_seed(0)
         module = Net(lambda out, x, size=size: out(x.reshape(size, 5, 12)).mean(1))
-        neurofed.federate(module, DATA, DATA, last_sums=True, batch_size=16, lr=0, **ONE_CLASS_EACH).load_into(module)
+        neurofed.federate(module, DATA, nudge(DATA), last_sums=True, batch_size=16, lr=0, **ONE_CLASS_EACH).load_into(
+            module
+        )
         biases.append(module.out.bias)
     torch.testing.assert_close(*biases)
 
@@ -99,5 +102,5 @@ def test_a_module_with_a_fixed_batch_size_sums_each_example_once():
 )
 def test_last_sums_are_refused_with_the_cause(tmp_path, create, options, cause):
     with pytest.raises(ConfigError, match=f"last_sums: .*{cause}"):
-        neurofed.federate(create(), DATA, DATA, last_sums=True, **ONE_CLASS_EACH, **options)
+        neurofed.federate(create(), DATA, nudge(DATA), last_sums=True, **ONE_CLASS_EACH, **options)
     assert not list(tmp_path.iterdir())

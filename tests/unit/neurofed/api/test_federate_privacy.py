@@ -7,6 +7,7 @@ import torch
 from flwr.serverapp import strategy as strategies
 from support.common import need
 from support.interoperability import flower_strategies as by_hand
+from support.near_copies import nudge
 from support.places import PEERS
 from torch import nn
 
@@ -102,7 +103,7 @@ def create_optimizer(opacus, parameters, noise):
 def train_privately(opacus, noise, **options):
     net = opacus.GradSampleModule(build_net())
     options |= {"optimizer": lambda parameters: create_optimizer(opacus, parameters, noise), "progress": False}
-    run = neurofed.federate(net, [DATA], DATA, rounds=2, **options)
+    run = neurofed.federate(net, [DATA], nudge(DATA), rounds=2, **options)
     assert "no Poisson samples" in str(run.report["notes"])
     return by_hand.flatten(run.load_into(net))
 
@@ -143,4 +144,4 @@ def test_what_would_break_opacus_is_refused(opacus):
         return create_optimizer(opacus, parameters, 1.0)
 
     with pytest.raises(ConfigError, match=r"pass GradSampleModule\(net\) as the model"):
-        neurofed.federate(net, [DATA], DATA, optimizer=wrap_each_time, precision="fp32")
+        neurofed.federate(net, [DATA], nudge(DATA), optimizer=wrap_each_time, precision="fp32")

@@ -9,12 +9,10 @@ import torch.nn.functional as F
 from support.common import need
 from support.own_round import train
 from torch import nn
-from torch.utils.data import ConcatDataset, Subset, TensorDataset
 
 import neurofed
 from neurofed.errors import ConfigError, RunError
 from neurofed.transport.unchanged import omit_unchanged, restore_unchanged
-from workloads.torch_module.overlap import describe_overlap
 
 INPUTS = torch.rand(60, 8, generator=torch.Generator().manual_seed(0))
 LABELS = INPUTS[:, :3].argmax(1)
@@ -205,16 +203,3 @@ def test_only_tensors_with_the_same_bits_are_left_out():
     sent = omit_unchanged(trained, start)
     assert [array.size for array in sent.values()] == [0, 1, 99]
     assert [x.tobytes() for x in restore_unchanged(sent, start).values()] == [x.tobytes() for x in trained.values()]
-
-
-def test_training_examples_are_found_among_the_test_examples():
-    data, rows = TensorDataset(INPUTS, LABELS), list(zip(INPUTS, LABELS, strict=True))
-    both = ConcatDataset([Subset(data, range(10)), Subset(data, range(50, 60))])
-    assert describe_overlap([Subset(both, range(5, 15))], [Subset(data, range(8, 52))]).startswith("4 of the 44")
-    assert describe_overlap([rows[:30]], [rows[25:]]).startswith("5 of the 35")
-    assert describe_overlap([(INPUTS.numpy()[::2], LABELS[::2])], [TEST]).startswith("10 of the 20")
-    assert not describe_overlap(CLIENTS, [TEST])
-    workload = neurofed.define_workload(create_net, data, data)
-    assert "60 of the 60 test examples are training" in " ".join(
-        workload.create_task(workload.presets["small"], 0).list_notes()
-    )

@@ -8,6 +8,7 @@ import pytest
 import torch
 import torch.nn.functional as F
 from support.common import need
+from support.near_copies import nudge
 from torch import nn
 from torch.utils.data import TensorDataset
 
@@ -60,9 +61,9 @@ def test_sam_descends_with_the_gradient_of_the_worst_weights_and_pays_for_two_pa
         return torch.autograd.grad(F.cross_entropy(net(x.transpose(0, 1)), y), list(net.parameters()))
 
     net = nn.Sequential(*make_layers())
-    run = neurofed.federate(net, CLIENTS, DATA, step=runpy.run_path(EXAMPLES / "sam.py")["sam"], **ONE_STEP)
+    run = neurofed.federate(net, CLIENTS, nudge(DATA), step=runpy.run_path(EXAMPLES / "sam.py")["sam"], **ONE_STEP)
     assert_descends(run, net, find_gradients)
-    once, usual = (neurofed.federate(net, CLIENTS, DATA, **ONE_STEP, **o) for o in ({"step": plain_step}, {}))
+    once, usual = (neurofed.federate(net, CLIENTS, nudge(DATA), **ONE_STEP, **o) for o in ({"step": plain_step}, {}))
     twice_j, once_j, usual_j = (each.report["final"]["energy_j"] for each in (run, once, usual))
     assert once_j == pytest.approx(usual_j, rel=0.02)
     assert 1.3 * once_j < twice_j < 2 * once_j  # the update is done once
@@ -81,7 +82,7 @@ def test_a_penalty_and_a_metric_get_all_outputs() -> None:
 
     example, rates = runpy.run_path(EXAMPLES / "rate_penalty.py"), {}
     net, functions = example["Net"](*make_layers()), {"step": example["penalised_step"], "strategy": Watch()}
-    run = neurofed.federate(net, CLIENTS, DATA, metrics=example["measure_rate"], **functions, **ONE_STEP)
+    run = neurofed.federate(net, CLIENTS, nudge(DATA), metrics=example["measure_rate"], **functions, **ONE_STEP)
     assert_descends(run, net, find_gradients)
     assert rates == pytest.approx({n: net(INPUTS[rows])[1].mean().item() for n, rows in enumerate(ROWS)})
     scores, spikes = run.load_into(net)(INPUTS)
@@ -111,7 +112,7 @@ def test_a_step_knows_its_client_and_may_use_a_closure() -> None:
     net, seen = nn.Sequential(nn.Flatten(), nn.Linear(32, 3)), []
     clients = [TensorDataset(*DATA[: 2 + n]) for n in range(11)]
     options = {"rounds": 1, "batch_size": 11, "progress": False}
-    neurofed.federate(net, clients, DATA, step=step, optimizer=lambda x: torch.optim.LBFGS(x, 0.1, 2), **options)
+    neurofed.federate(net, clients, nudge(DATA), step=step, optimizer=lambda x: torch.optim.LBFGS(x, 0.1, 2), **options)
     expected = [(n, 1, 0, min(2 + n, 11)) for n in range(11)] + [(10, 1, 1, 1)]
     assert sorted(entry for entry in seen if entry[1]) == expected
 
@@ -128,7 +129,7 @@ def test_a_step_knows_its_client_and_may_use_a_closure() -> None:
 )
 def test_an_own_step_takes_the_options_of_run(options) -> None:
     net, common = nn.Sequential(*make_layers()), {**ONE_STEP, "rounds": 2, "batch_size": 8, "precision": "fp32"}
-    own, usual = (neurofed.federate(net, CLIENTS, DATA, **common | options, step=s) for s in (plain_step, None))
+    own, usual = (neurofed.federate(net, CLIENTS, nudge(DATA), **common | options, step=s) for s in (plain_step, None))
     assert own.rounds[-1]["model_sha256"] == usual.rounds[-1]["model_sha256"]
 
 
@@ -143,10 +144,10 @@ def test_a_population_code_has_no_accuracy_unless_the_metrics_give_one() -> None
 
     net = nn.Sequential(nn.Linear(8, 12), snn.Leaky(0.9, init_hidden=True))
     options = {"loss": functional.ce_count_loss(population_code=True, num_classes=3), **ONE_STEP, "batch_size": 40}
-    without = neurofed.federate(net, CLIENTS, DATA, **options)
+    without = neurofed.federate(net, CLIENTS, nudge(DATA), **options)
     assert (without.accuracy, list(without.metrics)) == (None, ["loss"])
     assert "has no accuracy" in " ".join(without.report["notes"])
-    run = neurofed.federate(net, CLIENTS, (INPUTS.clone(), LABELS), metrics=score, **options)
+    run = neurofed.federate(net, CLIENTS, nudge(DATA), metrics=score, **options)
     assert run.report["notes"] == []  # it is converted
     run.load_into(net)[1].reset_mem()
     assert run.accuracy == score(net, [(INPUTS, LABELS)])["accuracy"]
@@ -163,7 +164,9 @@ def test_a_population_code_has_no_accuracy_unless_the_metrics_give_one() -> None
     ],
 )
 def test_only_a_loss_that_takes_outputs_for_classes_has_an_accuracy(outputs, loss, has_accuracy) -> None:
-    workload = neurofed.define_workload(nn.Sequential(nn.Flatten(), nn.Linear(32, outputs)), CLIENTS, DATA, loss=loss)
+    workload = neurofed.define_workload(
+        nn.Sequential(nn.Flatten(), nn.Linear(32, outputs)), CLIENTS, nudge(DATA), loss=loss
+    )
     task = workload.create_task(workload.presets["small"], 0)
     assert ("accuracy" in task.evaluate(task.build_model())) == has_accuracy
 
@@ -178,7 +181,7 @@ def test_step_and_metrics_need_no_loss() -> None:
 
     data = INPUTS[:, 0], INPUTS[:, 0, :2]
     score = lambda model, batches: {"error": max((model(x) - y).abs().max() for x, y in batches)}  # noqa: E731
-    run = neurofed.federate(nn.Linear(8, 2), [data], data, step=step, metrics=score, rounds=2, lr=0.05)
+    run = neurofed.federate(nn.Linear(8, 2), [data], nudge(data), step=step, metrics=score, rounds=2, lr=0.05)
     assert list(run.metrics) == ["error"]
     assert run.metrics["error"] < run.rounds[0]["metrics"]["error"]
 
@@ -198,7 +201,7 @@ def test_step_and_metrics_need_no_loss() -> None:
 )
 def test_mistakes_are_refused_before_the_run(tmp_path, options, text) -> None:
     with pytest.raises(ConfigError, match=text):
-        neurofed.federate(nn.Sequential(*make_layers()), CLIENTS, DATA, **options)
+        neurofed.federate(nn.Sequential(*make_layers()), CLIENTS, nudge(DATA), **options)
     assert not list(tmp_path.iterdir())
 
 
@@ -207,4 +210,4 @@ def test_metrics_that_are_no_numbers_fail_the_run() -> None:
     with pytest.raises(
         (ConfigError, RunError), match="metrics: expected its function to return single numbers by name"
     ):
-        neurofed.federate(nn.Sequential(*make_layers()), CLIENTS, DATA, metrics=lambda *_: 0.5, **ONE_STEP)
+        neurofed.federate(nn.Sequential(*make_layers()), CLIENTS, nudge(DATA), metrics=lambda *_: 0.5, **ONE_STEP)

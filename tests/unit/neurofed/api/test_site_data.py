@@ -97,9 +97,9 @@ class Named(list):
 
 def test_a_sites_classes_are_matched_by_name(tmp_path):
     examples = Named([(INPUTS[0], 0), (INPUTS[1], 1)])
-    own = load_folder(define(lambda _: (examples, examples), classes=["owl", "dog", "cat"]), tmp_path)
+    own = load_folder(define(lambda _: (examples, Named([(INPUTS[2], 0)])), classes=["owl", "dog", "cat"]), tmp_path)
     assert [example.label for example in own.train] == ["2", "0"]
-    with pytest.raises(ConfigError, match="its classes are cat, owl, whose numbers may differ"):
+    with pytest.raises(ConfigError, match=r"numbers may differ at other sites.*has cat, owl"):
         load_folder(define(lambda _: examples), tmp_path)
 
 

@@ -5,6 +5,7 @@ import itertools
 import pytest
 import torch
 from flwr.serverapp.strategy import FedAvg
+from support.near_copies import nudge
 from torch.utils.data import TensorDataset
 
 import neurofed
@@ -28,7 +29,7 @@ def create_network():
 
 
 def federate(model=create_network, **options):
-    return neurofed.federate(model, DATA, DATA, **QUICK | options)
+    return neurofed.federate(model, DATA, nudge(DATA), **QUICK | options)
 
 
 def count_smallest(run):
@@ -59,7 +60,7 @@ def test_python_warns_of_ignored_settings_in_the_users_line():
         "round_timeout_s",
     ]
     assert {one.filename for one in caught} == {__file__}
-    workload = neurofed.define_workload(create_network, DATA, DATA, steps=2, alpha=0.05, rounds=3)
+    workload = neurofed.define_workload(create_network, DATA, nudge(DATA), steps=2, alpha=0.05, rounds=3)
     with pytest.warns(UserWarning, match="alpha has no effect without workload.partition=dirichlet"):
         neurofed.run(workload, workers=1, rounds=1, trace=False, progress=False)
     with pytest.warns(UserWarning, match="momentum has no effect"):
@@ -96,7 +97,7 @@ def test_a_resumed_run_skips_the_same_rounds():
     whole = federate(rounds=8, codec="top-k", client_dropout=0.5)
     with pytest.raises(KeyboardInterrupt):
         federate(rounds=8, codec="top-k", population={"clients": [{"dropout": 0.5}]}, run_id="cut", progress=stop)
-    resumed = neurofed.federate(create_network, DATA, DATA, resume="cut", progress=False)
+    resumed = neurofed.federate(create_network, DATA, nudge(DATA), resume="cut", progress=False)
     assert resumed.rounds[-1]["model_sha256"] == whole.rounds[-1]["model_sha256"]
 
 
