@@ -112,9 +112,9 @@ def test_an_operator_lists_withdraws_and_removes_and_nobody_else_does(federation
                 with pytest.raises(AccessError):
                     call("hall")
 
-    assert "withdraw hall" in operator.remove("pi-2")
+    assert "The invitation hall is withdrawn" in operator.remove("pi-2")
     assert second.wait(100) == AccessError.exit_code
-    assert list_rows("--withdraw", "hall") == {}
+    assert list_rows() == {}
     assert "withdrawn" in paste(line, tmp_path / "third").stderr
 
     (step,) = operator.invite("pi").steps

@@ -168,7 +168,7 @@ def test_who_does_not_trust_whom_is_said(federation: Any, root: Path) -> None:
     _assert_ends(federation.command(*_join(federation, "others/worker-worker-0")), 52, "cannot verify the certificate")
     plain_join = ("worker", "join", federation.address, "--give-up-after-s", "1")
     _assert_ends(federation.command(*plain_join), 52, "requires TLS: use --tls-dir")
-    federation.start_server("--out", "runs")
+    federation.start_server("--out", "plain-runs")
     who = ("--address", federation.address)
     _assert_ends(federation.command("runs", *who, "--tls-dir", "pki/operator"), 52, "does not use TLS")
     _assert_ends(federation.command(*_join(federation, "pki/worker-worker-0")), 52, "does not use TLS")

@@ -19,6 +19,9 @@ CHOSEN = ("--preset", "tiny", "--seed", "3", "--rounds", "3", "--local-steps", "
 
 def _start_tree(federation: Any, below: int, folder: Path | None = None) -> list[subprocess.Popen[str]]:
     """An aggregator with two below it, each with so many workers, which may bring data; returns the two."""
+    for process in federation.processes:  # an earlier aggregator owns the folder
+        process.kill()
+        process.wait()
     federation.start_server("--out", "runs")
     relays = []
     for group in range(2):
