@@ -35,7 +35,7 @@ _CLIPS_OF_A_CLASS = {"train": 6, "test": 2}
 _ONNX_SCRIPT = """
 import sys, numpy, onnxruntime, PIL.Image
 session = onnxruntime.InferenceSession(sys.argv[1])
-image = PIL.Image.open(sys.argv[2]).convert("RGB").resize(session.get_inputs()[0].shape[1:3])
+image = PIL.Image.open(sys.argv[2]).convert("RGB")
 print(session.run(None, {"images": numpy.asarray(image)[None]})[0].argmax())
 """
 

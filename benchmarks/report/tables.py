@@ -1212,6 +1212,21 @@ TABLES: Final[Mapping[str, Sequence[Table]]] = {
             {"cpu_ms_per_image": "NeuroFed", "spikingjelly_cpu_ms_per_image": "SpikingJelly"},
         ),
     ),
+    "exports": (
+        Table(
+            "An export against `neurofed predict`",
+            "measured",
+            ("variant",),
+            {
+                "files": "files",
+                "same_class": "share with the same class",
+                "difference_points": "largest difference in a confidence, points",
+                "predict_s": "`predict`",
+                "export_s": "export",
+                "graph_bytes": "size of the graph",
+            },
+        ),
+    ),
     "interoperability": (
         Table(
             "Converted networks; NIR's tests also have ill-formed graphs",

@@ -182,11 +182,16 @@ def run_integer_network(
     return maps, counts
 
 
+def count_token_spikes(weights: TokenWeights, x: Tensor) -> tuple[Tensor, Tensor]:
+    """The signed numbers of spikes of tokens (..., C), and the value of one spike in each token (..., 1)."""
+    scaled = (x - weights.centre) * weights.gain
+    units = scaled.abs().amax(-1, keepdim=True).clamp_min(MIN_PEAK) / MAX_COUNT
+    offset = MAX_COUNT + 1
+    return (scaled * units.reciprocal() + (offset + 0.5)).floor() - offset, units
+
+
 def multiply_tokens(weights: TokenWeights, x: Tensor) -> tuple[Tensor, int]:
     """See `TokenWeights.multiply`."""
-    scaled = (x - weights.centre) * weights.gain
-    units = scaled.abs().amax(1, keepdim=True).clamp_min(MIN_PEAK) / MAX_COUNT
-    offset = MAX_COUNT + 1
-    counts = (scaled * units.reciprocal() + (offset + 0.5)).floor() - offset
+    counts, units = count_token_spikes(weights, x)
     sums = counts.double() @ weights.unpack().double().T
     return sums.float() * weights.scale * units + weights.bias, int(counts.count_nonzero())

@@ -51,7 +51,7 @@ def write(model: TrainedModel, path: Path, given: TensorInput | None = None) -> 
     if ending in _OTHER_FORMATS:
         raise ConfigError(f"{path}: the format {ending} is not supported; use the ending .safetensors, .onnx or .nir")
     if ending == ".onnx":
-        from workloads.prediction.onnx_file import write_onnx
+        from neurofed.api.exporting import write_onnx
 
         write_onnx(model, path, given)
     elif ending == ".nir":

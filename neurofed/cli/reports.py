@@ -217,7 +217,14 @@ def _render_trend(run: JsonObject) -> str:
     type=click.Path(dir_okay=False, path_type=Path),
     metavar="FILE",
     help="Write the current model to FILE, for `neurofed predict --model FILE` on any machine. FILE.onnx is for "
-    "ONNX Runtime (extra `onnx`), FILE.nir for other spiking libraries and chips (extra `interop`).",
+    "ONNX Runtime (extra `onnx`), and comes with the folder FILE-onnx, which predicts without NeuroFed. FILE.nir is "
+    "for other spiking libraries and chips (extra `interop`).",
+)
+@click.option(
+    "--check",
+    type=click.Path(exists=True, file_okay=False, path_type=Path),
+    metavar="FOLDER",
+    help="Compare the export to ONNX with `neurofed predict` on the files in FOLDER too. Nothing of them is kept.",
 )
 def export(
     run: str,
@@ -227,6 +234,7 @@ def export(
     jsonl: str | None,
     otlp: str | None,
     model: Path | None,
+    check: Path | None,
 ) -> None:
     """Export the model of RUN, or its metrics and traces to other tools.
 
@@ -235,13 +243,25 @@ def export(
     tools = (tensorboard, mlflow, jsonl, otlp)
     if all(target is None for target in (*tools, model)):
         raise click.UsageError("nothing to export: add --model, --tensorboard, --mlflow, --jsonl or --otlp")
+    if check is not None and (model is None or model.suffix.lower() != ".onnx"):
+        raise click.UsageError("--check compares an export to ONNX: add --model FILE.onnx, or remove --check")
     if model is not None:
-        from neurofed.api import trained_model
-
-        trained_model.write(trained_model.load_from_run(run, out), model)
-        click.echo(model)
+        _export_model(run, out, model, check)
     if any(target is not None for target in tools):
         _export_metrics(find_model(out, run)[0] / EVENTS_FILE if model else find_event_log(out, run), *tools)
+
+
+def _export_model(run: str, out: Path, path: Path, check: Path | None) -> None:
+    from neurofed.api import trained_model
+
+    model = trained_model.load_from_run(run, out)
+    if path.suffix.lower() == ".onnx":
+        from neurofed.api.exporting import write_onnx
+
+        click.echo(write_onnx(model, path, check=check).describe(), err=True)
+    else:
+        trained_model.write(model, path)
+    click.echo(path)
 
 
 def _export_metrics(

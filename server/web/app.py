@@ -270,7 +270,10 @@ class _Handlers:
         if request.state.role is not Role.OPERATOR:
             raise HTTPException(403, "downloading a model needs a token with the role operator")
         feed = await self._feeds.get(request.path_params["run_id"])
-        return await self._exporter.export(feed.run)
+        file_format = request.query_params.get("format", "safetensors")
+        if file_format not in ("safetensors", "onnx"):
+            raise HTTPException(400, f"format: expected safetensors or onnx, got {file_format[:40]!r}")
+        return await self._exporter.export(feed.run, onnx=file_format == "onnx")
 
     async def predict(self, request: Request) -> Response:
         """The answer of a run's current model for an uploaded file."""

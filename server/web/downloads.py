@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+import shutil
 import sys
 import tempfile
 from pathlib import Path
@@ -35,22 +36,30 @@ class ModelExporter:
     def __init__(self) -> None:
         self._lock = asyncio.Lock()
 
-    async def export(self, run: Run) -> Response:
-        """The current model of a run, as a file to download.
+    async def export(self, run: Run, *, onnx: bool = False) -> Response:
+        """The current model of a run, as a model file. With `onnx`, it is a zip file of the export's folder.
 
         Raises:
             RunStateError: if the run has no model that can be exported, or the export took too long.
         """
         folder = tempfile.TemporaryDirectory(prefix="neurofed-")
-        path = Path(folder.name, f"model{MODEL_FILE_SUFFIX}")
+        path = Path(folder.name, "model.onnx" if onnx else f"model{MODEL_FILE_SUFFIX}")
         try:
             async with self._lock:
                 await _write_model(run.folder.absolute(), path)
+                if onnx:
+                    path = await asyncio.to_thread(_pack_export, path, run.run_id)
         except BaseException:
             folder.cleanup()
             raise
-        name, cleanup = run.run_id + MODEL_FILE_SUFFIX, BackgroundTask(folder.cleanup)
+        name, cleanup = run.run_id + ("-onnx.zip" if onnx else MODEL_FILE_SUFFIX), BackgroundTask(folder.cleanup)
         return FileResponse(path, media_type="application/octet-stream", filename=name, background=cleanup)
+
+
+def _pack_export(graph_file: Path, run_id: str) -> Path:
+    parent = graph_file.parent
+    export = (parent / f"{graph_file.stem}-onnx").rename(parent / f"{run_id}-onnx")
+    return Path(shutil.make_archive(str(parent / "export"), "zip", parent, export.name))
 
 
 async def _write_model(run_folder: Path, path: Path) -> None:

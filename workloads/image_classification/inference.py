@@ -13,6 +13,7 @@ from workloads.data.transforms import Pixels, as_tensor
 from workloads.image_classification.settings import Settings
 from workloads.own_data import KINDS, format_class_names
 from workloads.prediction import FileInput, TensorInput
+from workloads.readers.exported.inputs import ImageInput
 from workloads.readers.squares import SquareReader
 from workloads.samples import Sample
 
@@ -32,7 +33,8 @@ def describe_file_input(
     fitted = f"{_FITS[settings.fit]}, and {scaled}"
     description = f"(N, rows, columns, 3): RGB from 0 to 255; each image {fitted}"
     encoded = scaling and f"at each step the image, {fitted}: {scaling}"
-    tensor = TensorInput("images", (settings.size, settings.size, 3), description, "uint8", encode, encoded)
+    shape, reader = (settings.size, settings.size, 3), ImageInput(settings.size, settings.fit)
+    tensor = TensorInput("images", shape, description, "uint8", encode, encoded, reader=reader)
     return FileInput(
         classes, KINDS["images"], lambda path: encode(as_tensor(read(path)[None])), standalone, tensor=tensor
     )

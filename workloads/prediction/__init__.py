@@ -6,7 +6,10 @@ import base64
 from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol, runtime_checkable
+from typing import TYPE_CHECKING, Any, NamedTuple, Protocol, runtime_checkable
+
+from workloads.readers.answers import STILL_WARNING as STILL_WARNING
+from workloads.readers.answers import UNKNOWN_ABOVE as UNKNOWN_ABOVE
 
 if TYPE_CHECKING:
     import torch
@@ -14,12 +17,8 @@ if TYPE_CHECKING:
     from neuro_engine.network import SpikingNetwork
     from neurofed.scoring.evaluation import Comparison
     from workloads.prediction.scan import FileScan
+    from workloads.readers.exported.inputs import GraphInput
     from workloads.readers.videos import FrameFormat, VideoWindow
-
-UNKNOWN_ABOVE: Final = 1.0
-"""An example is unknown if its `Prediction.unknown_score` is higher."""
-STILL_WARNING: Final = "nothing moves, so the model has no action to classify"
-"""A `Prediction.warning` begins with this if the video or window is still."""
 
 
 def put_time_first(examples: torch.Tensor) -> torch.Tensor:
@@ -40,6 +39,10 @@ class TensorInput:
         encoded: describes what the network's `layers` take at each step, for NIR. If it is given, the network's forward
             method may prepare the input of its layers, and apply a softmax to their output.
         examples: a batch on which an export is checked. With None it is noise, on which a network may stay silent.
+        reader: makes an example of a file in an ONNX export. With None, the export's `predict.py` takes arrays.
+        free_axis: name of the first axis of an example, if an ONNX graph takes it at other lengths too.
+        batched: whether `encode` and the network can be traced for any number of examples, and not only for one.
+        tolerance: the largest difference of a confidence that rounding in ONNX Runtime can explain.
     """
 
     name: str
@@ -49,6 +52,10 @@ class TensorInput:
     encode: Callable[[torch.Tensor], torch.Tensor] = put_time_first
     encoded: str = ""
     examples: torch.Tensor | None = field(default=None, compare=False)
+    reader: GraphInput | None = None
+    free_axis: str = ""
+    batched: bool = True
+    tolerance: float = 0.01
 
 
 @dataclass(frozen=True, slots=True)
@@ -115,7 +122,6 @@ class FileInput:
             `Prediction.unknown_score` or None. Without this function, no example is ever unknown.
         tensor: the input of an exported model. With None it is the network's input, with the batch first.
         windows: how the model reads a part of a video. Without it, a long video has no timeline.
-        export_obstacle: what the model does that ONNX and NIR cannot describe, if anything.
     """
 
     classes: tuple[str, ...]
@@ -127,7 +133,6 @@ class FileInput:
     classify: Callable[[Any, torch.Tensor], tuple[torch.Tensor, torch.Tensor | None]] | None = None
     tensor: TensorInput | None = None
     windows: WindowInput | None = None
-    export_obstacle: str = ""
 
     def apply(self, network: torch.nn.Module, inputs: torch.Tensor) -> tuple[torch.Tensor, list[float | None]]:
         """The output (B, classes) of the whole network, and the `Prediction.unknown_score` of each example."""

@@ -19,11 +19,12 @@ from neurofed.version import __version__
 from workloads.prediction import FileInput, TensorInput
 from workloads.prediction.model_file import TrainedModel
 from workloads.prediction.predictor import Predictor
+from workloads.prediction.timeline import read_clip_s
 from workloads.task import AnyTask, RoundContext, as_task
 from workloads.training.parameters import load_state
 
 CHECKED_BATCH_SIZE = 5
-_TOLERANCE = 0.05
+TOLERANCE = 0.05
 """Largest difference in most of the checked examples, as a fraction of the largest output."""
 
 
@@ -37,6 +38,7 @@ class ExportedModel:
         classes: names of the outputs; empty if they are not classes.
         reading: how a classifier reads files; None if the model reads none.
         metadata: the origin of the model, and the classes as JSON.
+        predictor: applies `network` to files; None if the model reads none.
     """
 
     network: SpikingNetwork
@@ -44,6 +46,7 @@ class ExportedModel:
     classes: tuple[str, ...]
     reading: FileInput | None
     metadata: dict[str, str | int]
+    predictor: Predictor | None = None
 
     def draw_examples(self, count: int) -> Tensor:
         """A batch as `input.encode` takes it: of the input's examples, or of noise in bytes or in zeros and ones."""
@@ -92,33 +95,39 @@ def prepare_export(
         task = as_task(prepared)
         reading = task.file_input()
         answers = reading is None and task.file_answer(model.scores) is not None
-        obstacle = reading.export_obstacle if reading else ""
         tensor = given or (reading and reading.tensor)
-        described = None if obstacle else tensor or _find_input(task, plain_only=answers)
+        described = tensor or _find_input(task, plain_only=answers)
         if described is None:
-            upscaler = ", or see `neurofed upscale --onnx`" if model.workload == "super-resolution" else ""
             reason = "makes captions or images with code around its network" if answers else "has no example input"
             raise ConfigError(
-                f"{file_format} cannot describe this model, because {model.workload!r} {obstacle or reason}; "
-                + (advice or f"export FILE.safetensors instead{upscaler}")
+                f"{file_format} cannot describe this model, because {model.workload!r} {reason}; "
+                + (advice or "export FILE.safetensors instead")
             )
+        predictor = None
         if reading:
-            network = Predictor(task, reading, model.weights, Chip.load(DEFAULT_CHIP)).network
+            predictor = Predictor(task, reading, model.weights, Chip.load(DEFAULT_CHIP), read_clip_s(model.scores))
+            network = predictor.network
         else:
             network = task.build_model().eval()
             load_state(network, model.weights)
         classes = reading.classes if reading else task.classes
+    metadata = {**describe_origin(model), "classes": json.dumps(classes)}
+    return ExportedModel(network, described, classes, reading, metadata, predictor)
+
+
+def describe_origin(model: TrainedModel) -> dict[str, str | int]:
+    """The metadata that all exports of a run's model have."""
     origin: dict[str, str | int] = {"run": model.run, "round": model.round_number, "workload": model.workload}
-    metadata = {**origin, "neurofed": __version__, "classes": json.dumps(classes)}
+    origin["neurofed"] = __version__
     if model.guarantee:
-        metadata["guarantee"] = json.dumps(model.guarantee)
-    return ExportedModel(network, described, classes, reading, metadata)
+        origin["guarantee"] = json.dumps(model.guarantee)
+    return origin
 
 
 def describe_difference(expected: Tensor, outputs: Tensor) -> str:
     """How an export's outputs (B, ...) differ; empty if they do not. Rounding may flip a spike in some examples."""
     difference = (expected - outputs).abs().reshape(len(expected), -1).amax(1).median()
-    return "" if difference <= _TOLERANCE * expected.abs().max() else f"the outputs differ by {difference:.3g}"
+    return "" if difference <= TOLERANCE * expected.abs().max() else f"the outputs differ by {difference:.3g}"
 
 
 def find_module_call(network: SpikingNetwork) -> ModuleCall | None:

@@ -19,19 +19,18 @@ from neurofed.errors import CheckpointError, ConfigError, DataError
 from workloads.base import FederatedTask
 from workloads.data.private.listing import is_archive
 from workloads.own_data import KINDS, describe_read_error
-from workloads.prediction import STILL_WARNING, UNKNOWN_ABOVE, FileAnswer, FileInput, Prediction, WindowInput
+from workloads.prediction import STILL_WARNING, FileAnswer, FileInput, Prediction, WindowInput
 from workloads.prediction.cost_table import CostTable
 from workloads.prediction.counted_network import CountedNetwork
 from workloads.prediction.frame_picture import PICTURE_FORMAT, add_frame, announce_frame
 from workloads.prediction.timeline import check_window
-from workloads.readers.motion.pauses import is_still
+from workloads.readers.answers import STILL_UNKNOWN_SCORE
 from workloads.readers.motion.stretches import ASSUMED_ACTION_S
 from workloads.readers.timeline import LONG_CLIPS, Timeline, find_shown_range, is_long
 from workloads.readers.videos import Video, VideoWindow
 from workloads.training.parameters import load_state
 
 _Counted = tuple[Prediction, Trace | None]
-_STILL_UNKNOWN_SCORE = 2 * UNKNOWN_ABOVE
 _LOOSE_CLIPS = 2
 """A video that is so many times as long as the model's clips has probably more than one action."""
 _UNKNOWN_LENGTH = (
@@ -249,11 +248,11 @@ class Predictor:
             inputs = input_spec.windows.read(window)
             if not inputs.numel():
                 scores = tuple((name, 1 / len(input_spec.classes)) for name in input_spec.classes)
-                return Prediction(file, scores, warning=STILL_WARNING, unknown_score=_STILL_UNKNOWN_SCORE), None
+                return Prediction(file, scores, warning=STILL_WARNING, unknown_score=STILL_UNKNOWN_SCORE), None
             prediction, trace = self._classify(file, input_spec, inputs, draw)
-            # Noise can pass for a gesture. The answer stays, because a model may have a class for still scenes
+            # The answer stays, because a model may have a class for still scenes
             is_known_by_appearance = bool(input_spec.windows.other_frames) and not prediction.unknown
-            if self.finds_actions and not is_known_by_appearance and window.end_s == math.inf and is_still(window):
+            if self.timeline.lacks_action(window, is_known_by_appearance=is_known_by_appearance):
                 prediction = _add_warning(prediction, STILL_WARNING)
             if prediction.png and self.finds_actions:  # such a model draws only the movement that it sees
                 prediction = replace(prediction, png=add_frame(prediction.png, window))

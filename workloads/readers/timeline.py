@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from pathlib import Path
@@ -10,7 +11,7 @@ from typing import Final
 from .host import warn_once
 from .motion.actions import find_actions
 from .motion.change import FRAME_FORMAT
-from .motion.pauses import find_spans
+from .motion.pauses import find_spans, is_still
 from .motion.stretches import ASSUMED_ACTION_S
 from .videos import Video, VideoWindow
 
@@ -51,6 +52,10 @@ class Timeline:
             spans = find_spans(video.open_in_format(FRAME_FORMAT), min(self.span_s, self._choose_window_s()))
             return _iter_found(file, video, spans)
         return video.iter_windows(self._choose_window_s())
+
+    def lacks_action(self, window: VideoWindow, *, is_known_by_appearance: bool) -> bool:
+        """Whether the answer for a whole video needs `STILL_WARNING`, because noise can pass for a gesture."""
+        return self.finds_actions and not is_known_by_appearance and window.end_s == math.inf and is_still(window)
 
     def _choose_window_s(self) -> float:
         if self.clip_s is None:

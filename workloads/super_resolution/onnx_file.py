@@ -1,4 +1,4 @@
-"""Writes a network for photos as an ONNX graph, with its time steps unrolled.
+"""Describes a network for photos as an ONNX graph, with its time steps unrolled.
 
 The input `image` is float32 (N, 3, H, W), RGB from 0 to 1. The output `enlarged` is (N, 3, S H, S W) for a
 network of the scale S.
@@ -6,14 +6,21 @@ network of the scale S.
 
 from __future__ import annotations
 
+from collections.abc import Mapping
+from functools import partial
 from pathlib import Path
+from typing import Any
 
 import numpy as np
 import torch
 
 from neuro_engine.layers import SpikingConv2d
 from neurofed.errors import ConfigError
-from neurofed.storage.files import write_atomically
+from workloads.export.folder import Exportable
+from workloads.export.samples import write_small_photos
+from workloads.own_data import KINDS
+from workloads.readers.exported.inputs import TileInput
+from workloads.super_resolution.common.inference import TiledEnlarger, upscale_file
 from workloads.super_resolution.common.onnx_builder import GraphBuilder, add_bands
 from workloads.super_resolution.distilled.model import Student
 from workloads.super_resolution.distilled.photo_student import CONTRAST_FLOOR, LOG_SHIFT, PhotoStudent, SpikingResNet
@@ -24,17 +31,42 @@ from workloads.super_resolution.integer.onnx_graph import add_network
 from workloads.super_resolution.photos.latent import BLOCK
 from workloads.super_resolution.photos.resize import enlarge
 
+_TOLERANCE_LEVELS = 0.5
+"""The mean difference of a result's pixels that rounding can explain, in grey levels. It flips spikes at hard edges."""
 
-def write_onnx(path: Path, student: Student | IntegerUpscaler) -> None:
-    """Write the whole way from the image to the enlarged image.
+
+def describe_upscaler(
+    student: Student | IntegerUpscaler, origin: Mapping[str, object], denoise: bool | None = None
+) -> Exportable:
+    """The network for the exporter. `origin` begins its metadata, and `denoise` is as in `upscale_file`.
 
     Raises:
-        ConfigError: if the student is a U-Net, or the extra is missing.
+        ConfigError: if the student is a U-Net.
     """
     if not isinstance(student, PhotoStudent | IntegerUpscaler):
         raise ConfigError(
             "a U-Net student cannot be exported to ONNX; train one of residual blocks with --preset photos"
         )
+    enlarger = student.build_enlarger()
+    if isinstance(enlarger, TiledEnlarger):
+        stride = BLOCK // enlarger.scale
+        margin = enlarger.margin + enlarger.margin % 2
+        tiles = TileInput(enlarger.scale, stride * enlarger.tile, stride * margin, 2 * stride, denoise)
+    else:
+        tiles = TileInput(enlarger.scale, enlarger.tile, enlarger.margin, denoise=denoise)
+
+    def answer(file: Path, result: Path) -> dict[str, Any]:
+        upscale_file(enlarger, file, result, denoise=denoise)
+        return {"result": result.name}
+
+    metadata = {**origin, "input": "(N, 3, rows, columns): RGB from 0 to 1", "scale": enlarger.scale}
+    return Exportable(
+        partial(build_graph, student), metadata, tiles, KINDS["images"], _TOLERANCE_LEVELS, write_small_photos, answer
+    )
+
+
+def build_graph(student: PhotoStudent | IntegerUpscaler) -> Any:
+    """The `ModelProto` of the whole way from the image to the enlarged image."""
     g = GraphBuilder()
     low = g("Sub", g("Mul", "image", 2.0), 1.0)
     if isinstance(student, PhotoStudent):
@@ -44,7 +76,7 @@ def write_onnx(path: Path, student: Student | IntegerUpscaler) -> None:
     else:
         pixels = add_network(g, student, low)
     g("Clip", g("Div", g("Add", pixels, 1.0), 2.0), 0.0, 1.0, name="enlarged")
-    write_atomically(path, g.serialize(student.build_enlarger().scale))
+    return g.build_model(student.build_enlarger().scale)
 
 
 def _add_student(g: GraphBuilder, student: PhotoStudent, low: str) -> str:

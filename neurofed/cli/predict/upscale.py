@@ -25,6 +25,7 @@ from neurofed.cli.imports import pause_garbage_collection
 from neurofed.cli.options import json_option, out_option
 from neurofed.errors import ConfigError, DataError
 from neurofed.system.progress import show_share_done
+from neurofed.version import __version__
 
 if TYPE_CHECKING:
     from workloads.progress import Progress
@@ -80,7 +81,7 @@ _FILE_TYPE = click.Path(dir_okay=False, path_type=Path)
 )
 @click.option("--overwrite", is_flag=True, help="Replace earlier results of another image or model.")
 @click.option(
-    "--onnx", type=_FILE_TYPE, help="Write the network, which removes no noise, to this ONNX file (extra `onnx`)."
+    "--onnx", type=_FILE_TYPE, help="Export the network to this ONNX file, as `neurofed export` does (extra `onnx`)."
 )
 def upscale(
     images: tuple[Path, ...],
@@ -103,10 +104,6 @@ def upscale(
         raise click.UsageError("no input: give an image or a folder")
     if run_id and model_name:
         raise click.UsageError("--run and --model cannot be used together: remove one")
-    if denoise and onnx:
-        raise click.UsageError(
-            "--denoise and --onnx cannot be used together, because the file has only the network: remove one"
-        )
     if not run_id:
         warn_of_options("out", reason="without --run, because it is the folder of the runs: -o names the result")
     if not images:
@@ -115,17 +112,23 @@ def upscale(
         model = load_scaled_model(int(scale) if scale else None, run_id, model_name, out, denoise=denoise)
     jobs = list_jobs(images, output, model.scale, file_format or "")
     if onnx:
-        _export(model, onnx, run_id or model_name)
+        _export(model, onnx, run_id, model_name, out)
     _print_results((upscale_one(model, job, _show_progress, overwrite=overwrite) for job in jobs), len(jobs))
 
 
-def _export(model: ScaledModel, path: Path, name: str) -> None:
-    from workloads.super_resolution.onnx_file import write_onnx
+def _export(model: ScaledModel, path: Path, run_id: str, model_name: str, out: Path) -> None:
+    from neurofed.api import trained_model
+    from neurofed.api.exporting import write_upscaler
+    from workloads.prediction.export import describe_origin
 
+    name = run_id or model_name
     if model.student is None:
         advice = "leave out --scale" if model.scale == 2 else "choose a run of super-resolution with upsampler=bicubic"
         raise ConfigError(f"--onnx: cannot export the model of {name!r} at a scale of {model.scale}: {advice}")
-    write_onnx(path, model.student)
+    origin: dict[str, str | int] = {"model": Path(model_name).name or "shipped", "neurofed": __version__}
+    if run_id:
+        origin = describe_origin(trained_model.load_from_run(run_id, out))
+    click.echo(write_upscaler(model.student, path, origin, model.denoise).describe(), err=True)
     click.echo(path)
 
 

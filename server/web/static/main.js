@@ -74,6 +74,8 @@ function drawHeading(run, rounds) {
   at("model-link").href = ofRun(run.run_id, "model");
   const mayUseModel = role === "operator" && (run.best?.round === 0 || !run.rounds_planned || rounds.some((round) => round.checkpointed));
   show(at("model-link"), mayUseModel);
+  at("onnx-link").href = ofRun(run.run_id, "model?format=onnx");
+  show(at("onnx-link"), mayUseModel);
   offerUpload(mayUseModel ? run.run_id : null, run.workload);
   show(at("run-reason"), Boolean(entry.reason));
   redraw(at("run-reason"), entry, () => [run.state === "failed" && h("strong", {}, "Failed: "), ...marked(entry.reason)]);
@@ -311,6 +313,11 @@ function listen() {
     event.preventDefault();
     toast("Preparing the model file…");
     download(ofRun(state.id, "model"), `${state.id}.safetensors`).catch((error) => toast(error.message));
+  };
+  at("onnx-link").onclick = (event) => {
+    event.preventDefault();
+    toast("Exporting and checking the model…");
+    download(ofRun(state.id, "model?format=onnx"), `${state.id}-onnx.zip`).catch((error) => toast(error.message));
   };
   at("compare").onclick = () => compare().catch((error) => toast(error.message));
   at("pick").onchange = (event) => choose(event.target.value);

@@ -37,10 +37,9 @@ def test_a_list_has_the_presets_of_the_code(page, phrase, presets):
     assert read_presets(page, phrase) == presets
 
 
-def test_each_video_preset_with_a_backbone_has_its_onnx_input_or_no_export():
-    exported = set(re.findall(r"^\| `tclsta`, preset `([\w-]+)`", (DOCS / "engine.md").read_text(), re.MULTILINE))
-    refused = read_presets("predict", "cannot be exported to ONNX")
-    assert find_presets([VIDEOS], lambda settings: settings.backbone) <= exported ^ refused
+def test_each_video_preset_with_a_backbone_has_its_onnx_input():
+    rows = re.findall(r"^\| `tclsta`, presets? (.*?) \|", (DOCS / "engine.md").read_text(), re.MULTILINE)
+    assert find_presets([VIDEOS], lambda settings: settings.backbone) <= set(re.findall(r"`([\w-]+)`", "".join(rows)))
 
 
 def test_the_steps_for_compose_without_internet_cover_each_preset_with_only_resnet18():

@@ -6,33 +6,14 @@ from typing import Any
 
 import torch
 
-from neurofed.plugins import import_extra
+from workloads.export.nodes import OPSET, NodeBuilder
 from workloads.super_resolution.common import bands
 
-_OPSET, _IR_VERSION = 17, 8
+_IR_VERSION = 8
 
 
-class GraphBuilder:
-    """Collects nodes. A value is its name; numbers and tensors become constants."""
-
-    def __init__(self) -> None:
-        self._onnx = import_extra("onnx", "onnx")
-        self._nodes: list[Any] = []
-        self._constants: list[Any] = []
-
-    def __call__(self, operator: str, *inputs: Any, name: str = "", **attributes: Any) -> str:
-        """Add a node, and return its output."""
-        name = name or f"{operator}{len(self._nodes)}"
-        self._nodes.append(self._onnx.helper.make_node(operator, [*map(self.value, inputs)], [name], **attributes))
-        return name
-
-    def value(self, x: Any) -> str:
-        """The name of a value, or of a new constant."""
-        if isinstance(x, str):
-            return x
-        name = f"constant{len(self._constants)}"
-        self._constants.append(self._onnx.numpy_helper.from_array(torch.as_tensor(x).detach().numpy(), name))
-        return name
+class GraphBuilder(NodeBuilder):
+    """Collects the nodes of an upscaler."""
 
     def mean(self, values: list[str]) -> str:
         """The mean of several values."""
@@ -48,16 +29,15 @@ class GraphBuilder:
         energy = self("ReduceMean", self("Mul", details, details), axes=[1])
         return self("Sqrt", self.local_mean(self.local_mean(energy)))
 
-    def serialize(self, scale: int) -> bytes:
-        """The content of the file."""
-        helper = self._onnx.helper
+    def build_model(self, scale: int) -> Any:
+        """The `ModelProto`."""
+        helper = self.onnx.helper
         ends = (
-            [helper.make_tensor_value_info(name, self._onnx.TensorProto.FLOAT, ["N", 3, f"{times}H", f"{times}W"])]
+            [helper.make_tensor_value_info(name, self.onnx.TensorProto.FLOAT, ["N", 3, f"{times}H", f"{times}W"])]
             for name, times in (("image", ""), ("enlarged", scale))
         )
-        graph = helper.make_graph(self._nodes, "spiking student", *ends, self._constants)
-        model = helper.make_model(graph, opset_imports=[helper.make_opsetid("", _OPSET)], ir_version=_IR_VERSION)
-        return bytes(model.SerializeToString())
+        graph = helper.make_graph(self.nodes, "spiking student", *ends, self.constants)
+        return helper.make_model(graph, opset_imports=[helper.make_opsetid("", OPSET)], ir_version=_IR_VERSION)
 
 
 def add_bands(g: GraphBuilder, colours: str) -> str:

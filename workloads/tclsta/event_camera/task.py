@@ -33,6 +33,7 @@ from workloads.readers.events.steps import (
     sample_events,
     vary_sample,
 )
+from workloads.readers.exported.inputs import EventInput
 from workloads.settings import data_folder
 from workloads.task import Loss, RoundContext
 from workloads.tclsta.data.datasets import GeneratedClips, Recordings
@@ -128,11 +129,13 @@ class EventClassifier(ClassificationTask[Settings, SpikingNetwork]):
         s = self.settings
         sensor = "{0}x{0}".format(FORMATS[s.data].sensor) if s.data in FORMATS else s.sensor
         own = replace(s, data="own", folder="", sensor=sensor, classes=format_class_names(self.classes))
-        sample = EventSampler.from_settings(own)
+        reader = EventInput(EventSampler.from_settings(own), s.frames, s.size)
 
         def read(path: Path) -> Tensor:
-            return self.encode(self.to_input(sample(path).astype(np.float32))[None])
+            return self.encode(reader.read(path)[None])
 
         description = "(N, steps, 2, rows, columns): ON and OFF spikes as 0 or 1, from steps of equal event counts"
-        tensor = TensorInput("spikes", (s.frames, POLARITIES, s.size, s.size), description, encode=self.encode)
+        tensor = TensorInput(
+            "spikes", (s.frames, POLARITIES, s.size, s.size), description, encode=self.encode, reader=reader
+        )
         return FileInput(self.classes, KINDS["recordings"], read, own, tensor=tensor)

@@ -10,6 +10,7 @@ import torch
 import torch.nn.functional as F
 from torch import Tensor
 
+from neuro_engine.kernels.choice import is_exporting
 from workloads.readers.clips.changes import STEPS_PER_INTERVAL
 from workloads.readers.videos import Bytes
 
@@ -75,9 +76,14 @@ def draw_images(images: Tensor) -> Bytes:
 
 def _standardise(changes: Tensor) -> Tensor:
     roots = (changes + _ROOT_OFFSET).sqrt()
-    centred = roots - roots.mean((1, 2, 3), keepdim=True)
-    spread = centred.square().mean((1, 2, 3), keepdim=True).sqrt()
+    centred = roots - _average(roots)
+    spread = _average(centred.square()).sqrt()
     return (centred / (spread + _CONTRAST_FLOOR)).clamp(-_MAX_INPUT, _MAX_INPUT)
+
+
+def _average(images: Tensor) -> Tensor:
+    """The mean of each clip. A graph sums in float64, because the long sums of ONNX Runtime drift in float32."""
+    return (images.double() if is_exporting() else images).mean((1, 2, 3), keepdim=True).to(images.dtype)
 
 
 def _draw(rng: np.random.Generator, *shape: int) -> Tensor:

@@ -6,18 +6,20 @@ host    spikes -> how often and where each channel fires, image by image;  the c
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from typing import Final, cast
 
 import torch
 from torch import Tensor
 
 from neuro_engine.built_in import mark_workload_module
+from neuro_engine.kernels.choice import is_exporting
 from neuro_engine.models.pretrained.stages import run_stages
 from neuro_engine.models.pretrained.trained_stages import compute_place_moments, train_stages_at_once
 from workloads.pretrained.classifier import LinearClassifier
 from workloads.pretrained.family import Backbone
 from workloads.pretrained.stages import TunedStages
+from workloads.readers.clips.changes import MAX_VIEWS
 from workloads.tclsta.settings import COLOURS, Settings
 
 STAGES: Final = 2
@@ -73,20 +75,40 @@ class MotionClassifier(LinearClassifier):
 
     def choose_views(self, x: Tensor) -> tuple[Tensor, Tensor | None, Tensor]:
         """Of each clip, the view that is most like the training clips: its features, unknown score and images."""
-        images = x[0, :, : self.view_size]
-        features = self.layers["stages"](images[None])[0]
-        scores = self.statistics.unknown_scores(features) if self.has_sums else None
+        views = self._iter_traced_views(x) if is_exporting() else self._iter_views(x)
+        features, scores, images = next(views)
         if scores is None:
             return features, None, images
-        for start in range(self.view_size, int(x.shape[2]), self.view_size):
-            view = x[0, :, start : start + self.view_size]
-            present = view.any(1)
-            if not present.any():
-                break
-            others = features.index_put((present,), self.layers["stages"](view[present][None])[0])
-            other_scores = cast(Tensor, self.statistics.unknown_scores(others))
-            is_better = present & (_VIEW_ADVANTAGE * other_scores < scores)
-            scores = torch.where(is_better, other_scores, scores)
-            features = torch.where(is_better[:, None], others, features)
-            images = torch.where(is_better[:, None], view, images)
+        for other_features, other_scores, other_images in views:
+            is_better = (other_images != 0).any(1) & (_VIEW_ADVANTAGE * cast(Tensor, other_scores) < scores)
+            scores = torch.where(is_better, cast(Tensor, other_scores), scores)
+            features = torch.where(is_better[:, None], other_features, features)
+            images = torch.where(is_better[:, None], other_images, images)
         return features, scores, images
+
+    def _iter_views(self, x: Tensor) -> Iterator[tuple[Tensor, Tensor | None, Tensor]]:
+        """The candidates of `choose_views`. Absent views do not pass through the network."""
+        first, *others = x[0].split(self.view_size, 1)
+        features = self.layers["stages"](first[None])[0]
+        yield features, self._score(features), first
+        for images in others:
+            present = images.any(1)
+            if not present.any():
+                return
+            features = features.index_put((present,), self.layers["stages"](images[present][None])[0])
+            yield features, self._score(features), images
+
+    def _iter_traced_views(self, x: Tensor) -> Iterator[tuple[Tensor, Tensor | None, Tensor]]:
+        """The same for a graph, which takes any number of views. It repeats them, because none can win twice."""
+        clips = x.shape[1]
+        features = self.layers["stages"](x.reshape(1, -1, self.view_size)).reshape(clips, -1, self.statistics.features)
+        scores, images = self._score(features), x.reshape(clips, -1, self.view_size)
+
+        def select(values: Tensor, view: int) -> Tensor:
+            return torch.cat([values] * MAX_VIEWS, 1)[:, view]
+
+        for view in range(MAX_VIEWS):
+            yield select(features, view), None if scores is None else select(scores, view), select(images, view)
+
+    def _score(self, features: Tensor) -> Tensor | None:
+        return self.statistics.unknown_scores(features) if self.has_sums else None

@@ -20,7 +20,8 @@ from workloads.own_data import KINDS, Array, OwnData, format_class_names
 from workloads.prediction import FileInput, TensorInput, WindowInput
 from workloads.pretrained.statistics import Sums
 from workloads.progress import Progress
-from workloads.readers.clips.changes import MAX_VIEWS, ChangeReader
+from workloads.readers.clips.changes import MAX_VIEWS
+from workloads.readers.exported.inputs import VideoInput
 from workloads.readers.motion.change import FRAME_FORMAT
 from workloads.samples import MAX_SAMPLES, Sample, png
 from workloads.task import SumsMethod, SumsValidation, evaluation_mode
@@ -66,6 +67,10 @@ class MotionTask(MotionStreamTask[MotionClassifier]):
     def encode_views(self, views: Array) -> Tensor:
         """All views of one clip as the model's input."""
         return F.pad(self.encode(views), (0, 0, 0, MAX_VIEWS - len(views))).reshape(1, 1, -1)
+
+    def encode_clips(self, views: Tensor) -> Tensor:
+        """The same for clips with equally many views, which may be flattened in any way: (B, ...)."""
+        return self.encode(views.reshape(-1, *self.reader.shape)).reshape(1, views.shape[0], -1)
 
     def collate(self, examples: Sequence[Labelled], rng: np.random.Generator | None = None) -> Batch:
         clips = [self.select_views(clip) for clip, _ in examples]
@@ -182,7 +187,7 @@ class MotionTask(MotionStreamTask[MotionClassifier]):
 
     def file_input(self) -> FileInput:
         reader = self.reader
-        description = f"(N, steps, rows, columns): frame differences, as {ChangeReader.__module__}.{reader!r} reads"
+        description = f"(N, views x steps, rows, columns): the frame differences of one to three views of {reader!r}"
         return FileInput(
             self.classes,
             KINDS["clips"],
@@ -190,7 +195,15 @@ class MotionTask(MotionStreamTask[MotionClassifier]):
             replace(self.settings, data="own", folder="", classes=format_class_names(self.classes)),
             attention=lambda model, views: png(self.draw_view(model, views)),
             classify=MotionClassifier.classify,
-            tensor=TensorInput("changes", reader.shape, description, "uint8", self.encode),
+            tensor=TensorInput(
+                "changes",
+                reader.shape,
+                description,
+                "uint8",
+                self.encode_clips,
+                reader=VideoInput(reader),
+                free_axis="steps",
+            ),
             windows=WindowInput(
                 FRAME_FORMAT, lambda window: self.encode_views(reader.read_window(window)), finds_actions=True
             ),

@@ -6,11 +6,11 @@ from functools import cached_property
 from typing import Final, Protocol
 
 import torch
+from torch import Tensor
 
 from neuro_engine.models.pretrained.xclip.spiking import SpikingTower
 from neuro_engine.network import SpikingNetwork
 from neurofed import metrics
-from workloads.own_data import Array
 from workloads.pretrained import frozen
 from workloads.pretrained.xclip import is_xclip, open_tower
 from workloads.readers.clips.joint import FrameReader
@@ -27,7 +27,7 @@ class FrozenStreams(Protocol):
 
     @property
     def key(self) -> str:
-        """Names all that `extract_summaries` depends on, for caches."""
+        """Names all that `summarise` depends on, for caches."""
 
     @property
     def summary_sizes(self) -> dict[str, int]:
@@ -38,10 +38,10 @@ class FrozenStreams(Protocol):
         """What the chip computes, as the layer `backbone`."""
 
     @property
-    def export_obstacle(self) -> str:
-        """See `FileInput`."""
+    def tolerance(self) -> float:
+        """See `TensorInput`."""
 
-    def extract_summaries(self, clips: Array) -> Array:
+    def summarise(self, clips: Tensor) -> Tensor:
         """The bytes of all summaries (B, F), for the vectors of `JointReader.frames`."""
 
     def count_host_work(self) -> dict[str, float]:
@@ -51,7 +51,7 @@ class FrozenStreams(Protocol):
 class FlowStreams(FeatureExtractor):
     """The `FrozenStreams` of the preset `pretrained`: single frames, and the optical flow."""
 
-    export_obstacle = "computes the optical flow of its frozen streams with OpenCV, unlike --preset fine-tuned"
+    tolerance = 0.01
 
     @property
     def summary_sizes(self) -> dict[str, int]:
@@ -68,7 +68,7 @@ class FlowStreams(FeatureExtractor):
 class XclipStream:
     """X-CLIP as `FrozenStreams`. Its one summary is the mean of the frames' class tokens."""
 
-    export_obstacle = "runs X-CLIP in NeuroFed's integer kernel, unlike --preset fine-tuned"
+    tolerance = 0.05  # twelve blocks round their inputs to spikes, which magnifies the last bits of the host's floats
 
     def __init__(self, settings: Settings, reader: FrameReader) -> None:
         self._settings = settings
@@ -94,11 +94,11 @@ class XclipStream:
     def network(self) -> SpikingNetwork:
         return SpikingNetwork({"backbone": self._tower}).eval()
 
-    def extract_summaries(self, clips: Array) -> Array:
-        frames = torch.tensor(clips).view(-1, *self._reader.shape)
+    def summarise(self, clips: Tensor) -> Tensor:
+        frames = clips.reshape(-1, *self._reader.shape)
         # One by one, because torch rounds differently in another batch, and features are cached
         tokens = torch.cat([self._tower(clip).mean(1) for clip in frames.split(1)])
-        return ((0.5 + tokens / _TOKEN_RANGE).clamp(0, 1) * LEVELS).round().byte().numpy()
+        return ((0.5 + tokens / _TOKEN_RANGE).clamp(0, 1) * LEVELS).round().byte()
 
     def count_host_work(self) -> dict[str, float]:
         macs = self._tower.converted.layout.count_host_macs(self._reader.frames)

@@ -10,7 +10,6 @@ from torch import Tensor
 from neuro_engine.built_in import mark_workload_module
 from workloads.pretrained.family import Backbone
 from workloads.pretrained.network import WithBackbone
-from workloads.readers.clips.changes import MAX_VIEWS
 from workloads.readers.clips.views import LEVELS
 from workloads.tclsta.fine_tuned.model import MotionClassifier
 from workloads.tclsta.fused.frozen_streams import FrozenStreams
@@ -49,9 +48,8 @@ class FusedClassifier(MotionClassifier):
         self.stream_weights.mul_(factor)
 
     def split_input(self, x: Tensor) -> tuple[Tensor, Tensor]:
-        """The views, and the rest."""
-        end = MAX_VIEWS * self.view_size
-        return x[..., :end], x[..., end:]
+        """The views, and the summaries."""
+        return _split_end(x, sum(self.summary_sizes))
 
     def compute_frozen_logits(self, scores: Tensor) -> Tensor:
         """(B, K) from the scores of the linear heads (B, K, E)."""
@@ -75,15 +73,25 @@ class FusedClassifier(MotionClassifier):
 class FusedNetwork(WithBackbone[FusedClassifier]):
     """The whole network. Its input has a clip's views, and then the vector of `JointReader.frames`."""
 
-    def __init__(self, streams: FrozenStreams, trained: FusedClassifier) -> None:
+    def __init__(self, streams: FrozenStreams, frames_size: int, trained: FusedClassifier) -> None:
         super().__init__(streams.network.layers["backbone"] if streams.network else None, trained.eval())
         self._streams = streams
+        self._frames_size = frames_size
 
     def forward(self, x: Tensor) -> Tensor:
         return self.classify(x)[0]
 
+    def split_input(self, x: Tensor) -> tuple[Tensor, Tensor]:
+        """The views, and the frames."""
+        return _split_end(x, self._frames_size)
+
     def classify(self, x: Tensor) -> tuple[Tensor, Tensor | None]:
         """See `FusedClassifier`."""
-        views, frames = self.trained.split_input(x)
-        summaries = torch.from_numpy(self._streams.extract_summaries(frames[0].byte().numpy()))
+        views, frames = self.split_input(x)
+        summaries = self._streams.summarise(frames[0].byte())
         return self.trained.classify(torch.cat([views, summaries[None] / LEVELS], 2))
+
+
+def _split_end(x: Tensor, size: int) -> tuple[Tensor, Tensor]:
+    """Split off the last values. The views before them are not counted, because a graph takes any number of them."""
+    return x[..., :-size], x[..., -size:].reshape(1, -1, size)

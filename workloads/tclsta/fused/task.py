@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from functools import partial
@@ -16,7 +17,7 @@ from neuro_engine.trace import Trace
 from workloads.base import Batch
 from workloads.data.dataset import Dataset, Labelled, Splits
 from workloads.own_data import Array, OwnData
-from workloads.prediction import FileInput, WindowInput
+from workloads.prediction import FileInput, TensorInput, WindowInput
 from workloads.pretrained.backbone import trace_network
 from workloads.pretrained.features import FeatureDataset
 from workloads.pretrained.statistics import RidgeHead, Sums
@@ -24,6 +25,7 @@ from workloads.pretrained.xclip import is_xclip
 from workloads.progress import Progress
 from workloads.readers.clips.joint import JointReader
 from workloads.readers.clips.views import LEVELS
+from workloads.readers.exported.inputs import VideoInput
 from workloads.readers.motion.change import FRAME_FORMAT
 from workloads.readers.videos import VideoWindow
 from workloads.samples import png
@@ -182,13 +184,30 @@ class FusedTask(MotionTask):
         return replace(
             super().file_input(),
             read=windows.read_file,
-            attention=lambda network, x: png(self.draw_view(network.trained, network.trained.split_input(x)[0])),
+            attention=lambda network, x: png(self.draw_view(network.trained, network.split_input(x)[0])),
             # Streams of its own, because a prediction counts the work of their layers
-            complete=partial(FusedNetwork, create_streams(self.settings)),
+            complete=partial(FusedNetwork, create_streams(self.settings), self._joint_reader.frames.length),
             classify=FusedNetwork.classify,
-            tensor=None,
+            tensor=self._describe_tensor(),
             windows=windows,
-            export_obstacle=self._streams.export_obstacle,
+        )
+
+    def _describe_tensor(self) -> TensorInput:
+        reader, size = self._joint_reader, self._joint_reader.frames.length
+
+        def encode(clips: Tensor) -> Tensor:
+            return torch.cat([self.encode_clips(clips[:, size:]), clips[None, :, :size].float()], 2)
+
+        return TensorInput(
+            "clip",
+            (size + math.prod(reader.changes.shape),),
+            f"(1, bytes): the frames of {reader!r}, followed by one to three views",
+            "uint8",
+            encode,
+            reader=VideoInput(reader),
+            free_axis="bytes",
+            batched=False,
+            tolerance=self._streams.tolerance,
         )
 
     def _read_window(self, window: VideoWindow) -> Tensor:
@@ -201,7 +220,7 @@ def summarise_clips(clips: Dataset[Labelled], reader: JointReader, streams: Froz
 
     def summarise(vectors: Array) -> Array:
         frames, views = np.split(vectors, [reader.frames.length], 1)
-        return np.hstack([streams.extract_summaries(frames), views])
+        return np.hstack([streams.summarise(torch.tensor(frames)).numpy(), views])
 
     return FeatureDataset(clips, summarise, streams.key, batch_size=1)
 

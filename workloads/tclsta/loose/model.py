@@ -79,14 +79,14 @@ class WindowClassifier(SummedClassifier):
 
     def _score(self, windows: Tensor) -> Tensor:
         scores: Tensor = self.layers["readout"](windows.flatten(0, 1)[None])
-        return scores.reshape(-1, int(windows.shape[1]), self.statistics.classes)
+        return scores.reshape(windows.shape[0], -1, self.statistics.classes)
 
     def pool(self, scores: Tensor) -> Tensor:
         """(B, classes) from the scores of the attention head (B, W, classes)."""
-        windows = int(scores.shape[1])
-        spans = max(1, windows // PREDICTION_WINDOWS)
-        smoothing = create_smoothing(windows // spans, spans)
-        return (smoothing.to(scores.device) @ scores.float()).amax(1)
+        clips, count = scores.shape[0], min(int(scores.shape[1]), PREDICTION_WINDOWS)
+        # Windows of different spans do not overlap. So one matrix serves all spans, and a graph takes any number
+        smoothed = create_smoothing(count, 1).to(scores.device) @ scores.float().reshape(clips, count, -1)
+        return smoothed.reshape(clips, -1, self.statistics.classes).amax(1)
 
     def classify(self, x: Tensor) -> tuple[Tensor, Tensor | None]:
         """The logits, and the mean `FeatureStatistics.unknown_scores` of the windows if the model has a detector."""

@@ -23,6 +23,7 @@ from workloads.pretrained.frozen import find_digest
 from workloads.pretrained.statistics import Sums
 from workloads.progress import Progress
 from workloads.readers.clips.windows import PREDICTION_WINDOWS, WINDOWS, WindowReader
+from workloads.readers.exported.inputs import VideoInput
 from workloads.readers.motion.change import FRAME_FORMAT
 from workloads.readers.videos import VideoWindow
 from workloads.samples import MAX_SAMPLES, Sample, png
@@ -90,7 +91,7 @@ class LooseTask(MotionStreamTask[WindowClassifier]):
     def encode_windows(self, clips: Array | Tensor) -> Tensor:
         """The maps of clips (B, W, steps, S, S) as their images (1, B, W intervals size size)."""
         images = self.encode(clips.reshape(-1, *self.reader.shape))
-        return images.reshape(1, -1, clips.shape[1] * self.settings.frames * self.settings.size**2)
+        return images.reshape(1, clips.shape[0], -1)
 
     def begin_round(self, model: WindowClassifier, context: RoundContext) -> None:
         """The global model chooses the windows that train."""
@@ -233,10 +234,7 @@ class LooseTask(MotionStreamTask[WindowClassifier]):
             maps = reader.read_window(window)
             return self.encode_windows(maps[None]) if len(maps) else torch.empty(0)
 
-        exported = replace(reader, max_spans=1)
-        description = (
-            f"(N, windows, steps, rows, columns): frame differences, as {WindowReader.__module__}.{exported!r} reads"
-        )
+        description = f"(N, windows x spans, steps, rows, columns): the frame differences of {reader!r}"
         return FileInput(
             self.classes,
             KINDS["clips"],
@@ -244,6 +242,14 @@ class LooseTask(MotionStreamTask[WindowClassifier]):
             replace(self.settings, data="own", folder="", classes=format_class_names(self.classes)),
             attention=lambda model, inputs: png(self._draw_attention(model, inputs)),
             classify=WindowClassifier.classify,
-            tensor=TensorInput("changes", (reader.windows, *reader.shape), description, "uint8", self.encode_windows),
+            tensor=TensorInput(
+                "changes",
+                (reader.windows, *reader.shape),
+                description,
+                "uint8",
+                self.encode_windows,
+                reader=VideoInput(reader),
+                free_axis="windows",
+            ),
             windows=WindowInput(FRAME_FORMAT, read_window, span_s=self.settings.span_s or math.inf),
         )

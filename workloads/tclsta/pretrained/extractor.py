@@ -34,19 +34,22 @@ class FeatureExtractor:
         """Names all that `extract` depends on, for caches."""
         return f"video features {features.VERSION} {self.backbone.digest if self.backbone else HOG}"
 
-    @torch.no_grad()
     def extract(self, clips: Array) -> Array:
         """The vectors of `FeatureLayout` for those of `ViewReader`."""
-        views = map(self.reader.unpack, torch.tensor(clips))
-        return torch.stack([self.layout.extract(clip, self._compute_static) for clip in views]).numpy()
+        return self._extract(torch.tensor(clips)).numpy()
 
-    def extract_summaries(self, clips: Array) -> Array:
+    def summarise(self, clips: Tensor) -> Tensor:
         """The start of each vector of `extract`: what the linear heads read."""
-        return self.extract(clips)[:, : sum(self.layout.summary_sizes)]
+        return self._extract(clips)[:, : sum(self.layout.summary_sizes)]
+
+    @torch.no_grad()
+    def _extract(self, clips: Tensor) -> Tensor:
+        views = map(self.reader.unpack, clips.reshape(-1, self.reader.length))
+        return torch.stack([self.layout.extract(clip, self._compute_static) for clip in views])
 
     def _compute_static(self, frames: Tensor) -> features.StaticFeatures:
         if not self.backbone:
             return features.StaticFeatures(features.compute_hog(frames))
-        pixels = (frames.movedim(1, 3) * LEVELS).round().byte().numpy()
+        pixels = (frames.permute(0, 2, 3, 1) * LEVELS).round().byte()
         maps = self.backbone.compute_maps(pixels, last=True)
         return features.describe_spikes(maps, self.backbone.converted, embeds=self.layout.embeds)

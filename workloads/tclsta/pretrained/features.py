@@ -13,7 +13,6 @@ from dataclasses import dataclass
 from typing import ClassVar, Final, NamedTuple
 
 import torch
-import torch.nn.functional as F
 from torch import Tensor
 
 from workloads.pretrained.family import Backbone, BackboneShape
@@ -23,6 +22,7 @@ from workloads.tclsta.pretrained.descriptors import (
     GRID_SIZE,
     MAX_CONTRAST,
     MOMENTS_SIZE,
+    average_cells,
     normalise,
     summarise_grid,
     summarise_moments,
@@ -123,7 +123,7 @@ class FeatureLayout:
 
     def extract(self, clip: ClipViews, compute_static: Callable[[Tensor], StaticFeatures]) -> Tensor:
         """A clip's vector of bytes. `compute_static` takes frames (N, 3, S, S) from 0 to 1."""
-        frames = torch.cat([view[self.static_frames] for view in (clip.whole, clip.region)]).movedim(3, 1)
+        frames = torch.cat([view[self.static_frames] for view in (clip.whole, clip.region)]).permute(0, 3, 1, 2)
         static_summaries, static = self._describe_static(compute_static(frames))
         motion_summaries, motion = self._describe_motion(clip.histograms)
         parts = (static_summaries, motion_summaries, static, motion)
@@ -136,7 +136,7 @@ class FeatureLayout:
 
     def _describe_motion(self, histograms: Tensor) -> tuple[Tensor, Tensor]:
         """As `_describe_static`."""
-        sizes = [maps.square().mean(1).sqrt() for maps in (histograms, histograms.diff(dim=1))]
+        sizes = [maps.square().mean(1).sqrt() for maps in (histograms, histograms[:, 1:] - histograms[:, :-1])]
         return torch.stack(sizes, 1), histograms[1]
 
 
@@ -187,7 +187,7 @@ class FineLayout(FeatureLayout):
         summaries, maps = FeatureLayout._describe_static(self, features)
         if features.embeddings is not None:
             summaries = features.embeddings.unflatten(0, (2, -1)).mean(1)
-        return summaries, F.adaptive_avg_pool2d(maps.square(), self.static[-1]).sqrt()
+        return summaries, average_cells(maps.square(), self.static[-1]).sqrt()
 
     def _describe_motion(self, histograms: Tensor) -> tuple[Tensor, Tensor]:
         whole, region = normalise(histograms)
@@ -218,11 +218,17 @@ def scale_spikes(maps: dict[int, Tensor], backbone: BackboneShape) -> Tensor:
 
 def compute_hog(frames: Tensor) -> Tensor:
     """Static maps without a backbone: histograms of oriented gradients (Dalal and Triggs, CVPR 2005)."""
-    grey = F.adaptive_avg_pool2d(frames.mean(1, keepdim=True), _HOG_SIDE)
-    down, across = torch.gradient(grey, dim=(2, 3))
+    grey = average_cells(frames.mean(1, keepdim=True), _HOG_SIDE)
+    down, across = _differentiate(grey), _differentiate(grey.transpose(2, 3)).transpose(2, 3)
     angles = torch.arange(_HOG_ORIENTATIONS).view(-1, 1, 1) * (math.pi / _HOG_ORIENTATIONS)
     along = (across * angles.cos() + down * angles.sin()).abs()
     length = along.amax(1, keepdim=True)
-    histograms = F.adaptive_avg_pool2d(length * (along / length.clamp_min(1e-9)) ** _HOG_SHARPNESS, _HOG_CELLS)
+    histograms = average_cells(length * (along / length.clamp_min(1e-9)) ** _HOG_SHARPNESS, _HOG_CELLS)
     contrast = histograms.mean((1, 2, 3), keepdim=True) + _HOG_NOISE
     return (histograms / (_HOG_LIMIT * contrast)).clamp_max(1).sqrt()
+
+
+def _differentiate(images: Tensor) -> Tensor:
+    """`torch.gradient` down the rows, which ONNX lacks."""
+    first, last = images[:, :, 1:2] - images[:, :, :1], images[:, :, -1:] - images[:, :, -2:-1]
+    return torch.cat([first, (images[:, :, 2:] - images[:, :, :-2]) / 2, last], 2)

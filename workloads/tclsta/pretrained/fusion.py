@@ -93,11 +93,11 @@ class LinearHeads(nn.Module):
     def forward(self, summaries: Sequence[Tensor]) -> Tensor:
         """Each head's class scores minus the class prior: (batch, classes, heads)."""
         scores = [scale(x) @ weight.T for (scale, weight), x in zip(self._heads, summaries, strict=True)]
-        return torch.stack(scores, 2) * self.has_sums
+        return torch.stack(scores, 2) * float(self.has_sums)
 
     def fuse(self, scores: Tensor, weights: Tensor) -> Tensor:
         """Estimates (B, K) of the classes' probabilities, from scores (B, K, E) and weights (K, E)."""
-        shares = self.shares * self.has_sums
+        shares = self.shares * float(self.has_sums)
         fused = (scores * weights).sum(2) + shares
         return fused * compute_class_factors(shares) if self._is_balanced else fused
 
@@ -191,7 +191,10 @@ class LinearHeads(nn.Module):
         if not step:
             return None
         products = torch.from_numpy(parts[-1]).double().view(self._classes, len(self._sizes) + 1, -1) / _SCORE_LEVELS**2
-        if not torch.equal(products, products.mT) or float(torch.linalg.eigvalsh(products).min()) < -1e-3:
+        if (
+            not torch.equal(products, products.transpose(-2, -1))
+            or float(torch.linalg.eigvalsh(products).min()) < -1e-3
+        ):
             raise UpdateError("no clips can have these totals, so a worker has sent wrong feature statistics")
         is_uneven = self._balanced is None and are_uneven(self.shares.tolist())
         self.summed_classes.fill_(-self._checksum if is_uneven else self._checksum)

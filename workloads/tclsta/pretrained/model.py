@@ -110,7 +110,9 @@ class CoincidenceHead(nn.Module):
         weights = attention.detach().transpose(0, 1).flatten(1)[:, None]
         places = widen(spikes).transpose(1, 2).flatten(2)
         centred = places - (places * weights).sum(2, keepdim=True)
-        covariance = (centred * weights @ centred.mT).flatten(1).index_select(1, self._pairs.to(spikes.device))
+        covariance = (
+            (centred * weights @ centred.transpose(-2, -1)).flatten(1).index_select(1, self._pairs.to(spikes.device))
+        )
         roots = covariance * (covariance.abs() + _SQRT_EPSILON).rsqrt()
         return F.log_softmax(self.out(self.dropout(_COINCIDENCE_GAIN * F.layer_norm(roots, roots.shape[1:]))), 1)
 

@@ -16,11 +16,12 @@ from neurofed import metrics
 from workloads.data.dataset import Labelled, Splits
 from workloads.data.private.duplicates import group_by
 from workloads.own_data import KINDS, Array, OwnData, format_class_names
-from workloads.prediction import FileInput, WindowInput
+from workloads.prediction import FileInput, TensorInput, WindowInput
 from workloads.pretrained.confidence import CONFIDENCE_SIZE, fit_logit_factor, sum_confidences
 from workloads.pretrained.features import FeatureDataset
 from workloads.pretrained.statistics import Sums
 from workloads.readers.clips.views import LEVELS, ClipViews
+from workloads.readers.exported.inputs import VideoInput
 from workloads.samples import Sample, png
 from workloads.task import RoundContext, SumsMethod, SumsValidation, ValidationQuery
 from workloads.tclsta.advice import advise_after_poor_run
@@ -222,7 +223,15 @@ class PretrainedTclsta(StreamsTask[FeatureStreams]):
             complete=lambda trained: VideoClassifier(backbone.converted if backbone else None, reader, trained),
             classify=VideoClassifier.classify,
             windows=WindowInput(reader.frame_format, lambda window: _to_input(reader.read_window(window))),
-            export_obstacle="finds the moving region and its optical flow with OpenCV",
+            tensor=TensorInput(
+                "clip",
+                (reader.length,),
+                f"(1, bytes): the frames and the flow of {reader!r}",
+                "uint8",
+                lambda clips: clips[None],
+                reader=VideoInput(reader),
+                batched=False,
+            ),
         )
 
 

@@ -13,6 +13,7 @@ from workloads.data.event_sets import FORMATS
 from workloads.own_data import KINDS, format_class_names
 from workloads.prediction import FileInput, TensorInput, WindowInput
 from workloads.readers.events.frames import clips_to_inputs
+from workloads.readers.exported.inputs import VideoInput
 from workloads.readers.videos import FrameFormat, VideoWindow
 from workloads.settings import require
 from workloads.tclsta.data import videos
@@ -24,8 +25,8 @@ _LEAST_SIDE = 27
 """Smaller frames of DVS128 Gesture have one event per spike in training, but several in other recordings."""
 
 
-def describe_file_input(settings: Settings, classes: tuple[str, ...]) -> FileInput:
-    """Describe how files become the input of a model with these settings.
+def describe_file_input(settings: Settings, classes: tuple[str, ...], tensor: TensorInput) -> FileInput:
+    """Describe how files become the input of a model with these settings. `tensor` is from `describe_clips`.
 
     Raises:
         ConfigError: if recordings of this data set are only read as a whole data set.
@@ -33,7 +34,7 @@ def describe_file_input(settings: Settings, classes: tuple[str, ...]) -> FileInp
     s = settings
     if s.data != "own" and s.data not in FORMATS and s.data not in videos.FORMATS:
         windows = WindowInput(FrameFormat(s.size, fit=s.fit), lambda window: _read_like_generated(window, s))
-        return FileInput(classes, KINDS["clips"], windows.read_file, windows=windows)
+        return FileInput(classes, KINDS["clips"], windows.read_file, tensor=tensor, windows=windows)
     endings = KINDS["clips"] | KINDS["recordings"] if s.data == "own" else KINDS["clips"]
     own = replace(s, data="own", folder="", cache="", classes=format_class_names(classes))
     if s.data in FORMATS:
@@ -46,7 +47,8 @@ def describe_file_input(settings: Settings, classes: tuple[str, ...]) -> FileInp
         endings = KINDS["recordings"]
     decode = create_decoder(own)
     windows = WindowInput(decode.frame_format, lambda window: _to_batch(decode.read_window(window)))
-    return FileInput(classes, endings, lambda path: _to_batch(decode(path)), own, windows=windows)
+    tensor = replace(tensor, reader=VideoInput(decode))
+    return FileInput(classes, endings, lambda path: _to_batch(decode(path)), own, tensor=tensor, windows=windows)
 
 
 def describe_clips(settings: Settings, encode: Callable[[torch.Tensor], torch.Tensor], *, flow: bool) -> TensorInput:

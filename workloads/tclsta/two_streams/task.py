@@ -93,7 +93,7 @@ class ClipClassifier(ClassificationTask[Settings, M]):
 
     def file_input(self) -> FileInput:
         tensor = describe_clips(self.settings, self.encode, flow=self._flow)
-        return replace(describe_file_input(self.settings, self.classes), tensor=tensor)
+        return describe_file_input(self.settings, self.classes, tensor)
 
 
 class StreamsTask(ClipClassifier[S]):

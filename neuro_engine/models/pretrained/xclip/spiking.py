@@ -6,12 +6,15 @@ import json
 from collections.abc import Mapping
 from dataclasses import dataclass
 from functools import lru_cache
+from typing import Any
 
+import torch
 import torch.nn.functional as F
 from torch import Tensor, nn
 
 from neuro_engine.built_in import mark_engine_module
 from neuro_engine.kernels import reference
+from neuro_engine.kernels.choice import is_exporting
 from neuro_engine.kernels.integer_check import choose_instructions
 from neuro_engine.kernels.native.integer import SIGNED_LIMIT, IntegerNetwork, MapFormat, Step
 from neuro_engine.kernels.native.tokens import MAX_COUNT, TokenWeights
@@ -63,6 +66,18 @@ def _read_layout(header: Header) -> TowerLayout:
     return layout
 
 
+class _ByteProduct(torch.autograd.Function):
+    """ONNX's MatMulInteger. With counts below 128, its pairs of products do not saturate on any processor."""
+
+    @staticmethod
+    def forward(_: Any, counts: Tensor, weights: Tensor, offset: Tensor) -> Tensor:
+        return ((counts.float() - offset) @ weights.float()).int()  # a trace needs only the shape
+
+    @staticmethod
+    def symbolic(graph: Any, counts: Any, weights: Any, offset: Any) -> Any:
+        return graph.op("MatMulInteger", counts, weights, offset)
+
+
 @mark_engine_module
 class TokenLinear(EngineLayer):
     """A frozen linear layer from tokens (..., C) to currents. The chip runs it as a 1x1 convolution over the tokens."""
@@ -70,10 +85,13 @@ class TokenLinear(EngineLayer):
     def __init__(self, weights: TokenWeights | Tensor) -> None:
         super().__init__(ConvSynapse(1, 0), LIF(), None, analog_input=True)
         self._weights = weights
+        self._unpacked: Tensor | None = None
         if isinstance(weights, TokenWeights):
             self.input_spikes = 2 * MAX_COUNT + 1  # as many bits as the counts need with their sign
 
     def forward(self, x: Tensor) -> Tensor:
+        if is_exporting():
+            return self._multiply_in_graph(x)
         tokens = x.flatten(0, -2).contiguous()
         currents, events = self._multiply(tokens)
         if self.trace is not None:
@@ -81,6 +99,21 @@ class TokenLinear(EngineLayer):
             record = StepRecorder(network, ((0, self.name, self.analog_input, self.input_spikes, 1),))
             record(self.trace, (events, events, 0))
         return currents.view(*x.shape[:-1], -1)
+
+    def unpack_for_export(self) -> None:
+        """Call this before a trace, which cannot follow the unpacking of the kernel's weights."""
+        if isinstance(self._weights, TokenWeights):
+            self._unpacked = self._weights.unpack().T.contiguous()
+
+    def _multiply_in_graph(self, x: Tensor) -> Tensor:
+        """`reference.multiply_tokens`, with a product of bytes. Float weights would take four times the space."""
+        weights = self._weights
+        if isinstance(weights, Tensor):
+            return F.linear(x, weights)
+        counts, units = reference.count_token_spikes(weights, x)
+        offset = torch.tensor(MAX_COUNT + 1, dtype=torch.uint8)
+        sums: Tensor = _ByteProduct.apply((counts + (MAX_COUNT + 1)).byte(), self._unpacked, offset)  # type: ignore[no-untyped-call]
+        return sums.float().reshape(*x.shape[:-1], weights.outputs) * weights.scale * units + weights.bias
 
     def _multiply(self, tokens: Tensor) -> tuple[Tensor, int]:
         if isinstance(self._weights, Tensor):

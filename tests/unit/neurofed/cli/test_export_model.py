@@ -59,7 +59,7 @@ def test_onnx_takes_the_pixels_of_an_image_and_names_the_classes(settings) -> No
     export("m.onnx", **settings)
     session = onnxruntime.InferenceSession("m.onnx")
     ports = [(port.name, port.shape) for port in (*session.get_inputs(), *session.get_outputs())]
-    assert ports == [("images", ["N", 16, 16, 3]), ("probabilities", ["N", 10])]
+    assert ports == [("images", ["N", "H", "W", 3]), ("probabilities", ["N", 10])]
     ((probabilities,),) = session.run(None, {"images": np.asarray(Image.open("image.png"))[None]})
     classes = json.loads(session.get_modelmeta().custom_metadata_map["classes"])
     assert dict(zip(classes, probabilities, strict=True)) == pytest.approx(predict_image(), abs=1e-5)

@@ -3,6 +3,7 @@
 import asyncio
 import json
 import random
+import zipfile
 from types import SimpleNamespace
 
 import pytest
@@ -73,6 +74,10 @@ def test_a_model_that_calls_every_dog_a_deer_warns_on_every_view(tmp_path):
     assert trained_model.read(download.path).scores["balanced-accuracy"] == 0.5
     asyncio.run(download.background())
     assert not download.path.parent.exists()
+    download = asyncio.run(ModelExporter().export(run, onnx=True))
+    with zipfile.ZipFile(download.path) as archive:
+        assert {"r-onnx/model.onnx", "r-onnx/predict.py", "r-onnx/readers/host.py"} < set(archive.namelist())
+    asyncio.run(download.background())
 
     quality, html = report["quality"], (tmp_path / "r" / "report.html").read_text().replace("&#39;", "'")
     assert (quality["confusion"], quality["balanced_accuracy"]) == ([[80, 0], [4, 0]], 0.5)

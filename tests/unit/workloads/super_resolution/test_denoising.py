@@ -7,6 +7,7 @@ import numpy as np
 import pytest
 from click.testing import CliRunner
 from PIL import Image, ImageDraw, ImageFont
+from support.exported import predict_alone
 from support.predict import stored_run
 
 import neurofed
@@ -138,7 +139,8 @@ def test_other_networks_denoise_a_transparent_image(options, tmp_path):
         assert np.asarray(result)[:, 20:, :3].std() < 10
 
 
-def test_an_onnx_file_cannot_denoise(tmp_path):
-    done = CliRunner().invoke(cli, ["upscale", "--denoise", "--onnx", str(tmp_path / "x.onnx")])
-    assert "--denoise and --onnx cannot be used together" in done.stderr
-    assert not list(tmp_path.iterdir())
+@pytest.mark.slow
+def test_an_export_follows_the_choice_not_to_denoise(tmp_path):
+    CliRunner().invoke(cli, ["upscale", "--no-denoise", "--onnx", str(tmp_path / "x.onnx")], catch_exceptions=False)
+    (answer,) = predict_alone(tmp_path / "x-onnx", tmp_path / "x-onnx/samples/noisy.png")
+    assert np.diff(np.asarray(Image.open(answer["result"]), int)[::4, ::4], axis=0).std() > 20

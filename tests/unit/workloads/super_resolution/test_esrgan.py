@@ -31,7 +31,7 @@ from workloads.super_resolution.esrgan import source
 from workloads.super_resolution.esrgan.losses import _measure_dots, measure_texture_db, perceptual_loss
 from workloads.super_resolution.esrgan.model import load_esrgan
 from workloads.super_resolution.loading import load_network
-from workloads.super_resolution.onnx_file import write_onnx
+from workloads.super_resolution.onnx_file import build_graph
 from workloads.super_resolution.photos.images import generate_leaves
 from workloads.super_resolution.photos.latent import to_latent, to_pixels
 from workloads.super_resolution.photos.quality import measure_psnr
@@ -112,11 +112,10 @@ def test_tiles_have_no_seams(network):
 
 
 @pytest.mark.slow
-def test_onnx_agrees(network, kernel, tmp_path):
+def test_onnx_agrees(network, kernel):
     runtime = need("onnxruntime", "onnx")
-    write_onnx(tmp_path / "model.onnx", network)
     image = LOW.transpose(2, 0, 1)[None].astype(np.float32) / 255
-    (found,) = runtime.InferenceSession(tmp_path / "model.onnx").run(None, {"image": image})
+    (found,) = runtime.InferenceSession(build_graph(network).SerializeToString()).run(None, {"image": image})
     assert np.abs(255 * found[0].transpose(1, 2, 0) - network.build_enlarger()(LOW).clip(0, 255)).mean() < 0.005
 
 

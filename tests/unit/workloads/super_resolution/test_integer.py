@@ -30,7 +30,7 @@ from workloads.super_resolution.integer import source
 from workloads.super_resolution.integer.fast import FastUpscaler, save_fast_network
 from workloads.super_resolution.integer.imdn import load_imdn
 from workloads.super_resolution.loading import load_network
-from workloads.super_resolution.onnx_file import write_onnx
+from workloads.super_resolution.onnx_file import build_graph
 from workloads.super_resolution.photos.images import generate_leaves
 from workloads.super_resolution.photos.latent import to_pixels
 from workloads.super_resolution.photos.resize import enlarge
@@ -89,11 +89,10 @@ def test_tiles_have_no_seams(network, halve):
     assert np.quantile(np.abs(replace(whole, tile=16, margin=1)(LOW) - whole(LOW)), 0.99) > 0.1
 
 
-def test_onnx_agrees(network, kernel, tmp_path):
+def test_onnx_agrees(network, kernel):
     runtime = need("onnxruntime", "onnx")
-    write_onnx(tmp_path / "model.onnx", network)
     image = LOW.transpose(2, 0, 1)[None].astype(np.float32) / 255
-    (found,) = runtime.InferenceSession(tmp_path / "model.onnx").run(None, {"image": image})
+    (found,) = runtime.InferenceSession(build_graph(network).SerializeToString()).run(None, {"image": image})
     errors = np.abs(255 * found[0].transpose(1, 2, 0) - network.build_enlarger()(LOW).clip(0, 255))
     assert errors.mean() < 0.005
 

@@ -12,16 +12,17 @@ from PIL import Image
 from support.backbones import write_tiny_resnet
 from support.common import need
 from support.decoding import record_decoding
+from support.exported import predict_alone
 from support.gestures import CLASSES, add_walker, draw_gesture, draw_scene, draw_wall, to_bytes
 from support.tiny_xclip import TINY_LAYOUT, write_tiny_xclip
 
 import neurofed
+from neurofed.api.exporting import write_onnx
 from neurofed.api.trained_model import load_from_run
 from neurofed.errors import ConfigError, UpdateError
 from neurofed.local_fleet import LocalData
 from neurofed.simulation import run as simulation
 from workloads.prediction import model_file
-from workloads.prediction.onnx_file import write_onnx
 from workloads.prediction.timeline import join_windows
 from workloads.readers.clips.changes import ChangeReader
 from workloads.readers.clips.other_people import remove_bystanders, remove_passer_by
@@ -230,7 +231,7 @@ def test_a_model_file_predicts_offline(preset, request, parts, tmp_path, monkeyp
 
 
 @pytest.mark.slow
-def test_onnx_has_the_answers_of_the_motion_stream(motion, fused, parts, tmp_path):
+def test_onnx_has_the_answers_of_the_motion_stream(motion, parts, tmp_path):
     runtime = need("onnxruntime", "onnx")
     write_onnx(model := load(motion), path := tmp_path / "model.onnx")
     files = sorted(parts.glob("test/*/*.mp4"))
@@ -239,5 +240,18 @@ def test_onnx_has_the_answers_of_the_motion_stream(motion, fused, parts, tmp_pat
     expected = neurofed.predict(files, run=motion)
     np.testing.assert_allclose(confidences[:, 1], [dict(one.scores)["up"] for one in expected], atol=0.02)
     np.testing.assert_allclose(unknown_scores, [one.unknown_score for one in expected], rtol=0.1)
-    with pytest.raises(ConfigError, match="--preset fine-tuned"):
-        write_onnx(load(fused), path)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("preset", ["fused", "kinetics"])
+def test_an_export_chooses_the_view_and_finds_the_actions_without_neurofed(preset, request, tmp_path):
+    run = request.getfixturevalue(preset)
+    folder = write_onnx(load(run), tmp_path / "model.onnx").folder
+    crossed = write(tmp_path / "crossed.mp4", add_walker(draw_gesture("up")))
+    assert len(ChangeReader.from_settings(load(run).settings)(crossed)) > 1
+    files = [crossed, write(tmp_path / "long.mp4", draw_scene(["up", "down", "up"])[0])]
+    expected = [window for file in files for window in neurofed.predict_timeline(file, run=run)]
+    for answer, window in zip(predict_alone(folder, *files), expected, strict=True):
+        assert answer.get("start_s") == pytest.approx(window.start_s, abs=1e-3)
+        assert answer["classes"][0] == {"class": window.label, "confidence": pytest.approx(window.confidence, abs=0.01)}
+        assert answer["unknown_score"] == pytest.approx(window.unknown_score, rel=0.02)

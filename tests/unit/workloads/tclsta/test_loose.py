@@ -13,6 +13,7 @@ from support.gestures import CLASSES, draw_gesture, draw_wall
 
 import neurofed
 from neurofed import metrics
+from neurofed.api.exporting import write_onnx
 from neurofed.api.trained_model import load_from_run
 from neurofed.cli import cli
 from neurofed.errors import ConfigError, DataError, UpdateError
@@ -20,7 +21,6 @@ from neurofed.local_fleet import LocalData
 from neurofed.simulation import run as simulation
 from workloads.own_data import OwnData, list_examples
 from workloads.prediction import STILL_WARNING
-from workloads.prediction.onnx_file import write_onnx
 from workloads.readers.clips.windows import PARTS, PREDICTION_WINDOWS, WINDOWS, WindowReader
 from workloads.tclsta import WORKLOAD
 from workloads.tclsta.advice import advise_after_poor_run
@@ -306,3 +306,13 @@ def test_onnx_has_the_answers_of_predict(run, tmp_path):
     expected = neurofed.predict(files, run=run)
     np.testing.assert_allclose(confidences[:, 1], [dict(one.scores)["up"] for one in expected], atol=0.02)
     np.testing.assert_allclose(unknown_scores, [one.unknown_score for one in expected], rtol=0.1)
+
+
+@pytest.mark.slow
+def test_an_export_takes_a_clip_of_several_spans_and_a_still_one(run, tmp_path):
+    trained = load_from_run(run.name, run.parent)
+    model = replace(trained, settings=replace(trained.settings, span_s=2), scores={})
+    long = write(tmp_path / "clips/long.mp4", draw_loose("up", 3))
+    write(tmp_path / "clips/still.mp4", draw_gesture("up")[[0] * 12])
+    assert len(WindowReader.from_settings(model.settings)(long)) > len(WINDOWS)
+    assert "for 2 files" in write_onnx(model, tmp_path / "model.onnx", check=long.parent).checks[1]

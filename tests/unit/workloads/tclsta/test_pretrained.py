@@ -12,6 +12,7 @@ from support.tiny_clip import write_tiny_clip
 
 import neurofed
 from neuro_engine.chip import Chip
+from neurofed.api.exporting import write_onnx
 from neurofed.errors import ConfigError, DataError
 from neurofed.options import spec
 from neurofed.report.cost_remark import describe_cost
@@ -20,7 +21,6 @@ from worker.trainer import Trainer
 from workloads import registry, samples
 from workloads.own_data import OwnData, list_examples
 from workloads.prediction import model_file
-from workloads.prediction.export import prepare_export
 from workloads.prediction.predictor import Predictor
 from workloads.pretrained import frozen
 from workloads.tclsta import WORKLOAD
@@ -159,8 +159,7 @@ def test_a_model_file_of_clip_predicts_without_data_and_source_and_onnx_is_refus
     model_file.write(model.make_standalone(task.file_input()), tmp_path / "model.safetensors")
     (prediction,) = neurofed.predict([clips / "test/right/1.avi"], model=tmp_path / "model.safetensors")
     assert prediction.label == "right"
-    with pytest.raises(ConfigError, match=r"optical flow.*export FILE\.safetensors"):
-        prepare_export(model, "ONNX")
+    assert len(write_onnx(model, tmp_path / "model.onnx", check=clips / "test/right").checks) == 2
 
 
 @pytest.mark.slow

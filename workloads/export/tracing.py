@@ -1,4 +1,4 @@
-"""Writes a trained model as an ONNX graph: the scaling of its input, the network with its time steps unrolled, softmax.
+"""Traces a trained model as an ONNX graph: the encoding of its input, the unrolled time steps, and softmax.
 
 torch traces the code that also predicts; `neuro_engine.engines.exporting` says how it sees the layers.
 """
@@ -9,7 +9,6 @@ import contextlib
 import io
 import textwrap
 import warnings
-from pathlib import Path
 from typing import Any
 
 import torch
@@ -17,20 +16,18 @@ from torch import Tensor, nn
 
 from neuro_engine.built_in import mark_workload_module
 from neuro_engine.layers import Norm, SpikingLayer, WeightNorm
+from neuro_engine.models.pretrained.xclip.spiking import TokenLinear
 from neurofed.errors import ConfigError
 from neurofed.plugins import import_extra
-from neurofed.storage.files import write_atomically
-from workloads.prediction import TensorInput
+from workloads.export.nodes import OPSET
 from workloads.prediction.export import (
     CHECKED_BATCH_SIZE,
     ExportedModel,
     describe_difference,
     find_module_call,
-    prepare_export,
 )
-from workloads.prediction.model_file import TrainedModel
+from workloads.pretrained.network import WithBackbone
 
-OPSET = 17
 _BATCH_AXIS = "N"
 _TRACED_BATCH_SIZE = 2
 """An axis of 1 could be broadcast or dropped, and the graph would then not take other batches."""
@@ -41,12 +38,14 @@ _TRACING_ERRORS = (AttributeError, RuntimeError, TypeError)
 
 
 @mark_workload_module
-class _Pipeline(nn.Module):
+class Pipeline(nn.Module):
     """All that the graph computes."""
 
     def __init__(self, model: ExportedModel) -> None:
         super().__init__()
         self.network, self._model = model.network, model
+        if isinstance(model.network, WithBackbone):
+            self.trained = model.network.trained  # a trace needs all parameters, also those outside the layers
 
     def forward(self, examples: Tensor) -> tuple[Tensor, ...]:
         inputs, reading = self._model.input.encode(examples), self._model.reading
@@ -56,35 +55,29 @@ class _Pipeline(nn.Module):
         return (outputs,) if unknown_scores is None else (outputs, unknown_scores.float())
 
 
-def write_onnx(model: TrainedModel, path: Path, given: TensorInput | None = None) -> None:
-    """Write the graph, if it has the model's answers in ONNX Runtime. `given` is as in `prepare_export`.
-
-    `docs/engine.md` describes its input, outputs and metadata.
+def trace_graph(model: ExportedModel) -> Any:
+    """The `ModelProto`, if it has the network's outputs in ONNX Runtime. The network's weight norms are folded.
 
     Raises:
         ConfigError: if the model cannot be traced, or the extra `onnx` is missing.
-        StorageError: if the file cannot be written.
     """
     onnx, runtime = import_extra("onnx", "onnx"), import_extra("onnxruntime", "onnx")
-    exported = prepare_export(model, "ONNX", given)
-    examples = exported.draw_examples(CHECKED_BATCH_SIZE)
+    examples = model.draw_examples(CHECKED_BATCH_SIZE if model.input.batched else 1)
     with torch.no_grad():
-        expected = _Pipeline(exported)(examples)
-    _fold_weight_norms(exported.network)
+        expected = Pipeline(model)(examples)
+    _prepare_layers(Pipeline(model))
     try:
-        graph = onnx.load_from_string(_trace(exported, len(expected)))
+        content = _trace(model, len(expected))
     except _TRACING_ERRORS as error:
-        raise _explain(model, _find_failing_layer(exported) + str(error).strip()) from error
+        raise _explain(model, _find_failing_layer(model) + str(error).strip()) from error
+    graph = onnx.load_from_string(content)
     if not graph.graph.input:
         raise _explain(model, "its input leaves torch, for example as a NumPy array")
-    _set_shapes(graph, exported)
-    metadata = {**exported.metadata, "input": exported.input.description}
-    onnx.helper.set_model_props(graph, {name: str(value) for name, value in metadata.items()})
-    content = graph.SerializeToString()
-    del graph  # a pretrained network is large
-    if problem := _compare(runtime, content, {exported.input.name: examples.numpy()}, expected):
+    # The check of the export's folder runs single examples, so a batch is checked here
+    if model.input.batched and (problem := _compare(runtime, content, {model.input.name: examples.numpy()}, expected)):
         raise _explain(model, problem)
-    write_atomically(path, content)
+    _set_shapes(graph, model)
+    return graph
 
 
 def _compare(runtime: Any, content: bytes, inputs: dict[str, Any], expected: tuple[Tensor, ...]) -> str:
@@ -103,9 +96,10 @@ def _compare(runtime: Any, content: bytes, inputs: dict[str, Any], expected: tup
     return ""
 
 
-def _explain(model: TrainedModel, reason: str) -> ConfigError:
+def _explain(model: ExportedModel, reason: str) -> ConfigError:
     reason = textwrap.shorten(reason.strip().partition("\n")[0], _MAX_REASON_CHARS)
-    return ConfigError(f"a model of {model.workload!r} cannot be traced for ONNX ({reason}); export FILE.safetensors")
+    workload = model.metadata["workload"]
+    return ConfigError(f"a model of {workload!r} cannot be traced for ONNX ({reason}); export FILE.safetensors")
 
 
 @torch.no_grad()
@@ -122,7 +116,7 @@ def _find_failing_layer(model: ExportedModel) -> str:
     with contextlib.ExitStack() as hooks:
         for layer in names:
             hooks.enter_context(layer.register_forward_hook(keep))
-        _Pipeline(model)(model.draw_examples(_TRACED_BATCH_SIZE))
+        Pipeline(model)(model.draw_examples(_TRACED_BATCH_SIZE))
     for layer, arguments in inputs.items():
         try:
             _export(layer, arguments)
@@ -132,9 +126,11 @@ def _find_failing_layer(model: ExportedModel) -> str:
 
 
 @torch.no_grad()
-def _fold_weight_norms(network: nn.Module) -> None:
-    """Standardise the weights once, so that the graph has the same bits as the engines."""
+def _prepare_layers(network: nn.Module) -> None:
+    """Standardise the weights once, so that the graph has the same bits as the engines, and unpack those in bytes."""
     for layer in network.modules():
+        if isinstance(layer, TokenLinear):
+            layer.unpack_for_export()
         if isinstance(layer, SpikingLayer) and type(layer.norm) is WeightNorm:
             layer.weight.copy_(layer.synapse_weights()[0])
             layer.norm, layer.gain = Norm(), None
@@ -143,9 +139,11 @@ def _fold_weight_norms(network: nn.Module) -> None:
 @torch.no_grad()
 def _trace(model: ExportedModel, output_count: int) -> bytes:
     outputs = ["probabilities" if model.classes else "outputs", "unknown_score"][:output_count]
+    names = (_BATCH_AXIS if model.input.batched else "", model.input.free_axis)
+    axes = {axis: name for axis, name in enumerate(names) if name}
     return _export(
-        _Pipeline(model).eval(), (model.draw_examples(_TRACED_BATCH_SIZE),),
-        input_names=[model.input.name], output_names=outputs, dynamic_axes={model.input.name: {0: _BATCH_AXIS}},
+        Pipeline(model).eval(), (model.draw_examples(_TRACED_BATCH_SIZE if model.input.batched else 1),),
+        input_names=[model.input.name], output_names=outputs, dynamic_axes={model.input.name: axes},
     )  # fmt: skip
 
 

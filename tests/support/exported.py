@@ -1,0 +1,36 @@
+"""Runs the folder of an ONNX export as on another machine."""
+
+import importlib.metadata
+import json
+import subprocess
+import sys
+import tempfile
+from pathlib import Path
+
+from packaging.requirements import Requirement
+
+
+def run_alone(folder: Path, *arguments: object) -> subprocess.CompletedProcess[str]:
+    """Run its `predict.py` in a Python that has only the packages of its `requirements.txt`, and theirs."""
+    with tempfile.TemporaryDirectory() as site:
+        _link_packages((folder / "requirements.txt").read_text().split(), Path(site))
+        command = [sys.executable, "-S", "-B", str(folder / "predict.py"), "--threads=1", *map(str, arguments)]
+        environment = {"PYTHONPATH": site, "OMP_NUM_THREADS": "1"}
+        return subprocess.run(command, env=environment, capture_output=True, text=True, check=False)
+
+
+def predict_alone(folder: Path, *files: Path) -> list[dict[str, object]]:
+    """The answers of `run_alone`."""
+    done = run_alone(folder, "--json", *files)
+    assert done.returncode == 0, done.stderr
+    return list(map(json.loads, done.stdout.splitlines()))
+
+
+def _link_packages(requirements: list[str], site: Path) -> None:
+    for requirement in map(Requirement, requirements):
+        if requirement.marker is None or requirement.marker.evaluate({"extra": ""}):
+            package = importlib.metadata.distribution(requirement.name)
+            for name in {file.parts[0] for file in package.files or ()} - {".."}:
+                if not (site / name).exists():
+                    (site / name).symlink_to(str(package.locate_file(name)))
+            _link_packages(package.requires or [], site)

@@ -1,0 +1,1 @@
+"""Files that an export gets beside the readers. NeuroFed itself does not import them."""
