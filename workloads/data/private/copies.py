@@ -13,10 +13,10 @@ from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from workloads.data.clip_paths import ClipPath
 from workloads.data.private.file_digest import hash_content
 from workloads.data.private.held_out import Example, GroupName
 from workloads.data.private.walk import LeftOut, Reason
+from workloads.readers.clip_paths import ClipPath
 
 if TYPE_CHECKING:
     from workloads.data.private.listing import Listing

@@ -11,10 +11,10 @@ from typing import Final, TypeVar
 import numpy as np
 from PIL import Image
 
-from workloads.data.clip_paths import ClipPath
-from workloads.data.frame_folders import list_source_files
-from workloads.data.images import Bytes
 from workloads.data.private.held_out import Example
+from workloads.readers.clip_paths import ClipPath
+from workloads.readers.frame_folders import list_source_files
+from workloads.readers.images import Bytes
 
 T = TypeVar("T")
 K = TypeVar("K", bound=Hashable)

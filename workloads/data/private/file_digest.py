@@ -8,8 +8,8 @@ from pathlib import Path
 
 import xxhash
 
-from workloads.data.frame_folders import list_source_files
 from workloads.data.private.walk import FileVersion
+from workloads.readers.frame_folders import list_source_files
 
 _CHUNK_BYTES = 1 << 18
 _PIECES, _PIECE_BYTES = 16, 1 << 16

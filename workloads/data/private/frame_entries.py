@@ -10,11 +10,11 @@ from collections.abc import Iterable, Sequence
 from dataclasses import replace
 
 from neurofed.errors import ConfigError
-from workloads.data.clip_paths import ClipPath
-from workloads.data.frame_folders import select_frames
 from workloads.data.private.class_names import normalize_name
 from workloads.data.private.manifest import Entry
 from workloads.data.private.walk import get_name, get_parent
+from workloads.readers.clip_paths import ClipPath
+from workloads.readers.frame_folders import select_frames
 
 
 def find_frames(files: Iterable[str]) -> dict[str, list[str]]:

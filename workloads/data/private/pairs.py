@@ -20,13 +20,13 @@ from typing import Final
 from PIL import ExifTags
 
 from neurofed.errors import DataError
-from workloads.data.images import open_image
 from workloads.data.private.class_names import normalize_name
 from workloads.data.private.file_digest import read_file_version
 from workloads.data.private.layouts import create_ambiguity_error, recognise_layout
 from workloads.data.private.manifest import Arrangement
 from workloads.data.private.reading_options import PAIRS, advise_option
 from workloads.data.private.walk import LeftOut, Reason, get_ending, remove_ending
+from workloads.readers.images import open_image
 
 FACTOR: Final = 4
 """How much wider and higher the large image of a pair is."""

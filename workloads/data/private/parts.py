@@ -14,7 +14,6 @@ from types import MappingProxyType
 from typing import Any, Final, NamedTuple
 
 from neurofed.errors import ConfigError
-from workloads.data.clip_paths import ClipPath
 from workloads.data.private.class_names import normalize_name
 from workloads.data.private.held_out import Example
 from workloads.data.private.labels.table_names import LABELS
@@ -22,6 +21,7 @@ from workloads.data.private.listing import KINDS, Layout, Listing, read_tree
 from workloads.data.private.pairs import LARGE_FOLDER, SMALL_FOLDER
 from workloads.data.private.reading_options import PAIRS, ReadingOptions
 from workloads.data.private.walk import FolderTree, get_ending, get_name, may_be_data, remove_ending
+from workloads.readers.clip_paths import ClipPath
 
 _MAX_NAME_BYTES: Final = 255
 _MAX_STEM_CHARS: Final = 40

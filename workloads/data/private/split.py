@@ -18,7 +18,6 @@ from neurofed.errors import ConfigError, DataError
 from neurofed.storage.files import convert_write_errors, make_folder, write_atomically
 from neurofed.storage.modes import find_copy_mode
 from workloads.data.captions import format_captions
-from workloads.data.clip_paths import ClipPath
 from workloads.data.private.caption_table import CAPTIONS, has_caption_table
 from workloads.data.private.check import describe_unusable_classes
 from workloads.data.private.copies import join_copies
@@ -43,6 +42,7 @@ from workloads.data.private.reading_options import RECORD_FILE, advise_option, f
 from workloads.data.private.split_names import ADVICE_WITHOUT_TRAINING
 from workloads.data.private.walk import UNFINISHED_SPLIT, Reason, get_ending, get_name, remove_ending
 from workloads.partition import Scheme, divide
+from workloads.readers.clip_paths import ClipPath
 
 TEST: Final = "test"
 """The folder with the examples that the owner holds out."""

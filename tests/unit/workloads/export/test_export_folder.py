@@ -84,7 +84,7 @@ def test_a_check_needs_onnx_and_files_of_the_model():
 
 def test_an_event_model_reads_recordings():
     settings = {"classes": "left,right", "sensor": "40x30", "channels": "4"}
-    export(RunSpec(workload="tclsta", preset="events", settings=settings))
+    export(RunSpec(workload="tclsta", preset="events", data="own", settings=settings))
     rng = np.random.default_rng(0)
     x, y, on = rng.integers((40, 30, 2), size=(3000, 3)).T
     np.savez("take.npz", x=x, y=y, t=np.arange(3000), p=on)

@@ -7,11 +7,11 @@ from collections.abc import Iterable, Mapping
 from functools import cached_property
 from urllib.parse import unquote
 
-from workloads.data import videos
 from workloads.data.private.class_names import normalize_name
 from workloads.data.private.manifest import Entry
 from workloads.data.private.split_names import TRAIN, unify_split
 from workloads.data.private.walk import get_ending, get_name, get_parent, remove_ending
+from workloads.readers import videos
 
 _ABSOLUTE = re.compile(r"/|[A-Za-z]:/|\w+://")
 _RELATIVE_START = re.compile(r"^(\.\.?/)+")

@@ -20,15 +20,15 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from neurofed.errors import ConfigError
-from workloads.data.clip_paths import TimeRange
-from workloads.data.frame_folders import list_frame_numbers
 from workloads.data.private.labels.assignment import Match
 from workloads.data.private.labels.time_columns import Unit
 from workloads.data.private.reading_options import DEFAULT_FRAME_RATE, ReadingOptions, advise_option
 from workloads.data.video_clock import VideoClock, read_clock, read_frame_times_s
-from workloads.data.video_range import MAX_OVERHANG_S
-from workloads.data.video_stream import ROUNDING_S
 from workloads.notices import warn_once
+from workloads.readers.clip_paths import TimeRange
+from workloads.readers.frame_folders import list_frame_numbers
+from workloads.readers.video_range import MAX_OVERHANG_S
+from workloads.readers.video_stream import ROUNDING_S
 
 _PROBED_CLIPS: Final = 9
 _LENGTH_TOLERANCE_S: Final = 0.5

@@ -9,11 +9,11 @@ from pathlib import Path
 from typing import Final
 
 from neuro_engine.text_files import open_text
-from workloads.data import videos
 from workloads.data.private.labels.table_names import ANNOTATION_ENDINGS, TEXT_ENDINGS
 from workloads.data.private.labels.time_columns import TIME, has_range_titles
 from workloads.data.private.labels.unread_times import are_ranges
 from workloads.data.private.walk import get_ending
+from workloads.readers import videos
 
 CLOCK: Final = re.compile(r"[0-9]{2}:[0-9]{2}:[0-9]{2}[.,][0-9]{3}")
 _HEAD_CHARS: Final = 4096

@@ -1,3 +1,0 @@
-"""The earlier name of a reader."""
-
-from workloads.readers.video_range import *  # noqa: F403

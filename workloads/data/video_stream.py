@@ -1,3 +1,0 @@
-"""The earlier name of a reader."""
-
-from workloads.readers.video_stream import *  # noqa: F403
