@@ -149,7 +149,9 @@ class _Handlers:
         return time.monotonic() - self._started_s > _REJOIN_S
 
     async def healthz(self, _: Request) -> Response:
-        """Answer health checks."""
+        """Answer health checks. A restart is the remedy for a queue whose thread has died."""
+        if self._runs.has_died:
+            return PlainTextResponse("the queue of runs has stopped: restart the aggregator\n", 503)
         return PlainTextResponse("ok\n")
 
     async def metrics(self, request: Request) -> Response:

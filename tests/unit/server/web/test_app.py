@@ -66,6 +66,21 @@ def ask(
     return asyncio.run(scenario())
 
 
+def test_the_health_check_fails_once_the_thread_of_the_queue_has_ended(tmp_path: Path) -> None:
+    async def scenario() -> list[int]:
+        fleet = FleetService()
+        runs = RunManager(tmp_path, fleet)
+        app = build_app(runs, fleet, feeds := Feeds(runs, fleet), tmp_path)
+        runs.start()
+        async with AsyncClient(transport=ASGITransport(app), base_url="http://localhost:8080") as client:
+            before = await client.get("/healthz")
+            feeds.close()
+            await asyncio.to_thread(runs.close, stop=False)
+            return [before.status_code, (await client.get("/healthz")).status_code]
+
+    assert asyncio.run(scenario()) == [200, 503]
+
+
 def status(folder: Path, method: str, path: str, tokens: dict[str, Role] | None = None, **more: Any) -> int:
     return ask(folder, (method, path, more), tokens=tokens)[0].status_code
 
