@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Literal, TypeVar
+from typing import TYPE_CHECKING, Any, Literal, TypeVar, cast
 
 from neurofed.api import trained_model
 from neurofed.api.module_state import load_module_state, read_first_call, read_module_state
@@ -153,10 +153,11 @@ class Run:
             CheckpointError: if this model is not stored, or the workload builds another network than it did.
             ConfigError: if the workload is not installed here.
         """
-        task, model = self._build_model(version)
+        built, model = self._build_model(version)
         from workloads.torch_module.example_spec import BatchNetwork
         from workloads.torch_module.task import ModuleTask
 
+        task = cast(object, built)
         return BatchNetwork(model, task.example_spec).eval() if isinstance(task, ModuleTask) else model
 
     def network(self, version: int | Literal["best"] | None = None) -> nn.Module:

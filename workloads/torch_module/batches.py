@@ -65,7 +65,7 @@ class Collator:
         if len(targets) != len(examples):
             raise ConfigError(f"collate: expected targets ({len(examples)}, ...), got {tuple(targets.shape)}")
         if self.targets.as_numbers:
-            targets = self.targets.stack(targets.numpy(force=True))
+            targets = self.targets.stack(list(targets.numpy(force=True)))
         return self._repeat(self._swap_time(self._wrap(values, len(examples)))), targets
 
     def take_batch(self, values: Any) -> Inputs:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 from pathlib import Path
+from typing import cast
 
 import torch
 
@@ -32,8 +33,8 @@ def evaluate_site(model: TrainedModel, folder: Path) -> FolderEvaluation:
         CheckpointError: if the workload builds another network than it did for the run.
     """
     model = replace(model, settings=replace(model.settings, data=OWN))  # the run may have had shared data
-    with model.prepare_task() as task, preserve_random_state(model.seed), collect_warnings() as notes:
-        assert isinstance(task, ModuleTask)
+    with model.prepare_task() as prepared, preserve_random_state(model.seed), collect_warnings() as notes:
+        task = cast("ModuleTask", prepared)
         if not task.classes:
             raise ConfigError(
                 f"a model of {model.workload!r} has no accuracy, because its outputs are no classes: score "

@@ -518,7 +518,9 @@ class ModuleTask(DatasetTask[ModuleSettings, SpikingNetwork, Pair]):
         def change(x: Tensor) -> Tensor:
             if x is not first or not x.is_floating_point():
                 return x
-            return x / 2 + 0.25 if self.adapted.takes_spikes else (x > x.nanmean()).float().where(x.isfinite(), x)
+            if self.adapted.takes_spikes:
+                return x.div(2).add(0.25)
+            return x.gt(x.nanmean()).float().where(x.isfinite(), x)  # NaN is padding
 
         with preserve_hook_lists(self.adapted.network):
             return self.adapted.find_input_kinds(change(inputs) if isinstance(inputs, Tensor) else inputs.map(change))
