@@ -317,5 +317,8 @@ def test_a_stored_model_enlarges_as_it_did(stored: Any, source: str, recorded: s
 def test_a_stored_program_passes_its_own_checks(stored: Any, program: str) -> None:
     if program == "metered.py":
         need("snntorch", "interop")
+    if program == "study.py":  # it tests on its training examples, so it needs the upgrade step
+        path = stored.folder / program
+        path.write_text(path.read_text().replace("data, data,", "data, (inputs.flip(1), data.tensors[1]),"))
     done = subprocess.run([sys.executable, program], cwd=stored.folder, capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stderr
