@@ -51,7 +51,7 @@ def test_the_client_waits_for_commands_that_take_time(client, aggregator):
     client.use_model("r", 1)
     client.choose_model("r")
     client.invite("board-1")
-    assert aggregator.finished == ["SubmitRun", "ResumeRun", "UseModel", "ChooseModel", "InviteBoard"]
+    assert aggregator.finished == ["GetVersion", "SubmitRun", "ResumeRun", "UseModel", "ChooseModel", "InviteBoard"]
 
 
 def test_a_command_that_gets_no_answer_ends_with_an_error(client, monkeypatch):
