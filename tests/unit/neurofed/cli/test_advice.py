@@ -161,11 +161,11 @@ def test_kinetics_is_mentioned_for_colour_clips_without_a_preset(red, options, i
         ("run run.toml --data parts", "image-classification tiny 4"),
         ("simulate --data parts --preset tiny", "image-classification tiny 6"),
         ("simulate --data parts --preset tiny --clients 2", "image-classification tiny 2"),
-        (f"run {IMAGES} --data a=parts", "image-classification pretrained 5"),
+        (f"run {IMAGES} --data a=parts", "image-classification pretrained 6"),
         (f"run {IMAGES} --preset small --data parts", "image-classification small 6"),
         ("simulate --workload super-resolution --data parts", "super-resolution fast 6"),
         ("run workload.toml --data parts", "super-resolution fast 6"),
-        ("run --preset full --data a=clips", "video-classification full 5"),
+        ("run --preset full --data a=clips", "video-classification full 6"),
     ],
 )
 def test_the_folder_decides_only_what_is_open(line, expected):

@@ -45,8 +45,8 @@ def store_and_load(folder, name, settings, task, **changes):
 )
 @pytest.mark.parametrize("fit", ["crop", "pad"])
 def test_a_stored_model_reads_files_as_its_training_did(tmp_path, name, ending, others, fit):
-    for split in ("train", "test"):
-        path = write_scene(tmp_path / "data" / split / "a" / f"0{ending}")
+    trained, path = (write_scene(tmp_path / "data" / split / "a" / f"0{ending}") for split in ("train", "test"))
+    trained.write_bytes(trained.read_bytes() + bytes(8))  # a copy of a training file is not tested on
     workload = registry.load(name)
     settings = workload.settings("tiny", {"data": "own", "classes": "a,b", "fit": fit, **others})
     task = workload.prepare(settings, 0)
