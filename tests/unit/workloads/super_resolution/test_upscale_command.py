@@ -6,15 +6,12 @@ import numpy as np
 import pytest
 from click.testing import CliRunner
 from PIL import Image, ImageDraw, ImageFont
-from support.monitor import a_spec, numbered
 from support.predict import stored_run
 
 import neurofed
 from neurofed.cli import cli
 from neurofed.errors import ConfigError, DataError
-from neurofed.events.log import to_json_line
 from neurofed.v1.control_pb2 import RunSpec
-from neurofed.v1.monitor_pb2 import RunSubmitted
 from workloads.notices import collect_warnings
 from workloads.super_resolution.photos.images import generate_leaves
 from workloads.super_resolution.photos.resize import shrink
@@ -132,11 +129,11 @@ def test_a_log_shows_progress(monkeypatch):
     assert upscale("wide.png").stderr == "wide.png: 50 %\n"
 
 
+@pytest.mark.slow
 def test_another_workload_enlarges_nothing(tmp_path: Path) -> None:
-    (event,) = numbered(RunSubmitted(run_id="clips", spec=a_spec()))
-    (tmp_path / "events.jsonl").write_text(to_json_line(event) + "\n")
+    run = stored_run(tmp_path, "clips", neurofed.run_spec("video-classification", preset="tiny"))
     (tmp_path / "in.png").touch()
-    arguments = ["upscale", str(tmp_path / "in.png"), "--run", str(tmp_path), "-o", str(tmp_path / "out.png")]
+    arguments = ["upscale", str(tmp_path / "in.png"), "--run", str(run), "-o", str(tmp_path / "out.png")]
     with pytest.raises(ConfigError, match="'video-classification' does not upscale images"):
         cli(arguments, standalone_mode=False)
 
