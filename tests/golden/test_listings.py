@@ -12,6 +12,7 @@ NOW_REFUSED = {
     *(122, 339),  # a timeline of Label Studio without its rate
     *(142, 144),  # seconds in a folder that has only some of the frames
     174,  # a list of classes in one cell
+    286,  # an empty cell in a column of splits
     330,  # Something-Something's column `label`, which does not have the classes
 }
 """The lines of the folders that 0.9.0 has misread with a warning."""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import unicodedata
 from collections.abc import Iterable
 from typing import Final
 
@@ -15,6 +16,13 @@ _SPELLINGS: Final = {
     **{split: split for split in (TRAIN, *TEST_SPLITS)},
     **{"training": TRAIN, "testing": "test", "heldout": "holdout", "evaluation": "eval"},
 }
+_CELL_SPELLINGS: Final = {
+    **dict.fromkeys(("tr", "trn", "trainval", "restval"), TRAIN),
+    **dict.fromkeys(("va", "vld", "validate", "validating"), "val"),
+    **dict.fromkeys(("te", "tst"), "test"),
+    **dict.fromkeys(("holdout", "heldout"), "holdout"),
+}
+"""Further spellings in a column of splits, without spaces and dashes. A folder with such a name may be a class."""
 _CONTAINERS: Final = frozenset(
     {"images", "imgs", "img", "jpegimages", "videos", "clips", "recordings", "data", "dataset", "files"}
 )
@@ -39,6 +47,12 @@ def parse_split(name: str) -> tuple[str, tuple[str, ...]]:
     splits = {_SPELLINGS[word] for word in words if word in _SPELLINGS}
     others = tuple(word for word in words if word not in _SPELLINGS and word not in _FILLERS)
     return splits.pop() if len(splits) == 1 else "", others
+
+
+def parse_split_cell(cell: str) -> str:
+    """The split that a cell of a table names, or ""."""
+    cell = unicodedata.normalize("NFKC", cell)
+    return parse_split(cell)[0] or _CELL_SPELLINGS.get("".join(split_into_words(cell)), "")
 
 
 def unify_split(split: str) -> str:

@@ -187,15 +187,33 @@ def test_a_table_gives_the_classes_of_a_flat_folder(tmp_path, place, table):
 
 
 def test_a_table_gives_splits_and_groups(tmp_path):
-    table = "file,label,split,subject\na.png,7.0,training,x\nb.png,7,Test,y\nc.png,7,,y\nd.png,7,train,x\n"
+    table = "file,label,split,subject\na.png,7.0,training,x\nb.png,7,Test,y\nc.png,,,y\nd.png,7,other,x\n"
     listing = read_folder(write(tmp_path, "a.png", "b.png", "c.png", labels=table), IMAGES)
     assert listing.examples == [("a.png", "7", False, "x"), ("b.png", "7", True, "y")]
-    assert listing.left_out == {"c.png": (Reason.UNUSED_FOLDER, "no split")}
-    assert listing.unused_rows == [
-        ("labels.csv, line 5", "there is no example 'd.png'"),
-        ("c.png", "expected train, val or test, got 'no split'"),
-    ]
+    assert listing.left_out == {"c.png": (Reason.NO_LABEL, "")}
+    assert listing.unused_rows == [("labels.csv, line 5", "there is no example 'd.png'")]
     assert listing.description == "FILE; labels from labels.csv (file, label, split, subject); held out: test"
+
+
+@pytest.mark.parametrize(("train", "test"), [("TRN", "tst"), ("trainval", "Hold-out"), ("restval", "validate")])
+def test_a_table_may_spell_its_splits_in_the_usual_ways(tmp_path, train, test):
+    write(tmp_path, "a.png", "b.png", labels=f"file,label,split\na,cat,{train}\nb,cat,{test}\n")
+    assert read(tmp_path) == {"a.png": ("cat", False), "b.png": ("cat", True)}
+
+
+@pytest.mark.parametrize(("cell", "got"), [("trian", "'trian'"), ("", "an empty cell")])
+@pytest.mark.parametrize(
+    ("name", "column", "place"), [("labels.csv", "label", ""), ("notes.csv", "x", "cat/"), ("captions.csv", "text", "")]
+)
+def test_an_unknown_split_is_refused_with_its_line(tmp_path, cell, got, name, column, place):
+    write(tmp_path, f"{place}a.mp4", f"{place}b.mp4", f"{place}c.mp4")
+    (tmp_path / name).write_text(f"file,{column},split\na,cat,train\nb,cat,{cell}\nc,cat,test\n")
+    layout = Layout(("clips",), by_class=column != "text", captioned=column == "text")
+    with pytest.raises(
+        ConfigError, match=f"{name}, line 3: expected the split .* got {got}.*split = "
+    ):
+        read_folder(tmp_path, layout)
+    assert len(read_folder(tmp_path, layout, {"split": ""}).examples) == 3
 
 
 def test_tables_that_only_look_like_labels_give_none(tmp_path):
