@@ -36,7 +36,7 @@ _SKEW: Final = (
 )
 _WITHOUT_SCORES: Final = (
     "aggregation caption_reading chip_model first_runs inference installation interoperability meter preset_step "
-    "binary_step exports links simulate train_step video_reading"
+    "binary_step exports links simulate train_step video_reading folder_reading"
 )
 """Benchmarks of speed, cost or correctness."""
 

@@ -62,7 +62,10 @@ SUBJECTS: Final[Mapping[str, str]] = {
     ),
     "Privacy and attacks": "private_accuracy private_workers byzantine",
     "The chip": "paper_chip chip_model",
-    "Speed": "train_step preset_step binary_step installation first_runs inference caption_reading video_reading",
+    "Speed": (
+        "train_step preset_step binary_step installation first_runs inference caption_reading video_reading "
+        "folder_reading"
+    ),
     "Other libraries": "meter interoperability exports from_ann",
 }
 """The benchmarks of each chapter, in order. A part, such as `pictures.integer`, follows its benchmark."""

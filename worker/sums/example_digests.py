@@ -11,7 +11,7 @@ from typing import NamedTuple
 import xxhash
 
 from workloads.data.private.file_digest import hash_content
-from workloads.data.private.walk import FileVersion
+from workloads.data.private.walk import get_version
 from workloads.own_data import Example
 from workloads.readers.clip_paths import ClipPath
 from workloads.readers.frame_folders import list_source_files
@@ -55,7 +55,7 @@ def _hash_content(folder: Path, path: str) -> int:
     digest = xxhash.xxh3_64(time_range.encode())
     try:
         for file in list_source_files(folder / path):
-            digest.update(hash_content(str(file), FileVersion.from_status(file.stat())))
+            digest.update(hash_content(str(file), get_version(file.stat())))
     except OSError:  # it has gone since the folder was listed
         return hash_path(folder, path)
     return digest.intdigest()

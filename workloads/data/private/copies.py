@@ -6,8 +6,7 @@ copy's group stay where they are: one black frame in each session must not make 
 
 from __future__ import annotations
 
-import contextlib
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Hashable, Iterable, Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
@@ -24,13 +23,18 @@ if TYPE_CHECKING:
 
 def join_copies(folder: Path, listing: Listing) -> Listing:
     """The listing with each copy in the group of its original. The owner's test splits lose the copies of training."""
+    every = [*listing.examples, *listing.validation]
+    own_sources = [ClipPath.parse(one.path).source if "#" in one.path else one.path for one in every]
+    equal_sources = _find_equal_sources(folder, own_sources, listing)
+    if not equal_sources:
+        return listing
     by_source: dict[str, list[Example]] = defaultdict(list)
-    for example in (*listing.examples, *listing.validation):
-        by_source[ClipPath.parse(example.path).source if "#" in example.path else example.path].append(example)
+    for source, example in zip(own_sources, every, strict=True):
+        by_source[source].append(example)
     changed: dict[str, Example] = {}
     originals: dict[str, str] = {}
     unscored: dict[str, LeftOut] = {}
-    for sources in _find_equal_sources(folder, by_source, listing):
+    for sources in equal_sources:
         examples = [example for source in sources for example in by_source[source]]
         if listing.divided:
             unscored |= _find_trained_copies(examples)
@@ -57,17 +61,32 @@ def join_copies(folder: Path, listing: Listing) -> Listing:
 
 def _find_equal_sources(folder: Path, sources: Iterable[str], listing: Listing) -> list[list[str]]:
     """Files, or folders of frames, with the same content. One is read only if another has its size."""
-    versions = listing.versions
-    by_size: dict[Hashable, list[str]] = defaultdict(list)
-    for source in sources:
-        by_size[tuple(versions[file].size_bytes for file in listing.frames.get(source, (source,)))].append(source)
+    versions, frames, prefix = listing.versions, listing.frames, f"{folder}/"
+    sizes = {
+        source: tuple(versions[file][0] for file in frames[source]) if frames else versions[source][0]
+        for source in sources
+    }
+    contents: dict[str, Hashable] = {}
+    for source in _select_repeated(sizes):
+        try:
+            if frames:
+                contents[source] = tuple(hash_content(prefix + file, versions[file]) for file in frames[source])
+            else:
+                contents[source] = hash_content(prefix + source, versions[source])
+        except OSError:  # an unreadable file equals no other
+            continue
     by_content: dict[Hashable, list[str]] = defaultdict(list)
-    prefix = f"{folder}/"
-    for source in (source for alike in by_size.values() if len(alike) > 1 for source in alike):
-        with contextlib.suppress(OSError):  # an unreadable file equals no other
-            files = listing.frames.get(source, (source,))
-            by_content[tuple(hash_content(prefix + file, versions[file]) for file in files)].append(source)
-    return [equal for equal in by_content.values() if len(equal) > 1]
+    for source in _select_repeated(contents):
+        by_content[contents[source]].append(source)
+    return list(by_content.values())
+
+
+def _select_repeated(values: Mapping[str, Hashable]) -> list[str]:
+    """The keys whose value another key has too."""
+    counts = Counter(values.values())
+    if len(counts) == len(values):
+        return []
+    return [key for key, value in values.items() if counts[value] > 1]
 
 
 def _find_trained_copies(examples: Sequence[Example]) -> dict[str, LeftOut]:

@@ -50,9 +50,10 @@ def hash_files(files: Iterable[Path], *, only_ends: bool = False) -> bytes:
 @functools.lru_cache(maxsize=1 << 18)
 def hash_content(path: str, version: FileVersion) -> bytes:
     """A digest of a file's content. Each version is read once. Raises `OSError` if it cannot be read."""
-    digest = xxhash.xxh3_64(seed=version.size_bytes)
+    size_bytes, _, _ = version
+    digest = xxhash.xxh3_64(seed=size_bytes)
     with open(path, "rb") as file:  # noqa: PTH123  # `Path` would take as long as a small file
-        for offset in range(0, version.size_bytes, max(_PIECE_BYTES, version.size_bytes // _PIECES)):
+        for offset in range(0, size_bytes, max(_PIECE_BYTES, size_bytes // _PIECES)):
             file.seek(offset)
             digest.update(file.read(_PIECE_BYTES))
     return digest.digest()

@@ -18,6 +18,7 @@ from neurofed.errors import ConfigError
 
 HELD_OUT: Final = 0.1
 """Fraction of the examples that is held out."""
+_HELD_OUT_BELOW: Final = int(HELD_OUT * 2.0**64).to_bytes(8, "big")
 SIDES_FILE: Final = ".neurofed-held-out.json"
 _MAX_SHARE: Final = 1 / 3
 """Most of a class with sessions that is held out."""
@@ -74,11 +75,11 @@ def add_partner(example: Example, partner: str) -> Example:
 
 def is_held_out(unit: str) -> bool:
     """Whether the name of a session, or of a file without its ending, proposes to hold it out."""
-    return _hash_name(unit) < HELD_OUT * 2.0**64
+    return _hash_name(unit) < _HELD_OUT_BELOW
 
 
-def _hash_name(unit: str) -> int:
-    return int.from_bytes(hashlib.sha256(unit.encode()).digest()[:8], "big")
+def _hash_name(unit: str) -> bytes:
+    return hashlib.sha256(unit.encode()).digest()
 
 
 class _Tally:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from functools import cached_property
 from typing import Final
@@ -32,11 +33,11 @@ class _Folder:
     @cached_property
     def folders(self) -> dict[str, _Folder]:
         """The folders in it that have examples."""
-        groups: dict[str, list[str]] = {}
+        groups: dict[str, list[str]] = defaultdict(list)
         for file in self.files:
-            name, _, rest = file.partition("/")
-            if rest:
-                groups.setdefault(name, []).append(rest)
+            if "/" in file:
+                name, _, rest = file.partition("/")
+                groups[name].append(rest)
         return {name: _Folder(f"{self.path}{name}/", files, self._subfolders) for name, files in groups.items()}
 
     @cached_property
@@ -253,11 +254,11 @@ def _read_splits_below(root: _Folder, *, by_class: bool) -> Arrangement:
 
 
 def _list_entries(folder: _Folder, split: str, *, by_class: bool) -> list[Entry]:
+    if not by_class:
+        return [Entry(folder.path + file, file, split) for file in folder.files]
+    labels = {name: normalize_name(name) for name in folder.folders}
     entries = []
     for file in folder.files:
-        label, _, name = file.partition("/")
-        if by_class and name:
-            entries.append(Entry(folder.path + file, name, split, normalize_name(label)))
-        else:
-            entries.append(Entry(folder.path + file, file, split))
+        top, _, name = file.partition("/")
+        entries.append(Entry(folder.path + file, name or file, split, labels[top] if name else ""))
     return entries

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import heapq
+import operator
 import os
+from collections.abc import Callable
 from dataclasses import dataclass, field
 from enum import StrEnum
 from pathlib import Path
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, TypeAlias
 
 from neurofed.storage.run_folder import CHECKPOINTS_FOLDER, EVENTS_FILE
 from workloads.data.private.split_names import parse_split
@@ -68,17 +70,12 @@ class LeftOut(NamedTuple):
         return self.reason == Reason.LINK and self.detail.startswith(BROKEN_LINK)
 
 
-class FileVersion(NamedTuple):
-    """What changes with the content of a file."""
+FileVersion: TypeAlias = tuple[int, int, int]
+"""What changes with the content of a file: its size in bytes, its inode, and the time of its last change.
 
-    size_bytes: int
-    inode: int
-    changed_ns: int
-
-    @classmethod
-    def from_status(cls, status: os.stat_result) -> FileVersion:
-        """The version of a file with this status."""
-        return cls(status.st_size, status.st_ino, status.st_ctime_ns)
+Each file has one. A named tuple would take longer to make, and the garbage collector would keep visiting it.
+"""
+get_version: Final[Callable[[os.stat_result], FileVersion]] = operator.attrgetter("st_size", "st_ino", "st_ctime_ns")
 
 
 @dataclass(slots=True)
@@ -169,8 +166,8 @@ def _is_folder(entry: os.DirEntry[str]) -> bool:
 
 def get_ending(path: str) -> str:
     """The ending in lower case. It is computed without `Path`, because a folder may have very many files."""
-    dot = path.rfind(".")
-    return path[dot:].lower() if dot > path.rfind("/") else ""
+    _, dot, ending = path.rpartition(".")
+    return "" if not dot or "/" in ending else dot + ending.lower()
 
 
 def get_name(path: str) -> str:
@@ -185,5 +182,5 @@ def get_parent(path: str) -> str:
 
 def remove_ending(path: str) -> str:
     """A path without its ending."""
-    dot = path.rfind(".")
-    return path[:dot] if dot > path.rfind("/") else path
+    start, dot, ending = path.rpartition(".")
+    return path if not dot or "/" in ending else start

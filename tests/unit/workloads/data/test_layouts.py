@@ -209,9 +209,7 @@ def test_an_unknown_split_is_refused_with_its_line(tmp_path, cell, got, name, co
     write(tmp_path, f"{place}a.mp4", f"{place}b.mp4", f"{place}c.mp4")
     (tmp_path / name).write_text(f"file,{column},split\na,cat,train\nb,cat,{cell}\nc,cat,test\n")
     layout = Layout(("clips",), by_class=column != "text", captioned=column == "text")
-    with pytest.raises(
-        ConfigError, match=f"{name}, line 3: expected the split .* got {got}.*split = "
-    ):
+    with pytest.raises(ConfigError, match=f"{name}, line 3: expected the split .* got {got}.*split = "):
         read_folder(tmp_path, layout)
     assert len(read_folder(tmp_path, layout, {"split": ""}).examples) == 3
 
