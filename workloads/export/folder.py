@@ -164,14 +164,14 @@ def _list_requirements(reader: GraphInput | TileInput) -> list[str]:
     if isinstance(reader, TileInput):
         requirements.append("scipy")
     if isinstance(reader, VideoInput):
-        requirements += ["av>=18", "opencv-python-headless>=4.10"]
+        requirements += ["av>=18,<19", "opencv-python-headless>=4.10"]
     if '"tvl1"' in encode_input(reader):
         requirements.append("scikit-image>=0.25")
     return requirements
 
 
 def _check(draft: Path, lists: list[Path]) -> list[str]:
-    command = [sys.executable, "-B", "-P", "-c", _CHECK_SCRIPT, draft, str(torch.get_num_threads()), *lists]
+    command = [sys.executable, "-B", "-P", "-c", _CHECK_SCRIPT, *map(str, (draft, torch.get_num_threads(), *lists))]
     done = subprocess.run(command, capture_output=True, text=True, errors="replace", check=False)
     if done.returncode:
         reason = done.stderr.strip().rpartition("\n")[2] or f"it ended with the code {done.returncode}"

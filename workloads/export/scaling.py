@@ -22,21 +22,21 @@ _BYTES, _INT32, _INT64, _DOUBLE = 2, 6, 7, 11
 
 
 class _Axis(NamedTuple):
-    """Of an axis with `length` pixels, the `span` in the middle becomes `count` pixels. All are float64 values."""
+    """Of an axis with `length` pixels, the `span` in the middle becomes `scaled` pixels. All are float64 values."""
 
     length: str
     span: str
-    count: str
+    scaled: str
 
 
 def prepend_scaling(model: Any, name: str, size: int, fit: Fit) -> None:
     """Replace the input (N, size, size, 3) of a `ModelProto` by the input `name` (N, H, W, 3). Both are bytes."""
     g, graph = NodeBuilder("scaling/", torch.float64), model.graph
     rows, columns = _measure(g, name, size, fit)
-    lost_rows, lost_columns = (g("Sub", axis.length, axis.count) for axis in (rows, columns))
+    lost_rows, lost_columns = (g("Sub", axis.length, axis.scaled) for axis in (rows, columns))
     is_tall = g("Greater", lost_rows, g("Max", g("Mul", lost_columns, float(TALL_FACTOR)), 0.0))
     down_first = g("And", is_tall, g("LessOrEqual", g("Mul", rows.length, columns.length), float(MAX_WHOLE_PIXELS)))
-    shrinks = g("And", *(g("GreaterOrEqual", axis.span, axis.count) for axis in (rows, columns)))
+    shrinks = g("And", *(g("GreaterOrEqual", axis.span, axis.scaled) for axis in (rows, columns)))
 
     images = _swap_axes_if(g, g("Not", down_first), name)
     first, second = _measure(g, images, size, fit)
@@ -85,11 +85,11 @@ def _scale_rows(g: NodeBuilder, images: str, axis: _Axis, shrinks: str) -> str:
 
 def _compute_filter(g: NodeBuilder, axis: _Axis, shrinks: str) -> tuple[str, str]:
     """For each new row, the old rows that it reads and their weights: a box if the image shrinks, else a triangle."""
-    scale = g("Div", axis.span, axis.count)
+    scale = g("Div", axis.span, axis.scaled)
     width = g("Max", scale, 1.0)
     reach = g("Mul", width, g("Where", shrinks, 0.5, 1.0))
     start = g("Div", g("Sub", axis.length, axis.span), 2.0)
-    middles = g("Add", g("Range", 0.0, axis.count, 1.0), 0.5)
+    middles = g("Add", g("Range", 0.0, axis.scaled, 1.0), 0.5)
     centres = g("Unsqueeze", g("Add", start, g("Mul", middles, scale)), [1])
     first = g("Max", g("Floor", g("Add", g("Sub", centres, reach), 0.5)), 0.0)
     end = g("Min", g("Floor", g("Add", g("Add", centres, reach), 0.5)), axis.length)

@@ -82,7 +82,7 @@ def _drop_equal_channels(image: Bytes) -> Bytes:
 def _build_transform(channels: int) -> _Floats:
     """The orthonormal matrix from a block's values (C, 8, 8) to the frequencies of its brightness and colours."""
     colours = dct(np.eye(channels), axis=0, norm="ortho")
-    return np.kron(colours, np.kron(_COSINES, _COSINES)).astype(np.float32)
+    return np.asarray(np.kron(colours, np.kron(_COSINES, _COSINES)), np.float32)
 
 
 def _sample_blocks(image: Bytes) -> _Floats:
@@ -95,7 +95,7 @@ def _sample_blocks(image: Bytes) -> _Floats:
     blocks = windows.reshape(-1, channels, _SIDE, _SIDE).astype(np.float32)
     # A black frame or a white sky has lost its noise
     blocks = blocks[((blocks == 0) | (blocks == 255)).mean((1, 2, 3)) < _MAX_CLIPPED_SHARE]
-    return blocks if len(blocks) >= _MIN_BLOCKS else blocks[:0]
+    return np.asarray(blocks if len(blocks) >= _MIN_BLOCKS else blocks[:0])
 
 
 def _estimate_spectrum(blocks: _Floats) -> _Floats:
