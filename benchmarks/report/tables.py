@@ -1219,7 +1219,6 @@ TABLES: Final[Mapping[str, Sequence[Table]]] = {
             ("variant",),
             {
                 "files": "files",
-                "same_class": "share with the same class",
                 "difference_points": "largest difference in a confidence, points",
                 "predict_s": "`predict`",
                 "export_s": "export",
