@@ -1220,9 +1220,9 @@ TABLES: Final[Mapping[str, Sequence[Table]]] = {
             {
                 "files": "files",
                 "difference_points": "largest difference in a confidence, points",
-                "predict_s": "`predict`",
-                "export_s": "export",
-                "graph_bytes": "size of the graph",
+                "predict_s": "`predict`, CPU s a file",
+                "export_s": "export, CPU s a file",
+                "graph_bytes": "size of the graph, bytes",
             },
         ),
     ),
