@@ -5,21 +5,40 @@ from __future__ import annotations
 import functools
 import importlib
 import sys
+import time
 from collections.abc import Iterable, Mapping
 from importlib.metadata import Distribution, EntryPoint
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from neuro_engine.entry_points import find_entry_points
 from neuro_engine.extras import install_command
 from neurofed.errors import ConfigError, UnknownNameError, nearest
-from neurofed.plugin_source import Source, get_top_level_name, read_source
+from neurofed.plugin_source import Source, find_source_files, get_top_level_name, read_source
 
 if TYPE_CHECKING:
     from neurofed.v1.fleet_pb2 import PluginCode
 
 WORKLOAD_GROUP = "neurofed.workloads"
-_IMPORTED: dict[str, tuple[str, Source]] = {}
-"""The version and the source that each top-level package had at its import. Python keeps that code until it ends."""
+_STARTED_NS = time.time_ns()
+
+
+class _Import(NamedTuple):
+    """The code that a top-level package had at its import. Python keeps that code until it ends, or reloads it.
+
+    Attributes:
+        version: of its distribution.
+        source: its files when `load` first saw the package.
+        spec: its module's `__spec__`, which a reload replaces.
+        is_certain: False if the user had imported it before, and may have edited it in between.
+    """
+
+    version: str
+    source: Source
+    spec: object = None
+    is_certain: bool = True
+
+
+_IMPORTED: dict[str, _Import] = {}
 
 
 def installed(group: str) -> Mapping[str, EntryPoint]:
@@ -45,8 +64,11 @@ def load(group: str, kind: str, name: str, wanted: type[Any], others: Iterable[s
     if name not in points:
         raise UnknownNameError(f"unknown {kind} {name!r}: {nearest(name, [*others, *points])}")
     point = points[name]
-    if not _is_built_in(point) and not _is_imported(point):
-        _IMPORTED[get_top_level_name(point)] = _read_code(point)
+    package = get_top_level_name(point)
+    code = None if _is_built_in(point) or _is_imported(point) else _read_code(point)
+    if code and package in sys.modules:
+        files = find_source_files(point).values()
+        code = code._replace(is_certain=all(file.stat().st_mtime_ns < _STARTED_NS for file in files))
     try:
         found = point.load()
     except (ImportError, AttributeError) as error:
@@ -57,6 +79,8 @@ def load(group: str, kind: str, name: str, wanted: type[Any], others: Iterable[s
         raise ConfigError(
             f"{kind} {name!r}: importing {point.value} calls sys.exit({end.code!r}): remove that"
         ) from end
+    if code:
+        _IMPORTED[package] = code._replace(spec=sys.modules[package].__spec__)
     if not isinstance(found, wanted):
         expected = f"{wanted.__module__}.{wanted.__name__}"
         raise ConfigError(
@@ -88,16 +112,21 @@ def describe_code(group: str, name: str) -> PluginCode | None:
     if point is None or point.dist is None or _is_built_in(point):
         return None
     on_disk = _read_code(point)
-    version, source = _IMPORTED[get_top_level_name(point)] if _is_imported(point) else on_disk
+    version, source, *_ = _IMPORTED[get_top_level_name(point)] if _is_imported(point) else on_disk
     if not (sha256 := source.digest):
         return None
-    package, is_edited = _read_name(point.dist), sha256 != on_disk[1].digest
+    package, is_edited = _read_name(point.dist), sha256 != on_disk.source.digest
     return PluginCode(name=name, package=package, version=version, sha256=sha256, is_edited=is_edited)
 
 
 def get_imported_source(point: EntryPoint) -> Source | None:
     """The files of a plug-in as `load` has imported them. None if it is built in, or was not imported."""
-    return _IMPORTED[get_top_level_name(point)][1] if _is_imported(point) and not _is_built_in(point) else None
+    return _IMPORTED[get_top_level_name(point)].source if _is_imported(point) else None
+
+
+def may_have_other_code(point: EntryPoint) -> bool:
+    """Whether the user's own import of a plug-in, as in a notebook, may have run other code than is recorded."""
+    return _is_imported(point) and not _IMPORTED[get_top_level_name(point)].is_certain
 
 
 def has_code(group: str, name: str, stored_sha256: str) -> bool:
@@ -120,12 +149,12 @@ def _is_built_in(point: EntryPoint) -> bool:
 
 
 def _is_imported(point: EntryPoint) -> bool:
-    """After a failed import, Python reads the files again."""
-    return (name := get_top_level_name(point)) in _IMPORTED and name in sys.modules
+    name = get_top_level_name(point)
+    return name in _IMPORTED and name in sys.modules and sys.modules[name].__spec__ is _IMPORTED[name].spec
 
 
-def _read_code(point: EntryPoint) -> tuple[str, Source]:
-    return _read_version(point.dist) if point.dist else "", read_source(point)
+def _read_code(point: EntryPoint) -> _Import:
+    return _Import(_read_version(point.dist) if point.dist else "", read_source(point))
 
 
 @functools.lru_cache(maxsize=32)

@@ -92,12 +92,15 @@ def find_trained_code(name: str, digest: object) -> TrainedCode:
         warn_once(f"{change}, and {OVERRIDE_VARIABLE} is set, so the model may give other answers")
         return TrainedCode(registry.load(name), installed.sha256)
     point = registry.available()[name]
-    # After an edit, an imported package would get its remaining modules from the new files
-    if (not as_installed or installed.is_edited) and (saved := find_saved_code(point, digest)):
+    if as_installed:
+        workload = registry.load(name)
+        # After an edit, a process may have some modules of each version
+        is_in_doubt = installed.is_edited or plugins.may_have_other_code(point)
+        saved = find_saved_code(point, digest) if is_in_doubt else None
+        return TrainedCode(_import_workload(point, saved) if saved else workload, installed.sha256)
+    if saved := find_saved_code(point, digest):
         note = f"{change}, so the model runs with the saved copy of its code"
         return TrainedCode(_import_workload(point, saved), saved.source.digest, note)
-    if as_installed:
-        return TrainedCode(registry.load(name), installed.sha256)
     remedy = f"install that version and use the model once, which saves a copy; or {_OVERRIDE_ADVICE}"
     return TrainedCode(registry.load(name), digest, refusal=f"{change}, and this machine has no copy of it: {remedy}")
 

@@ -8,20 +8,19 @@ from typing import Any
 
 from workloads.export.classifier import describe_classifier
 from workloads.export.folder import Export, write_export
-from workloads.prediction import TensorInput
 from workloads.prediction.export import describe_origin
 from workloads.prediction.model_file import TrainedModel
 from workloads.task import as_task
 
 
-def write_onnx(model: TrainedModel, path: Path, given: TensorInput | None = None, check: Path | None = None) -> Export:
-    """Export a trained model. `given` is as in `prepare_export`; the rest is as in `write_export`."""
+def write_onnx(model: TrainedModel, path: Path, check: Path | None = None) -> Export:
+    """Export a trained model. `path` and `check` are as in `write_export`."""
     with model.prepare_task() as task:
         load = as_task(task).upscaler()
         student = load(model.weights).student if load else None
     if student is not None:
         return write_upscaler(student, path, describe_origin(model), check=check)
-    return write_export(describe_classifier(model, given), path, check)
+    return write_export(describe_classifier(model), path, check)
 
 
 def write_upscaler(

@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 from collections.abc import Collection, Iterable, Iterator
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from neurofed.api.options import StrPath
 from neurofed.errors import ConfigError
@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 
 
 def predict(
-    files: StrPath | Iterable[StrPath],
+    files: StrPath | Iterable[Any],
     *,
     run: StrPath | Run = "",
     model: StrPath = "",
@@ -29,6 +29,8 @@ def predict(
 
     Args:
         files: a file, a folder, or several of them. Of a folder, all files are used that the model can read.
+            A classifier of your own module also takes arrays as its Datasets or `load` have them: one example, a batch,
+            or a list of examples. The `file` of their predictions is `inputs[0]`, `inputs[1]` and so on.
         run: a run, or its name or folder. Its current model is used; `RUN@best` and `RUN@ROUND` choose another.
         model: a file of `neurofed export RUN --model FILE`, in place of a run.
         out: folder of the runs, for a name.
@@ -39,14 +41,19 @@ def predict(
         one too, with a `warning`: see `predict_timeline`.
 
     Raises:
-        ConfigError: unless there is a run or a model that reads files.
+        ConfigError: unless there is a run or a model that takes such inputs.
         RunNotFoundError: if there is no such run.
         CheckpointError: if the run has not finished a round.
         DataError: if the model file is damaged.
     """
     predictor = _open_given(run, model, out, chip)
-    given = [files] if isinstance(files, str | os.PathLike) else files
-    return [predictor.predict(file) for file in expand_paths(map(Path, given), predictor.input_spec.endings)]
+    predictions: list[Prediction] = []
+    for position, one in enumerate(_list_inputs(files, predictor.example_axes)):
+        if isinstance(one, str | os.PathLike):
+            predictions += map(predictor.predict, expand_paths([Path(one)], predictor.input_spec.endings))
+        else:
+            predictions.append(predictor.predict_example(one, Path(f"inputs[{position}]")))
+    return predictions
 
 
 def predict_timeline(
@@ -81,6 +88,15 @@ def predict_timeline(
     return (window for file in paths for window in predictor.predict_timeline(file, window_s))
 
 
+def _list_inputs(given: Any, example_axes: int) -> Iterable[Any]:
+    """The paths and examples in what `predict` got. An array of numbers is a batch if it has more axes than one."""
+    if hasattr(given, "to_numpy"):  # a table would give the names of its columns
+        given = given.to_numpy()
+    is_numbers = hasattr(given, "ndim") and getattr(given.dtype, "kind", "f") in "biuf"
+    is_single = isinstance(given, str | os.PathLike) or not isinstance(given, Iterable)
+    return [given] if is_single or (is_numbers and given.ndim <= example_axes) else given
+
+
 def _open_given(run: StrPath | Run, model: StrPath, out: StrPath, chip: str) -> Predictor:
     from neurofed.api.stored import provide_workload
 
@@ -106,15 +122,19 @@ def expand_paths(paths: Iterable[Path], endings: Collection[str]) -> Iterator[Pa
     """The files themselves, and those with one of the endings in folders and their subfolders, sorted by name.
 
     A folder without such files is returned itself. Its prediction has the reason. The log names the other files.
+    With `ANY_ENDING`, a folder that has none of the other endings gives all its files.
     """
     from workloads.data.private.folders import format_file_names
     from workloads.notices import warn_once
+    from workloads.prediction.endings import ANY_ENDING
 
     for path in paths:
         if not path.is_dir():
             yield path
             continue
         every, files = list_files(path), list_files(path, endings)
+        if not files and ANY_ENDING in endings:
+            files = every
         if others := sorted({*every} - {*files}) if files else []:
             warn_once(f"{path}: left out {len(others)} of {len(every)} files: {format_file_names(others)}")
         yield from files or [path]

@@ -204,8 +204,8 @@ class Run:
         """Write a model as `neurofed export RUN --model FILE` does, also that of a run of `federate`.
 
         Args:
-            file: its name ends with `.onnx`, `.nir`, or for an installed workload `.safetensors`. The graph of a run of
-                `federate` takes a batch of inputs as the Datasets have them.
+            file: its name ends with `.onnx`, `.nir`, or for an installed workload `.safetensors`. The graph of your own
+                module takes a batch of inputs as the Datasets have them.
             version: as for `model`.
 
         Returns:
@@ -216,20 +216,18 @@ class Run:
             ConfigError: naming the layer that the format cannot describe.
             StorageError: if the file cannot be written.
         """
-        path, trained, given = Path(file), self._load_model(version), None
+        path, trained = Path(file), self._load_model(version)
         from workloads import registry
-        from workloads.torch_module.example_input import describe_example_input
         from workloads.training.random_state import preserve_random_state
 
         with provide_workload(self), preserve_random_state():
-            if self._workload is not None and not registry.is_installed(self._workload):
-                if path.suffix.lower() not in (".onnx", ".nir"):
-                    raise ConfigError(
-                        f"{path}: a model file needs an installed workload, but a script has defined this one: use "
-                        "the ending .onnx or .nir, or save the module after run.load_into(module)"
-                    )
-                given = describe_example_input(self._prepare_task(trained))
-            trained_model.write(trained, path, given)
+            is_script = self._workload is not None and not registry.is_installed(self._workload)
+            if is_script and path.suffix.lower() not in (".onnx", ".nir"):
+                raise ConfigError(
+                    f"{path}: a model file needs an installed workload, but a script has defined this one: use the "
+                    "ending .onnx or .nir, or save the module after run.load_into(module)"
+                )
+            trained_model.write(trained, path)
         return path
 
     def _load_model(self, version: int | Literal["best"] | None) -> TrainedModel:
@@ -240,16 +238,12 @@ class Run:
         """The newest checkpoint, if the classes or the code of its model can differ from those of the run's options."""
         return stored.find_checkpoint() if self._snapshot.spec.new_classes or self._snapshot.code.sha256 else None
 
-    def _prepare_task(self, trained: TrainedModel) -> FederatedTask:
-        with provide_workload(self), trained.prepare_task() as task:  # the model of a run has no temporary files
-            return task
-
     def _build_model(self, version: int | Literal["best"] | None) -> tuple[FederatedTask, nn.Module]:
         trained = self._load_model(version)
         from workloads.training.parameters import load_state
 
-        task = self._prepare_task(trained)
-        model = task.build_model()
+        with provide_workload(self), trained.prepare_task() as task:
+            model = task.build_model()
         try:
             load_state(model, trained.weights)
         except RuntimeError as error:

@@ -10,7 +10,6 @@ from neurofed.errors import ConfigError
 from neurofed.system.siblings import SIBLING_PACKAGES, import_siblings
 
 if TYPE_CHECKING:
-    from workloads.prediction import TensorInput
     from workloads.prediction.model_file import TrainedModel
 
 _OTHER_FORMATS = (
@@ -35,10 +34,8 @@ def load_from_run(run: str, out: Path) -> TrainedModel:
     return open_stored_run(folder).load_model(choice)
 
 
-def write(model: TrainedModel, path: Path, given: TensorInput | None = None) -> None:
+def write(model: TrainedModel, path: Path) -> None:
     """Write a model file, or a graph for other tools if the name ends with `.onnx` or `.nir`.
-
-    A `given` input of the graph takes the place of the one that the task describes.
 
     Raises:
         ConfigError: if the model reads no files, the format cannot describe its network, or the ending is that of a
@@ -53,13 +50,25 @@ def write(model: TrainedModel, path: Path, given: TensorInput | None = None) -> 
     if ending == ".onnx":
         from neurofed.api.exporting import write_onnx
 
-        write_onnx(model, path, given)
+        write_onnx(model, path)
     elif ending == ".nir":
         from workloads.prediction.nir_file import write_nir
 
-        write_nir(model, path, given)
+        write_nir(model, path)
     else:
-        model_file.write(model.make_standalone(model.predictor().input_spec), path)
+        model_file.write(_make_standalone(model), path)
+
+
+def _make_standalone(model: TrainedModel) -> TrainedModel:
+    """A user's module needs no training data, so it has a file also if it classifies none."""
+    from workloads.task import as_task
+    from workloads.traits import describe_settings
+
+    if describe_settings(model.settings).is_users_module:
+        with model.prepare_task() as task:
+            if as_task(task).file_input() is None:
+                return model
+    return model.make_standalone(model.predictor().input_spec)
 
 
 def read(path: Path) -> TrainedModel:

@@ -10,7 +10,6 @@ import asyncio
 import contextlib
 import json
 import os
-import re
 import sys
 import tempfile
 import time
@@ -26,6 +25,7 @@ from neurofed.errors import ConfigError
 from neurofed.storage.temporary import make_temporary_folder
 from neurofed.system.memory import available_bytes
 from neurofed.web.routes import read_body
+from workloads.prediction.endings import is_ending
 
 MAX_BYTES: Final = 32 << 20
 """The largest file, as at a board's port for predictions."""
@@ -35,7 +35,6 @@ IDLE_S: Final = 120.0
 """The process waits this long for the next file, because loading torch takes longer than most answers."""
 MIN_FREE_BYTES: Final = 600 << 20
 """For torch, a network and a file."""
-_ENDING: Final = re.compile(r"\.[a-z0-9]{1,10}")
 
 
 class UploadPredictor:
@@ -68,7 +67,7 @@ class UploadPredictor:
 
 def _read_ending(name: str) -> str:
     ending = Path(name).suffix.lower()
-    if not _ENDING.fullmatch(ending):
+    if not is_ending(ending):
         raise ConfigError(f"the file's name {name[:100]!r} needs an ending that says what it is, such as .jpg or .mp4")
     return ending
 

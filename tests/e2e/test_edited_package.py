@@ -59,11 +59,12 @@ class Machines:
             options = ("--name", "board", "--data", "site=recordings", "--serve", "0")
             self.processes.append(worker := federation.start("worker", "join", federation.address, *options))
         federation.wait_until(lambda: "over gRPC at " in federation.log_of(worker), "the ports")
-        self.url = federation.log_of(worker).partition("predictions at ")[2].split()[0]
+        words = federation.log_of(worker).partition("predictions at ")[2].split()
+        self.url, self.grpc = words[0], words[5]
 
     def ask(self):
         try:
-            with urllib.request.urlopen(f"{self.url}?top=2", self.file.read_bytes()) as response:
+            with urllib.request.urlopen(f"{self.url}?top=2&ending=.csv", self.file.read_bytes()) as response:
                 return json.load(response)
         except urllib.error.HTTPError as error:
             with error:
@@ -107,6 +108,8 @@ def test_a_worker_gives_its_first_answers_again_after_a_rollback(federation, sit
     assert second != first
     assert machines.deploy("first") == first
     assert machines.deploy("second") == second
+    answers = succeed(federation, "predict", "recordings", "--worker", machines.grpc, "--json").stdout.splitlines()
+    assert len(answers) == 40
     machines.stop()
 
     predict = ("predict", str(machines.file), "--json", "--top", "2")

@@ -16,6 +16,7 @@ from neurofed.system.memory import is_shortage
 from worker.serving import MAX_BYTES, MAX_STORED_BYTES
 from worker.serving.model import ModelInfo, ServedModel
 from workloads.prediction import Prediction
+from workloads.prediction.endings import ANY_ENDING, takes_ending
 
 _LOG = logging.getLogger(__name__)
 TOO_LARGE = f"the file is larger than {MAX_BYTES >> 20} MiB"
@@ -51,10 +52,9 @@ def check_ending(model: ServedModel, ending: str, name: str = "") -> str:
     """
     endings = find_model(model, name).predictor.input_spec.endings
     ending = ending.lower() or (".mp4" if ".mp4" in endings else "")
-    if ending and ending not in endings:
-        raise RequestError(
-            HTTPStatus.BAD_REQUEST, f"the model cannot read this file ending; use one of {', '.join(sorted(endings))}"
-        )
+    if ending and not takes_ending(endings, ending):
+        usable = "one such as .wav" if ANY_ENDING in endings else f"one of {', '.join(sorted(endings))}"
+        raise RequestError(HTTPStatus.BAD_REQUEST, f"the model cannot read this file ending; use {usable}")
     return ending
 
 

@@ -17,7 +17,7 @@ from workloads.export.folder import Exportable
 from workloads.export.scaling import prepend_scaling
 from workloads.export.tracing import Pipeline, trace_graph
 from workloads.own_data import KINDS
-from workloads.prediction import STILL_WARNING, TensorInput
+from workloads.prediction import STILL_WARNING
 from workloads.prediction.export import CHECKED_BATCH_SIZE, TOLERANCE, ExportedModel, prepare_export
 from workloads.prediction.model_file import TrainedModel
 from workloads.prediction.predictor import Predictor
@@ -25,9 +25,9 @@ from workloads.readers.clips.pairs import FileDecoder
 from workloads.readers.exported.inputs import ArrayInput, EventInput, GraphInput, ImageInput, VideoInput
 
 
-def describe_classifier(trained: TrainedModel, given: TensorInput | None = None) -> Exportable:
-    """A model whose task names no reader gets arrays. `given` and the errors are as in `prepare_export`."""
-    model = prepare_export(trained, "ONNX", given)
+def describe_classifier(trained: TrainedModel) -> Exportable:
+    """A model whose task names no reader gets arrays. The errors are as in `prepare_export`."""
+    model = prepare_export(trained, "ONNX")
     reader, predictor = model.input.reader, model.predictor
     metadata = {**model.metadata, "input": model.input.description}
     build_graph = partial(trace_graph, model)

@@ -122,6 +122,7 @@ class FileInput:
             `Prediction.unknown_score` or None. Without this function, no example is ever unknown.
         tensor: the input of an exported model. With None it is the network's input, with the batch first.
         windows: how the model reads a part of a video. Without it, a long video has no timeline.
+        encode: as `read`, for one example in memory, with the axes of `tensor`. None if the model takes only files.
     """
 
     classes: tuple[str, ...]
@@ -133,11 +134,20 @@ class FileInput:
     classify: Callable[[Any, torch.Tensor], tuple[torch.Tensor, torch.Tensor | None]] | None = None
     tensor: TensorInput | None = None
     windows: WindowInput | None = None
+    encode: Callable[[Any], torch.Tensor] | None = None
 
     def apply(self, network: torch.nn.Module, inputs: torch.Tensor) -> tuple[torch.Tensor, list[float | None]]:
         """The output (B, classes) of the whole network, and the `Prediction.unknown_score` of each example."""
         outputs, scores = self.classify(network, inputs) if self.classify else (network(inputs), None)
         return outputs, [None] * len(outputs) if scores is None else scores.tolist()
+
+
+@runtime_checkable
+class TakesTensors(Protocol):
+    """A task that describes the input of its exports, also if its model is no classifier."""
+
+    def tensor_input(self) -> TensorInput | None:
+        """None leaves it to a trial. Raises `ConfigError` if the model takes several tensors."""
 
 
 @runtime_checkable

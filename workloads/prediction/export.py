@@ -16,7 +16,7 @@ from neuro_engine.network import SpikingNetwork
 from neurofed.errors import ConfigError
 from neurofed.options.spec import DEFAULT_CHIP
 from neurofed.version import __version__
-from workloads.prediction import FileInput, TensorInput
+from workloads.prediction import FileInput, TakesTensors, TensorInput
 from workloads.prediction.model_file import TrainedModel
 from workloads.prediction.predictor import Predictor
 from workloads.prediction.timeline import read_clip_s
@@ -80,10 +80,8 @@ class WholeNetwork(nn.Module):
         return output
 
 
-def prepare_export(
-    model: TrainedModel, file_format: str, given: TensorInput | None = None, advice: str = ""
-) -> ExportedModel:
-    """Build the network of a model. A `given` input takes the place of the one that its task describes.
+def prepare_export(model: TrainedModel, file_format: str, advice: str = "") -> ExportedModel:
+    """Build the network of a model.
 
     `advice` replaces the usual one in the error for a model that takes no tensors.
 
@@ -95,7 +93,7 @@ def prepare_export(
         task = as_task(prepared)
         reading = task.file_input()
         answers = reading is None and task.file_answer(model.scores) is not None
-        tensor = given or (reading and reading.tensor)
+        tensor = task.tensor_input() if isinstance(task, TakesTensors) else reading and reading.tensor
         described = tensor or _find_input(task, plain_only=answers)
         if described is None:
             reason = "makes captions or images with code around its network" if answers else "has no example input"

@@ -25,6 +25,7 @@ from neurofed.version import __version__
 from workloads.base import FederatedTask, Workload
 from workloads.own_data import KINDS
 from workloads.prediction import FileAnswer, FileInput
+from workloads.prediction.endings import ANY_ENDING
 from workloads.prediction.predictor import Predictor
 from workloads.prediction.timeline import read_clip_s
 from workloads.pretrained import frozen
@@ -136,12 +137,12 @@ class TrainedModel:
         if reading is None:
             raise ConfigError(
                 f"a model of {self.workload!r} cannot read files; its task needs `file_input` or `file_answer`, "
-                "which a module gets from read= in `federate` or `define_workload`"
+                "which a module has if it classifies one input. For any other module, call run.model() in Python"
             )
         # A file of an earlier version lists fewer endings of the same kinds.
         kinds = [endings for endings in KINDS.values() if not endings.isdisjoint(self.endings)]
-        added = {ending for endings in kinds for ending in endings if ending in reading.endings}
-        return dataclasses.replace(reading, endings={*self.endings, *added} or reading.endings)
+        added = {ending for ending in {ANY_ENDING}.union(*kinds) if ending in reading.endings}
+        return dataclasses.replace(reading, endings={*self.endings, *added} if self.endings else reading.endings)
 
     def make_standalone(self, reading: FileInput | FileAnswer) -> TrainedModel:
         """The same model with settings that need no training data."""

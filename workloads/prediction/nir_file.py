@@ -9,6 +9,7 @@ from typing import Any
 import torch
 from torch import nn
 
+from neuro_engine.interop.adapted_module import ScoreNetwork
 from neuro_engine.layer_names import iter_children
 from neuro_engine.layers import EngineLayer
 from neuro_engine.network import SpikingNetwork
@@ -16,7 +17,6 @@ from neuro_engine.nir_io import DT, check_neurons, from_nir, to_nir
 from neurofed.errors import ConfigError
 from neurofed.plugins import import_extra
 from neurofed.storage.files import write_atomically
-from workloads.prediction import TensorInput
 from workloads.prediction.capture import capture_file
 from workloads.prediction.export import (
     CHECKED_BATCH_SIZE,
@@ -31,23 +31,21 @@ from workloads.prediction.model_file import TrainedModel
 _LOG = logging.getLogger(__name__)
 
 
-def write_nir(model: TrainedModel, path: Path, given: TensorInput | None = None) -> None:
+def write_nir(model: TrainedModel, path: Path) -> None:
     """Write the graph. Its metadata have the run, the classes as JSON, the time steps and what the input is.
-
-    `given` is as in `prepare_export`.
 
     Raises:
         ConfigError: if NIR cannot describe the network, or the package `nir` is missing.
         StorageError: if the file cannot be written.
     """
     nir = import_extra("nir", "interop")
-    exported = prepare_export(model, "NIR", given)
+    exported = prepare_export(model, "NIR")
     try:
         check_neurons(exported.network)
         _check_host_part(exported)
         steps, _, *sample = _find_shape(exported)
         graph = to_nir(_find_layers(exported.network), sample)
-        if given:  # a user's module may have hooks
+        if isinstance(exported.network, ScoreNetwork):  # a user's module may have hooks
             _check_outputs(exported, graph)
     except ValueError as error:
         raise ConfigError(f"cannot write {path}: {error}; export FILE.onnx or FILE.safetensors instead") from None

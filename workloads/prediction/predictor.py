@@ -22,6 +22,7 @@ from workloads.own_data import KINDS, describe_read_error
 from workloads.prediction import STILL_WARNING, FileAnswer, FileInput, Prediction, WindowInput
 from workloads.prediction.cost_table import CostTable
 from workloads.prediction.counted_network import CountedNetwork
+from workloads.prediction.endings import ANY_ENDING, takes_ending
 from workloads.prediction.frame_picture import PICTURE_FORMAT, add_frame, announce_frame
 from workloads.prediction.timeline import check_window
 from workloads.readers.answers import STILL_UNKNOWN_SCORE
@@ -99,6 +100,28 @@ class Predictor:
         self.check_options(attention=attention)
         (prediction,) = self._predict_parts(file, None, attention, None, divide=False)
         return prediction
+
+    @property
+    def example_axes(self) -> int:
+        """Number of axes of an example for `predict_example`; 0 if it is not known."""
+        tensor = self.input_spec.tensor if isinstance(self.input_spec, FileInput) else None
+        return len(tensor.shape) if tensor else 0
+
+    def predict_example(self, example: Any, name: Path) -> Prediction:
+        """Apply the model to an example in memory. If it does not fit, the prediction has the reason.
+
+        Raises:
+            ConfigError: if the model takes only files.
+        """
+        spec = self.input_spec
+        if not (isinstance(spec, FileInput) and (encode := spec.encode)):
+            raise ConfigError(
+                f"this model takes only files, got {type(example).__name__}: pass paths, or call run.network()"
+            )
+        try:
+            return self._add_cost(lambda: self._classify(name, spec, encode(example), False))
+        except (ConfigError, DataError) as error:
+            return Prediction(name, (), str(error))
 
     def predict_timeline(
         self, file: Path, window_s: float | None = None, *, draw: bool = False, boxes: Path | None = None
@@ -272,15 +295,19 @@ class Predictor:
     def _check_file_kind(self, file: Path) -> None:
         """Refuse folders and files of other kinds. An unknown ending is no reason, because people rename files."""
         endings, ending = self.input_spec.endings, file.suffix.lower()
-        kinds = " or ".join(kind for kind, kind_endings in KINDS.items() if kind_endings <= set(endings)) or "files"
+        kinds = " or ".join(kind for kind, kind_endings in KINDS.items() if kind_endings <= set(endings))
+        listed = ", ".join(sorted(endings))
         if file.is_dir():
-            raise DataError(f"the folder has no {kinds} that end with {', '.join(sorted(endings))}")
+            wanted = "files" if ANY_ENDING in endings else f"{kinds or 'files'} that end with {listed}"
+            raise DataError(f"the folder has no {wanted}")
         file.stat()  # a missing file has a clear error
+        if takes_ending(endings, ending):
+            return
         if is_archive(file.name):
             raise DataError("this is an archive: unpack it, and use the new folder")
-        if ending not in endings and any(ending in kind_endings for kind_endings in KINDS.values()):
+        if any(ending in kind_endings for kind_endings in KINDS.values()):
             verb = "reads" if isinstance(self.input_spec, FileAnswer) else "classifies"
-            raise DataError(f"this model {verb} {kinds}, got a file that ends with {ending}")
+            raise DataError(f"this model {verb} {kinds or f'{listed} files'}, got a file that ends with {ending}")
 
 
 def _add_warning(prediction: Prediction, warning: str) -> Prediction:

@@ -7,6 +7,7 @@ from pathlib import Path
 
 import numpy as np
 from PIL import Image
+from torch import Tensor
 
 from neurofed.errors import DataError
 from workloads.own_data import KINDS
@@ -39,7 +40,7 @@ def _read_pixels(path: Path, reading: FileInput | FileAnswer) -> Bytes | None:
     if is_video(path):
         return _tile(read_frames(path, _FRAMES, _SIDE // 2 - 1, colour=True, fit="pad"))
     inputs = reading.read(path) if isinstance(reading, FileInput) else None
-    if inputs is None or inputs.dim() != 5:
+    if not isinstance(inputs, Tensor) or inputs.dim() != 5:
         return None
     frames = inputs[np.linspace(0, len(inputs) - 1, _FRAMES, dtype=int).tolist(), 0, 0].float().numpy()
     return _tile((255 * (frames - frames.min()) / (np.ptp(frames) or 1)).astype(np.uint8))

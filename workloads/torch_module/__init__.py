@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any, cast
 from neurofed.errors import ConfigError
 from workloads.data.private.listing import WHOLE_FOLDER
 from workloads.own_data import KINDS, Layout
+from workloads.prediction.endings import is_ending
 from workloads.registry import OWN, SCRIPT_WORKLOAD
 from workloads.settings import from_preset, override, require
 from workloads.torch_module.conflicts import CONFLICTS
@@ -81,7 +82,7 @@ def define_workload(
     strategy: object = None,
     metrics: Callable[[Any, Any], Mapping[str, Any]] | None = None,
     read: Callable[[Path], Any] | None = None,
-    files: str = "images",
+    files: str | Sequence[str] = "images",
     **settings: object,
 ) -> ModuleWorkload:
     """Make a workload of a module and Datasets, for `neurofed.run` or for the entry point of a package.
@@ -138,8 +139,8 @@ def define_workload(
             strategy of `flwr.serverapp.strategy`. It replaces `fedavg`, unless the setting `own_strategy` is false.
         metrics: `metrics(model, batches)` returns scores by name. It can iterate once over pairs (inputs, targets).
         read: reads a file as the input of an example. With it, workers can train on local folders (`--data`), and
-            `neurofed predict` classifies files. With `load`, it serves only `neurofed predict`.
-        files: what `read` reads: `images`, `clips` or `recordings`.
+            the model classifies files. With `load`, it serves only predictions. Without it, these take `.npy` files.
+        files: what `read` reads: `images`, `clips` or `recordings`. With `load`, it can be endings, such as `.wav`.
         settings: defaults of the training settings, such as `rounds`, `lr` and `batch_size`. `steps=N` repeats
             examples without time for N time steps. `last_sums=True` refits the last linear layer after training.
             `classes` is the number of classes, or their names.
@@ -171,7 +172,8 @@ def define_workload(
         type(module_steps) is int and module_steps >= 0,
         f"module_steps: expected a whole number of at least 0, got {module_steps!r}",
     )
-    require(files in KINDS, f"files: expected one of {', '.join(KINDS)}, got {files!r}")
+    kind = files if isinstance(files, str) and files in KINDS else ""
+    kind_or_endings = kind or _check_endings(files, is_allowed=bool(load and read))
     if isinstance(optimizer, str):
         settings["optimizer"] = optimizer
     elif not callable(optimizer):
@@ -193,7 +195,7 @@ def define_workload(
         if any(hasattr(x, "grad_sample") for x in module.parameters()):  # Opacus would clip scaled gradients
             settings.setdefault("precision", "fp32")
     traits = {
-        "takes": _describe_folders(SiteLoader(lambda: workload)) if load else Layout((files,)) if read else None,
+        "takes": _describe_folders(SiteLoader(lambda: workload)) if load else Layout((kind,)) if read else None,
         "has_own_optimizer": not isinstance(optimizer, str),
         "has_own_round": bool(train),
         "has_local_layers": bool(local),
@@ -211,7 +213,7 @@ def define_workload(
         strategy=strategy,
         load=load,
         input_shape=input_shape,
-        files=files,
+        files=kind_or_endings,
         metrics=metrics,
         module_steps=module_steps,
         original=original,
@@ -230,6 +232,17 @@ def _check_sites(load: object, input_shape: Any, clients: Any, test: Any) -> tup
     is_shape = isinstance(input_shape, Sequence) and all(type(size) is int and size > 0 for size in input_shape)
     require(is_shape, f"input_shape: expected the sizes of one example, such as (25, 700), got {input_shape!r:.60}")
     return tuple(input_shape)
+
+
+def _check_endings(files: Any, *, is_allowed: bool) -> frozenset[str]:
+    """The endings in the argument `files`, in lower case."""
+    endings = frozenset(str(one).lower() for one in (files if isinstance(files, list | tuple | set) else [files]))
+    require(
+        bool(endings) and all(map(is_ending, endings)),
+        f"files: expected one of {', '.join(KINDS)}, or endings such as '.wav', got {files!r:.60}",
+    )
+    require(is_allowed, "files: endings need read= for the predictions, and load= for the training: pass both")
+    return endings
 
 
 def _check_local(local: Any) -> tuple[str | type, ...]:

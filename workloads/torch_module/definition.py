@@ -43,7 +43,7 @@ class ModuleDefinition:
     strategy: object = field(default=None, kw_only=True)
     load: Callable[[Path], Any] | None = field(default=None, kw_only=True)
     input_shape: tuple[int, ...] | None = field(default=None, kw_only=True)
-    files: str = field(default="images", kw_only=True)
+    files: str | frozenset[str] = field(default="images", kw_only=True)
     metrics: Callable[[Any, Any], Mapping[str, Any]] | None = field(default=None, kw_only=True)
     module_steps: int = field(default=0, kw_only=True)
     original: OriginalModule | None = field(default=None, kw_only=True)

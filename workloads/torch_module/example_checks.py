@@ -82,7 +82,7 @@ class ExampleChecker:
         """A module that flattens its input would run on swapped axes. Images of both orientations are no mistake."""
         for group in _group(facts, lambda one: one.source):
             first = group[0]
-            is_swapped = any(map(_are_swapped, first.shapes, self._spec.shapes))
+            is_swapped = any(map(are_swapped, first.shapes, self._spec.shapes))
             if is_swapped and all(one.shapes == first.shapes for one in group):
                 raise ExampleError(
                     f"the axes of the inputs are swapped: transpose them to the shape {_format(self._spec.shapes)}",
@@ -146,7 +146,8 @@ def _group(facts: Sequence[ExampleFacts], key: Callable[[ExampleFacts], str]) ->
     return list(groups.values())
 
 
-def _are_swapped(shape: Shape, expected: Shape) -> bool:
+def are_swapped(shape: Shape, expected: Shape) -> bool:
+    """Whether a shape has the expected sizes in another order."""
     sizes, expected_sizes = ([size for size in one if size != 1] for one in (shape, expected))
     return sizes != expected_sizes and sorted(sizes) == sorted(expected_sizes)
 

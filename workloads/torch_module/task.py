@@ -34,18 +34,20 @@ from workloads.data.dataset import Dataset, Indices, Splits, file_splits
 from workloads.data.torch_datasets import Pair, split_example, spread_indices
 from workloads.dataset_task import DatasetTask, parse_classes
 from workloads.notices import warn_once
-from workloads.own_data import KINDS, Array, OwnData
+from workloads.own_data import Array, OwnData
 from workloads.prediction import FileInput, TensorInput
 from workloads.settings import require
 from workloads.task import LocalTraining, Loss, RoundContext, SumsMethod
 from workloads.task.round import OwnResult, RoundHost, find_client
 from workloads.torch_module.definition import ModuleDefinition
 from workloads.torch_module.example_checks import ExampleChecker, describe_other_scale
+from workloads.torch_module.example_input import describe_example_input
 from workloads.torch_module.example_spec import BatchNetwork, ExampleSpec
 from workloads.torch_module.last_layer import find_head
 from workloads.torch_module.local_layers import find_local_names
 from workloads.torch_module.overlap import describe_overlap
 from workloads.torch_module.own_round import OwnRound
+from workloads.torch_module.predicting import describe_file_input
 from workloads.torch_module.prepared import PreparedModule, list_names, prepare_module
 from workloads.torch_module.scoring import loss_ranks_classes, score_module
 from workloads.torch_module.settings import CLASSES, ModuleSettings, check_settings, is_module, list_model_settings
@@ -660,18 +662,23 @@ class ModuleTask(DatasetTask[ModuleSettings, SpikingNetwork, Pair]):
         return self._keep_unseen(data.test.list_parts()[find_client(partition, partitions)].tolist())
 
     def file_input(self) -> FileInput | None:
-        """See `BaseTask`. It needs the workload's `read`."""
-        if not (self.workload.read and self._classifies):
+        """See `BaseTask`. It needs a classifier of one input."""
+        if not (self._classifies and (tensor := self._describe_input())):
             return None
-        spec, description = self.example_spec, "examples as the workload's `read` returns them"
-        shape = spec.collator.fit_channels(self._sample[0][0]).shape
-        tensor = TensorInput("inputs", shape, description, encode=spec.encode_batch)
+        trains_on_files = self.settings.data == registry.OWN and not self.workload.load
+        return describe_file_input(self.workload, self.example_spec, tensor, trains_on_files=trains_on_files)
 
-        def read(path: Path) -> Tensor:
-            inputs: Tensor = spec.encode([self._read_file(path)])
-            return inputs
+    def tensor_input(self) -> TensorInput | None:
+        """See `workloads.prediction.TakesTensors`."""
+        require(
+            torch.is_tensor(self.collate(self._sample[:1]).inputs),
+            "an exported model takes one tensor, but this module takes several inputs: call run.load_into(module), and "
+            "then torch.onnx.export",
+        )
+        return self._describe_input()
 
-        return FileInput(self.classes, KINDS[self.workload.files], read, tensor=tensor)
+    def _describe_input(self) -> TensorInput | None:
+        return describe_example_input(self.example_spec, self._sample, self.settings.steps)
 
 
 def _count_labels(*datasets: SurveyedDataset) -> int:

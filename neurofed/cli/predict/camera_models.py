@@ -23,7 +23,6 @@ from workloads.prediction.camera import ModelInput
 if TYPE_CHECKING:
     from workloads.data.camera.snapshots import CameraFile
 
-_DESCRIBE_TIMEOUT_S: Final = 10.0
 _PREDICT_TIMEOUT_S: Final = 120.0
 
 
@@ -56,7 +55,7 @@ class WorkerModel:
     def describe_input(self) -> ModelInput:
         request = DescribeModelRequest(model=self._name)
         try:
-            answer = PredictServiceStub(self._channel).DescribeModel(request, timeout=_DESCRIBE_TIMEOUT_S)
+            answer = PredictServiceStub(self._channel).DescribeModel(request, timeout=remote.DESCRIBE_TIMEOUT_S)
         except grpc.RpcError as error:
             if error.code() == grpc.StatusCode.UNIMPLEMENTED:
                 raise ConfigError(

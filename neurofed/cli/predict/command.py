@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import itertools
 import json
+import os
 import re
 from collections.abc import Callable, Collection, Iterable
 from contextlib import suppress
@@ -140,7 +141,7 @@ def predict(
 
     known = read_file_versions(list_files(folder)) if folder else {}  # files may arrive while the model is loaded
     source = (
-        _make_remote_source(worker, security, top, model)
+        _make_remote_source(worker, security, top, model, has_folders=bool(folder) or any(map(os.path.isdir, files)))
         if worker
         else _make_local_source(run_id, model, out, chip, window_s, bool(attention))
     )
@@ -157,6 +158,7 @@ def _predict_files(
 ) -> None:
     """Print the predictions of the files, and then of those in `watch` that are not `known`."""
     from neurofed.api.predicting import expand_paths
+    from workloads.prediction.endings import takes_ending
 
     paths = list(expand_paths(files, source.endings))
     known = {**known, **read_file_versions(paths)}
@@ -169,7 +171,7 @@ def _predict_files(
             for path in source.reload_before_each(watch_files(watch, known)):
                 if printer.has_written(path):  # else each result would be enlarged again
                     continue
-                if path.suffix.lower() in source.endings:
+                if takes_ending(source.endings, path.suffix.lower()):
                     printer.show(*source.predict(path))
                 else:
                     click.echo(escape_line(f"{path}: left out: the model does not read such files"), err=True)
@@ -239,8 +241,10 @@ def _make_local_source(
     )
 
 
-def _make_remote_source(address: str, security: Security, top: int, model: str) -> _PredictionSource:
-    from neurofed.cli.predict.remote import WorkerPrediction, request_prediction
+def _make_remote_source(
+    address: str, security: Security, top: int, model: str, *, has_folders: bool
+) -> _PredictionSource:
+    from neurofed.cli.predict.remote import WorkerPrediction, request_endings, request_prediction
     from workloads.own_data import KINDS
 
     announced = ""
@@ -255,7 +259,8 @@ def _make_remote_source(address: str, security: Security, top: int, model: str) 
             click.echo(f"the worker predicts with the model {used}", err=True)
         return [prediction], chip
 
-    return _PredictionSource(frozenset().union(*KINDS.values()), request)
+    endings = request_endings(address, security, model) if has_folders else frozenset()
+    return _PredictionSource(endings.union(*KINDS.values()), request)
 
 
 class PredictionPrinter:

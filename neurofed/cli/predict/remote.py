@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
@@ -13,12 +14,13 @@ from neurofed.events.summary import one_line
 from neurofed.link import channels
 from neurofed.link.addresses import split_address
 from neurofed.security.options import Security
-from neurofed.v1.predict_pb2 import PredictRequest, PredictResponse
+from neurofed.v1.predict_pb2 import DescribeModelRequest, PredictRequest, PredictResponse
 from neurofed.v1.predict_pb2_grpc import PredictServiceStub
 from worker.serving import GRPC_OPTIONS, MAX_BYTES
 from workloads.own_data import describe_read_error
 from workloads.prediction import Prediction
 
+DESCRIBE_TIMEOUT_S = 10.0
 _TIMEOUT_S = 600.0
 _BAD_FILE_CODES = (grpc.StatusCode.INVALID_ARGUMENT, grpc.StatusCode.RESOURCE_EXHAUSTED)
 
@@ -60,6 +62,14 @@ def request_prediction(
             raise UnknownNameError(one_line(error.details() or "no reason")) from None
         raise convert_error(error, address) from None
     return read_response(answer, file), one_line(answer.chip)
+
+
+def request_endings(address: str, security: Security, model: str = "") -> frozenset[str]:
+    """The endings of the files that a worker's model reads. Empty if it does not say: a prediction gives the reason."""
+    with suppress(grpc.RpcError), open_channel(address, security) as channel:
+        request = DescribeModelRequest(model=model)
+        return frozenset(PredictServiceStub(channel).DescribeModel(request, timeout=DESCRIBE_TIMEOUT_S).endings)
+    return frozenset()
 
 
 def open_channel(address: str, security: Security) -> grpc.Channel:

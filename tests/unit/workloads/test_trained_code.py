@@ -1,5 +1,6 @@
 """A model gets the version of its package that trained it, from this machine's own copy, or is refused."""
 
+import importlib
 import os
 import stat
 import sys
@@ -101,6 +102,20 @@ def test_a_running_process_imports_no_edited_module_for_its_model(source):
     first = get_training_digest("owls")
     edit(source)
     assert answer(first) == FIRST
+
+
+def test_a_notebook_that_has_imported_an_earlier_version_gets_the_models_code(source):
+    assert importlib.import_module("owls.task").create(None, 0) == FIRST
+    edit(source)
+    assert answer(read_source(registry.available()["owls"]).digest) == EDITED
+
+
+def test_a_reloaded_package_trains_under_its_new_digest(source):
+    first = get_training_digest("owls")
+    edit(source)
+    assert get_training_digest("owls") == first
+    importlib.reload(sys.modules["owls"])
+    assert get_training_digest("owls") != first
 
 
 def test_a_model_outlasts_a_broken_edit_and_a_moved_entry_point(source):

@@ -98,7 +98,7 @@ def test_an_own_forward_method_exports_to_onnx_and_commands_say_what_to_type(tmp
         assert "run = neurofed.open_run('runs/own', workload=workload)" in fail(command)
     assert "neurofed.profile(module, batch)" in fail("profile workload:module")
     assert CliRunner().invoke(cli, ["models", "own"]).stdout.startswith("round 1")
-    assert sorted(path.name for path in tmp_path.iterdir()) == ["own.onnx", "runs"]
+    assert sorted(path.name for path in tmp_path.iterdir()) == ["own-onnx", "own.onnx", "runs"]
 
 
 def fail(command):

@@ -117,9 +117,7 @@ def test_a_workload_of_a_module_is_exported(read) -> None:
         for file in ("m.onnx", "m.nir"):
             trained_model.write(model, Path(file))
     steps = x.expand(4, 9, 6)
-    (found,) = onnxruntime.InferenceSession("m.onnx").run(
-        None, {"inputs": (x if read else steps.movedim(0, 1)).numpy()}
-    )
+    (found,) = onnxruntime.InferenceSession("m.onnx").run(None, {"inputs": x.numpy()})
     torch.testing.assert_close(torch.tensor(found), module(steps).softmax(1))
     torch.testing.assert_close(from_nir(nir.read("m.nir"))(steps), module(steps))
 

@@ -77,16 +77,16 @@ def test_the_command_works_as_it_is_printed(workload):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("read", [None, np.load])
-def test_a_plugin_gets_a_command_only_if_its_model_reads_files(read):
+@pytest.mark.parametrize("collate", [None, torch.utils.data.default_collate])
+def test_a_plugin_gets_a_command_only_if_its_model_reads_files(collate):
     module = SpikingNetwork({"hidden": SpikingLinear(6, 8), "out": Readout(8, 3)})
     data = TensorDataset(torch.ones(9, 6), torch.arange(9) % 3)
-    workload = neurofed.define_workload(module, data, data, read=read, steps=4, name="mine")
+    workload = neurofed.define_workload(module, data, data, collate=collate, steps=4, name="mine")
     spec = RunSpec(workload="mine", preset=next(iter(workload.presets)))
     with registry.provide(workload):
         stored_run(Path("runs"), "r", spec)
         last = finish(spec)[-1]
-    assert ("neurofed predict FILE_OR_FOLDER --run r" if read else "to train on your own files") in last
+    assert ("to train on your own files" if collate else "neurofed predict FILE_OR_FOLDER --run r") in last
 
 
 @pytest.mark.slow
