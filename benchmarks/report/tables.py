@@ -220,6 +220,14 @@ TABLES: Final[Mapping[str, Sequence[Table]]] = {
         ),
     ),
     "caption_reading": (Table("CPU s", "measured", ("reading",), {"cpu_s": "this version", "earlier_cpu_s": "0.6"}),),
+    "folder_reading": (
+        Table(
+            "CPU s",
+            "measured",
+            ("reading",),
+            {"first_cpu_s": "with hashing", "cpu_s": "this version", "earlier_cpu_s": "0.9", "ratio": "median ratio"},
+        ),
+    ),
     "video_reading": (
         Table("CPU s", "measured", ("clip",), {"ours_s": "NeuroFed", "pyav_s": "PyAV", "ratio": "median ratio"}),
         Table("Decoded frames", "counted", ("preset",), {"first_run": "first run", "second_run": "second run"}),
