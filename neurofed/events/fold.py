@@ -14,7 +14,7 @@ from neurofed import metrics
 from neurofed.compat.presets import find_earlier_preset
 from neurofed.events.preparation import describe_download, describe_sums, parse_earlier_sums
 from neurofed.events.summary import EVALUATED_BY_WORKERS, find_evaluator, is_over, one_line
-from neurofed.events.upgrades import describe_upgrade, find_version
+from neurofed.events.upgrades import describe_changed_examples, describe_upgrade, find_version
 from neurofed.options.cost_rule import CostRule
 from neurofed.options.plan import has_finished_model, read_plan
 from neurofed.options.standing import format_wait_condition
@@ -125,6 +125,20 @@ def _on_run_upgraded(snapshot: Snapshot, event: monitor_pb2.RunUpgraded) -> None
     if event.HasField("plan"):
         snapshot.plan.CopyFrom(event.plan)
     _add_note(snapshot, describe_upgrade(event))
+
+
+def _on_examples_changed(snapshot: Snapshot, event: monitor_pb2.ExamplesChanged) -> None:
+    snapshot.examples_changed_round = event.first_round
+    _add_note(snapshot, describe_changed_examples(event.first_round))
+    scored = (view.metrics for view in reversed(snapshot.rounds) if view.metrics)
+    if _workers_choose(snapshot, next(scored, snapshot.initial_metrics)):
+        forget_best_rounds(snapshot, 0)
+        snapshot.ClearField("baseline")
+
+
+def _workers_choose(snapshot: Snapshot, scores: Mapping[str, float]) -> bool:
+    """Whether the workers' examples decide which round is the best."""
+    return find_evaluator(scores) == EVALUATED_BY_WORKERS or read_plan(snapshot).choice_data == "workers"
 
 
 def _on_workers_awaited(snapshot: Snapshot, event: monitor_pb2.WorkersAwaited) -> None:
@@ -337,9 +351,7 @@ def _on_model_evaluated(snapshot: Snapshot, event: monitor_pb2.ModelEvaluated) -
         view.wall_s = event.wall_s or view.wall_s
         view.evaluated = True
         view.unfinished = event.unfinished
-        by_workers = find_evaluator(event.metrics) == EVALUATED_BY_WORKERS
-        workers_choose = by_workers or read_plan(snapshot).choice_data == "workers"
-        if workers_choose and event.round == snapshot.burst.round:
+        if event.round == snapshot.burst.round and _workers_choose(snapshot, event.metrics):
             restart_best_rounds(snapshot, event)
         record_best_round(snapshot, event)
         view.sums[:] = event.sums

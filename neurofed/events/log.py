@@ -90,6 +90,7 @@ def fold_rounds(path: Path) -> Snapshot:
     """A run with only the scores and checkpoints of its rounds. Other lines are not parsed, which is much faster."""
     names: tuple[str, ...] = ("run_submitted", "data_agreed", "round_started", "model_evaluated", "checkpoint_written")
     names += ("run_planned", "models_compared", "hand_over_planned", "model_chosen", "burst_started", "run_upgraded")
+    names += ("examples_changed",)
     kinds = [f'"{name}": {{'.encode() for name in names]
     lines = enumerate(_read_complete_lines(path), start=1)
     return fold_all(_parse_event(line, path, n) for n, line in lines if any(kind in line for kind in kinds))

@@ -22,3 +22,11 @@ def describe_upgrade(upgrade: RunUpgraded) -> str:
     if CostRule.from_version(before) is not CostRule.from_version(after):
         text += ": activations may stay on the chip, so a lower modelled cost of these rounds need not be a saving"
     return one_line(text)
+
+
+def describe_changed_examples(first_round: int) -> str:
+    """One line for the log and the report. Only a worker's own log names the examples."""
+    return (
+        f"from round {first_round} on, the local examples differ from those before the upgrade, so the workers' scores "
+        "before and after are not comparable: the workers' logs say what has changed"
+    )

@@ -17,7 +17,7 @@ from neurofed.events.summary import (
     run_state_name,
     worker_state_name,
 )
-from neurofed.events.upgrades import describe_upgrade
+from neurofed.events.upgrades import describe_changed_examples, describe_upgrade
 from neurofed.options.plan import has_finished_model, keeps_earlier_model, read_plan
 from neurofed.options.settings import key_to_field
 from neurofed.options.spec import CHOICES
@@ -349,7 +349,10 @@ def _describe_run(snapshot: Snapshot) -> JsonObject:
 
 def _list_notes(snapshot: Snapshot) -> list[str]:
     """A long run drops its oldest notes, but those of its upgrades explain its figures."""
-    dropped = [text for text in map(describe_upgrade, snapshot.upgrades) if text not in snapshot.notes]
+    lasting = [describe_upgrade(upgrade) for upgrade in snapshot.upgrades]
+    if snapshot.examples_changed_round:
+        lasting.append(describe_changed_examples(snapshot.examples_changed_round))
+    dropped = [text for text in lasting if text not in snapshot.notes]
     return [*dropped, *snapshot.notes]
 
 

@@ -500,6 +500,7 @@ class Event(_message.Message):
     REFIT_COST_RECEIVED_FIELD_NUMBER: _builtins.int
     TRANSFER_PROGRESS_FIELD_NUMBER: _builtins.int
     RUN_UPGRADED_FIELD_NUMBER: _builtins.int
+    EXAMPLES_CHANGED_FIELD_NUMBER: _builtins.int
     REPLACEMENT_CHECKED_FIELD_NUMBER: _builtins.int
     seq: _builtins.int
     """seq is the number of the event, from 1 without gaps."""
@@ -670,6 +671,10 @@ class Event(_message.Message):
         """run_upgraded means that another minor version of NeuroFed continues the run."""
 
     @_builtins.property
+    def examples_changed(self) -> Global___ExamplesChanged:
+        """examples_changed means that an upgraded worker reads the run's local data differently."""
+
+    @_builtins.property
     def replacement_checked(self) -> Global___ReplacementChecked:
         """replacement_checked says whether a model may replace an earlier, trained one."""
 
@@ -719,13 +724,14 @@ class Event(_message.Message):
         refit_cost_received: Global___RefitCostReceived | None = ...,
         transfer_progress: Global___TransferProgress | None = ...,
         run_upgraded: Global___RunUpgraded | None = ...,
+        examples_changed: Global___ExamplesChanged | None = ...,
         replacement_checked: Global___ReplacementChecked | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["baseline_evaluated", b"baseline_evaluated", "baselines_planned", b"baselines_planned", "burst_started", b"burst_started", "checkpoint_skipped", b"checkpoint_skipped", "checkpoint_written", b"checkpoint_written", "data_agreed", b"data_agreed", "frozen_file_pinned", b"frozen_file_pinned", "frozen_file_requested", b"frozen_file_requested", "frozen_file_sent", b"frozen_file_sent", "hand_over_planned", b"hand_over_planned", "model_chosen", b"model_chosen", "model_evaluated", b"model_evaluated", "models_compared", b"models_compared", "pause_requested", b"pause_requested", "payload", b"payload", "refit_cost_received", b"refit_cost_received", "replacement_checked", b"replacement_checked", "result_received", b"result_received", "result_rejected", b"result_rejected", "round_aggregated", b"round_aggregated", "round_started", b"round_started", "run_finished", b"run_finished", "run_noted", b"run_noted", "run_paused", b"run_paused", "run_planned", b"run_planned", "run_resumed", b"run_resumed", "run_started", b"run_started", "run_submitted", b"run_submitted", "run_upgraded", b"run_upgraded", "samples_published", b"samples_published", "scores_received", b"scores_received", "sums_finished", b"sums_finished", "task_failed", b"task_failed", "task_progress", b"task_progress", "task_sent", b"task_sent", "task_withdrawn", b"task_withdrawn", "transfer_progress", b"transfer_progress", "worker_drained", b"worker_drained", "worker_joined", b"worker_joined", "worker_lost", b"worker_lost", "worker_quarantined", b"worker_quarantined", "workers_awaited", b"workers_awaited", "workers_refused", b"workers_refused"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["baseline_evaluated", b"baseline_evaluated", "baselines_planned", b"baselines_planned", "burst_started", b"burst_started", "checkpoint_skipped", b"checkpoint_skipped", "checkpoint_written", b"checkpoint_written", "data_agreed", b"data_agreed", "examples_changed", b"examples_changed", "frozen_file_pinned", b"frozen_file_pinned", "frozen_file_requested", b"frozen_file_requested", "frozen_file_sent", b"frozen_file_sent", "hand_over_planned", b"hand_over_planned", "model_chosen", b"model_chosen", "model_evaluated", b"model_evaluated", "models_compared", b"models_compared", "pause_requested", b"pause_requested", "payload", b"payload", "refit_cost_received", b"refit_cost_received", "replacement_checked", b"replacement_checked", "result_received", b"result_received", "result_rejected", b"result_rejected", "round_aggregated", b"round_aggregated", "round_started", b"round_started", "run_finished", b"run_finished", "run_noted", b"run_noted", "run_paused", b"run_paused", "run_planned", b"run_planned", "run_resumed", b"run_resumed", "run_started", b"run_started", "run_submitted", b"run_submitted", "run_upgraded", b"run_upgraded", "samples_published", b"samples_published", "scores_received", b"scores_received", "sums_finished", b"sums_finished", "task_failed", b"task_failed", "task_progress", b"task_progress", "task_sent", b"task_sent", "task_withdrawn", b"task_withdrawn", "transfer_progress", b"transfer_progress", "worker_drained", b"worker_drained", "worker_joined", b"worker_joined", "worker_lost", b"worker_lost", "worker_quarantined", b"worker_quarantined", "workers_awaited", b"workers_awaited", "workers_refused", b"workers_refused"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["baseline_evaluated", b"baseline_evaluated", "baselines_planned", b"baselines_planned", "burst_started", b"burst_started", "checkpoint_skipped", b"checkpoint_skipped", "checkpoint_written", b"checkpoint_written", "data_agreed", b"data_agreed", "frozen_file_pinned", b"frozen_file_pinned", "frozen_file_requested", b"frozen_file_requested", "frozen_file_sent", b"frozen_file_sent", "hand_over_planned", b"hand_over_planned", "model_chosen", b"model_chosen", "model_evaluated", b"model_evaluated", "models_compared", b"models_compared", "pause_requested", b"pause_requested", "payload", b"payload", "refit_cost_received", b"refit_cost_received", "replacement_checked", b"replacement_checked", "result_received", b"result_received", "result_rejected", b"result_rejected", "round_aggregated", b"round_aggregated", "round_started", b"round_started", "run_finished", b"run_finished", "run_noted", b"run_noted", "run_paused", b"run_paused", "run_planned", b"run_planned", "run_resumed", b"run_resumed", "run_started", b"run_started", "run_submitted", b"run_submitted", "run_upgraded", b"run_upgraded", "samples_published", b"samples_published", "scores_received", b"scores_received", "seq", b"seq", "sums_finished", b"sums_finished", "task_failed", b"task_failed", "task_progress", b"task_progress", "task_sent", b"task_sent", "task_withdrawn", b"task_withdrawn", "time_unix_s", b"time_unix_s", "transfer_progress", b"transfer_progress", "worker_drained", b"worker_drained", "worker_joined", b"worker_joined", "worker_lost", b"worker_lost", "worker_quarantined", b"worker_quarantined", "workers_awaited", b"workers_awaited", "workers_refused", b"workers_refused"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["baseline_evaluated", b"baseline_evaluated", "baselines_planned", b"baselines_planned", "burst_started", b"burst_started", "checkpoint_skipped", b"checkpoint_skipped", "checkpoint_written", b"checkpoint_written", "data_agreed", b"data_agreed", "examples_changed", b"examples_changed", "frozen_file_pinned", b"frozen_file_pinned", "frozen_file_requested", b"frozen_file_requested", "frozen_file_sent", b"frozen_file_sent", "hand_over_planned", b"hand_over_planned", "model_chosen", b"model_chosen", "model_evaluated", b"model_evaluated", "models_compared", b"models_compared", "pause_requested", b"pause_requested", "payload", b"payload", "refit_cost_received", b"refit_cost_received", "replacement_checked", b"replacement_checked", "result_received", b"result_received", "result_rejected", b"result_rejected", "round_aggregated", b"round_aggregated", "round_started", b"round_started", "run_finished", b"run_finished", "run_noted", b"run_noted", "run_paused", b"run_paused", "run_planned", b"run_planned", "run_resumed", b"run_resumed", "run_started", b"run_started", "run_submitted", b"run_submitted", "run_upgraded", b"run_upgraded", "samples_published", b"samples_published", "scores_received", b"scores_received", "seq", b"seq", "sums_finished", b"sums_finished", "task_failed", b"task_failed", "task_progress", b"task_progress", "task_sent", b"task_sent", "task_withdrawn", b"task_withdrawn", "time_unix_s", b"time_unix_s", "transfer_progress", b"transfer_progress", "worker_drained", b"worker_drained", "worker_joined", b"worker_joined", "worker_lost", b"worker_lost", "worker_quarantined", b"worker_quarantined", "workers_awaited", b"workers_awaited", "workers_refused", b"workers_refused"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType_payload: _TypeAlias = _typing.Literal["run_submitted", "workers_awaited", "run_started", "worker_joined", "worker_lost", "round_started", "task_sent", "task_progress", "result_received", "result_rejected", "task_failed", "round_aggregated", "model_evaluated", "checkpoint_written", "run_finished", "checkpoint_skipped", "pause_requested", "run_paused", "run_resumed", "worker_quarantined", "task_withdrawn", "worker_drained", "workers_refused", "samples_published", "scores_received", "data_agreed", "run_noted", "burst_started", "model_chosen", "baselines_planned", "baseline_evaluated", "frozen_file_pinned", "frozen_file_sent", "frozen_file_requested", "hand_over_planned", "run_planned", "sums_finished", "models_compared", "refit_cost_received", "transfer_progress", "run_upgraded", "replacement_checked"]  # noqa: Y015
+    _WhichOneofReturnType_payload: _TypeAlias = _typing.Literal["run_submitted", "workers_awaited", "run_started", "worker_joined", "worker_lost", "round_started", "task_sent", "task_progress", "result_received", "result_rejected", "task_failed", "round_aggregated", "model_evaluated", "checkpoint_written", "run_finished", "checkpoint_skipped", "pause_requested", "run_paused", "run_resumed", "worker_quarantined", "task_withdrawn", "worker_drained", "workers_refused", "samples_published", "scores_received", "data_agreed", "run_noted", "burst_started", "model_chosen", "baselines_planned", "baseline_evaluated", "frozen_file_pinned", "frozen_file_sent", "frozen_file_requested", "hand_over_planned", "run_planned", "sums_finished", "models_compared", "refit_cost_received", "transfer_progress", "run_upgraded", "examples_changed", "replacement_checked"]  # noqa: Y015
     _WhichOneofArgType_payload: _TypeAlias = _typing.Literal["payload", b"payload"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType_payload) -> _WhichOneofReturnType_payload | None: ...
 
@@ -812,6 +818,28 @@ class RunUpgraded(_message.Message):
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___RunUpgraded: _TypeAlias = RunUpgraded  # noqa: Y015
+
+@_typing.final
+class ExamplesChanged(_message.Message):
+    """ExamplesChanged means that a worker no longer has or holds out some examples that an earlier version has listed."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    FIRST_ROUND_FIELD_NUMBER: _builtins.int
+    first_round: _builtins.int
+    """first_round is the worker's first round with the other examples."""
+    def __init__(
+        self,
+        *,
+        first_round: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["first_round", b"first_round"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ExamplesChanged: _TypeAlias = ExamplesChanged  # noqa: Y015
 
 @_typing.final
 class WorkersAwaited(_message.Message):
@@ -2996,6 +3024,7 @@ class Snapshot(_message.Message):
     CODE_FIELD_NUMBER: _builtins.int
     CODE_NOTES_FIELD_NUMBER: _builtins.int
     UPGRADES_FIELD_NUMBER: _builtins.int
+    EXAMPLES_CHANGED_ROUND_FIELD_NUMBER: _builtins.int
     REFUSED_FIELD_NUMBER: _builtins.int
     UNTIL_UPGRADED_FIELD_NUMBER: _builtins.int
     REPLACEMENT_FIELD_NUMBER: _builtins.int
@@ -3058,6 +3087,8 @@ class Snapshot(_message.Message):
     """unfinished_round is the newest saved round if its model still awaits its last sums, and else 0."""
     expects_no_score: _builtins.bool
     """expects_no_score is that of the newest RunStarted."""
+    examples_changed_round: _builtins.int
+    """examples_changed_round is the first round of the newest change of the workers' examples; 0 if there is none."""
     until_upgraded: _builtins.bool
     """until_upgraded is that of the RunPaused for which the run waits."""
     @_builtins.property
@@ -3256,6 +3287,7 @@ class Snapshot(_message.Message):
         code: _fleet_pb2.PluginCode | None = ...,
         code_notes: _abc.Iterable[_builtins.str] | None = ...,
         upgrades: _abc.Iterable[Global___RunUpgraded] | None = ...,
+        examples_changed_round: _builtins.int = ...,
         refused: _abc.Iterable[_fleet_pb2.RefusedWorker] | None = ...,
         until_upgraded: _builtins.bool = ...,
         replacement: Global___ReplacementChecked | None = ...,
@@ -3263,7 +3295,7 @@ class Snapshot(_message.Message):
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_counted_share", b"_counted_share", "baseline", b"baseline", "baselines", b"baselines", "burst", b"burst", "code", b"code", "comparison", b"comparison", "counted_share", b"counted_share", "data", b"data", "deployment", b"deployment", "hand_over", b"hand_over", "hand_over_plan", b"hand_over_plan", "plan", b"plan", "renewal", b"renewal", "replacement", b"replacement", "samples", b"samples", "spec", b"spec", "sums", b"sums", "sums_round", b"sums_round"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_counted_share", b"_counted_share", "baseline", b"baseline", "baseline_scores", b"baseline_scores", "baselines", b"baselines", "best_rounds", b"best_rounds", "burst", b"burst", "bursts", b"bursts", "classes", b"classes", "code", b"code", "code_notes", b"code_notes", "commit", b"commit", "comparison", b"comparison", "confusion", b"confusion", "confusion_round", b"confusion_round", "counted_share", b"counted_share", "data", b"data", "default_rounds", b"default_rounds", "deployment", b"deployment", "exit_code", b"exit_code", "expects_no_score", b"expects_no_score", "failed_attempts", b"failed_attempts", "fault", b"fault", "frozen_bytes_down", b"frozen_bytes_down", "frozen_files", b"frozen_files", "hand_over", b"hand_over", "hand_over_plan", b"hand_over_plan", "initial_metrics", b"initial_metrics", "initial_sums", b"initial_sums", "model_bytes", b"model_bytes", "model_round", b"model_round", "model_since_unix_s", b"model_since_unix_s", "models_refused", b"models_refused", "notes", b"notes", "parameters", b"parameters", "plan", b"plan", "preparing_download", b"preparing_download", "preparing_file", b"preparing_file", "reason", b"reason", "refused", b"refused", "renewal", b"renewal", "replacement", b"replacement", "rounds", b"rounds", "run_id", b"run_id", "samples", b"samples", "scored_round", b"scored_round", "seq", b"seq", "spec", b"spec", "started_unix_s", b"started_unix_s", "state", b"state", "sums", b"sums", "sums_note", b"sums_note", "sums_round", b"sums_round", "uncounted_layers", b"uncounted_layers", "undone", b"undone", "unfinished_round", b"unfinished_round", "unknown_test_classes", b"unknown_test_classes", "until_examples", b"until_examples", "until_unix_s", b"until_unix_s", "until_upgraded", b"until_upgraded", "until_workers", b"until_workers", "updated_unix_s", b"updated_unix_s", "upgrades", b"upgrades", "version", b"version", "workers", b"workers"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_counted_share", b"_counted_share", "baseline", b"baseline", "baseline_scores", b"baseline_scores", "baselines", b"baselines", "best_rounds", b"best_rounds", "burst", b"burst", "bursts", b"bursts", "classes", b"classes", "code", b"code", "code_notes", b"code_notes", "commit", b"commit", "comparison", b"comparison", "confusion", b"confusion", "confusion_round", b"confusion_round", "counted_share", b"counted_share", "data", b"data", "default_rounds", b"default_rounds", "deployment", b"deployment", "examples_changed_round", b"examples_changed_round", "exit_code", b"exit_code", "expects_no_score", b"expects_no_score", "failed_attempts", b"failed_attempts", "fault", b"fault", "frozen_bytes_down", b"frozen_bytes_down", "frozen_files", b"frozen_files", "hand_over", b"hand_over", "hand_over_plan", b"hand_over_plan", "initial_metrics", b"initial_metrics", "initial_sums", b"initial_sums", "model_bytes", b"model_bytes", "model_round", b"model_round", "model_since_unix_s", b"model_since_unix_s", "models_refused", b"models_refused", "notes", b"notes", "parameters", b"parameters", "plan", b"plan", "preparing_download", b"preparing_download", "preparing_file", b"preparing_file", "reason", b"reason", "refused", b"refused", "renewal", b"renewal", "replacement", b"replacement", "rounds", b"rounds", "run_id", b"run_id", "samples", b"samples", "scored_round", b"scored_round", "seq", b"seq", "spec", b"spec", "started_unix_s", b"started_unix_s", "state", b"state", "sums", b"sums", "sums_note", b"sums_note", "sums_round", b"sums_round", "uncounted_layers", b"uncounted_layers", "undone", b"undone", "unfinished_round", b"unfinished_round", "unknown_test_classes", b"unknown_test_classes", "until_examples", b"until_examples", "until_unix_s", b"until_unix_s", "until_upgraded", b"until_upgraded", "until_workers", b"until_workers", "updated_unix_s", b"updated_unix_s", "upgrades", b"upgrades", "version", b"version", "workers", b"workers"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__counted_share: _TypeAlias = _typing.Literal["counted_share"]  # noqa: Y015
     _WhichOneofArgType__counted_share: _TypeAlias = _typing.Literal["_counted_share", b"_counted_share"]  # noqa: Y015

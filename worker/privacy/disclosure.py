@@ -33,6 +33,7 @@ _EXACT_METRICS: Final = (
     metrics.SKIPPED_STEPS,
     metrics.OWN_LIST,
     metrics.MISSING_STATES,
+    metrics.CHANGED_ROUND,
     metrics.LINK_BYTES_PER_S,
     metrics.LINK_PJ_PER_BIT,
 )

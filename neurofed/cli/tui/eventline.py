@@ -10,7 +10,7 @@ from neurofed import metrics, units
 from neurofed.events.preparation import describe_download
 from neurofed.events.summary import one_line, run_state_name
 from neurofed.events.transfers import describe_transfer
-from neurofed.events.upgrades import describe_upgrade
+from neurofed.events.upgrades import describe_changed_examples, describe_upgrade
 from neurofed.options.standing import format_wait_condition
 from neurofed.scoring.best import DECIBEL_SCORES, format_score, get_score_title
 from neurofed.v1.monitor_pb2 import Event
@@ -109,6 +109,7 @@ _EVENT_FORMATTERS: Final[Mapping[str, Callable[[Any], str]]] = {
     "baselines_planned": lambda e: f"training {len(e.steps)} baselines",
     "baseline_evaluated": lambda e: _append_reason(f"baseline {e.name}, round {e.round}", _format_scores(e.metrics)),
     "run_upgraded": describe_upgrade,
+    "examples_changed": lambda e: describe_changed_examples(e.first_round),
     "run_resumed": lambda e: "resumed",
     "run_finished": lambda e: _append_reason(run_state_name(e.state), e.reason),
 }

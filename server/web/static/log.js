@@ -51,12 +51,14 @@ const WORDS = {
   baselines_planned: () => "training the baselines",
   baseline_evaluated: (e) => `baseline ${e.name}: round ${e.round} evaluated`,
   run_upgraded: (e) => `from round ${e.first_round} on, the run follows the rules of NeuroFed ${e.to_version}, and not of ${e.from_version}`,
+  examples_changed: (e) => `from round ${e.first_round} on, the local examples differ from those before the upgrade`,
   run_resumed: () => "resumed",
   run_finished: (e) => `run ${String(e.state ?? "").replace("RUN_STATE_", "").toLowerCase()}${because(e)}`,
 };
 const TONE = {
   worker_lost: "bad", worker_quarantined: "bad", task_failed: "bad", result_rejected: "bad", checkpoint_skipped: "bad",
-  workers_refused: "warn", worker_drained: "warn", run_noted: "warn", run_upgraded: "warn", run_paused: "warn", pause_requested: "warn", task_withdrawn: "warn",
+  workers_refused: "warn", worker_drained: "warn", run_noted: "warn", run_upgraded: "warn", examples_changed: "warn",
+  run_paused: "warn", pause_requested: "warn", task_withdrawn: "warn",
   model_evaluated: "good", run_finished: "good", worker_joined: "good",
 };
 

@@ -2,8 +2,9 @@
 
 import pytest
 
+from neurofed import metrics
 from neurofed.errors import PrivateError
-from worker.data.own_data import OwnFolder
+from worker.data.own_data import OwnFolder, compute_data_metrics
 from worker.data.split_history import SplitHistory, _hash_units, pack_paths
 from worker.state import State, StateStore
 from worker.sums.example_digests import hash_contents
@@ -90,6 +91,17 @@ def test_a_copy_and_a_frame_that_0_9_held_out_are_no_longer_scored(tmp_path, cap
     store_round(tmp_path, examples, 9)
     assert list_scored(tmp_path, "old", 2, "") == set()
     assert "not comparable" in caplog.text
+
+
+@pytest.mark.parametrize(("is_copy", "reported"), [(True, 2), (False, None)])
+def test_each_later_update_has_the_round_in_which_the_examples_changed(tmp_path, is_copy, reported):
+    write(tmp_path, paths := [f"cat/{KEPT[0]}.png", f"cat/{HELD[0]}.png"])
+    if is_copy:
+        (tmp_path / "data" / paths[1]).write_text(paths[0])
+    store_round(tmp_path, by_name(paths), 9)
+    for number in (2, 2, 3):
+        own = open_folder(tmp_path).load_round(IMAGES, StateStore(tmp_path / "state"), "old", number)
+        assert compute_data_metrics(own, tmp_path).get(metrics.CHANGED_ROUND) == reported
 
 
 @pytest.mark.parametrize("knew_groups", [True, False])

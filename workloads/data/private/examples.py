@@ -98,6 +98,7 @@ class OwnData:
         unreadable: paths of examples that could not be read.
         other_classes: number of examples whose class the run does not have.
         only_chooses: whether the held-out examples are of groups that also train. Their scores are not shown.
+        changed_round: the round from which they differ from those that an earlier version has listed; else 0.
         captions: those of the folder, as the run reads them; None if they are not read yet.
         rows: if a `FolderLoader` has made the examples, the place of each. Their paths then name their content.
     """
@@ -111,6 +112,7 @@ class OwnData:
         self.unreadable: set[str] = set()
         self.other_classes = 0
         self.only_chooses = False
+        self.changed_round = 0
         self.captions: CaptionTable | None = None
         self.rows: Mapping[str, LoadedRow] = {}
         self._has_run_labels = False

@@ -2,12 +2,14 @@
 
 import math
 from pathlib import Path
+from types import SimpleNamespace
 
 import numpy as np
 import pytest
 from click.testing import CliRunner
 
 import neurofed
+from neurofed import metrics
 from neurofed.api import trained_model
 from neurofed.api.run_folder import find_model, load_latest_checkpoint
 from neurofed.cli import cli
@@ -20,12 +22,21 @@ from neurofed.scoring.best import SELECTED, find_best_round
 from neurofed.scoring.scores import Evaluation
 from neurofed.simulation import run as simulation
 from neurofed.v1.control_pb2 import RunSpec
-from neurofed.v1.monitor_pb2 import CheckpointWritten, ModelChosen, ModelEvaluated, RoundStarted, RunSubmitted
+from neurofed.v1.monitor_pb2 import (
+    CheckpointWritten,
+    ModelChosen,
+    ModelEvaluated,
+    ResultReceived,
+    RoundStarted,
+    RunSubmitted,
+    RunUpgraded,
+)
 from server.models.initial import load_initial
 from server.models.lineage import Lineage
-from server.models.versions import load_versions, roll_back
+from server.models.versions import load_versions, read_best_round, roll_back
 from server.privacy.central import ROUNDS_KEY
 from server.rounds.checkpoint import Checkpoint, CheckpointStore
+from server.runs.run_data import RunDataTracker
 from workloads.training.parameters import state_arrays
 from workloads.video_classification.task import VideoClassification
 
@@ -191,3 +202,20 @@ def test_a_resumed_run_keeps_its_best_model_for_all_that_use_one(tmp_path, monke
     exported = trained_model.read(file)
     assert (exported.round_number, exported.scores["accuracy"], exported.selected) == (1, 0.9, True)
     np.testing.assert_equal(dict(exported.weights), models[1])
+
+
+@pytest.mark.parametrize(("names", "best"), [(["accuracy", "workers/accuracy"], 3), (["accuracy"], 1)])
+def test_scores_of_workers_are_not_ranked_across_a_change_of_their_examples(tmp_path, names, best):
+    run = StoredRun(tmp_path / "r", workload="image-classification", preset="tiny", data="camera")
+    fleet = SimpleNamespace(workers=list, roster=list)
+    run.log.emit(RunUpgraded(from_version="0.9.0", to_version="0.10.0", first_round=2))
+    for number, accuracy in enumerate([0.9, 0.5, 0.7, 0.6], 1):
+        if number > 1:  # each tracker is that of a resumed run
+            result = ResultReceived(round=number, worker="a", metrics={metrics.CHANGED_ROUND: 2})
+            RunDataTracker(run.log, fleet).annotate_event(result)
+        run.score(number, dict.fromkeys(names, accuracy))
+    assert run.best == read_best_round(run.folder, 4) == best
+    (note,) = (note for note in report_data(run.log.snapshot())["notes"] if "not comparable" in note)
+    assert note.startswith("from round 2 on")
+    assert (run.folder / "events.jsonl").read_text().count("examples_changed") == 1
+    run.log.close()
