@@ -18,12 +18,14 @@ _WORKERS_MODULE = "echo_workers"
 _WORKERS_SCRIPT = """
 import asyncio, sys
 from neurofed.link import channels
+from support.testbed import crowd
 from support.testbed.crowd import FleetClient, WorkerIdentity, echo  # each version's own, wherever it has them
 
 async def serve():
     channels.OPTIONS += (("grpc.use_local_subchannel_pool", 1),)  # else workers with one address share a connection
     identities = (WorkerIdentity(f"worker-{number}", "none", 1, ()) for number in range(len(sys.argv)))
-    await asyncio.gather(*(FleetClient(address, next(identities), echo).serve() for address in sys.argv[1:]))
+    options = {"heartbeat": crowd.create_heartbeat} if hasattr(crowd, "create_heartbeat") else {}
+    await asyncio.gather(*(FleetClient(address, next(identities), echo, **options).serve() for address in sys.argv[1:]))
 
 asyncio.run(serve())
 """

@@ -12,6 +12,7 @@ from types import MappingProxyType
 from typing import Any
 
 import numpy as np
+from support.testbed.crowd import create_heartbeat
 
 from neurofed.transport import tensors
 from neurofed.transport.buffers import Checksum
@@ -95,7 +96,8 @@ class _MaliciousClient(FleetClient):
 
     def __init__(self, address: str, name: str, kind: str) -> None:
         self._kind, self._asked = kind, False
-        super().__init__(address, WorkerIdentity(name, "none", 1, ()), partial(_execute, _ANSWERS[kind]))
+        identity, execute = WorkerIdentity(name, "none", 1, ()), partial(_execute, _ANSWERS[kind])
+        super().__init__(address, identity, execute, heartbeat=create_heartbeat)
 
     def _offer(self, finished: FinishedTask) -> None:
         if self._kind == REPLAYED:

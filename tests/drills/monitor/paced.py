@@ -11,10 +11,9 @@ import time
 from collections.abc import Callable
 from typing import Any
 
-from support.testbed.crowd import echo
+from support.testbed.crowd import create_client, echo
 
 from neurofed.v1 import records_pb2
-from worker.link.fleet_client import FleetClient, WorkerIdentity
 from worker.link.jobs import RunningTask
 
 
@@ -33,9 +32,7 @@ def make_paced_task(steps: int, step_s: float) -> Callable[[RunningTask], tuple[
 async def _serve(address: str, count: int, steps: int, step_s: float) -> None:
     asyncio.get_running_loop().set_default_executor(_threads(count))
     names = [f"worker-{index:03d}" for index in range(count)]
-    clients = [
-        FleetClient(address, WorkerIdentity(name, "none", 1, ()), make_paced_task(steps, step_s)) for name in names
-    ]
+    clients = [create_client(address, name, make_paced_task(steps, step_s)) for name in names]
     await asyncio.gather(*(client.serve() for client in clients))
 
 

@@ -12,9 +12,23 @@ import threading
 from collections.abc import Iterator
 from typing import Any
 
-from neurofed.v1 import records_pb2
+from neurofed import plugins
+from neurofed.v1 import fleet_pb2, records_pb2
+from worker import board
 from worker.link.fleet_client import FleetClient, WorkerIdentity
 from worker.link.jobs import Execute, RunningTask
+
+
+def create_heartbeat() -> fleet_pb2.Heartbeat:
+    """With the code of the installed workloads, without which a run of the stub workload leaves a worker out."""
+    heartbeat = board.heartbeat()
+    heartbeat.code.CopyFrom(fleet_pb2.WorkerCode(workloads=plugins.describe_workloads()))
+    return heartbeat
+
+
+def create_client(address: str, name: str, execute: Execute) -> FleetClient:
+    """A worker without a chip."""
+    return FleetClient(address, WorkerIdentity(name, "none", 1, ()), execute, heartbeat=create_heartbeat)
 
 
 def echo(running: RunningTask) -> tuple[records_pb2.Content, Any]:
@@ -31,7 +45,7 @@ def echo(running: RunningTask) -> tuple[records_pb2.Content, Any]:
 def run_worker(address: str, name: str, execute: Execute = echo) -> Iterator[None]:
     """A worker in a thread of this process."""
     loop = asyncio.new_event_loop()
-    serving = loop.create_task(FleetClient(address, WorkerIdentity(name, "none", 1, ()), execute).serve())
+    serving = loop.create_task(create_client(address, name, execute).serve())
     thread = threading.Thread(target=loop.run_until_complete, args=[asyncio.wait([serving])], daemon=True)
     thread.start()
     try:
@@ -44,7 +58,7 @@ def run_worker(address: str, name: str, execute: Execute = echo) -> Iterator[Non
 
 async def _serve(address: str, count: int) -> None:
     names = [f"worker-{index:03d}" for index in range(count)]
-    clients = [FleetClient(address, WorkerIdentity(name, "none", 1, ()), echo) for name in names]
+    clients = [create_client(address, name, echo) for name in names]
     await asyncio.gather(*(client.serve() for client in clients))
 
 
