@@ -100,12 +100,14 @@ _WITHOUT_OPTION = {
     "kernels on the CPU.",
     "NEUROFED_LISTEN": "On Flower's engines: the `HOST:PORT` at which `neurofed monitor` can watch the run.",
     "NEUROFED_PACKAGE_KEY": "The key with which a board decrypts your packages. The invitation sets it.",
+    "NEUROFED_PREDICTION_TMPDIR": "Folder for the files that a worker gets to predict on. Default: that of `TMPDIR`.",
     "NEUROFED_PROXY": "The HTTP proxy through which a machine reaches the aggregator, as `http://HOST:PORT`.",
     "NEUROFED_REALESRGAN_URL": "A mirror of the folder with the two published files of Real-ESRGAN.",
     "NEUROFED_RUNS": "On Flower's engines: the folder that holds the runs. Default: `runs`.",
     "NEUROFED_SHARE_WITH_GROUP": "With 1, the group of a private file may use it too, as far as the umask allows.",
     "NEUROFED_TRACES": "With `otlp`, rounds are sent as OpenTelemetry traces.",
     "NEUROFED_USE_INSTALLED_CODE": "With 1, a model runs with your installed package, also if other code trained it.",
+    "NEUROFED_TRUSTED_USERS": "The other users of this machine that a process trusts on loopback ports, with commas.",
     "NEUROFED_WORKERS": "The default of `--workers` for `neurofed submit`.",
 }
 

@@ -515,7 +515,7 @@ class ModuleTask(DatasetTask[ModuleSettings, SpikingNetwork, Pair]):
     def _find_other_kinds(self) -> InputKinds:
         """The layers' inputs for spikes if the sample has values, and for values if it has spikes."""
         inputs = self.prepared.draw_batch(self._trial_size).inputs
-        first = to_arguments(inputs).first
+        first: Tensor = to_arguments(inputs).first
 
         def change(x: Tensor) -> Tensor:
             if x is not first or not x.is_floating_point():
