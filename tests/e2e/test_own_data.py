@@ -103,7 +103,7 @@ def _marked(folder: Path, classes: str) -> tuple[Path, list[bytes]]:
             Image.fromarray(pixels).save(session / f"{MARK}-{number}.png")
             rows += [row.tobytes() for row in pixels]
         (session / f"{MARK}-broken.png").write_bytes(b"\x89PNG\r\n\x1a\n" + bytes(100))
-        (folder / name / f"{MARK}-{name}.png").write_bytes((session / f"{MARK}-1.png").read_bytes())
+        Image.fromarray(255 - pixels).save(folder / name / f"{MARK}-{name}.png")
     return folder, rows
 
 
@@ -188,7 +188,9 @@ def test_only_noisy_sums_leave_a_worker_with_a_budget_and_a_crash_spends_no_more
 def test_a_standing_run_goes_on_when_new_examples_have_come(federation: Any, tmp_path: Path) -> None:
     federation.start_server("--out", "runs")
     for name in ("a", "b"):
-        _join(federation, name, pictures(tmp_path / name, "blue green", 10))
+        folder = pictures(tmp_path / name, "blue green", 10)
+        (folder / "neurofed-data.toml").write_text("tracks = false")  # the files' names look like TRACK_FRAME
+        _join(federation, name, folder)
     federation.wait_for_streams(2)
     done = _submit(federation, "--data", "camera", "--workers", "2", "--rounds", "2", "--new-examples", "6")
     assert done.returncode == 0, done.stderr

@@ -93,6 +93,9 @@ def test_a_run_over_mutual_tls_gives_the_weights_of_a_plain_one(
     federation: Any, pki: Pki, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     plain = federation.train(*TINY, run_id="plain")
+    for process in federation.processes:  # a folder of runs has one aggregator
+        process.terminate()
+        process.wait()
     enrolment = _start_with_enrolment(federation)
     pki.revoke(["worker-1"])
     pki.token("worker-1", timedelta(hours=1), federation.folder / "token")

@@ -373,7 +373,8 @@ def assert_options_took_effect(row, run, done, models, task, network):
     frozen = find_frozen_names(network, run.late_layers)
     has_one_layer = run.workload == "interpolation" or (run.workload == "video-captioning" and run.preset != "tiny")
     assert bool(frozen) == (bool(run.late_layers) and not has_one_layer)
-    assert all(np.array_equal(models[ROUNDS][name], models[1][name]) for name in frozen)
+    last_trained = ROUNDS if done.checkpoints[ROUNDS].model_round else ROUNDS - 1  # else the run has kept its start
+    assert all(np.array_equal(models[last_trained][name], models[1][name]) for name in frozen)
     if run.strategy in _BY_EXAMPLES and run.privacy == "none":
         assert (done.weights == {1}) == run.equal_weights
     assert all(("proximal-mu" in reply.config) == (run.strategy == "fedprox") for reply in trainings)

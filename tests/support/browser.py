@@ -18,6 +18,7 @@ import support.processes
 from neurofed.client import AggregatorClient
 from neurofed.options import spec
 from neurofed.v1 import monitor_pb2 as m
+from neurofed.version import __version__
 from support.common import need, need_program
 from support.web import COMPLETED, Run, new_run
 from workloads.samples import png
@@ -98,7 +99,7 @@ def open_board(page: Any, name: str) -> Any:
 
 def write_roster(runs: Path, count: int) -> None:
     """Boards that the next aggregator knows, and finds lost."""
-    row = {"chip": "vcu128", "cores": 4, "version": NASTY, "left": False, "seen_unix_s": time.time()}
+    row = {"chip": "vcu128", "cores": 4, "version": __version__, "left": False, "seen_unix_s": time.time()}
     rows = {f"pi-{number}": row | {"address": f"10.0.0.{number}"} for number in range(1, count + 1)}
     rows["pi-2"] |= {"last_error": NASTY, "last_error_unix_s": time.time() + 1}
     runs.mkdir()
