@@ -56,7 +56,8 @@ class Site:
         self._open()
 
     def _open(self):
-        self.manager = RunManager(self.folder / "runs", SimpleNamespace(workers=list, roster=list), self.tests)
+        fleet = SimpleNamespace(workers=list, roster=list, announce_ended=lambda _: None)
+        self.manager = RunManager(self.folder / "runs", fleet, self.tests)
         self.manager.recover()
 
     def restart(self):
