@@ -129,6 +129,21 @@ def test_a_stored_run_goes_on_by_todays_rules_with_its_examples(stored: Any, nam
     assert len({frozenset((one.name, one.examples, one.held_out) for one in view.workers) for view in rounds}) == 1
 
 
+@pytest.mark.drill
+@pytest.mark.parametrize("commit", ["27386827"])
+def test_a_stored_run_says_that_its_examples_have_changed(stored: Any) -> None:
+    removed = min(path for path in (stored.folder / "image-parts").rglob("*") if path.suffix in (".png", ".jpg"))
+    removed.unlink()
+    log = stored.runs / "cut-table/events.jsonl"
+    first = 1 + sum(view.checkpointed for view in fold_log(log).rounds)
+    done = stored.command("run", "--resume", "cut-table", "--data", "shapes=image-parts", "--json", timeout=500)
+    assert done.returncode == 0, done.stderr
+    (note,) = (note for note in json.loads(done.stdout)["notes"] if "not comparable" in note)
+    assert note.startswith(f"from round {first} on")
+    assert fold_log(log).best_rounds[0].round >= first
+    assert removed.name not in log.read_text()
+
+
 @pytest.mark.parametrize("commit", ["27386827"])
 @pytest.mark.parametrize("source", ["--model=songs.safetensors", "--run=songs"])
 def test_a_stored_model_of_a_users_project_predicts_as_it_did(stored: Any, source: str) -> None:
