@@ -79,6 +79,7 @@ class Federation:
         self._run: RunSpec = spec.default_spec()
         self._run.MergeFrom(asked)
         self._run.workers = WORKERS
+        registry.store_settings(self._run, registry.resolve_settings(self._run))  # each task carries them
         workload = registry.load(self._run.workload)
         self._task = workload.prepare(workload.settings(self._run.preset, dict(self._run.settings)), self._run.seed)
         self._grid = _Grid(folder, counted)
