@@ -8,6 +8,7 @@ from typing import Any
 
 from torch import Tensor, nn
 
+from neuro_engine.built_in import mark_workload_module
 from neuro_engine.interop.adapted_module import AdaptedModule
 from neuro_engine.interop.arguments import Arguments, Inputs
 from workloads.base import Batch
@@ -76,6 +77,7 @@ class ExampleSpec:
         return arranged
 
 
+@mark_workload_module
 class BatchNetwork(nn.Module):
     """A trained network that takes the user's batches, and returns the scores (B, outputs).
 
