@@ -11,6 +11,7 @@ from PIL import Image
 from benchmarks.published import figure, spikingjelly_loop
 from benchmarks.published.training import Training, peer_model
 from neurofed.api.run_folder import load_latest_checkpoint
+from neurofed.transport.tensors import is_statistic
 
 pytestmark = pytest.mark.filterwarnings("ignore::DeprecationWarning")
 
@@ -50,7 +51,7 @@ def test_a_short_federation_in_fp32_ends_with_the_weights_of_the_loop(tmp_path):
         spikingjelly_loop.PeerNetwork(ours.layers).state_dict(),
     )
     for name, theirs in peer_model(task, report).state_dict().items():
-        if theirs.is_floating_point():
+        if theirs.is_floating_point() and not is_statistic(name):  # so short a run measures its norms again
             assert not torch.allclose(theirs, first[name], atol=1e-4), f"{name} was not trained"
             torch.testing.assert_close(mine[name], theirs)
 

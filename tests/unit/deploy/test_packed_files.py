@@ -50,7 +50,7 @@ def list_installer(root, monkeypatch, authority=b"certificate"):
 
 def select_owners(names):
     assert names
-    return sorted(name for name in names if "owners." in name)
+    return sorted(name for name in names if name.rpartition("/")[2].startswith("owners."))
 
 
 def test_the_list_has_the_files_that_git_knows():
