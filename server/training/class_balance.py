@@ -5,7 +5,7 @@ needs no setting, because its own totals have the counts. The aggregator learns 
 
     workers that tell them (`--data-tells counts`)   `server.own_data.agree_on_data`
     data that every machine has                      `ClassBalance.start`
-    the totals of a head refit                       `ClassBalance.follow`
+    the totals of a head refit before training       `ClassBalance.follow`
 """
 
 from __future__ import annotations
