@@ -59,6 +59,7 @@ def _list_automatic(run: RunSpec) -> list[str]:
     bare.codec = str(spec.OPTIONS["codec"].default)
     bare.codec_settings.pop("down", None)
     bare.settings.pop("min_partition_size", None)
+    bare.ClearField("resolved_settings")
     chosen = _list_settings(bare)
     try:
         registry.set_default_codecs(bare)
