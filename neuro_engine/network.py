@@ -9,7 +9,7 @@ from functools import cached_property, partial
 import torch
 from torch import Tensor, nn
 
-from neuro_engine.built_in import mark_engine_module
+from neuro_engine.built_in import mark_engine_module, mark_watched_forward
 from neuro_engine.engines.deferred import DeferredReads
 from neuro_engine.layers import Chain, EngineLayer, engine_layers
 from neuro_engine.layers.base import counting_into
@@ -29,6 +29,7 @@ def _list_engine_layers(network: SpikingNetwork) -> list[tuple[str, EngineLayer]
 
 
 @mark_engine_module
+@mark_watched_forward
 class SpikingNetwork(nn.Module):
     """Layers that run one after the other. `state_dict` keys are `layers.NAME.PARAMETER`.
 

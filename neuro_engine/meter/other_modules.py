@@ -20,14 +20,14 @@ from weakref import WeakSet, WeakValueDictionary
 import torch
 from torch import nn
 
+from neuro_engine.built_in import WATCHED_FORWARD_CLASSES
 from neuro_engine.meter.listing import list_modules, list_parameters
 from neuro_engine.meter.neurons import is_named_like_neurons, is_neuron_layer
-from neuro_engine.network import SpikingNetwork
 
 _call_in_torch: Callable[..., Any] = nn.Module._call_impl
 _get_in_torch: Callable[..., Any] = nn.Module.__getattr__
-_called_directly = WeakSet[type]([SpikingNetwork])
-"""The classes whose forward methods are called without torch's call. That of NeuroFed's networks looks nothing up."""
+_called_directly = WeakSet[type]()
+"""The classes whose forward methods were called without torch's call."""
 _replaced: dict[type, Callable[..., Any]] = {}
 """Their own forward methods, while any thread watches."""
 _lock = threading.Lock()
@@ -109,7 +109,7 @@ def watch_other_modules(
         _watches.setdefault(thread, []).append(watch)
         nn.Module._call_impl = _call_and_notice  # type: ignore[method-assign, assignment]
         nn.Module.__getattr__ = _get_and_notice  # type: ignore[method-assign]
-        for kind in set(_called_directly) - _replaced.keys():
+        for kind in {*_called_directly, *WATCHED_FORWARD_CLASSES} - _replaced.keys():
             _stand_in_for_forward(kind)
     try:
         yield

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import cached_property
 from pathlib import Path
@@ -17,6 +17,8 @@ if TYPE_CHECKING:
     from neuro_engine.interop.module_call import InputLayout
     from neuro_engine.interop.module_copy import OriginalModule
     from workloads.torch_module.datasets import ModuleData
+
+_MADE_UP_EXAMPLES = 32
 
 
 @dataclass(frozen=True, eq=False, repr=False)
@@ -61,9 +63,7 @@ class ModuleDefinition:
 
         test = self.test
         if test is None:
-            from workloads.torch_module.site_data import make_up_examples
-
-            test = make_up_examples(self.input_shape or ())
+            test = _make_up_examples(self.input_shape or ())
         with fail_on_exit():
             return load_data(self.clients, test, self.collate)
 
@@ -87,3 +87,11 @@ class ModuleDefinition:
     def findings(self) -> dict[object, dict[str, Any]]:
         """What trials of the module have shown, for the newest settings and seed. The tasks of a process share it."""
         return {}
+
+
+def _make_up_examples(input_shape: Sequence[int]) -> tuple[Any, Any]:
+    """Arrays (X, y) with which every machine tries the module in the same way. They show nothing of any site."""
+    import numpy as np
+
+    inputs = np.random.default_rng(0).random((_MADE_UP_EXAMPLES, *input_shape), np.float32)
+    return inputs, np.arange(_MADE_UP_EXAMPLES) % 2

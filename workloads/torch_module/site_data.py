@@ -7,8 +7,6 @@ from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Any, NamedTuple
 
-import numpy as np
-
 from neurofed.errors import ConfigError
 from neurofed.system.memory import is_shortage
 from workloads.data.private.examples import LoadedRow
@@ -21,8 +19,6 @@ from workloads.torch_module.definition import ModuleDefinition
 from workloads.torch_module.overlap import describe_overlap, find_unseen
 from workloads.torch_module.survey import SurveyedDataset
 from workloads.training.random_state import preserve_random_state
-
-_MADE_UP_EXAMPLES = 32
 
 
 class LoadedFolder(NamedTuple):
@@ -108,9 +104,3 @@ def _call(load: Callable[[Path], Any], folder: Path) -> Any:
 def _name_parts(loaded: Any) -> dict[str, Any]:
     is_pair = isinstance(loaded, tuple) and len(loaded) == 2 and not has_columns(loaded)
     return {"load(folder)[0]": loaded[0], "load(folder)[1]": loaded[1]} if is_pair else {"load(folder)": loaded}
-
-
-def make_up_examples(input_shape: Sequence[int]) -> tuple[Any, Any]:
-    """Arrays (X, y) with which every machine tries the module in the same way. They show nothing of any site."""
-    inputs = np.random.default_rng(0).random((_MADE_UP_EXAMPLES, *input_shape), np.float32)
-    return inputs, np.arange(_MADE_UP_EXAMPLES) % 2

@@ -8,60 +8,65 @@ from __future__ import annotations
 
 from collections import Counter, defaultdict
 from collections.abc import Hashable, Iterable, Mapping, Sequence
-from dataclasses import replace
+from dataclasses import dataclass, field
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from workloads.data.private.file_digest import hash_content
 from workloads.data.private.held_out import Example, GroupName
-from workloads.data.private.walk import LeftOut, Reason
+from workloads.data.private.walk import FileVersion, LeftOut, Reason
 from workloads.readers.clip_paths import ClipPath
 
-if TYPE_CHECKING:
-    from workloads.data.private.listing import Listing
+
+@dataclass(frozen=True, slots=True)
+class Copies:
+    """What the copies in a folder change, each by the path of an example.
+
+    Attributes:
+        regrouped: the copies and their originals, with their common group.
+        originals: the path of each copy's original.
+        unscored: the examples of the owner's test splits that are copies of training examples.
+    """
+
+    regrouped: dict[str, Example] = field(default_factory=dict)
+    originals: dict[str, str] = field(default_factory=dict)
+    unscored: dict[str, LeftOut] = field(default_factory=dict)
 
 
-def join_copies(folder: Path, listing: Listing) -> Listing:
-    """The listing with each copy in the group of its original. The owner's test splits lose the copies of training."""
-    every = [*listing.examples, *listing.validation]
+def find_copies(
+    folder: Path,
+    every: Sequence[Example],
+    versions: Mapping[str, FileVersion],
+    frames: Mapping[str, Sequence[str]],
+    *,
+    divided: bool,
+) -> Copies:
+    """The copies among a folder's examples. `versions`, `frames` and `divided` are those of its listing."""
     own_sources = [ClipPath.parse(one.path).source if "#" in one.path else one.path for one in every]
-    equal_sources = _find_equal_sources(folder, own_sources, listing)
+    equal_sources = _find_equal_sources(folder, own_sources, versions, frames)
+    copies = Copies()
     if not equal_sources:
-        return listing
+        return copies
     by_source: dict[str, list[Example]] = defaultdict(list)
     for source, example in zip(own_sources, every, strict=True):
         by_source[source].append(example)
-    changed: dict[str, Example] = {}
-    originals: dict[str, str] = {}
-    unscored: dict[str, LeftOut] = {}
     for sources in equal_sources:
         examples = [example for source in sources for example in by_source[source]]
-        if listing.divided:
-            unscored |= _find_trained_copies(examples)
+        if divided:
+            copies.unscored.update(_find_trained_copies(examples))
             examples = [example for example in examples if not example.held_out]
         for copy, original in _pair_with_originals(examples):
             unit = GroupName(original.unit)
-            changed[original.path] = original._replace(unit=unit)
-            changed[copy.path] = copy._replace(unit=unit, held_out=original.held_out)
-            originals[copy.path] = original.path
-    if not changed and not unscored:
-        return listing
-    entries = {path: entry for path, entry in listing.entries.items() if path not in unscored}
-    for path, first in originals.items():
-        entries[path] = replace(entries[path], group=entries[first].group)
-    return replace(
-        listing,
-        examples=[changed.get(one.path, one) for one in listing.examples if one.path not in unscored],
-        validation=[one for one in listing.validation if one.path not in unscored],
-        entries=entries,
-        left_out={**listing.left_out, **unscored},
-        originals=originals,
-    )
+            copies.regrouped[original.path] = original._replace(unit=unit)
+            copies.regrouped[copy.path] = copy._replace(unit=unit, held_out=original.held_out)
+            copies.originals[copy.path] = original.path
+    return copies
 
 
-def _find_equal_sources(folder: Path, sources: Iterable[str], listing: Listing) -> list[list[str]]:
+def _find_equal_sources(
+    folder: Path, sources: Iterable[str], versions: Mapping[str, FileVersion], frames: Mapping[str, Sequence[str]]
+) -> list[list[str]]:
     """Files, or folders of frames, with the same content. One is read only if another has its size."""
-    versions, frames, prefix = listing.versions, listing.frames, f"{folder}/"
+    prefix = f"{folder}/"
     sizes = {
         source: tuple(versions[file][0] for file in frames[source]) if frames else versions[source][0]
         for source in sources
