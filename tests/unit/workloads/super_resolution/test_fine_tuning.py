@@ -31,6 +31,7 @@ def write_page(path, shift=0, side=64):
     ImageDraw.Draw(page).multiline_text((-shift, 0), "spikes\nlearn", "black", ImageFont.load_default(24))
     path.parent.mkdir(parents=True, exist_ok=True)
     page.save(path)
+    path.write_bytes(path.read_bytes() + bytes(path))  # a copy of a training file is not tested on
     return np.asarray(page)
 
 

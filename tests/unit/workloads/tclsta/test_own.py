@@ -40,8 +40,8 @@ def moving(way, start=0, columns=64, rows=64):
     ]
 
 
-def recordings(folder, each=10):
-    """So many of each class, in several formats, and one that is broken."""
+def recordings(folder, each=10, shift=0):
+    """So many of each class, in several formats, and one that is broken. `shift` gives each another format."""
     writers = (
         (".raw", lambda events: write.raw(3, events, 64, 64)),
         (".dat", lambda events: write.dat(events, 64, 64)),
@@ -50,9 +50,10 @@ def recordings(folder, each=10):
     for name, way in (("left", -1), ("right", 1)):
         (folder / name / "monday").mkdir(parents=True)
         for n in range(each):
-            ending, made = writers[n % len(writers)]
-            (folder / name / ("monday" if n % 4 == 0 else "") / f"{n}{ending}").write_bytes(made(moving(way, 3 * n)))
-    (folder / "left" / "broken.raw").write_bytes(b"% evt 3.0\n123")
+            ending, made = writers[(n + shift) % len(writers)]
+            path = folder / name / ("monday" if n % 4 == 0 else "") / f"{n}{ending}"
+            path.write_bytes(made(moving(way, 3 * n)))
+    (folder / "left" / "broken.raw").write_bytes(b"%% evt 3.0\n12%d" % (3 + shift))
     return folder
 
 
@@ -108,8 +109,8 @@ def test_models_are_equal_with_and_without_data(tmp_path):
 
 @pytest.mark.slow
 def test_held_out_examples_are_scored(tmp_path):
-    for side in ("train", "test"):
-        recordings(tmp_path / side)
+    for shift, side in enumerate(("train", "test")):
+        recordings(tmp_path / side, shift=shift)
     task, brought = prepare(), own(tmp_path)
     task.use_own_data(brought)
     assert len(brought.test) == 21

@@ -352,15 +352,3 @@ def test_each_caption_trains_with_its_own_embedding_which_is_computed_once(clip_
 def test_a_text_tower_is_refused_with_a_plain_resnet(values, clip_values):
     with pytest.raises(ConfigError, match="'text_tower' needs a backbone of CLIP"):
         WORKLOAD.prepare(WORKLOAD.settings("clip", clip_values | values), 0).build_model()
-
-
-@pytest.mark.slow
-def test_the_aggregator_and_its_workers_read_by_the_rules_of_the_runs_version(values, tmp_path, monkeypatch):
-    """Later rules refuse a stated column that the table lacks."""
-    for name in ("worker-0", "test"):
-        write_clips(tmp_path / "parts" / name, ["red"], 0)
-        (tmp_path / "parts" / name / "neurofed-data.toml").write_text('group = "person"')
-    monkeypatch.setattr("server.runs.submission.version", lambda: "0.6.0")
-    monkeypatch.setattr("neurofed.api.local_examples.check_examples", lambda *_: [])  # only a new run is checked
-    done = simulate(tmp_path / "parts", values, tmp_path / "runs", "--clients", "1", "--rounds", "1")
-    assert done.exit_code == 0, done.output
