@@ -11,6 +11,7 @@ from pathlib import Path
 import numpy as np
 import pytest
 import torch
+from packaging.requirements import Requirement
 
 from neuro_engine import extras
 from neurofed.cli import forks
@@ -65,7 +66,7 @@ def test_outside_a_clone_the_command_names_the_packages_of_the_extra(tmp_path, m
     monkeypatch.setitem(sys.modules, "pip", None)
     words = shlex.split(extras.install_command("video"))
     assert words[:5] == ["uv", "pip", "install", "--python", sys.executable]
-    assert [word.partition(">")[0] for word in words[5:]] == ["av", "opencv-python-headless"]
+    assert [Requirement(word).name for word in words[5:]] == ["av", "opencv-python-headless"]
 
 
 @pytest.mark.parametrize("in_clone", [True, False])
