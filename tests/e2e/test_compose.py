@@ -330,8 +330,8 @@ def test_who_is_revoked_is_put_out(compose: Compose, federation: ContainerFedera
 
 def test_the_file_is_what_compose_understands() -> None:
     need_engine()
-    for files in (["compose.yaml"], ["compose.yaml", "compose.publish.yaml"]):
-        named = [word for name in files for word in ("--file", str(ROOT / "deploy" / name))]
+    for files in (["deploy/compose.yaml"], ["compose.yaml", "deploy/compose.publish.yaml"]):
+        named = [word for name in files for word in ("--file", str(ROOT / name))]
         done = subprocess.run(
             ["docker", "compose", *named, "--profile", "*", "config", "--quiet"],
             capture_output=True,
