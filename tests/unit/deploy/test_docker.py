@@ -362,7 +362,8 @@ def test_without_settings_only_the_loopback_interface_is_used_and_one_cpu_is_eno
 def _read_services(*more: str, **environment: str) -> dict[str, dict[str, Any]]:
     """The services as Compose understands them, which needs no engine for that. `more` files are laid over."""
     _need_compose()
-    files = [f"--file={ROOT / 'deploy' / name}" for name in ("compose.yaml", *more)]
+    first = ROOT / "compose.yaml" if more else ROOT / "deploy/compose.yaml"  # further files need the clone's own
+    files = [f"--file={path}" for path in (first, *(ROOT / "deploy" / name for name in more))]
     command = ["docker", "compose", *files, "config", "--format", "json"]
     done = subprocess.run(
         command,
