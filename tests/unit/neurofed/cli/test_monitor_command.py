@@ -12,6 +12,7 @@ from pathlib import Path
 
 import pytest
 from click.testing import CliRunner, Result
+from google.protobuf import json_format
 from support.monitor import Stage, a_round, a_spec, wait_until
 
 from neuro_engine.extras import install_command
@@ -43,10 +44,15 @@ def watched(*arguments: str) -> Result:
     return CliRunner().invoke(monitor, arguments)
 
 
+def parse_events(output: str) -> list[m.Event]:
+    """The events of `--json`. Lines cannot be compared as text: protobuf gives a map's keys no fixed order."""
+    return [json_format.Parse(line, m.Event()) for line in output.splitlines()]
+
+
 def test_json_is_one_object_for_each_event_and_the_exit_code_is_the_runs(stage: Stage) -> None:
     events = finished(stage, "r")
     done = watched(stage.address, "r", "--json")
-    assert done.stdout.splitlines() == [to_json_line(event) for event in events]
+    assert parse_events(done.stdout) == events
     assert (done.stderr, done.exit_code) == ("neurofed: out of luck\n", 34)
 
 
@@ -97,7 +103,7 @@ def test_scripts_get_every_event_once_over_a_restart(stage: Stage, told: list[m.
     stage.up()
     stage.play("r", m.RunStarted(first_round=2, workers=WORKERS), *a_round(2, WORKERS), FAILED)
     wait_until(lambda: not thread.is_alive(), "the end of the watching")
-    assert results[0].stdout.splitlines() == [to_json_line(event) for event in stage.runs.get("r").log.read()]
+    assert parse_events(results[0].stdout) == list(stage.runs.get("r").log.read())
     assert "connection lost, reconnecting" in results[0].stderr
 
 
