@@ -1,0 +1,42 @@
+"""Refuses, before a run, what its module could not train or would score wrongly."""
+
+from __future__ import annotations
+
+from workloads.settings import require
+from workloads.torch_module.findings import Findings
+from workloads.torch_module.prepared import list_names
+
+
+def check_class_lists(found: Findings) -> None:
+    """Where the Datasets disagree on classes, the outputs and the setting `classes` must fit their common list."""
+    data = found.workload.data
+    if not (data.class_note and found.has_shared_data and found.classifies):
+        return
+    require(
+        found.adapted.outputs >= len(data.class_names),
+        f"model: has only {found.adapted.outputs} outputs, but {data.class_note}. Add outputs, or correct the names",
+    )
+    is_reordered = found.listed_classes != data.class_names and set(found.listed_classes) == set(data.class_names)
+    require(not is_reordered, f"setting 'classes' has another order: remove it; {data.class_note}")
+
+
+def refuse_features_as_scores(found: Findings) -> None:
+    """Refuse a classifier whose first output does not fit the classes, if an unused one does."""
+    if not (found.unused_outputs and found.ranks_classes) or found.workload.own_loop:
+        return
+    classes = found.find_once("classes", found.count_classes)
+    for unused in found.unused_outputs:
+        require(
+            unused.width != classes or found.adapted.outputs == classes,
+            f"the first output of {found.prepared.name} has {found.adapted.outputs} values for {classes} classes, "
+            f"and would leave {list_names(unused.parameters)} untrained: choose the scores, as with "
+            "output=lambda outputs: outputs[-1]",
+        )
+
+
+def check_smallest_batch(found: Findings, size: int, advice: str) -> None:
+    """Refuse batches of one example, if the module cannot train on them."""
+    require(
+        found.trial.takes_one_example or size > 1 or bool(found.adapted.call.fixed_batch),
+        f"{found.prepared.name} cannot train on one example, as a batch norm cannot: {advice}",
+    )
