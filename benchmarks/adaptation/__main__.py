@@ -4,7 +4,8 @@ Five boards run the preset `pretrained` as real processes. *Night*: they have 90
 others, made grey, dim and noisy. *Another camera*: they have Office-31's `amazon`, and one then gets five `webcam`
 photos of each class. Accuracies are on the test photos of both scenes. The central head is scikit-learn's, on the same
 features and on all the boards' files, also those that they hold out. *Tracks*: they have 20 tracks of four traffic
-signs as sessions; the other tracks of these signs should not be unknown.
+signs as sessions; the other tracks of these signs should not be unknown. The classes of the waste are uneven, so a run
+balances them. *Night, unbalanced* repeats the night with `class_sizes=even`.
 
 *One board* with `--trust-aggregator` gets the files of the night, and so do three without it. *Night videos*: three
 boards with `tclsta` have 120 Weizmann clips of six people, one of them then gets 20 night clips, and 32 clips of three
@@ -25,6 +26,7 @@ from pathlib import Path
 from typing import cast
 
 import torch
+from sklearn.metrics import balanced_accuracy_score
 from support.results import finish, must
 
 from benchmarks.adaptation import scenes
@@ -39,9 +41,10 @@ from benchmarks.pretrained.relu import score_ridge
 from benchmarks.real_video import clip_sets
 from benchmarks.support.boards import start_boards
 from benchmarks.support.ledger import Ledger, Row, make_parser, mean_of, subtract, summarise
+from workloads.class_sizes import EVEN
 from workloads.image_classification.model import FeatureClassifier
 
-NIGHT, CAMERA, TRACKS = "night", "another camera", "tracks"
+NIGHT, UNBALANCED, CAMERA, TRACKS = "night", "night, unbalanced", "another camera", "tracks"
 ONE_BOARD, VIDEOS, ALERTS, STILL = "one board", "night videos", "alerts", "still scene"
 _PRESET, _NIGHT_FRAMES = "pretrained", 100
 _ONE_STATE = "1/homes/worker-0/neurofed/worker-0"
@@ -69,7 +72,9 @@ def measure_change(change: scenes.Change, seed: int, settings: Mapping[str, str]
         test_features = read_features(photos, test, settings)
         for name, model in models.items():
             with torch.no_grad():
-                row[f"{scene}_{name}"] = float((model(test_features[None]).argmax(1) == test.labels).double().mean())
+                answers = model(test_features[None]).argmax(1)
+            row[f"{scene}_{name}"] = float((answers == test.labels).double().mean())
+            row[f"{scene}_{name}_balanced"] = float(balanced_accuracy_score(test.labels, answers))
             row[f"{scene}_{name}_unknown"] = _measure_unknown(model, test_features)
         row[f"{scene}_central"] = score_ridge(features, labels, test_features, test.labels)
     return row
@@ -143,6 +148,8 @@ def main() -> None:
             ledger.once({"variant": ALERTS, "seed": seed}, partial(measure_alerts, 100_000, seed))
             if options.quick:
                 continue
+            unbalanced = partial(measure_change, night, seed, {"class_sizes": EVEN})
+            ledger.once({"variant": UNBALANCED, "seed": seed}, unbalanced)
             office = PhotoSet.unpack("office31", work).folder
             camera = scenes.plan_new_camera(PhotoSet(office / "amazon"), PhotoSet(office / "webcam"), seed)
             ledger.once({"variant": CAMERA, "seed": seed}, partial(measure_change, camera, seed, settings))
