@@ -73,7 +73,7 @@ class StoredRun:
             )
         return checkpoint
 
-    def resolve_settings(self, checkpoint: Checkpoint | None = None) -> Any:
+    def read_settings(self, checkpoint: Checkpoint | None = None) -> Any:
         """The settings of the workload that build the model of a checkpoint, whose classes may not be the run's first.
 
         Raises:
@@ -81,7 +81,7 @@ class StoredRun:
         """
         run = self.beginning.spec
         with self.find_code(checkpoint).provide():
-            return registry.resolve_settings(Lineage.read(run, checkpoint).set_classes(run) if checkpoint else run)
+            return registry.read_settings(Lineage.read(run, checkpoint).set_classes(run) if checkpoint else run)
 
     def find_code(self, checkpoint: Checkpoint | None = None) -> TrainedCode:
         """The code that trained the model of a checkpoint, or else the installed one.
@@ -110,7 +110,7 @@ class StoredRun:
         )
 
     def load_model(self, choice: ModelChoice = None) -> TrainedModel:
-        """A model with all that is needed to use it. Errors are those of `load_checkpoint` and `resolve_settings`."""
+        """A model with all that is needed to use it. Errors are those of `load_checkpoint` and `read_settings`."""
         from workloads.prediction.model_file import TrainedModel  # it imports torch
 
         run, checkpoint = self.beginning.spec, self.load_checkpoint(choice)
@@ -126,7 +126,7 @@ class StoredRun:
         hides_scores = run.data and adds_noise(run) and not protects_examples(run) and plan.choice_data == "reported"
         return TrainedModel(
             run.workload,
-            _detach_from_folder(self.resolve_settings(checkpoint), Lineage.read(run, checkpoint).classes),
+            _detach_from_folder(self.read_settings(checkpoint), Lineage.read(run, checkpoint).classes),
             run.preset,
             run.seed,
             run.chip or next((worker.chip for worker in self.beginning.workers if worker.chip), ""),

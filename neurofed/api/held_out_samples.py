@@ -56,7 +56,7 @@ def _publish(folder: Path, data: LocalData, log: EventLog) -> None:
         own = read_worker_data(folder, stored.beginning, f"worker-{index}", part, DecodeCache())
         by_worker.append([move_into(part.name, example) for example in own.test])
     in_turn = filter(None, itertools.chain.from_iterable(itertools.zip_longest(*by_worker)))
-    task = as_task(registry.load(run.workload).prepare(stored.resolve_settings(), run.seed))
+    task = as_task(registry.load(run.workload).prepare(stored.read_settings(), run.seed))
     task.use_own_data(OwnData(data.folder, itertools.islice(in_turn, MAX_SAMPLES)))
     model = task.build_model()
     load_state(model, checkpoint.model)

@@ -22,14 +22,13 @@ _MAX_LINE_CHARS = 1000
 _LOG = logging.getLogger(__name__)
 
 
-def check_examples(data: LocalData, run_spec: RunSpec) -> list[str]:
+def check_examples(data: LocalData, run_spec: RunSpec, settings: object) -> list[str]:
     """Read each worker's folder as the worker will, and log warnings. Returns lines that say how they are read.
 
     Raises:
         ConfigError: if a folder is ambiguous, or too few workers have examples: the run would wait for them in vain.
             Also if the videos need PyAV, and it is not installed.
     """
-    settings = registry.resolve_settings(run_spec)
     layout = registry.find_layout(settings) or Layout(())
     if layout.loader:
         return [_check_loaded(run_spec, settings, data.list_folders(run_spec.workers))]
@@ -119,9 +118,9 @@ def _warn_of_other_kinds(listings: Mapping[Path, Listing], layout: Layout) -> No
         )
 
 
-def require_separate_groups(data: LocalData, run_spec: RunSpec) -> None:
+def require_separate_groups(data: LocalData, run_spec: RunSpec, settings: object) -> None:
     """Raise `ConfigError` if two workers have a group of the same name. Each would clip it alone."""
-    layout = registry.find_layout(registry.resolve_settings(run_spec)) or Layout(())
+    layout = registry.find_layout(settings) or Layout(())
     owners: dict[str, Path] = {}
     for folder in data.list_folders(run_spec.workers):
         try:

@@ -161,6 +161,7 @@ def prepare_local_run(
     """
     from server.models.initial import check_initial, import_initial
     from server.runs import validation
+    from workloads import registry
 
     completed = False
     if resume:
@@ -177,12 +178,17 @@ def prepare_local_run(
         completed = has_final_model(recorded)
     elif run_id and (out / spec.require_run_id(run_id) / EVENTS_FILE).exists() and simulation_processes:
         raise RunStateError(f"the run {run_id!r} already exists in {out}: choose another name, or resume it")
-    if not resume:
+    if resume:
+        settings = registry.read_settings(run_spec)
+    else:
         validation.choose_strategy(run_spec)
+        settings = registry.resolve_settings(run_spec)
     has_test_data = data_folder is None or (data_folder / TEST_FOLDER).is_dir()
     setup = RunSetup(test_data=has_test_data, baselines=baselines, has_strategy_object=bool(strategy))
-    settings = validation.check(run_spec, chips, replace(setup, engine="simulation") if simulation_processes else setup)
-    require_memory(run_spec, min(simulation_processes or run_spec.workers, run_spec.workers), devices, data_folder)
+    setup = replace(setup, engine="simulation") if simulation_processes else setup
+    validation.check_with_settings(run_spec, settings, chips, setup)
+    processes = min(simulation_processes or run_spec.workers, run_spec.workers)
+    require_memory(run_spec, settings, processes, devices, data_folder)
     if not resume:
         if baselines:  # they take the steps of the run's rounds
             run_spec.rounds = run_spec.rounds or settings.rounds
@@ -194,11 +200,11 @@ def prepare_local_run(
     if data and not resume:
         from neurofed.api.local_examples import check_examples  # it imports the decoders
 
-        reading = check_examples(data, run_spec)
+        reading = check_examples(data, run_spec, settings)
     if data and protects_examples(run_spec) and not completed:
         from neurofed.api.local_examples import require_separate_groups
 
-        require_separate_groups(data, run_spec)
+        require_separate_groups(data, run_spec, settings)
     name = resume or run_id or reserve_run_id(out)
     return LocalRun(run_spec, tuple(chips), out, name, bool(resume), data, baselines, completed, strategy, reading)
 

@@ -14,11 +14,14 @@ from neurofed.storage.folders import expand_home
 from neurofed.v1.control_pb2 import RunSpec
 
 
-def require_memory(run: RunSpec, processes: int, devices: Sequence[str], data_folder: Path | None = None) -> None:
+def require_memory(
+    run: RunSpec, settings: object, processes: int, devices: Sequence[str], data_folder: Path | None = None
+) -> None:
     """Check the memory for training.
 
     Args:
         run: the run.
+        settings: those of its workload.
         processes: number of processes that train.
         devices: where they train. A GPU holds the batches in its own memory.
         data_folder: has the private data of each worker.
@@ -26,10 +29,8 @@ def require_memory(run: RunSpec, processes: int, devices: Sequence[str], data_fo
     Raises:
         ConfigError: if the memory is too small; the message names the settings that take it.
     """
-    from workloads import registry
     from workloads.training.footprint import describe_shortage
 
-    settings = registry.resolve_settings(run)
     describe = functools.partial(describe_shortage, settings, frozen=run.late_layers > 0, processes=processes)
     if describe(sys.maxsize):  # a small partition may not fill a batch
         batch = _count_examples(settings, run.workers, data_folder) if "cpu" in devices else 0

@@ -44,7 +44,7 @@ def check_workload(workload: Workload[Any], run_spec: RunSpec) -> None:
         require_compatible(run_spec)  # a conflict that real workers have too
         raise ConfigError(f"{error}, with the workload in an installed package, as `neurofed init` makes one") from None
     if isinstance(workload, ModuleWorkload) and not run_spec.data:  # the classes of private data are not known yet
-        registry.set_min_partition_size(run_spec)
+        registry.set_min_partition_size(run_spec, registry.resolve_settings(run_spec))
         with preserve_random_state():
             task = workload.create_task(registry.resolve_settings(run_spec), run_spec.seed)
             if task.settings.last_sums and (obstacle := find_last_sums_obstacle(run_spec)):

@@ -128,7 +128,7 @@ class Run:
         """
         stored = open_stored_run(self.folder)
         with provide_workload(self):
-            return stored.resolve_settings(self._find_defining_checkpoint(stored))
+            return stored.read_settings(self._find_defining_checkpoint(stored))
 
     def task(self) -> FederatedTask:
         """The run's workload with these settings and the run's seed: its data, and `evaluate(model)`.

@@ -57,7 +57,9 @@ def estimate(
         )
     run = to_spec(options)
     _warn_of_unmodelled(run)
-    require_memory(run, 1, ("cpu",))
+    from workloads import registry
+
+    require_memory(run, registry.resolve_settings(run), 1, ("cpu",))
     from worker.estimate import LinkRates
     from worker.estimate import estimate as compute
 

@@ -96,7 +96,7 @@ def _write_demo_clip(local_run: LocalRun) -> Path | None:
     from workloads.video_classification.sample_clip import write_sample_clip
     from workloads.video_classification.settings import Settings
 
-    settings = registry.resolve_settings(local_run.spec)
+    settings = registry.read_settings(local_run.spec)
     if not isinstance(settings, Settings):
         return None
     try:

@@ -120,12 +120,12 @@ class Deployment(Stage):
     def _score_rival(
         self, judge: ModelJudge, rival: RunModel, run: RunSpec, checkpoint: Checkpoint, round_number: int
     ) -> NodeScores:
-        settings = registry.resolve_settings(run)
+        settings = registry.read_settings(run)
         task = as_task(registry.load(run.workload).prepare(settings, run.seed))
-        self._require_same_task(run, Lineage.read(run, checkpoint).classes or task.classes)
+        self._require_same_task(run, settings, Lineage.read(run, checkpoint).classes or task.classes)
         if obstacle := find_obstacle(self.context):
             raise _IncomparableError(obstacle)
-        data = AggregatorData(run, task, self.test_folder)
+        data = AggregatorData(run, settings, task, self.test_folder)
         network = task.build_model()
         if personal_names(task, network):
             raise _IncomparableError("that model has personal layers")
@@ -141,8 +141,8 @@ class Deployment(Stage):
         )
         return replace(judge, evaluator=evaluator).score(model)
 
-    def _require_same_task(self, rival_run: RunSpec, classes: tuple[str, ...]) -> None:
-        theirs, ours = (describe_settings(registry.resolve_settings(run)) for run in (rival_run, self.context.run))
+    def _require_same_task(self, rival_run: RunSpec, rival_settings: object, classes: tuple[str, ...]) -> None:
+        theirs, ours = describe_settings(rival_settings), describe_settings(registry.read_settings(self.context.run))
         is_same_workload = rival_run.workload == self.context.run.workload
         are_classifiers = theirs.classes is not None and ours.classes is not None
         if not is_same_workload and not (are_classifiers and self.context.run.data):

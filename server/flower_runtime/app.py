@@ -33,6 +33,7 @@ from server.runs.run import Run
 from server.runs.submission import prepare_submission
 from server.training.services import AppServices
 from server.training_app import build_app, run_app
+from workloads import registry
 
 __all__ = ["AppServices", "app", "build_app", "new_run", "run_alone", "run_app"]
 app = ServerApp()
@@ -111,7 +112,7 @@ def _agree_on_data(run: Run) -> None:
     require_compatible(run_spec, RunSetup(engine="flower"))
     if not run_spec.data:
         return
-    if lacks_classes(run_spec):
+    if lacks_classes(run_spec, registry.read_settings(run_spec)):
         raise ConfigError(
             "Flower's nodes do not report their classes; name them in the run's settings: "
             """settings='{"classes": "A,B"}'"""

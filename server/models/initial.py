@@ -79,7 +79,7 @@ def load_initial(runs: Path, name: str) -> InitialModel:
     lineage = Lineage.read(run, checkpoint)
     settings = None
     with contextlib.suppress(NeuroFedError):  # its workload may be gone
-        settings = stored.resolve_settings(checkpoint)
+        settings = stored.read_settings(checkpoint)
     return InitialModel(
         f"{name} after round {checkpoint.model_round}" + (f", {SELECTED}" if choice == BEST else ""),
         checkpoint.model,
@@ -109,7 +109,7 @@ def _find_classes(run: RunSpec) -> tuple[str, ...]:
     """The classes of a run whose checkpoints do not name them. Empty if its workload or its data are gone."""
     with contextlib.suppress(NeuroFedError, OSError):
         named = parse_class_names(run.settings.get("classes", ""))
-        return named or as_task(registry.load(run.workload).prepare(registry.resolve_settings(run), run.seed)).classes
+        return named or as_task(registry.load(run.workload).prepare(registry.read_settings(run), run.seed)).classes
     return ()
 
 
@@ -155,16 +155,15 @@ def check_initial(runs: Path, run: RunSpec, rounds: int) -> None:
         initial = load_initial(runs, run.initial)
         resolve_protection(run, rounds, count_inherited_cost(run, initial.privacy_spent))
         run.settings.update(find_inherited_values(run.workload, run.preset, initial.settings, run.settings))
-        inherit_frozen_files(run, initial)
+        inherit_frozen_files(run, registry.resolve_settings(run), initial)
 
 
-def inherit_frozen_files(run: RunSpec, initial: InitialModel) -> dict[str, str]:
+def inherit_frozen_files(run: RunSpec, settings: object, initial: InitialModel) -> dict[str, str]:
     """The pinned settings that a run takes from its initial model, whose weights fit only these bytes.
 
     Raises:
         ConfigError: if the run asks for another file: by a setting, or by a preset that has another source.
     """
-    settings = registry.resolve_settings(run)
     inherited = {}
     its_preset = registry.load(run.workload).presets.get(initial.preset)
     for name, declared in frozen.list_files(settings).items():

@@ -119,7 +119,7 @@ class Lineage:
     def task_config(self, run: RunSpec, begun_unix_s: float) -> dict[str, Any]:
         """The configuration that each task of the run carries."""
         run = copy.copy(self.set_classes(run))
-        settings = registry.resolve_settings(run)
+        settings = registry.read_settings(run)
         registry.store_settings(run, settings)  # as they are now, with the classes and the digests of frozen files
         files = {FROZEN_FILE + name: sha for name, sha in frozen.list_digests(settings).items()}
         config = {**spec.to_task_config(run), **files, BEGUN: begun_unix_s}

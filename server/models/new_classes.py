@@ -59,7 +59,7 @@ def require_extensible(run: RunSpec, model: Model, classes: tuple[str, ...]) -> 
     """
     larger = Lineage((*classes, _TRIAL_CLASS)).set_classes(run)
     try:
-        task = as_task(registry.load(run.workload).prepare(registry.resolve_settings(larger), run.seed))
+        task = as_task(registry.load(run.workload).prepare(registry.read_settings(larger), run.seed))
         network = task.build_model()
         extended = _extend_model(model, classes, task, network)
         if any(extended[name].shape != model[name].shape for name in task.personal(network)):

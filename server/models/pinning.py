@@ -32,10 +32,10 @@ def pin_files(run: RunSpec, folder: Path, emit: Callable[[Payload], object], rec
         ConfigError: if a source is missing or invalid, or a pinned file is lost.
         StorageError: if a file cannot be written.
     """
-    settings = registry.resolve_settings(run)
+    settings = registry.read_settings(run)
     names = frozen.list_files(settings)
     if run.initial and set(names) - set(recorded):
-        settings = replace(settings, **inherit_frozen_files(run, load_initial(folder.parent, run.initial)))
+        settings = replace(settings, **inherit_frozen_files(run, settings, load_initial(folder.parent, run.initial)))
     for name in names:
         if name not in recorded:
             emit(FrozenFileRequested(setting=name))

@@ -17,13 +17,14 @@ from workloads.traits import describe_settings
 
 
 def list_announcements(run: RunSpec, workers: Iterable[DataOwner], *, has_test_data: bool) -> list[Announcement]:
-    """What a run will lack with these workers, each with its remedy. Raises `ConfigError` for a wrong setting."""
-    offers = list(Participants.from_run(run).select_offers(workers).values())
+    """What a new run will lack with these workers, each with its remedy. Raises `ConfigError` for a wrong setting."""
+    settings = registry.resolve_settings(run)
+    offers = list(Participants.from_settings(run.data, settings).select_offers(workers).values())
     announcements = []
     if not has_test_data and expects_no_score(run, combine_held_out(offers, run.workers)):
         text = explain_missing_score(run)
         announcements.append(Announcement(kind=NO_SCORE, title="The run will have no score", text=text))
-    if text := _describe_missing_sums(run, offers):
+    if text := _describe_missing_sums(run, settings, offers):
         announcements.append(Announcement(kind="no-sums", title="The run will have no head refit", text=text))
     return announcements
 
@@ -35,11 +36,11 @@ def announce_refused(workers: Sequence[RefusedWorker]) -> list[Announcement]:
     return [Announcement(kind=REFUSED_WORKERS, title="The run will lack workers", text=describe_refused(workers))]
 
 
-def _describe_missing_sums(run: RunSpec, offers: Collection[DataOffer]) -> str:
-    traits = describe_settings(registry.resolve_settings(run))
+def _describe_missing_sums(run: RunSpec, settings: object, offers: Collection[DataOffer]) -> str:
+    traits = describe_settings(settings)
     if traits.starts_with_sums and not (run.initial or protects_examples(run)):
         obstacle = find_sums_obstacle(run)
-        effect = "its head starts from random weights" if takes_classes(run) else "it may fail, or learn less"
+        effect = "its head starts from random weights" if takes_classes(settings) else "it may fail, or learn less"
     elif traits.last_sums:
         obstacle = find_last_sums_obstacle(run)
         effect = "it learns less if its workers have different classes"

@@ -27,15 +27,14 @@ def prepare_submission(run: RunSpec, runs: Path, setup: RunSetup, *, is_local: b
     Raises:
         ConfigError: if a name or a setting is unknown, or a value is wrong.
     """
-    run.ClearField("resolved_settings")  # a copy of an earlier run's options may have another preset
     validation.choose_strategy(run)
     settings = validation.check(run, setup=setup)
     default_rounds = spec.has_default_rounds(run)
     run.rounds = run.rounds or settings.rounds
-    registry.set_min_partition_size(run)
+    registry.set_min_partition_size(run, settings)
     if is_local:
         import_initial(runs, run)
     check_initial(runs, run, run.rounds)
-    registry.store_settings(run, registry.resolve_settings(run))
+    registry.store_settings(run, registry.resolve_settings(run))  # with what the steps above have added
     code = describe_run_code(run)
     return RunSubmitted(spec=run, version=version(), commit=commit(), default_rounds=default_rounds, code=code)

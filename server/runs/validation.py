@@ -28,14 +28,16 @@ def choose_strategy(run: RunSpec) -> None:
     Raises:
         ConfigError: if the workload or a setting is unknown, or the object is no strategy.
     """
-    if run.strategy in ("", spec.STRATEGIES[0]) and (carried := registry.find_strategy(run)) is not None:
+    if run.strategy not in ("", spec.STRATEGIES[0]):
+        return
+    if (carried := registry.find_strategy(run, registry.resolve_settings(run))) is not None:
         from server.strategy_objects import StrategyObject  # it imports torch
 
         run.strategy = StrategyObject(carried).name
 
 
 def check(run: RunSpec, chips: Iterable[str] = (), setup: RunSetup = RunSetup()) -> HasRounds:  # noqa: B008 (frozen)
-    """Check all names and settings of a run.
+    """Resolve the settings of a new run, and check them and all its names.
 
     Args:
         run: the run.
@@ -49,23 +51,29 @@ def check(run: RunSpec, chips: Iterable[str] = (), setup: RunSetup = RunSetup())
         ConfigError: for the first wrong name or setting; the message has valid ones. Also if the aggregator
             cannot hold the model.
     """
+    settings: HasRounds = registry.resolve_settings(run)
+    check_with_settings(run, settings, chips, setup)
+    return settings
+
+
+def check_with_settings(run: RunSpec, settings: HasRounds, chips: Iterable[str], setup: RunSetup) -> None:
+    """As `check`, for a run that has its settings already."""
     for kind, make in _FACTORIES.items():
-        if kind == "strategy" and (setup.has_strategy_object or _check_carried_strategy(run)):
+        if kind == "strategy" and (setup.has_strategy_object or _check_carried_strategy(run, settings)):
             continue
         name = getattr(run, kind) or spec.CHOICES[kind].names[0]
         try:
             make(name, spec.settings_of(run, kind))
         except ConfigError as error:
             raise type(error)(f"{kind} {name!r}: {error}") from error
-    settings: HasRounds = registry.resolve_settings(run)
     if shortage := describe_shortage(settings, calibrates=True):
         raise ConfigError(shortage)
     takes_turns = choose(run.codec or spec.CODECS[0], spec.settings_of(run, "codec"), run.workers).up.turns > 1
-    learns_classes = bool(run.data) and (run.new_classes or lacks_classes(run))
-    setup = replace(setup, takes_turns=takes_turns, has_classes=takes_classes(run), learns_classes=learns_classes)
+    learns_classes = bool(run.data) and (run.new_classes or lacks_classes(run, settings))
+    setup = replace(setup, takes_turns=takes_turns, has_classes=takes_classes(settings), learns_classes=learns_classes)
     if protects_examples(run) and (obstacle := describe_settings(settings).privacy_obstacle):
         raise ConfigError(f"--privacy {run.privacy} {obstacle}")
-    registry.require_no_conflict(run, setup)  # before the noise, which needs an extra
+    registry.require_no_conflict(run, settings, setup)  # before the noise, which needs an extra
     if protects_examples(run):
         Guarantee.from_run(run).require_rounds(settings.rounds)
     if isinstance(protection := resolve_protection(run, run.rounds or settings.rounds), SecAggSettings):
@@ -78,16 +86,15 @@ def check(run: RunSpec, chips: Iterable[str] = (), setup: RunSetup = RunSetup())
         except ChipError as error:
             raise UnknownChipError(f"chip: {error}") from None
     _require_updates(run)
-    return settings
 
 
-def _check_carried_strategy(run: RunSpec) -> bool:
+def _check_carried_strategy(run: RunSpec, settings: object) -> bool:
     """Whether the run's strategy is an object of its workload."""
     if not is_strategy_object(run):
         return False
     from server.strategy_objects import find_carried  # it imports torch
 
-    if carried := find_carried(run):
+    if carried := find_carried(run, settings):
         carried.check(run)
     return carried is not None
 

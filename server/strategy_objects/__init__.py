@@ -95,9 +95,9 @@ class StrategyObject:
         return OwnStrategy(self.value, parts)
 
 
-def find_carried(run: RunSpec) -> StrategyObject | None:
+def find_carried(run: RunSpec, settings: object) -> StrategyObject | None:
     """The object that a run names, if its workload carries it. It is a copy, because an aggregator has many runs."""
-    value = registry.find_strategy(run)
+    value = registry.find_strategy(run, settings)
     if value is None or StrategyObject(value).name != run.strategy:
         return None
     return StrategyObject(copy.deepcopy(value))
@@ -107,7 +107,7 @@ def require_same_strategy(recorded: RunSpec, given: StrategyObject | None) -> No
     """Raise `ConfigError` unless a resumed run gets an object if, and only if, it began with one of that class."""
     if given and given.name != recorded.strategy:
         raise ConfigError(f"strategy: a resumed run keeps its strategy {recorded.strategy}, but got {given.name}")
-    if not given and is_strategy_object(recorded) and not find_carried(recorded):
+    if not given and is_strategy_object(recorded) and not find_carried(recorded, registry.read_settings(recorded)):
         raise ConfigError(
             f"resume: the strategy {recorded.strategy} is an object in a script: resume the run from Python, and pass "
             "the object as strategy= again"

@@ -31,7 +31,6 @@ from server.strategy_objects.all_updates import AllUpdates
 from server.strategy_objects.names import ModuleNames
 from server.strategy_objects.parts import StrategyParts
 from server.strategy_objects.randomness import StrategyRandomness
-from workloads import registry
 from workloads.task.round import find_client
 from workloads.traits import describe_settings
 
@@ -65,7 +64,7 @@ class FlowerStrategy(RuleStrategy):
         super().__init__(rule, parts.policy, parts.quarantine, parts.emit, parts.exchange)
         self._strategy, self._run, self._names = strategy, parts.run, ModuleNames(parts.task)
         self._title = type(strategy).__name__
-        traits = describe_settings(registry.resolve_settings(parts.run))
+        traits = describe_settings(parts.settings)
         self._lr = None if traits.has_own_optimizer else traits.lr
         # As in Flower, what a strategy writes into its configuration stays there for later rounds
         self._train_config = ConfigRecord({} if self._lr is None else {LEARNING_RATE: self._lr})

@@ -16,13 +16,14 @@ from workloads.task import AnyTask
 
 @dataclass(frozen=True, slots=True)
 class StrategyParts:
-    """The run, its task, and the arguments of a `RuleStrategy`.
+    """The run, its settings, its task, and the arguments of a `RuleStrategy`.
 
     Attributes:
         await_scoring: waits for the aggregator's evaluation, which shares the global random generators with the object.
     """
 
     run: RunSpec
+    settings: object
     task: AnyTask
     policy: RoundPolicy
     quarantine: Quarantine

@@ -29,6 +29,7 @@ class PreparedRun:
 
     Attributes:
         run: its options.
+        settings: those of its workload, with which the task was made.
         task: the task of its workload.
         network: a new network of the task.
         data: the aggregator's test and validation data.
@@ -38,6 +39,7 @@ class PreparedRun:
     """
 
     run: RunSpec
+    settings: Any
     task: AnyTask
     network: SpikingNetwork
     data: AggregatorData
@@ -50,7 +52,7 @@ def prepare_run(run: RunSpec, settings: Any, services: AppServices) -> PreparedR
     """Make the task and the network of a run, and open the aggregator's data."""
     traits = describe_settings(settings)
     task = as_task(registry.load(run.workload).prepare(settings, run.seed))
-    data = AggregatorData(run, task, services.test_folder)
+    data = AggregatorData(run, settings, task, services.test_folder)
     if services.evaluated_round < 0:
         services.emit_notes(data.notes)
     network = task.build_model()
@@ -66,7 +68,9 @@ def prepare_run(run: RunSpec, settings: Any, services: AppServices) -> PreparedR
         has_test_data=data.has_test_data,
         has_validation_data=data.has_validation_data,
     )
-    return PreparedRun(run=run, task=task, network=network, data=data, parts=parts, inputs=inputs, services=services)
+    return PreparedRun(
+        run=run, settings=settings, task=task, network=network, data=data, parts=parts, inputs=inputs, services=services
+    )
 
 
 def find_constant_names(task: AnyTask, network: SpikingNetwork) -> frozenset[str]:

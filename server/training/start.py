@@ -75,7 +75,8 @@ def _create_first_checkpoint(
     run: RunSpec, task: AnyTask, network: SpikingNetwork, rounds: int, services: AppServices
 ) -> Checkpoint:
     """Round 0: the calibrated network, or the weights of `--initial`. The user gets the notes about the options."""
-    notes = [*registry.find_all_conflicts(run, RunSetup(), refused=False), *task.list_notes()]
+    notes = registry.find_all_conflicts(run, registry.read_settings(run), RunSetup(), refused=False)
+    notes += task.list_notes()
     notes += describe_last_sums(run, task, network)
     if task.measures_norms:
         _require_batch_norms(network)

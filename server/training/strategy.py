@@ -60,7 +60,8 @@ def create_strategy(grid: Grid, prepared: PreparedRun, lineage: Lineage, shared:
     if services.create_strategy or is_strategy_object(run):
         from server.strategy_objects.parts import StrategyParts  # it imports torch
 
-        parts = StrategyParts(run, task, policy, quarantine, services.emit, exchange, services.evaluation_thread.wait)
+        await_scoring = services.evaluation_thread.wait
+        parts = StrategyParts(run, prepared.settings, task, policy, quarantine, services.emit, exchange, await_scoring)
         return (services.create_strategy or partial(_create_carried_strategy, services))(parts)
     if adds_noise(run):  # an earlier version may have begun the run with options for which no epsilon holds
         learns_classes = run.new_classes or CLASSES_SETTING in services.read_snapshot().data.settings
@@ -79,7 +80,7 @@ def _create_carried_strategy(services: AppServices, parts: StrategyParts) -> Rul
     from server.strategy_objects import find_carried  # it imports torch
 
     run = parts.run
-    if (carried := find_carried(run)) is None:
+    if (carried := find_carried(run, parts.settings)) is None:
         raise ConfigError(
             f"this run has the strategy {run.strategy}, which the workload {run.workload!r} no longer carries: install "
             "its earlier version, or start a new run with --initial"

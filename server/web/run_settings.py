@@ -59,11 +59,10 @@ def _list_automatic(run: RunSpec) -> list[str]:
     bare.codec = str(spec.OPTIONS["codec"].default)
     bare.codec_settings.pop("down", None)
     bare.settings.pop("min_partition_size", None)
-    bare.ClearField("resolved_settings")
     chosen = _list_settings(bare)
     try:
         registry.set_default_codecs(bare)
-        registry.set_min_partition_size(bare)
+        registry.set_min_partition_size(bare, registry.resolve_settings(bare))
     except ConfigError:  # its workload is no longer installed
         return []
     added = _list_settings(bare).items() - chosen.items()

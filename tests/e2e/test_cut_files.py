@@ -70,7 +70,7 @@ def _read_features(_):
 def _convert_backbone(_):
     run = fold_log(RUN / "events.jsonl").spec
     run.settings["backbone"] = str(Path("tiny.safetensors").absolute())
-    return frozen.read(registry.resolve_settings(run), "backbone")
+    return frozen.read(registry.read_settings(run), "backbone")
 
 
 def _read_index(_):

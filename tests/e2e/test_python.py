@@ -122,7 +122,7 @@ def test_a_program_that_loads_a_network_as_the_released_manual_said_still_does()
 
     folder = RELEASED / "runs" / "done-plain"
     run = fold_log(folder / "events.jsonl").spec
-    task = registry.load(run.workload).prepare(registry.resolve_settings(run), run.seed)
+    task = registry.load(run.workload).prepare(registry.read_settings(run), run.seed)
     model = task.build_model()
     load_state(model, CheckpointStore(folder / "checkpoints").newest().model)
     assert task.evaluate(model) == task.evaluate(neurofed.open_run(folder).model())

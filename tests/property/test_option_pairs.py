@@ -331,7 +331,7 @@ def check_row(row, folder, spy, sources, seed):
         shutil.copytree(runs, folder / "runs")
     spy.delays = random.Random(seed)
     done = train(new_run(folder / "runs" / "pairs", run, tests), folder, spy)
-    task = as_task(registry.load(run.workload).prepare(registry.resolve_settings(run), run.seed))
+    task = as_task(registry.load(run.workload).prepare(registry.read_settings(run), run.seed))
     network = task.build_model()
     first = {**{name: done.checkpoints[1].model[name] for name in task.constant_names(network)}, **done.first}
     models = {0: first, **{number: saved.model for number, saved in done.checkpoints.items()}}
@@ -498,7 +498,7 @@ def assert_control_is_the_mean(run, done, folder):
 def assert_scores_belong_to_their_rounds(row, run, done, models, task, network, folder):
     def loss_on(examples, number):
         if run.data:
-            task.use_own_data(OwnData(examples, list_examples(examples, registry.resolve_settings(run).takes)))
+            task.use_own_data(OwnData(examples, list_examples(examples, registry.read_settings(run).takes)))
         load_state(network, models[number])
         return task.evaluate(network)[metrics.LOSS]
 
@@ -586,7 +586,7 @@ def test_class_sizes_meet_each_option(tmp_path, spy, sources, monkeypatch):
     rows = [(row, to_run(row)) for row in covering_array().rows if row["balance"] == "no"]
     monkeypatch.setitem(FACTORS["balance"], "no", {"settings": {"class_sizes": "1,3"}})
     for index, (row, run) in enumerate(rows):
-        if run.data and takes_classes(run) and run.privacy != "dp-examples":
+        if run.data and takes_classes(registry.resolve_settings(run)) and run.privacy != "dp-examples":
             check_noted_row(row, index, tmp_path, spy, sources)
 
 

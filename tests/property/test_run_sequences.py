@@ -145,7 +145,7 @@ class Federation:
 
     def _compute_loss(self, checkpoint):
         run = self.snapshot.spec
-        settings = registry.resolve_settings(run)
+        settings = registry.read_settings(run)
         task = registry.load(run.workload).prepare(settings, run.seed)
         task.use_own_data(OwnData(self.folder / "test", list_examples(self.folder / "test", settings.takes)))
         load_state(network := task.build_model(), checkpoint.model)

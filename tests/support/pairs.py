@@ -14,6 +14,7 @@ from neurofed.options import spec
 from neurofed.options.compatibility import EXAMPLE_PRIVACY, RunSetup, adds_noise, find_conflicts, find_sums_obstacle
 from server.own_data import takes_classes
 from server.runs import validation
+from workloads import registry
 
 ROUNDS, LOCAL_STEPS, REPLAY, CLIP = 3, 2, 3, 0.25
 _CLIPS = {"train_clips": 17, "test_clips": 4, "batch_size": 2, "frames": 2, "local_epochs": 1}
@@ -153,7 +154,7 @@ def to_run(row):
         run.settings["classes"] = "left,right"
     elif adds_noise(run) and run.data:
         with contextlib.suppress(ConfigError):  # the row is refused anyway
-            run.settings.update({"classes": "left,right"} if takes_classes(run) else {})
+            run.settings.update({"classes": "left,right"} if takes_classes(registry.resolve_settings(run)) else {})
     return run
 
 

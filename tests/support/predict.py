@@ -40,7 +40,7 @@ def stored_run(out: Path, run_id: str, spec: RunSpec, *, rounds: int = 1) -> Pat
     log.emit(RoundStarted(round=1))
     log.close()
     if rounds:
-        task = registry.load(spec.workload).prepare(registry.resolve_settings(spec), spec.seed)
+        task = registry.load(spec.workload).prepare(registry.read_settings(spec), spec.seed)
         model = task.build_model()
         task.calibrate(model)
         CheckpointStore(folder / "checkpoints").save(Checkpoint(rounds, state_arrays(model), {}))

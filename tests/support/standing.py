@@ -52,7 +52,7 @@ class Boards:
             observed = ObservedGrid(self.grid, self.run.log.emit)
             observed.list_removed = self.removed.intersection
             run_app(services, observed, options, 1)
-        self.task = registry.load(options.workload).prepare(registry.resolve_settings(options), 0)
+        self.task = registry.load(options.workload).prepare(registry.read_settings(options), 0)
         load_state(model := self.task.build_model(), self.run.checkpoints.newest().model)
         return model.eval(), " ".join(note for note in self.run.snapshot.notes if note.startswith(f"round {rounds}:"))
 

@@ -60,12 +60,12 @@ def require_allowed(run: RunSpec, node: Mapping[str, Any]) -> None:
                     f"{option}: this worker's owner has not allowed {value[:200]!r}, or it does not exist: start the "
                     "worker with --allow and that path or value. Local data need the run's option --data instead"
                 )
-    frozen.list_digests(registry.resolve_settings(run))  # with a digest, the source is never opened
+    frozen.list_digests(registry.read_settings(run))  # with a digest, the source is never opened
 
 
 def reads_named_files(run: RunSpec) -> bool:
     """Whether the run, or its preset on this machine, has a setting that names an existing file or folder."""
-    settings = registry.resolve_settings(run)
+    settings = registry.read_settings(run)
     fields = dataclasses.fields(settings) if dataclasses.is_dataclass(settings) else ()
     values = ((field.name, getattr(settings, field.name)) for field in fields)
     texts = ((name, value) for name, value in values if value and isinstance(value, str))

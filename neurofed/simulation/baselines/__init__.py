@@ -55,7 +55,7 @@ def train_baselines(
     """
     with EventLog(folder / EVENTS_FILE) as log:
         snapshot = log.snapshot()
-        registry.require_no_conflict(snapshot.spec, RunSetup(baselines=True))
+        registry.require_no_conflict(snapshot.spec, registry.read_settings(snapshot.spec), RunSetup(baselines=True))
         require_same_data(snapshot.spec, data.name if data else "")
         if not has_final_model(snapshot):
             raise RunStateError(

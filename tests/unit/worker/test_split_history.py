@@ -138,7 +138,7 @@ def test_a_run_of_version_0_4_scores_no_file_of_a_shared_folder_that_it_has_trai
     for version, held_out in (("0.4.0", sum(is_held_out(file.stem) for file in files[1::2])), ("0.5.0", 4)):
         stored = copy.deepcopy(run)
         stored.resolved_settings.update(find_earlier_preset(run.workload, run.preset, version, run.settings))
-        assert len(registry.load(run.workload).prepare(registry.resolve_settings(stored), 0).data.test) == held_out
+        assert len(registry.load(run.workload).prepare(registry.read_settings(stored), 0).data.test) == held_out
 
 
 def test_a_worker_that_has_lost_its_state_holds_out_nothing_new(folder, tmp_path):

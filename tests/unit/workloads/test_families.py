@@ -179,7 +179,7 @@ def test_each_setting_that_a_family_does_not_read_is_refused_unless_it_is_tolera
 def test_a_run_notes_the_settings_that_its_model_does_not_read(workload, preset, settings, notes):
     run = RunSpec(workload=workload, preset=preset, settings=settings)
     run.data = "own" if preset in ("events", "fused") else ""
-    found = registry.find_all_conflicts(run, RunSetup(), refused=False)
+    found = registry.find_all_conflicts(run, registry.resolve_settings(run), RunSetup(), refused=False)
     assert [note for note in found if note.startswith("workload.")] == notes
 
 

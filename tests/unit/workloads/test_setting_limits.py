@@ -40,8 +40,7 @@ def make_run(workload="image-classification", preset="tiny", options=(), **setti
 
 
 def check(run, processes=1, devices=("cpu",), folder=None):
-    validation.check(run)
-    require_memory(run, processes, devices, folder)
+    require_memory(run, validation.check(run), processes, devices, folder)
 
 
 def list_absurd_values(kind, owner):

@@ -2,6 +2,7 @@
 
 import dataclasses
 from dataclasses import dataclass, replace
+from pathlib import Path
 
 import pytest
 
@@ -59,9 +60,9 @@ def send(run):
 
 def test_a_run_keeps_its_values_and_its_report_names_only_the_changed_ones(tmp_path):
     snapshot = submit(tmp_path, IMAGES.name, "tiny", **{"batch-size": "3"})
-    began = registry.resolve_settings(snapshot.spec)
+    began = registry.read_settings(snapshot.spec)
     with registry.provide(IMAGES.with_preset("tiny", IMAGES.presets["fine-tuned"])):
-        assert registry.resolve_settings(snapshot.spec) == began == replace(IMAGES.presets["tiny"], batch_size=3)
+        assert registry.read_settings(snapshot.spec) == began == replace(IMAGES.presets["tiny"], batch_size=3)
     report = report_data(snapshot)
     assert report["settings"] == {"batch-size": 3}
     assert report["resolved_settings"] == dataclasses.asdict(began)
@@ -70,7 +71,32 @@ def test_a_run_keeps_its_values_and_its_report_names_only_the_changed_ones(tmp_p
 def test_a_submission_does_not_take_over_the_values_of_another_run(tmp_path):
     run = submit(tmp_path, IMAGES.name, "tiny").spec
     run.preset = "small"
+    assert registry.resolve_settings(run).channels == 32
     assert prepare_submission(run, tmp_path, RunSetup()).spec.resolved_settings["channels"] == "32"
+
+
+def test_only_a_submission_and_its_previews_resolve_settings():
+    """Any other module would give a stored run the values of today's preset. It must call `read_settings`."""
+    root = Path(__file__).resolve().parents[3]
+    files = (path for package in ("neurofed", "server", "worker") for path in (root / package).rglob("*.py"))
+    resolving = {path.relative_to(root).as_posix() for path in files if b"resolve_settings(" in path.read_bytes()}
+    submission = {
+        "neurofed/api/local_run.py",
+        "neurofed/api/simulated_run.py",
+        "server/models/initial.py",
+        "server/runs/submission.py",
+        "server/runs/validation.py",
+    }
+    previews = {
+        "neurofed/api/ignored.py",
+        "neurofed/cli/data/commands.py",
+        "neurofed/cli/estimate.py",
+        "neurofed/cli/simulate.py",
+        "server/runs/announcements.py",
+        "server/web/run_settings.py",
+        "worker/estimate.py",
+    }
+    assert not resolving - submission - previews
 
 
 def test_a_worker_follows_the_numbers_of_a_plug_in_but_keeps_its_own_texts(tmp_path):
@@ -79,7 +105,7 @@ def test_a_worker_follows_the_numbers_of_a_plug_in_but_keeps_its_own_texts(tmp_p
         task = send(snapshot.spec)
     assert "secret" not in f"{snapshot} {task}"
     with registry.provide(define_owls(NewerOwlSettings(dropout=0.5))):
-        settings = registry.resolve_settings(spec.from_run_config(task))
+        settings = registry.read_settings(spec.from_run_config(task))
     assert settings == NewerOwlSettings(lr=0.5, hidden=64, colour="brown", dropout=0.0)
 
 
@@ -90,7 +116,7 @@ def test_a_worker_refuses_a_setting_that_it_lacks_but_a_stored_run_opens_without
     with registry.provide(define_owls(OwlSettings())):
         with pytest.raises(ConfigError, match=r"'dropout'.*install the aggregator's version"):
             Trainer(task, spec.DEFAULT_CHIP)
-        assert registry.resolve_settings(run).hidden == 128
+        assert registry.read_settings(run).hidden == 128
         assert "dropout" not in str(send(run))
 
 
@@ -116,7 +142,7 @@ def test_malformed_values_in_a_task_are_refused(text):
 def test_a_run_of_0_9_keeps_its_values_when_its_preset_changes(changes, expected):
     run = load_stored("0.9.0+g27386827", IMAGES.name, "resnet18-counts", **changes)
     with registry.provide(IMAGES.with_preset("resnet18-counts", IMAGES.presets["fine-tuned"])):
-        assert dataclasses.asdict(registry.resolve_settings(run)).items() >= expected.items()
+        assert dataclasses.asdict(registry.read_settings(run)).items() >= expected.items()
     assert run.settings == changes
 
 
@@ -138,12 +164,12 @@ def test_the_table_has_only_the_built_in_presets_up_to_0_9(version, workload):
 def test_a_new_run_takes_the_values_that_the_weights_of_its_initial_model_need(workload, preset, version, inherited):
     run = load_stored(version, workload, preset)
     run.data = "own"
-    assert find_inherited_values(workload, preset, registry.resolve_settings(run), {}) == inherited
+    assert find_inherited_values(workload, preset, registry.read_settings(run), {}) == inherited
 
 
 def test_a_new_run_takes_the_earlier_network_from_its_initial_model():
     run = load_stored("0.3.0", "tclsta", "pretrained", hidden="8")
     run.data = "own"
-    inherited = find_inherited_values("tclsta", "pretrained", registry.resolve_settings(run), {"local-epochs": "1"})
+    inherited = find_inherited_values("tclsta", "pretrained", registry.read_settings(run), {"local-epochs": "1"})
     assert inherited.items() >= {"features": "coarse", "hidden": "8", "temporal": "lstm"}.items()
     assert "local_epochs" not in inherited

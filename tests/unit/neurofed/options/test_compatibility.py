@@ -7,7 +7,7 @@ from neurofed.options import spec
 from neurofed.options.compatibility import CONFLICTS, RunSetup
 from neurofed.v1.control_pb2 import RunSpec
 from server.runs import validation
-from workloads.registry import find_all_conflicts
+from workloads.registry import find_all_conflicts, resolve_settings
 
 MASKED = {"privacy": "secure-aggregation", "data": "own", "workload": "image-classification"}
 
@@ -38,8 +38,11 @@ def run_with(**options):
 )
 def test_options_without_their_expected_effect_run_and_get_a_note(options, says):
     run = run_with(**options)
-    assert not find_all_conflicts(run, RunSetup(), refused=True)
-    assert [says in note for note in find_all_conflicts(run, RunSetup(), refused=False)] == [True] * bool(says)
+    settings = resolve_settings(run)
+    assert not find_all_conflicts(run, settings, RunSetup(), refused=True)
+    assert [says in note for note in find_all_conflicts(run, settings, RunSetup(), refused=False)] == [True] * bool(
+        says
+    )
 
 
 @pytest.mark.parametrize(

@@ -62,7 +62,7 @@ def test_the_last_model_has_the_sums_of_its_own_stages_and_the_workers_get_all_o
     mean = "layers.statistics.mean"
     assert np.array_equal(saved[0][mean], saved[1][mean])
     assert not np.array_equal(saved[1][mean], saved[2][mean])
-    task = registry.load("image-classification").prepare(registry.resolve_settings(run.snapshot.spec), 0)
+    task = registry.load("image-classification").prepare(registry.read_settings(run.snapshot.spec), 0)
     load_state(model := task.build_model(), saved[2])
     for step in range(2):
         task.apply_totals(model, step, task.compute_sums(model, step, 0, 1, lambda *_: None))

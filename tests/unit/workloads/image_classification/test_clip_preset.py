@@ -82,11 +82,13 @@ def test_the_head_reads_the_embedding_and_the_model_file_alone_predicts(values, 
 
 def test_an_initial_model_does_not_replace_the_backbone_of_another_preset(values):
     initial = InitialModel("it", {}, (), {}, settings=WORKLOAD.settings("clip", values), preset="clip")
-    assert inherit_frozen_files(RunSpec(workload=WORKLOAD.name, preset="clip"), initial) == {
+    assert inherit_frozen_files(RunSpec(workload=WORKLOAD.name, preset="clip"), WORKLOAD.presets["clip"], initial) == {
         "backbone": values["backbone"]
     }
     with pytest.raises(ConfigError, match="was trained with backbone=tiny-clip"):
-        inherit_frozen_files(RunSpec(workload=WORKLOAD.name, preset="pretrained"), initial)
+        inherit_frozen_files(
+            RunSpec(workload=WORKLOAD.name, preset="pretrained"), WORKLOAD.presets["pretrained"], initial
+        )
 
 
 @pytest.mark.slow

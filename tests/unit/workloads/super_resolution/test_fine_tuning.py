@@ -121,7 +121,7 @@ def test_a_run_of_an_earlier_version_keeps_its_settings():
     def resolve(version):
         spec = RunSpec(workload="super-resolution", preset="photos", settings={"batch-size": "3"})
         submitted = Event(seq=1, run_submitted=RunSubmitted(spec=spec, version=version))
-        return registry.resolve_settings(fold_all([submitted]).spec)
+        return registry.read_settings(fold_all([submitted]).spec)
 
     old = resolve("0.2.0.dev0+g56632f8")
     assert (old.optimizer, old.lr, old.regression, old.truth, old.batch_size) == ("adam", 1e-4, 1, 1, 3)

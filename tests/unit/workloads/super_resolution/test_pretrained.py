@@ -153,7 +153,7 @@ def test_a_fast_network_keeps_its_file(scale, digest):
 
 def test_a_run_of_version_0_2_keeps_the_weights_that_it_began_with():
     submitted = RunSubmitted(spec=RunSpec(workload="super-resolution", preset="photos"), version="0.2.0")
-    task = WORKLOAD.prepare(registry.resolve_settings(fold_all([Event(seq=1, run_submitted=submitted)]).spec), 0)
+    task = WORKLOAD.prepare(registry.read_settings(fold_all([Event(seq=1, run_submitted=submitted)]).spec), 0)
     task.calibrate(model := task.build_model())
     torch.testing.assert_close(model.state_dict(), load_student(resolve_path(PHOTOS, "student")).state_dict())
 

@@ -28,7 +28,7 @@ from workloads.data.captions import read_captions
 from workloads.own_data import Example, OwnData, list_examples
 from workloads.pretrained import frozen
 from workloads.pretrained.settings import open_text_tower
-from workloads.registry import require_no_conflict
+from workloads.registry import require_no_conflict, resolve_settings
 from workloads.training.parameters import state_arrays
 from workloads.video_captioning import WORKLOAD
 from workloads.video_captioning.clips.regions import find_map_regions, pool_boxes
@@ -243,9 +243,9 @@ def test_options_without_sums_are_refused_at_once(preset, options):
     run = neurofed.run_spec("video-captioning", preset=preset, data="clips")
     run.MergeFrom(type(run)(**options))
     with pytest.raises(ConfigError, match=r"set workload\.vocabulary"):
-        require_no_conflict(run, RunSetup())
+        require_no_conflict(run, resolve_settings(run), RunSetup())
     run.settings["vocabulary"] = "words.json"
-    require_no_conflict(run, RunSetup())
+    require_no_conflict(run, resolve_settings(run), RunSetup())
 
 
 @pytest.mark.parametrize(
