@@ -7,8 +7,9 @@ from pathlib import Path
 
 from neurofed.v1.fleet_pb2 import DataOffer, HeldOut, LabelKind
 from workloads.data.private.caption_table import has_caption_table
+from workloads.data.private.content import FolderContent
 from workloads.data.private.held_out import spare_units
-from workloads.data.private.listing import FolderContent, Listing
+from workloads.data.private.listing import Listing
 from workloads.own_data import FolderSummary
 
 

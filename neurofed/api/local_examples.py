@@ -13,8 +13,10 @@ from neurofed.events.summary import one_line
 from neurofed.local_fleet import LocalData
 from neurofed.v1.control_pb2 import RunSpec
 from workloads import registry
+from workloads.data.private.content import read_content
+from workloads.data.private.folder_files import KINDS
 from workloads.data.private.groups import describe_groups, find_private_group
-from workloads.data.private.listing import KINDS, Layout, Listing, read_content, read_folder
+from workloads.data.private.listing import Layout, Listing, read_folder
 from workloads.data.private.walk import Reason
 from workloads.readers.videos import is_video
 

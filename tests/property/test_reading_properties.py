@@ -11,7 +11,8 @@ import pytest
 
 from worker.data.own_data import OwnFolder
 from worker.state import StateStore
-from workloads.data.private.listing import Layout, read_folder, summarize_folder
+from workloads.data.private.content import summarize_folder
+from workloads.data.private.listing import Layout, read_folder
 from workloads.data.private.split import partition_folder, write_partition
 from workloads.readers.clip_paths import ClipPath
 from workloads.readers.frame_folders import list_source_files

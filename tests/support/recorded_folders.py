@@ -1,7 +1,8 @@
 """The folders of `tests/golden/listings.jsonl`, and their listings as plain data.
 
 A line has a folder's files, the content of its tables, the layout and the options with which it is read, and the
-listing of version 0.9.0. To record the listings, run this with the Python of that version:
+listing of version 0.9.0. To record the listings, run this with the Python of that version, whose module `listing` has
+`scan_folder`:
 
     PYTHONPATH=tests python -P tests/support/recorded_folders.py
 """
@@ -14,8 +15,9 @@ from PIL import Image
 
 from neurofed.errors import ConfigError
 from support.numbered_videos import write_numbered
+from workloads.data.private.content import scan_folder
 from workloads.data.private.groups import find_private_group
-from workloads.data.private.listing import Layout, read_folder, scan_folder
+from workloads.data.private.listing import Layout, read_folder
 
 RECORDS = Path(__file__).parents[1] / "golden/listings.jsonl"
 REFUSED = "refused"

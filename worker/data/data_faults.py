@@ -6,7 +6,8 @@ import os
 from dataclasses import replace
 from pathlib import Path
 
-from workloads.data.private.listing import FolderContent, Listing
+from workloads.data.private.content import FolderContent
+from workloads.data.private.listing import Listing
 from workloads.data.private.walk import LeftOut, Reason
 from workloads.readers.clip_paths import find_source
 

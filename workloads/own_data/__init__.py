@@ -2,9 +2,11 @@
 
 from workloads.data.private.caption_table import CAPTIONS
 from workloads.data.private.class_names import find_similar_names, format_class_names, parse_class_names
+from workloads.data.private.content import FolderSummary, summarize_folder
 from workloads.data.private.examples import Array, Decode, DecodeCache, OwnData, TakesOwnData, describe_read_error
+from workloads.data.private.folder_files import KINDS
 from workloads.data.private.held_out import HELD_OUT, Example, is_held_out
-from workloads.data.private.listing import KINDS, FolderSummary, Layout, find_splits, list_examples, summarize_folder
+from workloads.data.private.listing import Layout, find_splits, list_examples
 from workloads.data.private.walk import may_be_data
 
 __all__ = [

@@ -17,7 +17,7 @@ from neuro_engine.chip import Chip
 from neuro_engine.trace import Trace
 from neurofed.errors import CheckpointError, ConfigError, DataError
 from workloads.base import FederatedTask
-from workloads.data.private.listing import is_archive
+from workloads.data.private.folder_files import is_archive
 from workloads.own_data import KINDS, describe_read_error
 from workloads.prediction import STILL_WARNING, FileAnswer, FileInput, Prediction, WindowInput
 from workloads.prediction.cost_table import CostTable

@@ -159,7 +159,7 @@ def choose_for_check(
         ConfigError: if no workload can be chosen.
     """
     from workloads.choice import choose_preset, choose_workload, iter_offers
-    from workloads.data.private.listing import read_content
+    from workloads.data.private.content import read_content
     from workloads.offer import create_offer
 
     data = LocalData("own", folder)
@@ -189,7 +189,7 @@ def choose_for_check(
 def list_other_kinds(folder: Path, stated: Mapping[str, Any], used: Container[str]) -> dict[str, str]:
     """The options that train on each kind of labelled data in a folder, apart from the kinds that are used."""
     from workloads.choice import choose_workload
-    from workloads.data.private.listing import read_content
+    from workloads.data.private.content import read_content
     from workloads.offer import create_offer
 
     options = {}

@@ -128,8 +128,9 @@ def _check_one_folder(folder: Path, run: RunSpec, settings: object, stated: Mapp
     from neurofed.cli.data.choice import list_other_kinds
     from workloads import registry
     from workloads.data.private.check import FolderReport, check_folder
+    from workloads.data.private.content import read_content
     from workloads.data.private.inspection import inspect_files
-    from workloads.data.private.listing import Layout, read_content, read_folder
+    from workloads.data.private.listing import Layout, read_folder
     from workloads.data.private.reading_options import RECORD_FILE, record_format
 
     layout = registry.find_layout(settings) or Layout(())
@@ -176,7 +177,7 @@ def _check_loaded(run: RunSpec, settings: object, folders: list[Path], *, as_jso
 
 def _has_other_kinds(listing: Listing) -> bool:
     """Whether images, videos or recordings are left out. Only then is it worth reading the folder again."""
-    from workloads.data.private.listing import KINDS
+    from workloads.data.private.folder_files import KINDS
     from workloads.data.private.walk import Reason
 
     endings = {detail for reason, detail in listing.left_out.values() if reason == Reason.OTHER_FILE}
@@ -311,7 +312,7 @@ def split(
         print_warnings,
     )
     from workloads.data.private import split
-    from workloads.data.private.listing import KINDS
+    from workloads.data.private.folder_files import KINDS
     from workloads.data.private.reading_options import parse_options
     from workloads.data.private.walk import get_ending
 

@@ -17,11 +17,12 @@ from neurofed.errors import DataError
 from neurofed.options.own_data import MAX_CLASSES, is_class_name
 from workloads.data.private.class_names import create_class_matcher, describe_similar_classes
 from workloads.data.private.duplicates import find_equal_files, find_near_duplicates, group_by
+from workloads.data.private.folder_files import KINDS
 from workloads.data.private.groups import find_leaking_groups
 from workloads.data.private.held_out import Example
 from workloads.data.private.inspection import Inspection
 from workloads.data.private.labels.table_names import LABELS
-from workloads.data.private.listing import KINDS, Layout, Listing
+from workloads.data.private.listing import Layout, Listing
 from workloads.data.private.split_names import ADVICE_WITHOUT_TRAINING, match_splits
 from workloads.data.private.walk import LeftOut, Reason
 

@@ -11,7 +11,8 @@ from typing import Final
 from neurofed.errors import ConfigError
 from neurofed.options.own_data import is_class_name
 from workloads.data.private.class_names import find_similar_names, normalize_name
-from workloads.data.private.listing import Listing, scan_folder
+from workloads.data.private.content import scan_folder
+from workloads.data.private.listing import Listing
 from workloads.data.private.manifest import Entry
 from workloads.data.private.split_names import TRAIN, is_container, match_splits
 from workloads.data.private.walk import UNLABELLED_MARK, may_be_data

@@ -14,8 +14,8 @@ from workloads.data.private.cached_reading import decode_file
 from workloads.data.private.disk_cache import DiskCache
 from workloads.data.private.duplicates import THUMBNAIL_SIDE, create_thumbnail
 from workloads.data.private.examples import Array, Decode, describe_read_error
+from workloads.data.private.folder_files import KINDS
 from workloads.data.private.held_out import Example
-from workloads.data.private.listing import KINDS
 from workloads.data.private.pair_scenes import show_one_scene
 from workloads.notices import collect_warnings
 from workloads.readers.events import Sensor, read_recording

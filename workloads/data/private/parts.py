@@ -15,9 +15,10 @@ from typing import Any, Final, NamedTuple
 
 from neurofed.errors import ConfigError
 from workloads.data.private.class_names import normalize_name
+from workloads.data.private.folder_files import KINDS
 from workloads.data.private.held_out import Example
 from workloads.data.private.labels.table_names import LABELS
-from workloads.data.private.listing import KINDS, Layout, Listing, read_tree
+from workloads.data.private.listing import Layout, Listing, read_tree
 from workloads.data.private.pairs import LARGE_FOLDER, SMALL_FOLDER
 from workloads.data.private.reading_options import PAIRS, ReadingOptions
 from workloads.data.private.walk import FolderTree, get_ending, get_name, may_be_data, remove_ending

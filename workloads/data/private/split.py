@@ -20,7 +20,9 @@ from neurofed.storage.modes import find_copy_mode
 from workloads.data.captions import format_captions
 from workloads.data.private.caption_table import CAPTIONS, has_caption_table
 from workloads.data.private.check import describe_unusable_classes
+from workloads.data.private.content import read_content
 from workloads.data.private.duplicates import group_by
+from workloads.data.private.folder_files import KINDS
 from workloads.data.private.groups import advise_on_sessions
 from workloads.data.private.held_out import (
     SIDES_FILE,
@@ -35,7 +37,7 @@ from workloads.data.private.held_out import (
 from workloads.data.private.labels.json_tables import NEEDED_COLUMNS
 from workloads.data.private.labels.table_names import BINARY_ENDINGS, LABELS, has_label_name, is_table
 from workloads.data.private.labels.timed_text import has_time_ranges
-from workloads.data.private.listing import KINDS, Layout, Listing, join_copies, read_content, read_folder
+from workloads.data.private.listing import Layout, Listing, join_copies, read_folder
 from workloads.data.private.parts import Part, arrange_part
 from workloads.data.private.reading_options import RECORD_FILE, advise_option, format_options
 from workloads.data.private.split_names import ADVICE_WITHOUT_TRAINING

@@ -15,7 +15,8 @@ from support.numbered_videos import write_numbered
 from neurofed.cli import cli
 from neurofed.cli.data.options import split_local_data_option
 from neurofed.errors import NeuroFedError
-from workloads.data.private.listing import Layout, read_folder, scan_folder
+from workloads.data.private.content import scan_folder
+from workloads.data.private.listing import Layout, read_folder
 from workloads.readers.clip_paths import ClipPath
 
 DATA = Path("data")

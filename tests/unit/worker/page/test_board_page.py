@@ -34,7 +34,7 @@ from worker.page.progress import LabelProgress
 from worker.serving.model import MODEL_FILE, ServedModel
 from workloads.data.camera.address import parse_address
 from workloads.data.camera.unlabelled import mark_unlabelled
-from workloads.data.private.listing import scan_folder
+from workloads.data.private.content import scan_folder
 
 NASTY = "<img src=x onerror='alert(1)'> ü"
 

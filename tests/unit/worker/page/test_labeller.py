@@ -11,7 +11,7 @@ from neurofed.errors import ConfigError, RunStateError, StorageError
 from worker.page import labels
 from worker.page.labels import Labeller
 from workloads.data.camera.unlabelled import mark_unlabelled
-from workloads.data.private.listing import scan_folder
+from workloads.data.private.content import scan_folder
 from workloads.data.private.renames import apply_renames
 
 FRAMES = ["a.jpg", "b.jpg", "c.jpg"]

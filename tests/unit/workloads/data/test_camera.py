@@ -26,7 +26,7 @@ from workloads.data.camera.crop import Crop
 from workloads.data.camera.snapshots import CameraFile, ClipBuffer, JpegEncoder
 from workloads.data.camera.stillness import MAX_AGE_S, StillScene
 from workloads.data.camera.unlabelled import UnlabelledFolder
-from workloads.data.private.listing import scan_folder
+from workloads.data.private.content import scan_folder
 from workloads.readers.videos import Video, read_video
 
 av = need("av", "video")

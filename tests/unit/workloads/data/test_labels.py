@@ -10,7 +10,8 @@ from support.folders import write_video
 
 from neurofed.errors import ConfigError
 from workloads.data.private.class_folders import find_class_folders
-from workloads.data.private.listing import Layout, read_folder, summarize_folder
+from workloads.data.private.content import summarize_folder
+from workloads.data.private.listing import Layout, read_folder
 from workloads.data.private.reading_options import OPTIONS_FILE, parse_options
 
 IMAGES, CLIPS = Layout(("images",)), Layout(("clips", "recordings"))
