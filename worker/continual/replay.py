@@ -18,6 +18,7 @@ import torch
 from torch import Tensor
 
 from neurofed.errors import PrivateError
+from worker.compat.states import upgrade_replay_memory
 from workloads.base import Batch
 
 MAX_BYTES: Final = 64 << 20
@@ -44,9 +45,9 @@ class ReplayMemory:
         self._rng = np.random.default_rng([_RANDOM_STREAM, *key])
         self._examples: dict[int, tuple[Tensor, Tensor]] = {}
         if stored:
-            priorities = stored["priorities"] if "priorities" in stored else self._draw_priorities(stored, key[2])
+            stored = upgrade_replay_memory(stored, key[2], 256**_PRIORITY_BYTES, self._rng)
             examples = zip(torch.tensor(stored["inputs"]), torch.tensor(stored["targets"]), strict=True)
-            self._examples = dict(zip(priorities.tolist(), examples, strict=True))
+            self._examples = dict(zip(stored["priorities"].tolist(), examples, strict=True))
         self._priority_heap = sorted(-priority for priority in self._examples)
         """A heap of the negated priorities."""
         self._earlier = list(self._examples.values()) if replays else []
@@ -89,12 +90,6 @@ class ReplayMemory:
             del self._examples[-heapq.heappop(self._priority_heap)]
         heapq.heappush(self._priority_heap, -priority)
         self._examples[priority] = inputs.clone(), target.clone()
-
-    def _draw_priorities(self, stored: Mapping[str, npt.NDArray[Any]], round_number: int) -> npt.NDArray[np.int64]:
-        """Priorities for a memory of version 0.2.0, which counted visits. It stands for the visits of one round."""
-        count = len(stored["targets"])
-        examples = max(count, int(stored["seen"].item()) // max(1, round_number - 1))
-        return self._rng.choice(256**_PRIORITY_BYTES * count // examples, count, replace=False)
 
     def _require_fit(self, inputs: Tensor, target: Tensor) -> None:
         if self._capacity > (max_examples := MAX_BYTES // (inputs.nbytes + target.nbytes)):

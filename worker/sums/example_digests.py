@@ -42,7 +42,7 @@ def hash_contents(folder: Path, examples: Iterable[Example]) -> dict[str, int]:
 
 
 def hash_path(folder: Path, path: str) -> int:
-    """The digest that version 0.4 has stored: of an example's path and size."""
+    """A digest of an example's path and size. Stored states of version 0.4 have it, so it must not change."""
     try:
         size_bytes = sum(file.stat().st_size for file in list_source_files(folder / path))
     except OSError:

@@ -20,8 +20,9 @@ import xxhash
 from neurofed.options.standing import MIN_NEW_EXAMPLES
 from neurofed.storage import state_file
 from neurofed.transport.record_names import POLL_WAITING_UNIT
+from worker.compat.sums import read_sums_history
 from worker.state import State, StateStore
-from worker.sums.example_digests import ExampleDigest, hash_examples, hash_path
+from worker.sums.example_digests import hash_examples
 from worker.sums.sums_history import SumsHistory, list_contents
 from workloads.own_data import Example, OwnData
 
@@ -65,7 +66,7 @@ class SumsSelection:
         self._digests = hash_examples(own_data.folder, own_data.train)
         self._present = present = frozenset(self._digests)
         state = store.load(run_id, _STATE_PREFIX + name, round_number + 1)
-        history = _read_history(state, own_data.folder, own_data.train, self._digests) if state else SumsHistory()
+        history = read_sums_history(state, own_data.folder, own_data.train, self._digests) if state else SumsHistory()
         self._is_stored = bool(state and state.round_number == round_number and history.newest <= present)
         takes_all = trusts or (state is None and not has_round_zero)
         self._history = history if self._is_stored else history.advance(present, round_number, trusts=takes_all)
@@ -124,7 +125,7 @@ def find_pending(run_folder: Path, name: str, folder: Path, training: Sequence[E
     if state is None and noted is None:
         return None
     digests = hash_examples(folder, training)
-    history = _read_history(state, folder, training, digests) if state else SumsHistory(changes=(frozenset(),))
+    history = read_sums_history(state, folder, training, digests) if state else SumsHistory(changes=(frozenset(),))
     present = frozenset(digests)
     changed = len(list_contents(present ^ history.newest))
     return PendingChanges(changed, history.count_needed_changes(present), noted.facts["obstacle"] if noted else "")
@@ -138,12 +139,3 @@ def store_obstacle(store: StateStore, run_id: str, name: str, round_number: int,
 def _read_newest(folder: Path) -> State | None:
     newest = max(folder.glob("round-*"), default=None)
     return State(0, *state_file.read(newest)) if newest else None
-
-
-def _read_history(
-    state: State, folder: Path, examples: Sequence[Example], digests: Sequence[ExampleDigest]
-) -> SumsHistory:
-    if "version" in state.facts:
-        return SumsHistory.from_state(state)
-    paths = (hash_path(folder, example.path) for example in examples)
-    return SumsHistory.from_first_format(state, dict(zip(paths, digests, strict=True)))

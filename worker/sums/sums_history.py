@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import itertools
 from collections import Counter
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable
 from dataclasses import dataclass, replace
 
 import numpy as np
@@ -96,15 +96,6 @@ class SumsHistory:
         for change in changes:
             newest ^= change
         return cls(frozenset(newest), changes, frozenset(state.arrays["first"].tolist()), state.facts["changed_round"])
-
-    @classmethod
-    def from_first_format(cls, state: State, by_path: Mapping[int, ExampleDigest]) -> SumsHistory:
-        """The state of version 0.4. `by_path` translates its digests for the files that are still there."""
-        history = cls(changed_round=state.facts["changed_round"])
-        for name in ("first", "ever", "newest"):
-            stored = state.arrays[name].tolist()
-            history = history._add(frozenset(by_path.get(path, ExampleDigest(path, 0)) for path in stored))
-        return history
 
 
 def list_contents(examples: Iterable[ExampleDigest]) -> frozenset[int]:
