@@ -16,7 +16,6 @@ from neurofed.report.charts import bar_chart
 from neurofed.report.classes import ClassSection, build_class_section, list_score_cards
 from neurofed.report.curves import draw_curves, name_test_data
 from neurofed.report.data import JsonObject
-from neurofed.report.gain import list_gain_lines
 from neurofed.report.operation_energy import build_operation_energy_table, explain_operation_energy
 from neurofed.report.own_data import score_range
 from neurofed.report.page import encode_image, render_page
@@ -48,7 +47,7 @@ def render_html(report: JsonObject, images: Mapping[str, bytes] = MappingProxyTy
     """Make the page of a report.
 
     Args:
-        report: the result of `report_data`, also if it was read from `report.json`.
+        report: the result of this version's `report_data`. A stored run gets it anew from its event log.
         images: content of the samples' image files, by name. Samples without an image are left out.
 
     Returns:
@@ -58,16 +57,16 @@ def render_html(report: JsonObject, images: Mapping[str, bytes] = MappingProxyTy
         "report.html",
         report=report,
         facts=_list_run_facts(report),
-        summary_lines=_list_summary_lines(report),
+        summary_lines=list_summary_lines(report["summary"]),
         cards=_list_summary_cards(report),
-        earlier_cycles=[burst["text"] for burst in reversed(report.get("bursts", [])[:-1])],
+        earlier_cycles=[burst["text"] for burst in reversed(report["bursts"][:-1])],
         uncounted=_describe_uncounted(report),
         curves=draw_curves(report),
         baselines=build_baseline_section(report),
         scores=_build_score_section(report),
         local_data=_build_local_data_section(report),
         samples=_list_samples(report, images),
-        step=draw_step(report.get("step")),
+        step=draw_step(report["step"]),
         chip_costs=_draw_chip_costs(report),
         example_energy=_build_example_energy_section(report),
         layers=tables.build_layer_table(report),
@@ -79,15 +78,8 @@ def render_html(report: JsonObject, images: Mapping[str, bytes] = MappingProxyTy
     )
 
 
-def _list_summary_lines(report: JsonObject) -> list[str]:
-    """A `report.json` up to version 0.7 has only some parts of the summary."""
-    if summary := report.get("summary"):
-        return list_summary_lines(summary)
-    return [*list_gain_lines(report.get("gain")), *(burst["text"] for burst in report.get("bursts", [])[-1:])]
-
-
 def _describe_uncounted(report: JsonObject) -> list[str]:
-    layers, share = report.get("uncounted_layers"), report.get("counted_share")
+    layers, share = report["uncounted_layers"], report["counted_share"]
     sentences = [] if share is None else [describe_counted_share(share, layers or ()).capitalize()]
     if layers:
         sentences.append(f"Layers {describe_uncounted(layers, workload=report['workload'])}")
@@ -117,7 +109,7 @@ def _format_version(report: JsonObject) -> str:
 def _describe_progress(report: JsonObject) -> str:
     """The rounds behind the scores of a run. A standing run is not meant to reach its last round."""
     final = report["final"]
-    is_chosen = (report.get("gain") or {}).get("kept_round") is not None
+    is_chosen = (report["gain"] or {}).get("kept_round") is not None
     has_unfinished = any(row.get(UNFINISHED) for row in report["rounds"])
     if (is_chosen or has_unfinished) and (not final["round"] or final["round"] < final["rounds"]):
         return f"model of round {final['round']}"
@@ -141,7 +133,7 @@ def _list_summary_cards(report: JsonObject) -> list[Card]:
         done = f"{format_interval(interval)} (95 %), {rounds}"
     executed, dense = (sum(final["ops"][kind].values()) for kind in ("executed", "dense"))
     downloads = "whole run, to all workers"
-    if frozen_bytes := report.get("frozen_bytes_down"):
+    if frozen_bytes := report["frozen_bytes_down"]:
         downloads = f"to all workers, beside {units.data(frozen_bytes)} as files"
     cards = [
         Card(
@@ -177,7 +169,7 @@ def _list_summary_cards(report: JsonObject) -> list[Card]:
 
 
 def _build_score_section(report: JsonObject) -> _ScoreSection | None:
-    quality = report.get("quality")
+    quality = report["quality"]
     if not quality:
         return None
     classes = build_class_section(Scores.from_json(quality)) if "sums" in quality else None
@@ -186,7 +178,7 @@ def _build_score_section(report: JsonObject) -> _ScoreSection | None:
 
 
 def _build_local_data_section(report: JsonObject) -> _TableSection | None:
-    data = report.get("data")
+    data = report["data"]
     if not data:
         return None
     names, more = data["classes"][:_MAX_CLASSES], len(data["classes"]) - _MAX_CLASSES
@@ -244,7 +236,7 @@ def _split_energy(by_engine: Mapping[str, Mapping[str, float]]) -> dict[str, dic
 
 
 def _build_example_energy_section(report: JsonObject) -> _TableSection | None:
-    figures, step = report.get("operation_energy"), report.get("step")
+    figures, step = report["operation_energy"], report["step"]
     if not (figures and step):
         return None
     layers = "The layers of a training step"
@@ -258,7 +250,7 @@ def _build_example_energy_section(report: JsonObject) -> _TableSection | None:
 
 def _build_round_section(report: JsonObject) -> _TableSection:
     about = "Bytes, energy and DRAM are totals of all workers. Cycles are those of the slowest worker."
-    if report["rounds"] and "bytes_up" in report.get("initial", {}):
+    if report["rounds"] and "bytes_up" in report["initial"]:
         about += " The wall time leaves out the feature statistics of round 0. Their energy is part of round 1."
     return _TableSection(about, tables.build_round_table(report))
 

@@ -58,8 +58,6 @@ def test_all_views_show_the_same_summary(capsys):
     for key in ("headline", "uncertainty", "energy", "traffic"):
         assert summary[key] in terminal
         assert summary[key] in unescape(render_html(report))
-    del report["summary"]  # as in a file of an earlier version
-    assert report["gain"]["text"] in render_html(report)
 
 
 def test_the_totals_include_the_backbones():
