@@ -10,10 +10,8 @@ import importlib
 from typing import TYPE_CHECKING
 
 from neuro_engine.models.registry import (
-    MODELS,
     BackboneSpec,
     InputSpec,
-    Model,
     Weights,
     backbone_names,
     find_backbone,
@@ -22,13 +20,11 @@ from neuro_engine.models.registry import (
 from neuro_engine.models.topology import BuildOptions, Norm
 
 __all__ = [
-    "MODELS",
     "Backbone",
     "BackboneSpec",
     "BuildOptions",
     "Classifier",
     "InputSpec",
-    "Model",
     "Norm",
     "Weights",
     "assemble",

@@ -213,30 +213,3 @@ def _load_entry_point(name: str) -> BackboneSpec:
     if not isinstance(spec, BackboneSpec) or spec.name != name:
         raise ValueError(f"{target} is not a BackboneSpec named {name!r}; correct the entry point or the spec")
     return spec
-
-
-@dataclass(frozen=True, slots=True)
-class Model:
-    """A network without its readout. `BackboneSpec` says more.
-
-    Attributes:
-        layers: the layers up to the readout; empty for the transformer, which has a builder of its own.
-        channels: channels of the usual input.
-        side: rows and columns of the usual input.
-        paper: where the network comes from.
-    """
-
-    layers: tuple[Layer, ...]
-    channels: int
-    side: int
-    paper: str
-
-
-MODELS: Mapping[str, Model] = MappingProxyType(
-    {
-        name: Model((*spec.layers, *spec.head), spec.input.channels, spec.input.size, spec.paper)
-        for name in ("vgg9", "vgg11", "sew_resnet18", "dvs_gesture", "nmnist", "transformer")
-        for spec in [find_backbone(name)]
-    }
-)
-"""The networks of version 0.2.0, by name. `backbone_names` has all."""

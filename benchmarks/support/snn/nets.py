@@ -8,7 +8,7 @@ from dataclasses import dataclass
 import torch
 from torch import Tensor
 
-from neuro_engine.models import MODELS, topology
+from neuro_engine.models import find_backbone, topology
 from neuro_engine.models.topology import Conv, Flatten, Layer, Linear, Pool, Readout
 
 
@@ -46,7 +46,8 @@ class Net:
 
 _VGG = (Conv(64), Conv(64), Pool(), Conv(128), Conv(128), Pool(), Flatten(), Linear(256), Readout(10))
 _DVS = (*(Conv(64), Pool()) * 5, Flatten(), Readout(11))
-_SEW = (*MODELS["sew_resnet18"].layers, Readout(10))
+_SEW_BACKBONE = find_backbone("sew_resnet18")
+_SEW = (*_SEW_BACKBONE.layers, *_SEW_BACKBONE.head, Readout(10))
 
 NETS = (
     Net("a: VGG-like 32x32", channels=3, side=32, steps=4, batch=32, constant=True, layers=_VGG),

@@ -12,7 +12,7 @@ from neuro_engine.calibration import calibrate
 from neuro_engine.chip import Chip
 from neuro_engine.core_group import CoreGroup
 from neuro_engine.cost.networks import NetworkShape, network
-from neuro_engine.models import MODELS, BuildOptions, backbone_names, build, build_classifier, find_backbone
+from neuro_engine.models import BuildOptions, backbone_names, build, build_classifier, find_backbone
 from neuro_engine.trace import Trace
 
 PAGE = Path(__file__).parents[4] / "docs/engine.md"
@@ -63,12 +63,12 @@ def test_vgg11_has_the_weights_that_the_cost_model_knows():
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("name", MODELS)
+@pytest.mark.parametrize("name", ["vgg9", "vgg11", "sew_resnet18", "dvs_gesture", "nmnist", "transformer"])
 @pytest.mark.parametrize("norm", ["weight", "batch"])
 def test_each_network_trains_and_its_operations_are_counted(name, norm):
     torch.manual_seed(0)
     model = build(name, classes=3, side=32, norm=norm)
-    inputs = torch.randn(2, 2, MODELS[name].channels, 32, 32)
+    inputs = torch.randn(2, 2, find_backbone(name).input.channels, 32, 32)
     rates = calibrate(model, inputs)
     assert min(rates.values()) > 0, "a layer never fires"
     group = CoreGroup(model, Chip.load("core20_28nm"), precision="fp32")
