@@ -159,8 +159,7 @@ def _prepare_layer(
         find_limit(VALUED, shapes.forward, values=True),
         find_limit(VALUED, shapes.backward, values=False),
     )
-    # Above a crossover that the user has set, use oneDNN for a constant input,
-    # so that results equal those of earlier releases.
+    # Above a crossover that the user has set, a constant input goes to oneDNN. Another way would change the last bits
     multiply = precision.dense == torch.float32 and not constant
     return native.Layer(
         shapes.forward, shapes.backward, input_shape, shapes.output_shape, weight_shape,

@@ -228,7 +228,7 @@ def _compile_once(folder: Path, level: str, library: Library) -> Path:
             fcntl.flock(lock, fcntl.LOCK_EX)
         if _is_intact(path):
             return path
-        if path.exists() and get_digest_path(path).exists():  # earlier versions wrote no digest
+        if path.exists() and get_digest_path(path).exists():  # without a digest, it is only incomplete
             _LOG.warning("%s is damaged, and is compiled again", path)
         return compile_library(folder, level, library)
     finally:

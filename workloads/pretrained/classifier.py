@@ -22,7 +22,7 @@ class SummedClassifier(SpikingNetwork):
 
     Attributes:
         summed_classes: a checksum of the classes' names when sums set the model, or 0. `--initial` may change them.
-            It is negative if the sums are of fine-tuned stages, so that earlier versions do not use their detector.
+            It is negative if the sums are of fine-tuned stages.
     """
 
     summed_classes: Tensor

@@ -45,7 +45,7 @@ def read_input(
     status = path.stat()
     file = str(path.resolve()), status.st_size, status.st_mtime_ns
     key = (*file, frames, size, motion, threshold, DECODED_SIDE, MAX_FLOW_PIXELS)
-    # AVI files have no rotation and a constant rate, so that cached results of earlier versions are still right.
+    # AVI files have no rotation and a constant rate, so their frames are always upright and even in time.
     version = "" if path.suffix.lower() == ".avi" else "upright, by time"
     version += ", colour" if colour else ""
     version += "" if fit == "stretch" else f", {fit}"

@@ -160,7 +160,7 @@ class LinearHeads(nn.Module):
         return torch.stack(columns, 2), torch.cat([labels for _, labels in sessions]), histograms
 
     def scale_scores(self, factor: float) -> None:
-        """Multiply the result of `fuse`. The factor has no tensor of its own, so earlier versions read the model."""
+        """Multiply the result of `fuse`. The factor has no tensor of its own."""
         if self._is_balanced:  # `fuse` divides by the root of the shares
             factor *= factor
         self.weight.mul_(factor)
