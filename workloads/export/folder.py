@@ -164,7 +164,7 @@ def _list_requirements(reader: GraphInput | TileInput) -> list[str]:
     if isinstance(reader, TileInput):
         requirements.append("scipy")
     if isinstance(reader, VideoInput):
-        requirements += ["av>=18,<19", "opencv-python-headless>=4.10"]
+        requirements += ["av>=18", "opencv-python-headless>=4.10"]
     if '"tvl1"' in encode_input(reader):
         requirements.append("scikit-image>=0.25")
     return requirements

@@ -48,7 +48,7 @@ def write_clips(folder: Path) -> Iterator[Path]:
     for name, has_passer_by in (("gesture.mp4", False), ("passer-by.mp4", True)):
         with av.open(str(folder / name), "w") as container:
             stream = container.add_stream("mpeg4", rate=_FRAME_RATE)
-            stream.width, stream.height = _FRAME_SIZE
+            stream.codec_context.width, stream.codec_context.height = _FRAME_SIZE
             for pixels in _film_gesture(has_passer_by=has_passer_by):
                 container.mux(stream.encode(av.VideoFrame.from_ndarray(pixels, "rgb24")))
             container.mux(stream.encode())

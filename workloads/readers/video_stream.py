@@ -210,7 +210,7 @@ class VideoStream:
     def _open(self) -> None:
         # Without `file:`, FFmpeg takes a name with a colon for an address.
         options = {"protocol_whitelist": "file", "max_pixels": str(2 * MAX_PIXELS)}
-        self._container = self._av.open(f"file:{self.path}", options=options, metadata_errors="ignore")
+        self._container = open_container(f"file:{self.path}", options=options)
         self._at_start = True
         try:
             self._stream = self._choose_stream()
@@ -306,6 +306,15 @@ def import_av() -> Any:
     except ImportError:
         raise ConfigError(f"video files need PyAV: run {install_command('video')}") from None
     return av
+
+
+def open_container(url: str, **arguments: Any) -> Any:
+    """`av.open` for reading, also if a title or another tag is not UTF-8."""
+    av = import_av()
+    try:
+        return av.open(url, **arguments)
+    except UnicodeDecodeError:  # only PyAV 18 raises this, and only it has the argument
+        return av.open(url, **arguments, metadata_errors="ignore")
 
 
 def _skip_to_key(packets: Iterator[Any], key_stamp: int) -> Iterator[Any] | None:

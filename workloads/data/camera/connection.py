@@ -16,7 +16,7 @@ from workloads.data.camera.crop import WHOLE_FRAME, Crop
 from workloads.data.camera.device import read_device_format
 from workloads.data.camera.jpeg_over_http import read_jpeg_packets
 from workloads.data.camera.login import REFUSED, explain_rtsp_refusal
-from workloads.readers.video_stream import MAX_PIXELS, import_av
+from workloads.readers.video_stream import MAX_PIXELS, import_av, open_container
 
 STALL_S: Final = 10.0
 """A camera that sends nothing for this time has stalled."""
@@ -146,9 +146,7 @@ def _open_container(address: CameraAddress, stall_s: float) -> Iterator[_Source]
     options = {**_OPTIONS[address.format], "fpsprobesize": "0", "max_pixels": str(MAX_PIXELS)}
     if address.format == "v4l2" and (current := read_device_format(address.url)):
         options["input_format"] = current
-    with import_av().open(
-        address.url, format=address.format, options=options, timeout=stall_s, metadata_errors="ignore"
-    ) as container:
+    with open_container(address.url, format=address.format, options=options, timeout=stall_s) as container:
         stream = next(iter(container.streams.video), None)
         if stream is None or stream.codec_context is None:
             raise LinkError("it sends no video that FFmpeg can decode: choose H.264 in its settings")

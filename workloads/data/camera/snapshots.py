@@ -133,8 +133,8 @@ def write_clip(frames: list[ClipFrame]) -> bytes:
     rate = Fraction((len(frames) - 1) / (frames[-1].time_s - first.time_s)).limit_denominator(1000)
     with av.open(content, "w", format="matroska") as container:
         stream: Any = container.add_stream("mjpeg", rate=rate, pix_fmt="yuvj420p")
-        stream.width, stream.height = first.size
-        stream.thread_count = 1  # its encoder is opened, but not used
+        stream.codec_context.width, stream.codec_context.height = first.size
+        stream.codec_context.thread_count = 1  # its encoder is opened, but not used
         for frame in frames:
             packet = av.Packet(frame.jpeg)
             packet.stream, packet.time_base, packet.is_keyframe = stream, _MILLISECOND, True

@@ -135,7 +135,7 @@ def encode(path, codec, count=60, size=(64, 48), container_options=None, **optio
 
 def decode_everything(path, side, pixel_format="gray"):
     """All frames, as the released versions decoded them before they chose some."""
-    with av.open(str(path), metadata_errors="ignore") as container:
+    with av.open(str(path)) as container:
         return np.stack([frame.reformat(side, side, pixel_format).to_ndarray() for frame in container.decode(video=0)])
 
 
