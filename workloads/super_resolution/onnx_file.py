@@ -14,6 +14,7 @@ from typing import Any
 import numpy as np
 import torch
 
+from neuro_engine.kernels.integer_check import choose_instructions
 from neuro_engine.layers import SpikingConv2d
 from neurofed.errors import ConfigError
 from workloads.export.folder import Exportable
@@ -31,8 +32,17 @@ from workloads.super_resolution.integer.onnx_graph import add_network
 from workloads.super_resolution.photos.latent import BLOCK
 from workloads.super_resolution.photos.resize import enlarge
 
-_TOLERANCE_LEVELS = 0.5
-"""The mean difference of a result's pixels that rounding can explain, in grey levels. It flips spikes at hard edges."""
+_EXACT_SUMS_LEVELS = 0.1
+"""The limit of the mean difference, in grey levels, if the graph repeats the sums of the integer kernel exactly.
+
+Only the filters before and after the network round differently. That changes a few pixels of a sample.
+"""
+_ROUNDED_SUMS_LEVELS = 0.5
+"""The same for sums of floats, which ONNX Runtime adds in another order.
+
+A membrane within rounding of its threshold then flips one spike, and that changes the later spikes around it. Such a
+patch is up to a sixth of a sample, and differs by about 2 levels. A wrong weight does this to the whole image.
+"""
 
 
 def describe_upscaler(
@@ -60,9 +70,10 @@ def describe_upscaler(
         return {"result": result.name}
 
     metadata = {**origin, "input": "(N, 3, rows, columns): RGB from 0 to 1", "scale": enlarger.scale}
-    return Exportable(
-        partial(build_graph, student), metadata, tiles, KINDS["images"], _TOLERANCE_LEVELS, write_small_photos, answer
-    )
+    has_exact_sums = isinstance(student, IntegerUpscaler) and choose_instructions() is not None
+    tolerance = _EXACT_SUMS_LEVELS if has_exact_sums else _ROUNDED_SUMS_LEVELS
+    build = partial(build_graph, student)
+    return Exportable(build, metadata, tiles, KINDS["images"], tolerance, write_small_photos, answer)
 
 
 def build_graph(student: PhotoStudent | IntegerUpscaler) -> Any:
