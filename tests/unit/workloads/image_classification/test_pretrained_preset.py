@@ -19,11 +19,12 @@ from neurofed.cli.predict.remote import request_prediction
 from neurofed.errors import ConfigError
 from neurofed.options import spec
 from neurofed.security.options import Security
+from neurofed.storage import frozen_store
 from server.models.initial import InitialModel, transfer_weights
 from worker.continual.replay import ReplayMemory
 from worker.serving import ports
 from worker.serving.model import MODEL_FILE, ServedModel
-from worker.trainer import LocalOptions, Trainer
+from worker.trainer import LocalOptions, ReceivedModel, Trainer
 from workloads.image_classification import WORKLOAD
 from workloads.image_classification.pretrained import PretrainedClassification
 from workloads.image_classification.settings import PRESETS
@@ -276,6 +277,25 @@ def test_the_model_has_no_frozen_weights_but_a_prediction_pays_for_them(values, 
     head = replace(reading, read=lambda _: vector, complete=None, classify=None)
     whole_j, head_j = (Predictor(task, one, weights, chip).predict(stripes).energy_j for one in (reading, head))
     assert whole_j > 2 * head_j > 0
+
+
+@pytest.mark.slow
+def test_a_full_worker_keeps_the_backbone_of_its_deployed_model(values, photos, stripes, tmp_path, monkeypatch):
+    trainer, weights, _ = train(values, photos, rounds=0)
+    served = ServedModel(state_dir := tmp_path / "state")
+    state_dir.mkdir()
+    served.update(ReceivedModel("r", 1, spec.to_run_config(trainer.run), trainer, weights))
+    expected = served.predict(stripes)[0]
+    store = frozen_store.FrozenStore(state_dir)
+    (backbone,) = store.folder.iterdir()
+    store.add(b"the backbone of a later run")
+    monkeypatch.setattr(frozen_store, "KEEP_BYTES", 0)
+    store.prune([])
+    assert list(store.folder.iterdir()) == [backbone]
+
+    monkeypatch.setattr(frozen_store, "_opened", {})  # as after a restart, with an empty cache
+    monkeypatch.setenv("NEUROFED_FROZEN_CACHE", str(tmp_path / "cache"))
+    assert ServedModel(state_dir).predict(stripes)[0] == expected
 
 
 @pytest.mark.slow
