@@ -12,6 +12,7 @@ from functools import partial
 from pathlib import Path
 
 import grpc
+from flwr.app import RecordDict
 
 from neurofed import flower
 from neurofed.errors import ConfigError, StoppedError
@@ -25,6 +26,7 @@ from neurofed.transport.buffers import Rope
 from neurofed.v1 import fleet_pb2, records_pb2
 from server.access import AggregatorPorts
 from server.fleet.service import FleetService
+from server.fleet.workers import is_hand_out
 from server.relay_app import Relay
 from worker import board
 from worker.link.fleet_client import FleetClient, WorkerIdentity
@@ -111,6 +113,8 @@ async def _serve(options: RelayOptions) -> None:
 def _create_heartbeat(relay: Relay) -> fleet_pb2.Heartbeat:
     heartbeat = board.heartbeat()
     heartbeat.refused.extend(relay.list_refused())
+    heartbeat.relayed.CopyFrom(relay.models.describe_serving())
+    heartbeat.models.extend(relay.models.list_models())
     return heartbeat
 
 
@@ -123,12 +127,22 @@ class _RelayExecutor:
         self._events = 0
 
     def __call__(self, running: RunningTask) -> tuple[records_pb2.Content, Rope]:
+        execute = self._pass_on if is_hand_out(running.task.task_id) else self._run
+        try:
+            return flower.records_to_content(execute(running))
+        except StoppedError:
+            raise TaskCancelled(running.task.task_id) from None
+
+    def _pass_on(self, running: RunningTask) -> RecordDict:
+        report = partial(running.report, 0, 1, {})
+        self.relay.models.pass_on(running.task, running.blob, lambda: not running.cancelled, report)
+        return RecordDict()
+
+    def _run(self, running: RunningTask) -> RecordDict:
         self._running, self._events = running, 0
         try:
             records = flower.content_to_records(running.task.content, running.blob)
-            return flower.records_to_content(self.relay.run_task(records, running.task.run_id, running.task.kind))
-        except StoppedError:
-            raise TaskCancelled(running.task.task_id) from None
+            return self.relay.run_task(records, running.task.run_id, running.task.kind)
         finally:
             self._running = None
 

@@ -174,6 +174,7 @@ class JoinRequest(_message.Message):
     SERVES_DATA_FIELD_NUMBER: _builtins.int
     LAST_CRASH_FIELD_NUMBER: _builtins.int
     CODE_FIELD_NUMBER: _builtins.int
+    RELAYED_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     """name identifies the worker, also after a reconnect or a restart."""
     instance: _builtins.str
@@ -210,6 +211,10 @@ class JoinRequest(_message.Message):
     def code(self) -> Global___WorkerCode:
         """code is that of the worker's plug-ins until its first heartbeat."""
 
+    @_builtins.property
+    def relayed(self) -> Global___RelayedServing:
+        """relayed is that of a relay until its first heartbeat."""
+
     def __init__(
         self,
         *,
@@ -226,10 +231,11 @@ class JoinRequest(_message.Message):
         serves_data: _abc.Iterable[_builtins.str] | None = ...,
         last_crash: _builtins.str = ...,
         code: Global___WorkerCode | None = ...,
+        relayed: Global___RelayedServing | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["code", b"code", "duty", b"duty"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["code", b"code", "duty", b"duty", "relayed", b"relayed"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["chip", b"chip", "code", b"code", "cores", b"cores", "data", b"data", "device", b"device", "duty", b"duty", "instance", b"instance", "last_crash", b"last_crash", "name", b"name", "serves", b"serves", "serves_data", b"serves_data", "version", b"version", "workloads", b"workloads"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["chip", b"chip", "code", b"code", "cores", b"cores", "data", b"data", "device", b"device", "duty", b"duty", "instance", b"instance", "last_crash", b"last_crash", "name", b"name", "relayed", b"relayed", "serves", b"serves", "serves_data", b"serves_data", "version", b"version", "workloads", b"workloads"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -757,6 +763,7 @@ class Heartbeat(_message.Message):
     FRAMES_PROBLEM_FIELD_NUMBER: _builtins.int
     CODE_FIELD_NUMBER: _builtins.int
     REFUSED_FIELD_NUMBER: _builtins.int
+    RELAYED_FIELD_NUMBER: _builtins.int
     cpu_s: _builtins.float
     """cpu_s is the CPU time that the process has used so far, in seconds."""
     rss_bytes: _builtins.int
@@ -801,6 +808,10 @@ class Heartbeat(_message.Message):
     def refused(self) -> _containers.RepeatedCompositeFieldContainer[Global___RefusedWorker]:
         """refused are the workers that a relay refuses because of their version."""
 
+    @_builtins.property
+    def relayed(self) -> Global___RelayedServing:
+        """relayed describes the workers behind a relay that answer predictions. Every relay sets it, and no other worker."""
+
     def __init__(
         self,
         *,
@@ -818,16 +829,49 @@ class Heartbeat(_message.Message):
         frames_problem: _builtins.str = ...,
         code: Global___WorkerCode | None = ...,
         refused: _abc.Iterable[Global___RefusedWorker] | None = ...,
+        relayed: Global___RelayedServing | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["_temperature_c", b"_temperature_c", "activity", b"activity", "code", b"code", "data", b"data", "duty", b"duty", "storage", b"storage", "temperature_c", b"temperature_c"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_temperature_c", b"_temperature_c", "activity", b"activity", "code", b"code", "data", b"data", "duty", b"duty", "relayed", b"relayed", "storage", b"storage", "temperature_c", b"temperature_c"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_temperature_c", b"_temperature_c", "activity", b"activity", "code", b"code", "cpu_s", b"cpu_s", "data", b"data", "duty", b"duty", "frames_problem", b"frames_problem", "leaving", b"leaving", "models", b"models", "refused", b"refused", "rested_s", b"rested_s", "rss_bytes", b"rss_bytes", "serving_problem", b"serving_problem", "storage", b"storage", "temperature_c", b"temperature_c"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_temperature_c", b"_temperature_c", "activity", b"activity", "code", b"code", "cpu_s", b"cpu_s", "data", b"data", "duty", b"duty", "frames_problem", b"frames_problem", "leaving", b"leaving", "models", b"models", "refused", b"refused", "relayed", b"relayed", "rested_s", b"rested_s", "rss_bytes", b"rss_bytes", "serving_problem", b"serving_problem", "storage", b"storage", "temperature_c", b"temperature_c"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__temperature_c: _TypeAlias = _typing.Literal["temperature_c"]  # noqa: Y015
     _WhichOneofArgType__temperature_c: _TypeAlias = _typing.Literal["_temperature_c", b"_temperature_c"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType__temperature_c) -> _WhichOneofReturnType__temperature_c | None: ...
 
 Global___Heartbeat: _TypeAlias = Heartbeat  # noqa: Y015
+
+@_typing.final
+class RelayedServing(_message.Message):
+    """RelayedServing asks for the deployed models on behalf of a relay's workers."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    DATA_FIELD_NUMBER: _builtins.int
+    SESSIONS_FIELD_NUMBER: _builtins.int
+    IS_COMPLETE_FIELD_NUMBER: _builtins.int
+    sessions: _builtins.str
+    """sessions is a digest of their sessions. When it changes, the relay needs the models again."""
+    is_complete: _builtins.bool
+    """is_complete is true if the relay knows all its workers. Until then, they may predict with any deployed model."""
+    @_builtins.property
+    def data(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """data are the data names whose models they predict with. The empty name is that of runs without private data."""
+
+    def __init__(
+        self,
+        *,
+        data: _abc.Iterable[_builtins.str] | None = ...,
+        sessions: _builtins.str = ...,
+        is_complete: _builtins.bool = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["data", b"data", "is_complete", b"is_complete", "sessions", b"sessions"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___RelayedServing: _TypeAlias = RelayedServing  # noqa: Y015
 
 @_typing.final
 class RefusedWorker(_message.Message):

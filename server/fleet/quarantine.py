@@ -35,6 +35,10 @@ class Quarantine:
     def __contains__(self, worker: str) -> bool:
         return worker in self._reasons
 
+    def excludes(self, worker: str, run_id: str) -> bool:
+        """Whether a worker is in quarantine, and this is the quarantine of that run."""
+        return run_id == self._run_id and worker in self
+
     @property
     def reasons(self) -> dict[str, str]:
         """The reason for each worker, by name. Checkpoints contain it."""

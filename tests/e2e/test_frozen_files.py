@@ -94,6 +94,7 @@ def test_a_relay_passes_the_file_on_and_a_board_keeps_it_once_for_all_its_models
     report = federation.report("r")
     assert len(_read_digests(report)) == 2
     assert SIZE_BYTES < report["frozen_bytes_down"] < SIZE_BYTES + 1000
+    federation.wait_until((federation.folder / "board" / "model.safetensors").exists, "the deployed model")
     assert [path.name for path in federation.folder.glob("board/frozen/*")] == [report["frozen_files"][0]["sha256"]]
     assert (federation.folder / "board" / "model.safetensors").stat().st_size < 100_000
 

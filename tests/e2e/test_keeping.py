@@ -1,5 +1,6 @@
 """One aggregator owns a folder of runs, and its workers free their state of a deleted run."""
 
+import urllib.error
 import urllib.request
 
 import pytest
@@ -7,6 +8,18 @@ import pytest
 from neurofed.errors import RunStateError
 
 pytestmark = pytest.mark.e2e
+
+
+def try_to_delete(page, run_id):
+    request = urllib.request.Request(f"{page}api/runs/{run_id}/delete", b"", {"X-NeuroFed": "1"})
+    try:
+        urllib.request.urlopen(request).close()
+    except urllib.error.HTTPError as error:
+        with error:
+            if b"relay may predict" not in error.read():
+                raise
+        return False
+    return True
 
 
 @pytest.mark.slow
@@ -28,7 +41,7 @@ def test_a_worker_behind_a_relay_frees_a_run_that_was_deleted_in_its_absence(fed
     worker.kill()
     assert state.exists()
 
-    urllib.request.urlopen(urllib.request.Request(f"{page}api/runs/r/delete", b"", {"X-NeuroFed": "1"})).close()
+    federation.wait_until(lambda: try_to_delete(page, "r"), "the relay to report that no worker predicts")
     server.kill()
     server.wait()
     federation.start_server("--out", "runs", listen=address)
