@@ -11,6 +11,7 @@ with discrete time steps become neurons in continuous time.
 | neurons that never fire | LI, or I if the leak is 1 |
 | `AvgPool2d`, `SumPool2d`, `Flatten` | the node of that name |
 | `Residual` that adds, `BinaryResidual`, `Graph` | several edges to a node |
+| `Concatenate` of flat features in a `Graph` | a Linear for each input, which moves it to its place |
 | `SpikingRecurrent`, `Loop`, `Scale`, `Delay` (only read) | loops, Scale, Delay |
 
 snnTorch reads a graph only if its leaks are below 1, and needs `start_dim = 1` in its `Flatten` for batches.
@@ -49,6 +50,7 @@ from neuro_engine.layers import (
     BatchNorm,
     BinaryResidual,
     Chain,
+    Concatenate,
     Current,
     Delay,
     Dropout,
@@ -205,10 +207,27 @@ class _Exporter:
         outputs = {"": (x, sources)}
         for key, layer in graph.layers.items():
             inputs = [outputs[source] for source in graph.sources[key]]
+            if isinstance(layer, Concatenate):
+                last = outputs[key] = self.concatenate(f"{name}.{key}", layer, inputs)
+                continue
             total, nodes = sum(y for y, _ in inputs[1:]) + inputs[0][0], [node for _, part in inputs for node in part]
             nodes = self.merge_repeats(f"{name}.{key}", total, nodes)
             last = outputs[key] = self.layer(f"{name}.{key}", layer, total, nodes)
         return last
+
+    def concatenate(
+        self, name: str, layer: Concatenate, inputs: list[tuple[Tensor, list[str]]]
+    ) -> tuple[Tensor, list[str]]:
+        """NIR can only add. So a matrix of zeros and ones moves each input to its place among all features."""
+        y = layer(*(x for x, _ in inputs))
+        if y.dim() != 3 or layer.dim not in (2, -1):
+            raise ValueError(f"{name}: NIR export can concatenate only flat features: put a Flatten before each input")
+        nodes, first = [], 0
+        for number, (x, sources) in enumerate(inputs, 1):
+            placement = np.eye(y.shape[2], x.shape[2], -first, self.dtype)
+            nodes += self.add(f"{name}.{number}", self.nir.Linear(placement), sources)
+            first += x.shape[2]
+        return y, nodes
 
     def add_leaf(self, name: str, layer: nn.Module, x: Tensor, sources: list[str]) -> tuple[Tensor, list[str]]:
         """Add a layer that contains no other layers."""

@@ -1,4 +1,4 @@
-"""Trains a chain of layers and residual blocks with one kernel call for each direction, and one node of autograd.
+"""Trains a chain of layers, residual blocks and forks with one kernel call for each direction and one autograd node.
 
 Python's share of each layer would take longer than its kernels. The equations and the counts are those of the layers.
 The last bits differ where those would let torch compute.
@@ -6,6 +6,8 @@ The last bits differ where those would let torch compute.
 
 from __future__ import annotations
 
+from collections.abc import Callable
+from itertools import pairwise
 from typing import Any
 
 import torch
@@ -26,7 +28,15 @@ from neuro_engine.layers.shaping import JoinSteps
 from neuro_engine.module_snapshot import read_once
 from neuro_engine.plain_chain import INPUT_AXES, can_skip_call, is_changed
 from neuro_engine.trace import Trace
-from neuro_engine.training_plan import BlockSettings, LayerSettings, Reshaping, Settings, TrainingPlan, plan_training
+from neuro_engine.training_plan import (
+    BlockSettings,
+    ForkSettings,
+    LayerSettings,
+    Reshaping,
+    Settings,
+    TrainingPlan,
+    plan_training,
+)
 
 _POOLS = {layers.MaxPool2d: StageKind.POOL, layers.AvgPool2d: StageKind.MEAN_POOL}
 _RESHAPINGS = {layers.Flatten: StageKind.FLATTEN, JoinSteps: StageKind.JOIN_STEPS}
@@ -117,7 +127,23 @@ class _PreparedChain:
             return Reshaping(_POOLS[kind], side) if (module.stride, module.padding) == (side, 0) else None
         if kind is layers.GlobalAvgPool2d:
             return GlobalPoolSettings(module.keepdim)
-        return self._read_block(module) if kind is layers.BinaryResidual else self._read_layer(module)
+        readers: dict[type, Callable[[Any], Settings | None]]
+        readers = {layers.BinaryResidual: self._read_block, layers.Graph: self._read_fork}
+        return readers.get(kind, self._read_layer)(module)
+
+    def _read_fork(self, graph: layers.Graph) -> ForkSettings | None:
+        """None unless the graph has two chains from its input, one after the other, and concatenates their outputs."""
+        *names, last = graph.layers
+        join, ends = graph.layers[last], graph.sources[last]
+        if type(join) is not layers.Concatenate or join.dim != 2 or is_changed(join) or ends[0] not in names[:-1]:
+            return None
+        count = names.index(ends[0]) + 1
+        main, side = names[:count], names[count:]
+        wiring = {name: (source,) for chain in (main, side) for source, name in pairwise(["", *chain])}
+        if graph.sources != {**wiring, last: (main[-1], side[-1])}:
+            return None
+        settings = [found for name in names if (found := self._read_module(graph.layers[name]))]
+        return ForkSettings(tuple(settings[:count]), tuple(settings[count:])) if len(settings) == len(names) else None
 
     def _read_block(self, block: layers.BinaryResidual) -> BlockSettings | None:
         body = list(block.body.values())

@@ -60,7 +60,14 @@ class Reshaping(NamedTuple):
     window: int = 0
 
 
-Settings = LayerSettings | BlockSettings | Reshaping | GlobalPoolSettings
+class ForkSettings(NamedTuple):
+    """Two branches that read the same map, and whose features are concatenated in this order."""
+
+    main: tuple[Settings, ...]
+    side: tuple[Settings, ...]
+
+
+Settings = LayerSettings | BlockSettings | ForkSettings | Reshaping | GlobalPoolSettings
 
 
 class _CountedLayer(NamedTuple):
@@ -141,12 +148,13 @@ def plan_training(
 class _Planner:
     """Adds stages, and follows the shapes of their maps. A method returns False if the kernels cannot run its module.
 
-    Map 0 is the input, and map k + 1 is the output of stage k.
+    Map 0 is the input, and map k + 1 is the output of stage k. The next module reads the map `_source`.
     """
 
     def __init__(self, input_shape: torch.Size, constant: bool) -> None:
         self._constant = constant
         self._maps = [input_shape]
+        self._source = 0
         self._stages: list[TrainingStage] = []
         self._counted: list[_CountedLayer] = []
         self._owners: list[native.Layer] = []
@@ -154,11 +162,14 @@ class _Planner:
     def add(self, part: Settings) -> bool:
         """Add the stages of a module."""
         if isinstance(part, LayerSettings):
-            return self._add_layer(part, len(self._stages))
+            return self._add_layer(part, self._source)
         if isinstance(part, BlockSettings):
             return self._add_block(part)
-        if not self._stages:
-            return False
+        return bool(self._stages) and self._add_after_layer(part)
+
+    def _add_after_layer(self, part: ForkSettings | Reshaping | GlobalPoolSettings) -> bool:
+        if isinstance(part, ForkSettings):
+            return self._add_fork(part)
         if isinstance(part, GlobalPoolSettings):
             return self._add_global_pool(keepdim=part.keepdim)
         if part.kind is StageKind.JOIN_STEPS:
@@ -189,6 +200,7 @@ class _Planner:
         stage.places[:] = [-1] * len(training.TENSORS)
         self._stages.append(stage)
         self._maps.append(torch.Size(output))
+        self._source = len(self._stages)
 
     def _add_layer(self, settings: LayerSettings, source: int, feeds: str | None = None) -> bool:
         steps, batch, *features = self._maps[source]
@@ -221,30 +233,56 @@ class _Planner:
         self._stages[-1].skip = skip
         return self._maps[skip] == self._maps[-1]
 
+    def _add_fork(self, fork: ForkSettings) -> bool:
+        """The kernels keep the forked map only if a layer reads it, and they follow one fork at a time."""
+        forked = self._source
+        begins_with_layer = isinstance(fork.main[0], LayerSettings | BlockSettings)
+        is_nested = any(isinstance(part, ForkSettings) for part in fork.main)
+        if not begins_with_layer or is_nested or not all(map(self.add, fork.main)):
+            return False
+        main, self._source = self._source, forked
+        if not all(map(self.add, fork.side)):
+            return False
+        side_kinds = {stage.kind for stage in self._stages[main:]}
+        if not side_kinds or not side_kinds <= {StageKind.MEAN_POOL, StageKind.FLATTEN}:
+            return False
+        self._stages[main].opens_side_branch = True
+        return self._concatenate(main)
+
+    def _concatenate(self, main: int) -> bool:
+        first, second = self._maps[main], self._maps[self._source]
+        if len(first) != 3 or first[:-1] != second[:-1]:
+            return False
+        (steps, batch, c), features = second, first[2] + second[2]
+        geometry = native.Geometry(steps * batch, 1, 1, c, 1, 1, features)
+        self._add_reshaping(StageKind.CONCATENATE, geometry, (steps, batch, features))
+        self._stages[-1].skip = main
+        return True
+
     def _add_reshaping(self, kind: StageKind, geometry: native.Geometry, output: Sequence[int]) -> bool:
         stage = TrainingStage(kind)
         stage.layer.forward = geometry
-        self._append(stage, len(self._stages), output)
+        self._append(stage, self._source, output)
         return True
 
     def _add_pool(self, kind: StageKind, window: int) -> bool:
-        if len(self._maps[-1]) != 5:
+        if len(self._maps[self._source]) != 5:
             return False
-        steps, batch, c, h, w = self._maps[-1]
+        steps, batch, c, h, w = self._maps[self._source]
         if window > min(h, w, native.WIDEST_POOL):
             return False
         geometry = native.Geometry(steps * batch, h, w, c, h // window, w // window, c, window, window)
         return self._add_reshaping(kind, geometry, (steps, batch, c, geometry.oh, geometry.ow))
 
     def _add_global_pool(self, *, keepdim: bool) -> bool:
-        if len(self._maps[-1]) != 5:
+        if len(self._maps[self._source]) != 5:
             return False
-        steps, batch, c, h, w = self._maps[-1]
+        steps, batch, c, h, w = self._maps[self._source]
         output = (steps, batch, c, 1, 1) if keepdim else (steps, batch, c)
         return self._add_reshaping(StageKind.MEAN_POOL, native.Geometry(steps * batch, h, w, c, 1, 1, c, h, w), output)
 
     def _flatten(self) -> bool:
-        steps, batch, *features = self._maps[-1]
+        steps, batch, *features = self._maps[self._source]
         if len(features) == 1:
             return True
         c, h, w = _as_map(features)
@@ -252,9 +290,9 @@ class _Planner:
         return self._add_reshaping(StageKind.FLATTEN, geometry, (steps, batch, c * h * w))
 
     def _join_steps(self) -> bool:
-        if len(self._maps[-1]) != 3:
+        if len(self._maps[self._source]) != 3:
             return False
-        steps, batch, c = self._maps[-1]
+        steps, batch, c = self._maps[self._source]
         geometry = native.Geometry(batch, steps, 1, c, steps, 1, c)
         return self._add_reshaping(StageKind.JOIN_STEPS, geometry, (1, batch, steps * c))
 

@@ -32,6 +32,7 @@ _LOG = logging.getLogger(__name__)
 _REPLAYABLE = (
     *(layers.SpikingConv2d, layers.SpikingConvTranspose2d, layers.SpikingLinear, layers.Readout),
     *(layers.Chain, layers.Residual, layers.BinaryResidual, nn.Identity, nn.Sequential),
+    *(layers.Graph, nn.ModuleDict, layers.Concatenate),
     *(layers.MaxPool2d, layers.AvgPool2d, layers.GlobalAvgPool2d, layers.Flatten),
     *(norms.Norm, norms.WeightNorm, norms.BatchNorm, norms.FrozenAffine),
 )

@@ -3,7 +3,7 @@
 
 #include <time.h>
 
-enum { LAYER, MAX_POOL, FLATTEN, READOUT, MEAN_POOL, JOIN_STEPS, SHORTCUT };
+enum { LAYER, MAX_POOL, FLATTEN, READOUT, MEAN_POOL, JOIN_STEPS, SHORTCUT, CONCATENATE };
 enum { NO_NORM, WEIGHT_NORM, BATCH_NORM };
 /* A layer's tensors. With a batch norm, gain and bias are gamma and beta. */
 enum { WEIGHT, GAIN, BIAS, LEAK, THRESHOLD, RECURRENT, RUNNING_MEAN, RUNNING_VARIANCE, TENSORS };
@@ -11,7 +11,10 @@ enum { WEIGHT, GAIN, BIAS, LEAK, THRESHOLD, RECURRENT, RUNNING_MEAN, RUNNING_VAR
 /* Matches `TrainingStage` in native/training.py. A stage without weights has only `l.forward` and `l.is_half`.
  *
  * A residual block is its layers but the last, its shortcut if it has one, and its last layer. A shortcut has no
- * neurons: its output is its current, as floats. Map 0 is the chain's input, and map k + 1 is the output of stage k. */
+ * neurons: its output is its current, as floats. Map 0 is the chain's input, and map k + 1 is the output of stage k.
+ *
+ * A fork is a main branch that begins with a layer, a side branch without weights that reads the same map, and a stage
+ * that concatenates their features. That stage's skip is the output of the main branch, which comes first. */
 typedef struct {
     int64_t kind, norm, has_state; /* with more state than a membrane, `s` describes the neurons */
     layer l, loop;                 /* the latter is the recurrent synapse, from the second step on */
@@ -21,7 +24,7 @@ typedef struct {
     int64_t leaks;                 /* learned ones: one, or one for each channel */
     int64_t places[TENSORS];       /* in the list of all tensors, or -1 */
     int64_t source, skip;          /* the map that it reads, and the one that is added to its current or -1 */
-    int64_t opens_block;
+    int64_t opens_block, opens_side_branch;
     int64_t first_number;          /* of its synapse in the list of all numbers */
 } stage;
 
@@ -44,7 +47,8 @@ typedef struct {
 /* Memory that all stages use in turn. */
 typedef struct {
     void *maps[2], *stored, *rows, *sums;
-    void *bypass; /* the gradient that goes around the body of a block */
+    void *bypass;                    /* the gradient that goes around the body of a block */
+    void *main_branch, *side_branch; /* in a fork: the gradient of the first's output, and of the second's input */
     float *wide[2], *weight, *factors;
     double *totals;
     int32_t *nonzeros;
@@ -95,6 +99,7 @@ static operands reserve_operands(uintptr_t *end, const layer *l) {
 /* Divides two blocks of memory, and moves their addresses to their ends. */
 static workspace lay_out(const stage *stages, int64_t count, uintptr_t *kept, uintptr_t *shared, record *records) {
     int64_t values = 0, pixels = 0, channels = 0, weights = 0, rows = 0, bypass = 0, size = value_bytes(&stages->l);
+    int64_t main_branch = 0, side_branch = 0;
     for (const stage *s = stages; s < stages + count; s++) {
         const geometry *g = &s->l.forward;
         int64_t places = count_outputs(g) * maximum(1, s->l.repeats), outputs = places * g->oc;
@@ -103,8 +108,11 @@ static workspace lay_out(const stage *stages, int64_t count, uintptr_t *kept, ui
         *r = (record){0};
         if (s->opens_block) bypass = maximum(bypass, count_inputs(g) * g->c);
         if (s->skip >= 0) bypass = maximum(bypass, outputs);
+        if (s->opens_side_branch) side_branch = maximum(side_branch, count_inputs(g) * g->c);
+        if (s->kind == CONCATENATE) main_branch = maximum(main_branch, outputs);
         if (s->kind == SHORTCUT) r->out = reserve(kept, outputs * sizeof(float));
-        else if (s->has_state || (s->kind != READOUT && has_weights(s + 1))) r->out = reserve(kept, outputs * size);
+        else if (s->has_state || (s->kind != READOUT && (has_weights(s + 1) || s[1].opens_side_branch)))
+            r->out = reserve(kept, outputs * size);
         if (s->kind == LAYER || s->kind == MAX_POOL) r->membrane = reserve(kept, outputs * (s->kind == LAYER ? size : 1));
         if (!has_weights(s)) continue;
         r->synapse = reserve_operands(kept, &s->l);
@@ -123,6 +131,8 @@ static workspace lay_out(const stage *stages, int64_t count, uintptr_t *kept, ui
     for (int k = 0; k < 2; k++) w.maps[k] = reserve(shared, values * size);
     w.stored = reserve(shared, values * size);
     w.bypass = reserve(shared, bypass * size);
+    w.main_branch = reserve(shared, main_branch * size);
+    w.side_branch = reserve(shared, side_branch * size);
     w.rows = reserve(shared, rows * sizeof(float));
     w.weight = reserve(shared, weights * sizeof(float));
     w.factors = reserve(shared, 3 * channels * sizeof(float));
@@ -309,6 +319,15 @@ static int swap_axes(const char *x, char *out, int64_t a, int64_t b, int64_t byt
     return 0;
 }
 
+/* first [n][oc - c] and second [n][c] -> both [n][oc]; or `backward` the reverse. */
+static int concatenate(const geometry *g, int64_t size, char *first, char *second, char *both, int backward) {
+    const int64_t second_bytes = g->c * size, first_bytes = g->oc * size - second_bytes;
+    for (int64_t i = 0; i < g->n; i++, first += first_bytes, second += second_bytes, both += g->oc * size)
+        if (backward) memcpy(first, both, first_bytes), memcpy(second, both + first_bytes, second_bytes);
+        else memcpy(both, first, first_bytes), memcpy(both + first_bytes, second, second_bytes);
+    return 0;
+}
+
 /* input -> the membranes of the last stage, a readout. `numbers` begin as zeros. Each synapse has
  * [NUMBERS][steps] of them, and a recurrent one follows that of its stage. *invalid is set where weights are not finite. */
 int train_forward(const stage *stages, int64_t count, float *const *all, const void *input, uintptr_t kept,
@@ -321,6 +340,7 @@ int train_forward(const stage *stages, int64_t count, float *const *all, const v
     for (int64_t k = 0; !failed && !*invalid && k < count; k++) {
         const stage *s = stages + k;
         const geometry *g = &s->l.forward;
+        if (s->opens_side_branch) x = records[s->source - 1].out;
         void *next = s->kind == READOUT ? out : records[k].out ? records[k].out : w.maps[x == w.maps[0]];
         if (has_weights(s))
             failed = forward_layer(s, records + k, find_map(stages, records, input, s->source).values,
@@ -329,6 +349,8 @@ int train_forward(const stage *stages, int64_t count, float *const *all, const v
         else if (s->kind == FLATTEN) failed = transpose_maps(x, next, is_half, g->n, g->h * g->w, g->c, threads);
         else if (s->kind == MEAN_POOL) failed = pool_means(g, x, is_half, 0, next);
         else if (s->kind == JOIN_STEPS) failed = swap_axes(x, next, g->h, g->n, g->c * value_bytes(&stages->l));
+        else if (s->kind == CONCATENATE)
+            failed = concatenate(g, value_bytes(&stages->l), records[s->skip - 1].out, (void *)x, next, 0);
         else if (is_pooled(s - 1))
             failed = pool_bits(g, records[k].membrane, next, records[k + 1].synapse.bits, records[k + 1].synapse.counts,
                                threads);
@@ -544,6 +566,7 @@ int train_backward(const stage *stages, int64_t count, float *const *all, const 
     record records[count];
     workspace w = lay_out(stages, count, &kept, &shared, records);
     int failed = 0, is_half = (int)stages->l.is_half;
+    int64_t forked_map = -1;
     w.threads = threads, w.wg_ns = wg_ns;
     if (is_mean) grad = share_mean(&stages[count - 1].l, grad, w.wide[1]);
     for (int64_t k = count - 1; !failed && k >= 0; k--) {
@@ -551,6 +574,7 @@ int train_backward(const stage *stages, int64_t count, float *const *all, const 
         const geometry *g = &s->l.forward;
         if (k && is_pooled(s - 1)) continue;
         void *error = !s->source ? NULL : s->kind == SHORTCUT ? w.bypass : w.maps[grad == w.maps[0]];
+        if (s->opens_side_branch) error = w.side_branch, forked_map = s->source;
         if (has_weights(s))
             failed = backward_layer(s, records + k, find_map(stages, records, x, s->source).values,
                                     s->kind == SHORTCUT ? w.bypass : grad, error, all, grads, &w, numbers + s->first_number,
@@ -558,8 +582,12 @@ int train_backward(const stage *stages, int64_t count, float *const *all, const 
         else if (s->kind == FLATTEN) failed = transpose_maps(grad, error, is_half, g->n, g->c, g->h * g->w, threads);
         else if (s->kind == MEAN_POOL) failed = pool_means(g, grad, is_half, 1, error);
         else if (s->kind == JOIN_STEPS) failed = swap_axes(grad, error, g->n, g->h, g->c * value_bytes(&stages->l));
+        else if (s->kind == CONCATENATE)
+            failed = concatenate(g, value_bytes(&stages->l), w.main_branch, error, (void *)grad, 1);
         else failed = pool_backward(grad, records[k].membrane, is_half, g->n, g->h, g->w, g->c, g->kh, error, threads);
-        if (s->kind != SHORTCUT) grad = error;
+        if (s->kind != SHORTCUT) grad = s->opens_side_branch ? w.main_branch : error;
+        if (k == forked_map) /* in the order in which autograd adds */
+            add_map(s->opens_block ? w.bypass : error, is_half, (map){w.side_branch, is_half}, count_inputs(g) * g->c);
         if (s->opens_block && s->source) add_map((void *)grad, is_half, (map){w.bypass, is_half}, count_inputs(g) * g->c);
     }
     return failed;

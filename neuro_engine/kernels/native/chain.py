@@ -33,6 +33,8 @@ class StageKind(IntEnum):
     JOIN_STEPS = 5
     SHORTCUT = 6
     """The current of a layer, which the last neurons of a residual block receive. Only in training."""
+    CONCATENATE = 7
+    """The features of both branches of a fork, side by side. Only in training."""
 
 
 class ChainStage(ctypes.Structure):

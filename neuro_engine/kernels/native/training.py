@@ -40,7 +40,7 @@ class TrainingStage(ctypes.Structure):
         *((name, ctypes.c_float) for name in ("factor", "momentum", "epsilon")),
         ("leaks", ctypes.c_int64),
         ("places", ctypes.c_int64 * len(TENSORS)),
-        *((name, ctypes.c_int64) for name in ("source", "skip", "opens_block", "first_number")),
+        *((name, ctypes.c_int64) for name in ("source", "skip", "opens_block", "opens_side_branch", "first_number")),
     )
 
 
@@ -65,7 +65,7 @@ class ForwardPass(NamedTuple):
 
 
 class TrainingChain:
-    """Stages from a layer to a readout. Each takes the output of the one before, except in a residual block.
+    """Stages from a layer to a readout. Each takes the output of the one before, except in a block or a fork.
 
     Args:
         stages: the stages. What their addresses point at must outlive this object.
@@ -170,10 +170,11 @@ def _check_maps(stages: Sequence[TrainingStage], outputs: list[int]) -> None:
     """Raise a ValueError unless each stage reads earlier maps of its size."""
     inputs = [g.n * g.h * g.w * g.c for g in (stage.layer.forward for stage in stages)]
     maps = [inputs[0], *outputs]
+    skips = [outputs[k] - (inputs[k] if stage.kind == StageKind.CONCATENATE else 0) for k, stage in enumerate(stages)]
     fit = [
         0 <= stage.source <= k
         and maps[stage.source] == inputs[k]
-        and (stage.skip == NO_MAP or (0 <= stage.skip <= k and maps[stage.skip] == outputs[k]))
+        and (stage.skip == NO_MAP or (0 <= stage.skip <= k and maps[stage.skip] == skips[k]))
         for k, stage in enumerate(stages)
     ]
     if (

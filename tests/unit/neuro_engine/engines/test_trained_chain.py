@@ -2,6 +2,7 @@
 
 import copy
 import gc
+import itertools
 import pickle
 import random
 import weakref
@@ -108,6 +109,43 @@ def draw_blocks(seed):
     return SpikingNetwork(parts), x
 
 
+def build_fork(main, side):
+    sources = {name: [source] for branch in (main, side) for source, name in itertools.pairwise(["", *branch])}
+    ends = [list(main)[-1], list(side)[-1]]
+    return layers.Graph({**main, **side, "join": layers.Concatenate()}, {**sources, "join": ends})
+
+
+def draw_fork(seed):
+    """A readout that also gets the means of an earlier map. A layer, or a layer with its pool, makes that map."""
+    torch.manual_seed(seed)
+    draw = random.Random(seed)
+    shape = draw.randint(1, 3), draw.randint(3, 5), 5, 8, 4 * draw.randint(2, 3)
+    x, channels = (torch.rand(shape) < 0.4).float(), draw.choice((7, 16))
+
+    def make_conv(inputs, outputs, kernel, stride=1):
+        options = {"neuron": draw.choice((*NEURONS[:3], *NEURONS)), "norm": draw.choice(("batch", "weight", "none"))}
+        return layers.SpikingConv2d(inputs, outputs, kernel, stride, kernel // 2, **options)
+
+    parts = {"stem": make_conv(5, channels, 3)}
+    if seed % 4 < 2:
+        parts = {"stem": layers.SpikingConv2d(5, channels, 3, 1, 1, neuron=NEURONS[0]), "pool": layers.MaxPool2d(2)}
+    first = (
+        make_conv(channels, 21, 3),
+        layers.BinaryResidual([make_conv(channels, channels, 3)]),
+        layers.BinaryResidual([make_conv(channels, 21, 3, 2), make_conv(21, 21, 1)], make_conv(channels, 21, 1, 2)),
+    )[seed % 3]
+    main = {"first": first, "mean": layers.AvgPool2d(draw.choice((1, 2))), "flat": layers.Flatten()}
+    if draw.random() < 0.3:
+        with torch.no_grad():
+            features = torch.nn.Sequential(*parts.values(), *main.values())(x).shape[2]
+        main["linear"] = layers.SpikingLinear(features, 9, neuron=NEURONS[0])
+    side = draw.choice(({}, {"cells": layers.AvgPool2d(2)}, {"cells": layers.AvgPool2d(3)})) | {"all": layers.Flatten()}
+    parts["fork"] = build_fork(main, side if seed % 5 else {"all": layers.GlobalAvgPool2d()})
+    with torch.no_grad():
+        features = torch.nn.Sequential(*parts.values())(x).shape[2]
+    return SpikingNetwork({**parts, "readout": layers.Readout(features, 5)}), x
+
+
 def draw_pooled(seed):
     """Default neurons in whole units of channels before pools, which the chain computes together."""
     torch.manual_seed(seed)
@@ -147,8 +185,9 @@ def run_passes(network, x, trace):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", range(60))
-@pytest.mark.parametrize("draw", [draw_network, draw_blocks])
+@pytest.mark.parametrize(
+    ("draw", "seed"), [*itertools.product([draw_network, draw_blocks], range(60)), *((draw_fork, n) for n in range(24))]
+)
 def test_results_and_counts_are_those_of_the_layers(draw, seed, monkeypatch):
     monkeypatch.setenv("NEUROFED_CROSSOVER", ("2", "0", "0.3")[seed % 3])
     network, x = draw(seed)
@@ -162,6 +201,8 @@ def test_results_and_counts_are_those_of_the_layers(draw, seed, monkeypatch):
     for a, b in zip(found, wanted, strict=True):
         torch.testing.assert_close(a, b, rtol=0, atol=scale * (2e-3, 1e-5)[seed % 2])
     assert (ours.layers, ours.geometry) == (theirs.layers, theirs.geometry)
+    if draw is draw_fork and seed % 2 == 0:  # in fp16, the last bit decides whether both branches' gradients cancel
+        ours, theirs = ([row for row in trace if row[0] != "stem" or row[1] is Engine.FP] for trace in (ours, theirs))
     assert list(ours) == list(theirs)
 
 
@@ -179,7 +220,7 @@ def test_neurons_with_their_pool_give_the_bits_of_the_layers(seed, monkeypatch):
 
 
 @pytest.mark.parametrize("seed", range(6))
-@pytest.mark.parametrize("draw", [draw_network, draw_blocks, draw_pooled])
+@pytest.mark.parametrize("draw", [draw_network, draw_blocks, draw_fork, draw_pooled])
 def test_bits_depend_neither_on_threads_nor_on_counting(draw, seed, monkeypatch):
     monkeypatch.setattr("neuro_engine.kernels.native.training._VALUES_OF_TASK", 1)
     (network, x), before, results = draw(seed), torch.get_num_threads(), []
@@ -242,6 +283,27 @@ def test_the_layers_run_what_the_chain_cannot():
         network(x[..., :8])
     network.layers["hidden"].weight.requires_grad_(False)
     assert train_at_once(network.layers, x) is None
+
+
+@pytest.mark.parametrize("case", ["weights on the side", "no layer first", "other order", "a sum", "flat side"])
+def test_the_layers_run_the_graphs_that_are_no_simple_fork(case):
+    def linear():
+        return layers.SpikingLinear(4, 4)
+
+    def flatten():
+        return {"flat": layers.Flatten()}
+
+    conv = {"conv": layers.SpikingConv2d(4, 4, 1), "all": layers.Flatten()}
+    graph = {
+        "weights on the side": build_fork(conv, {**flatten(), "linear": linear()}),
+        "no layer first": build_fork({"all": layers.Flatten(), "linear": linear()}, flatten()),
+        "flat side": build_fork({"linear": linear()}, flatten()),
+    }.get(case, build_fork(conv, flatten()))
+    graph.sources |= {"other order": {"join": ("flat", "all")}, "a sum": {"flat": ("", "conv")}}.get(case, {})
+    stem = {"stem": layers.SpikingConv2d(2, 4, 1), **(flatten() if case == "flat side" else {})}
+    network, x = SpikingNetwork({**stem, "graph": graph, "readout": layers.Readout(8, 3)}), torch.ones(2, 3, 2, 1, 1)
+    assert train_at_once(network.layers, x) is None
+    assert network(x).shape == (3, 3)
 
 
 def test_the_layers_refuse_a_skip_of_another_shape():

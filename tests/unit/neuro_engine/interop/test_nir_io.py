@@ -11,6 +11,7 @@ from torch import Tensor, nn
 from neuro_engine.cost.networks.nir_shapes import shape_from_nir
 from neuro_engine.layers import (
     AvgPool2d,
+    Concatenate,
     Current,
     Delay,
     Dropout,
@@ -181,6 +182,17 @@ def test_split_layers_in_a_graph(dtype: torch.dtype) -> None:
     expected = network.eval()(x)
     assert expected.count_nonzero()
     assert torch.equal(from_nir(graph)(x), expected)
+
+
+def test_concatenated_features_keep_their_places() -> None:
+    torch.manual_seed(0)
+    graph = Graph({"a": SpikingLinear(6, 8), "both": Concatenate()}, {"a": [""], "both": ["a", ""]})
+    network, x = SpikingNetwork({"graph": graph, "b": SpikingLinear(14, 4)}).eval(), 3 * torch.randn(5, 4, 6)
+    assert network(x).any()
+    assert torch.equal(from_nir(to_nir(network, (6,)))(x), network(x))
+    maps = SpikingNetwork({"graph": Graph({"both": Concatenate()}, {"both": ["", ""]})})
+    with pytest.raises(ValueError, match=r"graph\.both: NIR export can concatenate only flat features"):
+        to_nir(maps, (2, 4, 4))
 
 
 def test_a_block_that_doubles_its_input_has_no_double_edge() -> None:

@@ -72,7 +72,8 @@ def test_all_replayable_layers_train_as_without_graphs(device, precision, consta
             "average": layers.AvgPool2d(2),
             "mean": layers.GlobalAvgPool2d(),
             "flatten": layers.Flatten(),
-            "linear": layers.SpikingLinear(4, 8, norm="none", neuron=LIF(threshold=0.1)),
+            "twice": layers.Graph({"both": layers.Concatenate()}, {"both": ["", ""]}),
+            "linear": layers.SpikingLinear(8, 8, norm="none", neuron=LIF(threshold=0.1)),
             "readout": layers.Readout(8, 3),
         }
     )
