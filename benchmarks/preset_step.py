@@ -52,6 +52,7 @@ from worker.memory import reuse_heap
 from worker.trainer import train_batch
 from workloads import registry
 from workloads.base import Batch
+from workloads.image_classification.settings import Settings as ImageSettings
 from workloads.own_data import OwnData, list_examples
 from workloads.task import AnyTask, as_task, evaluation_mode
 from workloads.tclsta import WORKLOAD as VIDEOS
@@ -176,7 +177,8 @@ def prepare_deep(work: Path, preset: str) -> Contestants:
     settings = workload.settings(preset, {"data": "folder", "folder": str(PhotoSet.unpack("blood", work).folder)})
     task = as_task(workload.prepare(settings, 0))
     step, batches = _prepare_worker_step(task, 1)  # a worker with fewer images would not take the preset's batch
-    peer = ReluClassifier(workload.settings("fine-tuned", {"stages": "4"}), len(task.classes))
+    kind, stages = (TwoStagePeer, "3") if settings.head == "two-stages" else (ReluClassifier, "4")
+    peer = kind(workload.settings("fine-tuned", {"stages": stages}), len(task.classes))
     for name, layer in list(peer.named_modules()):
         if isinstance(layer, nn.Conv2d | nn.BatchNorm2d | nn.Linear):
             layer.reset_parameters()  # the preset also starts from random weights
@@ -184,6 +186,20 @@ def prepare_deep(work: Path, preset: str) -> Contestants:
             peer.set_submodule(name, OnePixelConv(layer))
     pixels = [(batch.inputs[0] * 58 + 115, batch.targets) for batch in batches]
     return {OURS: step, RIVAL: make_torch_step(peer, pixels)}
+
+
+class TwoStagePeer(ReluClassifier):
+    """Three stages, and a head on the means of 2x2 cells of the last two, as in `resnet18-counts`."""
+
+    def __init__(self, settings: ImageSettings, classes: int) -> None:
+        super().__init__(settings, classes)
+        self.head = nn.Linear(4 * sum(self.stages.layout.channels[1:]), classes)
+
+    def forward(self, pixels: Tensor) -> Tensor:
+        maps = self.stages.maps(((pixels - 115) / 58).contiguous(memory_format=torch.channels_last))
+        cells = [F.adaptive_avg_pool2d(maps[stage], 2).flatten(1) for stage in (3, 2)]
+        logits: Tensor = self.head(torch.cat(cells, 1))
+        return logits
 
 
 class OnePixelConv(nn.Module):

@@ -14,6 +14,8 @@ REAL_ESRGAN: Final = "realesrgan"
 """The published weights of the small Real-ESRGAN, which are downloaded too."""
 BINARY_RESNET: Final = "spiking_resnet18"
 """The value of the setting `model` that can start from pretrained weights."""
+BLOCKS_PER_STAGE: Final = 2
+"""The residual blocks in each of that network's four stages."""
 BINARY_RESNET_WEIGHTS: Final = "timm/resnet18.tv_in1k"
 """Torchvision's weights. With binary spikes, they fine-tune much faster than those of the default backbone."""
 RANDOM_WEIGHTS: Final = "random"

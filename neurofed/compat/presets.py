@@ -1,6 +1,7 @@
 """The values that the built-in presets had up to version 0.9, whose runs store only the name of their preset.
 
 The tables are closed. Later runs store all their settings, so a change of a preset or a default needs no entry here.
+The exception is a preset that gets another network: an entry with `marks` lets it start from an earlier model.
 """
 
 from __future__ import annotations
@@ -19,7 +20,7 @@ from neurofed.version import parse_minor
 
 @dataclass(frozen=True, slots=True)
 class _Difference:
-    """The values in which some presets of earlier versions differ from those of 0.9.
+    """The values in which some presets of earlier versions differ from those of 0.9, or from today's network.
 
     Attributes:
         workload: the name of the workload.
@@ -46,6 +47,7 @@ _DIFFERENCES: Final = (
     _Difference(_IMAGES, ("fine-tuned",), [5], {"recipe": "gradual"}, marks=("recipe",)),
     _Difference(_IMAGES, ("resnet18", "resnet18-counts"), range(6, 8), {"measure_norms": "false"}),
     _Difference(_IMAGES, ("traffic-signs", "resnet18-counts"), range(3, 8), {"last_sums": "false"}),
+    _Difference(_IMAGES, ("resnet18-counts",), range(6, 10), {"head": "last-stage"}, marks=("head",)),
     _Difference("super-resolution", ("photos",), [2], {
         "student": "shipped:photos", "bands": "false", "optimizer": "adam", "lr": "1e-4", "regression": "1",
         "truth": "1", "psnr": "0", "degradation": "clean", "augment": "true", "size": "64", "batch_size": "16",

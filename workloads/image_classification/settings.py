@@ -58,6 +58,9 @@ class Settings(FamilySettings, ClassificationSettings):
     max_spikes: Annotated[int, Range(1, MAX_SPIKES)] = 1
     """For the model `spiking_resnet18`: most spikes of a neuron. With more than 1 and `steps=1`, it trains on
     integer spikes. A chip without multipliers needs a pass for each bit of this number."""
+    head: Literal["last-stage", "two-stages"] = "last-stage"
+    """For the model `spiking_resnet18`: what its last layer reads. `two-stages` leaves out stage 4, and reads stages 2
+    and 3. On small images that is more accurate, above all if the workers have different classes."""
     channels: Count = 32
     """For the model `conv3`: channels of the first convolution. The second has twice as many, the third three times."""
     width: Annotated[float, Range(0.01)] = 1.0
@@ -160,6 +163,7 @@ PRESETS: Mapping[str, Settings] = MappingProxyType(
             model=BINARY_RESNET,
             weights=BINARY_RESNET_WEIGHTS,
             max_spikes=15,
+            head="two-stages",
             steps=1,
             batch_size=192,
             lr=3e-3,
@@ -206,4 +210,4 @@ PRESETS: Mapping[str, Settings] = MappingProxyType(
 """`small` is the default. `tiny` is for tests: it takes seconds and learns little. `pretrained` and `clip` are for
 photos, `fine-tuned` for images unlike them. `fedsnn-cifar10` is the protocol of Venkatesha et al. (2021).
 `traffic-signs` is the task of the federation in arXiv:2412.05302, for GTSRB. `resnet18` is its deep network, and
-`resnet18-counts` the same with integer spikes."""
+`resnet18-counts` its first three stages with integer spikes."""

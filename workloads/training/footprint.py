@@ -43,10 +43,14 @@ _TRANSFORMER_STEM: tuple[Layer, ...] = (Conv(32), Pool(), Conv(64), Pool(), Conv
 """The transformer has no list of layers. It is larger than these."""
 
 
-def count_network(model: str, width: float, size: int, *, head: bool = True) -> tuple[int, int]:
-    """The weights of a network, and the values that its layers compute for one frame of `size` rows and columns."""
+def count_network(model: str, width: float, size: int, *, head: bool = True, cut: int = 0) -> tuple[int, int]:
+    """The weights of a network, and the values that its layers compute for one frame of `size` rows and columns.
+
+    The network lacks the last `cut` layers of its backbone.
+    """
     with blame_setting("model"):
         spec = find_backbone(model)
+    spec = dataclasses.replace(spec, layers=spec.layers[: len(spec.layers) - cut])
     layers = (*spec.layers, *spec.head) if spec.layers or spec.head else _TRANSFORMER_STEM
     layers = (*layers, Readout(2)) if head and spec.head else spec.layers or layers
     parameters, activations, channels, side = 0, size**2, 1, size
@@ -66,9 +70,11 @@ def count_network(model: str, width: float, size: int, *, head: bool = True) -> 
     return parameters, activations
 
 
-def estimate_image_classifier(model: str, width: float, size: int, steps: int, *, digits: bool) -> Footprint:
+def estimate_image_classifier(
+    model: str, width: float, size: int, steps: int, *, digits: bool, cut: int = 0
+) -> Footprint:
     """The footprint of a network that sees an image for some time steps. `digits`: on scikit-learn's digits."""
-    parameters, activations = count_network(model, width, size)
+    parameters, activations = count_network(model, width, size, cut=cut)
     return Footprint(parameters, steps * activations, *_count_digits(size, digits), calibration_examples=16)
 
 

@@ -134,7 +134,7 @@ def test_malformed_values_in_a_task_are_refused(text):
 @pytest.mark.parametrize(
     ("changes", "expected"),
     [
-        ({}, {"family": "resnet18-counts", "max_spikes": 15, "size": 32, "last_sums": True}),
+        ({}, {"family": "resnet18-counts", "max_spikes": 15, "head": "last-stage", "last_sums": True}),
         ({"max_spikes": "1", "steps": "4"}, {"family": "resnet18", "batch_size": 192}),
         ({"model": "vgg9", "max_spikes": "1", "weights": "random"}, {"family": "from-scratch", "size": 32}),
     ],
@@ -158,6 +158,8 @@ def test_the_table_has_only_the_built_in_presets_up_to_0_9(version, workload):
         ("video-captioning", "clip", "0.8.0", {"movement_gain": "1", "frames_gain": "0.1"}),
         ("video-captioning", "clip", "0.9.0", {}),
         ("image-classification", "fine-tuned", "0.4.0", {"recipe": "direct"}),
+        ("image-classification", "resnet18-counts", "0.9.0", {"head": "last-stage"}),
+        ("image-classification", "resnet18-counts", "0.10.0", {}),
         ("tclsta", "pretrained", "0.4.0", {}),
     ],
 )

@@ -125,7 +125,7 @@ def _measure_length(filters: Tensor) -> Tensor:
 
 def _pair_layers(model: Classifier, source: ReluResNet) -> Iterator[tuple[SpikingLayer, ConvLayout]]:
     yield cast(SpikingLayer, model.layers["conv1"]), source.layout.stem
-    for ours, theirs in zip(list_blocks(model), _list_source_blocks(source), strict=True):
+    for ours, theirs in zip(list_blocks(model), _list_source_blocks(source), strict=False):  # ours may lack stage 4
         yield from zip(ours.body.values(), theirs.body, strict=True)
         if ours.shortcut is not None and theirs.projection:
             yield ours.shortcut, theirs.projection
@@ -133,7 +133,7 @@ def _pair_layers(model: Classifier, source: ReluResNet) -> Iterator[tuple[Spikin
 
 def list_blocks(model: Classifier) -> list[BinaryResidual]:
     """The residual blocks, in order."""
-    return [layer for layer in model.layers.values() if isinstance(layer, BinaryResidual)]
+    return [layer for layer in model.modules() if isinstance(layer, BinaryResidual)]
 
 
 def _list_source_blocks(source: ReluResNet) -> list[BlockLayout]:

@@ -11,6 +11,7 @@ from neuro_engine.models.pretrained.calibration_images import CALIBRATION_IMAGES
 from workloads.backbone_constants import RANDOM_WEIGHTS
 from workloads.backbones import blame_setting
 from workloads.image_classification.binary_resnet.model import convert_weights, measure_statistics, scale_random_weights
+from workloads.image_classification.binary_resnet.two_stages import build_two_stage_classifier
 from workloads.image_classification.binary_resnet.weights import open_weights
 from workloads.image_classification.task import ImageClassification
 from workloads.task import RoundContext
@@ -38,6 +39,12 @@ class BinaryResNetClassification(ImageClassification):
         s = self.settings
         return BuildOptions(width=s.width, norm="batch", leak=s.leak, reset="soft", detach_reset=False)
 
+    def create_model(self) -> Classifier:
+        """The network of the setting `head`."""
+        if self.settings.head == "last-stage":
+            return super().create_model()
+        return build_two_stage_classifier(len(self.classes), self.settings.size, self.build_options)
+
     def calibrate(self, model: Classifier) -> None:
         """Set the first weights, and the statistics of the batch norms on photos that are nobody's data."""
         s = self.settings
@@ -53,8 +60,9 @@ class BinaryResNetClassification(ImageClassification):
     def create_optimizer(self, model: Classifier, context: RoundContext) -> Optimizer:
         """The optimizer of the settings. The readout takes larger steps."""
         lr = self.settings.lr_in_round(context.round_number)
+        *hidden, readout = model.layers.values()
         groups: list[dict[str, Any]] = [
-            {"params": model.backbone.parameters()},
-            {"params": model.layers["readout"].parameters(), "lr": lr * READOUT_LR_FACTOR},
+            {"params": [parameter for layer in hidden for parameter in layer.parameters()]},
+            {"params": readout.parameters(), "lr": lr * READOUT_LR_FACTOR},
         ]
         return create_optimizer(groups, self.settings, lr)

@@ -9,9 +9,12 @@ from support.tiny_resnet18 import WIDTH, write_tiny_resnet18
 
 from neuro_engine.chip import Chip
 from neuro_engine.cost import cost
+from neuro_engine.kernels import native
 from neuro_engine.layers import BatchNorm
 from neuro_engine.models.pretrained.relu_resnet import load_relu_network
+from neuro_engine.nir_io import from_nir, to_nir
 from neuro_engine.trace import Engine, Trace
+from neuro_engine.trained_chain import train_at_once
 from neurofed.errors import ConfigError
 from neurofed.v1.control_pb2 import RunSpec
 from workloads import registry
@@ -20,8 +23,8 @@ from workloads.image_classification.binary_resnet.model import list_blocks
 from workloads.pretrained import frozen
 
 
-def draw_images():
-    return torch.randint(256, (8, 32, 32, 3), generator=torch.Generator().manual_seed(0)).byte()
+def draw_images(size=32):
+    return torch.randint(256, (8, size, size, 3), generator=torch.Generator().manual_seed(0)).byte()
 
 
 def prepare(preset="resnet18", **settings):
@@ -85,6 +88,7 @@ def test_weights_that_do_not_fit_are_refused(tmp_path):
         ("resnet18", {"max_spikes": "7"}, "with time steps; remove it, or use --preset resnet18-counts"),
         ("resnet18-counts", {"leak": "0.9"}, "'leak' has no effect on the ResNet-18 with integer spikes"),
         ("small", {"max_spikes": "7"}, "or use --preset resnet18-counts"),
+        ("small", {"head": "two-stages"}, "'head' has no effect on a network without a backbone"),
         ("small", {"weights": "timm/resnet18.a1_in1k"}, "or use --preset resnet18"),
     ],
 )
@@ -120,7 +124,7 @@ def test_counts_use_their_range_and_cost_a_pass_for_each_bit(is_pretrained, tmp_
     assert {shape.input_spikes for name, shape in trace.geometry.items() if "block" in name} == {15}
 
 
-def run_counts_in_torch(model, images):
+def run_counts_in_torch(model, images, head):
     """The network in plain torch. The gradient passes the rounding wherever half a spike more or less would count."""
 
     def compute_current(layer, x):
@@ -132,21 +136,60 @@ def run_counts_in_torch(model, images):
         return clipped + ((clipped + 0.5).floor() - clipped).detach()
 
     x = F.max_pool2d(fire(compute_current(model.layers["conv1"], images)), 2)
+    maps = []
     for block in list_blocks(model):
         skip = x if block.shortcut is None else compute_current(block.shortcut, x)
         x = fire(compute_current(block.conv2, fire(compute_current(block.conv1, x))) + skip)
-    return F.linear(x.mean((2, 3)), model.layers["readout"].weight, model.layers["readout"].bias)
+        maps.append(x)
+    cells = [F.adaptive_avg_pool2d(maps[number], 2).flatten(1) for number in (5, 3)]
+    features = torch.cat(cells, 1) if head == "two-stages" else x.mean((2, 3))
+    return F.linear(features, model.layers["readout"].weight, model.layers["readout"].bias)
 
 
 @pytest.mark.slow
-def test_the_gradients_of_counts_are_those_of_autograd():
-    task, model = prepare("resnet18-counts", weights="random")
+@pytest.mark.parametrize(("head", "size"), [("last-stage", 32), ("two-stages", 32), ("two-stages", 40)])
+def test_the_gradients_of_counts_are_those_of_autograd(head, size):
+    task, model = prepare("resnet18-counts", weights="random", head=head, size=size)
     model.double().train()
-    inputs, targets = task.encode(draw_images()).double(), torch.arange(8) % 2
+    inputs, targets = task.encode(draw_images(size)).double(), torch.arange(8) % 2
     ours = torch.autograd.grad(F.cross_entropy(model(inputs), targets), model.parameters())
-    theirs = torch.autograd.grad(F.cross_entropy(run_counts_in_torch(model, inputs[0]), targets), model.parameters())
+    logits = run_counts_in_torch(model, inputs[0], head)
+    theirs = torch.autograd.grad(F.cross_entropy(logits, targets), model.parameters())
     torch.testing.assert_close(ours, theirs)
     assert all(gradient.any() for gradient in ours)
+
+
+@pytest.mark.slow
+@pytest.mark.skipif(native.library() is None, reason="needs the compiled kernels")
+@pytest.mark.parametrize("preset", ["resnet18", "resnet18-counts"])
+def test_a_step_of_two_stages_is_one_kernel_call_and_trains_all_layers(preset, tmp_path):
+    task, model = prepare(preset, weights=write_tiny_resnet18(tmp_path), head="two-stages")
+    assert len(list_blocks(model)) == 6
+    assert train_at_once(model.train().layers, task.encode(draw_images())) is not None
+    trained = [parameter for group in task.optimizer(model).param_groups for parameter in group["params"]]
+    assert sorted(map(id, trained)) == sorted(map(id, model.parameters()))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("size", "width", "features"), [(32, 1, 1536), (224, 1, 1536), (8, 1, 384), (32, 1.5, 576)])
+def test_the_head_of_two_stages_is_small_enough_for_the_refit(size, width, features):
+    changes = {"weights": "random", "data": "own", "classes": "a,b", "size": str(size), "width": str(width)}
+    task = WORKLOAD.prepare(WORKLOAD.settings("resnet18-counts", changes), 0)
+    model = task.build_model()
+    assert model.layers["readout"].weight.shape == (2, features)
+    assert task.sums().list_sizes(model)
+    assert task.settings.estimate_footprint().parameters <= sum(x.numel() for x in model.parameters())
+
+
+@pytest.mark.slow
+def test_two_stages_with_binary_spikes_are_exported_to_nir():
+    need("nir", "interop")
+    task, model = prepare(weights="random", head="two-stages")
+    inputs = task.encode(draw_images())
+    with torch.no_grad():
+        found = from_nir(to_nir(model, inputs.shape[2:]))(inputs)
+        model.eval().set_precision("fp32")
+        torch.testing.assert_close(found if found.dim() == 2 else found.mean(0), model(inputs), atol=0.02, rtol=0)
 
 
 @pytest.mark.parametrize(("examples", "sizes"), [(9000, {191, 192}), (2400, {100}), (180, {30}), (33, {16, 17})])
