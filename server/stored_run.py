@@ -124,9 +124,10 @@ class StoredRun:
         )
         # Epsilon does not cover the workers' exact scores. Under `dp-examples` they send none
         hides_scores = run.data and adds_noise(run) and not protects_examples(run) and plan.choice_data == "reported"
+        settings = self.read_settings(checkpoint)
         return TrainedModel(
             run.workload,
-            _detach_from_folder(self.read_settings(checkpoint), Lineage.read(run, checkpoint).classes),
+            _detach_from_folder(settings, Lineage.read(run, checkpoint).classes),
             run.preset,
             run.seed,
             run.chip or next((worker.chip for worker in self.beginning.workers if worker.chip), ""),
@@ -138,6 +139,8 @@ class StoredRun:
             selected=selected,
             guarantee=describe_guarantee(run, groups=checkpoint.state.get(metrics.GROUPS)),
             code_digest=self.find_code(checkpoint).digest,
+            class_digest=Lineage.read(run, checkpoint).class_digest or "",
+            lacks_local_layers=describe_settings(settings).has_local_layers,
         )
 
     def _read_scores(self, round_number: int) -> dict[str, float]:

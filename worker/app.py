@@ -166,6 +166,7 @@ def main(options: WorkerOptions) -> None:
             options.data,
             take,
             allowed=options.allow,
+            class_names=options.data_tells == "classes",
             class_counts=options.data_tells == "counts",
             privacy_budget=options.privacy_budget,
             trust_aggregator=options.trust_aggregator,

@@ -15,7 +15,8 @@ from flwr.clientapp import ClientApp
 from flwr.clientapp.typing import Mod
 
 from neurofed.options.spec import DEFAULT_CHIP
-from neurofed.transport.record_names import FROZEN_PIECE, SUMS
+from neurofed.transport.record_names import CLASS_LISTS, FROZEN_PIECE, SUMS
+from worker.handlers.classes import report_class_list
 from worker.handlers.evaluation import evaluate
 from worker.handlers.sums import add_up
 from worker.handlers.trainers import ModelCallback, Trainers, ignore_model
@@ -60,6 +61,7 @@ def build_app(
     app.evaluate(mods=model_mods)(partial(evaluate, trainers, on_model))
     app.query(SUMS, mods=[mask_sums])(partial(add_up, trainers, report))
 
+    app.query(CLASS_LISTS)(report_class_list)
     app.query(FROZEN_PIECE)(receive_piece)
     add_secagg_queries(app)
     noisy_tasks.add_to(app)

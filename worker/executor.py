@@ -20,6 +20,7 @@ from worker.privacy.allowed import ALLOW
 from worker.privacy.budget import BUDGET
 from worker.privacy.disclosure import (
     CLASS_COUNTS,
+    CLASS_NAMES,
     TRUSTS_AGGREGATOR,
 )
 
@@ -32,6 +33,7 @@ def create_executor(
     on_model: ModelCallback = ignore_model,
     *,
     allowed: Sequence[str] = (),
+    class_names: bool = False,
     class_counts: bool = False,
     privacy_budget: float | None = None,
     trust_aggregator: bool = False,
@@ -48,6 +50,7 @@ def create_executor(
         data: folders with private data, by the name of the data.
         on_model: called with each global model, before the work on it.
         allowed: the paths and other values that the settings of a run may name.
+        class_names: whether the aggregator may learn the names of the classes.
         class_counts: whether the aggregator gets the confusion matrix of the held-out examples.
         privacy_budget: the most epsilon that all runs together may spend on each data set; None for no limit.
         trust_aggregator: whether sums need no least number of workers or of changed examples.
@@ -74,6 +77,7 @@ def create_executor(
         current[:] = [running]
         try:
             node_config: UserConfig = {"state-dir": str(state_dir), "run-id": running.task.run_id, **named}
+            node_config[CLASS_NAMES] = class_names
             node_config[CLASS_COUNTS] = class_counts
             node_config[TRUSTS_AGGREGATOR] = trust_aggregator
             if privacy_budget is not None:

@@ -107,6 +107,12 @@ class StateStore:
         """The rounds that have a file of this state, the newest first. The files may be damaged."""
         return [round_number for round_number, _ in _list_newest_first(self._get_folder(run_id, name))]
 
+    def find_file(self, run_id: str, prefix: str, round_number: int) -> Path | None:
+        """The file of a round's state whose name begins so, for another process. Unlike `load`, it deletes nothing."""
+        folders = sorted((self.folder / require_run_id(run_id)).glob(f"{prefix}-*/"))
+        files = (path for folder in folders for saved, path in _list_newest_first(folder) if saved == round_number)
+        return next(files, None)
+
     def load(self, run_id: str, name: str, before_round: int) -> State | None:
         """Read the newest undamaged state of a round before `before_round`; None if there is none.
 

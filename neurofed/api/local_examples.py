@@ -73,7 +73,8 @@ def _check_loaded(run_spec: RunSpec, settings: object, folders: list[Path]) -> s
     """Load each folder here, where the user sees the errors of the workload's function, and the examples' values."""
     from workloads.torch_module.site_check import check_sites
 
-    sites = check_sites(registry.load(run_spec.workload).prepare(settings, run_spec.seed), folders)
+    task = registry.load(run_spec.workload).prepare(settings, run_spec.seed)
+    sites = check_sites(task, folders, replays=run_spec.replay > 0)
     for warning in (warning for site in sites for warning in site.warnings):
         _LOG.warning("%s", warning)
     return f"{sites[0].folder.name}: {sites[0].training} examples for training, {sites[0].held_out} held out"

@@ -16,7 +16,7 @@ from neurofed.api.baselines import train_with_progress
 from neurofed.api.interrupts import stop_on_interrupt
 from neurofed.api.local_run import LocalRun
 from neurofed.api.module_state import write_module_state
-from neurofed.api.stored import Run
+from neurofed.api.stored import Run, restore_global_state
 from neurofed.errors import CheckpointError, ConfigError
 from neurofed.events.fold import fold
 from neurofed.events.log import fold_beginning
@@ -76,7 +76,7 @@ def simulate_run(local_run: LocalRun, devices: Sequence[str], report: Callable[[
         report: called with the snapshot after each event.
     """
     if local_run.resumed and (local_run.folder / MODULE_FILE).is_file():
-        Run(local_run.folder).model()  # raises an error for another module, before the run is touched
+        restore_global_state(Run(local_run.folder))  # raises an error for another module, before the run is touched
     run, options = local_run.open_simulation()
     snapshot, raised = run.snapshot, list[BaseException]()
 
@@ -127,4 +127,4 @@ def _store_module_state(folder: Path) -> None:
     if isinstance(workload := registry.load(run.report["workload"]), ModuleWorkload):
         with contextlib.suppress(CheckpointError):  # no round has finished
             task = workload.create_task(run.settings(), run.report["seed"])
-            write_module_state(folder, task.restore_state(run.model()), task.adapted.first_call)
+            write_module_state(folder, restore_global_state(run), task.adapted.first_call)

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Literal, TypeVar, cast
 
 from neurofed.api import trained_model
+from neurofed.api.local_layers import add_local_layers, has_local_layers
 from neurofed.api.module_state import load_module_state, read_first_call, read_module_state
 from neurofed.api.options import StrPath
 from neurofed.api.run_folder import find_event_log, open_stored_run
@@ -25,7 +27,7 @@ from neurofed.system.siblings import SIBLING_PACKAGES, import_siblings
 from neurofed.v1.monitor_pb2 import Event
 
 if TYPE_CHECKING:
-    from torch import nn
+    from torch import Tensor, nn
 
     from server.rounds.checkpoint import Checkpoint
     from server.stored_run import StoredRun
@@ -33,6 +35,7 @@ if TYPE_CHECKING:
     from workloads.prediction.model_file import TrainedModel
 
 M = TypeVar("M", bound="nn.Module")
+_LOG = logging.getLogger(__name__)
 
 
 def open_run(run: StrPath, *, out: StrPath = "runs", workload: Workload[Any] | None = None) -> Run:
@@ -141,47 +144,51 @@ class Run:
             workload = stored.find_code(self._find_defining_checkpoint(stored)).require()
         return workload.prepare(self.settings(), self._snapshot.spec.seed)
 
-    def model(self, version: int | Literal["best"] | None = None) -> nn.Module:
+    def model(self, version: int | Literal["best"] | None = None, *, client: int | None = None) -> nn.Module:
         """A global model, in evaluation mode. On a pretrained backbone it takes features; `network` takes images.
 
         That of your own module takes a batch as your DataLoader gives it, and returns the scores (B, outputs).
 
         Args:
             version: `best` for that of the round `report["best"]`, or a stored round. By default it is the newest.
+            client: whose layers of `local=` the model gets. A run with such layers needs it.
 
         Raises:
             CheckpointError: if this model is not stored, or the workload builds another network than it did.
             ConfigError: if the workload is not installed here.
         """
-        built, model = self._build_model(version)
+        trained = self._load_model(version, client)
+        trained.require_complete()
+        built, model = self._build_model(trained)
         from workloads.torch_module.example_spec import BatchNetwork
         from workloads.torch_module.task import ModuleTask
 
         task = cast(object, built)
         return BatchNetwork(model, task.example_spec).eval() if isinstance(task, ModuleTask) else model
 
-    def network(self, version: int | Literal["best"] | None = None) -> nn.Module:
+    def network(self, version: int | Literal["best"] | None = None, *, client: int | None = None) -> nn.Module:
         """The whole network in evaluation mode, with the scaling of its input and a pretrained backbone.
 
         An image classifier takes RGB images (N, size, size, 3) from 0 to 255, and returns the scores (N, classes) of
-        `network.classes`. For other models, `network.input` describes an example. `version` is as for `model`.
+        `network.classes`. For other models, `network.input` describes an example. The arguments are as for `model`.
 
         Raises:
             CheckpointError: if this model is not stored, or the workload builds another network than it did.
             ConfigError: if the workload is not installed here, or its model takes only files.
         """
-        trained = self._load_model(version)
+        trained = self._load_model(version, client)
         from workloads.prediction.export import WholeNetwork, prepare_export
 
         with provide_workload(self):
             return WholeNetwork(prepare_export(trained, "One network", advice="use neurofed.predict instead")).eval()
 
-    def load_into(self, module: M, version: int | Literal["best"] | None = None) -> M:
+    def load_into(self, module: M, version: int | Literal["best"] | None = None, *, client: int | None = None) -> M:
         """Load the trained weights into your module, so that its own forward method gives the run's scores.
 
         Args:
             module: the module that `neurofed.federate` was given, or another one of the same kind.
             version: as for `model`. In a later process than the run's, it needs an installed workload.
+            client: likewise. Without it, the layers of `local=` get their initial values, and a warning says so.
 
         Returns:
             The module, in the same mode as before.
@@ -190,23 +197,24 @@ class Run:
             CheckpointError: if this model is not stored, or the module has other tensors. It then does not change.
             ConfigError: if the workload is not installed here.
         """
-        if self._workload is None and version is None and (self.folder / MODULE_FILE).is_file():
-            state = read_module_state(self.folder)
+        if self._workload is None and version is None and client is None and (self.folder / MODULE_FILE).is_file():
+            state, is_incomplete = read_module_state(self.folder), has_local_layers(self.folder)
         else:
-            task, model = self._build_model(version)
-            from workloads.task import as_task
-
-            state = as_task(task).restore_state(model)
+            trained = self._load_model(version, client)
+            state, is_incomplete = self._restore_state(trained), trained.lacks_local_layers
         load_module_state(module, state, read_first_call(self.folder))
+        if is_incomplete:
+            _LOG.warning("the layers of local= have their initial values: for those of a client, pass client=")
         return module
 
-    def export(self, file: StrPath, version: int | Literal["best"] | None = None) -> Path:
+    def export(self, file: StrPath, version: int | Literal["best"] | None = None, *, client: int | None = None) -> Path:
         """Write a model as `neurofed export RUN --model FILE` does, also that of a run of `federate`.
 
         Args:
             file: its name ends with `.onnx`, `.nir`, or for an installed workload `.safetensors`. The graph of your own
                 module takes a batch of inputs as the Datasets have them.
             version: as for `model`.
+            client: likewise.
 
         Returns:
             The file.
@@ -216,7 +224,7 @@ class Run:
             ConfigError: naming the layer that the format cannot describe.
             StorageError: if the file cannot be written.
         """
-        path, trained = Path(file), self._load_model(version)
+        path, trained = Path(file), self._load_model(version, client)
         from workloads import registry
         from workloads.training.random_state import preserve_random_state
 
@@ -230,16 +238,23 @@ class Run:
             trained_model.write(trained, path)
         return path
 
-    def _load_model(self, version: int | Literal["best"] | None) -> TrainedModel:
+    def _load_model(self, version: int | Literal["best"] | None, client: int | None = None) -> TrainedModel:
+        stored = open_stored_run(self.folder)
         with provide_workload(self):
-            return open_stored_run(self.folder).load_model(parse_model_choice(version, "version"))
+            trained = stored.load_model(parse_model_choice(version, "version"))
+        return trained if client is None else add_local_layers(trained, stored, client)
+
+    def _restore_state(self, trained: TrainedModel) -> dict[str, Tensor]:
+        task, model = self._build_model(trained)
+        from workloads.task import as_task
+
+        return as_task(task).restore_state(model)
 
     def _find_defining_checkpoint(self, stored: StoredRun) -> Checkpoint | None:
         """The newest checkpoint, if the classes or the code of its model can differ from those of the run's options."""
         return stored.find_checkpoint() if self._snapshot.spec.new_classes or self._snapshot.code.sha256 else None
 
-    def _build_model(self, version: int | Literal["best"] | None) -> tuple[FederatedTask, nn.Module]:
-        trained = self._load_model(version)
+    def _build_model(self, trained: TrainedModel) -> tuple[FederatedTask, nn.Module]:
         from workloads.training.parameters import load_state
 
         with provide_workload(self), trained.prepare_task() as task:
@@ -268,6 +283,11 @@ class Run:
             f"<Run {str(self.folder)!r}: {one_line(self.report['workload'], 30)}, {self.state} after "
             f"{final['rounds']}{planned} rounds{score}>"
         )
+
+
+def restore_global_state(run: Run) -> dict[str, Tensor]:
+    """The newest global model under the names of the user's module. Errors are those of `Run.load_into`."""
+    return run._restore_state(run._load_model(None))
 
 
 @contextmanager

@@ -44,6 +44,7 @@ def write(model: TrainedModel, path: Path) -> None:
     """
     from workloads.prediction import model_file
 
+    model.require_complete()
     ending = path.suffix.lower()
     if ending in _OTHER_FORMATS:
         raise ConfigError(f"{path}: the format {ending} is not supported; use the ending .safetensors, .onnx or .nir")

@@ -55,6 +55,11 @@ MAY_OMIT = "may-omit"
 """Entry: an update without a codec may have an empty array in place of each tensor that it has not changed."""
 DATA_FINGERPRINT = "data-fingerprint"
 """Entry: describes the Datasets that all machines must share. A worker with others refuses the task."""
+CLASS_LISTS, CLASS_LISTS_QUERY, WITHHELD = "class_lists", "query.class_lists", "withheld"
+"""The task that asks for the classes which a site's Datasets name: its action and Flower's type. `CLASS_LISTS` is also
+the record of the reply. Its keys are the digests of these lists, and `WITHHELD` for one that must not be told."""
+CLASS_DIGEST = "class-digest"
+"""Entry: the digest on which the sites have agreed. A worker whose Datasets name other classes refuses the task."""
 UPDATE, CHANGE, LACKS, NUMBERS = "update", "change", "lacks", "numbers"
 """Records that replace ARRAYS and METRICS if the run has a codec:
 

@@ -55,6 +55,7 @@ class Deployment(Stage):
     Attributes:
         context: the run.
         classes: the names of its model's outputs.
+        class_digest: see `Lineage`.
         test_folder: the aggregator's test data.
         read_snapshot: returns the run's state.
         find_rival: given a round of this run, returns the deployed model of another run that its model would replace.
@@ -62,6 +63,7 @@ class Deployment(Stage):
 
     context: StageContext
     classes: tuple[str, ...]
+    class_digest: str | None
     test_folder: Path | None
     read_snapshot: Callable[[], Snapshot]
     find_rival: Callable[[int], RunModel | None]
@@ -123,6 +125,8 @@ class Deployment(Stage):
         settings = registry.read_settings(run)
         task = as_task(registry.load(run.workload).prepare(settings, run.seed))
         self._require_same_task(run, settings, Lineage.read(run, checkpoint).classes or task.classes)
+        if self.class_digest and Lineage.read(run, checkpoint).class_digest not in (None, "", self.class_digest):
+            raise _IncomparableError("they have other classes")
         if obstacle := find_obstacle(self.context):
             raise _IncomparableError(obstacle)
         data = AggregatorData(run, settings, task, self.test_folder)
@@ -160,7 +164,7 @@ class Deployment(Stage):
         run.workload, run.preset, run.seed = rival_run.workload, rival_run.preset, rival_run.seed
         run.settings.update(rival_run.settings)
         run.resolved_settings.update(rival_run.resolved_settings)
-        return Lineage().task_config(run, self.read_snapshot().started_unix_s)
+        return Lineage(class_digest=self.class_digest).task_config(run, self.read_snapshot().started_unix_s)
 
 
 def _have_same_references(before: NodeScores, after: NodeScores) -> bool:

@@ -11,7 +11,7 @@ from typing import Any, Final
 from neurofed.errors import ConfigError
 from neurofed.options import spec
 from neurofed.options.compatibility import adds_noise
-from neurofed.transport.record_names import BEGUN, BODY_FROM, CODE_DIGEST, FROZEN_FILE
+from neurofed.transport.record_names import BEGUN, BODY_FROM, CLASS_DIGEST, CODE_DIGEST, FROZEN_FILE
 from neurofed.v1.control_pb2 import RunSpec
 from neurofed.v1.monitor_pb2 import Snapshot
 from server.own_data import CLASSES_SETTING
@@ -25,6 +25,7 @@ from workloads.pretrained import frozen
 from workloads.trained_code import TrainedCode, find_trained_code
 
 _STATE_KEY: Final = "lineage"
+_LATER_FIELDS: Final = ("summed", "hands_over", "code_digest", "class_digest")
 UNKNOWN_DATA: Final = "*"
 """In `PrivacySpent`: the model has learned from data of which there is no record."""
 PrivacySpent = Mapping[str, float | None]
@@ -43,6 +44,8 @@ class Lineage:
         summed: whether a round of sums has set this run's initial model.
         hands_over: whether a run of version 0.4 compares its models with that one. Later runs store a plan.
         code_digest: identifies the code of the user's package that trains the run, see `workloads.trained_code`.
+        class_digest: of the class names in the sites' Datasets, see `server.training.class_agreement`. Empty if they
+            name none, and None if no site has been asked.
     """
 
     classes: tuple[str, ...] = ()
@@ -52,13 +55,14 @@ class Lineage:
     summed: bool = False
     hands_over: bool = False
     code_digest: str = ""
+    class_digest: str | None = None
 
     @classmethod
     def read(cls, run: RunSpec, checkpoint: Checkpoint) -> Lineage:
         """The lineage in a checkpoint. Checkpoints of 0.2.0 and earlier have none, so it comes from the run."""
         if stored := checkpoint.state.get(_STATE_KEY):
             origin = tuple(stored["classes"]), stored["random_head"], stored["inherited_privacy"]
-            later = {name: stored[name] for name in ("summed", "hands_over", "code_digest") if name in stored}
+            later = {name: stored[name] for name in _LATER_FIELDS if name in stored}
             return cls(*origin, stored["noise"], **later)
         noise = 0.0
         with contextlib.suppress(ConfigError):  # without the extra `privacy`, the noise is not known
@@ -125,6 +129,8 @@ class Lineage:
         config = {**spec.to_task_config(run), **files, BEGUN: begun_unix_s}
         if self.code_digest:
             config[CODE_DIGEST] = self.code_digest
+        if self.class_digest:
+            config[CLASS_DIGEST] = self.class_digest
         if self.random_head:  # workers predict with the model of round 0 only if the run has `initial`
             config[BODY_FROM] = config["initial"]
             config["initial"] = ""

@@ -111,6 +111,7 @@ def create_loop(prepared: PreparedRun, federation: Federation, plan: RunPlan, or
     deployment = Deployment(
         context=context,
         classes=prepared.task.classes,
+        class_digest=origin.class_digest,
         test_folder=services.test_folder,
         read_snapshot=services.read_snapshot,
         find_rival=services.find_rival,

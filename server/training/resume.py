@@ -18,6 +18,7 @@ from server.planning import (
 )
 from server.rounds.checkpoint import Checkpoint
 from server.rounds.loop import RoundLoop
+from server.training.class_agreement import agree_on_classes
 from server.training.federation import create_federation, create_loop, lacks_classes
 from server.training.preparation import PreparedRun
 from workloads.trained_code import get_training_digest
@@ -38,10 +39,11 @@ def resume_run(grid: Grid, prepared: PreparedRun, stored: Checkpoint) -> RoundLo
     record_upgrade(services.emit, snapshot, start.round_number + 1, plan)
 
     federation = create_federation(grid, prepared, start)
+    start = agree_on_classes(prepared, federation, start)
     if has_new_classes:
         federation.strategy.start_from(prepared.parts.select_shared(start.model))
 
-    loop = create_loop(prepared, federation, plan, origin)
+    loop = create_loop(prepared, federation, plan, Lineage.read(run, start))
     loop.start_at(upgrade_checkpoint(start, loop.context, services.checkpoints), services.evaluated_round)
     return loop
 

@@ -31,10 +31,12 @@ from server.rounds.model_parts import ModelParts
 from server.rounds.strategy import RuleStrategy
 from server.sums.head_refit import describe_first_sums
 from server.sums.steps import SumsRunner
+from server.training.class_agreement import agree_on_classes
 from server.training.federation import create_federation, create_loop
 from server.training.preparation import PreparedRun
 from server.training.services import AppServices
 from workloads import registry
+from workloads.rules import ChecksReplay
 from workloads.task import AnyTask
 from workloads.trained_code import get_training_digest
 from workloads.training.constants import omit_tensors
@@ -54,6 +56,7 @@ def start_run(grid: Grid, prepared: PreparedRun) -> RoundLoop:
     start = _create_first_checkpoint(run, prepared.task, prepared.network, inputs.rounds, services)
     require_aggregable(prepared.parts.select_shared(start.model))
     federation = create_federation(grid, prepared, start)
+    start = agree_on_classes(prepared, federation, start)
     federation.balance.start()
     runner = federation.runner
     if runner and runner.method.before_training and not run.initial:
@@ -80,6 +83,8 @@ def _create_first_checkpoint(
     notes += describe_last_sums(run, task, network)
     if task.measures_norms:
         _require_batch_norms(network)
+    if run.replay and isinstance(task, ChecksReplay):
+        task.check_replay()
     if run.trace:
         notes += _describe_counting(run, network)
     task.calibrate(network)

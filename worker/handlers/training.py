@@ -35,6 +35,7 @@ from worker.training.gradient_correction import ScaffoldCorrection, add_proximal
 from worker.training.measured_step import is_described
 from worker.training.missing_state import lacks_state
 from worker.training.update_codec import UPDATE_STATE
+from workloads.rules import ChecksReplay
 from workloads.training.constants import load_constants, omit_tensors
 
 _REPLAY = "replay"
@@ -57,6 +58,8 @@ def train(
     own_data = trainers.use_own_data(trainer, task, context, state, task.round_number) if task.data else None
     if own_data is not None and not own_data.train:
         raise PrivateError("this worker has no training examples of the run's classes")
+    if own_data is not None and run.replay and isinstance(trainer.task, ChecksReplay):
+        trainer.task.check_replay()
     constants = load_constants(config)
     model = {**constants, **arrays}
     pass_on_model(on_model, state, task, trainer, model, personal)

@@ -26,6 +26,8 @@ TRUSTS_AGGREGATOR: Final = "trust-aggregator"
 """Key of the node's configuration, which no task can set: sums need no least number of workers or of changes."""
 CLASS_COUNTS: Final = "class-counts"
 """Entry in a node's configuration: true if its owner allows counts by class. A task cannot ask for them."""
+CLASS_NAMES: Final = "class-names"
+"""Likewise, true if the aggregator may learn the names of the classes."""
 _MEAN_DIGITS: Final = 3
 _MEANS: Final = (metrics.LOSS, metrics.SPIKE_RATE, metrics.GRADIENT_DENSITY)
 _EXACT_METRICS: Final = (
@@ -58,6 +60,11 @@ def disclose_training(run: RunSpec, values: Mapping[str, float]) -> dict[str, fl
 def trusts_aggregator(node_config: Mapping[str, object]) -> bool:
     """Whether the worker's owner has given `--trust-aggregator`."""
     return node_config.get(TRUSTS_AGGREGATOR) is True
+
+
+def tells_classes(node_config: Mapping[str, object]) -> bool:
+    """Whether the worker's owner lets the aggregator learn the class names, as with `--data-tells classes`."""
+    return node_config.get(CLASS_NAMES) is True or node_config.get(CLASS_COUNTS) is True
 
 
 def require_masked_sums(threshold: int, config: Mapping[str, object], *, trusts: bool = False) -> None:

@@ -123,6 +123,8 @@ class FileInput:
         tensor: the input of an exported model. With None it is the network's input, with the batch first.
         windows: how the model reads a part of a video. Without it, a long video has no timeline.
         encode: as `read`, for one example in memory, with the axes of `tensor`. None if the model takes only files.
+        fit_layers: takes the whole network and an input, and tells the layers whether they get spikes or analog
+            values. Returns whether it has changed any. None if all inputs are of one kind.
     """
 
     classes: tuple[str, ...]
@@ -135,6 +137,7 @@ class FileInput:
     tensor: TensorInput | None = None
     windows: WindowInput | None = None
     encode: Callable[[Any], torch.Tensor] | None = None
+    fit_layers: Callable[[Any, torch.Tensor], bool] | None = None
 
     def apply(self, network: torch.nn.Module, inputs: torch.Tensor) -> tuple[torch.Tensor, list[float | None]]:
         """The output (B, classes) of the whole network, and the `Prediction.unknown_score` of each example."""

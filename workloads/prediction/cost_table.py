@@ -64,8 +64,8 @@ class _LayerTable:
 class CostTable:
     """Interpolates `prediction_cost` for single examples.
 
-    Examples of one shape differ only in each layer's executed operations. The energy is linear in them, and so it is
-    exact. The time is within 2 %. No result depends on the examples before it.
+    Examples of one shape and kind, spikes or analog values, differ only in each layer's executed operations. The
+    energy is linear in them, and so it is exact. The time is within 2 %. No result depends on the examples before it.
     """
 
     def __init__(self, chip: Chip) -> None:
@@ -80,7 +80,10 @@ class CostTable:
         chip = self._chip
         counts = list(trace)
         geometry = trace.geometry
-        shapes = [(layer, geometry.get(layer), count.dense_ops, count.neuron_updates) for layer, _, count in counts]
+        shapes = [
+            (layer, geometry.get(layer), count.dense_ops, count.neuron_updates, count.multiplies)
+            for layer, _, count in counts
+        ]
         if shapes != self._shapes:
             self._layers = [_LayerTable(count, geometry.get(layer), chip) for layer, _, count in counts]
             self._plan(trim_to_prediction(trace, chip))

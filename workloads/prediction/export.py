@@ -89,6 +89,7 @@ def prepare_export(model: TrainedModel, file_format: str, advice: str = "") -> E
         ConfigError: if the model makes captions or images, or the shape of its input is not known.
         CheckpointError: if the workload builds another network than it did for the run.
     """
+    model.require_complete()
     with model.prepare_task() as prepared:
         task = as_task(prepared)
         reading = task.file_input()

@@ -64,6 +64,9 @@ class TrainedModel:
         data: in a worker's own file, the name of the private data that it is in use for. None in other files.
         guarantee: epsilon, its unit and its meaning, if the run had `--privacy dp-examples`.
         code_digest: identifies the code of the user's package that trained it, see `workloads.trained_code`.
+        class_digest: of the class names of its sites, if the run only counted the classes. No file gets it, because
+            the names could be guessed from it.
+        lacks_local_layers: whether `weights` have only the initial values of the layers of `local=`.
     """
 
     workload: str
@@ -83,6 +86,17 @@ class TrainedModel:
     data: str | None = None
     guarantee: Mapping[str, Any] | None = None
     code_digest: str = ""
+    class_digest: str = ""
+    lacks_local_layers: bool = False
+
+    def require_complete(self) -> None:
+        """Raise `ConfigError` if the model would answer with untrained layers."""
+        if self.lacks_local_layers:
+            raise ConfigError(
+                f"the model of the run {self.run!r} is incomplete, because each client has trained its own layers of "
+                "local=: choose a client in Python, as with run.export(FILE, client=0) or run.model(client=0), or let "
+                "a worker with --serve predict"
+            )
 
     def predictor(self, chip: str = "") -> Predictor:
         """Build the network.
@@ -130,8 +144,9 @@ class TrainedModel:
         """How the model of this task reads files.
 
         Raises:
-            ConfigError: if it reads none.
+            ConfigError: if it reads none, or is incomplete.
         """
+        self.require_complete()
         task = as_task(task)
         reading = task.file_input() or task.file_answer(self.scores)
         if reading is None:

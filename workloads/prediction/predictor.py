@@ -286,6 +286,8 @@ class Predictor:
         return Prediction(file, (), caption=caption.text, png=png, warning=caption.warning), trace
 
     def _classify(self, file: Path, input_spec: FileInput, inputs: torch.Tensor, draw: bool) -> _Counted:
+        if input_spec.fit_layers and input_spec.fit_layers(self.network, inputs):
+            self._counted = CountedNetwork(self.network)
         (outputs, (unknown_score,)), trace = self._counted.run(input_spec.apply, inputs)
         confidences = outputs[0].softmax(0).tolist()
         scores = sorted(zip(input_spec.classes, confidences, strict=True), key=lambda score: -score[1])

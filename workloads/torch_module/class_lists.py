@@ -10,6 +10,7 @@ import torch
 from torch.utils.data import ConcatDataset, Subset
 
 from neurofed.errors import ConfigError, ExampleError
+from workloads.data.private.class_names import are_class_numbers
 from workloads.data.torch_datasets import find_class_numbers, find_target_key, is_class, spread_indices
 from workloads.torch_module.targets import read_label
 from workloads.training.random_state import preserve_random_state
@@ -70,7 +71,7 @@ def number_classes(part: str, dataset: Any, names: Sequence[str], test_names: Se
     """
     sources = [source for source in _list_sources({part: dataset}) if source.numbers and _uses_its_numbers(source)]
     found = {name for source in sources for name in source.numbers}
-    are_numbers = list(names) == list(map(str, range(len(names))))
+    are_numbers = are_class_numbers(names)
     if are_numbers and found <= set(test_names) and len(names) in (0, len(test_names)):
         names = test_names
     common = {name: number for number, name in enumerate(names)}
@@ -80,7 +81,8 @@ def number_classes(part: str, dataset: Any, names: Sequence[str], test_names: Se
         return MatchedClasses({part: _renumber(part, dataset, names)})
     # Sites that have the same classes agree on their numbers if each has sorted them
     ordered = {name: number for number, name in enumerate(sorted(found, key=str.casefold))}
-    if are_numbers and len(found) == len(names) and all(source.numbers == ordered for source in sources):
+    is_complete = len(found) == len(names) != len(test_names)  # other sites would follow the list of `test`
+    if are_numbers and is_complete and all(source.numbers == ordered for source in sources):
         return MatchedClasses({part: dataset}, tuple(ordered))
     raise ExampleError(
         "the Dataset names classes whose numbers may differ at other sites: pass the names of all classes as "

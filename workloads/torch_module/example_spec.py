@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
@@ -11,6 +11,8 @@ from torch import Tensor, nn
 from neuro_engine.built_in import mark_workload_module
 from neuro_engine.interop.adapted_module import AdaptedModule
 from neuro_engine.interop.arguments import Arguments, Inputs
+from neuro_engine.interop.input_kinds import InputKinds, get_input_kinds, set_input_kinds
+from neuro_engine.network import SpikingNetwork
 from workloads.base import Batch
 from workloads.data.pil_inputs import FindWhite
 from workloads.data.torch_datasets import Pair, split_example
@@ -36,6 +38,8 @@ class ExampleSpec:
         classes: the name of each output; empty unless the module is a classifier.
         collator: has the types of the inputs, their padding and lengths, and the form of the targets.
         adapted: has the layout of the network's input.
+        input_kinds: which layers get analog values, if the examples are spikes (True) and if they are not. Empty if
+            the meter counts all layers, because it looks at each input itself.
     """
 
     shapes: tuple[Shape, ...]
@@ -45,6 +49,14 @@ class ExampleSpec:
     classes: tuple[str, ...]
     collator: Collator
     adapted: AdaptedModule
+    input_kinds: Mapping[bool, InputKinds]
+
+    def fit_layers(self, network: SpikingNetwork, *, has_spikes: bool) -> bool:
+        """Let the layers count additions for spikes, or else multiplications. Returns whether any has changed."""
+        if not self.input_kinds or get_input_kinds(network) == self.input_kinds[has_spikes]:
+            return False
+        set_input_kinds(network, self.input_kinds[has_spikes])
+        return True
 
     def encode(self, inputs: Sequence[Any]) -> Any:
         """The network's input for the raw inputs of some examples, as a Dataset, `load` or `read` gives them.

@@ -19,6 +19,7 @@ from neuro_engine.interop.input_kinds import InputKinds, get_input_kinds
 from neuro_engine.interop.module_copy import preserve_hook_lists
 from neurofed.errors import ConfigError
 from neurofed.system.exits import fail_on_exit
+from neurofed.system.memory import is_shortage
 from workloads import registry
 from workloads.dataset_task import parse_classes
 from workloads.settings import require
@@ -226,13 +227,19 @@ class Findings:
             classes=self.classes,
             collator=replace(collator, targets=targets),
             adapted=self.adapted,
+            input_kinds=self.find_once("input kinds", self._find_input_kinds),
         )
 
-    def find_input_kinds(self, has_spikes: bool) -> InputKinds:
-        """Which layers get analog values, if the examples are spikes or if they are not."""
-        if has_spikes == self.adapted.takes_spikes:
-            return get_input_kinds(self.adapted.network)
-        return self.find_once("other kinds", self._find_other_kinds)
+    def _find_input_kinds(self) -> dict[bool, InputKinds]:
+        if not self.adapted.declared_kinds:
+            return {}
+        tried = other = get_input_kinds(self.adapted.network)
+        try:
+            other = self._find_other_kinds()
+        except Exception as error:  # a module may take only spikes, so no real example will have the other kind
+            if isinstance(error, MemoryError) or is_shortage(error):
+                raise
+        return {self.adapted.takes_spikes: tried, not self.adapted.takes_spikes: other}
 
     def _find_other_kinds(self) -> InputKinds:
         """The layers' inputs for spikes if the sample has values, and for values if it has spikes."""

@@ -17,7 +17,9 @@ def list_module_notes(found: Findings) -> list[str]:
     notes, name = [*found.prepared.notes, *found.trial.notes], found.prepared.name
     notes += found.workload.data.list_notes()
     if found.workload.local:
-        notes.append("each client scores the model with its own local layers; the stored model has their first values")
+        notes.append(
+            "each client scores the model with its own local layers: to use it, choose one, as with run.model(client=0)"
+        )
     notes += _describe_unused_outputs(found)
     notes += _describe_scores(found)
     if needs_calibration(found.adapted.network):

@@ -12,6 +12,8 @@ import numpy as np
 import torch
 from torch import Tensor, nn
 
+from neuro_engine.interop.arguments import to_arguments
+from neuro_engine.network import SpikingNetwork
 from neurofed.errors import DataError, NeuroFedError
 from neurofed.system.exits import fail_on_exit
 from neurofed.system.memory import is_shortage
@@ -40,7 +42,13 @@ def describe_file_input(
         endings = workload.files
     reader = _InputReader(spec, tensor.shape, workload.read or ArrayInput().read)
     return FileInput(
-        spec.classes, endings, reader.read_file, classify=reader.classify, tensor=tensor, encode=reader.encode
+        spec.classes,
+        endings,
+        reader.read_file,
+        classify=reader.classify,
+        tensor=tensor,
+        encode=reader.encode,
+        fit_layers=reader.fit_layers,
     )
 
 
@@ -70,6 +78,10 @@ class _InputReader:
         self._check_array(values)
         inputs: Tensor = self.spec.encode([values])
         return inputs
+
+    def fit_layers(self, network: SpikingNetwork, inputs: Tensor) -> bool:
+        first = to_arguments(inputs).first
+        return self.spec.fit_layers(network, has_spikes=bool(((first == 0) | (first == 1)).all()))
 
     def classify(self, network: nn.Module, inputs: Tensor) -> tuple[Tensor, None]:
         if torch.jit.is_tracing():  # type: ignore[attr-defined,no-untyped-call]

@@ -2,9 +2,16 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
+import torch
+
+from neurofed.errors import ExampleError
+from workloads.base import Batch
 from workloads.settings import require
 from workloads.torch_module.findings import Findings
 from workloads.torch_module.prepared import list_names
+from workloads.torch_module.survey import ExampleFacts
 
 
 def check_class_lists(found: Findings) -> None:
@@ -40,3 +47,20 @@ def check_smallest_batch(found: Findings, size: int, advice: str) -> None:
         found.trial.takes_one_example or size > 1 or bool(found.adapted.call.fixed_batch),
         f"{found.prepared.name} cannot train on one example, as a batch norm cannot: {advice}",
     )
+
+
+def check_one_input(found: Findings, batch: Batch, option: str) -> None:
+    """Refuse an option that takes batches apart, if the module gets several inputs."""
+    require(
+        torch.is_tensor(batch.inputs),
+        f"{option}: needs one input for each example, but {found.prepared.name} takes several: remove it",
+    )
+
+
+def check_one_shape(facts: Sequence[ExampleFacts]) -> None:
+    """Refuse `replay` for examples of several shapes. Each batch would be padded to another length."""
+    if other := next((one for one in facts if one.shapes != facts[0].shapes), None):
+        raise ExampleError(
+            "replay needs examples of one shape, but their lengths or sizes differ: pad them to one, or remove replay",
+            f"{facts[0].name} has the shape {facts[0].shapes[0]}, and {other.name} has {other.shapes[0]}",
+        )

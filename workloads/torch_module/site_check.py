@@ -23,19 +23,22 @@ class CheckedSite(NamedTuple):
     warnings: Sequence[str]
 
 
-def check_sites(task: Any, folders: Sequence[Path], *, tries_training: bool = False) -> list[CheckedSite]:
+def check_sites(
+    task: Any, folders: Sequence[Path], *, tries_training: bool = False, replays: bool = False
+) -> list[CheckedSite]:
     """Load each folder as its worker would, and check its examples.
 
     Args:
         task: of a workload with `load`.
         folders: one for each site.
         tries_training: whether the user's loss or loop also runs on some examples of each site.
+        replays: whether the run has `--replay`.
 
     Raises:
         ConfigError: for what a run would refuse.
     """
     assert isinstance(task, ModuleTask)
-    sites, class_lists = [], dict[tuple[str, ...], Path]()
+    sites, class_lists = [], dict[str, str]()
     for folder in folders:
         try:
             with collect_warnings() as warnings, fail_on_exit():
@@ -44,14 +47,16 @@ def check_sites(task: Any, folders: Sequence[Path], *, tries_training: bool = Fa
                 if not own.train:
                     raise ExampleError("all examples are held out, so none would train: add more")
                 task.use_own_data(own)
+                if replays:
+                    task.check_replay()
                 if tries_training:
                     task.try_training()
         except ExampleError as error:
             raise ConfigError(f"{folder}: {error}") from error
         sites.append(CheckedSite(folder, len(own.train), len(own.test), warnings))
-        if loaded.unmatched_classes:
-            class_lists.setdefault(loaded.unmatched_classes, folder)
+        if own.class_digest:
+            class_lists.setdefault(own.class_digest, f"{folder} has {', '.join(loaded.unmatched_classes):.80}")
     if len(class_lists) > 1:
-        first, second, *_ = (f"{folder} has {', '.join(names):.80}" for names, folder in class_lists.items())
+        first, second, *_ = class_lists.values()
         raise ConfigError(f"the sites' classes differ: pass the names of all as classes= ({first}, but {second})")
     return sites

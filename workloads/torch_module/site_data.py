@@ -7,8 +7,9 @@ from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from neurofed.errors import ConfigError
+from neurofed.errors import ConfigError, ExampleError
 from neurofed.system.memory import is_shortage
+from workloads.data.private.class_names import hash_class_names
 from workloads.data.private.examples import LoadedRow
 from workloads.data.private.file_digest import read_file_version
 from workloads.data.torch_datasets import has_columns, to_dataset
@@ -43,6 +44,7 @@ class LoadedFolder(NamedTuple):
         takes_all = for_test and not self.is_divided
         own = OwnData(folder, [one._replace(held_out=True) for one in self.examples] if takes_all else self.examples)
         own.rows = self.rows
+        own.class_digest = hash_class_names(self.unmatched_classes)
         return own
 
 
@@ -68,6 +70,11 @@ def load_folder(
             matched = number_classes(name, to_dataset(name, part), classes, data.class_names)
             datasets.append(dataset := SurveyedDataset(matched.parts, workload.collate, data.pixel_scale.find_white))
             dataset.has_length_last = dataset.ends_in_length()
+            if unmatched and matched.names and hash_class_names(unmatched) != hash_class_names(matched.names):
+                raise ExampleError(
+                    "the training set and the test set name different classes: pass the names of all as classes=",
+                    f"{', '.join(unmatched):.80}, but {', '.join(matched.names):.80}",
+                )
             unmatched = unmatched or matched.names
     return LoadedFolder(key, *_name_examples(folder, datasets), len(datasets) > 1, unmatched)
 

@@ -13,8 +13,8 @@ from neurofed.scoring.evaluation import FolderEvaluation, ScoredFile
 from neurofed.scoring.scores import ScoreWarning, Tally
 from neurofed.units import format_quantity
 from workloads.base import predict_classes
-from workloads.notices import collect_warnings
-from workloads.own_data import parse_class_names
+from workloads.notices import collect_warnings, warn_once
+from workloads.own_data import OwnData, parse_class_names
 from workloads.prediction.model_file import TrainedModel
 from workloads.registry import OWN
 from workloads.torch_module.site_data import load_folder
@@ -32,6 +32,7 @@ def evaluate_site(model: TrainedModel, folder: Path) -> FolderEvaluation:
         ConfigError: if the examples do not fit the model, or it is no classifier.
         CheckpointError: if the workload builds another network than it did for the run.
     """
+    model.require_complete()
     model = replace(model, settings=replace(model.settings, data=OWN))  # the run may have had shared data
     with model.prepare_task() as prepared, preserve_random_state(model.seed), collect_warnings() as notes:
         task = cast("ModuleTask", prepared)
@@ -41,7 +42,9 @@ def evaluate_site(model: TrainedModel, folder: Path) -> FolderEvaluation:
                 "run.model() in your own code"
             )
         loaded = load_folder(task.workload, folder, parse_class_names(task.settings.classes), None)
-        task.use_own_data(loaded.to_own_data(folder, for_test=True))
+        own = loaded.to_own_data(folder, for_test=True)
+        _compare_classes(model, own)
+        task.use_own_data(own)
         tally, mistakes = _classify(task, model)
     scores = tally.compute_scores(task.classes)
     assert scores is not None
@@ -64,6 +67,14 @@ def evaluate_site(model: TrainedModel, folder: Path) -> FolderEvaluation:
             *(ScoreWarning("loaded-examples", f"{note}.") for note in notes),
         ],
     )
+
+
+def _compare_classes(model: TrainedModel, own: OwnData) -> None:
+    """Refuse a folder in which a class number means something else than at the sites that trained the model."""
+    if own.class_digest and not model.class_digest:
+        warn_once("the model does not record its class names, so the folder's classes count in alphabetical order")
+    elif own.class_digest not in ("", model.class_digest):
+        raise ConfigError(f"{own.folder} has other classes than the sites that trained the model: rename its classes")
 
 
 @torch.no_grad()

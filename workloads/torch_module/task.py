@@ -17,7 +17,6 @@ from torch import Tensor, nn
 from neuro_engine.calibration import calibrate
 from neuro_engine.interop.adapted_module import AdaptedModule
 from neuro_engine.interop.adapter import needs_calibration
-from neuro_engine.interop.input_kinds import set_input_kinds
 from neuro_engine.interop.module_copy import preserve_hook_lists
 from neuro_engine.layers import Readout
 from neuro_engine.network import SpikingNetwork
@@ -48,7 +47,13 @@ from workloads.torch_module.overlap import describe_overlap
 from workloads.torch_module.own_round import OwnRound
 from workloads.torch_module.predicting import describe_file_input
 from workloads.torch_module.prepared import PreparedModule
-from workloads.torch_module.refusals import check_class_lists, check_smallest_batch, refuse_features_as_scores
+from workloads.torch_module.refusals import (
+    check_class_lists,
+    check_one_input,
+    check_one_shape,
+    check_smallest_batch,
+    refuse_features_as_scores,
+)
 from workloads.torch_module.scoring import score_module
 from workloads.torch_module.settings import ModuleSettings, check_settings
 from workloads.torch_module.survey import Examples
@@ -84,11 +89,10 @@ class ModuleTask(DatasetTask[ModuleSettings, SpikingNetwork, Pair]):
         parts = self.partition_indices(partitions) if self.data.partitioned else []
         first_examples = self.data.train.read([part[0] for part in parts][:SAMPLE_EXAMPLES])
         batch = self.collate([*self.findings.sample[:2], *first_examples])
-        for name, is_used in (("replay", replays), ("micro_batch", self.micro_batch)):
-            require(
-                not is_used or torch.is_tensor(batch.inputs),
-                f"{name}: needs one input for each example, but {self.prepared.name} takes several: remove it",
-            )
+        if replays:
+            self.check_replay()
+        if self.micro_batch:
+            check_one_input(self.findings, batch, "micro_batch")
         smallest = min(self.settings.batch_size, *map(len, parts), math.ceil(self.micro_batch / 2) or 2)
         advice = "give each client and each batch at least two, and micro_batch at least three"
         check_smallest_batch(self.findings, smallest, advice)
@@ -96,6 +100,12 @@ class ModuleTask(DatasetTask[ModuleSettings, SpikingNetwork, Pair]):
         personal_names(self, self.adapted.network)  # refuses a wrong `local`
         if sums := self.sums():
             sums.list_sizes(self.adapted.network)  # refuses too wide a layer
+
+    def check_replay(self) -> None:
+        """See `workloads.rules.ChecksReplay`. The memory holds single inputs of one shape."""
+        check_one_input(self.findings, self.collate(self.findings.sample[:2]), "replay")
+        if isinstance(self.data.train, Examples):
+            check_one_shape(self.data.train.survey())
 
     def _check_shared_data(self) -> None:
         if self.data.partitioned:
@@ -279,14 +289,14 @@ class ModuleTask(DatasetTask[ModuleSettings, SpikingNetwork, Pair]):
     def fit_input_kinds(self, model: SpikingNetwork, dataset: Dataset[Pair], indices: Indices | None = None) -> None:
         """Let the layers count spikes or analog values, as these examples have them; by default all."""
         indices = np.arange(len(dataset)) if indices is None else indices
-        if not (len(indices) and self.adapted.declared_kinds):
+        if not (len(indices) and self.example_spec.input_kinds):
             return
         if isinstance(dataset, Examples):
             has_spikes = all(facts.is_spikes for facts in dataset.survey(indices.tolist()))
         else:
             examples = dataset.read(indices[spread_indices(len(indices), SAMPLE_EXAMPLES)].tolist())
             has_spikes = all(np.isin(x, (0, 1)).all() for x, _ in examples)
-        set_input_kinds(model, self.findings.find_input_kinds(has_spikes))
+        self.example_spec.fit_layers(model, has_spikes=has_spikes)
 
     def start_round(
         self, model: SpikingNetwork, partition: int, partitions: int, round_number: int, **options: Any

@@ -163,7 +163,8 @@ def _check_loaded(run: RunSpec, settings: object, folders: list[Path], *, as_jso
     from workloads import registry
     from workloads.torch_module.site_check import check_sites
 
-    sites = check_sites(registry.load(run.workload).prepare(settings, run.seed), folders, tries_training=True)
+    task = registry.load(run.workload).prepare(settings, run.seed)
+    sites = check_sites(task, folders, tries_training=True, replays=run.replay > 0)
     for warning in (warning for site in sites for warning in site.warnings):
         click.echo(f"warning: {warning}", err=True)
     held_out = sum(site.held_out for site in sites)

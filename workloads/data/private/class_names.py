@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import hashlib
 import json
 import re
 import unicodedata
@@ -60,6 +61,20 @@ def format_class_names(names: Sequence[str]) -> str:
     if not plain.startswith("[") and parse_class_names(plain) == tuple(names):
         return plain
     return json.dumps(list(names), ensure_ascii=False)
+
+
+def are_class_numbers(names: Sequence[str]) -> bool:
+    """Whether a list only counts its classes, as that of `classes=3` does."""
+    return list(names) == list(map(str, range(len(names))))
+
+
+def hash_class_names(names: Sequence[str]) -> str:
+    """A digest by which sites compare their lists, whatever their case. Empty for no names.
+
+    It is as private as the names, because a short list can be guessed from it.
+    """
+    folded = [normalize_name(name).casefold() for name in names]
+    return hashlib.sha256(json.dumps(folded).encode()).hexdigest() if folded else ""
 
 
 def normalize_name(name: str) -> str:

@@ -101,6 +101,7 @@ class OwnData:
         changed_round: the round from which they differ from those that an earlier version has listed; else 0.
         captions: those of the folder, as the run reads them; None if they are not read yet.
         rows: if a `FolderLoader` has made the examples, the place of each. Their paths then name their content.
+        class_digest: if that loader has numbered the classes in the order of their names, the digest of these names.
     """
 
     def __init__(self, folder: Path, examples: Iterable[Example], decoded: DecodeCache | None = None) -> None:
@@ -115,6 +116,7 @@ class OwnData:
         self.changed_round = 0
         self.captions: CaptionTable | None = None
         self.rows: Mapping[str, LoadedRow] = {}
+        self.class_digest = ""
         self._has_run_labels = False
 
     def keep_classes(self, classes: Collection[str]) -> None:

@@ -1,6 +1,7 @@
 """Real examples are compared with their description, and only unseen ones are scored."""
 
 import sys
+from pathlib import Path
 
 import numpy as np
 import pytest
@@ -11,12 +12,15 @@ from torch import nn
 from torch.utils.data import ConcatDataset, Subset, TensorDataset
 
 import neurofed
+from neuro_engine.chip import Chip
 from neuro_engine.layers import Readout, SpikingLinear
 from neurofed.errors import ConfigError, ExampleError, PrivateError
 from worker.data.own_data import hide_private_errors
 from workloads.base import Batch, evaluate_classifier
+from workloads.prediction.predictor import Predictor
 from workloads.task import RoundContext
 from workloads.torch_module.site_check import check_sites
+from workloads.training.parameters import state_arrays
 
 X = np.random.default_rng(0).random((40, 3, 4), np.float32)
 Y = np.arange(40) % 3
@@ -91,6 +95,34 @@ def test_sites_on_one_machine_are_compared_with_each_other(tmp_path):
     assert f"reach {255 * X.max():.3g}" in large.warnings[0]
 
 
+def test_a_site_has_one_list_of_classes_which_fits_that_of_the_test_set(tmp_path):
+    pets, wild = Named(["cat", "dog", "fox"]), Named(["dog", "fox", "owl"])
+    with pytest.raises(ExampleError, match="the training set and the test set name different classes"):
+        load_site(tmp_path, (pets, wild))
+    with pytest.raises(ExampleError, match="numbers may differ at other sites"):
+        load_site(tmp_path, wild, test=pets)
+
+
+@pytest.mark.slow
+def test_a_test_folder_and_a_new_site_need_the_classes_of_the_sites(tmp_path):
+    def train():
+        return neurofed.run(workload, workers=1, data={"site": tmp_path}, out=tmp_path / "runs", progress=False)
+
+    lists = {"worker-0": ["cat", "dog", "fox"], "alike": ["Cat", "Dog", "Fox"], "other": ["dog", "fox", "owl"]}
+    for name in lists:
+        (tmp_path / name).mkdir()
+        (tmp_path / name / "data").write_text(name)
+    load = lambda folder: Named(lists.get(folder.name, lists["other"]))  # noqa: E731
+    workload = neurofed.define_workload(create_net, load=load, input_shape=(3, 4), classes=3, rounds=1)
+    run = train()
+    assert neurofed.evaluate(tmp_path / "alike", run=run).scores.examples == len(X)
+    with pytest.raises(ConfigError, match="other classes than the sites that trained the model"):
+        neurofed.evaluate(tmp_path / "other", run=run)
+    (tmp_path / "other").rename(tmp_path / "test")
+    with pytest.raises(ConfigError, match="the classes of the aggregator's folder and worker-0 differ"):
+        train()
+
+
 def test_a_site_does_not_score_its_training_examples(tmp_path):
     task = load_site(tmp_path, ((X[:30], Y[:30]), (X[25:].astype(float), Y[25:])))
     assert np.array_equal([x for x, _ in task.data.test.read(range(len(task.data.test)))], X[30:])
@@ -137,6 +169,21 @@ def test_the_first_layer_counts_what_each_site_has(tmp_path, tried_on_spikes):
         assert [layer.analog_input for _, layer in network.engine_layers()] == [name == "values", False]
 
 
+@pytest.mark.parametrize("described", [{"input_shape": (3, 4)}, {"test": (X > 0.5, Y)}], ids=["values", "spikes"])
+def test_a_prediction_is_costed_by_its_own_kind_of_input(described):
+    def create(**options):
+        model = lambda: nn.Sequential(SpikingLinear(4, 8), Readout(8, 3))  # noqa: E731
+        task = create_task(model, load=list, classes=3, **options)
+        return Predictor(task, task.file_input(), state_arrays(task.build_model()), Chip.load("core20_28nm"))
+
+    examples, name = {"spikes": X > 0.5, "values": X}, Path("example")
+    expected = {kind: create(test=(x, Y)).predict_example(x[0], name) for kind, x in examples.items()}
+    assert expected["spikes"].energy_j < expected["values"].energy_j
+    predictor = create(**described)
+    for kind in (*examples, *examples):
+        assert predictor.predict_example(examples[kind][0], name) == expected[kind]
+
+
 def test_sites_and_predictions_divide_images_by_the_same_number(tmp_path):
     images = [(Image.fromarray((4095 * x).astype("uint16")), y) for x, y in zip(X, Y, strict=True)]
     task = load_site(tmp_path, (images[:1], images[1:2]), test=images[2:], read=Image.open)
@@ -161,6 +208,18 @@ def test_an_optional_argument_gets_the_lengths_of_a_sites_sequences(tmp_path):
     torch.testing.assert_close(model(task.example_spec.encode(sequences)), expected)
     with pytest.raises(ExampleError, match="`lengths` would not get their lengths"):
         load_site(tmp_path, loaded, step=lambda model, x, y, _: F.cross_entropy(model(x), y), **options)
+
+
+@pytest.mark.parametrize("shared", [False, True])
+def test_replay_is_refused_in_advance_if_a_late_sequence_is_shorter(tmp_path, shared):
+    sequences, test = ([*X[:29], X[29, :2]], Y[:30]), (X[30:], Y[30:])
+    (tmp_path / "worker-0").mkdir()
+    data = {"clients": [sequences]} if shared else {"load": lambda _: (sequences, test)}
+    workload = neurofed.define_workload(lambda: LastStep(4, 3), test=test, layout="batch-first", classes=3, **data)
+    options = {} if shared else {"data": {"site": tmp_path}}
+    with pytest.raises(ConfigError, match="replay needs examples of one shape"):
+        neurofed.run(workload, workers=1, replay=8, out=tmp_path / "runs", **options)
+    assert not (tmp_path / "runs").exists()
 
 
 def test_a_class_name_may_have_a_comma():

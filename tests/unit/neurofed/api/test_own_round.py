@@ -1,6 +1,7 @@
 """The arguments `train`, `local` and `strategy` of a workload, and the note on tests with training examples."""
 
 import copy
+from functools import partial
 
 import numpy as np
 import pytest
@@ -11,7 +12,7 @@ from support.own_round import train
 from torch import nn
 
 import neurofed
-from neurofed.errors import ConfigError, RunError
+from neurofed.errors import CheckpointError, ConfigError, RunError
 from neurofed.transport.unchanged import omit_unchanged, restore_unchanged
 
 INPUTS = torch.rand(60, 8, generator=torch.Generator().manual_seed(0))
@@ -122,7 +123,33 @@ def test_local_layers_stay_on_their_client_and_score_there():
     for client, (inputs, targets) in enumerate(tests):
         net[1] = models[client][1].eval()
         losses.append(F.cross_entropy(net(inputs), targets).item())
+        torch.testing.assert_close(
+            run.load_into(create_net(), client=client).state_dict()["1.running_mean"], net[1].running_mean
+        )
+        torch.testing.assert_close(run.model(client=client)(inputs), net(inputs))
     assert run.metrics["loss"] == pytest.approx(np.mean(losses), rel=1e-5)
+
+
+@pytest.mark.slow
+def test_a_model_without_its_local_layers_is_not_used(tmp_path, caplog):
+    options = OPTIONS | {"out": tmp_path}
+    run = neurofed.federate(create_net, CLIENTS, TEST, local=[nn.BatchNorm1d], **options)
+    predict = lambda: neurofed.predict(np.asarray(TEST[0][0]), run=run)  # noqa: E731
+    for use in (run.model, run.network, predict, *(partial(run.export, tmp_path / x) for x in ("m.onnx", "m.nir"))):
+        with pytest.raises(ConfigError, match="each client has trained its own layers of local="):
+            use()
+    assert "initial values" not in caplog.text
+    neurofed.open_run(run.folder).load_into(create_net())
+    assert "the layers of local= have their initial values" in caplog.text
+    with pytest.raises(ConfigError, match="expected a number from 0 to 1"):
+        run.model(client=2)
+    with pytest.raises(CheckpointError, match="only their newest local layers"):
+        run.model(1, client=0)
+    runtime = need("onnxruntime", "onnx")
+    session = runtime.InferenceSession(run.export(tmp_path / "m.onnx", client=1))
+    scores, *_ = session.run(None, {session.get_inputs()[0].name: np.asarray(TEST[0])})
+    expected = run.load_into(create_net(), client=1).eval()(TEST[0]).softmax(1).detach()
+    np.testing.assert_allclose(scores, expected, atol=1e-5)
 
 
 @pytest.mark.slow
