@@ -11,8 +11,9 @@ from operator import attrgetter
 from typing import Any, Final
 
 from neurofed import metrics
+from neurofed.compat.events import add_sums_of_note
 from neurofed.compat.presets import find_earlier_preset
-from neurofed.events.preparation import describe_download, describe_sums, parse_earlier_sums
+from neurofed.events.preparation import describe_download
 from neurofed.events.summary import EVALUATED_BY_WORKERS, find_evaluator, is_over, one_line
 from neurofed.events.upgrades import describe_changed_examples, describe_upgrade, find_version
 from neurofed.options.cost_rule import CostRule
@@ -460,8 +461,7 @@ def _on_run_noted(snapshot: Snapshot, event: monitor_pb2.RunNoted) -> None:
     if event.is_about_code and len(snapshot.code_notes) < MAX_NOTES:
         snapshot.code_notes.append(one_line(event.text))
     snapshot.spec.settings.update(event.settings)
-    if not (snapshot.HasField("sums") or snapshot.HasField("plan")) and parse_earlier_sums(event.text) is not None:
-        snapshot.sums_note = one_line(event.text)
+    add_sums_of_note(snapshot, one_line(event.text))
 
 
 def _on_sums_finished(snapshot: Snapshot, event: monitor_pb2.SumsFinished) -> None:
@@ -469,7 +469,6 @@ def _on_sums_finished(snapshot: Snapshot, event: monitor_pb2.SumsFinished) -> No
         snapshot.renewal.CopyFrom(event)
     if not (event.obstacle and event.round):  # else the model keeps its earlier sums
         snapshot.sums.CopyFrom(event)
-        snapshot.sums_note = one_line(describe_sums(event))
 
 
 def _on_run_planned(snapshot: Snapshot, event: monitor_pb2.RunPlanned) -> None:
@@ -477,7 +476,6 @@ def _on_run_planned(snapshot: Snapshot, event: monitor_pb2.RunPlanned) -> None:
     snapshot.spec.rounds = event.rounds
     # A run that was interrupted before its first checkpoint begins anew, and may have another start
     snapshot.ClearField("initial_metrics")
-    snapshot.ClearField("hand_over_plan")
 
 
 def _on_models_compared(snapshot: Snapshot, event: monitor_pb2.ModelsCompared) -> None:

@@ -12,12 +12,6 @@ from neurofed.options.standing import MIN_NEW_EXAMPLES, is_standing
 from neurofed.v1.monitor_pb2 import FeatureView, FrozenFileRequested, Snapshot, SumsFinished
 
 RANDOM_START: Final = "starts from random weights, without a round of sums: "
-SUMS_DONE: Final = "round 0: the totals of "
-SUMS_RENEWED: Final = " workers' feature statistics have refitted the head and the detector of unknown inputs"
-_EARLIER_SUMS_RENEWED: Final = ' workers have renewed the head and "unknown"'
-SUMS_LACK: Final = "; they lack "
-"""Parts of the note with which a round of sums ends. Logs of 0.4 and earlier have only this note, and
-`parse_earlier_sums` reads it, so the parts that it looks for keep their words."""
 _MAX_NAMES: Final = 4
 _NAME_CHARS: Final = 24
 
@@ -82,11 +76,14 @@ def describe_sums(sums: SumsFinished) -> str:
             "last layer"
         )
     elif sums.round:
-        text = f"round {sums.round}: the totals of {sums.contributors}{SUMS_RENEWED}"
+        text = (
+            f"round {sums.round}: the totals of {sums.contributors} workers' feature statistics have refitted the "
+            "head and the detector of unknown inputs"
+        )
     else:
-        text = f"{SUMS_DONE}{sums.contributors} workers' feature statistics have set the initial model"
+        text = f"round 0: the totals of {sums.contributors} workers' feature statistics have set the initial model"
     if sums.absent:
-        text += SUMS_LACK + join_names(sums.absent)
+        text += f"; they lack {join_names(sums.absent)}"
     if sums.lost_classes:
         text += f"; {_describe_lost_classes(sums)}"
     return text
@@ -95,21 +92,6 @@ def describe_sums(sums: SumsFinished) -> str:
 def _describe_lost_classes(sums: SumsFinished) -> str:
     classes = one_line(", ".join(sums.lost_classes), MAX_MESSAGE_CHARS)
     return f"the removal of {join_names(sums.removed)} has given up the classes {classes}"
-
-
-def parse_earlier_sums(note: str) -> SumsFinished | None:
-    """The obstacle and the absent workers in a note of version 0.4 or earlier. None if it is not about sums."""
-    if note.startswith(RANDOM_START):
-        return SumsFinished(obstacle=note.removeprefix(RANDOM_START))
-    if note.startswith(SUMS_DONE) or _EARLIER_SUMS_RENEWED in note:
-        absent = note.partition(SUMS_LACK)[2]
-        return SumsFinished(absent=absent.split(", ") if absent else ())
-    return None
-
-
-def read_sums(snapshot: Snapshot) -> SumsFinished | None:
-    """The outcome of a run's sums; None if it has had none."""
-    return snapshot.sums if snapshot.HasField("sums") else parse_earlier_sums(snapshot.sums_note)
 
 
 def join_names(names: Sequence[str], most: int = _MAX_NAMES) -> str:
@@ -146,7 +128,7 @@ def _describe_pending(renewal: SumsFinished) -> str:
 
 
 def _warn_of_missing_sums(snapshot: Snapshot) -> dict[str, str]:
-    sums = read_sums(snapshot) or SumsFinished()
+    sums = snapshot.sums
     if sums.obstacle:
         return {
             "random-start": "The run started from random weights, without a head refit: "

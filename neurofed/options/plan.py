@@ -7,6 +7,7 @@ from dataclasses import asdict, dataclass, fields
 from typing import Literal, TypeAlias
 
 from neurofed import metrics
+from neurofed.compat.events import infer_plan
 from neurofed.options.compatibility import find_sums_obstacle
 from neurofed.options.standing import ends_burst, find_burst_start, is_standing
 from neurofed.v1.control_pb2 import RunSpec, RunState
@@ -147,8 +148,4 @@ def read_plan(snapshot: Snapshot) -> RunPlan:
     """The plan of a run. For one of version 0.4 or earlier, it has what that version's log shows."""
     if snapshot.HasField("plan"):
         return RunPlan(**{field.name: getattr(snapshot.plan, field.name) for field in fields(RunPlan)})
-    run = snapshot.spec
-    if snapshot.HasField("hand_over_plan"):
-        ends_with_sums = snapshot.hand_over_plan.ends_with_sums
-        return RunPlan(start="sums", rounds=run.rounds, sums_after_training=ends_with_sums, choice="best-score")
-    return RunPlan(start="initial" if run.initial else "random", rounds=run.rounds)
+    return RunPlan(**infer_plan(snapshot))

@@ -1866,7 +1866,7 @@ Global___BurstScores: _TypeAlias = BurstScores  # noqa: Y015
 @_typing.final
 class HandOverPlanned(_message.Message):
     """HandOverPlanned says that the run will keep the model of round 0, unless a later one is better beyond chance.
-    Where a log has RunPlanned, only older readers need this event.
+    Only stored logs have this event, and it counts only in those without RunPlanned.
     """
 
     DESCRIPTOR: _descriptor.Descriptor
@@ -3004,7 +3004,6 @@ class Snapshot(_message.Message):
     FROZEN_FILES_FIELD_NUMBER: _builtins.int
     FROZEN_BYTES_DOWN_FIELD_NUMBER: _builtins.int
     SUMS_ROUND_FIELD_NUMBER: _builtins.int
-    SUMS_NOTE_FIELD_NUMBER: _builtins.int
     PREPARING_FILE_FIELD_NUMBER: _builtins.int
     PREPARING_DOWNLOAD_FIELD_NUMBER: _builtins.int
     FAULT_FIELD_NUMBER: _builtins.int
@@ -3071,8 +3070,6 @@ class Snapshot(_message.Message):
     """counted_share is as in RunStarted."""
     frozen_bytes_down: _builtins.int
     """frozen_bytes_down is the size of all messages with frozen files, measured. No round includes it."""
-    sums_note: _builtins.str
-    """sums_note is the note with which the round of sums has ended, or was left out. Only older readers need it."""
     preparing_file: _builtins.str
     """preparing_file is the setting whose frozen file the aggregator downloads or converts now."""
     preparing_download: _builtins.str
@@ -3267,7 +3264,6 @@ class Snapshot(_message.Message):
         frozen_files: _abc.Iterable[Global___FrozenFilePinned] | None = ...,
         frozen_bytes_down: _builtins.int = ...,
         sums_round: Global___RoundView | None = ...,
-        sums_note: _builtins.str = ...,
         preparing_file: _builtins.str = ...,
         preparing_download: _builtins.str = ...,
         fault: _builtins.str = ...,
@@ -3295,7 +3291,7 @@ class Snapshot(_message.Message):
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_counted_share", b"_counted_share", "baseline", b"baseline", "baselines", b"baselines", "burst", b"burst", "code", b"code", "comparison", b"comparison", "counted_share", b"counted_share", "data", b"data", "deployment", b"deployment", "hand_over", b"hand_over", "hand_over_plan", b"hand_over_plan", "plan", b"plan", "renewal", b"renewal", "replacement", b"replacement", "samples", b"samples", "spec", b"spec", "sums", b"sums", "sums_round", b"sums_round"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_counted_share", b"_counted_share", "baseline", b"baseline", "baseline_scores", b"baseline_scores", "baselines", b"baselines", "best_rounds", b"best_rounds", "burst", b"burst", "bursts", b"bursts", "classes", b"classes", "code", b"code", "code_notes", b"code_notes", "commit", b"commit", "comparison", b"comparison", "confusion", b"confusion", "confusion_round", b"confusion_round", "counted_share", b"counted_share", "data", b"data", "default_rounds", b"default_rounds", "deployment", b"deployment", "examples_changed_round", b"examples_changed_round", "exit_code", b"exit_code", "expects_no_score", b"expects_no_score", "failed_attempts", b"failed_attempts", "fault", b"fault", "frozen_bytes_down", b"frozen_bytes_down", "frozen_files", b"frozen_files", "hand_over", b"hand_over", "hand_over_plan", b"hand_over_plan", "initial_metrics", b"initial_metrics", "initial_sums", b"initial_sums", "model_bytes", b"model_bytes", "model_round", b"model_round", "model_since_unix_s", b"model_since_unix_s", "models_refused", b"models_refused", "notes", b"notes", "parameters", b"parameters", "plan", b"plan", "preparing_download", b"preparing_download", "preparing_file", b"preparing_file", "reason", b"reason", "refused", b"refused", "renewal", b"renewal", "replacement", b"replacement", "rounds", b"rounds", "run_id", b"run_id", "samples", b"samples", "scored_round", b"scored_round", "seq", b"seq", "spec", b"spec", "started_unix_s", b"started_unix_s", "state", b"state", "sums", b"sums", "sums_note", b"sums_note", "sums_round", b"sums_round", "uncounted_layers", b"uncounted_layers", "undone", b"undone", "unfinished_round", b"unfinished_round", "unknown_test_classes", b"unknown_test_classes", "until_examples", b"until_examples", "until_unix_s", b"until_unix_s", "until_upgraded", b"until_upgraded", "until_workers", b"until_workers", "updated_unix_s", b"updated_unix_s", "upgrades", b"upgrades", "version", b"version", "workers", b"workers"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_counted_share", b"_counted_share", "baseline", b"baseline", "baseline_scores", b"baseline_scores", "baselines", b"baselines", "best_rounds", b"best_rounds", "burst", b"burst", "bursts", b"bursts", "classes", b"classes", "code", b"code", "code_notes", b"code_notes", "commit", b"commit", "comparison", b"comparison", "confusion", b"confusion", "confusion_round", b"confusion_round", "counted_share", b"counted_share", "data", b"data", "default_rounds", b"default_rounds", "deployment", b"deployment", "examples_changed_round", b"examples_changed_round", "exit_code", b"exit_code", "expects_no_score", b"expects_no_score", "failed_attempts", b"failed_attempts", "fault", b"fault", "frozen_bytes_down", b"frozen_bytes_down", "frozen_files", b"frozen_files", "hand_over", b"hand_over", "hand_over_plan", b"hand_over_plan", "initial_metrics", b"initial_metrics", "initial_sums", b"initial_sums", "model_bytes", b"model_bytes", "model_round", b"model_round", "model_since_unix_s", b"model_since_unix_s", "models_refused", b"models_refused", "notes", b"notes", "parameters", b"parameters", "plan", b"plan", "preparing_download", b"preparing_download", "preparing_file", b"preparing_file", "reason", b"reason", "refused", b"refused", "renewal", b"renewal", "replacement", b"replacement", "rounds", b"rounds", "run_id", b"run_id", "samples", b"samples", "scored_round", b"scored_round", "seq", b"seq", "spec", b"spec", "started_unix_s", b"started_unix_s", "state", b"state", "sums", b"sums", "sums_round", b"sums_round", "uncounted_layers", b"uncounted_layers", "undone", b"undone", "unfinished_round", b"unfinished_round", "unknown_test_classes", b"unknown_test_classes", "until_examples", b"until_examples", "until_unix_s", b"until_unix_s", "until_upgraded", b"until_upgraded", "until_workers", b"until_workers", "updated_unix_s", b"updated_unix_s", "upgrades", b"upgrades", "version", b"version", "workers", b"workers"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__counted_share: _TypeAlias = _typing.Literal["counted_share"]  # noqa: Y015
     _WhichOneofArgType__counted_share: _TypeAlias = _typing.Literal["_counted_share", b"_counted_share"]  # noqa: Y015

@@ -28,7 +28,7 @@ from neurofed.report.gain import describe_comparison
 from neurofed.scoring.best import find_best_round
 from neurofed.storage.run_folder import EVENTS_FILE
 from neurofed.transport.tensors import model_digest
-from neurofed.v1.monitor_pb2 import HandOverPlanned, ModelChosen, ModelEvaluated, ModelsCompared, RunNoted, Snapshot
+from neurofed.v1.monitor_pb2 import ModelChosen, ModelEvaluated, ModelsCompared, RunNoted, Snapshot
 from server.choice.comparison import ModelJudge
 from server.models.versions import load_versions, roll_back
 from server.rounds.checkpoint import CYCLE_START_KEY, Checkpoint, CheckpointStore
@@ -95,12 +95,9 @@ class KeepBetter(Stage):
         return {CYCLE_START_KEY: asdict(self._start)} if self._start else {}
 
     def start_at(self, checkpoint: Checkpoint) -> None:
-        """Also tell all views that the run will end with a choice."""
+        """Continue the cycle that the checkpoint is in."""
         if stored := checkpoint.state.get(CYCLE_START_KEY):
             self._start = _CycleStart(**stored)
-        plan = self._plan
-        if plan.chooses_final_model(self._run):
-            self._context.emit(HandOverPlanned(skips_rounds=plan.skips_rounds, ends_with_sums=plan.sums_after_training))
 
     def after_first_scores(self, model: GlobalModel, workers: Scores) -> None:
         """If no worker has examples to choose on, tell the user before the training."""
