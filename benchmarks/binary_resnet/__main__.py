@@ -2,12 +2,15 @@
 
     step      the time of a binary training step, beside SpikingJelly's; one CPU minute
     preset    the preset `resnet18` as it is; about 25 CPU minutes
-    counts    the preset `resnet18-counts` as it is, and its ReLU twin, with three seeds; 90 CPU minutes
+    counts    the preset `resnet18-counts`, and its ReLU twin, with three seeds; 90 CPU minutes
     default   `resnet18` from random weights; 25 CPU minutes
     long      `resnet18` for 23 rounds, with momentum on the aggregator; two CPU hours
     trials    settings for `large`: two rounds on a fifth of the images, without a test; 25 CPU minutes
     large     `resnet18-counts` and its ReLU twin on enlarged images; three CPU hours
     boards    `resnet18-counts` on real workers: with 200 images each, and the memory of a large one; 5 CPU minutes
+
+All networks are the paper's whole ResNet-18, so `resnet18-counts` has `head=last-stage`. The suite's benchmark `skew`
+has the preset's own network.
 
 Each worker holds out a tenth of its images. They choose the round, and only that model is scored on the test images.
 The runs use all cores, each on one. With `--keep FILE`, the data and the runs stay beside that file, and the same
@@ -29,7 +32,7 @@ import torch
 from support import tiny_resnet18
 from support.results import finish, must
 
-from benchmarks.binary_resnet.boards import try_boards
+from benchmarks.binary_resnet.boards import BOARD_MIB, try_boards
 from benchmarks.binary_resnet.runs import BINARY, COUNTS, RELU, SEED, Federation, deal_images, unpack_cifar10
 from benchmarks.binary_resnet.step import measure_step
 from benchmarks.pretrained.federation import share_caches
@@ -55,8 +58,7 @@ _TRIAL_CHANGES: tuple[dict[str, str], ...] = (
 _TRIAL_STRIDE = 5
 _LARGE = {"size": "64", "lr": "0.0015", "rounds": "6"}
 _PAPER_ACCURACY = 0.855
-_BOARD_MIB = 800
-"""What a board with 1 GB leaves to a worker."""
+_WHOLE_NETWORK = {"head": "last-stage"}
 _DEFAULT_CPU_S, _LONG_CPU_S = 30 * 60, 4 * 3600
 Job = tuple[Row, Callable[[], Row]]
 
@@ -81,7 +83,7 @@ class Experiment:
         for seed, network in itertools.product(SEEDS[:1] if self.quick else SEEDS, (COUNTS, RELU)):
             federations[WITH_COUNTS, network, seed] = replace(self._describe(network, {}), seed=seed)
         tests = [(_make_key(*key), partial(one.test, self.photos)) for key, one in federations.items()]
-        boards = [] if self.quick else [(_make_key(BOARDS, COUNTS), partial(try_boards, self.photos))]
+        boards = [] if self.quick else [(_make_key(BOARDS, COUNTS), partial(try_boards, self.photos, _WHOLE_NETWORK))]
         return [*tests, *self._list_trials(), *boards]
 
     def _list_trials(self) -> Iterator[Job]:
@@ -91,6 +93,7 @@ class Experiment:
             yield _make_key(TRIALS, COUNTS) | {"changes": changes}, trial.validate
 
     def _describe(self, network: str, settings: Mapping[str, str], momentum: float = 0.0) -> Federation:
+        settings = settings if network == BINARY else {**settings, **_WHOLE_NETWORK}
         if self.quick:
             weights = str(tiny_resnet18.write_tiny_resnet18(self.work))
             settings = {"weights": weights, **settings, "width": str(tiny_resnet18.WIDTH), "size": "8", "rounds": "1"}
@@ -140,7 +143,7 @@ def _list_study_targets(ledger: Ledger) -> list[Row]:
         must("resnet18-counts, points behind its ReLU twin", gap, "<=", 1.5),
         must("resnet18-counts on enlarged images, test accuracy", large.get("accuracy"), ">=", _PAPER_ACCURACY),
         must("resnet18-counts on enlarged images, CPU s", large.get("run_cpu_s"), "<=", _LONG_CPU_S),
-        must("resnet18-counts, a worker's peak memory, MiB", boards.get("worker_peak_mib"), "<=", _BOARD_MIB),
+        must("resnet18-counts, a worker's peak memory, MiB", boards.get("worker_peak_mib"), "<=", BOARD_MIB),
     ]
 
 

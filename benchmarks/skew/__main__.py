@@ -3,6 +3,7 @@
 Each run has its preset's rounds, and is scored before and after its last sums. Plain FedAvg is the default before them.
 One seed with two classes a worker chooses FedProx's mu on validation data. The central worker has all examples, and the
 same epochs. Further trials on validation data try SGD, and last sums for `traffic-signs` and `events`.
+CIFAR-10 is learned by the whole ResNet-18. The suite's benchmark `skew` has the network of the preset.
 """
 
 from __future__ import annotations
@@ -25,14 +26,14 @@ from worker.memory import reuse_heap
 from workloads.training.last_sums import create_readout_sums
 
 _SUMS = {"last_sums": "true"}
-CIFAR = Subset("cifar10", 1600, "resnet18-counts")
-_SUBSETS = (CIFAR, Subset("blood", 400, "fine-tuned"), Subset(clip_sets.GESTURES, 100, "fine-tuned", "tclsta"))
+_CIFAR = Subset("cifar10", 1600, "resnet18-counts", settings={"head": "last-stage"})
+_SUBSETS = (_CIFAR, Subset("blood", 400, "fine-tuned"), Subset(clip_sets.GESTURES, 100, "fine-tuned", "tclsta"))
 _SIGNS = Subset("gtsrb32", 1000, "traffic-signs", settings={**_SUMS, "partition": "iid"})
 _EVENTS = Subset(clip_sets.SIGNS, 200, "events", "tclsta", {"sensor": "128x128", "rounds": "10"})
-QUICK = Subset("digits", 200, "tiny", settings=_SUMS)
+_QUICK = Subset("digits", 200, "tiny", settings=_SUMS)
 _SGD = {"optimizer": "sgd", "lr": "0.02"}
 _MUS = (0.01, 0.1, 1.0)
-LEAST_ACCURACY = 0.52
+_LEAST_ACCURACY = 0.52
 """On CIFAR-10, with two classes a worker."""
 
 
@@ -91,7 +92,7 @@ def list_targets(rows: Sequence[Row], name: str) -> list[Row]:
         return statistics.fmean(row[figure] for row in chosen)
 
     return [
-        must(f"{name}, {FEW_CLASSES}, accuracy", average(FEW_CLASSES), ">=", LEAST_ACCURACY),
+        must(f"{name}, {FEW_CLASSES}, accuracy", average(FEW_CLASSES), ">=", _LEAST_ACCURACY),
         must(f"{name}, {DIRICHLET}, accuracy", average(DIRICHLET), ">=", 0.48),
         must(f"{name}, {EVEN}, gain of the last sums", average(EVEN) - average(EVEN, "accuracy_before_sums"), ">=", 0),
     ]
@@ -103,7 +104,7 @@ def main() -> None:
     parser.add_argument("--only-aims", action="store_true", help="only the trials, and the default on CIFAR-10")
     options = parser.parse_args()
     seeds = (0,) if options.quick else (0, 1, 2)
-    subsets = (QUICK,) if options.quick else _SUBSETS
+    subsets = (_QUICK,) if options.quick else _SUBSETS
     torch.set_num_threads(1)
     reuse_heap()
     with open_work_folder(options.keep) as work:

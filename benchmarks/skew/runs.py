@@ -20,6 +20,12 @@ from workloads.own_data import OwnData, list_examples
 from workloads.training.parameters import load_state, state_arrays
 
 
+def use_folder(task: ClassificationTask[Any, Any], folder: Path, *, held_out: bool) -> None:
+    """Give a task all examples of a folder, for testing or for training."""
+    examples = list_examples(folder, task.settings.takes)
+    task.use_own_data(OwnData(folder, [example._replace(held_out=held_out) for example in examples]))
+
+
 @dataclass(frozen=True, slots=True)
 class TrainedRun:
     """The model that a run has `kept`, and the `averaged` one that it had before any last sums."""
@@ -28,11 +34,11 @@ class TrainedRun:
     kept: SpikingNetwork
     averaged: SpikingNetwork
     energy_j: float
+    bytes_up: int
 
     def use_folder(self, folder: Path, *, held_out: bool) -> None:
-        """Give the task all examples of a folder, for testing or for training."""
-        examples = list_examples(folder, self.task.settings.takes)
-        self.task.use_own_data(OwnData(folder, [example._replace(held_out=held_out) for example in examples]))
+        """See `use_folder`."""
+        use_folder(self.task, folder, held_out=held_out)
 
     def score(self, folder: Path) -> tuple[float, float]:
         """The accuracies of both models."""
@@ -62,4 +68,5 @@ def train(subset: Subset, parts: Path, seed: int, settings: Mapping[str, str], m
         kept = cast(SpikingNetwork, run.model())
         averaged = task.build_model()
         load_state(averaged, before_sums or state_arrays(kept))
-        yield TrainedRun(task, kept, averaged, run.report["final"]["energy_j"])
+        final = run.report["final"]
+        yield TrainedRun(task, kept, averaged, final["energy_j"], final["bytes_up"])

@@ -19,7 +19,6 @@ from workloads import partition
 EVEN, DIRICHLET, FEW_CLASSES, CENTRAL = "even", "Dirichlet 0.1", "two classes each", "central"
 _SCHEMES = {EVEN: "iid", DIRICHLET: "dirichlet", FEW_CLASSES: "classes", CENTRAL: "iid"}
 _MAX_CLASSES = 10
-_MAX_SCORED = 1000
 _MIN_WORKER_EXAMPLES = 10
 
 
@@ -36,6 +35,8 @@ class Subset:
     workload: str = "image-classification"
     settings: Mapping[str, str] = field(default_factory=dict)
     workers: int = 5
+    scored: int = 1000
+    """Most examples for validation, and for the test."""
 
     def create_parts(self, work: Path) -> Path:
         """A folder with `train`, `validation` and `test`. They are the same for all seeds."""
@@ -49,10 +50,10 @@ class Subset:
         validators = set(groups[::5])
         parts = {
             "train": [file for file in files if file.parts[1] not in validators][: self.examples],
-            "validation": [file for file in files if file.parts[1] in validators][:_MAX_SCORED],
+            "validation": [file for file in files if file.parts[1] in validators][: self.scored],
         }
         links = {part / file: source / "train" / file for part, chosen in parts.items() for file in chosen}
-        for file in _shuffle_files(source / "test", classes)[:_MAX_SCORED]:
+        for file in _shuffle_files(source / "test", classes)[: self.scored]:
             links["test" / file] = source / "test" / file
         return _link_files(links, target)
 
