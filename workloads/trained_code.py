@@ -72,6 +72,12 @@ def get_training_digest(name: str) -> str:
     return code.sha256 if code and registry.is_installed(registry.load(name)) else ""
 
 
+def find_other_digest(name: str, digest: str) -> str:
+    """`digest` if it names another version of a workload than this process trains with. Otherwise it is empty."""
+    is_other = digest and get_training_digest(name) and not plugins.has_code(registry.GROUP, name, digest)
+    return digest if is_other else ""
+
+
 def find_trained_code(name: str, digest: object) -> TrainedCode:
     """The code of a workload with a digest from a run, a model file or a task. Without one, it is the installed code.
 

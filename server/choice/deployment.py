@@ -24,7 +24,7 @@ from neurofed.transport.record_names import COMPARED, UNSEEN_BY
 from neurofed.v1.control_pb2 import RunSpec
 from neurofed.v1.monitor_pb2 import ReplacementChecked, RunNoted, Snapshot
 from server.choice.comparison import ModelJudge
-from server.choice.replacement import UNCOVERED_CHOICE, check_replacement, create_judge, find_obstacle
+from server.choice.replacement import OTHER_VERSION, UNCOVERED_CHOICE, check_replacement, create_judge, find_obstacle
 from server.models.deployments import RunModel
 from server.models.lineage import Lineage
 from server.models.versions import load_version
@@ -81,7 +81,7 @@ class Deployment(Stage):
             return
         model_round = self.read_snapshot().model_round
         if (rival := self.find_rival(model_round)) and (kept := load_version(self.context.parts.folder)):
-            self._decide(rival, self.context.parts.divide(kept.model_round, kept.model), round_number)
+            self._decide(rival, self.context.restore_model(kept), round_number)
 
     def _decide(self, rival: RunModel, model: GlobalModel, round_number: int) -> None:
         try:
@@ -109,7 +109,9 @@ class Deployment(Stage):
             judge.run.max_drop_metric = judge.run.max_drop_metric or metrics.BALANCED_ACCURACY
         try:
             if stored.find_code(checkpoint).digest not in ("", get_training_digest(rival_run.workload)):
-                raise _IncomparableError("another version of the package has trained that model")
+                raise _IncomparableError(OTHER_VERSION)
+            if model.other_code:
+                raise _IncomparableError("another version of the package has trained this run's model")
             before = self._score_rival(judge, rival, rival_run, checkpoint, round_number)
         except (ConfigError, DataError) as error:
             raise _IncomparableError(f"that model cannot be scored here ({one_line(str(error))})") from None

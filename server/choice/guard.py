@@ -12,7 +12,7 @@ from typing import Any
 import numpy as np
 
 from neurofed.v1.monitor_pb2 import ReplacementChecked, RunNoted, Snapshot
-from server.choice.replacement import check_replacement, create_judge, find_obstacle
+from server.choice.replacement import OTHER_VERSION, check_replacement, create_judge, find_obstacle
 from server.rounds.checkpoint import Checkpoint, CheckpointStore
 from server.rounds.evaluation import GlobalModel, combine_scores
 from server.rounds.round import Round
@@ -65,7 +65,7 @@ class Guard(Stage):
         if current.begins_cycle and self._context.is_usable(current.previous):
             return current.previous
         if stored := self._store.load_fallback():
-            return self._context.parts.divide(stored.model_round, self._add_classes(stored).model)
+            return self._context.restore_model(self._add_classes(stored))
         return None
 
     def _decide(self, current: Round, earlier: GlobalModel) -> None:
@@ -83,12 +83,15 @@ class Guard(Stage):
             current.refused_scores = current.refused_scores or combine_scores(after.values())
             current.refusal = "worse"
             current.fallback = earlier
+        elif earlier.other_code:  # its weights were scored with today's code, which shows only whether training harms
+            checked = ReplacementChecked(replaces=True, obstacle=OTHER_VERSION)
         self._report(checked, earlier, later)
 
     def _store_refused(self, model: GlobalModel) -> None:
         newest = self._store.newest()
         memory = newest.memory if newest else {}
-        self._store.save_refused(Checkpoint(model.round_number, model.whole, self._fixed_state, memory))
+        refused = Checkpoint(model.round_number, model.whole, self._fixed_state, memory)
+        self._store.save_refused(refused.attribute_to(model.other_code))
 
     def _report(self, checked: ReplacementChecked, earlier: GlobalModel, later: GlobalModel) -> None:
         checked.round = later.round_number

@@ -45,11 +45,13 @@ class _CycleStart:
         fallback_round: the round of the fallback that has the start's tensors.
         constants: the start's `entries`. The run may have gone back to a model with others.
         lacks_examples: whether its head is older than the cycle, so that only training learns the new examples.
+        code_digest: identifies the code that has trained or refitted it.
     """
 
     fallback_round: int
     constants: Mapping[str, str]
     lacks_examples: bool = False
+    code_digest: str = ""
 
 
 class Outcome(NamedTuple):
@@ -127,7 +129,7 @@ class KeepBetter(Stage):
             return
         may_refuse = current.ends_cycle and (self._run.max_drop or is_standing(self._run))
         if may_refuse and context.judges_only_finished(current.number) and (stored := self._store.load_fallback()):
-            current.fallback = context.parts.divide(stored.model_round, self._add_classes(stored).model)
+            current.fallback = context.restore_model(self._add_classes(stored))
 
     def _save_fallback(self, current: Round) -> None:
         saved = self._store.newest()
@@ -142,7 +144,8 @@ class KeepBetter(Stage):
         is_comparable = is_refitted or (plan.choice == "compared" and plan.has_trained_start)
         if current.begins_cycle and is_standing(self._run) and plan.choice != "last" and is_comparable:
             lacks_examples = plan.start == "sums" and not is_refitted
-            self._start = _CycleStart(saved.round_number, current.model.entries, lacks_examples)
+            code_digest = current.model.other_code or self._context.code_digest
+            self._start = _CycleStart(saved.round_number, current.model.entries, lacks_examples, code_digest)
 
     def _load_start(self, current: Round) -> GlobalModel | None:
         """The start of the cycle, as a model of this round. None if the run has gone back to another one since."""
@@ -153,7 +156,8 @@ class KeepBetter(Stage):
             return None
         tensors = {**self._add_classes(stored).model, **stored.cycle_start}
         arrays = flower.to_record({name: tensors[name] for name in current.start.arrays})
-        return replace(current.start, round_number=current.number, arrays=arrays, is_finished=True)
+        other = self._context.find_other_code(self._start.code_digest)
+        return replace(current.start, round_number=current.number, arrays=arrays, is_finished=True, other_code=other)
 
     # -- the decision
 
@@ -191,7 +195,7 @@ class KeepBetter(Stage):
         chosen = outcome.trained_round if outcome.keeps_trained else 0
         roll_back(self._store, chosen)
         parts = self._context.parts
-        model = parts.divide(chosen, stored[chosen].model)
+        model = self._context.restore_model(stored[chosen])
         if chosen != max(stored):
             self._context.scorer.evaluator.show_samples(model)
         kept_scores = outcome.after if chosen else outcome.before
@@ -235,7 +239,7 @@ class KeepBetter(Stage):
         )
 
     def _score_stored(self, judge: ModelJudge, checkpoint: Checkpoint, number: int = 0) -> NodeScores:
-        return judge.score(self._context.parts.divide(checkpoint.model_round, checkpoint.model), number)
+        return judge.score(self._context.restore_model(checkpoint), number)
 
     def _read_evaluation(self, round_number: int) -> ModelEvaluated:
         return read_evaluation(self._store.folder.parent / EVENTS_FILE, round_number)

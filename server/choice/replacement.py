@@ -23,6 +23,7 @@ from server.rounds.stages import StageContext
 UNCOVERED_CHOICE: Final = (
     "epsilon would not cover a choice on the workers' examples, and the aggregator has no test data"
 )
+OTHER_VERSION: Final = "another version of the package has trained that model"
 
 
 def find_obstacle(context: StageContext) -> str:

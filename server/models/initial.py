@@ -45,6 +45,8 @@ class InitialModel:
         random_head: whether its last layer is untrained.
         settings: those of its workload; None if they are not known.
         preset: the name of its preset; empty if it is not known.
+        workload: the name of its workload; empty if it is not known.
+        code_digest: identifies the code of the user's package that has trained it.
     """
 
     title: str
@@ -55,6 +57,8 @@ class InitialModel:
     random_head: bool = False
     settings: object = None
     preset: str = ""
+    workload: str = ""
+    code_digest: str = ""
 
 
 def load_initial(runs: Path, name: str) -> InitialModel:
@@ -89,6 +93,8 @@ def load_initial(runs: Path, name: str) -> InitialModel:
         lineage.is_untrained(checkpoint),
         settings,
         run.preset,
+        run.workload,
+        checkpoint.code_digest or stored.beginning.code.sha256,
     )
 
 
@@ -102,7 +108,16 @@ def _read_model_file(path: Path) -> InitialModel:
     spent = {UNKNOWN_DATA: None} if model.privacy_spent is None else model.privacy_spent
     title = f"the model file {path.name}"
     classes = model.read_output_names()
-    return InitialModel(title, model.weights, classes, spent, settings=model.settings, preset=model.preset)
+    return InitialModel(
+        title,
+        model.weights,
+        classes,
+        spent,
+        settings=model.settings,
+        preset=model.preset,
+        workload=model.workload,
+        code_digest=model.code_digest,
+    )
 
 
 def _find_classes(run: RunSpec) -> tuple[str, ...]:

@@ -17,14 +17,13 @@ from neurofed.v1.monitor_pb2 import Snapshot
 from server.own_data import CLASSES_SETTING
 from server.privacy import resolve_protection
 from server.privacy.central import DPSettings
-from server.rounds.checkpoint import MODEL_ROUND_KEY, UNFINISHED_KEY, Checkpoint
+from server.rounds.checkpoint import LINEAGE_KEY, MODEL_ROUND_KEY, UNFINISHED_KEY, Checkpoint
 from server.rounds.rule_memory import ROUNDS_KEY
 from workloads import registry
 from workloads.own_data import format_class_names
 from workloads.pretrained import frozen
 from workloads.trained_code import TrainedCode, find_trained_code
 
-_STATE_KEY: Final = "lineage"
 _LATER_FIELDS: Final = ("summed", "hands_over", "code_digest", "class_digest")
 UNKNOWN_DATA: Final = "*"
 """In `PrivacySpent`: the model has learned from data of which there is no record."""
@@ -43,7 +42,7 @@ class Lineage:
         noise: this run's noise multiplier; 0 without differential privacy.
         summed: whether a round of sums has set this run's initial model.
         hands_over: whether a run of version 0.4 compares its models with that one. Later runs store a plan.
-        code_digest: identifies the code of the user's package that trains the run, see `workloads.trained_code`.
+        code_digest: identifies the code of the user's package that has trained the model, see `workloads.trained_code`.
         class_digest: of the class names in the sites' Datasets, see `server.training.class_agreement`. Empty if they
             name none, and None if no site has been asked.
     """
@@ -60,7 +59,7 @@ class Lineage:
     @classmethod
     def read(cls, run: RunSpec, checkpoint: Checkpoint) -> Lineage:
         """The lineage in a checkpoint. Checkpoints of 0.2.0 and earlier have none, so it comes from the run."""
-        if stored := checkpoint.state.get(_STATE_KEY):
+        if stored := checkpoint.state.get(LINEAGE_KEY):
             origin = tuple(stored["classes"]), stored["random_head"], stored["inherited_privacy"]
             later = {name: stored[name] for name in _LATER_FIELDS if name in stored}
             return cls(*origin, stored["noise"], **later)
@@ -73,17 +72,12 @@ class Lineage:
     @property
     def state(self) -> dict[str, Any]:
         """The entry of a checkpoint's state."""
-        return {_STATE_KEY: asdict(self)}
+        return {LINEAGE_KEY: asdict(self)}
 
     @staticmethod
     def is_untrained(checkpoint: Checkpoint) -> bool:
         """Whether the model of a checkpoint still has its random last layer."""
-        return not checkpoint.model_round and bool(checkpoint.state.get(_STATE_KEY, {}).get("random_head"))
-
-    @staticmethod
-    def read_code_digest(checkpoint: Checkpoint) -> str:
-        """The `code_digest` of a checkpoint."""
-        return str(checkpoint.state.get(_STATE_KEY, {}).get("code_digest", ""))
+        return not checkpoint.model_round and bool(checkpoint.state.get(LINEAGE_KEY, {}).get("random_head"))
 
     def inherited_cost(self, run: RunSpec) -> float:
         """What the runs before have spent on this run's data. Errors are those of `count_inherited_cost`."""
@@ -116,7 +110,7 @@ class Lineage:
     @staticmethod
     def select_state(run_state: Mapping[str, Any], chosen: Checkpoint) -> dict[str, Any]:
         """The state of a run's newest checkpoint, for a checkpoint with the model of `chosen` in place of its own."""
-        lineage = {_STATE_KEY: chosen.state[_STATE_KEY]} if _STATE_KEY in chosen.state else {}
+        lineage = {LINEAGE_KEY: chosen.state[LINEAGE_KEY]} if LINEAGE_KEY in chosen.state else {}
         mark = {UNFINISHED_KEY: not chosen.is_finished} if UNFINISHED_KEY in run_state else {}
         return {**run_state, **lineage, **mark, MODEL_ROUND_KEY: chosen.model_round}
 
@@ -143,7 +137,7 @@ def find_model_code(run: Snapshot, checkpoint: Checkpoint) -> TrainedCode:
     Raises:
         ConfigError: as `find_trained_code`.
     """
-    return find_trained_code(run.spec.workload, Lineage.read_code_digest(checkpoint) or run.code.sha256)
+    return find_trained_code(run.spec.workload, checkpoint.code_digest or run.code.sha256)
 
 
 def count_inherited_cost(run: RunSpec, spent: PrivacySpent) -> float:

@@ -12,7 +12,7 @@ import os
 import re
 import threading
 from collections.abc import Callable, Collection, Iterator, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any, Final
 
@@ -62,6 +62,8 @@ MODEL_ROUND_KEY: Final = "model-of"
 """In the state of a checkpoint: the round whose model it has, if that is an earlier one."""
 CYCLE_START_KEY: Final = "burst-start"
 """In the state of a checkpoint: what `server.choice.keep_better` remembers."""
+LINEAGE_KEY: Final = "lineage"
+"""In the state of a checkpoint: see `server.models.lineage`."""
 SUMS_KEY: Final = "sums"
 """In the state of a checkpoint: what `server.sums.head_refit` remembers."""
 
@@ -93,6 +95,17 @@ class Checkpoint:
     def is_finished(self) -> bool:
         """False if the model still awaits its last sums. Training continues from it, but nobody gets it by default."""
         return not self.state.get(UNFINISHED_KEY)
+
+    @property
+    def code_digest(self) -> str:
+        """The digest of the user's package that has trained the model. Empty if none was recorded."""
+        return str(self.state.get(LINEAGE_KEY, {}).get("code_digest", ""))
+
+    def attribute_to(self, other_code: str) -> Checkpoint:
+        """This checkpoint, with a model that `other_code` has trained. An empty digest changes nothing."""
+        if not other_code:
+            return self
+        return replace(self, state={**self.state, LINEAGE_KEY: {**self.state[LINEAGE_KEY], "code_digest": other_code}})
 
 
 class CheckpointStore:

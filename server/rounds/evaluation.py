@@ -19,6 +19,7 @@ from neurofed.scoring.paired import unpack_pairs
 from neurofed.scoring.score_counts import pack_counts, unpack_counts
 from neurofed.scoring.scores import Evaluation, combine
 from neurofed.scoring.scores import Scores as ClassifierScores
+from neurofed.transport.record_names import OTHER_CODE
 from neurofed.v1 import monitor_pb2
 from server.aggregation.base import Model
 
@@ -42,6 +43,8 @@ class GlobalModel:
         entries: what a task's configuration needs, so that the worker finds the constants.
         is_shown: whether its test also makes the samples for the page.
         is_finished: false while it awaits its last sums.
+        other_code: the digest of the user's package that has trained it, if the run now has another version. The run
+            cannot compute such a model's own answers, so it reports no scores of it.
     """
 
     round_number: int
@@ -50,6 +53,12 @@ class GlobalModel:
     entries: Mapping[str, str] = field(default_factory=dict)
     is_shown: bool = True
     is_finished: bool = True
+    other_code: str = ""
+
+    @property
+    def task_entries(self) -> dict[str, str]:
+        """What the configuration of each task with this model has."""
+        return {**self.entries, **({OTHER_CODE: self.other_code} if self.other_code else {})}
 
     @property
     def whole(self) -> Model:
@@ -113,7 +122,7 @@ class Evaluator:
 
     def show_samples(self, model: GlobalModel) -> None:
         """Test an earlier model again, so that the page and the report have its samples."""
-        if self._test:
+        if self._test and not model.other_code:
             self.thread.submit(partial(self._test, model)).result()
 
     def publish(self, model: GlobalModel, round_s: float) -> None:
@@ -131,7 +140,7 @@ class Evaluator:
             wall_s = round_s if model.round_number else evaluation_s
             emit(scores, wall_s, evaluation_s)
 
-        if self.has_test_data:
+        if self.has_test_data and not model.other_code:
             self.thread.submit(work)
         elif model.round_number:  # the event also ends the round in every view
             emit({}, round_s, 0.0)

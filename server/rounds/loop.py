@@ -50,8 +50,7 @@ class RoundLoop:
         self.strategy.restore(checkpoint.state, checkpoint.memory)
         for stage in self.stages:
             stage.start_at(checkpoint)
-        model = self.context.parts.divide(checkpoint.model_round, checkpoint.model)
-        self._model = replace(model, is_finished=checkpoint.is_finished)
+        self._model = replace(self.context.restore_model(checkpoint), is_finished=checkpoint.is_finished)
         self._saved_round = checkpoint.round_number
         self.context.scorer.published_round = min(published_round, self._saved_round)  # repeats are scored again
 
@@ -118,8 +117,8 @@ class RoundLoop:
     def _publish_start(self) -> None:
         """Workers do not score a random start."""
         context = self.context
-        is_unscored = not self._saved_round and context.scorer.published_round < 0
-        if is_unscored and context.plan.has_trained_start and context.run.data and self.strategy.workers_evaluate:
+        needs_scores = not self._saved_round and context.scorer.published_round < 0 and not self._model.other_code
+        if needs_scores and context.plan.has_trained_start and context.run.data and self.strategy.workers_evaluate:
             scores = context.scorer.report_first(self._model)
             for stage in self.stages:
                 stage.after_first_scores(self._model, scores)
@@ -167,7 +166,7 @@ class RoundLoop:
     def _create_config(self, current: Round) -> ConfigRecord:
         start = current.start
         older = {} if start.round_number == current.number - 1 else {MODEL_ROUND: start.round_number}
-        return ConfigRecord({**self.config, **start.entries, **older, **current.config})
+        return ConfigRecord({**self.config, **start.task_entries, **older, **current.config})
 
     def _create_checkpoint(self, round_number: int, model: GlobalModel) -> Checkpoint:
         state = {**self.strategy.state, **self.fixed_state, UNFINISHED_KEY: not model.is_finished}
@@ -175,4 +174,4 @@ class RoundLoop:
             state |= stage.state
         if model.round_number != round_number:
             state[MODEL_ROUND_KEY] = model.round_number
-        return Checkpoint(round_number, model.whole, state, self.strategy.arrays)
+        return Checkpoint(round_number, model.whole, state, self.strategy.arrays).attribute_to(model.other_code)

@@ -77,7 +77,8 @@ class Round:
 
     def set_trained(self, arrays: ArrayRecord) -> None:
         """Continue with the aggregate of the workers' updates."""
-        self.model = self.trained = replace(self.start, round_number=self.number, arrays=arrays, is_finished=True)
+        self.trained = replace(self.start, round_number=self.number, arrays=arrays, is_finished=True, other_code="")
+        self.model = self.trained
 
     def make_last(self) -> None:
         """End the run after this round. Call it in `Stage.before_training`, so that all stages know it in time."""

@@ -106,7 +106,7 @@ class Scorer:
             older = current.fallback.round_number
             text = f"its model is {current.refusal}, so the run continues from that of round {older}"
             self._emit(RunNoted(text=f"round {current.number}: {text}"))
-        elif self._strategy.workers_evaluate:
+        elif self._strategy.workers_evaluate and not model.other_code:
             event, workers = self._score_everywhere(model, current.began_s, max(MIN_WAIT_S, current.elapsed_s))
             self._report(_add_drift(event, current, workers or self.evaluator.score(model)))
 
@@ -135,7 +135,7 @@ class Scorer:
 
     def _create_config(self, round_number: int, model: GlobalModel) -> dict[str, Any]:
         cycle = {BURST_ROUND: find_burst_start(self._run, round_number)} if is_standing(self._run) else {}
-        return {**self._config, **model.entries, **cycle}
+        return {**self._config, **model.task_entries, **cycle}
 
     def _report(self, event: ModelEvaluated) -> None:
         self._emit(event)
@@ -153,7 +153,8 @@ def _describe(
 def _add_drift(event: ModelEvaluated, current: Round, scores: Scores) -> ModelEvaluated:
     """The first round of a later cycle also has the earlier model's scores on today's examples."""
     earlier = combine_scores((current.fallback_scores or {}).values())
-    if current.begins_cycle and current.number > 1 and have_same_examples(earlier, scores):
+    follows_cycle = current.begins_cycle and current.number > 1
+    if follows_cycle and not current.fallback.other_code and have_same_examples(earlier, scores):
         event.earlier_round = current.fallback.round_number
         event.earlier_metrics.update({name: score for name, score in earlier.items() if "/" not in name})
     return event

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any
 
 from google.protobuf.message import Message as Payload
@@ -29,6 +29,8 @@ class StageContext:
         parts: divides whole models.
         emit: writes an event to the run's log.
         awaits_refit: whether a trained model is unfinished until its head is refitted.
+        code_digest: identifies the code of the user's package that now trains the run.
+        find_other_code: turns a stored model's digest into its `GlobalModel.other_code`.
     """
 
     run: RunSpec
@@ -37,6 +39,13 @@ class StageContext:
     parts: ModelParts
     emit: Callable[[Payload], object]
     awaits_refit: bool = False
+    code_digest: str = ""
+    find_other_code: Callable[[str], str] = lambda _digest: ""
+
+    def restore_model(self, checkpoint: Checkpoint) -> GlobalModel:
+        """The model of a checkpoint. It keeps the code that has trained it. Errors as in `ModelParts.divide`."""
+        model = self.parts.divide(checkpoint.model_round, checkpoint.model)
+        return replace(model, other_code=self.find_other_code(checkpoint.code_digest))
 
     def is_usable(self, model: GlobalModel) -> bool:
         """Whether users may get this model."""

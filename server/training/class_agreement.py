@@ -15,7 +15,7 @@ from neurofed.transport.record_names import WITHHELD
 from server.models.lineage import Lineage
 from server.rounds.checkpoint import Checkpoint
 from server.rounds.class_lists import collect_class_lists
-from server.training.federation import Federation
+from server.training.federation import Federation, read_origin
 from server.training.preparation import PreparedRun
 from workloads.data.private.class_names import are_class_numbers, parse_class_names
 
@@ -38,9 +38,10 @@ def agree_on_classes(prepared: PreparedRun, federation: Federation, start: Check
     digest = find_common_digest({**owners, "the aggregator's folder": prepared.data.class_digests})
     if not (owners or digest):  # nobody has answered, so a resumed run asks again
         return start
-    origin = replace(origin, class_digest=digest)
-    federation.config.update(origin.task_config(prepared.run, prepared.services.begun_unix_s))
-    return replace(start, state={**start.state, **origin.state})
+    agreed = replace(start, state={**start.state, **replace(origin, class_digest=digest).state})
+    config = read_origin(prepared.run, agreed).task_config(prepared.run, prepared.services.begun_unix_s)
+    federation.config.update(config)
+    return agreed
 
 
 def _only_counts_classes(prepared: PreparedRun) -> bool:

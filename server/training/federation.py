@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from itertools import islice
 from typing import TYPE_CHECKING, Any
@@ -47,6 +47,7 @@ from server.training.services import AppServices, format_run_path
 from server.training.strategy import create_strategy
 from workloads import registry
 from workloads.task import AnyTask
+from workloads.trained_code import find_other_digest, get_training_digest
 from workloads.training import device
 from workloads.training.parameters import release
 
@@ -73,10 +74,15 @@ class Federation:
     balance: ClassBalance
 
 
+def read_origin(run: RunSpec, start: Checkpoint) -> Lineage:
+    """The lineage of the models that this process trains. Another version of the package may have trained `start`."""
+    return replace(Lineage.read(run, start), code_digest=get_training_digest(run.workload))
+
+
 def create_federation(grid: Grid, prepared: PreparedRun, start: Checkpoint) -> Federation:
     """Prepare the workers' side for the rounds after `start`, and write to the log that they begin."""
     run, sums, services = prepared.run, prepared.inputs.sums, prepared.services
-    origin = Lineage.read(run, start)
+    origin = read_origin(run, start)
     shared = prepared.parts.select_shared(start.model)
     strategy = create_strategy(grid, prepared, origin, shared)
     config = _create_task_config(prepared.inputs, origin, services)
@@ -106,7 +112,12 @@ def create_loop(prepared: PreparedRun, federation: Federation, plan: RunPlan, or
     )
     scorer = Scorer(run, config, strategy, grid, evaluator, services.emit)
     awaits_refit = federation.runner is not None and plan.awaits_sums(run) and not parts.personal
-    context = StageContext(run, plan, scorer, parts, services.emit, awaits_refit)
+    submitted_digest = services.read_snapshot().code.sha256
+
+    def find_other_code(digest: str) -> str:
+        return find_other_digest(run.workload, digest or submitted_digest)  # as in `find_model_code`
+
+    context = StageContext(run, plan, scorer, parts, services.emit, awaits_refit, origin.code_digest, find_other_code)
     stages = _create_stages(context, prepared.task, federation.runner, origin, services)
     deployment = Deployment(
         context=context,

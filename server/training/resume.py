@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
-
 from flwr.serverapp import Grid
 
 from neurofed.errors import ConfigError
@@ -11,7 +9,6 @@ from neurofed.options.plan import RunPlan
 from server.compat.checkpoints import upgrade_checkpoint
 from server.compat.plans import resume_plan
 from server.compat.upgrades import record_upgrade
-from server.models.lineage import Lineage
 from server.models.new_classes import extend_checkpoint
 from server.planning import (
     PlanInputs,
@@ -19,9 +16,8 @@ from server.planning import (
 from server.rounds.checkpoint import Checkpoint
 from server.rounds.loop import RoundLoop
 from server.training.class_agreement import agree_on_classes
-from server.training.federation import create_federation, create_loop, lacks_classes
+from server.training.federation import create_federation, create_loop, lacks_classes, read_origin
 from server.training.preparation import PreparedRun
-from workloads.trained_code import get_training_digest
 
 
 def resume_run(grid: Grid, prepared: PreparedRun, stored: Checkpoint) -> RoundLoop:
@@ -29,10 +25,7 @@ def resume_run(grid: Grid, prepared: PreparedRun, stored: Checkpoint) -> RoundLo
     run, task, services = prepared.run, prepared.task, prepared.services
     has_new_classes = lacks_classes(run, stored, task)
     start = extend_checkpoint(run, stored, task, prepared.network) if has_new_classes else stored
-    origin = Lineage.read(run, start)
-    if digest := get_training_digest(run.workload):  # the package may have been edited since the checkpoint
-        origin = replace(origin, code_digest=digest)
-        start = replace(start, state={**start.state, **origin.state})
+    origin = read_origin(run, start)
     snapshot = services.read_snapshot()
     plan = resume_plan(prepared.inputs, snapshot, origin)
     _require_planned_data(plan, prepared.inputs)
@@ -43,7 +36,7 @@ def resume_run(grid: Grid, prepared: PreparedRun, stored: Checkpoint) -> RoundLo
     if has_new_classes:
         federation.strategy.start_from(prepared.parts.select_shared(start.model))
 
-    loop = create_loop(prepared, federation, plan, Lineage.read(run, start))
+    loop = create_loop(prepared, federation, plan, read_origin(run, start))
     loop.start_at(upgrade_checkpoint(start, loop.context, services.checkpoints), services.evaluated_round)
     return loop
 

@@ -32,13 +32,13 @@ from server.rounds.strategy import RuleStrategy
 from server.sums.head_refit import describe_first_sums
 from server.sums.steps import SumsRunner
 from server.training.class_agreement import agree_on_classes
-from server.training.federation import create_federation, create_loop
+from server.training.federation import create_federation, create_loop, read_origin
 from server.training.preparation import PreparedRun
 from server.training.services import AppServices
 from workloads import registry
 from workloads.rules import ChecksReplay
 from workloads.task import AnyTask
-from workloads.trained_code import get_training_digest
+from workloads.trained_code import find_other_digest, get_training_digest
 from workloads.training.constants import omit_tensors
 from workloads.training.parameters import state_arrays
 
@@ -62,7 +62,7 @@ def start_run(grid: Grid, prepared: PreparedRun) -> RoundLoop:
     if runner and runner.method.before_training and not run.initial:
         start = _sum_round_zero(runner, prepared.network, start, prepared.parts, federation.strategy)
 
-    origin = Lineage.read(run, start)
+    origin = read_origin(run, start)
     plan = plan_run(inputs, origin)
     services.emit(plan.to_event())
     services.emit_notes(list_plan_notes(inputs, plan))
@@ -91,6 +91,7 @@ def _create_first_checkpoint(
     model: Model = state_arrays(network)
     lineage = Lineage(task.classes, code_digest=get_training_digest(run.workload))
     state = {}
+    other_code = ""
     if run.new_classes:
         require_extensible(run, model, task.classes)
     if run.initial:
@@ -100,11 +101,13 @@ def _create_first_checkpoint(
         lineage = replace(lineage, random_head=random_head, inherited_privacy=initial.privacy_spent)
         state = {"inherited": initial.typical_distance}
         notes.append(note)
+        is_same_model = initial.workload == run.workload and initial.classes in ((), task.classes) and not random_head
+        other_code = find_other_digest(run.workload, initial.code_digest) if is_same_model else ""
     if isinstance(protection := resolve_protection(run, rounds, lineage.inherited_cost(run)), DPSettings):
         lineage = replace(lineage, noise=protection.noise)
         notes.extend(lineage.describe_privacy(run))
     services.emit_notes(notes)
-    return Checkpoint(0, model, {**state, **lineage.state})
+    return Checkpoint(0, model, {**state, **lineage.state}).attribute_to(other_code)
 
 
 def _describe_counting(run: RunSpec, network: SpikingNetwork) -> list[str]:

@@ -133,16 +133,13 @@ class RunFollower:
             yield file
 
     def _load(self, checkpoint: Checkpoint) -> int:
-        from server.models.lineage import Lineage
-
-        code_digest = Lineage.read_code_digest(checkpoint)
         shapes = {name: tuple(tensor.shape) for name, tensor in self.predictor.trained.state_dict().items()}
         fits = shapes == {name: array.shape for name, array in checkpoint.model.items()}
-        if fits and code_digest == self._code_digest:
+        if fits and checkpoint.code_digest == self._code_digest:
             self.predictor.load_weights(checkpoint.model)
             return checkpoint.model_round
         model = load_model(self._run, "", self._out)
         rebuilt = model.predictor()
         rebuilt.chip, self.predictor = self.predictor.chip, rebuilt
-        self._code_digest = code_digest
+        self._code_digest = checkpoint.code_digest
         return model.round_number
