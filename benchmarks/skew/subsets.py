@@ -37,17 +37,19 @@ class Subset:
     workers: int = 5
     scored: int = 1000
     """Most examples for validation, and for the test."""
+    fold: int = 0
+    """Which fifth of the training part is for validation."""
 
     def create_parts(self, work: Path) -> Path:
         """A folder with `train`, `validation` and `test`. They are the same for all seeds."""
-        target = work / f"{self.name}-{self.examples}"
+        target = work / f"{self.name}-{self.examples}-{self.fold}"
         if target.exists():
             return target
         source = self._unpack(work)
         classes = sorted(folder.name for folder in (source / "train").iterdir())[:_MAX_CLASSES]
         files = _shuffle_files(source / "train", classes)
         groups = list(dict.fromkeys(file.parts[1] for file in files))
-        validators = set(groups[::5])
+        validators = set(groups[self.fold :: 5])
         parts = {
             "train": [file for file in files if file.parts[1] not in validators][: self.examples],
             "validation": [file for file in files if file.parts[1] in validators][: self.scored],

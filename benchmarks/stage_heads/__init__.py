@@ -1,0 +1,1 @@
+"""Which stages the head refit of each classifier should read."""
