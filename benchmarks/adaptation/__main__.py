@@ -4,15 +4,15 @@ Five boards run the preset `pretrained` as real processes. *Night*: they have 90
 others, made grey, dim and noisy. *Another camera*: they have Office-31's `amazon`, and one then gets five `webcam`
 photos of each class. Accuracies are on the test photos of both scenes. The central head is scikit-learn's, on the same
 features and on all the boards' files, also those that they hold out. *Tracks*: they have 20 tracks of four traffic
-signs as sessions; the other tracks of these signs should not be unknown. The classes of the waste are uneven, so a run
-balances them. *Night, unbalanced* repeats the night with `class_sizes=even`.
+signs as sessions; the other tracks of these signs should not be unknown. The classes of the waste and of `amazon` are
+uneven, so a run balances them. The variants *unbalanced* repeat these two scenes with `class_sizes=even`.
 
 *One board* with `--trust-aggregator` gets the files of the night, and so do three without it. *Night videos*: three
 boards with `tclsta` have 120 Weizmann clips of six people, one of them then gets 20 night clips, and 32 clips of three
 other people test the model. *Alerts* come from drawn answers. *Still scene*: a camera sends a photo with noise as
 Motion JPEG, 640x480 at 10 frames a second; a change is an object of 32x32 pixels.
 
-This takes about 25 CPU minutes. With --quick, only alerts and the night are measured, on digits with a tiny backbone.
+This takes about 15 CPU minutes. With --quick, only alerts and the night are measured, on digits with a tiny backbone.
 """
 
 from __future__ import annotations
@@ -44,7 +44,7 @@ from benchmarks.support.ledger import Ledger, Row, make_parser, mean_of, subtrac
 from workloads.class_sizes import EVEN
 from workloads.image_classification.model import FeatureClassifier
 
-NIGHT, UNBALANCED, CAMERA, TRACKS = "night", "night, unbalanced", "another camera", "tracks"
+NIGHT, CAMERA, TRACKS = "night", "another camera", "tracks"
 ONE_BOARD, VIDEOS, ALERTS, STILL = "one board", "night videos", "alerts", "still scene"
 _PRESET, _NIGHT_FRAMES = "pretrained", 100
 _ONE_STATE = "1/homes/worker-0/neurofed/worker-0"
@@ -148,11 +148,12 @@ def main() -> None:
             ledger.once({"variant": ALERTS, "seed": seed}, partial(measure_alerts, 100_000, seed))
             if options.quick:
                 continue
-            unbalanced = partial(measure_change, night, seed, {"class_sizes": EVEN})
-            ledger.once({"variant": UNBALANCED, "seed": seed}, unbalanced)
             office = PhotoSet.unpack("office31", work).folder
             camera = scenes.plan_new_camera(PhotoSet(office / "amazon"), PhotoSet(office / "webcam"), seed)
             ledger.once({"variant": CAMERA, "seed": seed}, partial(measure_change, camera, seed, settings))
+            for scene, change in ((NIGHT, night), (CAMERA, camera)):
+                unbalanced = partial(measure_change, change, seed, {"class_sizes": EVEN})
+                ledger.once({"variant": f"{scene}, unbalanced", "seed": seed}, unbalanced)
             signs = PhotoSet.unpack("gtsrb32", work)
             ledger.once({"variant": TRACKS, "seed": seed}, partial(measure_tracks, signs, seed))
             fleets = work / f"fleets-{seed}"
