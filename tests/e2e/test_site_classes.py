@@ -91,3 +91,17 @@ def test_a_site_that_keeps_its_class_names_private_needs_them_listed(federation)
     assert_refused_before_round_one(federation, "counted", "its --data-tells keeps them private")
     submit(federation, "listed", 1, "--set", f"workload.classes={USUAL.replace(' ', ',')}")
     assert federation.report("listed")["state"] == "completed"
+
+
+def test_sites_behind_a_relay_are_compared(federation):
+    file = federation.folder / "relay-address"
+    federation.start("relay", federation.address, "--name", "coast", "--workers", "2", "--address-file", str(file))
+    federation.wait_until(file.exists, "a relay")
+    join(federation, "east", USUAL, address=file.read_text())
+    join(federation, "west", OTHER, address=file.read_text())
+    submit(federation, "different", 1, "--strategy", "tree")
+    assert_refused_before_round_one(federation, "different", "the classes within coast differ")
+    write_classes(federation, "west", USUAL)
+    submit(federation, "same", 1, "--strategy", "tree")
+    assert federation.report("same")["state"] == "completed"
+    assert not federation.events("same", "task_failed")
