@@ -154,3 +154,26 @@ def test_a_teacher_that_is_called_by_its_forward_method_is_named_and_counted(bui
     _, direct = run_step(lambda _, scores: distil(teacher.forward, scores.sum(0)))
     assert list(direct) == list(called)
     assert type(teacher).forward is forward
+
+
+@pytest.mark.slow
+def test_a_run_pays_the_same_for_a_teacher_however_its_loop_calls_it(tmp_path):
+    teacher = SpikingNetwork({"hidden": SpikingLinear(12, 512), "scores": Readout(512, 4)}).eval()
+    data = INPUTS[0], torch.arange(4)
+
+    def measure_energy_j(call):
+        def train(model, batches, optimizer, context):
+            for inputs, targets in batches:
+                loss = F.cross_entropy(model(inputs), targets)
+                with torch.no_grad():
+                    call(inputs.expand(4, -1, -1))
+                loss.backward()
+                context.log(loss=loss)
+
+        options = {"rounds": 1, "train": train, "out": tmp_path, "progress": False}
+        return neurofed.federate(lambda: nn.Linear(12, 4), [data], nudge(data), **options).report["final"]["energy_j"]
+
+    without, called = measure_energy_j(lambda _: None), measure_energy_j(teacher)
+    assert called > 1.5 * without
+    direct = measure_energy_j(lambda x: teacher.forward(x))  # noqa: PLW0108 (the loop looks the method up)
+    assert direct == pytest.approx(called)
