@@ -181,7 +181,7 @@ def read_table(
     lines = unicodedata.normalize("NFC", read_text(path, what, error)).split("\n")
     ordered = [column for column in columns if not column.needs_title]
     try:
-        delimiter, header, records = _find_layout(lines, columns, _parse)
+        delimiter, header, records = _find_layout(lines, columns, parse_rows)
         if header:
             header, positions = _locate_columns(header, records, columns)
             width = len(header.cells)
@@ -217,7 +217,7 @@ def stream_table(path: Path, columns: Sequence[Column]) -> TableStream:
     titles_line, titles = header or (0, [])
 
     def iter_records() -> Iterator[Record]:
-        every = _parse(_iter_lines(path), delimiter)
+        every = parse_rows(_iter_lines(path), delimiter)
         return (record for record in every if record.line > titles_line and record.cells != titles)
 
     has_row_numbers = header and _has_index(records, len(titles))  # R writes no title for them
@@ -274,7 +274,7 @@ def _require_text(record: Record) -> None:
         raise create_line_error(record.line, NOT_TEXT_ADVICE)
 
 
-def _parse(lines: Iterable[str], delimiter: str) -> Iterator[Record]:
+def parse_rows(lines: Iterable[str], delimiter: str) -> Iterator[Record]:
     """The rows that are not empty.
 
     Raises:
@@ -299,7 +299,7 @@ def _parse(lines: Iterable[str], delimiter: str) -> Iterator[Record]:
 def _parse_until_error(lines: Iterable[str], delimiter: str) -> Iterator[Record]:
     """For a look at a table: the delimiter may be wrong, or the lines may end within a cell."""
     with contextlib.suppress(DataError):
-        yield from _parse(lines, delimiter)
+        yield from parse_rows(lines, delimiter)
 
 
 def _trim(line: int, cells: Iterable[str]) -> Iterator[Record]:

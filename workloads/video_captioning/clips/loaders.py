@@ -2,23 +2,25 @@
 
 from __future__ import annotations
 
-import contextlib
-import csv
 import re
-from collections.abc import Iterator, Mapping
+from collections import Counter
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Literal
 
 from neurofed.errors import ConfigError, DataError
-from neurofed.storage.text_files import CELL_PADDING, read_json, read_lines
+from neurofed.storage.text_files import CELL_PADDING, read_json, read_lines, read_text
 from workloads.data.captions import split_words
 from workloads.data.private.folders import format_file_names
+from workloads.data.tables import create_line_error, parse_rows
 from workloads.notices import warn_once
 from workloads.readers.videos import find_video
 
 Split = Literal["train", "validation", "test"]
 _FILE_AND_CLIP = re.compile(r"(.+?)[\s,;\"]+([^\s,;\"]+)")
+_SEPARATOR = re.compile("[ ,;]")
+_SEPARATOR_NAMES = {"\t": "a tab", " ": "a space", ",": "a comma", ";": "a semicolon"}
 _MSVD_FILES: Mapping[Split, str] = {"train": "train", "validation": "val", "test": "test"}
 _MSRVTT_SPLITS: Mapping[str, Split] = {"train": "train", "validate": "validation", "test": "test"}
 
@@ -34,33 +36,37 @@ class ListedClip:
 
 
 def read_sentences(path: Path) -> dict[str, list[tuple[str, ...]]]:
-    """Read captions from lines `NAME<TAB>CAPTION`. Instead of the tab there may be a space, comma or semicolon.
+    """Read captions from lines `NAME<TAB>CAPTION`. A file without tabs may have spaces, commas or semicolons instead.
 
     Lines that begin with `#` are comments.
 
     Raises:
-        DataError: if the file is not text, or a line has no caption.
+        DataError: if the file is not text, or a line has no caption or another separator.
     """
+    lines = read_text(path, "a list of captions", DataError).split("\n")
+    lines = ["" if line.lstrip(CELL_PADDING).startswith("#") else line for line in lines]
+    separator = _choose_separator([line.strip(CELL_PADDING) for line in lines])
     found: dict[str, list[tuple[str, ...]]] = {}
-    for number, line in read_lines(path, "a list of captions", DataError):
-        if line.startswith("#"):
-            continue
-        name, *captions = _split_line(line)
-        words = split_words(captions[0]) if len(captions) == 1 else ()
-        if not words:
-            raise DataError(f"{path.name}, line {number}: expected NAME, a tab and a caption with words, got {line!r}")
-        found.setdefault(name.strip(CELL_PADDING), []).append(words)
+    try:
+        for number, cells in parse_rows(lines, separator):
+            name, *others = filter(None, cells)
+            captions = [" ".join(others)] if separator == " " else others
+            words = split_words(captions[0]) if len(captions) == 1 else ()
+            if not words or (separator != "\t" and _SEPARATOR.search(name)):
+                expected = f"NAME, {_SEPARATOR_NAMES[separator]} and a caption with words"
+                raise create_line_error(number, f"expected {expected}, got {lines[number - 1]!r}")
+            found.setdefault(name.strip(CELL_PADDING), []).append(words)
+    except DataError as error:
+        raise DataError(f"{path.name}, {error}") from None
     return found
 
 
-def _split_line(line: str) -> list[str]:
-    """The clip's name and its caption. More cells if the line is from a table with more columns."""
-    delimiter = "\t" if "\t" in line else next((char for char in line if char in " ,;"), ",")
-    if delimiter == " ":
-        return line.split(" ", 1)
-    with contextlib.suppress(csv.Error):  # a cell that is too long for `csv` is not a caption
-        return [cell for cell in next(csv.reader([line], delimiter=delimiter)) if cell.strip()]
-    return [line]
+def _choose_separator(lines: Sequence[str]) -> str:
+    """The one separator of a file: a tab, or else what follows most names."""
+    if any("\t" in line for line in lines):
+        return "\t"
+    counts = Counter(found[0] for found in map(_SEPARATOR.search, lines) if found)
+    return max(counts, key=counts.__getitem__, default="\t")
 
 
 def list_msvd(folder: Path, split: Split) -> list[ListedClip]:

@@ -17,9 +17,10 @@ from workloads.video_captioning.clips.loaders import read_sentences
 DATA = Path(os.environ.get("NEUROFED_DATA", "../shared/data")) / "video"
 
 
-def test_sentences_with_tabs_or_spaces_and_comments(tmp_path):
+@pytest.mark.parametrize("gap", ["\t", " "])
+def test_sentences_with_tabs_or_spaces_and_comments(tmp_path, gap):
     path = tmp_path / "s.txt"
-    path.write_text("# a comment\nvid1\ta cat\n\nvid1\tit sits\nx_1_2 a dog runs\n")
+    path.write_text(f"# a comment\nvid1{gap}a cat\n\nvid1{gap}it sits\nx_1_2{gap}a dog, runs\n")
     assert read_sentences(path) == {"vid1": [("a", "cat"), ("it", "sits")], "x_1_2": [("a", "dog", "runs")]}
     path.write_text("vid1\ta cat\nvid2\t...\n")
     with pytest.raises(DataError, match="line 2: expected NAME, a tab and a caption"):
@@ -45,6 +46,22 @@ def test_sentences_as_windows_and_spreadsheets_save_them(tmp_path, encoding, tex
 def test_a_third_column_is_no_part_of_the_caption(tmp_path, more):
     (tmp_path / "s.txt").write_text(f"vid1\ta cat sits\n{more}\n")
     with pytest.raises(DataError, match="line 2: expected NAME, a tab and a caption"):
+        read_sentences(tmp_path / "s.txt")
+
+
+@pytest.mark.parametrize(
+    ("text", "problem"),
+    [
+        ("vid1\ta cat\nthat sits\n", "line 2: expected NAME, a tab and"),
+        ("Captions of 2024\nvid1\ta cat\n", "line 1: expected NAME, a tab and"),
+        ("vid1,a cat\nthat sits, and eats\nvid2,a dog\n", "line 2: expected NAME, a comma and"),
+        ("vid1 a cat\nvid2;a dog\nvid3 an ox\n", "line 2: expected NAME, a space and"),
+        ('vid1\t"a cat\nvid2\ta dog\n', "line 1: a cell begins with a quotation mark"),
+    ],
+)
+def test_a_file_of_sentences_has_one_separator(tmp_path, text, problem):
+    (tmp_path / "s.txt").write_text(text)
+    with pytest.raises(DataError, match=rf"s\.txt, {problem}"):
         read_sentences(tmp_path / "s.txt")
 
 
