@@ -7,6 +7,7 @@ import shlex
 import numpy as np
 import pytest
 from support.folders import CLASSES, write_video
+from support.formats import of_format
 from support.manual import read_section
 from support.processes import run
 from support.published import UCF_CLASSES, write_ucf101
@@ -16,6 +17,7 @@ SMALL = {"split": ("--workers", "2"), "check": ("--preset", "tiny"), "run": ("--
 """The default preset would download its backbones."""
 
 
+@of_format("ucf101")
 def test_ucf101_trains_as_it_unpacks_and_is_scored_on_its_test_list(tmp_path):
     rng = np.random.default_rng(0)
 

@@ -1,9 +1,8 @@
 """Folders have the examples, labels, splits and groups of version 0.9.0. Groups decide what epsilon covers."""
 
 import pytest
+from support.formats import case_of
 from support.recorded_folders import REFUSED, describe_case, load_cases, write_case
-
-from workloads.data.private import formats
 
 NOW_REFUSED = {
     *(108, 109, 110, 111, 112, 113, 341, 347),  # times that were not read, so that a moment labelled its whole video
@@ -18,6 +17,16 @@ NOW_REFUSED = {
 """The lines of the folders that 0.9.0 has misread with a warning."""
 NOW_IN_TRACKS = {303, 332}
 """The lines of the folders whose frames were held out one by one."""
+OF_FORMATS = {
+    "activity_net": {107, 169},
+    "edge_impulse": {418},
+    "elan": {96, 97, 98, 100, 101, 102, 103, 136, 162, 163, 164, 165, 170},
+    "hmdb51": {179, 180, 181, 182, 183},
+    "label_studio": {105, 106, 122, 156, 157, 158, 159, 160, 161, 241, 242, 340},
+    "roboflow": {29, 61, 62},
+    "ucf101": {175, 176, 177, 178, 184, 189, 191},
+}
+"""The lines of the folders that need a format, by its module."""
 
 
 @pytest.fixture(scope="module")
@@ -32,39 +41,13 @@ def drop_sides(rows):
 
 
 @pytest.mark.slow
-def test_each_folder_has_its_recorded_listing(cases):
-    for line, (folder, case) in cases.items():
+@pytest.mark.parametrize("module", ["no format", *(case_of(module, module) for module in OF_FORMATS)])
+def test_each_folder_has_its_recorded_listing(cases, module):
+    for line in sorted(OF_FORMATS.get(module) or set(cases).difference(*OF_FORMATS.values())):
+        folder, case = cases[line]
         found = describe_case(folder, case)
         if line in NOW_IN_TRACKS:
             assert drop_sides(found) == drop_sides(case["listing"])
             assert all(row.split("|")[3] == row.split("|")[4] for row in found)
         else:
             assert found == (REFUSED if line in NOW_REFUSED else case["listing"]), (line, case["name"])
-
-
-@pytest.mark.drill
-@pytest.mark.parametrize("removed", formats.load_formats(), ids=lambda one: one.name)
-def test_without_one_format_all_other_folders_are_read_alike(cases, monkeypatch, removed):
-    others = tuple(one for one in formats.load_formats() if one is not removed)
-    matched = []
-
-    def watch(test):
-        def call(*arguments):
-            matched.append(True)  # it may raise an error
-            matched[-1] = test(*arguments)
-            return matched[-1]
-
-        return call
-
-    tests = {name: watch(getattr(removed, name)) for name in ("matches", "states_class") if hasattr(removed, name)}
-    changed = 0
-    for line, (folder, case) in cases.items():
-        matched.clear()
-        monkeypatch.setattr(formats, "load_formats", lambda: (*others, removed._replace(**tests)))
-        before = describe_case(folder, case)
-        is_its_own = any(matched)
-        monkeypatch.setattr(formats, "load_formats", lambda: others)
-        is_changed = describe_case(folder, case) != before
-        assert is_its_own or not is_changed, line
-        changed += is_its_own
-    assert changed

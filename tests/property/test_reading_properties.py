@@ -8,6 +8,7 @@ from functools import partial
 from typing import NamedTuple
 
 import pytest
+from support.formats import case_of
 
 from worker.data.own_data import OwnFolder
 from worker.state import StateStore
@@ -179,6 +180,13 @@ WRITERS = {
     "clips as frames in classes with a table": partial(write_table, "{label}/take{number}"),
     "clips as ranges of frames": partial(write_ranges, "frames/{group}"),
 }
+FORMATS = {
+    "images of Roboflow": "roboflow",
+    "images of Edge Impulse": "edge_impulse",
+    "images of Label Studio, CSV": "label_studio",
+    "images of Label Studio, JSON": "label_studio",
+}
+"""The layouts that need a format. A plain table gives the same rows as these files of Hugging Face."""
 
 
 def find_number(folder, example):
@@ -204,7 +212,7 @@ def join_groups(items):
     return sorted(map(sorted, groups.values()))
 
 
-@pytest.mark.parametrize("name", WRITERS)
+@pytest.mark.parametrize("name", [case_of(FORMATS[name], name) if name in FORMATS else name for name in WRITERS])
 @pytest.mark.parametrize(
     "seed",
     [

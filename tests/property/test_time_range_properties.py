@@ -8,6 +8,7 @@ from fractions import Fraction
 import numpy as np
 import pytest
 from support.common import need
+from support.formats import case_of
 from support.numbered_videos import read_number, read_numbers, write_numbered
 
 from workloads.data.private.listing import Layout, read_folder
@@ -90,6 +91,7 @@ IN_SECONDS = {
     "ActivityNet": write_activity_net,
     "Label Studio": write_label_studio,
 }
+FORMATS = {"ELAN": "elan", "ActivityNet": "activity_net", "Label Studio": "label_studio"}
 IN_FRAMES = {
     "frames": write_table(("first_frame", "last_frame"), lambda start, end: (start, end - 1)),
     "numbers of frames": write_table(("start_frame", "duration"), lambda start, end: (start, end - start)),
@@ -106,7 +108,9 @@ def list_shown(times_s, start_s, end_s):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
-@pytest.mark.parametrize("kind", [*IN_SECONDS, *IN_FRAMES])
+@pytest.mark.parametrize(
+    "kind", [case_of(FORMATS[kind], kind) if kind in FORMATS else kind for kind in IN_SECONDS | IN_FRAMES]
+)
 def test_a_range_has_the_frames_that_are_shown(tmp_path, kind, seed):
     rng = np.random.default_rng([seed, *kind.encode()])
     folder = tmp_path / "data"

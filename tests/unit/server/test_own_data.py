@@ -68,6 +68,8 @@ def test_classes_that_the_run_names_stay():
     [
         ([("a", "bird cat"), ("b", "Bird")], "'Bird' of b and 'bird' of a"),
         ([("a", "big_cat dog"), ("b", "bigcat")], "'big_cat' of a and 'bigcat' of b"),
+        ([("a", "sit fall"), ("b", "sit.")], "'sit' of a and 'sit.' of b"),
+        ([("a", "sit fall \uff53it")], "'sit' of a and '\uff53it' of a"),
         ([("a", "bird"), ("b", "bird")], "the workers have 1"),
         ([("a", ""), ("b", "")], "none reported"),
     ],
@@ -75,6 +77,12 @@ def test_classes_that_the_run_names_stay():
 def test_classes_that_cannot_be_used_are_named_with_their_workers(workers, said):
     with pytest.raises(ConfigError, match=said):
         agree_on_data(_run(), [_camera(*worker) for worker in workers])
+
+
+def test_similar_classes_that_a_run_names_stay():
+    run = _run()
+    run.settings["classes"] = "sit,sit."
+    assert list(agree_on_data(run, [_camera("a", "sit sit.")]).classes) == ["sit", "sit."]
 
 
 def test_workers_with_different_classes_are_advised_last_sums():

@@ -82,6 +82,17 @@ def test_the_ranges_of_a_video_that_was_trained_on_whole_are_not_scored(tmp_path
     assert list_scored(tmp_path, run, number, initial, CLIPS) == {"b.mp4#t=0,1"}
 
 
+@GOING_ON
+def test_a_run_keeps_two_spellings_of_a_class_and_their_held_out_examples(tmp_path, run, number, initial):
+    labels = dict(zip([f"{name}.png" for name in (*HELD[:2], *KEPT[:18])], ["sit", "sit."] * 10, strict=True))
+    write(tmp_path, labels, "file,label\n" + "".join(f"{path},{label}\n" for path, label in labels.items()))
+    store_round(tmp_path, by_name(labels), 9)
+    own = open_folder(tmp_path).load_round(IMAGES, StateStore(tmp_path / "state"), run, number, initial)
+    own.keep_classes(["sit", "sit."])
+    assert {example.path: example.label for example in own.test} == dict(list(labels.items())[:2])
+    assert {example.path: example.label for example in own.train} == dict(list(labels.items())[2:])
+
+
 def test_a_copy_and_a_frame_that_0_9_held_out_are_no_longer_scored(tmp_path, caplog):
     write(tmp_path, paths := [f"cat/{track}_{frame}.png" for track in range(12) for frame in range(4)])
     write(tmp_path, loose := [f"cat/{KEPT[0]}.png", f"cat/{HELD[0]}.png"])

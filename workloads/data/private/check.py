@@ -1,21 +1,20 @@
 """Checks a folder of examples before a worker trains on it: counts what is used, and reports possible problems.
 
 A folder cannot be trained on if its layout is ambiguous, a file with labels is unusable, or no training example is
-readable. Neither can one with more than 1000 classes, or with class names that differ only in case or separators.
+readable. Neither can one with more than 1000 classes, or with class names that are spellings of one name.
 """
 
 from __future__ import annotations
 
-import unicodedata
 from collections import Counter
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final, NamedTuple
 
 from neurofed.errors import DataError
 from neurofed.options.own_data import MAX_CLASSES, is_class_name
-from workloads.data.private.class_names import create_class_matcher, describe_similar_classes
+from workloads.data.private.class_names import create_class_matcher, describe_similar_classes, find_missing_values
 from workloads.data.private.duplicates import find_equal_files, find_near_duplicates, group_by
 from workloads.data.private.folder_files import KINDS
 from workloads.data.private.groups import find_leaking_groups
@@ -174,9 +173,9 @@ def check_folder(
         "unused rows": Finding(
             "these rows of tables give no label or caption: correct them, or delete them", listing.unused_rows
         ),
-        "similar classes": Finding(
-            "these are trained as different classes: give them one name if they are the same",
-            _find_near_spellings(by_class),
+        "missing values": Finding(
+            "these classes look like missing values: empty their cells, or move their files out of the folder",
+            [(name,) for name in find_missing_values(by_class)],
         ),
         **_check_classes(by_class),
         "few held out": Finding(
@@ -219,12 +218,6 @@ def join_reports(reports: Mapping[str, FolderReport]) -> FolderReport:
 
 def _add_sizes(sizes: Sequence[SplitSizes]) -> SplitSizes:
     return SplitSizes(sum(one.training for one in sizes), sum(one.held_out for one in sizes))
-
-
-def _find_near_spellings(classes: Iterable[str]) -> Items:
-    """Names that differ only in a full stop at the end, or in the form of their letters, such as full width."""
-    spellings = group_by(sorted(classes), lambda name: unicodedata.normalize("NFKC", name).rstrip(".").casefold())
-    return [(" and ".join(map(repr, names)),) for names in spellings.values() if len(names) > 1]
 
 
 def _count_splits(examples: Sequence[Example]) -> SplitSizes:

@@ -7,21 +7,41 @@ import json
 import re
 import unicodedata
 from collections.abc import Callable, Collection, Iterable, Sequence
+from typing import Final
+
+SPELLING_DIFFERENCES: Final = "case, spaces, punctuation or the form of letters"
+_SEPARATORS: Final = re.compile(r"(?!^-[0-9])[\s_\xad\u200b-\u2015\u2060\ufeff-]")
+"""Spaces, underscores, dashes and invisible marks, but not the sign of a number."""
+_QUOTES: Final = "\"'`\u2018\u2019\u201a\u201c\u201d\u201e\xab\xbb"
+_STOPS: Final = ".,;:!?\u3001\u3002"
+_NO_VALUE: Final = re.compile(r"nan|<na>|#?n/a|null|[-?]+|#(?:ref!|value!|name\?|div/0!|num!)", re.IGNORECASE)
+"""What spreadsheets, pandas and people write for a missing value. `NA` and `none` are often real classes."""
 
 
 def find_similar_names(names: Iterable[str]) -> list[tuple[str, ...]]:
-    """Groups of names that differ only in case, spaces, dashes, underscores and invisible joiners or marks."""
+    """Groups of names that are probably spellings of one: `sit`, `SIT`, `sit.`, `'sit'`, or `sit` in full width."""
     groups: dict[str, list[str]] = {}
     for name in sorted(set(names)):
-        groups.setdefault("".join(re.split(r"[\s_\u200b-\u200f\ufeff-]+", name.casefold())), []).append(name)
+        groups.setdefault(_simplify_name(name), []).append(name)
     return [tuple(group) for group in groups.values() if len(group) > 1]
 
 
+def _simplify_name(name: str) -> str:
+    """A name that has only punctuation stays, because it may be the class of a character."""
+    joined = _SEPARATORS.sub("", unicodedata.normalize("NFKC", name).casefold())
+    return joined.rstrip(_QUOTES + _STOPS).lstrip(_QUOTES) or name
+
+
 def describe_similar_classes(classes: Iterable[str]) -> str:
-    """Why a run refuses these classes, and what to do. Empty if no two are alike."""
+    """Why a new run refuses these classes, and what to do. Empty if no two are alike."""
     similar = "; ".join(" and ".join(map(repr, group)) for group in find_similar_names(classes))
     advice = "give them one spelling, in the names of the folders or in the table"
-    return f"the classes {similar} differ only in case or spaces; {advice}" if similar else ""
+    return f"the classes {similar} differ only in {SPELLING_DIFFERENCES}; {advice}" if similar else ""
+
+
+def find_missing_values(classes: Iterable[str]) -> list[str]:
+    """The classes that look like missing values, sorted."""
+    return sorted(filter(_NO_VALUE.fullmatch, classes))
 
 
 def create_class_matcher(classes: Collection[str]) -> Callable[[str], str]:

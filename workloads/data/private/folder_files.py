@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Final
 
 from neurofed.errors import ConfigError
-from workloads.data.private.labels.table_names import CSV_ENDINGS, is_table
+from workloads.data.private.labels.table_names import CSV_ENDINGS, is_table, promises_labels
 from workloads.data.private.reading_options import (
     OPTIONS_FILE,
     RECORD_FILE,
@@ -89,7 +89,9 @@ def _inspect_file(folder_descriptor: int, path: str) -> FileVersion | LeftOut:
         return LeftOut(Reason.UNREADABLE, error.strerror or str(error))
     if not stat.S_ISREG(status.st_mode):
         return LeftOut(Reason.UNREADABLE, "it is not a regular file")
-    return get_version(status) if status.st_size else LeftOut(Reason.UNREADABLE, "it is empty")
+    if status.st_size or promises_labels(path):  # an empty table of labels is refused later
+        return get_version(status)
+    return LeftOut(Reason.UNREADABLE, "it is empty")
 
 
 def sort_files(

@@ -10,6 +10,7 @@ import pytest
 from click.testing import CliRunner
 from PIL import Image
 from support.common import need
+from support.formats import of_format
 from support.numbered_videos import write_numbered
 
 from neurofed.cli import cli
@@ -170,6 +171,7 @@ def test_images_that_are_named_like_pairs(after, labels):
     assert all(bool(example.partner) != bool(example.label) for example in examples)
 
 
+@of_format("label_studio")
 def test_label_studio_counts_24_frames_a_second():
     film(["yard.mp4"], frames=180, rate=30)
     regions = [

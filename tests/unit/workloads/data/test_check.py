@@ -213,9 +213,14 @@ def test_the_check_says_what_the_crop_cuts_off(folder, monkeypatch):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("label", ["cat.", "\uff43\uff41\uff54"])
-def test_another_spelling_of_a_class_is_reported(folder, label):
-    assert "similar classes" not in checked(folder).findings
+def test_another_spelling_of_a_class_prevents_a_run(folder, label):
+    assert not checked(folder).obstacle
     image(folder / label / "0.png", 100)
+    assert f"'cat' and {label!r} differ only in" in checked(folder).obstacle
+
+
+@pytest.mark.slow
+def test_a_class_that_looks_like_a_missing_value_is_reported(folder):
+    image(folder / "NaN" / "0.png", 100)
     report = checked(folder)
-    assert report.findings["similar classes"].items == [(f"'cat' and {label!r}",)]
-    assert not report.obstacle
+    assert (report.findings["missing values"].items, report.obstacle) == ([("NaN",)], "")

@@ -9,6 +9,7 @@ import numpy as np
 import pytest
 from click.testing import CliRunner
 from support.folders import write_image
+from support.formats import case_of, of_format
 from support.published import write_hmdb51, write_name, write_ucf101
 
 from neurofed.cli import cli
@@ -64,6 +65,7 @@ def test_no_module_imports_a_format():
     assert [path for path in package.parents[1].rglob("*.py") if imports.search(path.read_text())] == []
 
 
+@of_format("edge_impulse")
 def test_two_formats_that_differ_are_refused_with_the_option_that_decides(tmp_path):
     write(tmp_path, {**export("cat", "dog"), "labels.csv": "file,label,group\na,owl,ann\nb,fox,ann"})
     with pytest.raises(ConfigError, match="two formats") as refusal:
@@ -75,13 +77,16 @@ def test_two_formats_that_differ_are_refused_with_the_option_that_decides(tmp_pa
     assert sorted(found) == [["cat", "dog"], ["owl", "fox"]]
 
 
+@of_format("edge_impulse")
 def test_two_formats_that_agree_need_no_option(tmp_path):
     write(tmp_path, {**export("cat", "dog"), "labels.csv": "file,label\na,cat\nb,dog"})
     assert read_labels(tmp_path) == ["cat", "dog"]
+    assert read_folder(tmp_path, IMAGES).formats == {"edge-impulse", "table"}
     with pytest.raises(ConfigError, match=r"expected one of .*table.* for the option format, got 'csv'"):
         read_labels(tmp_path, format="csv")
 
 
+@of_format("ucf101", "hmdb51")
 def test_the_lists_of_two_published_sets_need_the_option(tmp_path):
     write_ucf101(tmp_path)
     write_hmdb51(tmp_path)
@@ -91,6 +96,7 @@ def test_the_lists_of_two_published_sets_need_the_option(tmp_path):
 
 
 @pytest.mark.slow
+@of_format("edge_impulse")
 def test_the_check_records_the_format_and_it_is_not_guessed_again(tmp_path):
     for number, name in enumerate("ab"):
         write_image(tmp_path / f"{name}.png", "left", np.random.default_rng(number))
@@ -103,7 +109,12 @@ def test_the_check_records_the_format_and_it_is_not_guessed_again(tmp_path):
 
 
 @pytest.mark.parametrize(
-    "name", ["v_{label}_g0{n}_c01.avi", "v_{upper}_g0{n}_c01.avi", "Film{n}_{label}_f_cm_np10_ba_med_0.avi"]
+    "name",
+    [
+        case_of("ucf101", "v_{label}_g0{n}_c01.avi"),
+        case_of("ucf101", "v_{upper}_g0{n}_c01.avi"),
+        case_of("hmdb51", "Film{n}_{label}_f_cm_np10_ba_med_0.avi"),
+    ],
 )
 def test_odd_names_do_not_turn_a_published_set_into_one_class(tmp_path, name):
     for label in ("run", "wave"):
@@ -114,6 +125,40 @@ def test_odd_names_do_not_turn_a_published_set_into_one_class(tmp_path, name):
     listing = read_folder(tmp_path, CLIPS)
     assert (listing.classes, list(listing.left_out)) == ({"run", "wave"}, ["set/trailer.avi"])
     assert sum(bool(entry.group) for entry in listing.entries.values()) == 6
+
+
+HUGGING_FACE = {
+    "metadata.csv": "file_name,label\na.png,cat\nb.png,dog",
+    "metadata.jsonl": '{"file_name": "a.png", "label": "cat"}\n{"file_name": "b.png", "label": "dog"}',
+}
+
+
+@of_format("hugging_face")
+@pytest.mark.parametrize("name", HUGGING_FACE)
+def test_the_metadata_of_hugging_face_label_the_files_beside_them(tmp_path, name):
+    tables = {f"{part}/{name}": HUGGING_FACE[name] for part in ("first", "second")}
+    write(tmp_path, tables, [f"{part}/{image}.png" for part in ("first", "second") for image in "ab"])
+    assert read_labels(tmp_path) == ["cat", "dog"] * 2
+    assert read_folder(tmp_path, IMAGES).formats == {"hugging-face"}
+
+
+def test_metadata_with_other_titles_are_a_plain_table(tmp_path):
+    listing = read_folder(write(tmp_path, {"metadata.csv": "image,class\na.png,cat\nb.png,dog"}), IMAGES)
+    assert (listing.classes, listing.formats) == ({"cat", "dog"}, {"table"})
+
+
+@pytest.mark.parametrize(
+    ("file", "cell"),
+    [
+        case_of("label_studio", "my cat.png", "http://localhost:8080/data/local-files/?d=x/my%20cat.png"),
+        case_of("label_studio", "my cat (2).png", "/data/upload/3/0a1b2c3d-my_cat_2.png"),
+        case_of("activity_net", "v_abcdefghijk.png", "abcdefghijk"),
+    ],
+)
+def test_the_names_of_a_program_may_be_copied_into_a_plain_table(tmp_path, file, cell):
+    write(tmp_path, {"labels.csv": f"file,label\n{cell},cat\nb.png,dog"}, (file, "b.png", "0.png"))
+    found = {example.path: example.label for example in read_folder(tmp_path, IMAGES).examples}
+    assert found == {file: "cat", "b.png": "dog"}
 
 
 @pytest.mark.parametrize("cell", ["['cat']", "\"['cat',]\"", "{'choices': ['cat']}", "{'cat'}"])

@@ -7,6 +7,7 @@ import tracemalloc
 import numpy as np
 import pytest
 from support.folders import write_video
+from support.formats import case_of, of_format
 
 from neurofed.errors import ConfigError
 from workloads.data.private.class_folders import find_class_folders
@@ -68,7 +69,9 @@ def test_a_table_with_other_titles_is_refused_until_its_column_is_named(tmp_path
         ("labels.xlsx", "PK", "save it as CSV"),
         ("list.txt", format_pets("", "{name}.png {pet}"), "first row with a title for each column"),
         ("labels.csv", format_pets("file,label", "{name}.png,é{pet}").encode("cp1252"), "line 2: .*as UTF-8"),
-        ("_classes.csv", format_pets("filename,cat,dog", "{name}.png,0.5,1"), "line 2: expected 0 or 1"),
+        case_of(
+            "roboflow", "_classes.csv", format_pets("filename,cat,dog", "{name}.png,0.5,1"), "line 2: expected 0 or 1"
+        ),
         ("metadata.jsonl", format_pets("{", '{{"file_name": "{name}.png"}}'), "line 1: expected a JSON object"),
         ("project.csv", format_pets("image,label", '{name}.png,"[{{""x"": 1}}]"'), "boxes, masks"),
     ],
@@ -79,6 +82,74 @@ def test_labels_that_cannot_be_read_do_not_become_images_without_classes(tmp_pat
         summarize_folder(tmp_path)
     follow_advice(tmp_path, name, number=-1)
     assert summarize_folder(tmp_path) == ("images", 8, ())
+
+
+def list_warnings_of_labels(folder, *labels):
+    rows = "".join(f"{number}.png\t{label}\n" for number, label in enumerate(labels))
+    write(folder, [f"{number}.png" for number in range(len(labels))], {"labels.tsv": f"file\tlabel\n{rows}"})
+    listing = read_folder(folder, IMAGES)
+    assert listing.classes == set(labels)
+    return listing.list_warnings()
+
+
+@pytest.mark.parametrize(
+    "label",
+    ["SIT", "sit.", "Sit!", "sit,", "'sit'", "\u201csit\u201d", "\uff53\uff49\uff54\u3002", "si\xadt", "s\u2013it"],
+)
+def test_another_spelling_of_a_label_is_named(tmp_path, label):
+    (warning,) = list_warnings_of_labels(tmp_path, "sit", "fall", label)
+    assert repr(label) in warning
+    assert "give them one spelling" in warning
+
+
+@pytest.mark.parametrize(
+    "labels", [("-1", "1"), ("1.5", "15", ".5", "5"), ("A+", "A"), (".", ",", "!"), ("NA", "none")]
+)
+def test_signs_and_points_tell_labels_apart(tmp_path, labels):
+    assert list_warnings_of_labels(tmp_path, *labels) == []
+
+
+@pytest.mark.parametrize("label", ["nan", "#N/A", "n/a", "NULL", "<NA>", "#REF!", "?", "-"])
+def test_a_label_that_stands_for_a_missing_value_is_named(tmp_path, label):
+    (warning,) = list_warnings_of_labels(tmp_path, "sit", "fall", label)
+    assert f"{label!r} looks like a missing value" in warning
+
+
+IDLE_TABLES = [
+    ("labels.csv", "", "it has no rows"),
+    ("labels.csv", "\ufeff\r\n,,\r\n", "it has no rows"),
+    ("labels.csv", "file,label\n", "it has no rows"),
+    ("train.tsv", "Our pets\n\nfile\tlabel\tsplit\n\t\t\n", "it has no rows"),
+    ("labels.csv", "Bild;Tier\n", "it has no rows"),
+    ("labels.json", "[]\n", "it has no rows"),
+    ("labels.jsonl", "", "it has no rows"),
+    ("labels.csv", format_pets("file,label", "{name}.png,"), "its column 'label' is empty"),
+    ("labels.csv", format_pets("file,label", "old_{name}.png,{pet}"), "lacks its files, such as 'old_im0.png'"),
+]
+
+
+@pytest.mark.parametrize("place", ["", "images/"])
+@pytest.mark.parametrize(("name", "text", "cause"), IDLE_TABLES)
+def test_a_table_of_labels_that_gives_no_class_is_refused(tmp_path, place, name, text, cause):
+    write(tmp_path, list_pets(place + "{name}.png"), {name: text})
+    with pytest.raises(ConfigError, match=cause):
+        summarize_folder(tmp_path)
+    follow_advice(tmp_path, f"{name} gives no example a class, because .*{cause}")
+    assert summarize_folder(tmp_path).examples == 8
+
+
+@pytest.mark.parametrize(("name", "text", "cause"), IDLE_TABLES)
+def test_beside_class_folders_such_a_table_is_named_and_changes_no_example(tmp_path, name, text, cause):
+    before = read_folder(write(tmp_path, list_pets("{pet}/{name}.png")), IMAGES).examples
+    listing = read_folder(write(tmp_path, (), {name: text}), IMAGES)
+    assert listing.examples == before
+    assert [cause in warning for warning in listing.list_warnings()] == [True]
+
+
+def test_the_table_of_some_videos_is_no_fault_of_their_previews(tmp_path):
+    previews = [f"previews/{number}.png" for number in range(3)]
+    write(tmp_path, ["a.mp4", "b.mp4", *previews], {"labels.csv": "file,label\na.mp4,sit\nb.mp4,fall"})
+    assert summarize_folder(tmp_path) == ("clips", 2, ("fall", "sit"))
 
 
 @pytest.mark.parametrize("place", ["", "{pet}/"])
@@ -136,6 +207,7 @@ def test_the_page_labels_into_class_folders_that_have_a_table_of_groups(tmp_path
     assert {example.unit for example in found.listing.examples} == {"p0", "p1"}
 
 
+@of_format("roboflow")
 def test_files_with_several_labels_are_left_out_unless_they_are_most(tmp_path):
     rows = "filename, A+, A-, Unlabeled\nim0.png, 1, 0, 0\nim1.png, 0, 1, 0\nim2.png, 1, 1, 0\nim3.png, 0, 0, 1\n"
     write(tmp_path, list_pets("{name}.png"), {"_classes.csv": rows})
@@ -145,7 +217,7 @@ def test_files_with_several_labels_are_left_out_unless_they_are_most(tmp_path):
 
 
 def test_a_cell_only_names_files_of_the_folder(tmp_path):
-    cells = ["../out.png", str(tmp_path / "out.png"), "https://a.invalid/a%20b.png?v=1", "/data/local-files/?d=x/c.png"]
+    cells = ["../out.png", str(tmp_path / "out.png"), "https://a.invalid/a%20b.png?v=1", "/mnt/x/c.png"]
     table = "file,label\n" + "".join(f"{cell},cat\n" for cell in cells)
     write(tmp_path, ["out.png", "data/a b.png", "data/c.png"], {"data/labels.csv": table})
     assert read_labels(tmp_path / "data").keys() == {"a b.png", "c.png"}

@@ -1,7 +1,7 @@
 """The formats in which a folder's labels come. Each module here is one format, and imports no other.
 
 A module has a `FORMAT`: a `TableFormat` for files with labels, or a `ListFormat` for a published data set. It is found
-by being in this package, so no list names it.
+by being in this package, so no list names it. Folders of classes and plain tables need no module here.
 """
 
 from __future__ import annotations
@@ -13,6 +13,8 @@ from collections.abc import Iterable, Sequence
 from typing import TypeVar
 
 from neurofed.errors import ConfigError
+from workloads.data.private.labels.file_index import Naming
+from workloads.data.private.labels.plain_table import PLAIN_TABLE
 from workloads.data.private.labels.table_files import TableFile, TableFormat
 from workloads.data.private.published import ListFormat
 from workloads.data.private.reading_options import ReadingOptions, advise_option
@@ -22,14 +24,19 @@ _Format = TypeVar("_Format", TableFormat, ListFormat)
 
 @functools.cache
 def load_formats() -> tuple[TableFormat | ListFormat, ...]:
-    """All formats, in the order of their modules' names."""
+    """All formats, in the order of their modules' names, and then the plain table."""
     names = sorted(module.name for module in pkgutil.iter_modules(__path__))
-    return tuple(importlib.import_module(f"{__name__}.{name}").FORMAT for name in names)
+    return *(importlib.import_module(f"{__name__}.{name}").FORMAT for name in names), PLAIN_TABLE
 
 
 def list_formats(kind: type[_Format]) -> list[_Format]:
     """The formats of one kind."""
     return [one for one in load_formats() if isinstance(one, kind)]
+
+
+def list_namings() -> list[Naming]:
+    """The namings of all formats, for a `FileIndex`."""
+    return [naming for one in list_formats(TableFormat) for naming in one.namings]
 
 
 def check_format_option(options: ReadingOptions) -> None:
@@ -40,7 +47,7 @@ def check_format_option(options: ReadingOptions) -> None:
 
 
 def find_table_format(file: TableFile) -> TableFormat | None:
-    """The format of a file. A general format gets it only if no other one matches.
+    """The format of a file. It is a plain table only if no other format matches.
 
     Raises:
         ConfigError: if two formats match.
@@ -48,7 +55,7 @@ def find_table_format(file: TableFile) -> TableFormat | None:
         OSError: if it cannot be read.
     """
     matching = [one for one in list_formats(TableFormat) if one.matches(file)]
-    return choose_format([one for one in matching if not one.is_general] or matching, file.path, file.options)
+    return choose_format([one for one in matching if one is not PLAIN_TABLE] or matching, file.path, file.options)
 
 
 def choose_format(matching: Sequence[_Format], what: str, options: ReadingOptions) -> _Format | None:

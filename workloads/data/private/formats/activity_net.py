@@ -2,8 +2,14 @@
 
 from __future__ import annotations
 
+import re
+from typing import Final
+
+from workloads.data.private.labels.file_index import Naming
 from workloads.data.private.labels.json_tables import tabulate_json
 from workloads.data.private.labels.table_files import Sheet, TableFile, TableFormat
+
+_VIDEO_ID: Final = re.compile(r"(.*/)?([-\w]{11})")
 
 
 def _matches(file: TableFile) -> bool:
@@ -20,4 +26,10 @@ def _read(file: TableFile) -> Sheet:
     return Sheet(tabulate_json(database))
 
 
-FORMAT = TableFormat("activity-net", _matches, _read)
+def _add_prefix(cell: str) -> str:
+    """ActivityNet's table lacks the prefix of its files."""
+    video = _VIDEO_ID.fullmatch(cell)
+    return f"{video[1] or ''}v_{video[2]}" if video else ""
+
+
+FORMAT = TableFormat("activity-net", _matches, _read, namings=(Naming(_add_prefix),))

@@ -8,11 +8,13 @@ from __future__ import annotations
 import contextlib
 import json
 import math
+import re
 from collections.abc import Iterable, Iterator
 from typing import Any, Final
 
 from neurofed.errors import ConfigError
 from workloads.data.private.labels.columns import FRAME_RATE
+from workloads.data.private.labels.file_index import Naming, decode_address
 from workloads.data.private.labels.json_tables import JsonObject, tabulate
 from workloads.data.private.labels.table_files import Sheet, TableFile, TableFormat
 from workloads.data.private.labels.timed_text import split_roughly
@@ -24,6 +26,9 @@ _OWN_TITLES: Final = _MARKS | {"id", "createdat", "updatedat", "leadtime", "agre
 """These columns describe the work of labelling."""
 _TIMELINE_KEY: Final = "timelinelabels"
 _DEFAULT_RATE: Final = 24
+_LOCAL_FILES: Final = "/data/local-files/?d="
+_UPLOAD: Final = re.compile(r".*upload/[0-9]+/[0-9a-f]{8}-([^/]+)")
+"""An uploaded file gets a hash before its name."""
 
 
 def _matches(file: TableFile) -> bool:
@@ -117,4 +122,19 @@ def _find_rate(file: TableFile, rate_cell: str) -> float:
     )
 
 
-FORMAT = TableFormat("label-studio", _matches, _read)
+def _parse_local_file(cell: str) -> str:
+    return decode_address(cell.replace(_LOCAL_FILES, "/")) if _LOCAL_FILES in cell else ""
+
+
+def _parse_upload(cell: str) -> str:
+    upload = _UPLOAD.fullmatch(decode_address(cell.replace(_LOCAL_FILES, "/"))) if "upload/" in cell else None
+    return _rename_upload(upload[1]) if upload else ""
+
+
+def _rename_upload(name: str) -> str:
+    """An upload turns `my cat (2).jpg` into `my_cat_2.jpg`."""
+    return re.sub(r"[^-\w.]", "", name.replace(" ", "_"))
+
+
+_NAMINGS: Final = (Naming(_parse_local_file), Naming(_parse_upload, _rename_upload))
+FORMAT = TableFormat("label-studio", _matches, _read, namings=_NAMINGS)

@@ -2,21 +2,32 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+import contextlib
+import itertools
+from collections.abc import Collection, Sequence
+from pathlib import Path
 from typing import Final
 
+from neuro_engine.text_files import open_text
 from neurofed.errors import ConfigError
+from workloads.data.private.labels.json_tables import NEEDED_COLUMNS
 from workloads.data.private.labels.rows import LabelTable
 from workloads.data.private.labels.survey import TableSurvey, find_label_columns
-from workloads.data.private.labels.table_names import BINARY_ENDINGS, advise_on_caption_name, is_sentence
+from workloads.data.private.labels.table_names import (
+    BINARY_ENDINGS,
+    advise_on_caption_name,
+    is_sentence,
+    promises_labels,
+)
 from workloads.data.private.manifest import Entry
 from workloads.data.private.reading_options import advise_option
-from workloads.data.private.split_names import TRAIN, are_storage_folders
+from workloads.data.private.split_names import TRAIN, are_storage_folders, is_container
 from workloads.data.private.walk import get_ending
 from workloads.data.tables import TableStream
 
 _MAX_TITLES: Final = 8
 _MIN_COMPARED_ROWS: Final = 8
+_HEAD_CHARS: Final = 4096
 
 
 def check_unread_labels(surveys: Sequence[TableSurvey], entries: Sequence[Entry]) -> list[str]:
@@ -62,6 +73,51 @@ def _advise(survey: TableSurvey) -> str:
     if is_sentence(next(survey.stream.iter_records()).get(positions[0])):
         advice += f". If that column has captions, also {advise_on_caption_name(survey.path)}"
     return advice
+
+
+def check_idle_tables(folder: Path, surveys: Sequence[TableSurvey], entries: Sequence[Entry]) -> list[str]:
+    """Check tables that have changed no entry. Returns warnings for those that were meant to, beside other classes.
+
+    Raises:
+        ConfigError: if there is such a table, and no example has a class.
+    """
+    endings = {get_ending(entry.path) for entry in entries} - {""}
+    promising = (survey for survey in surveys if entries and promises_labels(survey.path))
+    doubts = [
+        f"{survey.path} gives no example a class, because {cause}. To read no table, {advise_option('tables', [])}"
+        for survey in promising
+        if (cause := _explain_idle(folder, survey, endings))
+    ]
+    if doubts and all(not entry.label or is_container(entry.label) for entry in entries):
+        raise ConfigError(doubts[0])
+    return doubts
+
+
+def _explain_idle(folder: Path, survey: TableSurvey, endings: Collection[str]) -> str:
+    """The cause and the advice. Empty if the table may be about something else, such as another kind of data."""
+    if _has_no_rows(folder, survey):
+        return f"it has no rows: fill in {NEEDED_COLUMNS}"
+    if survey.stream is None or survey.problem or "label" not in survey.positions:
+        return ""
+    file_at, label_at = survey.positions["file"], survey.positions["label"]
+    if survey.named:
+        is_blank = not any(record.get(label_at) for record in survey.stream.iter_records())
+        return f"its column {survey.get_title('label')!r} is empty: write the classes into it" if is_blank else ""
+    name = next(survey.stream.iter_records()).get(file_at)
+    return f"the folder lacks its files, such as {name!r}: correct their names" if get_ending(name) in endings else ""
+
+
+def _has_no_rows(folder: Path, survey: TableSurvey) -> bool:
+    if survey.named:
+        return False
+    if survey.stream is None or survey.problem:  # JSON is parsed only if it names an example
+        with contextlib.suppress(OSError), open_text(folder / survey.path) as file:
+            return not file.read(_HEAD_CHARS).strip("[]{} \t\n")
+        return False
+    records = list(itertools.islice(survey.stream.iter_records(), 2))
+    if len(records) == 1 and not survey.stream.titles:  # these may be unknown titles
+        return len(records[0].cells) > 1 and not any(map(get_ending, records[0].cells))
+    return not records
 
 
 def refuse_rare_labels(survey: TableSurvey, table: LabelTable) -> None:

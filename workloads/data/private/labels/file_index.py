@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import cached_property
+from typing import NamedTuple
 from urllib.parse import unquote
 
 from workloads.data.private.class_names import normalize_name
@@ -15,13 +16,20 @@ from workloads.readers import videos
 
 _ABSOLUTE = re.compile(r"/|[A-Za-z]:/|\w+://")
 _RELATIVE_START = re.compile(r"^(\.\.?/)+")
-_UPLOAD = re.compile(r".*upload/[0-9]+/[0-9a-f]{8}-([^/]+)")
-"""Label Studio puts a hash before the name of an uploaded file."""
-_LOCAL_FILES = "/data/local-files/?d="
 _CUT_CLIP = re.compile(r"(.{11})_([0-9]{6})_([0-9]{6})\.\w+")
-"""Kinetics names a clip after its video, and the seconds at which it was cut out."""
-_ACTIVITY_NET_VIDEO = re.compile(r"v_([-\w]{11})\.\w+")
-"""ActivityNet's table lacks the prefix of its files."""
+"""A clip may be named after its video, and the seconds at which it was cut out, as those of Kinetics are."""
+
+
+class Naming(NamedTuple):
+    """Another way in which a program names files. It counts only for a cell that names no file as it stands.
+
+    Attributes:
+        parse_cell: the path that a cell means, or "" if the program has not written this cell.
+        rename_file: if the program renames files, the new name of a file. `parse_cell` then returns such a name.
+    """
+
+    parse_cell: Callable[[str], str]
+    rename_file: Callable[[str], str] | None = None
 
 
 class FileIndex:
@@ -32,9 +40,11 @@ class FileIndex:
         has_clips: whether any entry `is_clip`.
     """
 
-    def __init__(self, entries: Iterable[Entry], *, has_folders: bool = False) -> None:
+    def __init__(self, entries: Iterable[Entry], namings: Sequence[Naming] = (), *, has_folders: bool = False) -> None:
         self.has_folders = has_folders
         self.has_clips = False
+        self._namings = namings
+        self._by_new_name: dict[Callable[[str], str], dict[str, list[Entry]]] = {}
         self._by_path: dict[str, Entry] = {}
         self._by_stem: dict[str, list[Entry]] = {}
         self._splits: set[str] = set()
@@ -42,7 +52,7 @@ class FileIndex:
             name = get_name(entry.path)
             self._by_path[normalize_name(entry.path)] = entry
             self._by_stem.setdefault(_simplify_stem(name if has_folders else remove_ending(name)), []).append(entry)
-            if source := _CUT_CLIP.fullmatch(name) or _ACTIVITY_NET_VIDEO.fullmatch(name):
+            if source := _CUT_CLIP.fullmatch(name):
                 self._by_stem.setdefault(_simplify_stem(source[1]), []).append(entry)
             self.has_clips = self.has_clips or self.is_clip(entry)
             self._splits.add(unify_split(entry.split))
@@ -63,12 +73,28 @@ class FileIndex:
             return []
         table_folder = table[: table.rfind("/") + 1]
         found = self._find_path(name, table_folder, split)
-        if not found and _ABSOLUTE.match(name):
-            name = normalize_name(unquote(name.replace(_LOCAL_FILES, "/").partition("?")[0]))
-            found = self._find_path(name, table_folder, split)
-        if not found and (upload := _UPLOAD.fullmatch(name)):
-            found = self._by_upload_name.get(_clean_upload_name(upload[1]), [])
-        return found
+        if not found and _ABSOLUTE.match(name) and not (path := decode_address(name)).endswith("/"):
+            found = self._find_path(path, table_folder, split)
+        return found or self._find_by_namings(name, table_folder, split)
+
+    def _find_by_namings(self, cell: str, table_folder: str, split: str) -> list[Entry]:
+        for naming in self._namings:
+            if not (name := naming.parse_cell(cell)):
+                continue
+            if naming.rename_file:
+                found = self._index_new_names(naming.rename_file).get(name, [])
+            else:
+                found = self._find_path(name, table_folder, split)
+            if found:
+                return found
+        return []
+
+    def _index_new_names(self, rename: Callable[[str], str]) -> dict[str, list[Entry]]:
+        if rename not in self._by_new_name:
+            renamed = self._by_new_name[rename] = {}
+            for path, entry in self._by_path.items():
+                renamed.setdefault(rename(get_name(path)), []).append(entry)
+        return self._by_new_name[rename]
 
     def _find_path(self, name: str, table_folder: str, split: str) -> list[Entry]:
         if exact := self._by_path.get(table_folder + name) or ("/" in name and self._by_path.get(name)):
@@ -100,12 +126,10 @@ class FileIndex:
                 parents.setdefault(_fold(get_name(get_parent(entry.path))), {}).setdefault(stem, []).append(entry)
         return parents
 
-    @cached_property
-    def _by_upload_name(self) -> dict[str, list[Entry]]:
-        entries: dict[str, list[Entry]] = {}
-        for path, entry in self._by_path.items():
-            entries.setdefault(_clean_upload_name(get_name(path)), []).append(entry)
-        return entries
+
+def decode_address(address: str) -> str:
+    """A URL or an absolute path without its query and its percent escapes."""
+    return normalize_name(unquote(address.partition("?")[0]))
 
 
 def find_cut_range(path: str) -> tuple[int, int] | None:
@@ -120,11 +144,6 @@ def _find_name(by_stem: Mapping[str, list[Entry]], name: str) -> list[Entry]:
         return found
     alike = by_stem.get(_simplify_stem(remove_ending(name)), ())
     return [entry for entry in alike if _fold(get_name(entry.path)) == _fold(name)]
-
-
-def _clean_upload_name(name: str) -> str:
-    """An upload turns `my cat (2).jpg` into `my_cat_2.jpg`."""
-    return re.sub(r"[^-\w.]", "", name.replace(" ", "_"))
 
 
 def _fold(text: str) -> str:

@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 from workloads.data.private.class_names import normalize_name
-from workloads.data.private.labels.file_index import FileIndex
+from workloads.data.private.labels.file_index import FileIndex, Naming
 from workloads.data.private.labels.json_tables import read_json_content, tabulate_json
 from workloads.data.private.labels.table_names import ANNOTATION_ENDINGS, JSON_ENDINGS, TEXT_ENDINGS
 from workloads.data.private.labels.time_columns import find_time_role
@@ -120,7 +120,7 @@ class TableFormat(NamedTuple):
         read: reads such a file. It raises `DataError` for a damaged file, and `ConfigError` if an option is missing.
         file_names: files with these names are read also in the folder of a class.
         is_export: whether a program writes the files, so that they have no slips such as 1.05 for 1:05.
-        is_general: True if it takes only the files that no other format matches. They need not have labels.
+        namings: the names that its program gives files. They stay when a user copies them into another table.
     """
 
     name: str
@@ -128,7 +128,7 @@ class TableFormat(NamedTuple):
     read: Callable[[TableFile], Sheet]
     file_names: tuple[str, ...] = ()
     is_export: bool = True
-    is_general: bool = False
+    namings: tuple[Naming, ...] = ()
 
 
 def list_first_files(stream: TableStream) -> list[str]:

@@ -76,5 +76,10 @@ def has_label_name(path: str) -> bool:
     return (bool(split) and not words) or not _LABEL_WORDS.isdisjoint(words)
 
 
+def promises_labels(path: str) -> bool:
+    """Whether a file is a table of text or JSON whose name says that it has labels."""
+    return get_ending(path) in (*TEXT_ENDINGS, *JSON_ENDINGS) and is_table(path) and has_label_name(path)
+
+
 def _get_stem(path: str) -> str:
     return remove_ending(get_name(path))

@@ -1,6 +1,11 @@
-"""A plain table in CSV, JSON or JSON Lines. One that is named after a video needs no column `file`."""
+"""A plain table in CSV, JSON or JSON Lines, which a file is if it has none of the `formats`.
+
+A table that is named after a video needs no column `file`.
+"""
 
 from __future__ import annotations
+
+from typing import Final
 
 from neurofed.errors import DataError
 from workloads.data.private.labels.table_files import Sheet, TableFile, TableFormat
@@ -20,4 +25,4 @@ def _read(file: TableFile) -> Sheet:
     return Sheet(stream)
 
 
-FORMAT = TableFormat("table", _matches, _read, (LABELS,), is_export=False, is_general=True)
+PLAIN_TABLE: Final = TableFormat("table", _matches, _read, (LABELS,), is_export=False)
