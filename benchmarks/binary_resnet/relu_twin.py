@@ -27,4 +27,5 @@ RELU_TWIN = Plugin(
     f"{__name__}:ReluClassification",
     file_reader="workloads.readers.squares:SquareReader.from_settings",
     chips={"resnet18-counts": "vcu128_x5"},
+    codecs={"resnet18-counts": "int8"},
 )
