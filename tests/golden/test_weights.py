@@ -94,7 +94,7 @@ def digest_run(case, folder):
 
 def digest_family(case, folder):
     """Of the weights after the sums and one round of a model family."""
-    stored = {"measure_norms": "false"} if "resnet18" in case else {}  # as in a stored run
+    stored = {"measure_norms": "false", "head": "last-stage"} if "resnet18" in case else {}  # as in a stored run
     if case == "tclsta loose":
         stored["span_s"] = "0"
     if case in ("video-captioning pretrained", "video-captioning clip"):
