@@ -13,6 +13,7 @@ A head gains if its mean gain over the seeds exceeds the standard deviation of t
 from __future__ import annotations
 
 import functools
+import itertools
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -59,7 +60,7 @@ def list_cases(work: Path, *, quick: bool) -> list[Case]:
     signs = Subset("gtsrb32", 1000, "traffic-signs", settings={"partition": "iid"}, scored=500)
     small = Case("traffic-signs", signs, features.describe_with_small_network, _DISCRIMINANT, trained)
     photos = Case(
-        "images, pretrained", Subset("trashnet", 800, "pretrained"), features.describe_with_backbone, _TUNED_RIDGE
+        "images, pretrained", Subset("trashnet", 500, "pretrained"), features.describe_with_backbone, _TUNED_RIDGE
     )
     if quick:
         tiny = {"backbone": write_tiny_backbone(work), "size": "32"}
@@ -72,7 +73,7 @@ def list_cases(work: Path, *, quick: bool) -> list[Case]:
             ),
             replace(photos, subset=Subset("digits", 100, "pretrained", settings=tiny, scored=50)),
         ]
-    gestures, films = Subset(GESTURES, 120, "fine-tuned", "tclsta"), Subset(FILMS, 300, "fine-tuned", "tclsta")
+    gestures, films = Subset(GESTURES, 120, "fine-tuned", "tclsta"), Subset(FILMS, 200, "fine-tuned", "tclsta")
     cells = Subset("blood", 400, "fine-tuned", scored=500)
     return [
         Case("videos, motion stream", gestures, features.describe_motion, _DISCRIMINANT, trained),
@@ -164,17 +165,23 @@ def summarise_gains(rows: Sequence[Row]) -> Iterator[Row]:
 def main() -> None:
     """Measure what the ledger does not have yet."""
     parser = make_parser(__doc__)
+    parser.add_argument("--only", nargs="*", metavar="NETWORK", help="measure only these, and report all kept rows")
     options = parser.parse_args()
     seeds = (0,) if options.quick else (0, 1, 2)
     torch.set_num_threads(1)
     reuse_heap()
-    ledger, rows = Ledger.open(options.keep), []
+    ledger = Ledger.open(options.keep)
     with open_work_folder(options.keep) as work:
-        for case in list_cases(work, quick=options.quick):
+        cases = list_cases(work, quick=options.quick)
+        networks = list(dict.fromkeys(case.network for case in cases))
+        if unknown := set(options.only or ()) - set(networks):
+            parser.error(f"--only: no network is named {min(unknown)!r}; choose from {networks}")
+        for case in (one for one in cases if options.only is None or one.network in options.only):
             screen = Screen(case, work)
-            for split, seed in ((split, seed) for split in case.splits for seed in seeds):
+            for split, seed in itertools.product(case.splits, seeds):
                 key = {"network": case.network, "set": case.subset.name, "split": split, "seed": seed}
-                rows.append(ledger.once(key, functools.partial(screen.measure, split, seed), needed=True))
+                ledger.once(key, functools.partial(screen.measure, split, seed), needed=True)
+    rows = ledger.everything()
     gains = list(summarise_gains(rows))
     name = "{network}, {set}, {split}, {head}: points gained beyond the spread"
     targets = [must(name.format(**one), one["gain_points"] - one["spread_points"], "<=", 0) for one in gains]

@@ -1,4 +1,4 @@
-"""What the suite's benchmarks of presets share. A row that repeats one of a record names that `record`."""
+"""What the suite's benchmarks of presets share. Each of their rows names the `record` whose row it repeats."""
 
 from __future__ import annotations
 
@@ -24,5 +24,4 @@ def repeat_rows(name: str, doc: str | None, record: str, measure: Measure) -> No
     reuse_heap()  # as in a worker
     with open_work_folder(options.keep) as work:
         rows, targets = measure(Ledger.open(options.keep), work, seeds, options.quick)
-    origin = {"record": record} if record else {}
-    finish(f"suite.{name}", options, seeds, [origin | row for row in rows], targets)
+    finish(f"suite.{name}", options, seeds, [{"record": record, **row} for row in rows], targets)

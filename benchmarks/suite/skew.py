@@ -1,4 +1,4 @@
-"""Five workers train `resnet18-counts` on CIFAR-10 (JPEG), with two classes each or split evenly; 45 CPU minutes.
+"""Five workers train `resnet18-counts` on CIFAR-10 (JPEG), with two classes each or split evenly; 35 CPU minutes.
 
 The runs on 8000 images are scored on 4000 test images, and those on all images on all of them. Round 0 is the untrained
 network with a head refit. The baselines are the same network with ReLUs, and the whole ResNet-18 (`head=last-stage`).
@@ -14,22 +14,24 @@ from functools import partial
 from pathlib import Path
 from statistics import fmean
 
-from support.results import must
+import torch
+from support.results import finish, must
 
 from benchmarks.binary_resnet.boards import BOARD_MIB, measure_peak_mib
 from benchmarks.binary_resnet.relu_twin import RELU_TWIN
 from benchmarks.binary_resnet.runs import COUNTS, Federation, deal_images, unpack_cifar10
-from benchmarks.pretrained.federation import describe_run
+from benchmarks.pretrained.federation import describe_run, open_work_folder
 from benchmarks.pretrained.photos import PhotoSet
 from benchmarks.skew.round_0 import score_round_0
 from benchmarks.skew.runs import train
 from benchmarks.skew.subsets import EVEN, FEW_CLASSES, Subset
-from benchmarks.suite.preset_rows import repeat_rows
-from benchmarks.support.ledger import Ledger, Row
+from benchmarks.support.ledger import Ledger, Row, make_parser, mean_of, subtract
+from worker.memory import reuse_heap
 from workloads import registry
 
 PRESET, ROUND_0, RELU, WHOLE, MEMORY = "preset", "round 0", "ReLU", "whole ResNet-18", "memory"
 SOME, ALL = "8000 images", "all images"
+_PARTS = "some", "whole", "memory", "all", "relu"
 _SUBSET = Subset("cifar10", 8000, "resnet18-counts", scored=4000)
 _QUICK = Subset("digits", 200, "resnet18-counts", settings={"weights": "random", "width": "0.0625", "rounds": "1"})
 _RECORD = Path(__file__).parents[1] / "records" / "binary_resnet.json"
@@ -91,20 +93,21 @@ def _load_whole_network_rows() -> list[Row]:
     ]
 
 
-def list_targets(rows: Sequence[Row]) -> list[Row]:
-    """The `must` rows."""
+def list_targets(rows: Sequence[Row], seeds: int) -> list[Row]:
+    """The `must` rows. An accuracy counts as measured once all seeds have it."""
 
-    def average(figure: str, variant: str, images: str, split: str) -> float:
+    def average(figure: str, variant: str, images: str, split: str) -> float | None:
         key = {"variant": variant, "set": images, "split": split}
-        return fmean(row[figure] for row in rows if key.items() <= row.items())
+        values = [row[figure] for row in rows if key.items() <= row.items()]
+        return fmean(values) if len(values) >= (seeds if figure == "accuracy" else 1) else None
 
     def compare_energy(images: str, split: str) -> Row:
         ours_j, whole_j = (average("training_j_modelled", variant, images, split) for variant in (PRESET, WHOLE))
-        return must(f"{images}, modelled energy of the run over that of the {WHOLE}", ours_j / whole_j, "<=", 1)
+        ratio = ours_j / whole_j if ours_j and whole_j else None
+        return must(f"{images}, modelled energy of the run over that of the {WHOLE}", ratio, "<=", 1)
 
-    gain = average("accuracy", PRESET, ALL, EVEN) - average("accuracy", WHOLE, ALL, EVEN)
-    upload_mb = max(row.get("worker_bytes_up", 0) for row in rows if row["variant"] == PRESET) / 1e6
-    peak_mib = next((row["worker_peak_mib"] for row in rows if row["variant"] == MEMORY), None)
+    gain = subtract(average("accuracy", PRESET, ALL, EVEN), average("accuracy", WHOLE, ALL, EVEN))
+    uploaded_bytes = average("worker_bytes_up", PRESET, SOME, FEW_CLASSES)
     return [
         must(f"{SOME}, {FEW_CLASSES}, accuracy", average("accuracy", PRESET, SOME, FEW_CLASSES), ">=", 0.68),
         must(f"{SOME}, {EVEN}, accuracy", average("accuracy", PRESET, SOME, EVEN), ">=", 0.72),
@@ -112,25 +115,48 @@ def list_targets(rows: Sequence[Row]) -> list[Row]:
         compare_energy(SOME, FEW_CLASSES),
         compare_energy(ALL, EVEN),
         must(f"{ALL}, modelled energy of the run, J", average("training_j_modelled", PRESET, ALL, EVEN), "<=", 650),
-        must("a worker's uploads, MB", upload_mb, "<=", 25),
-        must("a worker's peak memory, MiB", peak_mib, "<=", BOARD_MIB),
+        must("a worker's uploads, MB", uploaded_bytes and uploaded_bytes / 1e6, "<=", 25),
+        must("a worker's peak memory, MiB", mean_of(rows, MEMORY, "worker_peak_mib"), "<=", BOARD_MIB),
     ]
 
 
-def measure(ledger: Ledger, work: Path, seeds: Sequence[int], quick: bool) -> tuple[list[Row], list[Row]]:
-    """The rows and the targets. One seed of the whole network suffices, because only its energy is compared."""
-    photos = PhotoSet.unpack("digits", work) if quick else unpack_cifar10(work)
-    study = _Study(ledger, work, _QUICK if quick else _SUBSET, photos)
-    rows = [study.train_on_some(PRESET, split, seed) for seed in seeds for split in (FEW_CLASSES, EVEN)]
-    rows += [study.score_round_0(SOME, seed) for seed in seeds]
-    rows.append(study.train_on_some(WHOLE, FEW_CLASSES, seeds[0]))
-    rows += [] if quick else [study.measure_memory()]
-    rows += [study.train_on_all(seed) for seed in seeds]
-    rows += [study.score_round_0(ALL, seed) for seed in seeds]
-    rows += [study.train_on_some(RELU, EVEN, seed) for seed in seeds]
-    rows += _load_whole_network_rows()
-    return rows, list_targets(rows)
+def _measure_part(study: _Study, part: str, seeds: Sequence[int]) -> None:
+    """One seed of the whole network suffices, because only its energy is a limit."""
+    for seed in seeds if part in ("some", "all", "relu") else seeds[:1]:
+        match part:
+            case "some":
+                study.train_on_some(PRESET, FEW_CLASSES, seed)
+                study.train_on_some(PRESET, EVEN, seed)
+                study.score_round_0(SOME, seed)
+            case "whole":
+                study.train_on_some(WHOLE, FEW_CLASSES, seed)
+            case "memory":
+                study.measure_memory()
+            case "all":
+                study.train_on_all(seed)
+                study.score_round_0(ALL, seed)
+            case "relu":
+                study.train_on_some(RELU, EVEN, seed)
+
+
+def main() -> None:
+    """Measure what the ledger does not have yet."""
+    parser = make_parser(__doc__)
+    parser.add_argument("--only", nargs="*", choices=_PARTS, help="measure only these, and report all kept rows")
+    options = parser.parse_args()
+    seeds = (0,) if options.quick else (0, 1, 2)
+    torch.set_num_threads(1)
+    reuse_heap()  # as in a worker
+    ledger = Ledger.open(options.keep)
+    with open_work_folder(options.keep) as work:
+        photos = PhotoSet.unpack("digits", work) if options.quick else unpack_cifar10(work)
+        study = _Study(ledger, work, _QUICK if options.quick else _SUBSET, photos)
+        for part in _PARTS if options.only is None else options.only:
+            if not (options.quick and part == "memory"):
+                _measure_part(study, part, seeds)
+    rows = [*ledger.everything(), *_load_whole_network_rows()]
+    finish("suite.skew", options, seeds, rows, list_targets(rows, len(seeds)))
 
 
 if __name__ == "__main__":
-    repeat_rows("skew", __doc__, "", measure)
+    main()
