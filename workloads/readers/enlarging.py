@@ -47,8 +47,10 @@ def _enlarge_channels(low: Bytes, factor: int, enlarge: EnlargePass, number: int
     is_grey = np.array_equal(rgb[..., 0], rgb[..., 1]) and np.array_equal(rgb[..., 0], rgb[..., 2])
     result = Pillow.new("L" if low.ndim == 2 else "RGB", (factor * low.shape[1], factor * low.shape[0]))
     for top, left, pixels in enlarge(rgb, number, passes):
-        result.paste(Pillow.fromarray(to_bytes(pixels.mean(axis=2) if is_grey else pixels)), (left, top))
-        del pixels
+        # An exported graph clips each colour, so the mean of a grey image must come after that
+        levels = to_bytes(pixels.clip(0, 255).mean(axis=2) if is_grey else pixels)
+        result.paste(Pillow.fromarray(levels), (left, top))
+        del pixels, levels
     return result
 
 

@@ -6,6 +6,7 @@ import numpy as np
 import pytest
 import torch
 from support.common import need
+from support.esrgan_source import write_tiny_esrgan
 
 from neuro_engine.kernels.integer_check import choose_instructions
 from neurofed.api.exporting import write_upscaler
@@ -32,6 +33,14 @@ def test_a_graph_whose_weights_are_off_by_a_thousandth_is_not_written(name, tmp_
     with pytest.raises(ConfigError, match=r"failed its check.*differs by .* grey levels"):
         write_upscaler(load_network(name), tmp_path / "m.onnx", {})
     assert not list(tmp_path.glob("m[.-]onnx"))
+
+
+def test_grey_and_alpha_agree_where_a_network_overshoots_black_and_white(tmp_path):
+    if choose_instructions() is None:
+        pytest.skip("needs the integer kernel")
+    network = load_network(str(write_tiny_esrgan(tmp_path / "esrgan.safetensors")))
+    (check,) = write_upscaler(network, tmp_path / "m.onnx", {}).checks
+    assert float(check.partition("at most ")[2].split()[0]) < 0.005
 
 
 def open_with_membranes(student):
