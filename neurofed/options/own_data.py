@@ -58,7 +58,7 @@ def limit_offer_size(offer: fleet_pb2.DataOffer, count: int) -> fleet_pb2.DataOf
             part.class_examples.clear()
     for part in (*reversed(offer.others), offer):
         if len(part.classes) > MAX_CLASSES or offer.ByteSize() > MAX_OFFERS_BYTES // count:
-            del part.classes[:]
+            del part.classes[:], part.renames[:]
             part.class_examples.clear()
     return offer
 

@@ -30,14 +30,19 @@ def find_burst_start(run: RunSpec, round_number: int) -> int:
 
 
 def format_wait_condition(wait: RunPaused | Snapshot) -> str:
-    """What a paused run waits for, such as `until the workers have 40 examples`; empty if it waits for the user."""
+    """What a paused run waits for, such as `until the workers have 40 new examples`; empty if it waits for the user."""
     parts = [
-        f"the workers have {wait.until_examples} examples" if wait.until_examples else "",
+        f"the workers have {_format_awaited(wait)} new examples" if wait.until_examples else "",
         f"it is {format_utc(wait.until_unix_s)}" if wait.until_unix_s else "",
         f"{wait.until_workers} of the workers can train" if wait.until_workers else "",
         "the refused workers are upgraded" if wait.until_upgraded else "",
     ]
     return f"until {' and '.join(filter(None, parts))}" if any(parts) else ""
+
+
+def _format_awaited(wait: RunPaused | Snapshot) -> str:
+    """`until_examples` also counts all that the workers have ever had, which only a snapshot can take off."""
+    return str(wait.until_examples - sum(wait.burst.examples.values())) if isinstance(wait, Snapshot) else "enough"
 
 
 def format_planned_rounds(run: RunSpec, separator: str = "/") -> str:

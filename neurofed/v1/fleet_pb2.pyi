@@ -365,6 +365,7 @@ class DataOffer(_message.Message):
     HELD_OUT_FIELD_NUMBER: _builtins.int
     TRUSTS_AGGREGATOR_FIELD_NUMBER: _builtins.int
     CLASS_EXAMPLES_FIELD_NUMBER: _builtins.int
+    RENAMES_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     """name is the name by which runs select the data."""
     kind: _builtins.str
@@ -391,6 +392,10 @@ class DataOffer(_message.Message):
     def class_examples(self) -> _containers.ScalarMap[_builtins.str, _builtins.int]:
         """class_examples are the numbers of examples by class. A worker reports them only with `--data-tells counts`."""
 
+    @_builtins.property
+    def renames(self) -> _containers.RepeatedCompositeFieldContainer[Global___ClassRename]:
+        """renames are the last renames of classes on the labelling page, the oldest first. A run keeps such a class."""
+
     def __init__(
         self,
         *,
@@ -404,16 +409,43 @@ class DataOffer(_message.Message):
         held_out: Global___HeldOut.ValueType = ...,
         trusts_aggregator: _builtins.bool | None = ...,
         class_examples: _abc.Mapping[_builtins.str, _builtins.int] | None = ...,
+        renames: _abc.Iterable[Global___ClassRename] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_trusts_aggregator", b"_trusts_aggregator", "trusts_aggregator", b"trusts_aggregator"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_trusts_aggregator", b"_trusts_aggregator", "class_examples", b"class_examples", "classes", b"classes", "deleted", b"deleted", "examples", b"examples", "held_out", b"held_out", "kind", b"kind", "labels", b"labels", "name", b"name", "others", b"others", "trusts_aggregator", b"trusts_aggregator"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_trusts_aggregator", b"_trusts_aggregator", "class_examples", b"class_examples", "classes", b"classes", "deleted", b"deleted", "examples", b"examples", "held_out", b"held_out", "kind", b"kind", "labels", b"labels", "name", b"name", "others", b"others", "renames", b"renames", "trusts_aggregator", b"trusts_aggregator"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__trusts_aggregator: _TypeAlias = _typing.Literal["trusts_aggregator"]  # noqa: Y015
     _WhichOneofArgType__trusts_aggregator: _TypeAlias = _typing.Literal["_trusts_aggregator", b"_trusts_aggregator"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType__trusts_aggregator) -> _WhichOneofReturnType__trusts_aggregator | None: ...
 
 Global___DataOffer: _TypeAlias = DataOffer  # noqa: Y015
+
+@_typing.final
+class ClassRename(_message.Message):
+    """ClassRename says that the folder of a class got another name."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    OLD_FIELD_NUMBER: _builtins.int
+    NEW_FIELD_NUMBER: _builtins.int
+    old: _builtins.str
+    """old is the name before."""
+    new: _builtins.str
+    """new is the name after."""
+    def __init__(
+        self,
+        *,
+        old: _builtins.str = ...,
+        new: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["new", b"new", "old", b"old"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ClassRename: _TypeAlias = ClassRename  # noqa: Y015
 
 @_typing.final
 class JoinResponse(_message.Message):

@@ -137,7 +137,7 @@ READERS = {
     "*model.safetensors": lambda path: model_file.read(path).round_number,
     "state/r/begun": _begin_run,
     "state/r/*/round-*": _load_state,
-    "state/files-*": lambda path: DeletionCounter(path).count_deleted([]),
+    "state/files-*": lambda path: DeletionCounter(path).count_deleted(path.parent, {}),
     "state/own.key": _compute_digest,
     "*.token": JoinToken.read,
     "board/token*.sha256": lambda path: EnrolmentClient("", Path("board.token"), path.parent)._read_unused_token(),

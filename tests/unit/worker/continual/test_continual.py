@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import datetime as dt
+import os
 
 import numpy as np
 import pytest
 import torch
+from PIL import Image
 from support.pictures import pictures
 
 from neurofed.api.options import run_spec
@@ -15,8 +17,10 @@ from neurofed.options import spec
 from worker.continual.hours import TrainingHours
 from worker.continual.replay import ReplayMemory
 from worker.data.offers import FolderWatch
+from worker.page.labels import Labeller
 from worker.trainer import LocalOptions, Trainer
 from workloads.base import Batch
+from workloads.data.camera.unlabelled import mark_unlabelled
 from workloads.training.parameters import state_arrays
 
 FIRST, SECOND = (0, 0, 1), (0, 0, 2)
@@ -144,4 +148,30 @@ def test_files_that_replace_others_count_also_after_a_restart(tmp_path):
     for deleted, file in enumerate(sorted(folder.glob("*/*"))):
         (watch := FolderWatch({"camera": folder}, state=tmp_path / "state")).look()
         assert (watch.offers[0].examples, watch.offers[0].deleted) == (3, deleted)
-        file.rename(file.with_stem(f"new-{deleted}"))
+        file.rename(replacement := file.with_stem(f"new-{deleted}"))
+        os.utime(replacement, (deleted, deleted))
+
+
+def test_renamed_and_undone_examples_are_not_new(tmp_path):
+    folder = pictures(tmp_path / "data", "blue red", 3)
+    mark_unlabelled(folder / "unlabelled")
+    Image.new("RGB", (8, 8)).save(folder / "unlabelled/frame.jpg")
+    labeller = Labeller(folder, bool)
+
+    def count_all():
+        (watch := FolderWatch({"camera": folder}, state=tmp_path / "state")).look()
+        return watch.offers[0].examples + watch.offers[0].deleted
+
+    assert count_all() == 6
+    for change, total in [
+        (lambda: labeller.label(["frame.jpg"], "red"), 7),
+        (lambda: labeller.rename_class("red", "crimson"), 7),
+        (lambda: labeller.relabel(list(labeller.list_class("blue"))[:2], "crimson"), 7),
+        (lambda: labeller.delete(list(labeller.list_class("crimson"))[:2]), 7),
+        (lambda: labeller.delete_class("blue"), 7),
+    ]:
+        change()
+        assert count_all() == total
+    for total in (7, 7, 7, 7, 6):
+        labeller.undo(labeller.get_last_step().number)
+        assert count_all() == total

@@ -159,7 +159,7 @@ def test_workers_with_data_of_their_own_score_the_model() -> None:
     place = next(i for i, column in enumerate(columns) if column.head == "own\nscore")
     shown = [(cells[1].plain, cells[place].plain.strip()) for _, cells in panels.render_worker_rows(run)]
     assert shown == [("done", "25.0%"), ("done", "75.0%"), ("no data", "–")]
-    assert panels.render_title(run).plain.endswith("standing until the workers have 186 examples")
+    assert panels.render_title(run).plain.endswith("standing until the workers have 186 new examples")
     assert render_curve(run.snapshot, "accuracy", 56).plain == "accuracy     62.5 %  round 1   workers 25.0–75.0 %  ▄"
 
 
