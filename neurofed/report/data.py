@@ -138,7 +138,7 @@ def report_data(snapshot: Snapshot) -> JsonObject:
         "final": {
             **summarize_rounds(initial, rounds, find_final_round(snapshot), snapshot.frozen_bytes_down),
             **_break_down_costs(snapshot),
-            "workers": _total_by_worker(rounds),
+            "workers": _total_by_worker([{"workers": _list_first_refit(snapshot)}, *rounds]),
         },
         "links": summarize_links(snapshot),
         "step": step,
@@ -392,6 +392,13 @@ def _break_down_costs(snapshot: Snapshot) -> JsonObject:
             "executed": sum_metric_parts(reported, metrics.OPS_EXECUTED),
         },
     }
+
+
+def _list_first_refit(snapshot: Snapshot) -> list[JsonObject]:
+    """Each worker's part in the head refit of round 0. If training rounds follow, round 1 has its chip's cost."""
+    parts = [worker_data(worker) for worker in snapshot.sums_round.workers]
+    unbilled = {} if read_plan(snapshot).skips_rounds else {"examples": 0, "loss": None, **dict.fromkeys(_COSTS)}
+    return [part | unbilled for part in parts]
 
 
 def _total_by_worker(rounds: list[JsonObject]) -> list[JsonObject]:

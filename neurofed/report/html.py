@@ -250,8 +250,11 @@ def _build_example_energy_section(report: JsonObject) -> _TableSection | None:
 
 def _build_round_section(report: JsonObject) -> _TableSection:
     about = "Bytes, energy and DRAM are totals of all workers. Cycles are those of the slowest worker."
-    if report["rounds"] and "bytes_up" in report["initial"]:
-        about += " The wall time leaves out the feature statistics of round 0. Their energy is part of round 1."
+    if "bytes_up" in report["initial"]:
+        about += " Round 0 is the first head refit, which the wall time leaves out."
+        about += " Its energy is part of round 1." if report["rounds"] else ""
+    if frozen_bytes := report["frozen_bytes_down"]:
+        about += f" The workers have also received {units.data(frozen_bytes)} as files, which are in no round."
     return _TableSection(about, tables.build_round_table(report))
 
 

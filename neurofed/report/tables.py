@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import math
+from collections import defaultdict
 from collections.abc import Callable
 from functools import partial
 from typing import Final
@@ -151,6 +152,11 @@ def build_round_table(report: JsonObject) -> Table:
         ]
         for row in report["rounds"]
     ]
+    start = report["initial"]
+    if "bytes_up" in start or start["metrics"]:  # with its traffic, the rows add up to the totals
+        first = ["0", show(start["metrics"].get(headline)), units.number(start["loss"]), ""]
+        costs = _format_cost_cells(defaultdict(lambda: None, start))
+        rows.insert(0, [*first, *(cell.replace(units.MISSING, "") for cell in costs), "", "", ""])
     total: list[Cell] = [
         "all",
         show(final["metrics"].get(headline)),
@@ -166,14 +172,13 @@ def build_round_table(report: JsonObject) -> Table:
         ("wall time", "measured"),
         ("model", ""),
     ]
-    start_db = report["initial"]["metrics"].get(headline)
+    start_db = start["metrics"].get(headline)
     if headline in DECIBEL_SCORES and start_db is not None:  # such a score says little by itself
         head.insert(2, ("gain over round 0", "measured"))
-        for cells, row in zip([*rows, total], [*report["rounds"], final], strict=True):
+        rows[0].insert(2, "")
+        for cells, row in zip([*rows[1:], total], [*report["rounds"], final], strict=True):
             score_db = row["metrics"].get(headline)
             cells.insert(2, units.MISSING if score_db is None else f"{score_db - start_db:+.2f} dB")
-        first = ["0", show(start_db), "", units.number(report["initial"]["loss"])]
-        rows.insert(0, [*first, *[""] * (len(head) - len(first))])
     return Table(head, rows, total if rows else ())
 
 
