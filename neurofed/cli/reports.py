@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -19,6 +20,7 @@ if TYPE_CHECKING:
     from rich.console import RenderableType
 
     from neurofed.report.data import JsonObject
+    from neurofed.report.parts import Table as ReportTable
 
 _MAX_RUN_COLUMNS = 4
 """More runs do not fit a terminal, so their means stand for them."""
@@ -69,7 +71,11 @@ def report(run_id: str, out: Path, html: str | None, as_json: bool) -> None:
     type=click.Path(dir_okay=False, allow_dash=True, path_type=Path),
     help="Write the means and deviations over seeds to FILE; - is the standard output.",
 )
-@click.option("--plot", type=click.Path(dir_okay=False, path_type=Path), help="Draw them into FILE, an SVG image.")
+@click.option(
+    "--plot",
+    type=click.Path(dir_okay=False, path_type=Path),
+    help="Draw the score against the energy and the traffic into FILE, an SVG image.",
+)
 @json_option
 def compare(
     runs: tuple[str, ...], out: Path, html: Path | None, csv: Path | None, plot: Path | None, as_json: bool
@@ -85,17 +91,13 @@ def compare(
     prints_csv = csv == Path("-")
     if prints_csv and as_json:
         raise click.UsageError("--json and --csv - both use the standard output: give --csv a file")
-    from neurofed.events.log import fold_log
-    from neurofed.report import report_data
-    from neurofed.report.comparison import compare_runs, read_simulation_options
     from neurofed.report.comparison_html import render_comparison
-    from neurofed.report.seed_tables import draw_plot, format_csv
+    from neurofed.report.seed_plot import draw_plot
+    from neurofed.report.seed_tables import format_csv
     from neurofed.storage.files import write_atomically
     from neurofed.storage.modes import PUBLIC
 
-    logs = [find_event_log(out, run) for run in runs]
-    reports = [report_data(fold_log(log)) for log in logs]
-    data = compare_runs(reports, [read_simulation_options(log.parent) for log in logs])
+    data = compare_stored_runs(out, runs)
     written = []
     for path, render in ((html, render_comparison), (None if prints_csv else csv, format_csv), (plot, draw_plot)):
         if path:
@@ -111,38 +113,67 @@ def compare(
             click.echo(path)
 
 
+def compare_stored_runs(out: Path, runs: Sequence[str]) -> JsonObject:
+    """The result of `compare_runs` for names of runs in `out`, or paths of their folders."""
+    from neurofed.events.log import fold_log
+    from neurofed.report import report_data
+    from neurofed.report.comparison import compare_runs, read_simulation_options
+
+    logs = [find_event_log(out, run) for run in runs]
+    reports = [report_data(fold_log(log)) for log in logs]
+    return compare_runs(reports, [read_simulation_options(log.parent) for log in logs])
+
+
+def print_means(data: JsonObject) -> None:
+    """Print the tables of the means over seeds."""
+    from neurofed.cli.console import TextConsole
+    from neurofed.report.seed_tables import GROUP_CAPTION, build_group_tables
+
+    for table in build_group_tables(data):
+        TextConsole().print(_render_group_table(table))
+    click.echo(GROUP_CAPTION)
+    _print_remarks(data)
+
+
 def _print_comparison(data: JsonObject) -> None:
     from neurofed.cli.console import TextConsole
-    from neurofed.report.seed_tables import GROUP_CAPTION, has_means
+    from neurofed.report.seed_tables import has_means
 
     if has_means(data) and len(data["runs"]) > _MAX_RUN_COLUMNS:
         click.echo(f"{len(data['runs'])} runs; --html and --json show each of them.")
     else:
         TextConsole().print(render_comparison_table(data))
     if has_means(data):
-        TextConsole().print(_render_group_table(data))
-        click.echo(GROUP_CAPTION)
-    elif "seed" in data["different"] and "name" in data["groups"][0]["settings"]:
+        print_means(data)
+        return
+    if "seed" in data["different"] and "name" in data["groups"][0]["settings"]:
         click.echo("No means: some runs have the same settings and seed. Leave these out, or name runs VARIANT-SEED.")
+    _print_remarks(data)
+
+
+def _print_remarks(data: JsonObject) -> None:
+    from neurofed.events.summary import one_line
+    from neurofed.report.seed_tables import list_group_remarks
+
+    for remark in list_group_remarks(data):
+        click.echo(one_line(remark, 1000))
     if data["cost_warning"]:
         click.echo(data["cost_warning"])
 
 
-def _render_group_table(data: JsonObject) -> RenderableType:
+def _render_group_table(shown: ReportTable) -> RenderableType:
     from rich import box
     from rich.table import Table
     from rich.text import Text
 
     from neurofed.events.summary import one_line
-    from neurofed.report.seed_tables import build_group_table
 
-    head, rows = build_group_table(data)
     table = Table(box=box.SIMPLE_HEAD, pad_edge=False, padding=(0, 1, 0, 0))
-    for name, kind in head:
+    for name, kind in shown.head:
         title = Text.assemble(one_line(name), (f"\n{kind}", "dim italic"))
         table.add_column(title, justify="right" if kind else "left", overflow="fold", no_wrap=bool(kind))
-    for row in rows:
-        table.add_row(*(Text(one_line(cell)) for cell in row))
+    for row in shown.rows:
+        table.add_row(*(Text(one_line(str(cell))) for cell in row))
     return table
 
 

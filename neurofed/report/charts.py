@@ -1,9 +1,9 @@
-"""Lays out line charts, bar charts and sparklines as shapes."""
+"""Lays out line charts, scatter charts, bar charts and sparklines as shapes."""
 
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Container, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final
 
@@ -18,15 +18,35 @@ _MARGIN_LEFT, _MARGIN_RIGHT, _MARGIN_TOP, _MARGIN_BOTTOM = 46, 14, 12, 28
 _BAR_ROW_HEIGHT: Final = 30
 _LAST_LABEL_MARGIN: Final = 12
 """Margin for half of an axis's last label."""
+_SCATTER_HEIGHT: Final = 270
+_LOG_RATIO: Final = 30
+"""If the largest x is this many times the smallest, a scatter chart has a logarithmic axis."""
 
 
 @dataclass(frozen=True, slots=True)
 class ChartLine:
-    """One line of a chart. Without a `colour` of the palette, it has that of its place among the lines."""
+    """One line of a chart. Without a `colour` of the palette, it has that of its place among the lines.
+
+    The points whose x is in `hollow` are hollow, and the one at `marked` is large.
+    """
 
     name: str
     points: Sequence[tuple[float, float]]
     colour: int | None = None
+    hollow: Container[float] = ()
+    marked: float | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class Spread:
+    """A group of a scatter chart: the mean of its points, and their standard deviation in x and y."""
+
+    name: str
+    colour: int
+    mean: tuple[float, float]
+    deviation: tuple[float, float]
+    points: Sequence[tuple[float, float, str, bool]]
+    """Each with its description, and whether it is hollow."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -40,6 +60,39 @@ class _AxisScale:
 
     def __call__(self, value: float) -> float:
         return self.start + (value - self.low) / (self.high - self.low) * (self.end - self.start)
+
+
+@dataclass(frozen=True, slots=True)
+class LogAxis:
+    """A logarithmic axis: its lowest and highest value, and their positions in pixels."""
+
+    low: float
+    high: float
+    start: float
+    end: float
+    unit: str = ""
+
+    @classmethod
+    def from_values(cls, values: Sequence[float], start: float, end: float, unit: str = "") -> LogAxis:
+        """An axis with a margin around the values, which must be above 0."""
+        low, high = math.log10(min(values)), math.log10(max(values))
+        margin = max(0.06 * (high - low), 0.05)
+        return cls(10 ** (low - margin), 10 ** (high + margin), start, end, unit)
+
+    def __call__(self, value: float) -> float:
+        """The position of a value in pixels."""
+        share = math.log(value / self.low) / math.log(self.high / self.low)
+        return self.start + share * (self.end - self.start)
+
+    def ticks(self) -> Iterator[float]:
+        """Powers of ten, and values between them if the axis has few."""
+        decades = math.log10(self.high / self.low)
+        first, last = math.floor(math.log10(self.low)), math.ceil(math.log10(self.high))
+        between = (1.0, 2.0, 5.0) if decades > 1 else (1.0, 1.5, 2.0, 3.0, 4.0, 5.0, 7.0)
+        steps = (1.0,) if decades > 3 else between
+        decade_step = max(1, (last - first) // 8)
+        values = (step * 10.0**power for power in range(first, last + 1, decade_step) for step in steps)
+        return (value for value in values if self.low <= value <= self.high)
 
 
 def line_chart(
@@ -81,11 +134,81 @@ def line_chart(
         colour = name_colour(index if line.colour is None else line.colour)
         radius = 3 if len(line.points) <= 40 else 1.5
         dots = [
-            Dot(x_scale(x), y_scale(y), radius, colour, f"{line.name}, {where(x)}: {show(y)}") for x, y in line.points
+            Dot(
+                x_scale(x),
+                y_scale(y),
+                5.5 if x == line.marked else radius,
+                f"{colour} hollow" if x in line.hollow else colour,
+                f"{line.name}, {where(x)}: {show(y)}",
+            )
+            for x, y in line.points
         ]
         shapes += [Polyline([(dot.x, dot.y) for dot in dots], colour), *dots]
         legend.append((line.name, colour))
     return Chart(_WIDTH, _HEIGHT, label, shapes, legend)
+
+
+def scatter_chart(
+    groups: Sequence[Spread],
+    titles: tuple[str, str],
+    format_x: Callable[[float], str],
+    format_y: Callable[[float], str],
+    ceiling: float = math.inf,
+) -> Chart:
+    """The points of each group, and its mean with error bars and its name.
+
+    Args:
+        groups: at least one. No x is below 0.
+        titles: those of the axes of x and y.
+        format_x: formats a value beside the axis of x.
+        format_y: formats a value beside the axis of y.
+        ceiling: the axis of y ends here at the latest, unless a value is larger.
+    """
+    left, right, bottom = _MARGIN_LEFT + 20, _WIDTH - _MARGIN_RIGHT - _LAST_LABEL_MARGIN, _SCATTER_HEIGHT - 46
+    xs = [x for group in groups for x, *_ in group.points]
+    xs += [group.mean[0] + group.deviation[0] for group in groups]
+    ys = [y for group in groups for _, y, *_ in group.points]
+    ys += [min(ceiling, group.mean[1] + sign * group.deviation[1]) for group in groups for sign in (-1, 1)]
+    low, high, step = _round_axis_range(min(ys), max(ys))
+    if max(ys) <= ceiling < high:
+        low, high = low - step, high - step
+    y_scale = _AxisScale(low, high, bottom - 10, _MARGIN_TOP + 6)
+    is_logarithmic = max(xs) > _LOG_RATIO * min(xs) > 0
+    x_scale: LogAxis | _AxisScale
+    if is_logarithmic:
+        x_scale = LogAxis.from_values(xs, left, right)
+        places = list(x_scale.ticks())
+        places = places[:: math.ceil(len(places) / 5)]
+    else:
+        _, x_high, x_step = _round_axis_range(0, max(xs))
+        x_scale, places = _AxisScale(0, x_high, left, right), _ticks(0, x_high, x_step)
+    shapes = draw_grid_lines(_ticks(low, high, step), y_scale, format_y, left, right)
+    for x in map(x_scale, places):
+        shapes.append(GridLine(x, _MARGIN_TOP, x, bottom))
+    shapes += [Text(x_scale(x), bottom + 16, format_x(x), "middle") for x in places]
+    x_title = f"{titles[0]}, logarithmic" if is_logarithmic else titles[0]
+    shapes.append(Text((left + right) / 2, _SCATTER_HEIGHT - 8, x_title, "middle", "value"))
+    shapes.append(Text(12, (_MARGIN_TOP + bottom) / 2, titles[1], "middle", "value", is_vertical=True))
+    for group in groups:
+        shapes += _draw_spread(group, lambda x: x_scale(max(x, x_scale.low)), lambda y: y_scale(min(y, high)))
+    return Chart(_WIDTH, _SCATTER_HEIGHT, f"{titles[1]} against {titles[0]}", shapes)
+
+
+def _draw_spread(group: Spread, across: Callable[[float], float], up: Callable[[float], float]) -> list[Shape]:
+    colour, (x, y), (x_deviation, y_deviation) = name_colour(group.colour), group.mean, group.deviation
+    shapes: list[Shape] = []
+    if y_deviation:
+        ends = up(y - y_deviation), up(y + y_deviation)
+        shapes.append(Polyline([(across(x) + side, end) for end in ends for side in (0, -4, 4, 0)], f"{colour} error"))
+    if x_deviation:
+        ends = across(x - x_deviation), across(x + x_deviation)
+        shapes.append(Polyline([(end, up(y) + side) for end in ends for side in (0, -4, 4, 0)], f"{colour} error"))
+    shapes.append(Rectangle(across(x) - 5, up(y) - 5, 10, 10, f"{colour} mean"))
+    shapes += [
+        Dot(across(one_x), up(one_y), 3, f"{colour} {'hollow' if is_hollow else 'seed'}", tip)
+        for one_x, one_y, tip, is_hollow in group.points
+    ]
+    return [*shapes, Text(across(x) + 8, up(y) - 7, group.name, css_class="value")]
 
 
 def bar_chart(rows: Mapping[str, Mapping[str, float]], label: str, show: Callable[[float], str]) -> Chart:

@@ -52,7 +52,9 @@ def compare_runs(reports: Sequence[JsonObject], simulations: Sequence[JsonObject
 
     Returns:
         Data for JSON: `same` and `different` have the settings, `runs` the totals of each run and its curve (the metric
-        after each round, and the energy and bytes until then). `groups` has the means over seeds, see `group_runs`.
+        after each round, and the energy and bytes until then). A run's `value` is the metric of the model that it has
+        kept, that of `kept_round`. `initial` is that of round 0, and `last` that of its last round. `score` is the
+        model's value of the run's own `headline`. `groups` has the means over seeds, see `group_runs`.
     """
     names = _make_unique_labels([report["run_id"] for report in reports])
     headline = _choose_common_metric(reports)
@@ -130,6 +132,7 @@ def _collect_by_key(tables: Sequence[JsonObject], prefix: str = "") -> dict[str,
 
 
 def _summarize_run(name: str, report: JsonObject, headline: str) -> JsonObject:
+    finished = [row for row in report["rounds"] if row["wall_s"] is not None]
     return {
         "name": name,
         "run_id": report["run_id"],
@@ -138,16 +141,22 @@ def _summarize_run(name: str, report: JsonObject, headline: str) -> JsonObject:
         "rounds": report["final"]["rounds"],
         "final": {figure: report["final"][figure] for figure in COMPARED_TOTALS},
         "value": report["final"]["metrics"].get(headline),
+        "kept_round": report["final"]["round"],
+        "initial": report["initial"]["metrics"].get(headline),
+        "last": finished[-1]["metrics"].get(headline) if finished else None,
+        "headline": report["headline"],
+        "score": report["final"]["metrics"].get(report["headline"]),
+        "has_trained_start": bool(report.get("gain")),
         "range": list(score_range(report["final"]["metrics"], headline) or ()) or None,
         "curve": _build_cost_curve(report, headline),
     }
 
 
 def _build_cost_curve(report: JsonObject, headline: str) -> list[JsonObject]:
-    """After each round: the metric, the loss, and the cost until then. Round 0 is the untrained model."""
+    """After each round: the metric, the loss, and the cost until then. Round 0 has that of its head refit."""
     start = report["initial"]
-    energy_j: float | None = 0.0
-    spent_bytes = 0
+    energy_j: float | None = start.get("energy_j", 0.0)
+    spent_bytes = start.get("bytes_up", 0) + start.get("bytes_down", 0)
     points = [{"round": 0, "value": start["metrics"].get(headline), "loss": start["loss"]}]
     points[0] |= {"energy_j": energy_j, "bytes": spent_bytes}
     for row in report["rounds"]:
@@ -158,6 +167,8 @@ def _build_cost_curve(report: JsonObject, headline: str) -> list[JsonObject]:
         points.append(
             {"round": row["round"], "value": value, "loss": row["loss"], "energy_j": energy_j, "bytes": spent_bytes}
         )
+        if row.get(UNFINISHED):
+            points[-1][UNFINISHED] = True
     return points
 
 
@@ -169,18 +180,21 @@ def _find_common_target(runs: list[JsonObject], headline: str) -> JsonObject | N
     metric, key = (headline, "value") if headline == metrics.ACCURACY else (metrics.LOSS, "loss")
     best: Callable[[list[float]], float] = max if key == "value" else min
     least: Callable[[list[float]], float] = min if key == "value" else max
-    found = [[point[key] for point in run["curve"][1:] if point[key] is not None] for run in runs]
-    if not all(found):
+    curves = [[point for point in _list_usable_models(run) if point[key] is not None] for run in runs]
+    if not all(curves):
         return None
-    level = least([best(values) for values in found])
-    reached = [
-        next(p for p in run["curve"][1:] if p[key] is not None and best([p[key], level]) == p[key]) for run in runs
-    ]
+    level = least([best([point[key] for point in curve]) for curve in curves])
+    reached = [next(point for point in curve if best([point[key], level]) == point[key]) for curve in curves]
     return {
         "metric": metric,
         "level": level,
         "reached": [{figure: point[figure] for figure in ("round", "energy_j", "bytes")} for point in reached],
     }
+
+
+def _list_usable_models(run: JsonObject) -> list[JsonObject]:
+    """The points of a curve, without random weights and without the models that await their head refit."""
+    return [point for point in run["curve"][0 if run["has_trained_start"] else 1 :] if not point.get(UNFINISHED)]
 
 
 def _choose_common_metric(reports: Sequence[JsonObject]) -> str:

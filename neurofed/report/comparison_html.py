@@ -5,13 +5,15 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final
 
-from neurofed import metrics, units
+from neurofed import units
 from neurofed.report import tables
 from neurofed.report.charts import ChartLine, filter_drawable, line_chart
 from neurofed.report.data import JsonObject
 from neurofed.report.page import render_page
 from neurofed.report.parts import Cell, Code, Figure, Styled, Table
-from neurofed.report.seed_tables import GROUP_CAPTION, build_group_table, format_setting, has_means
+from neurofed.report.seed_plot import draw_study
+from neurofed.report.seed_tables import GROUP_CAPTION, build_group_tables, format_setting, has_means, list_group_remarks
+from neurofed.report.unfinished import UNFINISHED
 from neurofed.scoring.best import get_score_title
 
 Formatter = Callable[[float | None], str]
@@ -44,8 +46,9 @@ def render_comparison(data: JsonObject) -> str:
     return render_page(
         "comparison.html",
         names=names,
-        cost_warning=data.get("cost_warning"),
-        groups=Table(*build_group_table(data)) if has_means(data) else None,
+        warnings=[data.get("cost_warning"), *list_group_remarks(data)],
+        study=draw_study(data),
+        groups=build_group_tables(data) if has_means(data) else None,
         group_caption=GROUP_CAPTION,
         different=_build_settings_table(data["different"], names),
         figures=_draw_curves(data),
@@ -74,9 +77,17 @@ def build_total_rows(data: JsonObject) -> list[tuple[str, str, list[str]]]:
     """Rows of state, rounds, scores and costs, as for `build_target_rows`. Figures that no run has are left out."""
     headline, runs = data["headline"], data["runs"]
     rows = [(name, "", [str(run[name]) for run in runs]) for name in ("state", "rounds")]
-    if headline not in (metrics.ACCURACY, metrics.LOSS):
-        show = tables.get_metric_formatter(headline)
-        rows.append((get_score_title(headline), "measured", [show(run["value"]) for run in runs]))
+    rows.append(("kept round", "", [str(run["kept_round"]) for run in runs]))
+    title, show = get_score_title(headline), tables.get_metric_formatter(headline)
+    rows.append((f"{title}, round 0", "measured", [show(run["initial"]) for run in runs]))
+    if any(run["kept_round"] != run["rounds"] for run in runs):
+        rows.append((f"{title}, last round", "measured", [show(run["last"]) for run in runs]))
+    if headline not in TOTAL_FORMATS:
+        rows.append((title, "measured", [show(run["value"]) for run in runs]))
+    for own in dict.fromkeys(run["headline"] for run in runs):
+        if own != headline and own not in TOTAL_FORMATS:
+            scores = [run["score"] if run["headline"] == own else None for run in runs]
+            rows.append((get_score_title(own), "measured", list(map(tables.get_metric_formatter(own), scores))))
     for name, (label, show) in TOTAL_FORMATS.items():
         values = [run["final"][name] for run in runs]
         if any(value is not None for value in values):
@@ -110,7 +121,7 @@ def _draw_curves(data: JsonObject) -> list[Figure]:
         ("bytes", "by bytes sent and received", "measured", units.data),
     ]
     for key, label, kind, across in kinds:
-        lines = [ChartLine(run["name"], _get_curve_points(run, key)) for run in data["runs"]]
+        lines = [_draw_line(run, key, index) for index, run in enumerate(data["runs"])]
         if not any(line.points for line in lines):
             continue
         drawn = line_chart(
@@ -126,10 +137,13 @@ def _draw_curves(data: JsonObject) -> list[Figure]:
     return figures
 
 
-def _get_curve_points(run: JsonObject, key: str) -> list[tuple[float, float]]:
+def _draw_line(run: JsonObject, key: str, colour: int) -> ChartLine:
     known = [point for point in run["curve"] if point[key] is not None and point[key] < 1e30]
     points = filter_drawable((point[key], point["value"]) for point in known)
-    return points if key == "round" or len(points) > 1 else []
+    hollow = [point[key] for point in known if point.get(UNFINISHED)]
+    kept = next((point[key] for point in known if point["round"] == run["kept_round"]), None)
+    has_costs = any(x for x, _ in points)
+    return ChartLine(run["name"], points if key == "round" or has_costs else [], colour, hollow, kept)
 
 
 def _build_run_table(rows: Sequence[tuple[str, str, Sequence[str]]], runs: Sequence[str]) -> Table:

@@ -10,8 +10,9 @@ from typing import Any, Final
 
 from neurofed.report.data import JsonObject
 
-GROUP_FIGURES: Final = ("value", "bytes", "bytes_up", "bytes_down", "energy_j")
-"""`value` is the score of the comparison's headline, and `bytes` are those of both directions."""
+GROUP_FIGURES: Final = ("value", "bytes", "bytes_up", "bytes_down", "energy_j", "initial", "last")
+"""`value` is the kept model's score of the comparison's headline. `initial` is that of round 0, and `last` that of the
+last round. `bytes` are those of both directions."""
 _MAX_FIGURE: Final = 1e30
 """A diverged run can report a loss that no mean or axis can take."""
 
@@ -24,8 +25,9 @@ def group_runs(runs: Sequence[JsonObject], different: Mapping[str, Sequence[Any]
         different: the settings that differ, with a value for each run.
 
     Returns:
-        For each group its `runs`, their `seeds`, the `settings` in which the groups differ, and the `mean` and the
-        sample standard `deviation` of `GROUP_FIGURES`. A figure that one of the runs lacks is None.
+        For each group its `runs`, their `seeds` and `kept_rounds`, the `settings` in which the groups differ, and the
+        `mean` and the sample standard `deviation` of `GROUP_FIGURES`.
+        A figure that one of the runs lacks is None.
     """
     columns = {name: values for name, values in different.items() if name != "seed"}
     if any(run["state"] != "completed" for run in runs):
@@ -54,22 +56,24 @@ def _mask_seed(run: JsonObject) -> str:
 
 
 def _summarize_group(runs: Sequence[JsonObject], settings: JsonObject) -> JsonObject:
-    figures = {name: [_read_figure(run, name) for run in runs] for name in GROUP_FIGURES}
+    figures = {name: [read_figure(run, name) for run in runs] for name in GROUP_FIGURES}
     return {
         "runs": [run["name"] for run in runs],
         "seeds": [run["seed"] for run in runs],
+        "kept_rounds": [run["kept_round"] for run in runs],
         "settings": settings,
         "mean": {name: _reduce(statistics.mean, values, 1) for name, values in figures.items()},
         "deviation": {name: _reduce(statistics.stdev, values, 2) for name, values in figures.items()},
     }
 
 
-def _read_figure(run: JsonObject, name: str) -> float | None:
+def read_figure(run: JsonObject, name: str) -> float | None:
+    """One of `GROUP_FIGURES` of a compared run."""
     final = run["final"]
-    figure: float | None = {**final, "value": run["value"], "bytes": final["bytes_up"] + final["bytes_down"]}[name]
-    return figure
+    figure: float | None = {**final, **run, "bytes": final["bytes_up"] + final["bytes_down"]}[name]
+    return figure if figure is not None and abs(figure) < _MAX_FIGURE else None
 
 
 def _reduce(function: Callable[[list[float]], float], values: Sequence[float | None], min_count: int) -> float | None:
-    known = [value for value in values if value is not None and abs(value) < _MAX_FIGURE]
+    known = [value for value in values if value is not None]
     return function(known) if len(known) == len(values) >= min_count else None

@@ -1,55 +1,24 @@
-"""The groups of a comparison as a table, as CSV and as a plot."""
+"""The groups of a comparison as tables and as CSV."""
 
 from __future__ import annotations
 
 import csv
 import io
 import json
-import textwrap
-from collections.abc import Callable, Sequence
-from typing import Final, NamedTuple
+from collections.abc import Callable
+from typing import Final
 
 from neurofed import units
-from neurofed.events.summary import one_line
 from neurofed.report import tables
 from neurofed.report.data import JsonObject
-from neurofed.report.page import TEMPLATES
+from neurofed.report.parts import Table
 from neurofed.report.seed_groups import GROUP_FIGURES
-from neurofed.report.shapes import Text
 from neurofed.scoring.best import get_score_title
 
 GROUP_CAPTION: Final = "Mean ± sample standard deviation of the runs that differ only in their seed."
-_LABEL_CHARS: Final = 32
-_LABEL_WIDTH, _PANEL_WIDTH, _BAR_WIDTH = 240, 210, 180
-_TOP, _LINE_HEIGHT, _MIN_ROW_HEIGHT = 34, 14, 46
-
-
-class _Column(NamedTuple):
-    figure: str
-    title: str
-    provenance: str
-    show: Callable[[float | None], str]
-    colour: str
-
-    def format_cell(self, group: JsonObject) -> str:
-        mean, deviation = group["mean"][self.figure], group["deviation"][self.figure]
-        return self.show(mean) if deviation is None else f"{self.show(mean)} ± {self.show(deviation)}"
-
-
-class _Bar(NamedTuple):
-    """A group's mean and its standard deviation, in pixels."""
-
-    label: Text
-    y: float
-    length: float
-    deviation: float
-
-
-class _Panel(NamedTuple):
-    title: Text
-    zero: float
-    colour: str
-    bars: list[_Bar]
+_CONSEQUENCES: Final = ("parameters", "model_bytes", "chips")
+"""Groups differ in these because of other settings, which then name them well enough."""
+_FORMULA_STARTS: Final = ("=", "+", "-", "@", "\t", "\r")
 
 
 def format_setting(value: object) -> str:
@@ -66,79 +35,79 @@ def has_means(data: JsonObject) -> bool:
     return any(len(group["runs"]) > 1 for group in data.get("groups", ()))
 
 
-def build_group_table(data: JsonObject) -> tuple[list[tuple[str, str]], list[list[str]]]:
-    """The name and the source of each column, and a row of plain text for each group."""
-    columns = _list_columns(data)
-    head = [("settings", ""), ("seeds", ""), *((column.title, column.provenance) for column in columns)]
-    rows = [
-        [_name_group(group), str(len(group["seeds"])), *(column.format_cell(group) for column in columns)]
-        for group in data["groups"]
-    ]
-    return head, rows
+def name_groups(data: JsonObject) -> list[str]:
+    """The settings that tell each group from the others."""
+    short = [_name_group(group, _CONSEQUENCES) for group in data["groups"]]
+    return short if len(set(short)) == len(short) else [_name_group(group, ()) for group in data["groups"]]
+
+
+def format_spread(group: JsonObject, figure: str, show: Callable[[float | None], str]) -> str:
+    """The mean of a group's figure, with its deviation if it has one."""
+    mean, deviation = group["mean"][figure], group["deviation"][figure]
+    return show(mean) if deviation is None else f"{show(mean)} ± {show(deviation)}"
+
+
+def format_kept_rounds(group: JsonObject) -> str:
+    """The round whose model each run has kept, or one number if they agree."""
+    rounds = group["kept_rounds"]
+    return ", ".join(map(str, rounds if len(set(rounds)) > 1 else rounds[:1]))
+
+
+def build_group_tables(data: JsonObject) -> tuple[Table, Table]:
+    """The scores and the costs, each with a row of plain text for each group. Together they fit no terminal."""
+    show, title = tables.get_metric_formatter(data["headline"]), get_score_title(data["headline"])
+    scores, costs = [], []
+    for name, group in zip(name_groups(data), data["groups"], strict=True):
+        course = [show(group["mean"]["initial"]), show(group["mean"]["last"]), format_kept_rounds(group)]
+        scores.append([name, str(len(group["seeds"])), *course, format_spread(group, "value", show)])
+        costs.append([name, format_spread(group, "bytes", units.data), format_spread(group, "energy_j", units.energy)])
+    measured = [("round 0", "measured"), ("last round", "measured"), ("kept round", "counted"), (title, "measured")]
+    spent = [("traffic", data["provenance"]["bytes_up"]), ("energy", data["provenance"]["energy_j"])]
+    return Table([("settings", ""), ("seeds", ""), *measured], scores), Table([("settings", ""), *spent], costs)
+
+
+def list_group_remarks(data: JsonObject) -> list[str]:
+    """A sentence for each group in which runs have trained, and then kept the model of round 0."""
+    discarding = {run["name"] for run in data["runs"] if run["rounds"] and not run["kept_round"]}
+    remarks = []
+    for name, group in zip(name_groups(data), data["groups"], strict=True):
+        if count := len(discarding.intersection(group["runs"])):
+            who = f"{count} of {len(group['runs'])} runs" if len(group["runs"]) > 1 else "the run"
+            remarks.append(
+                f"With {name}, {who} kept the model of round 0. That score is from before the training, but the "
+                "costs include the training."
+            )
+    return remarks
 
 
 def format_csv(data: JsonObject) -> str:
     """A row for each group, with numbers that are not rounded. Unknown values are empty."""
-    figures = [data["headline"] if name == "value" else name for name in GROUP_FIGURES]
-    head = [f"{figure}_{statistic}" for figure in figures for statistic in ("mean", "std")]
-    text = io.StringIO()
-    writer = csv.writer(text, lineterminator="\n")
-    writer.writerow([*data["groups"][0]["settings"], "seeds", *head, "runs"])
+    score = data["headline"]
+    titles = {"value": score, "initial": f"round_0_{score}", "last": f"last_round_{score}"}
+    head = [f"{titles.get(name, name)}_{statistic}" for name in GROUP_FIGURES for statistic in ("mean", "std")]
+    rows = [[*data["groups"][0]["settings"], "seeds", *head, "kept_rounds", "runs"]]
     for group in data["groups"]:
-        settings = ["" if value in (None, "") else format_setting(value) for value in group["settings"].values()]
+        settings = map(_format_csv_setting, group["settings"].values())
         numbers = [group[statistic][name] for name in GROUP_FIGURES for statistic in ("mean", "deviation")]
-        writer.writerow([*settings, len(group["seeds"]), *numbers, " ".join(group["runs"])])
+        kept_rounds = " ".join(map(str, group["kept_rounds"]))
+        rows.append([*settings, len(group["seeds"]), *numbers, kept_rounds, " ".join(group["runs"])])
+    text = io.StringIO()
+    csv.writer(text, lineterminator="\n").writerows(map(_keep_as_text, row) for row in rows)
     return text.getvalue()
 
 
-def draw_plot(data: JsonObject) -> str:
-    """An SVG file that needs no style sheet: for each figure, the groups' means as bars from zero, with error bars."""
-    groups = data["groups"]
-    columns = [one for one in _list_columns(data) if any(group["mean"][one.figure] is not None for group in groups)]
-    labels = [textwrap.wrap(f"{_name_group(group)} (n={len(group['seeds'])})", _LABEL_CHARS) for group in groups]
-    row_height = max(_MIN_ROW_HEIGHT, _LINE_HEIGHT * (max(map(len, labels)) + 1))
-    middles = [_TOP + row_height * (row + 0.5) for row in range(len(groups))]
-    texts = [
-        _make_text(10, middle + _LINE_HEIGHT * (index + 0.8 - len(lines) / 2), line)
-        for middle, lines in zip(middles, labels, strict=True)
-        for index, line in enumerate(lines)
-    ]
-    panels = [
-        _draw_panel(one, groups, _LABEL_WIDTH + index * _PANEL_WIDTH, middles) for index, one in enumerate(columns)
-    ]
-    width = _LABEL_WIDTH + max(2, len(columns)) * _PANEL_WIDTH
-    height = _TOP + len(groups) * row_height + 30
-    caption = _make_text(10, height - 10, GROUP_CAPTION)
-    return TEMPLATES.render("seed_plot.svg", width=width, height=height, labels=texts, panels=panels, caption=caption)
+def _format_csv_setting(value: object) -> object:
+    if type(value) in (int, float):
+        return value
+    return "" if value in (None, "") else format_setting(value)
 
 
-def _draw_panel(column: _Column, groups: Sequence[JsonObject], left: float, middles: Sequence[float]) -> _Panel:
-    values = [(group["mean"][column.figure] or 0, group["deviation"][column.figure] or 0) for group in groups]
-    low = min(0, *(mean - deviation for mean, deviation in values))
-    high = max(0, *(mean + deviation for mean, deviation in values))
-    scale = _BAR_WIDTH / (high - low or 1)
-    bars = [
-        _Bar(_make_text(left, y - 5, column.format_cell(group)), y + 7, mean * scale, deviation * scale)
-        for group, (mean, deviation), y in zip(groups, values, middles, strict=True)
-    ]
-    title = _make_text(left, 22, f"{column.title} ({column.provenance})")
-    return _Panel(title, left - low * scale, column.colour, bars)
+def _keep_as_text(cell: object) -> object:
+    """A spreadsheet would compute a text such as `=1+1`. An apostrophe before it marks it as text."""
+    return f"'{cell}" if isinstance(cell, str) and cell.lstrip(" ").startswith(_FORMULA_STARTS) else cell
 
 
-def _make_text(x: float, y: float, text: str) -> Text:
-    return Text(x, y, one_line(text))
-
-
-def _list_columns(data: JsonObject) -> list[_Column]:
-    headline = data["headline"]
-    return [
-        _Column("value", get_score_title(headline), "measured", tables.get_metric_formatter(headline), "#56b4e9"),
-        _Column("bytes", "traffic", data["provenance"]["bytes_up"], units.data, "#e69f00"),
-        _Column("energy_j", "energy", data["provenance"]["energy_j"], units.energy, "#4dbb9d"),
-    ]
-
-
-def _name_group(group: JsonObject) -> str:
-    given = {name.removeprefix("settings."): value for name, value in group["settings"].items() if value is not None}
-    text = ", ".join(f"{name}={format_setting(value)}" for name, value in given.items())
-    return text or ("defaults" if group["settings"] else "all runs")
+def _name_group(group: JsonObject, omitted: tuple[str, ...]) -> str:
+    given = {name: value for name, value in group["settings"].items() if value is not None and name not in omitted}
+    text = ", ".join(f"{name.removeprefix('settings.')}={format_setting(value)}" for name, value in given.items())
+    return text or ("defaults" if group["settings"] else "the same settings")

@@ -22,7 +22,7 @@ from neurofed.report.comparison_html import render_comparison
 from neurofed.report.evaluation import render_evaluation
 from neurofed.report.notebook import render_run
 from neurofed.report.page import render_page
-from neurofed.report.seed_tables import draw_plot
+from neurofed.report.seed_plot import draw_plot
 from neurofed.scoring.evaluation import Comparison, FolderEvaluation, ScoredFile
 from neurofed.scoring.scores import Confusion, GroupSums, Scores, ScoreWarning
 from neurofed.v1 import control_pb2 as c

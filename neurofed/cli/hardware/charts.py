@@ -3,51 +3,17 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
 from neurofed import units
-from neurofed.report.charts import bar_chart, draw_grid_lines, name_colour
+from neurofed.report.charts import LogAxis, bar_chart, draw_grid_lines, name_colour
 from neurofed.report.page import TEMPLATES, read_style
 from neurofed.report.shapes import Chart, Dot, GridLine, Polyline, Rectangle, Shape, Text
 
 _WIDTH, _HEIGHT = 560, 360
 _LEFT, _RIGHT, _TOP, _BOTTOM = 78, 28, 14, 44
 _LEGEND_ROW: Final = 18
-
-
-@dataclass(frozen=True, slots=True)
-class LogAxis:
-    """A logarithmic axis: its lowest and highest value, and their positions in pixels."""
-
-    low: float
-    high: float
-    start: float
-    end: float
-    unit: str
-
-    @classmethod
-    def from_values(cls, values: Sequence[float], start: float, end: float, unit: str) -> LogAxis:
-        """An axis with a margin around the values, which must be above 0."""
-        low, high = math.log10(min(values)), math.log10(max(values))
-        margin = max(0.06 * (high - low), 0.05)
-        return cls(10 ** (low - margin), 10 ** (high + margin), start, end, unit)
-
-    def __call__(self, value: float) -> float:
-        """The position of a value in pixels."""
-        share = math.log(value / self.low) / math.log(self.high / self.low)
-        return self.start + share * (self.end - self.start)
-
-    def ticks(self) -> Iterator[float]:
-        """Powers of ten, and values between them if the axis has few."""
-        decades = math.log10(self.high / self.low)
-        first, last = math.floor(math.log10(self.low)), math.ceil(math.log10(self.high))
-        between = (1.0, 2.0, 5.0) if decades > 1 else (1.0, 1.5, 2.0, 3.0, 4.0, 5.0, 7.0)
-        steps = (1.0,) if decades > 3 else between
-        decade_step = max(1, (last - first) // 8)
-        values = (step * 10.0**power for power in range(first, last + 1, decade_step) for step in steps)
-        return (value for value in values if self.low <= value <= self.high)
 
 
 def draw_roofline(data: Mapping[str, Any]) -> str:

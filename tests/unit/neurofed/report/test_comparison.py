@@ -222,7 +222,7 @@ def test_the_page_shows_the_figures_of_the_data_with_where_they_come_from() -> N
     assert cells[up : up + 4] == ["bytes up", "measured", "20 B", "10 B"]
     spent = cells.index("energy until then")
     assert cells[spent : spent + 4] == ["energy until then", "modelled", "4 J", "3 J"]
-    assert render_comparison(data).count("<svg") == 3
+    assert render_comparison(data).count("<svg") == 5
 
 
 def test_the_command_prints_a_table_json_and_a_page(tmp_path: Path) -> None:
@@ -302,8 +302,30 @@ def test_runs_that_differ_only_in_their_seed_are_averaged(tmp_path: Path, monkey
     assert (dropping["clients.dropout"], dropping["seeds"], dropping["accuracy_std"]) == ("0.5", "1", "")
     page = Path("t.html").read_text()
     assert "<script" not in page
-    for shown in (printed, page, list(ElementTree.parse("t.svg").getroot().itertext())):
+    for shown in (printed, page, "".join(ElementTree.parse("t.svg").getroot().itertext())):
         assert "60.0 % ± 10.0 %" in shown
+
+
+def test_each_output_says_which_runs_kept_round_0(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    runs = [a_run(f"a{seed}", [0.3, 0.4], seed=seed, settings={"classes": "=1+1", "x": "-1"}) for seed in range(2)]
+    runs[0].insert(-1, m.Event(model_chosen=m.ModelChosen(model_round=0, automatic=True)))
+    for seq, event in enumerate(runs[0], 1):
+        event.seq = seq
+    written(tmp_path, *runs, a_run("b", [0.5]))
+    line = "a0 a1 b --out . --csv t.csv --plot t.svg --html t.html"
+    printed = CliRunner().invoke(compare, line.split(), catch_exceptions=False).output
+    for text in (printed, Path("t.html").read_text()):
+        assert "1 of 2 runs kept the model of round 0" in text
+    row, _ = csv.DictReader(Path("t.csv").read_text().splitlines())
+    assert [float(row[f"{name}accuracy_mean"]) for name in ("round_0_", "", "last_round_")] == [0.0, 0.2, 0.4]
+    assert (row["kept_rounds"], row["settings.classes"], row["settings.x"]) == ("0 2", "'=1+1", "-1")
+    dots = ElementTree.parse("t.svg").findall(".//{*}circle")
+    assert [dot.get("class") for dot in dots] == ["c0 hollow", "c0 seed", "c1 seed"] * 2
+    # The three runs have 0, 40 and 50 %, and 4, 4 and 2 J on an axis from 0
+    (x0, y0), (x1, y1), (x2, y2) = ((float(dot.get("cx")), float(dot.get("cy"))) for dot in dots[:3])
+    assert (y0 - y1) / (y0 - y2) == pytest.approx(0.8, abs=0.01)
+    assert x0 == x1 > x2
 
 
 def test_unfinished_runs_and_equal_seeds_are_not_averaged() -> None:
