@@ -4,10 +4,9 @@ from __future__ import annotations
 
 import json
 import shlex
-import sys
 from collections.abc import Mapping, Sequence
 from pathlib import Path
-from typing import Any, NoReturn
+from typing import Any, NamedTuple
 
 import click
 
@@ -29,6 +28,14 @@ from neurofed.system.commands import adapt_commands, format_command
 from neurofed.units import format_quantity
 from neurofed.v1.control_pb2 import RunSpec
 from neurofed.v1.monitor_pb2 import Snapshot
+
+
+class RunEnd(NamedTuple):
+    """How a run has ended: its exit code, its report as JSON if that was asked for, and advice on using its model."""
+
+    exit_code: int
+    report: str = ""
+    next_steps: str = ""
 
 
 def split_options(
@@ -83,7 +90,7 @@ def _list_next_steps(local_run: LocalRun, snapshot: Snapshot) -> list[str]:
     else:
         command = MODEL_COMMANDS.get(local_run.spec.workload) or _find_plugin_command(local_run.folder)
     if command:
-        command = format_command(f"{command} --run {local_run.run_id}{_format_out(local_run)}")
+        command = format_command(f"{command} --run {local_run.run_id}{format_out(local_run.out)}")
         steps.append(f"to use the model{name_domain(local_run.spec)}: {command}")
     return steps
 
@@ -109,11 +116,12 @@ def _write_demo_clip(local_run: LocalRun) -> Path | None:
 def _format_resume_command(local_run: LocalRun) -> str:
     command = click.get_current_context().info_name
     data = f" --data {shlex.quote(f'{local_run.data.name}={local_run.data.folder}')}" if local_run.data else ""
-    return format_command(f"{command} --resume {local_run.run_id}{data}{_format_out(local_run)}")
+    return format_command(f"{command} --resume {local_run.run_id}{data}{format_out(local_run.out)}")
 
 
-def _format_out(local_run: LocalRun) -> str:
-    return "" if is_default("out") else f" --out {shlex.quote(str(local_run.out))}"
+def format_out(out: Path) -> str:
+    """The option `--out` for a further command; empty if the current command has the default."""
+    return "" if is_default("out") else f" --out {shlex.quote(str(out))}"
 
 
 def _find_plugin_command(folder: Path) -> str:
@@ -131,7 +139,7 @@ def _find_plugin_command(folder: Path) -> str:
     return PREDICT
 
 
-def finish_and_exit(
+def finish_run(
     local_run: LocalRun,
     snapshot: Snapshot,
     devices: Sequence[str],
@@ -139,18 +147,18 @@ def finish_and_exit(
     as_json: bool,
     processes: int | None = None,
     simulation: Mapping[str, Any] | None = None,
-) -> NoReturn:
-    """Train the baselines of a completed run, print the report or its path, and exit with the run's code.
+) -> RunEnd:
+    """Train the baselines of a completed run, and print the path of its report.
 
     Args:
         local_run: the run.
         snapshot: the run at its end; empty if it had ended before.
         devices: where the baselines train.
-        as_json: print the report, and nothing else.
+        as_json: return the report, and print nothing.
         processes: number of processes for the baselines; 0 means this one, and None one for each core.
-        simulation: the results of a simulation, which are printed with the report.
+        simulation: the results of a simulation, which are returned with the report.
     """
-    folder = local_run.folder
+    folder, end = local_run.folder, RunEnd(snapshot.exit_code)
     if not snapshot.exit_code:
         add_held_out_samples(local_run)
     if local_run.baselines and not (snapshot.exit_code or snapshot.unfinished_round):
@@ -161,13 +169,14 @@ def finish_and_exit(
         pass  # the run ended because of the disk, so it has no report
     elif as_json:
         report = json.loads((folder / REPORT_FILE).read_bytes())
-        click.echo(json.dumps({**report, "simulation": simulation}) if simulation else json.dumps(report, indent=1))
+        text = json.dumps({**report, "simulation": simulation}) if simulation else json.dumps(report, indent=1)
+        end = end._replace(report=text)
     else:
         click.echo(f"report: {folder / REPORT_PAGE}")
         if snapshot.exit_code in (0, UnfinishedModelError.exit_code) and snapshot.unfinished_round:
             click.echo(f"next, to finish the model: {_format_resume_command(local_run)}")
         elif not snapshot.exit_code and (steps := _list_next_steps(local_run, snapshot)):
-            click.echo("next, " + "\nor, ".join(steps))
+            end = end._replace(next_steps="next, " + "\nor, ".join(steps))
         if snapshot.exit_code == StoppedError.exit_code:
             click.echo(f"next, to continue the run: {_format_resume_command(local_run)}")
     if local_run.completed and not local_run.baselines:
@@ -175,4 +184,4 @@ def finish_and_exit(
         click.echo(f"neurofed: the run was already complete, so nothing was trained. {advice}", err=True)
     if snapshot.reason:
         click.echo(f"neurofed: {adapt_commands(snapshot.reason)}", err=True)
-    sys.exit(snapshot.exit_code)
+    return end

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import functools
-from collections.abc import Callable
+from collections.abc import Callable, Container
 from pathlib import Path
 from typing import Any, TypeVar, cast
 
@@ -84,8 +84,8 @@ class RunCommand(click.Command):
                     formatter.write_dl(its_rows)
 
 
-def run_option(name: str, **changes: str) -> Callable[[F], F]:
-    """One option of `spec.OPTIONS`. `changes` replace its `help` or `metavar`."""
+def run_option(name: str, **changes: Any) -> Callable[[F], F]:
+    """One option of `spec.OPTIONS`. `changes` replace its `help`, `metavar` or `type`."""
     option = spec.OPTIONS[name]
     flag = f"--{option.key}/--no-{option.key}" if option.default is True else f"--{option.key}"
     attributes: dict[str, Any] = {"help": option.help, "metavar": option.metavar or None, **changes}
@@ -97,8 +97,8 @@ def run_option(name: str, **changes: str) -> Callable[[F], F]:
     return click.option(flag, default=option.default, show_default=bool(option.default), **attributes)
 
 
-def run_options(function: F) -> F:
-    """The options of a run, except `--chip` and `--data`, whose form depends on the command."""
+def run_options(function: F, *, left_out: Container[str] = ("chip", "data")) -> F:
+    """The options of a run, except those whose form depends on the command."""
     function = click.option(
         "--set",
         "settings",
@@ -107,15 +107,22 @@ def run_options(function: F) -> F:
         help=f"Change a setting, such as workload.lr=0.01. KIND is one of {', '.join(spec.CHOICES)}; repeatable.",
     )(function)
     for name in reversed(list(spec.OPTIONS)):
-        if name not in ("chip", "data"):
+        if name not in left_out:
             function = run_option(name)(function)
     return function
 
 
 def local_run_options(function: F) -> F:
     """The options of commands that start the workers themselves: `run` and `simulate`."""
-    options = (
-        run_options,
+    options: tuple[Callable[[F], F], ...] = (
+        functools.partial(run_options, left_out=("chip", "data", "seed")),
+        run_option(
+            "seed",
+            type=numbers.IntList(),
+            metavar="SEED[,SEED...]",
+            help=f"{spec.OPTIONS['seed'].help} With a list such as 0,1,2, each seed gets a run NAME-seedN, and the "
+            "command prints their means.",
+        ),
         run_option("chip", help="Chip to emulate. With a list A,B,... the workers take the chips in turn."),
         run_option(
             "data",

@@ -12,7 +12,7 @@ from neurofed.api.local_run import prepare_local_run
 from neurofed.cli.baselines import baselines_option
 from neurofed.cli.ignored import warn_of_settings
 from neurofed.cli.live.follow import follow_own_run
-from neurofed.cli.local_run import describe_training, finish_and_exit, split_options
+from neurofed.cli.local_run import RunEnd, describe_training, finish_run, split_options
 from neurofed.cli.options import (
     RunCommand,
     is_default,
@@ -22,6 +22,7 @@ from neurofed.cli.options import (
     to_spec,
 )
 from neurofed.cli.run_file import run_file_argument
+from neurofed.cli.seeds import for_each_seed
 from neurofed.local_fleet import find_devices
 from neurofed.v1.monitor_pb2 import Snapshot
 
@@ -35,6 +36,7 @@ from neurofed.v1.monitor_pb2 import Snapshot
     "--http", default="0", show_default=True, help="Port of the dashboard, or HOST:PORT, or off; 0 picks a free port."
 )
 @json_option
+@for_each_seed
 def run(
     run_file: dict[str, str],
     out: Path,
@@ -46,7 +48,7 @@ def run(
     baselines: bool,
     as_json: bool,
     **options: Any,
-) -> None:
+) -> RunEnd:
     """Start an aggregator and workers on this machine, train, and write a report.
 
     With --data FOLDER alone, the files decide the workload, the preset and the number of workers. RUN.TOML can hold
@@ -87,4 +89,4 @@ def run(
                 click.echo(describe_training(local_run.spec))
             local_run.begin(client)
             snapshot = follow_own_run(client, name, quiet=as_json)
-    finish_and_exit(local_run, snapshot, device, as_json=as_json)
+    return finish_run(local_run, snapshot, device, as_json=as_json)

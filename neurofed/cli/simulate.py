@@ -16,7 +16,7 @@ from neurofed.api.participation import FRACTION_SETTING, TIMEOUTS, load_populati
 from neurofed.cli import numbers
 from neurofed.cli.baselines import baselines_option
 from neurofed.cli.ignored import warn_of_options, warn_of_settings
-from neurofed.cli.local_run import finish_and_exit, split_options
+from neurofed.cli.local_run import RunEnd, finish_run, split_options
 from neurofed.cli.options import (
     RunCommand,
     is_default,
@@ -26,6 +26,7 @@ from neurofed.cli.options import (
     to_spec,
 )
 from neurofed.cli.run_file import run_file_argument
+from neurofed.cli.seeds import for_each_seed
 from neurofed.errors import ConfigError, StorageError
 from neurofed.events.fold import fold
 from neurofed.events.preparation import describe_preparation
@@ -66,6 +67,7 @@ if TYPE_CHECKING:
 @local_run_options
 @baselines_option
 @json_option
+@for_each_seed
 def simulate(
     run_file: dict[str, str],
     clients: int,
@@ -80,7 +82,7 @@ def simulate(
     baselines: bool,
     as_json: bool,
     **options: Any,
-) -> None:
+) -> RunEnd:
     """Train with simulated clients, and write a report.
 
     The model is the same, bit for bit, as with `neurofed run`. The clients' time, energy and traffic are modelled.
@@ -136,7 +138,7 @@ def simulate(
     if not as_json and snapshot.exit_code != StorageError.exit_code:
         _print_summary(snapshot, outcome)
     for_baselines = 0 if processes == 1 else processes or None
-    finish_and_exit(local_run, snapshot, device, as_json=as_json, processes=for_baselines, simulation=outcome)
+    return finish_run(local_run, snapshot, device, as_json=as_json, processes=for_baselines, simulation=outcome)
 
 
 def _find_replaced_settings(options: Mapping[str, Any], per_round: int, *, counts_workers: bool) -> dict[str, str]:

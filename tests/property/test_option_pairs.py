@@ -19,6 +19,7 @@ import pytest
 import torch
 from flwr.app import Context, RecordDict
 from flwr.proto.node_pb2 import NodeInfo
+from support import processes
 from support.backbones import write_tiny_resnet
 from support.esrgan_source import write_tiny_esrgan
 from support.folders import (
@@ -62,7 +63,7 @@ from neurofed.api import trained_model
 from neurofed.events.preparation import SUMS_RENEWED
 from neurofed.local_fleet import LocalData
 from neurofed.options import spec
-from neurofed.options.compatibility import MEAN_RULES
+from neurofed.options.compatibility import MEAN_RULES, adds_noise
 from neurofed.options.plan import read_plan
 from neurofed.options.standing import MIN_NEW_EXAMPLES
 from neurofed.revision import version
@@ -577,6 +578,45 @@ def test_each_option_meets_each_other(group, tmp_path, spy, sources):
     rows = covering_array().rows
     for index in np.array_split(range(len(rows)), ROW_GROUPS)[group].tolist():
         check_noted_row(rows[index], index, tmp_path, spy, sources)
+
+
+def list_rows_with_each_value():
+    """Few rows of the array that together have each value of each option."""
+    rows, seen = [], set()
+    while (best := max(covering_array().rows, key=lambda row: len(row.items() - seen))).items() - seen:
+        rows.append(best)
+        seen |= best.items()
+    return rows
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "rows", [slice(1), pytest.param(slice(1, None), marks=[pytest.mark.drill, pytest.mark.timeout(3600)])], ids=str
+)
+def test_several_seeds_meet_each_option(rows, tmp_path, spy, sources):
+    """The second run of a study is the run of its seed alone. Only the commands have this option."""
+    for index, row in enumerate(list_rows_with_each_value()[rows]):
+        folder = tmp_path / str(index)
+        folder.mkdir()
+        run, tests = prepare(row, folder)
+        if run.initial:
+            spy.spoils, spy.delays = False, None
+            shutil.copytree(sources(row, spy)[0], folder / "runs")
+            run.initial = f"runs/{run.initial}" if "." in run.initial else run.initial
+        if tests:
+            (folder / "test").rename(folder / "parts/test")
+        values = {option.key: getattr(run, name) for name, option in spec.OPTIONS.items() if name != "seed"}
+        values |= {"data": run.data and f"{run.data}=parts", "baselines": row["baselines"] == "yes"}
+        values["set"] = [f"{kind}.{k}={v}" for kind in spec.CHOICES for k, v in spec.settings_of(run, kind).items()]
+        (folder / "run.toml").write_text("".join(f"{key} = {json.dumps(value)}\n" for key, value in values.items()))
+        command = ("simulate", "run.toml", "--processes=1", "--json", "--seed")
+        study, alone = (processes.run(*command, seeds, folder=folder, timeout=1000) for seeds in ("4,5", "5"))
+        assert (study.returncode, alone.returncode) == (0, 0), (row, study.stderr)
+        (first, second), single = json.loads(study.stdout), json.loads(alone.stdout)
+        assert (first["seed"], second["spec"]) == (4, single["spec"]), row
+        if not adds_noise(run):  # the noise is secret
+            for figure in ("model_sha256", "metrics", "energy_j"):
+                assert second["final"][figure] == single["final"][figure], (row, figure)
 
 
 @pytest.mark.drill

@@ -22,7 +22,7 @@ from neuro_engine.network import SpikingNetwork
 from neurofed.api.local_run import LocalRun
 from neurofed.cli import cli
 from neurofed.cli.live.follow import show_events
-from neurofed.cli.local_run import finish_and_exit
+from neurofed.cli.local_run import finish_run
 from neurofed.cli.options import out_option
 from neurofed.local_fleet import LocalData
 from neurofed.v1.control_pb2 import RunSpec
@@ -41,7 +41,8 @@ def finish(spec, *arguments, data=None, exit_code=0):
     @click.command()
     @out_option
     def command(out):
-        finish_and_exit(LocalRun(spec, (), out, "r", False, data), Snapshot(exit_code=exit_code), (), as_json=False)
+        end = finish_run(LocalRun(spec, (), out, "r", False, data), Snapshot(exit_code=exit_code), (), as_json=False)
+        click.echo(end.next_steps, nl=False)
 
     return CliRunner().invoke(command, arguments, catch_exceptions=False).stdout.splitlines()
 
