@@ -13,6 +13,7 @@ from typing import Any
 import click
 
 from neuro_engine.extras import install_command
+from neurofed import units
 from neurofed.api.options import require_portable_chip
 from neurofed.api.run_folder import list_runs
 from neurofed.cli.data.choice import (
@@ -49,6 +50,7 @@ from neurofed.events.log import fold_log, to_json_line
 from neurofed.events.summary import energy_j, one_line, run_entry_to_dict
 from neurofed.options.data_faults import explain_missing_data, format_data_faults, list_data_faults
 from neurofed.options.own_data import list_offers, require_data_name
+from neurofed.scoring.best import format_score, get_score_title
 from neurofed.security.options import Security
 from neurofed.storage.run_folder import EVENTS_FILE
 from neurofed.system.commands import adapt_commands, format_command
@@ -189,6 +191,10 @@ def _print_runs(entries: Sequence[RunEntry], if_none: str, *, as_json: bool) -> 
         return
     for row in table:
         line = f"{row['run_id']}  {row['state']:<9}  round {row['round']}/{row['rounds']}  {row['workload']}"
+        if row["score"] is not None:
+            line += f"  {one_line(get_score_title(row['headline']))} {format_score(row['headline'], row['score'])}"
+        if row["energy_j"] is not None:
+            line += f"  {units.energy(row['energy_j'])} (modelled)"
         remarks = (row["waits"] and f"continues by itself, waits {row['waits']}", row["reason"])
         click.echo(f"{line}  {one_line('; '.join(filter(None, remarks)))}".rstrip())
     if if_none and not table:
