@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING
 
 import click
 
-from neurofed.api.ignored import ONLY_SIMULATED, find_ignored_settings
 from neurofed.cli.options import is_on_command_line
+from workloads.ignored_settings import ONLY_SIMULATED, find_ignored_settings
 
 if TYPE_CHECKING:
     from neurofed.v1.control_pb2 import RunSpec

@@ -18,6 +18,7 @@ _HOST_COMMANDS: Final = ("server", "worker", "relay", "cluster")
 """These start processes of a federation, which Compose's service `cli` cannot do."""
 _BOARD_COMMANDS: Final = ("caption", "chips", "data", "doctor", "evaluate", "predict", "upscale", "workloads")
 """The other commands that a board names are meant for the aggregator's machine."""
+_CLIENT_COMMAND: Final = re.compile(r"(`[^`]*neurofed'? (?:invite|resume|runs|use|workers)\b[^`]*)`")
 
 
 def format_command(arguments: str) -> str:
@@ -36,6 +37,13 @@ def format_command(arguments: str) -> str:
 def adapt_commands(text: str) -> str:
     """A message whose commands between backquotes are worded by `format_command`. Call it where a message is shown."""
     return _QUOTED_COMMAND.sub(lambda found: f"`{format_command(found[1])}`", text)
+
+
+def add_connection(text: str, options: str) -> str:
+    """A message whose commands for an aggregator get these options. Compose's service `cli` has them already."""
+    if not options or read_deployment() == "compose":
+        return text
+    return _CLIENT_COMMAND.sub(lambda found: f"{found[1]} {options}`", text)
 
 
 def explain_missing_file(text: str) -> str:

@@ -28,7 +28,6 @@ from neurofed.system.socket_owners import Endpoint
 
 CONTROL_HEADER: Final = "x-neurofed"
 """A header that forms and pages of other origins cannot send."""
-COOKIE: Final = "neurofed"
 _PROXY_NEEDS_TOKENS: Final = "behind a reverse proxy, start the aggregator with --http-token-file"
 _MIN_TOKEN_CHARS: Final = 16
 _COMMENT: Final = re.compile(r"(^|\s)#.*")
@@ -101,15 +100,16 @@ class AccessControl:
         app: the protected application.
         tokens: the valid tokens with their roles; without tokens, every caller is an operator.
         hosts: host names of this port. Without tokens, requests for other hosts are refused.
-        cookie_name: a browser sends a cookie to all ports of a host, so each page on a host needs its own name.
     """
 
-    def __init__(
-        self, app: ASGIApp, tokens: Mapping[str, Role], hosts: frozenset[str], cookie_name: str = COOKIE
-    ) -> None:
-        self._app, self._hosts, self.cookie_name = app, hosts, cookie_name
-        self._cookie_value = re.compile(rf"(?:^|;)\s*{re.escape(cookie_name)}=([0-9a-f]+)\s*(?=;|$)")
-        self._roles = {self._digest(token): role for token, role in tokens.items()}
+    def __init__(self, app: ASGIApp, tokens: Mapping[str, Role], hosts: frozenset[str]) -> None:
+        self._app, self._hosts = app, hosts
+        self._roles = {_digest(token): role for token, role in tokens.items()}
+
+    @property
+    def has_login(self) -> bool:
+        """Whether callers need a token."""
+        return bool(self._roles)
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Serve one request."""
@@ -131,7 +131,7 @@ class AccessControl:
 
     def make_cookie(self, token: str) -> tuple[str, Role] | None:
         """The cookie for a token, valid for as long as the token; None if the token is not valid."""
-        digest = self._digest(token)
+        digest = _digest(token)
         role = self._roles.get(digest)
         return (digest, role) if role else None
 
@@ -141,16 +141,13 @@ class AccessControl:
             return Role.OPERATOR
         scheme, _, token = headers.get("authorization", "").partition(" ")
         if scheme.lower() == "bearer":
-            return self._roles.get(self._digest(token.strip()))
-        cookies = self._cookie_value.findall(headers.get("cookie", ""))  # pages below other paths have their own
+            return self._roles.get(_digest(token.strip()))
+        pattern = rf"(?:^|;)\s*{name_cookie(headers)}=([0-9a-f]+)\s*(?=;|$)"
+        cookies = re.findall(pattern, headers.get("cookie", ""))  # pages below other paths have their own
         return next(
             (role for digest, role in self._roles.items() for cookie in cookies if hmac.compare_digest(digest, cookie)),
             None,
         )
-
-    def _digest(self, token: str) -> str:
-        """It depends on no state of this process, so a login outlives a restart."""
-        return hmac.new(token.encode(), f"login {self.cookie_name}".encode(), hashlib.sha256).hexdigest()
 
     def _check_request(self, scope: Scope, headers: Headers, role: Role | None) -> JSONResponse | None:
         host = headers.get("host", "")
@@ -184,6 +181,16 @@ class AccessControl:
     def _is_known_host(self, host: str) -> bool:
         name = re.sub(r":\d+$", "", host).strip("[]").lower()
         return name in self._hosts or is_loopback(name)
+
+
+def name_cookie(headers: Headers) -> str:
+    """The name of a login's cookie. A browser sends a cookie to all ports of a host, so each address has its own."""
+    return f"neurofed-{hashlib.sha256(headers.get('host', '').encode()).hexdigest()[:8]}"
+
+
+def _digest(token: str) -> str:
+    """It depends on no state of this process, so a login outlives a restart."""
+    return hmac.new(token.encode(), b"login", hashlib.sha256).hexdigest()
 
 
 def _error_response(status: int, error: str) -> JSONResponse:

@@ -1,4 +1,4 @@
-"""The routes that each page has: its files and the login. `AccessControl` must be in front of them."""
+"""The routes that each page has: its files, the login and the logout. `AccessControl` must be in front of them."""
 
 from __future__ import annotations
 
@@ -17,6 +17,7 @@ from neurofed.errors import CheckpointError, ConfigError, NeuroFedError, RunNotF
 from neurofed.revision import version
 from neurofed.security.identity import Role
 from neurofed.system.commands import adapt_commands
+from neurofed.web.gate import name_cookie
 
 SHARED_STATIC: Final = Path(__file__).with_name("static")
 _MAX_TOKEN_BYTES: Final = 512
@@ -42,6 +43,7 @@ def build_page_routes(static: Path) -> list[BaseRoute]:
         Route("/", index),
         Route("/api/session", _describe_session),
         Route("/api/session", _log_in, methods=["POST"]),
+        Route("/api/session", _log_out, methods=["DELETE"]),
         Mount("/static/shared", StaticFiles(directory=SHARED_STATIC)),
         Mount("/static", StaticFiles(directory=static)),
     ]
@@ -66,23 +68,40 @@ async def read_body(request: Request, limit: int, timeout_s: float | None = None
 
 
 async def _describe_session(request: Request) -> Response:
-    role: Role | None = request.state.role
-    return JSONResponse({"role": role, "version": version()}, 200 if role else 401)
+    return _session_response(request, request.state.role)
+
+
+def _session_response(request: Request, role: Role | None) -> Response:
+    session = {"role": role, "version": version(), "has_login": request.state.gate.has_login}
+    return JSONResponse(session, 200 if role else 401)
 
 
 async def _log_in(request: Request) -> Response:
-    """Exchange a token for a cookie. `path` is where the browser sees the page, so that no other gets it."""
+    """Exchange a token for a cookie."""
+    attributes = _describe_cookie(request)
+    body = await read_body(request, _MAX_TOKEN_BYTES)
+    found = request.state.gate.make_cookie(body.decode(errors="replace").strip())
+    if found is None:
+        return JSONResponse({"error": "the token is not valid"}, 401)
+    response = _session_response(request, found[1])
+    response.set_cookie(value=found[0], **attributes)
+    return response
+
+
+async def _log_out(request: Request) -> Response:
+    response = JSONResponse({"done": True})
+    response.delete_cookie(**_describe_cookie(request))
+    return response
+
+
+def _describe_cookie(request: Request) -> dict[str, Any]:
+    """The parameter `path` is where the browser sees the page, so that no other page gets the cookie."""
     path = request.query_params.get("path", "/")
     if not _COOKIE_PATH.fullmatch(path):
         raise ConfigError(f"the dashboard cannot be below the path {path!r}; use one such as /fed/")
-    body, gate = await read_body(request, _MAX_TOKEN_BYTES), request.state.gate
-    found = gate.make_cookie(body.decode(errors="replace").strip())
-    if found is None:
-        return JSONResponse({"error": "the token is not valid"}, 401)
-    response = JSONResponse({"role": found[1], "version": version()})
-    secure = request.url.scheme == "https" or request.headers.get("origin", "").startswith("https:")
-    response.set_cookie(gate.cookie_name, found[0], httponly=True, samesite="strict", secure=secure, path=path)
-    return response
+    # Behind a proxy, only the origin says whether the browser uses HTTPS
+    secure = request.headers.get("origin", str(request.url)).startswith("https:")
+    return {"key": name_cookie(request.headers), "path": path, "secure": secure, "httponly": True, "samesite": "strict"}
 
 
 async def _refusal_response(_: Request, error: Any) -> Response:

@@ -12,6 +12,7 @@ from datetime import timedelta
 from neurofed.errors import AddressInUseError, ConfigError, CredentialsError, StorageError
 from neurofed.events.preparation import join_names
 from neurofed.link.addresses import join_address, split_address
+from neurofed.options.spec import DEFAULT_PORT
 from neurofed.security.credentials import Credentials
 from neurofed.security.identity import NAME_PATTERN, read_hosts
 from neurofed.security.options import is_loopback
@@ -28,6 +29,8 @@ from server.fleet.service import FleetService
 
 _LOG = logging.getLogger(__name__)
 _UNREACHABLE = "Boards cannot reach this aggregator yet."
+_ALL_INTERFACES = ("0.0.0.0", "::")  # noqa: S104 (compared, not bound)
+_OPERATOR_FOLDER = "pki/operator"
 
 
 @dataclass(frozen=True, slots=True)
@@ -74,6 +77,20 @@ class BoardInviter:
     ) -> InviteBoardResponse:
         """The invitation that upgrades any installed board to this aggregator's code. It has no secret."""
         return await self._answer("", BoardOptions.parse({"hours": hours, "package": package}), for_page=for_page)
+
+    def format_connection(self) -> str:
+        """The options with which an operator's command on this machine reaches the aggregator."""
+        host, port = split_address(self.listen)
+        if self.credentials is None:
+            address = join_address("127.0.0.1" if host in _ALL_INTERFACES else host, port)
+            if address == f"127.0.0.1:{DEFAULT_PORT}":
+                return ""
+            return f"--address {address}" + ("" if is_loopback(split_address(address)[0]) else " --insecure")
+        certified = read_hosts(self.credentials.cert)
+        if host not in certified:
+            local = [name for name in certified if is_loopback(name) == (is_loopback(host) or host in _ALL_INTERFACES)]
+            host = next(iter([*local, *certified]), host)
+        return f"--address {join_address(host, port)} --tls-dir {_OPERATOR_FOLDER}"
 
     def list_invitations(self) -> list[InvitationEntry]:
         """See `BoardRegistry.list_invitations`."""
@@ -151,7 +168,7 @@ class BoardInviter:
     def _invite_without_tls(self, name: str, board: BoardOptions) -> InviteBoardResponse:
         """Only a worker that is started by hand can join: the service of a board needs TLS."""
         host, port = split_address(self.public or self.listen)
-        if host in ("0.0.0.0", "::"):  # noqa: S104 (compared, not bound)
+        if host in _ALL_INTERFACES:
             host = socket.gethostname()
         command = f"neurofed worker join {shlex.quote(join_address(host, port))} --name {name}"
         if self.insecure and not is_loopback(host):
@@ -221,4 +238,6 @@ def _make_operator_step(address: str, name: str, board: BoardOptions) -> JoinSte
         "This dashboard may not make join tokens. To print the invitation, run this command on the machine with the "
         "operator's certificate"
     )
-    return JoinStep(words=words, command=f"neurofed invite {arguments} --address {address} --tls-dir pki/operator")
+    return JoinStep(
+        words=words, command=f"neurofed invite {arguments} --address {address} --tls-dir {_OPERATOR_FOLDER}"
+    )

@@ -75,7 +75,7 @@ class BoardOptions(NamedTuple):
         if not camera.isprintable():
             raise ConfigError(f"invalid camera {camera!r}; use an address or a full path, on one line")
         if camera and not camera.startswith("/"):
-            parse_address(camera)
+            _check_camera(camera)
         if (camera or page) and not data:
             raise ConfigError("a camera and its page need a folder for the frames; give one, such as /srv/camera")
         return options
@@ -99,6 +99,17 @@ class BoardOptions(NamedTuple):
         given = {"data": self.data, "serve": self.serve, "camera": self.camera}
         given["page"] = self.page and f"0.0.0.0:{self.page}"
         return [word for name, value in given.items() if value for word in (f"--{name}", value)]
+
+
+def _check_camera(address: str) -> None:
+    """The advice of `parse_address` has a password, which an invitation must not have."""
+    try:
+        parse_address(address)
+    except ConfigError:
+        raise ConfigError(
+            "invalid camera; use an address such as rtsp://192.168.1.30/stream or http://192.168.1.30/video, a device "
+            "such as /dev/video0, or the full path of a file on the board that has an address with a password"
+        ) from None
 
 
 def _check_count(name: str, count: str, most: int) -> None:

@@ -20,6 +20,7 @@ from server.fleet.certificates import FleetCertificates
 from server.fleet.service import FleetService
 
 _LOG = logging.getLogger(__name__)
+UNINSTALL_COMMAND = "sudo /opt/neurofed/install.sh --uninstall"
 
 
 @dataclass(frozen=True, slots=True)
@@ -114,9 +115,7 @@ class BoardRegistry:
         self.revoke_tokens([*self.find_invitations(name), *shared])
         self._revoke_certificates(name)
         self._fleet.remove(name)
-        words = (
-            f"{name} is removed. On a board, this deletes its key and caches: sudo /opt/neurofed/install.sh --uninstall"
-        )
+        words = f"{name} is removed. On a board, this deletes its key and caches: {UNINSTALL_COMMAND}"
         for record in shared:
             words += (
                 f"\nThe invitation {record.name} is withdrawn, because {name} could use it again. Its other boards "

@@ -15,6 +15,8 @@ from server.own_data import DataOwner, Participants, combine_held_out, expects_n
 from workloads import registry
 from workloads.traits import describe_settings
 
+NO_SUMS = "no-sums"
+
 
 def list_announcements(run: RunSpec, workers: Iterable[DataOwner], *, has_test_data: bool) -> list[Announcement]:
     """What a new run will lack with these workers, each with its remedy. Raises `ConfigError` for a wrong setting."""
@@ -25,7 +27,7 @@ def list_announcements(run: RunSpec, workers: Iterable[DataOwner], *, has_test_d
         text = explain_missing_score(run)
         announcements.append(Announcement(kind=NO_SCORE, title="The run will have no score", text=text))
     if text := _describe_missing_sums(run, settings, offers):
-        announcements.append(Announcement(kind="no-sums", title="The run will have no head refit", text=text))
+        announcements.append(Announcement(kind=NO_SUMS, title="The run will have no head refit", text=text))
     return announcements
 
 

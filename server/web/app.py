@@ -18,7 +18,7 @@ from starlette.responses import FileResponse, JSONResponse, PlainTextResponse, R
 from starlette.routing import Route
 from starlette.types import Message, Receive, Scope, Send
 
-from neurofed.errors import ConfigError
+from neurofed.errors import ConfigError, RunStateError
 from neurofed.events.summary import run_entry_to_dict
 from neurofed.options.own_data import list_offers
 from neurofed.options.spec import DEFAULT_PORT
@@ -28,11 +28,13 @@ from neurofed.report.invitations import invitation_to_dict
 from neurofed.report.step import summarize_step
 from neurofed.security.identity import Role
 from neurofed.storage.run_folder import SAMPLES_FOLDER
-from neurofed.system.commands import adapt_commands
+from neurofed.system.commands import adapt_commands, add_connection
 from neurofed.v1.control_pb2 import InviteBoardResponse
+from neurofed.web.repeats import AnswerRepeats
 from neurofed.web.routes import ERROR_HANDLERS, build_page_routes, read_body
 from server.boards.invitation import BoardInviter, find_name_problem
 from server.boards.options import BoardOptions
+from server.boards.registry import UNINSTALL_COMMAND
 from server.fleet.service import FleetService
 from server.models import versions
 from server.rounds import samples
@@ -40,10 +42,12 @@ from server.runs.queue import RunManager
 from server.runs.services import DRAIN_REASON
 from server.runs.subscription import STALL_S
 from server.web.attention import find_alerts
+from server.web.comparison import MAX_COMPARED, compare_view
 from server.web.downloads import ModelExporter, render_report
 from server.web.json_views import classes_view, draw_step_view
 from server.web.live_run import Feed, StreamPosition
 from server.web.live_runs import Feeds
+from server.web.preview import preview_run
 from server.web.prometheus import exposition
 from server.web.run_settings import describe_submission, list_preset_settings
 from server.web.submission import Estimator, find_similar_run, list_choices, list_parts, list_workloads, read_spec
@@ -79,6 +83,7 @@ def build_app(
         Route("/api/workloads", handlers.list_workloads),
         Route("/api/workloads/{workload}/{preset}", handlers.list_settings),
         Route("/api/announcements", handlers.list_announcements, methods=["POST"]),
+        Route("/api/comparison", handlers.compare),
         Route("/api/estimate", handlers.estimate, methods=["POST"]),
         Route("/api/runs/{run_id}/snapshot", handlers.snapshot),
         Route("/api/runs/{run_id}/submission", handlers.submission),
@@ -104,7 +109,7 @@ def build_app(
     ]
     return Starlette(
         routes=routes,
-        middleware=[Middleware(GZipMiddleware, minimum_size=1000, compresslevel=5)],
+        middleware=[Middleware(GZipMiddleware, minimum_size=1000, compresslevel=5), Middleware(AnswerRepeats)],
         exception_handlers=ERROR_HANDLERS,
     )
 
@@ -148,6 +153,13 @@ class _Handlers:
     def _is_settled(self) -> bool:
         return time.monotonic() - self._started_s > _REJOIN_S
 
+    def _require_same_run(self, request: Request) -> None:
+        """A page says when its run was submitted, because a newer run may have taken the name of a deleted one."""
+        run_id, started = request.path_params["run_id"], request.query_params.get("started")
+        entry = next((entry for entry in self._runs.entries() if entry.run_id == run_id), None)
+        if entry and started and started != repr(entry.started_unix_s).removesuffix(".0"):
+            raise RunStateError(f"{run_id} was deleted, and another run has its name; look at that one first")
+
     async def healthz(self, _: Request) -> Response:
         """Answer health checks. A restart is the remedy for a queue whose thread has died."""
         if self._runs.has_died:
@@ -185,8 +197,17 @@ class _Handlers:
         feed = await self._feeds.get(request.path_params["run_id"])
         return JSONResponse(await asyncio.to_thread(describe_submission, feed.run.folder))
 
+    async def compare(self, request: Request) -> Response:
+        """The comparison of the runs in the parameters `run`."""
+        names = list(dict.fromkeys(request.query_params.getlist("run")))
+        if not 2 <= len(names) <= MAX_COMPARED:
+            raise ConfigError(f"a comparison needs 2 to {MAX_COMPARED} runs, but got {len(names)}")
+        runs = [(await self._feeds.get(name)).run for name in names]
+        return JSONResponse(await asyncio.to_thread(compare_view, runs))
+
     async def delete(self, request: Request) -> Response:
         """Delete a run that has ended."""
+        self._require_same_run(request)
         await asyncio.to_thread(self._runs.delete, request.path_params["run_id"])
         return JSONResponse({"done": True})
 
@@ -198,12 +219,11 @@ class _Handlers:
         return JSONResponse({**await self._estimator.estimate(run), "earlier": before})
 
     async def list_announcements(self, request: Request) -> Response:
-        """What a run would lack, before it is submitted."""
+        """What a run would do and lack, before it is submitted."""
         boards = self._fleet.entries()
         run = read_spec(await read_body(request, _MAX_SPEC_BYTES), list_offers(boards))
         found = await asyncio.to_thread(self._runs.list_announcements, run)
-        announcements = [{"kind": one.kind, "title": one.title, "text": adapt_commands(one.text)} for one in found]
-        return JSONResponse({"announcements": announcements})
+        return JSONResponse(await asyncio.to_thread(preview_run, run, found))
 
     async def submit(self, request: Request) -> Response:
         """Queue a run, as `neurofed submit` does."""
@@ -219,6 +239,8 @@ class _Handlers:
         standing = await asyncio.to_thread(self._runs.assess_standing_runs)
         expiries = self._feeds.list_expiries()
         active_alerts = find_alerts(boards, run, self._folder, standing, settled=self._is_settled(), expiries=expiries)
+        for alert in active_alerts:
+            alert["action"] = add_connection(alert["action"], self._inviter.format_connection())
         deployed = await asyncio.to_thread(self._runs.list_models_in_use)
         for model in deployed:
             self._runs.shown.add_deployed(model.run_id, model.round)
@@ -310,6 +332,7 @@ class _Handlers:
         if action is None:
             return JSONResponse({"error": f"unknown action; use one of {', '.join(actions)}"}, 404)
         feed = await self._feeds.get(request.path_params["run_id"])
+        self._require_same_run(request)
         await asyncio.to_thread(action, feed.run.run_id)
         return JSONResponse({"done": True})
 
@@ -330,7 +353,7 @@ class _Handlers:
     async def remove(self, request: Request) -> Response:
         """Refuse a board from now on."""
         words = self._inviter.require_registry(for_page=True).remove(request.path_params["name"])
-        return JSONResponse({"done": True, "words": words})
+        return JSONResponse({"done": True, "words": words, "command": UNINSTALL_COMMAND})
 
     async def withdraw(self, request: Request) -> Response:
         """End an invitation."""

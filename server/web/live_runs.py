@@ -14,6 +14,7 @@ from neurofed.storage.run_folder import EVENTS_FILE
 from neurofed.v1.control_pb2 import RunEntry, RunState
 from neurofed.v1.monitor_pb2 import Event
 from server.fleet.service import FleetService
+from server.runs.index import make_entry
 from server.runs.queue import RunManager
 from server.runs.run import Run
 from server.web.json_views import board_view
@@ -92,6 +93,8 @@ class Feeds:
 
 def _is_stale(feed: Feed, entry: RunEntry) -> bool:
     """Whether a run was continued after its feed had ended, or was deleted and its name used again."""
-    if feed.ended and feed.snapshot.started_unix_s != entry.started_unix_s:
-        return True
-    return feed.ended and (feed.snapshot.state != entry.state or not is_over(entry.state))
+    if not feed.ended:
+        return False
+    shown = make_entry(feed.snapshot, None)
+    has_changed = any(getattr(shown, name) != getattr(entry, name) for name in ("started_unix_s", "state", "round"))
+    return has_changed or not is_over(entry.state)

@@ -28,7 +28,8 @@ def describe_submission(folder: Path) -> JsonObject:
     """What a run was submitted with, without the classes and digests that it has added to its settings since.
 
     `options` has the main fields of `RunSpec` and all others that differ from their defaults. `set` has the values of
-    `--set`, and `automatic` names those of them that the run would have without that option.
+    `--set`, and `automatic` names those of them that the run would have without that option. `preset_options`
+    names the options whose values the run would have from its preset.
     """
     submitted = fold_all(itertools.islice(read_events(folder / EVENTS_FILE), 1))
     run = submitted.spec
@@ -41,6 +42,7 @@ def describe_submission(folder: Path) -> JsonObject:
         "options": options,
         "set": _list_settings(run),
         "automatic": _list_automatic(run),
+        "preset_options": _list_preset_options(run),
         "default_rounds": submitted.default_rounds,
     }
 
@@ -67,6 +69,19 @@ def _list_automatic(run: RunSpec) -> list[str]:
         return []
     added = _list_settings(bare).items() - chosen.items()
     return sorted(name for name, _ in added & _list_settings(run).items())
+
+
+def _list_preset_options(run: RunSpec) -> list[str]:
+    bare = copy.copy(run)
+    bare.codec = str(spec.OPTIONS["codec"].default)
+    bare.codec_settings.pop("down", None)
+    try:
+        registry.set_default_codecs(bare)
+        chip = registry.find_default_chip(run.workload, run.preset)
+    except ConfigError:  # its workload is no longer installed
+        return []
+    has_its_codec = (bare.codec, dict(bare.codec_settings)) == (run.codec, dict(run.codec_settings))
+    return [name for name, is_same in (("chip", chip == run.chip), ("codec", has_its_codec)) if is_same]
 
 
 def list_preset_settings(workload: str, preset: str) -> list[JsonObject]:

@@ -10,7 +10,9 @@ from typing import Any
 import pytest
 import support.paced
 from support.browser import WORKERS, Look, finished_run, launch_browser, written_run
+from support.monitor import a_spec
 from support.own_data import standing_run
+from support.web import COMPLETED
 
 from neurofed.client import AggregatorClient
 from neurofed.local_fleet import LocalFleet
@@ -46,11 +48,13 @@ def look(browser: Any) -> Iterator[Look]:
 
 @pytest.fixture(scope="module")
 def federation(browser: Any, tmp_path_factory: pytest.TempPathFactory) -> Iterator[LocalFleet]:
-    """An aggregator with a page and three workers; beside a run to come, three of the past."""
+    """An aggregator with a page and three workers; beside a run to come, four of the past."""
     folder = tmp_path_factory.mktemp("federation")
     finished_run(folder / "runs", "earlier", (0.2, 0.5))
     finished_run(folder / "runs", "hostile", (0.1, 0.4), hostile=True)
-    written_run(folder / "runs", "own", [*standing_run(), m.RunPaused(until_examples=186)])
+    written_run(folder / "runs", "own", [*standing_run(), m.RunPaused(until_examples=236)])
+    scans = [m.RunSubmitted(run_id="scans", spec=a_spec(1, 0)), m.ModelEvaluated(metrics={"psnr-db": 19.371})]
+    written_run(folder / "runs", "scans", [*scans, COMPLETED])
     chips = ("core20_28nm",) * WORKERS
     with pytest.MonkeyPatch.context() as patched:
         support.paced.install(folder)

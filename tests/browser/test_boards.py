@@ -44,6 +44,7 @@ def test_many_boards_are_a_list_in_which_only_an_operator_invites_and_removes(lo
 
         confirm(page, "Withdraw", "pi-12")
         confirm(page, "Remove", "pi-1")
+        page.get_by_role("button", name="Close").click()
         page.locator("#boards-all").wait_for(state="hidden")
         assert page.locator(".worker").count() == 10
         assert NASTY in board_row(page, "pi-2").inner_text()

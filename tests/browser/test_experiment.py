@@ -78,7 +78,7 @@ def run_twice(page, pictures, complaints):
     page.get_by_role("button", name="first", exact=True).dispatch_event("click")  # draws the rows again
     page.locator("#runs .current", has_text="first").wait_for()
     assert page.evaluate("document.activeElement.ariaLabel") == "Compare second"
-    page.get_by_role("button", name="Compare two").click()
+    page.get_by_role("button", name="Compare", exact=True).click()
     page.locator("#compare-rows .setting").wait_for()
     assert page.locator("#compare-rows .setting > *").all_inner_texts() == [
         "workload.lr",

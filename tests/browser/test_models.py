@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 import support.pictures
-from support.browser import OPERATOR, VIEWER, Look, board_row, guarded, open_board, wait_until
+from support.browser import OPERATOR, VIEWER, Look, board_row, guarded, log_in, open_board, wait_until
 from support.processes import fork
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow]
@@ -24,6 +24,21 @@ def check_answers(page, folder: Path) -> None:
     assert gate.locator("[data-label='frames to label'] dd").inner_text() == "0"
     link = gate.get_by_role("link", name="Open the page of gate").get_attribute("href")
     assert page.request.get(f"{link}/api/board").status == 401, "the link leads to the board's page, without its token"
+
+
+def pin_during_short_rounds(page, url: str) -> None:
+    """The page's model is several rounds old when the user presses the button."""
+    quick = {"preset": "tiny", "data": "camera", "rounds": 5000, "local_steps": 1}
+    assert page.request.post(f"{url}api/runs?run_id=quick", data=quick, headers={"X-NeuroFed": "1"}).ok
+    page.locator("#runs tr", has_text="quick").filter(has_text=re.compile(r"[1-9]\d* / 5000")).wait_for()
+    assert page.request.post(f"{url}api/runs/quick/use", headers={"X-NeuroFed": "1"}).ok
+    page.locator("#in-use strong", has_text="quick@").wait_for()
+    page.evaluate("Object.defineProperty(document, 'hidden', { value: true, configurable: true })")  # it stops looking
+    shown = int(page.locator("#in-use strong").inner_text().partition("@")[2])
+    wait_until(page, lambda: page.request.get(f"{url}api/runs").json()["runs"][0]["round"] > shown + 4, "later rounds")
+    page.get_by_role("button", name="Pin the model for camera", exact=True).click()
+    page.locator("#in-use li", has_text="quick@").filter(has_text="pinned").wait_for()
+    assert page.request.post(f"{url}api/runs/quick/stop", headers={"X-NeuroFed": "1"}).ok
 
 
 def test_a_model_is_pinned_and_released_on_the_page(look: Look, tmp_path: Path, pictures: Path) -> None:
@@ -75,3 +90,11 @@ def test_a_model_is_pinned_and_released_on_the_page(look: Look, tmp_path: Path, 
         page.get_by_role("button", name="Unpin the model for camera").click()
         page.get_by_role("button", name="Pin the model for camera", exact=True).click()
         line.filter(has_text=f"camera: {run}@2").filter(has_text="pinned").wait_for()
+        pin_during_short_rounds(page, url)
+
+    (tmp_path / "address").unlink()
+    with guarded(tmp_path) as url:  # the board stays off
+        page = log_in(look.at(url), OPERATOR)
+        page.locator("#in-use", has_text="Deployed model for camera").wait_for()
+        page.context.close()
+    look.complaints[:] = [text for text in look.complaints if "401" not in text]

@@ -110,6 +110,7 @@ def test_a_run_as_it_goes_on(look: Look, federation: LocalFleet, client: Aggrega
     page.get_by_role("button", name="Stop", exact=True).click()
     page.get_by_role("dialog").get_by_role("button", name="Stop").click()
     page.get_by_role("heading", name="live stopped").wait_for()
+    assert round_shown(page) == client.report("live")["final"]["rounds"]
 
 
 def test_a_run_is_started_from_the_page(look: Look, federation: LocalFleet) -> None:
@@ -210,26 +211,36 @@ def test_two_runs_side_by_side(look: Look, federation: LocalFleet, pictures: Pat
     assert units.energy(figures["energy_j"]) in totals
     assert units.data(figures["bytes_up"] + figures["bytes_down"]) in totals
     page.get_by_label("Compare earlier").check()
-    assert page.get_by_role("button", name="Compare two").is_disabled()
+    assert page.get_by_role("button", name="Compare", exact=True).is_disabled()
     page.get_by_label("Compare hostile").check()
-    page.get_by_role("button", name="Compare two").click()
+    page.get_by_role("button", name="Compare", exact=True).click()
     page.get_by_role("heading", name="earlier and hostile").wait_for()
     row = page.locator("#compare-rows tr", has_text="accuracy (measured)")
     assert row.locator("td").all_inner_texts() == ["50.0 %", "40.0 %"]
     page.locator("#history").screenshot(path=pictures / "compared.png")
 
 
+def test_runs_with_different_kinds_of_scores_show_both(look: Look, federation: LocalFleet) -> None:
+    page = look.at(f"{federation.url}#earlier")
+    for name in ("earlier", "scans"):
+        page.get_by_label(f"Compare {name}").check()
+    page.get_by_role("button", name="Compare", exact=True).click()
+    page.get_by_role("heading", name="PSNR in dB by round").wait_for()
+    assert page.locator("#compare-curves .legend b").all_inner_texts() == ["50.0 %", "19.37 dB"]
+
+
 def test_data_of_the_workers_own(look: Look, federation: LocalFleet) -> None:
     page = look.at(f"{federation.url}#own")
     page.get_by_role("heading", name="own standing").wait_for()
-    assert "The run continues when the workers have 186" in page.locator("#run-waits").inner_text()
+    assert page.locator("#run-waits").inner_text() == "Waits for 50 new examples."
     assert "Current model: round 1 since" in page.locator("#round-words").inner_text()
     expected = {"examples": "102", "held out": "12", "accuracy": "75.0 %", "weight": "75.0 %", "drift": "−25.0 points"}
+    page.get_by_role("button", name="Show 3 former workers").click()
     opened = open_board(page, "b")
     figures = {name: opened.locator(f"[data-label='{name}'] dd").text_content() for name in expected}
     assert {name: value.replace("\u00a0", " ") for name, value in figures.items()} == expected
     assert open_board(page, "a").locator("[data-label=drift]").count() == 0
-    assert "no data" in board_row(page, "c").inner_text()
+    assert "did not have the data set camera" in board_row(page, "c").inner_text()
     assert "workers’ held-out examples" in page.locator("#chart-quality").text_content()
 
 
@@ -237,6 +248,7 @@ def test_hostile_words_are_words(look: Look, federation: LocalFleet) -> None:
     page = look.at(f"{federation.url}#hostile")
     page.get_by_role("heading", name="hostile completed").wait_for()
     page.get_by_text("The chips in detail").click()
+    page.get_by_role("button", name="Show 1 former worker").click()
     for panel in ("#workers", "#samples", "#log", "#layers", "#dram", "#energy"):
         wait_until(page, lambda p=panel: NASTY in page.locator(p).inner_text(), f"words in {panel}")  # type: ignore[misc]
     assert page.evaluate("window.hacked") is None

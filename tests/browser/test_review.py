@@ -99,8 +99,8 @@ def test_a_corrected_label_gives_the_corrected_answer(look, tmp_path, pictures):
         page.keyboard.press("Enter")
         page.locator("[data-name^='train/shut/']").first.wait_for()
         assert page.get_by_role("button", name="Label as shut").locator("kbd").inner_text() == "1"
-        page.once("dialog", lambda dialog: dialog.accept())
         page.get_by_role("button", name="Delete class").click()
+        page.locator("#ask-yes").click()
         page.get_by_role("button", name="Undo: shut deleted").wait_for()
         assert [path.name for path in train.iterdir()] == ["open"]
     # A preview can be on its way while its file moves

@@ -136,6 +136,13 @@ def submit(client: AggregatorClient, run_id: str, rounds: int = 5000) -> None:
 @contextlib.contextmanager
 def guarded(folder: Path, *more: str, listen: str = "127.0.0.1:0") -> Iterator[str]:
     """An aggregator whose page asks for a token; yields where."""
+    with start_guarded(folder, *more, listen=listen) as (_, url):
+        yield url
+
+
+@contextlib.contextmanager
+def start_guarded(folder: Path, *more: str, listen: str) -> Iterator[tuple[support.processes.Fork, str]]:
+    """As `guarded`, and also yields the process."""
     folder.mkdir(exist_ok=True)
     tokens, address = folder / "tokens", folder / "address"
     tokens.write_text(f"operator {OPERATOR}\nviewer {VIEWER}\n")
@@ -149,7 +156,7 @@ def guarded(folder: Path, *more: str, listen: str = "127.0.0.1:0") -> Iterator[s
             assert server.poll() is None, (folder / "log").read_text()
             assert time.monotonic() < deadline_s, "waited in vain for an aggregator"
             time.sleep(0.05)
-        yield address.read_text().splitlines()[1]
+        yield server, address.read_text().splitlines()[1]
     finally:
         server.kill()
         server.wait()

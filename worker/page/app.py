@@ -14,11 +14,13 @@ from typing import Any, Final
 
 from starlette.applications import Starlette
 from starlette.exceptions import HTTPException
+from starlette.middleware import Middleware
 from starlette.requests import Request
 from starlette.responses import JSONResponse, Response
 from starlette.routing import Route
 
 from neurofed.errors import ConfigError, DataError, RunStateError
+from neurofed.web.repeats import AnswerRepeats
 from neurofed.web.routes import ERROR_HANDLERS, build_page_routes, read_body
 from worker.camera import BoardCamera, CameraAnswer
 from worker.page.guesses import Guesses
@@ -38,6 +40,8 @@ _MAX_FRAMES: Final = 1000
 _TOP: Final = 3
 _SHOWN_ANSWERS: Final = 4
 """So many of the last live frames can still be fetched and kept."""
+_Change = Callable[[dict[str, Any]], dict[str, Any] | None]
+"""Takes the fields of a request, and may return some for the answer."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -66,7 +70,7 @@ class Board:
 def build_app(board: Board) -> Starlette:
     """The application without access control, which `AccessControl` adds. Plain functions run in threads."""
     page = _Page(board)
-    changes = {
+    changes: dict[str, _Change] = {
         "label": page.label,
         "discard": page.discard,
         "undo": page.undo,
@@ -86,7 +90,7 @@ def build_app(board: Board) -> Starlette:
         Route("/api/example", page.send_example),
         *(Route(f"/api/{name}", _take_json(change), methods=["POST"]) for name, change in changes.items()),
     ]
-    return Starlette(routes=routes, exception_handlers=ERROR_HANDLERS)
+    return Starlette(routes=routes, middleware=[Middleware(AnswerRepeats)], exception_handlers=ERROR_HANDLERS)
 
 
 class _Page:
@@ -185,8 +189,9 @@ class _Page:
     def delete_class(self, fields: dict[str, Any]) -> None:
         self._labeller.delete_class(_get_field(fields, "class", str))
 
-    def keep(self, fields: dict[str, Any]) -> None:
-        self._require_camera().keep(self._find_shown(_get_field(fields, "number", int)), always=True)
+    def keep(self, fields: dict[str, Any]) -> dict[str, Any]:
+        path = self._require_camera().keep(self._find_shown(_get_field(fields, "number", int)), always=True)
+        return {"frame": path and path.name}
 
     def crop(self, fields: dict[str, Any]) -> None:
         self._require_camera().set_crop(parse_crop(fields.get("crop")))
@@ -274,7 +279,7 @@ def _view(prediction: Prediction | None, top: int) -> dict[str, Any] | None:
     return {key: value for key, value in prediction.view("", top).items() if key not in ("modelled", "png")}
 
 
-def _take_json(change: Callable[[dict[str, Any]], None]) -> Callable[[Request], Awaitable[Response]]:
+def _take_json(change: _Change) -> Callable[[Request], Awaitable[Response]]:
     async def handle(request: Request) -> Response:
         try:
             fields = json.loads(await read_body(request, _MAX_BODY_BYTES))
@@ -282,8 +287,8 @@ def _take_json(change: Callable[[dict[str, Any]], None]) -> Callable[[Request], 
             fields = None
         if not isinstance(fields, dict):
             raise ConfigError("the request's content is not a JSON object")
-        await asyncio.to_thread(change, fields)
-        return JSONResponse({"done": True})
+        answer = await asyncio.to_thread(change, fields)
+        return JSONResponse({"done": True, **(answer or {})})
 
     return handle
 

@@ -29,6 +29,8 @@ DISCARDED_FOLDER: Final = ".discarded"
 DELETED_FOLDER: Final = ".deleted"
 """Has the examples that were deleted on the page, until their owner removes it."""
 _MAX_STEPS: Final = 200
+_MAX_DISCARDED: Final = 10 * KEEP_MAX_FILES
+"""Most discarded frames that stay on the disk for an undo."""
 _MIN_SCAN_PAUSE_S, _SCAN_PAUSE_FACTOR = 10.0, 100
 
 
@@ -118,12 +120,12 @@ class Labeller:
             self._move_waiting(Step(next(self._numbers), "label", label), frames, folder)
 
     def discard(self, frames: Sequence[str]) -> None:
-        """Move waiting frames aside. Frames that were discarded before are deleted, except for the last ones."""
+        """Move waiting frames aside. Earlier ones are deleted once no step can bring them back."""
         with self._lock:
             self._require_waiting(frames)
             folder = self._waiting / DISCARDED_FOLDER
             self._move_waiting(Step(next(self._numbers), "discard"), frames, folder)
-            delete_oldest(folder, KEEP_MAX_FILES, frames)
+            delete_oldest(folder, KEEP_MAX_FILES, self._limit_discards())
 
     def relabel(self, paths: Sequence[str], label: str, known: Collection[str] = ()) -> None:
         """Move examples into another class. Each keeps its split and its session."""
@@ -184,6 +186,13 @@ class Labeller:
                 self.keys.swap(step.label, step.earlier_label)
             if missing:
                 raise RunStateError(f"{len(missing)} files are no longer in {missing[0].parent}, and cannot come back")
+
+    def _limit_discards(self) -> set[str]:
+        """Drop the oldest discards from the steps if they have too many frames. Returns the frames of the others."""
+        discards = [step for step in self._steps if step.kind == "discard"]
+        while len(discards) > 1 and sum(len(step.moves) for step in discards) > _MAX_DISCARDED:
+            self._steps.remove(discards.pop(0))
+        return {target.name for step in discards for _, target in step.moves}
 
     def _scan(self) -> ClassFolders:
         if self._classes is None or time.monotonic() > self._next_scan_s:

@@ -62,13 +62,12 @@ class BackboneClassification(ClassificationTask[Settings, H]):
     def sums(self) -> SumsMethod[H] | None:
         if self.settings.start != "ridge":
             return None
-        fine_tunes = self.settings.trained_stages > 0
         return SumsMethod(
             self.sum_sizes,
             self.compute_sums,
             self.apply_totals,
-            needs_training=fine_tunes,
-            after_training=fine_tunes,
+            needs_training=self.settings.needs_training,
+            after_training=self.settings.trained_stages > 0,
             in_bursts=True,
             advise_after_run=self._advise_after_run,
             validation=self.create_validation(),

@@ -105,6 +105,11 @@ class Settings(FamilySettings, ClassificationSettings):
         return bool(self.backbone) and self.start == "ridge"
 
     @property
+    def needs_training(self) -> bool:
+        """See `WorkloadTraits`."""
+        return self.trained_stages > 0
+
+    @property
     def trained_stages(self) -> int:
         """Number of the backbone's stages that train, by `train_stages` or by `fine_tune`."""
         return self.stages if self.fine_tune else self.train_stages

@@ -163,6 +163,11 @@ class Settings(FamilySettings, ClassificationSettings):
         return bool(self.backbone) and self.start == "ridge"
 
     @property
+    def needs_training(self) -> bool:
+        """See `WorkloadTraits`. On no real data set have rounds improved the linear heads of frozen streams."""
+        return self.family != "pretrained"
+
+    @property
     def frozen_streams(self) -> Settings:
         """The settings of the streams that `frozen_backbone` adds, unless it is X-CLIP."""
         preset = PRESETS["clip" if split_pin(self.frozen_backbone)[0] == CLIP_BACKBONE else "pretrained"]

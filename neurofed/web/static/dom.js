@@ -30,12 +30,14 @@ export function text(node, value) {
   if (node.textContent !== words) node.textContent = words;
 }
 
-/** Draw a node's children again only if their data has changed. */
+/** Draw a node's children again only if their data has changed. The focus moves to the new element with the same `data-key`. */
 export function redraw(node, source, build) {
   const key = JSON.stringify(source);
   if (node.drawnFrom === key) return;
   node.drawnFrom = key;
+  const focused = node.contains(document.activeElement) ? document.activeElement.dataset.key : undefined;
   node.replaceChildren(...[build()].flat().filter(Boolean));
+  if (focused !== undefined) node.querySelector(`[data-key="${CSS.escape(focused)}"]`)?.focus({ preventScroll: true });
 }
 
 /** Text with commands between backquotes. */
@@ -59,3 +61,6 @@ export function spark(values, { width = 96, height = 26, from = 0 } = {}) {
   );
   return svg;
 }
+
+/** A picture that the server has drawn. */
+export const parseSvg = (markup) => new DOMParser().parseFromString(markup.trim(), "image/svg+xml").documentElement;

@@ -1,15 +1,11 @@
 // Requests about runs, and the stream of events, which continues after a lost connection.
 
-import { answer } from "./shared/requests.js";
+import { getFile } from "./shared/requests.js";
 
 const RETRY_MS = 1500;
 
 /** Save a file that the aggregator must make first. A plain link could not show why it failed. */
-export async function download(path, name) {
-  const response = await fetch(path);
-  if (!response.ok) await answer(response);
-  saveBlob(await response.blob(), name);
-}
+export const download = async (path, name) => saveBlob(await getFile(path), name);
 
 /** Let the browser save data as a file. */
 export function saveBlob(blob, name) {
@@ -21,8 +17,8 @@ export function saveBlob(blob, name) {
 export const ofRun = (id, what) => `api/runs/${encodeURIComponent(id)}/${what}`;
 
 /**
- * Follow a run. `told` has a function for each kind of message (news, boards, end) and `state` ("live", "lost").
- * Returns a function that ends it.
+ * Follow a run. `told` has a function for each kind of message (news, boards, end) and `state` ("live", "lost", "over").
+ * Returns two functions: `end`, and `catchUp`, which gets what has happened to a run after its stream was over.
  */
 export function follow(id, told) {
   let source = null, last = "", timer = 0, over = false;
@@ -48,9 +44,15 @@ export function follow(id, told) {
     });
   };
   open();
-  return () => {
-    over = true;
-    clearTimeout(timer);
-    source.close();
+  return {
+    end() {
+      over = true;
+      clearTimeout(timer);
+      source.close();
+    },
+    catchUp() {
+      over = false;
+      open();
+    },
   };
 }

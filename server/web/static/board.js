@@ -4,7 +4,7 @@ import { nameOf } from "./models.js";
 import { ownFigures } from "./own.js";
 import { bytes, count, duration, joules, MISSING, number, percent } from "./shared/format.js";
 
-const GONE = new Set(["lost", "left", "away", "no-data", "removed", "refused"]);
+const GONE = new Set(["lost", "left", "away", "no-data", "removed", "refused", "former"]);
 
 /** The texts of a row's last columns: data, address, version and last contact. */
 export function listCells({ board, invitation, ageS }) {
@@ -78,8 +78,9 @@ function findReason({ board, inRun, state: now }, state) {
   const lack = fault && `the data folder '${fault.data}' ${fault.problem}${fault.extent ? ` (${fault.extent})` : ""}`;
   if (now === "no-data") return fault?.data === state.run.data?.name && lack ? lack : `does not have the data set ${state.run.data?.name ?? ""}`;
   if (now === "quarantined") return board?.quarantined || inRun?.worker.quarantined;
-  if (now === "lost" && board?.last_error && board.last_error_age_s < board.heartbeat_age_s) return board.last_error;
-  if (now === "lost") return (inRun?.part?.state === "lost" && inRun.part.reason) || (board ? "the connection broke" : "it is not on the list any more");
+  if (now === "former") return inRun.worker.lacks_data ? `did not have the data set ${state.run.data?.name ?? ""}` : "";
+  if (now === "lost" && board.last_error && board.last_error_age_s < board.heartbeat_age_s) return board.last_error;
+  if (now === "lost") return (inRun?.part?.state === "lost" && inRun.part.reason) || "the connection broke";
   if (board?.connected && board.serving_problem) return `cannot predict: ${board.serving_problem}`;
   if (board?.connected && board.frames_problem) return `cannot save frames: ${board.frames_problem}`;
   if (board?.connected && board.model_problem) return board.model_problem;

@@ -1,4 +1,4 @@
-// The table of boards: each worker that has joined or is in the shown run, and each open invitation.
+// The table of boards: each worker on the aggregator's list, and each open invitation. Former workers of the shown run come on request.
 
 import { isTroubled } from "./board.js";
 import { BoardRow } from "./row.js";
@@ -7,24 +7,31 @@ import { countStates } from "./state.js";
 
 const FIRST_ROWS = 10;
 const rows = new Map();
-let showsAll = false;
+let showsAll = false, showsFormer = false;
 
 /**
  * Draw the table. Rows are reused, so that the focus and open details are kept.
  *
- * members: from `Fleet.join`. state: the shown run, or null. actions: see `listActions`; null for viewers.
+ * all: from `Fleet.join`. state: the shown run, or null. actions: see `listActions`; null for viewers.
  */
-export function drawBoards(members, state, actions) {
-  const isLong = members.length > FIRST_ROWS;
-  text(at("boards-words"), countStates(members));
+export function drawBoards(all, state, actions) {
+  const listed = all.filter((member) => member.state !== "former"), former = all.length - listed.length;
+  const members = showsFormer ? all : listed, isLong = members.length > FIRST_ROWS;
+  text(at("boards-words"), countStates(listed));
   show(at("boards-none"), !members.length);
-  at("add").classList.toggle("primary", !members.length);
+  at("add").classList.toggle("primary", !listed.length);
+  show(at("boards-former"), former > 0);
+  text(at("boards-former"), `${showsFormer ? "Hide" : "Show"} ${former} former ${former === 1 ? "worker" : "workers"} of this run`);
+  at("boards-former").onclick = () => {
+    showsFormer = !showsFormer;
+    drawBoards(all, state, actions);
+  };
   show(at("workers"), members.length > 0);
   show(at("boards-all"), isLong);
   text(at("boards-all"), showsAll ? "Show fewer" : `Show all ${members.length}`);
   at("boards-all").onclick = () => {
     showsAll = !showsAll;
-    drawBoards(members, state, actions);
+    drawBoards(all, state, actions);
   };
   const keys = new Set(members.map((member) => member.key));
   for (const key of rows.keys()) if (!keys.has(key)) rows.delete(key);

@@ -19,11 +19,12 @@ export function repaint() {
  *
  * series: [{label, colour, kind: "line" | "bars" | "area" | "edge" | "reference", dash}], shown: formats a value, ticks: formats a value of the axis,
  * given the distance of its ticks, zero: whether the scale starts at 0, stacked: whether series are stacked, least: the smallest
- * range of the scale, limits: values that the scale never goes past, empty: text without data, band: two series to fill between.
+ * range of the scale, limits: values that the scale never goes past, empty: text without data, band: two series to fill between,
+ * rests: if given, the legend shows the kept models under this name while the pointer is elsewhere.
  */
 export class Chart {
-  constructor(box, { series, shown, ticks = (value) => shown(value).replace(/\.0+(?=\u00a0)/, ""), zero = false, stacked = false, least = 0, limits = [-Infinity, Infinity], band = null, empty = "No data yet. It comes with the first round.", about }) {
-    Object.assign(this, { box, series, shown, ticks, zero, stacked, least, limits, band, about });
+  constructor(box, { series, shown, ticks = (value) => shown(value).replace(/\.0+(?=\u00a0)/, ""), zero = false, stacked = false, least = 0, limits = [-Infinity, Infinity], band = null, empty = "No data yet. It comes with the first round.", about, rests = "" }) {
+    Object.assign(this, { box, series, shown, ticks, zero, stacked, least, limits, band, about, rests, marks: [] });
     this.data = [[], ...series.map(() => [])];
     this.words = h("p", { class: "hidden" });
     this.plotBox = h("div", { class: "plot", "aria-hidden": "true" });
@@ -50,10 +51,10 @@ export class Chart {
   /**
    * Show rounds and a list of values for each series; null where there is none.
    *
-   * In the first series, the rounds `hollow` get hollow points, and the round `labelled` shows its value.
+   * `marks` has an entry for each of the first series: its rounds `hollow` get hollow points, and its round `kept` a large one.
    */
-  show(rounds, values, { hollow = [], labelled = null } = {}) {
-    Object.assign(this, { raw: values, hollow: new Set(hollow), labelled });
+  show(rounds, values, marks = []) {
+    Object.assign(this, { raw: values, marks: marks.map(({ hollow = [], kept }) => ({ hollow: new Set(hollow), kept })) });
     const known = values.some((own) => own.some((value) => value !== null && value !== undefined));
     this.nothing.hidden = known;
     this.plotBox.hidden = this.legend.hidden = !known;
@@ -62,15 +63,17 @@ export class Chart {
     this.plot.setData(this.data);
     // All values in the legend are of one round: the newest that has the first series, which is the main one.
     this.newest = values.map((own) => own.findLastIndex((value) => value !== null && value !== undefined)).find((at) => at >= 0) ?? -1;
-    this.words.textContent = this.newest < 0 ? `${this.about}: no data yet` :
-      `${this.about}, round ${rounds[this.newest]}: ${this.series.map((one, i) => `${one.label} ${this.shown(values[i][this.newest] ?? null)}`).join(", ")}`;
-    this.caption(this.newest);
+    const { title, figures } = this.read(null);
+    this.words.textContent = this.newest < 0 ? `${this.about}: no data yet` : `${this.about}, ${title}: ${this.series.map((one, i) => `${one.label} ${figures[i]}`).join(", ")}`;
+    this.follow(null);
   }
 
-  caption(at) {
-    const round = this.data[0][at];
-    this.legend.replaceChildren(h("li", { class: "of" }, at < 0 ? "" : `round ${round}${this.hollow.has(round) ? ", before the head refit" : ""}`), ...this.series.map((one, i) => h("li", { class: one.colour },
-      h("span", {}, one.label), h("b", {}, this.shown(this.raw[i][at] ?? null)))));
+  /** The value of each series at the place of the pointer, which may be null, and what these values are of. */
+  read(pointer) {
+    const [rounds] = this.data, valueAt = (i, at) => this.shown(this.raw[i][at] ?? null);
+    if (this.rests && pointer === null) return { title: this.rests, figures: this.marks.map(({ kept }, i) => valueAt(i, rounds.indexOf(kept))) };
+    const at = pointer ?? this.newest, isUnfinished = this.marks.length === 1 && this.marks[0].hollow.has(rounds[at]);
+    return { title: at < 0 ? "" : `round ${rounds[at]}${isUnfinished ? ", before the head refit" : ""}`, figures: this.series.map((_, i) => valueAt(i, at)) };
   }
 
   build() {
@@ -84,7 +87,7 @@ export class Chart {
       legend: { show: false },
       cursor: { y: false, points: { size: 7 }, drag: { x: false, y: false } },
       scales: {
-        x: { time: false, range: (_, from, to) => ranged(from, to) },
+        x: { time: false, range: (plot) => ranged(plot.data[0]) },
         y: { range: (_, from, to) => heights(from, to, this.zero, this.least, this.limits) },
       },
       axes: [
@@ -106,28 +109,30 @@ export class Chart {
     if (kind === "bars") {
       return { ...common, width: 0, fill: stroke, points: { show: false }, paths: window.uPlot.paths.bars({ size: [0.72, 34], radius: 0.12 }) };
     }
-    return { ...common, dash, fill: kind === "area" ? faded(stroke, 0.08) : undefined, points: { size: 7, fill: stroke } };
+    return { ...common, dash, fill: kind === "area" ? faded(stroke, 0.08) : undefined, points: { size: this.rests ? 4 : 7, fill: stroke } };
   }
 
-  /** Draw the hollow points and the labelled one over the first series. */
+  /** Draw the hollow points and the kept ones. A single kept one shows its value. */
   mark(plot) {
-    const { ctx, data: [rounds, values] } = plot;
+    const { ctx, data: [rounds, ...values] } = plot;
     const leftmost = plot.bbox.left / devicePixelRatio + HALF_LABEL_PIXELS, rightmost = plot.width - HALF_LABEL_PIXELS;
     ctx.save();
     ctx.scale(devicePixelRatio, devicePixelRatio);
     ctx.setLineDash([]);
-    rounds.forEach((round, i) => {
-      const isHollow = this.hollow.has(round), isLabelled = round === this.labelled;
-      if (values[i] === null || !(isHollow || isLabelled)) return;
-      const x = plot.valToPos(round, "x", true) / devicePixelRatio, y = plot.valToPos(values[i], "y", true) / devicePixelRatio;
-      drawPoint(ctx, x, y, this.series[0].colour, isHollow);
-      if (isLabelled) drawLabel(ctx, Math.min(Math.max(x, leftmost), rightmost), y - 9, this.shown(values[i]));
-    });
+    this.marks.forEach(({ hollow, kept }, series) => rounds.forEach((round, i) => {
+      const value = values[series][i];
+      if (value === null || !(hollow.has(round) || round === kept)) return;
+      const x = plot.valToPos(round, "x", true) / devicePixelRatio, y = plot.valToPos(value, "y", true) / devicePixelRatio;
+      drawPoint(ctx, x, y, this.series[series].colour, hollow.has(round));
+      if (round === kept && this.marks.length === 1) drawLabel(ctx, Math.min(Math.max(x, leftmost), rightmost), y - 9, this.shown(value));
+    }));
     ctx.restore();
   }
 
-  follow(at) {
-    if (this.raw) this.caption(at ?? this.newest);
+  follow(pointer) {
+    if (!this.raw) return;
+    const { title, figures } = this.read(pointer ?? null);
+    this.legend.replaceChildren(h("li", { class: "of" }, title), ...this.series.map((one, i) => h("li", { class: one.colour }, h("span", {}, one.label), h("b", {}, figures[i]))));
   }
 }
 
@@ -135,7 +140,7 @@ function drawPoint(ctx, x, y, tone, isHollow) {
   Object.assign(ctx, { strokeStyle: colour(tone), fillStyle: colour(isHollow ? "card" : tone), lineWidth: 1.75 });
   ctx.beginPath();
   if (isHollow) for (const [right, down] of DIAMOND) ctx.lineTo(x + right, y + down);
-  else ctx.arc(x, y, 4, 0, 2 * Math.PI);
+  else ctx.arc(x, y, 5, 0, 2 * Math.PI);
   ctx.closePath();
   ctx.fill();
   ctx.stroke();
@@ -158,8 +163,10 @@ function piled(values) {
   }));
 }
 
-function ranged(from, to) {
-  if (from === null || to === null) return [0, 10];
+/** uPlot's own range for a single round 0 would go up to 100. */
+function ranged(rounds) {
+  if (!rounds.length) return [0, 10];
+  const from = rounds[0], to = rounds.at(-1);
   return from === to ? [from - 0.6, to + 0.6] : [from - 0.4, to + 0.4];
 }
 

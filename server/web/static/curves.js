@@ -10,9 +10,14 @@ const DASH = [5, 4];
 const NEAR_CHANCE = 0.2;
 const charts = new Map();
 
+/** A run's rounds, and before them round 0 if that was scored. */
+export function listScoredRounds({ initial }, rounds) {
+  const hasInitial = initial.loss !== null || Object.keys(initial.metrics).length > 0;
+  return [...(hasInitial ? [{ ...initial, round: 0 }] : []), ...rounds];
+}
+
 export function drawCurves(state) {
-  const { run } = state, hasInitial = run.initial.loss !== null || Object.keys(run.initial.metrics).length > 0;
-  const rounds = [...(hasInitial ? [{ ...run.initial, round: 0 }] : []), ...state.list];
+  const { run } = state, rounds = listScoredRounds(run, state.list);
   const isHeldOut = run.figures.evaluated_by === "workers";
   const tested = { label: isHeldOut ? "held out" : "test", colour: "c1", pick: (round) => round.loss };
   const trained = { label: "training", colour: "c4", dash: DASH, pick: (round) => round.train_loss };
@@ -64,7 +69,7 @@ function describeScore({ headline: name, figures, summary: { chance } }, rounds,
 /** The unfinished models, and the model that the headline describes. */
 function findMarks({ run }, rounds) {
   const unfinished = rounds.filter((round) => round.unfinished && run.headline in round.metrics);
-  return { hollow: unfinished.map((round) => round.round), labelled: run.figures.round };
+  return { hollow: unfinished.map((round) => round.round), kept: run.figures.round };
 }
 
 /** Show rounds in a chart, which is built again only if its options have changed. Each series can `pick` its value of a round. */
@@ -75,5 +80,5 @@ function drawChart(id, rounds, options, marks) {
     charts.set(id, { layout, chart: new Chart(at(id), options) });
   }
   const values = options.series.map(({ pick }) => rounds.map((round) => pick(round) ?? null));
-  charts.get(id).chart.show(rounds.map((round) => round.round), values, marks);
+  charts.get(id).chart.show(rounds.map((round) => round.round), values, marks ? [marks] : []);
 }

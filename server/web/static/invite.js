@@ -1,17 +1,18 @@
 // "Add a board": the invitation that installs a worker on a board, or what to change before there can be one.
 
 import { drawCommand } from "./command.js";
-import { post } from "./shared/requests.js";
-import { at, h, show, text } from "./shared/dom.js";
+import { onSubmit } from "./shared/actions.js";
+import { at, h, marked, show, text } from "./shared/dom.js";
+import { change } from "./shared/requests.js";
+import { isOperator, refresh } from "./shared/session.js";
 
-let names = [], dataName = "", changed = null, awaited = null;
+let names = [], dataName = "", awaited = null;
 
-/** Show the button to operators. `onChange` is called when there is a new invitation; it is null for viewers. */
-export function offerInvitation(boards, invitations, onChange) {
+/** Show the button to operators. */
+export function offerInvitation(boards, invitations) {
   names = [...boards, ...invitations].map(({ name }) => name);
   dataName = boards.flatMap((board) => Object.keys(board.data ?? {}))[0] ?? "own";
-  changed = onChange;
-  show(at("add"), Boolean(onChange));
+  show(at("add"), isOperator());
   text(at("invite-progress"), describeProgress(boards, invitations));
 }
 
@@ -38,16 +39,15 @@ at("invite-more").addEventListener("invalid", () => { at("invite-more").open = t
 
 at("invite-close").onclick = () => at("invite").close();
 
-at("invite-upgrade").onclick = () => showAnswer("api/workers/upgrade");
+at("invite-upgrade").onclick = () => showAnswer("api/workers/upgrade").catch((error) => text(at("invite-error"), error.message));
 
-at("invite-form").onsubmit = (event) => {
-  event.preventDefault();
+onSubmit(at("invite-form"), () => {
   const folder = at("invite-folder").value.trim();
   const options = new URLSearchParams({ data: folder && `${at("invite-data").value}=${folder}`, extra: at("invite-extra").value, serve: at("invite-serve").value,
     camera: at("invite-camera").value.trim(), page: at("invite-page").value, uses: at("invite-uses").value, hours: at("invite-hours").value });
   const name = at("invite-name").value;
-  showAnswer(`api/workers/${encodeURIComponent(name)}/invite?${options}`, name);
-};
+  return showAnswer(`api/workers/${encodeURIComponent(name)}/invite?${options}`, name);
+});
 
 function clearAnswer() {
   awaited = null;
@@ -56,16 +56,12 @@ function clearAnswer() {
 
 async function showAnswer(path, name = null) {
   clearAnswer();
-  try {
-    const { steps, problem } = await post(path);
-    at("invite-problem").replaceChildren(...problem.split("`").map((part, index) => (index % 2 ? h("code", {}, part) : part)));
-    at("invite-steps").replaceChildren(...steps.map(({ words, command }) => h("li", {}, words, drawCommand(command, words))));
-    awaited = name;
-    changed?.();
-    at("invite-close").scrollIntoView({ block: "nearest" });
-  } catch (error) {
-    text(at("invite-error"), error.message);
-  }
+  const { steps, problem } = await change(path);
+  at("invite-problem").replaceChildren(...marked(problem));
+  at("invite-steps").replaceChildren(...steps.map(({ words, command }) => h("li", {}, words, drawCommand(command, words))));
+  awaited = name;
+  refresh();
+  at("invite-progress").scrollIntoView({ block: "nearest" });
 }
 
 /** The name after the last one with a number, such as board-3. Compose needs the names worker-N for its containers. */

@@ -1,37 +1,36 @@
 // The model in use for each data name, and the dialog that chooses another one.
 
 import { ofRun } from "./api.js";
-import { get, post } from "./shared/requests.js";
+import { perform } from "./controls.js";
+import { attempt, onSubmit } from "./shared/actions.js";
+import { get } from "./shared/requests.js";
+import { isOperator } from "./shared/session.js";
 import { at, h, redraw, show, text } from "./shared/dom.js";
 import { quality, scoreName } from "./shared/format.js";
 
 const FOLLOW = "";
-let changed = () => {};
 
 /** A model as the command line names it. */
 export const nameOf = ({ run, round }) => `${run}@${round}`;
 
-/** A line for each data name that a board predicts with. then: called with a message after a change; null for viewers. */
-export function drawModels(models, boards, then) {
+/** A line for each data name that a board predicts with. */
+export function drawModels(models, boards) {
   const serving = boards.filter((board) => board.serves);
   const shown = serving.length ? models.filter(({ data }) => data || serving.some((board) => !Object.keys(board.data).length)) : [];
-  changed = then;
   show(at("in-use"), shown.length > 0);
-  redraw(at("in-use"), [shown, Boolean(then)], () => shown.map(line));
+  redraw(at("in-use"), [shown, isOperator()], () => shown.map(line));
 }
 
 function line(model) {
   const { data, run, round, pinned, missing, followed } = model, subject = data || "workers without local data";
-  const button = (label, onclick) => h("button", { type: "button", class: "small", "aria-label": `${label} the model for ${subject}`, onclick }, label);
-  const pin = () => send(ofRun(run, `use?round=${round}`), `${nameOf(model)} is pinned.`);
-  const unpin = () => send(`api/models/unpin?data=${encodeURIComponent(data)}`, `The workers follow run ${followed.run}.`);
+  const button = (label, onclick, role = "pin") => h("button", { type: "button", class: "small", "data-key": `${data} ${role}`, "aria-label": `${label} the model for ${subject}`, onclick: attempt(onclick) }, label);
+  const pin = () => perform(ofRun(run, `use?round=${round}`), `${nameOf(model)} is pinned.`);
+  const unpin = () => perform(`api/models/unpin?data=${encodeURIComponent(data)}`, `The workers follow run ${followed.run}.`);
   const remark = missing ? h("span", { class: "warn" }, "Its run’s folder is missing, so it reaches no further workers.")
     : h("span", { class: "soft" }, pinned ? `without the pin: ${nameOf(followed)}` : "the current model of this run");
   return h("li", {}, h("span", {}, `Deployed model for ${subject}: `, h("strong", {}, nameOf(model))), pinned ? h("span", { class: "pill paused" }, "pinned") : null, remark,
-    changed ? h("span", { class: "do" }, pinned ? button("Unpin", unpin) : missing ? null : button("Pin", pin), model.runs.length ? button("Choose", () => open(model, subject)) : null) : null);
+    isOperator() ? h("span", { class: "do" }, pinned ? button("Unpin", unpin) : missing ? null : button("Pin", pin), model.runs.length ? button("Choose", () => open(model, subject), "choose") : null) : null);
 }
-
-const send = (path, done) => post(path).then(() => changed(done), (error) => changed(error.message));
 
 function open(model, subject) {
   text(at("choose-title"), `Model for ${subject}`);
@@ -58,15 +57,10 @@ async function listRounds(model) {
 
 at("choose-close").onclick = () => at("choose").close();
 
-at("choose-form").onsubmit = async (event) => {
-  event.preventDefault();
+onSubmit(at("choose-form"), async () => {
   const run = at("choose-run").value, round = at("choose-round").value;
   if (!at("choose-round").length) return;
-  try {
-    await post(ofRun(run, round === FOLLOW ? "use" : `use?round=${round}`));
-    at("choose").close();
-    changed(round === FOLLOW ? `The workers follow run ${run}.` : `${nameOf({ run, round })} is pinned.`);
-  } catch (error) {
-    text(at("choose-error"), error.message);
-  }
-};
+  if (round === FOLLOW) await perform(ofRun(run, "use"), `The workers follow run ${run}.`);
+  else await perform(ofRun(run, `use?round=${round}`), `${nameOf({ run, round })} is pinned.`);
+  at("choose").close();
+});

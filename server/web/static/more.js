@@ -13,19 +13,22 @@ export function select(list, value, label = value) {
   list.value = value;
 }
 
-/** Empty all fields. `parts` has the names that can be chosen. */
+/** `parts` has the names that can be chosen. */
 export function resetMore(parts) {
   for (const name of PARTS) field(name).replaceChildren(h("option", { value: UNSET }, "default"), ...parts[name].map((value) => h("option", { value }, value)));
-  field("settings").value = field("seed").value = "";
   field("more").open = false;
   keep({}, "");
 }
 
-/** Fill in what a run was submitted with. `others` are its options that the dialog has no field for. */
-export function fillMore(id, { options, set }, others) {
-  for (const name of PARTS) select(field(name), options[name], options[name] || (name === "chip" ? "each worker’s own" : "default"));
+/**
+ * Fill in what a run was submitted with. `others` are its options that the dialog has no field for.
+ *
+ * What the run got from its preset stays open, so that it follows another preset or codec.
+ */
+export function fillMore(id, { options, set, automatic, preset_options: fromPreset }, others) {
+  for (const name of PARTS.filter((part) => !fromPreset.includes(part))) select(field(name), options[name], options[name] || (name === "chip" ? "each worker’s own" : "default"));
   field("seed").value = options.seed;
-  field("settings").value = Object.entries(set).map(([name, value]) => `${name}=${value}`).join("\n");
+  field("settings").value = Object.entries(set).filter(([name]) => !automatic.includes(name)).map(([name, value]) => `${name}=${value}`).join("\n");
   field("more").open = true;
   keep(Object.fromEntries(Object.entries(others).filter(([name]) => ![...PARTS, "seed"].includes(name))), id);
 }
@@ -51,11 +54,13 @@ export async function offerSettings(workload, preset) {
 const readLines = () => field("settings").value.split("\n").map((line) => line.trim().replace(/\s*=\s*/, "=")).filter(Boolean)
   .map((line) => (/^[^.=]+=/.test(line) ? `workload.${line}` : line));
 
-/** The fields of a run's specification. */
+/** Each seed gets its own run. */
+export const readSeeds = () => [...new Set(field("seed").value.split(",").map(Number))];
+
+/** The fields of a run's specification, without its seed. */
 export function readMore() {
   const parts = PARTS.filter((name) => field(name).value !== UNSET).map((name) => [name, field(name).value]);
-  const seed = field("seed").value ? { seed: Number(field("seed").value) } : {};
-  return { ...(field("keep").checked ? kept : {}), ...Object.fromEntries(parts), ...seed, set: readLines() };
+  return { ...(field("keep").checked ? kept : {}), ...Object.fromEntries(parts), set: readLines() };
 }
 
 field("add").onchange = () => {

@@ -2,7 +2,7 @@
 
 import { BALANCED, count, day, MISSING, percent, quality, scoreName } from "./shared/format.js";
 
-const MAX_CLASSES = 10, ENDLESS_ROUNDS = 10_000, MIN_SCORED = 10;
+const MAX_CLASSES = 10, MAX_NAMES = 5, ENDLESS_ROUNDS = 10_000, MIN_SCORED = 10;
 
 /** A sentence on the private data of a run; empty if it has none. */
 export function describeData({ data }) {
@@ -44,7 +44,7 @@ function countNew({ data, standing }, board) {
 
 /** The conditions of a wait, of a run or of its event; empty if it waits for the user. */
 export const until = (wait) => [
-  wait.until_examples && `the workers have ${count(Number(wait.until_examples))} examples`,
+  wait.until_examples && "the workers have enough new examples",
   wait.until_unix_s && `it is ${day(wait.until_unix_s)}`,
   wait.until_workers && `${wait.until_workers} of the workers can train`,
   wait.until_upgraded && "the refused workers are upgraded",
@@ -59,15 +59,24 @@ export const entryOf = (run) => ({ state: run.state, standing: Boolean(run.stand
 /** Whether a standing run is not meant to reach its last round. */
 export const isEndless = (standing, rounds) => Boolean(standing) && rounds >= ENDLESS_ROUNDS;
 
-/** What a run waits for; empty if it waits for nothing. */
-export function waitsFor(run, boards) {
-  const sum = (table) => Object.values(table ?? {}).reduce((a, b) => a + b, 0);
+/** What the shown run waits for; empty if it waits for nothing. */
+export function waitsFor({ run, events }, boards, runs) {
+  if (run.state === "waiting") return describeQueue(run, events, runs);
   if (run.fault && run.until_unix_s) return `Tries again by itself, not before ${day(run.until_unix_s)}.`;
   if (!run.until_examples) return until(run) && `Waits until ${until(run)}.`;
-  const now = sum(run.standing?.examples_used) + sum(boards.map((board) => countNew(run, board)));
-  const missing = now ? `${count(Math.max(0, run.until_examples - now))} ` : "", have = now ? `; they have ${count(now)}` : "";
-  const due = run.until_unix_s ? ` Not before ${day(run.until_unix_s)}.` : "";
-  return `Waits for ${missing}new examples. The run continues when the workers have ${count(run.until_examples)}${have}.${due}`;
+  const sum = (numbers) => numbers.reduce((a, b) => a + b, 0);
+  const needed = run.until_examples - sum(Object.values(run.standing?.examples_used ?? {})), counts = boards.map((board) => countNew(run, board)).filter((n) => n !== null);
+  const have = counts.length ? ` The workers have ${count(sum(counts))} of them.` : "", due = run.until_unix_s ? ` Not before ${day(run.until_unix_s)}.` : "";
+  return `Waits for ${count(needed)} new examples.${have}${due}`;
+}
+
+function describeQueue(run, events, runs) {
+  const training = runs.find((other) => other.run_id !== run.run_id && ["running", "pausing"].includes(other.state));
+  if (training) return `Waits in the queue until ${training.run_id} pauses or ends.`;
+  const newest = events.findLast((event) => ["workers_awaited", "run_resumed", "run_started"].includes(event.kind));
+  if (newest?.kind !== "workers_awaited") return "Waits in the queue.";
+  const joined = newest.joined ?? [], have = joined.length ? `So far it has ${joined.slice(0, MAX_NAMES).join(", ")}${joined.length > MAX_NAMES ? ` and ${joined.length - MAX_NAMES} more` : ""}.` : "So far it has none.";
+  return joined.length < newest.wanted ? `Waits for ${newest.wanted} ${newest.wanted === 1 ? "worker" : "workers"}${run.data ? ` with the data ${run.data.name}` : ""}. ${have}` : "";
 }
 
 /** The current model of a standing run; empty for other runs. */

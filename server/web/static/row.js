@@ -26,12 +26,13 @@ export class BoardRow {
   toggle() {
     show(this.details, this.details.hidden);
     this.opener.setAttribute("aria-expanded", !this.details.hidden);
-    this.fill(...this.shown);
+    const { member, state, actions } = this.shown;
+    this.fill(member, state, actions);
   }
 
   /** Show a member of `Fleet.join`. Returns the element with both rows. */
   fill(member, state, actions) {
-    this.shown = [member, state, actions];
+    this.shown = { member, state, actions };
     this.pill.className = `pill ${member.state}`;
     text(this.pill, inWords(member.state));
     const { words, done = null } = describeActivity(member, state);
@@ -50,7 +51,7 @@ export class BoardRow {
     const { name, board } = member, groups = groupFigures(member, state);
     redraw(this.groups, groups, () => groups.flatMap(([title, figures]) => [h("h3", {}, title), h("dl", { class: "figures" }, ...figures.map(drawFigure))]));
     const labels = listActions(member, actions), url = board?.activity?.page_url;
-    const drawButton = (label) => h("button", { type: "button", class: "small", "aria-label": `${label} ${name}`, onclick: () => actions[label.toLowerCase()](name) }, label);
+    const drawButton = (label) => h("button", { type: "button", class: "small", "data-key": label, "aria-label": `${label} ${name}`, onclick: () => this.shown.actions[label.toLowerCase()](name) }, label);
     redraw(this.actions, [labels, url], () => labels.map(drawButton).concat(pageLink(name, url)));
   }
 }

@@ -1,38 +1,39 @@
 // "New run": what to train, for how long, and what it will cost.
 
 import { ofRun } from "./api.js";
-import { fillMore, offerSettings, readMore, resetMore, select } from "./more.js";
-import { get, post } from "./shared/requests.js";
+import { fillMore, offerSettings, readMore, readSeeds, resetMore, select } from "./more.js";
+import { attempt, onSubmit } from "./shared/actions.js";
 import { at, h, redraw, show, text } from "./shared/dom.js";
 import { bytes, duration, joules } from "./shared/format.js";
+import { change, get, LONG_MS, post, Unanswered } from "./shared/requests.js";
+import { isOperator } from "./shared/session.js";
 import { toast } from "./shared/shell.js";
 import { drawWarning } from "./summary.js";
 
 const WAIT_MS = 600, MAX_ROUNDS = 1_000_000;
-const FIELDS = ["workload", "preset", "rounds", "workers", "data"];
+const FIELDS = ["workload", "preset", "workers", "data"];
 const field = (name) => at(`start-${name}`);
 const estimates = new Map();
-let workloads = [], choices = [], boards = [], started = () => {}, timer = 0, picked = "", announced = "", statesRounds = false;
+/** The runs that this dialog has queued, by their requests. After an error, Start sends only the others. */
+const queued = new Map();
+let workloads = [], choices = [], boards = [], started = () => {}, timer = 0, previewed = "";
+/** The dialog suggests a preset and a number of workers, but never over the user's own. */
+let picked = "", statesWorkers = false, shownPreset = null;
 
-/** Show the button to operators. then: called with the name of a run that was started. */
-export function offerStart(found, may, then) {
+/** Show the button to operators. then: called after a run was queued. */
+export function offerStart(found, then) {
   [boards, started] = [found.filter((board) => board.connected), then];
-  for (const button of document.querySelectorAll(".start")) show(button, may);
+  for (const button of document.querySelectorAll(".start")) show(button, isOperator());
 }
 
-for (const button of document.querySelectorAll(".start")) button.onclick = () => open();
+for (const button of document.querySelectorAll(".start")) button.onclick = attempt(() => open());
 at("start-close").onclick = () => at("start").close();
 at("start").onclose = () => clearTimeout(timer);
 
 /** The dialog opens with its fields filled, so that nothing overwrites the user's choices. */
 async function open(earlierId) {
   let parts, earlier;
-  try {
-    [{ workloads, choices, parts }, earlier] = await Promise.all([get("api/workloads"), earlierId && get(ofRun(earlierId, "submission"))]);
-  } catch (error) {
-    toast(error.message);
-    return;
-  }
+  [{ workloads, choices, parts }, earlier] = await Promise.all([get("api/workloads"), earlierId && get(ofRun(earlierId, "submission"))]);
   if (at("start").open) return; // by an earlier click
   const { workload: name, preset: itsPreset } = earlier?.options ?? {};
   if (earlier && !workloads.find((one) => one.name === name)?.presets[itsPreset]) {
@@ -41,12 +42,15 @@ async function open(earlierId) {
   }
   text(at("start-error"), "");
   text(at("start-title"), earlier ? `Run ${earlierId} again` : "New run");
+  field("form").reset();
   resetMore(parts);
+  queued.clear();
+  [statesWorkers, shownPreset] = [false, null];
   at("start").showModal();
   const suggested = suggestWorkload();
   redraw(field("workload"), [workloads.map((one) => one.name), suggested], () => workloads.map((one) => h("option", { selected: one.name === suggested }, one.name)));
   if (earlier) fill(earlierId, earlier); else chooseWorkload();
-  announce();
+  preview();
 }
 
 /** Open the dialog with all that a run was submitted with. */
@@ -62,8 +66,8 @@ function fill(id, submission) {
   select(field("preset"), picked = itsPreset);
   choosePreset();
   field("workers").value = workers;
-  field("rounds").value = rounds;
-  statesRounds = !submission.default_rounds;
+  statesWorkers = true;
+  field("rounds").value = submission.default_rounds || String(rounds) === submission.set["workload.rounds"] ? "" : rounds;
   const { "workload.backbone": backbone, ...set } = submission.set;
   if (backbone && preset().backbone) field("backbone").value = backbone;
   fillMore(id, preset().backbone ? { ...submission, set } : submission, fillSchedule(rounds, others));
@@ -123,9 +127,8 @@ function chooseData() {
 }
 
 function choosePreset() {
-  const { rounds, description, backbone } = preset();
-  field("rounds").value = rounds;
-  statesRounds = false;
+  if (shownPreset === preset()) return chooseWorkers();
+  const { description, backbone } = (shownPreset = preset());
   text(field("description"), description);
   field("backbone").value = backbone;
   field("backbone").disabled = !backbone;
@@ -134,9 +137,11 @@ function choosePreset() {
   chooseWorkers();
 }
 
+const countAble = () => (field("data").value ? holders(field("data").value) : boards).length;
+
 function chooseWorkers() {
   chooseSchedule();
-  field("workers").value = Math.max(1, (field("data").value ? holders(field("data").value) : boards).length);
+  if (!statesWorkers) field("workers").value = Math.max(1, countAble());
   estimateSoon();
 }
 
@@ -152,12 +157,15 @@ function chooseSchedule() {
   text(field("cost-label"), when.value ? "Expected cost each time" : "Expected cost");
 }
 
-/** The fields that make a run a standing one. It ends when it is stopped. */
-function standing() {
+/** The number that the field shows: the user's, or else the one that the run has by itself. */
+const shownRounds = () => Number(field("rounds").value || field("rounds").placeholder);
+
+/** The number of rounds, and the fields that make a run a standing one. That ends when it is stopped. */
+function schedule() {
   const when = field("when").value;
-  if (!when) return !statesRounds && Number(field("rounds").value) === preset().rounds ? { rounds: 0 } : {}; // the run may then need none
+  if (!when) return { rounds: Number(field("rounds").value) };
   const wait = when === "examples" ? { new_examples: Number(field("examples").value) } : { every_s: Number(when) };
-  return { ...wait, burst: Number(field("rounds").value), rounds: MAX_ROUNDS, new_classes: !field("classes").disabled && field("classes").checked };
+  return { ...wait, burst: Number(field("rounds").value) || preset().rounds, rounds: MAX_ROUNDS, new_classes: !field("classes").disabled && field("classes").checked };
 }
 
 field("when").onchange = chooseSchedule;
@@ -165,10 +173,10 @@ field("workload").onchange = chooseWorkload;
 field("data").onchange = chooseData;
 field("preset").onchange = () => { picked = field("preset").value; choosePreset(); };
 field("backbone").onchange = estimateSoon;
-field("workers").oninput = estimateSoon;
+field("workers").oninput = () => { statesWorkers = true; estimateSoon(); };
 field("rounds").oninput = drawEstimate;
 field("more").onchange = estimateSoon;
-field("form").onchange = announce;
+field("form").onchange = preview;
 
 /** The fields of a run's specification. */
 function chosen() {
@@ -176,20 +184,28 @@ function chosen() {
   return { ...readMore(), ...Object.fromEntries(FIELDS.map((name) => [name, field(name).type === "number" ? Number(field(name).value) : field(name).value])), settings };
 }
 
-const specify = () => JSON.stringify({ ...chosen(), ...standing() });
+const specify = (seed = readSeeds()[0]) => JSON.stringify({ ...chosen(), ...schedule(), seed });
 
-/** Say before the start if the run will have no score or no sums. "Start" reports a wrong specification. */
-async function announce() {
-  const asked = specify();
-  announced = asked;
-  const { announcements } = await post("api/announcements", asked).catch(() => ({ announcements: [] }));
-  if (asked !== announced) return;
-  show(field("announcements"), announcements.length > 0);
-  redraw(field("announcements"), announcements, () => announcements.map(drawWarning));
+/** Show the rounds that the run will have, and what it will lack. "Start" reports a wrong specification. */
+async function preview() {
+  const asked = (previewed = specify());
+  const found = await post("api/announcements", asked).catch(() => ({ announcements: [], ignored: [], rounds: preset().rounds, rounds_note: "" }));
+  if (asked !== previewed) return;
+  field("rounds").placeholder = field("when").value || field("rounds").value ? preset().rounds : found.rounds;
+  text(field("rounds-note"), found.rounds_note);
+  const warnings = [...found.announcements, ...warnOfWorkers(), ...found.ignored.map((words) => ({ title: "A setting would be ignored", text: `${words}.` }))];
+  show(field("announcements"), warnings.length > 0);
+  redraw(field("announcements"), warnings, () => warnings.map(drawWarning));
+  drawEstimate();
+}
+
+function warnOfWorkers() {
+  const able = countAble(), wanted = Number(field("workers").value);
+  return able < wanted ? [{ title: "The run will wait for workers", text: `It asks for ${wanted}, and ${able} of the connected workers can train it.` }] : [];
 }
 
 /** What an estimate depends on. It grows with the number of rounds, so it is made once for all numbers. */
-const key = () => JSON.stringify({ ...chosen(), rounds: 0 });
+const key = () => JSON.stringify({ ...chosen(), seed: readSeeds()[0], rounds: 0 });
 
 function estimateSoon() {
   drawEstimate();
@@ -200,32 +216,35 @@ function estimateSoon() {
 async function estimate() {
   const asked = key();
   try {
-    estimates.set(asked, await post("api/estimate", asked));
+    estimates.set(asked, await post("api/estimate", asked, LONG_MS));
   } catch (error) {
+    if (error instanceof Unanswered) return text(at("start-error"), error.message);
     if (error.status !== 409) estimates.set(asked, { error: error.message });
   }
   drawEstimate();
 }
 
 function drawEstimate() {
-  const found = field("data").value ? { error: "Local data are only on the workers, so there is no estimate." } : estimates.get(key());
-  const scale = found?.rounds ? field("rounds").value / found.rounds : 0;
+  const obstacle = field("data").value ? "Local data are only on the workers" : field("rounds").placeholder && !shownRounds() && "The run has no training rounds";
+  const found = obstacle ? { error: `${obstacle}, so there is no estimate.` } : estimates.get(key());
+  const scale = found?.rounds ? shownRounds() / found.rounds : 0;
   const figures = scale ? [["traffic", bytes(scale * found.traffic_bytes)], ["chip time", duration(scale * found.emulated_s)], ["energy", joules(scale * found.energy_j)]] : [];
   const { run_id: id, round_s: each } = found?.earlier ?? {};
-  text(at("start-duration"), scale ? `The workers emulate the chips, which takes longer${id ? `: about ${duration(field("rounds").value * each)}, as measured in run ${id}` : ""}.` : "");
+  text(at("start-duration"), scale ? `The workers emulate the chips, which takes longer${id ? `: about ${duration(shownRounds() * each)}, as measured in run ${id}` : ""}.` : "");
   show(at("start-tag"), figures.length > 0);
   redraw(at("start-estimate"), [figures, found?.error], () => (figures.length ? figures.map(([name, value]) => h("div", {}, h("dt", {}, name), h("dd", {}, value))) : h("p", { class: "soft" }, found?.error ?? "Estimating the cost …")));
 }
 
-at("start-form").onsubmit = async (event) => {
-  event.preventDefault();
-  text(at("start-error"), "");
-  try {
-    const { run_id: name } = await post(`api/runs?run_id=${encodeURIComponent(field("name").value)}`, specify());
-    field("name").value = "";
-    at("start").close();
-    started(name);
-  } catch (error) {
-    text(at("start-error"), error.message);
+onSubmit(field("form"), async () => {
+  const seeds = readSeeds(), name = field("name").value;
+  const requests = seeds.map((seed) => [`api/runs?run_id=${encodeURIComponent(name && seeds.length > 1 ? `${name}-seed${seed}` : name)}`, specify(seed)]);
+  const { ignored } = await post("api/announcements", specify());
+  if (ignored.length) throw new Error(`${ignored.join("; ")}. Remove ${ignored.length === 1 ? "it" : "them"}, or change the run.`);
+  for (const request of requests) {
+    if (!at("start").open) return; // cancelled in the meantime
+    if (!queued.has(String(request))) queued.set(String(request), (await change(...request)).run_id);
   }
-};
+  at("start").close();
+  toast(`${[...queued.values()].join(", ")} ${queued.size === 1 ? "is" : "are"} in the queue.`);
+  started();
+});

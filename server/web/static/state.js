@@ -3,8 +3,11 @@
 const MAX_EVENTS = 400;
 
 export class RunState {
-  constructor(id) {
-    this.id = id;
+  /** entry: the run in the list of runs. */
+  constructor(entry) {
+    this.id = entry.run_id;
+    this.entry = entry;
+    this.link = "connecting"; // the state of its stream
     this.seq = 0;
     this.run = null;
     this.workers = {};
@@ -81,13 +84,17 @@ export class Fleet {
     [this.boards, this.#heardMs] = [boards, performance.now()];
   }
 
-  /** Each board, each other worker of a run, and after them each invitation, with its one state. `ageS` is the age of what is known of the board. */
+  /**
+   * Each board, each former worker of a run, and after them each invitation, with its one state.
+   *
+   * A former worker is not on the aggregator's list, for example because it was forgotten. `ageS` is the age of what is known of the board.
+   */
   join(run) {
     const boards = new Map(this.boards.map((board) => [board.name, board])), parts = run?.run ? run.parts : new Map();
     const ageS = (performance.now() - this.#heardMs) / 1000;
     const workers = [...new Set([...boards.keys(), ...parts.keys()])].sort((a, b) => a.localeCompare(b, "en", { numeric: true })).map((name) => {
       const board = boards.get(name), inRun = parts.get(name);
-      const state = !board || runKnowsMore(board, inRun?.worker.state, run) ? inRun.worker.state : board.condition;
+      const state = !board ? "former" : runKnowsMore(board, inRun?.worker.state, run) ? inRun.worker.state : board.condition;
       return { key: name, name, board, inRun, state, ageS };
     });
     return [...workers, ...this.invitations.map((invitation) => ({ key: `${invitation.name} ${invitation.expires_unix_s}`, name: invitation.name, invitation, state: invitation.condition }))];

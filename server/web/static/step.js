@@ -1,7 +1,7 @@
 // The chip at work. The aggregator draws the pictures, which are those of the report.
 
 import { ofRun } from "./api.js";
-import { at, h, marked, show } from "./shared/dom.js";
+import { at, h, marked, parseSvg, show } from "./shared/dom.js";
 import { get } from "./shared/requests.js";
 import { bindUnits } from "./summary.js";
 
@@ -30,6 +30,5 @@ function drawPictures({ bottleneck, about, pictures }) {
 }
 
 function drawPicture({ title, drawings, is_wide: isWide }) {
-  const parse = (svg) => new DOMParser().parseFromString(svg, "image/svg+xml").documentElement;
-  return h("figure", { class: `drawn ${isWide ? "full" : ""}` }, h("h3", {}, title), ...Object.entries(drawings).map(([width, svg]) => h("div", { class: width }, parse(svg))));
+  return h("figure", { class: `drawn ${isWide ? "full" : ""}` }, h("h3", {}, title), ...Object.entries(drawings).map(([width, svg]) => h("div", { class: width }, parseSvg(svg))));
 }

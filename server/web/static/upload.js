@@ -3,7 +3,7 @@
 import { ofRun, saveBlob } from "./api.js";
 import { at, h, marked, show, text } from "./shared/dom.js";
 import { duration, joules, percent } from "./shared/format.js";
-import { post } from "./shared/requests.js";
+import { LONG_MS, post } from "./shared/requests.js";
 import { inRound } from "./totals.js";
 
 const MAX_MIB = 32;
@@ -32,7 +32,7 @@ async function upload(file) {
   at("try-choose").disabled = busy = true;
   try {
     if (file.size > MAX_MIB * 2 ** 20) throw new Error(`the file is larger than ${MAX_MIB} MiB; cut it, or use the command \`predict\``);
-    const answer = await post(ofRun(id, `predict?name=${encodeURIComponent(file.name)}`), file);
+    const answer = await post(ofRun(id, `predict?name=${encodeURIComponent(file.name)}`), file, LONG_MS);
     if (id === runId) at("try-answer").replaceChildren(...drawAnswer(file.name, answer).filter(Boolean));
   } catch (error) {
     if (id === runId) at("try-error").replaceChildren(`${file.name}: `, ...marked(error.message));

@@ -88,11 +88,11 @@ def test_only_a_submission_and_its_previews_resolve_settings():
         "server/runs/validation.py",
     }
     previews = {
-        "neurofed/api/ignored.py",
         "neurofed/cli/data/commands.py",
         "neurofed/cli/estimate.py",
         "neurofed/cli/simulate.py",
         "server/runs/announcements.py",
+        "server/web/preview.py",
         "server/web/run_settings.py",
         "worker/estimate.py",
     }

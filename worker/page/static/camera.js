@@ -1,5 +1,9 @@
 // The live frame with its answer, and the rectangle that crops the camera's frames.
 
+import { send } from "./changes.js";
+import { suggestFrame } from "./labelling.js";
+import { showWaiting } from "./review.js";
+import { attempt } from "./shared/actions.js";
 import { at, h, redraw, show, text } from "./shared/dom.js";
 import { clock, percent } from "./shared/format.js";
 import { toast } from "./shared/shell.js";
@@ -8,11 +12,12 @@ const WHOLE = [0, 0, 1, 1], MIN_SIDE = 0.02, KEY_STEP = 0.02;
 const ARROWS = { ArrowLeft: [-1, 0], ArrowRight: [1, 0], ArrowUp: [0, -1], ArrowDown: [0, 1] };
 let saved = WHOLE, draft = null, shown = null, loading = null;
 
-export function drawCamera({ camera }) {
+export function drawCamera({ camera, model }) {
   show(at("camera"), Boolean(camera));
   if (!camera) return;
   text(at("camera-name"), camera.name);
   text(at("no-frame"), camera.problem ? `${camera.problem[0].toUpperCase()}${camera.problem.slice(1)}` : "Waiting for a frame…");
+  show(at("crop-warning"), Boolean(model));
   saved = camera.crop;
   if (!camera.live) shown = loading = null;
   else if (!loading && camera.live.number !== shown?.number) {
@@ -86,23 +91,37 @@ function nudge(event) {
     : [clamp(left + x, 0, 1 - width), clamp(top + y, 0, 1 - height), width, height]);
 }
 
-export function offerCamera(change) {
-  const fail = (error) => toast(error.message);
-  const save = (crop) => change("crop", { crop }).then(() => setDraft(null), fail);
+const keep = attempt(async () => {
+  const { frame } = await send("keep", { number: shown.number });
+  await showWaiting();
+  toast(suggestFrame(frame) ? "The frame is selected, and waits for its label." : "This frame is kept.");
+});
+
+const save = attempt(async (crop) => {
+  await send("crop", { crop });
+  endCropping();
+});
+
+function endCropping() {
+  setDraft(null);
+  at("crop-begin").focus();
+}
+
+export function offerCamera() {
   at("live").onload = () => {
     [shown, loading] = [loading, null];
     at("view").style.setProperty("--shape", at("live").naturalWidth / at("live").naturalHeight);
     drawLive();
   };
   at("live").onerror = () => { loading = null; };
-  at("keep").onclick = () => change("keep", { number: shown.number }).then(() => toast("The frame waits for its label."), fail);
+  at("keep").onclick = keep;
   at("crop-begin").onclick = () => {
     setDraft(saved);
     at("crop-save").focus();
   };
   at("crop-save").onclick = () => save(draft);
   at("crop-whole").onclick = () => save(WHOLE);
-  at("crop-cancel").onclick = () => setDraft(null);
+  at("crop-cancel").onclick = endCropping;
   at("view").onpointerdown = drag;
   at("cropping").onkeydown = nudge;
 }

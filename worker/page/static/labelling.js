@@ -1,28 +1,31 @@
 // The waiting frames, or the examples of a class: select some, and give them a class.
 
+import { hasUnsaved, send } from "./changes.js";
+import { attempt } from "./shared/actions.js";
 import { at, h, redraw, show, text } from "./shared/dom.js";
+import { isOperator } from "./shared/session.js";
 import { toast } from "./shared/shell.js";
 import { Tile } from "./tile.js";
 
 const ALL = "", UNKNOWN = "?";
 const tiles = new Map(), selected = new Set();
-/** Frames whose change is on its way. They are hidden at once, so that the next key finds the next frame. */
-const leaving = new Set();
-let board = null, mayLabel = false, change = null, filter = ALL, anchor = null, cursor = null;
+/** Frames whose change is on its way. They stay in sight until it is stored, but the next key finds the next frame. */
+const saving = new Set();
+let board = null, filter = ALL, anchor = null, cursor = null;
 /** Whether the page has selected the next frame by itself. A tap on another frame then replaces it. */
 let isSuggested = false;
 
 const guessOf = (frame) => frame.guess?.classes?.[0].class;
 const groupOf = (frame) => (frame.guess?.unknown ? UNKNOWN : guessOf(frame) && `=${guessOf(frame)}`);
-const listWaiting = () => board.frames.filter((frame) => !leaving.has(frame.name));
-const listShown = () => listWaiting().filter((frame) => filter === ALL || groupOf(frame) === filter);
-const listSelected = () => listShown().filter((frame) => selected.has(frame.name));
+const listShown = () => board.frames.filter((frame) => filter === ALL || groupOf(frame) === filter);
+const listSelectable = () => listShown().filter((frame) => !saving.has(frame.name));
+const listSelected = () => listSelectable().filter((frame) => selected.has(frame.name));
 
 // -- drawing
 
-export function drawFrames(newest, may) {
+export function drawFrames(newest) {
   if (newest.view.class !== board?.view.class) filter = ALL;
-  [board, mayLabel] = [newest, may];
+  board = newest;
   draw();
 }
 
@@ -31,13 +34,13 @@ function draw() {
   const shown = listShown(), names = new Set(shown.map((frame) => frame.name)), chosen = listSelected();
   for (const name of selected) if (!names.has(name)) selected.delete(name);
   drawTiles(shown, names);
-  text(at("waiting"), board.view.total - (board.frames.length - listWaiting().length));
+  text(at("waiting"), board.view.total);
   show(at("full"), Boolean(board.camera) && !board.view.class && board.waiting >= board.max_waiting);
   text(at("full"), `While ${board.max_waiting} frames wait, only those of a new scene are kept, in place of others. Label or discard some.`);
   show(at("none"), !shown.length);
   text(at("none"), describeNone());
   show(at("all"), shown.length > 0);
-  text(at("all"), chosen.length === shown.length ? "Select none" : "Select all");
+  text(at("all"), chosen.length && chosen.length === listSelectable().length ? "Select none" : "Select all");
   show(at("accept"), chosen.some(guessOf));
   at("dock").classList.toggle("ready", chosen.length > 0);
   at("dock").classList.toggle("resting", !chosen.length && shown.length > 0 && board.classes.length > 0);
@@ -48,7 +51,7 @@ function draw() {
   show(at("undo"), Boolean(step));
   if (step) text(at("undo"), `Undo: ${describeStep(step)}`);
   redraw(at("classes"), board.classes, () => board.classes.map(({ name, examples, key }) => h("button",
-    { type: "button", "aria-label": `Label as ${name}`, title: `${name}: ${examples} examples on this board`, onclick: () => label(listSelected(), name) },
+    { type: "button", "data-key": name, "aria-label": `Label as ${name}`, title: `${name}: ${examples} examples on this board`, onclick: () => label(listSelected(), name) },
     key ? h("kbd", {}, key) : null, h("span", {}, name), h("small", {}, examples))));
 }
 
@@ -64,12 +67,12 @@ function describeStep({ kind, frames, class: name }) {
 
 function drawFilters() {
   const counts = new Map();
-  for (const group of listWaiting().map(groupOf).filter(Boolean)) counts.set(group, (counts.get(group) ?? 0) + 1);
+  for (const group of board.frames.map(groupOf).filter(Boolean)) counts.set(group, (counts.get(group) ?? 0) + 1);
   if (!counts.has(filter)) filter = ALL;
   const groups = [...counts].sort(([a], [b]) => (b === UNKNOWN) - (a === UNKNOWN) || a.localeCompare(b));
-  const chips = groups.length ? [[ALL, listWaiting().length], ...groups] : [];
+  const chips = groups.length ? [[ALL, board.frames.length], ...groups] : [];
   redraw(at("filters"), [chips, filter], () => chips.map(([group, count]) => h("button",
-    { type: "button", "aria-pressed": String(group === filter), onclick: () => { filter = group; draw(); } },
+    { type: "button", "data-key": group, "aria-pressed": String(group === filter), onclick: () => { filter = group; draw(); } },
     { [ALL]: "All", [UNKNOWN]: "Unknown" }[group] ?? group.slice(1), h("small", {}, count))));
 }
 
@@ -84,7 +87,7 @@ function drawTiles(shown, names) {
   for (const frame of shown) {
     if (!tiles.has(frame.name)) tiles.set(frame.name, new Tile(frame.name, board.view.class, pick, (one) => label([one], guessOf(one))));
     const tile = tiles.get(frame.name);
-    tile.draw(frame, selected.has(frame.name), mayLabel);
+    tile.draw(frame, { isSelected: selected.has(frame.name), isSaving: saving.has(frame.name), mayLabel: isOperator() });
     if (tile.node === next) next = next.nextSibling;
     else at("frames").insertBefore(tile.node, next);
   }
@@ -93,12 +96,12 @@ function drawTiles(shown, names) {
 // -- selecting
 
 function selectRange(to) {
-  const names = listShown().map((frame) => frame.name), end = names.indexOf(to), start = names.includes(anchor) ? names.indexOf(anchor) : end;
+  const names = listSelectable().map((frame) => frame.name), end = names.indexOf(to), start = names.includes(anchor) ? names.indexOf(anchor) : end;
   for (const name of names.slice(Math.min(start, end), Math.max(start, end) + 1)) selected.add(name);
 }
 
 function pick(name, event) {
-  if (!mayLabel) return;
+  if (!isOperator() || saving.has(name)) return;
   if (event.shiftKey) selectRange(name);
   else {
     if (isSuggested && !selected.has(name)) selected.clear();
@@ -119,33 +122,48 @@ function moveTo(name, extend = false) {
 }
 
 function moveBy(step, extend) {
-  const names = listShown().map((frame) => frame.name), now = selected.size ? names.indexOf(cursor) : -1;
+  const names = listSelectable().map((frame) => frame.name), now = selected.size ? names.indexOf(cursor) : -1;
   if (names.length) moveTo(names[now < 0 ? 0 : Math.min(names.length - 1, Math.max(0, now + step))], extend);
+}
+
+/** Select a frame and bring it into sight. Returns whether the page has it. */
+export function suggestFrame(name) {
+  filter = ALL;
+  const isThere = listSelectable().some((frame) => frame.name === name);
+  if (isThere) moveTo(name);
+  return isThere;
 }
 
 function selectAll(wanted) {
   selected.clear();
-  if (wanted) for (const frame of listShown()) selected.add(frame.name);
+  if (wanted) for (const frame of listSelectable()) selected.add(frame.name);
   isSuggested = false;
   draw();
 }
 
 // -- changing
 
-async function send(what, frames, fields = {}) {
+const move = attempt(async (what, frames, fields = {}) => {
   if (!frames.length) return toast("Select frames first.");
-  const names = frames.map((frame) => frame.name), shown = listShown();
-  const next = selected.size === 1 && selected.has(names[0]) && shown[shown.indexOf(frames[0]) + 1];
-  for (const name of names) leaving.add(name);
+  const names = frames.map((frame) => frame.name), selectable = listSelectable();
+  const next = selected.size === 1 && selected.has(names[0]) && selectable[selectable.indexOf(frames[0]) + 1];
+  for (const name of names) {
+    saving.add(name);
+    selected.delete(name);
+  }
   if (next) moveTo(next.name); else draw();
-  await change(what, { frames: names, ...fields }).catch((error) => toast(error.message));
-  for (const name of names) leaving.delete(name);
-  draw();
-}
+  try {
+    await send(what, { frames: names, ...fields });
+  } finally {
+    for (const name of names) saving.delete(name);
+    draw();
+  }
+});
 
-const label = (frames, name) => send(board.view.class ? "relabel" : "label", frames, { class: name });
-const discard = () => send(board.view.class ? "delete" : "discard", listSelected());
-const undo = () => (board.last_step || leaving.size) && change("undo", () => ({ number: board.last_step?.number ?? 0 })).catch((error) => toast(error.message));
+const label = (frames, name) => move(board.view.class ? "relabel" : "label", frames, { class: name });
+const discard = () => move(board.view.class ? "delete" : "discard", listSelected());
+/** After quick keys, the last step is known only when their changes are stored. */
+const undo = attempt(() => (board.last_step || hasUnsaved()) && send("undo", () => ({ number: board.last_step?.number ?? 0 })));
 
 function acceptGuesses() {
   const frames = listSelected();
@@ -164,16 +182,15 @@ function findAction({ key, code, shiftKey, ctrlKey, metaKey }) {
 }
 
 function pressKey(event) {
-  if (!mayLabel || at("board").hidden || event.altKey || event.target === at("shown") || event.defaultPrevented || document.querySelector("dialog[open]")) return;
+  if (!isOperator() || at("board").hidden || event.altKey || event.target === at("shown") || event.defaultPrevented || document.querySelector("dialog[open]")) return;
   const action = findAction(event);
   if (!action) return;
   event.preventDefault();
   if (!event.repeat || event.key.startsWith("Arrow")) action(); // a key that is held must not label frame after frame
 }
 
-export function offerLabelling(sendChange) {
-  change = sendChange;
-  at("all").onclick = () => selectAll(listSelected().length < listShown().length);
+export function offerLabelling() {
+  at("all").onclick = () => selectAll(listSelected().length < listSelectable().length);
   at("accept").onclick = acceptGuesses;
   at("discard").onclick = discard;
   at("undo").onclick = undo;

@@ -1,53 +1,24 @@
 // The page of a board: asks the worker for its state every second, and sends the user's changes.
 
 import { drawCamera, offerCamera } from "./camera.js";
+import { describeUnsaved } from "./changes.js";
 import { drawFrames, offerLabelling } from "./labelling.js";
 import { describeView, drawReview, offerReview } from "./review.js";
 import { at, h, redraw, show, text } from "./shared/dom.js";
-import { get, post } from "./shared/requests.js";
-import { connection, offerLogin, offerThemes } from "./shared/shell.js";
+import { get, SHORT_MS } from "./shared/requests.js";
+import { isOperator, keepCurrent } from "./shared/session.js";
+import { offerThemes } from "./shared/shell.js";
 
-const POLL_MS = 1000;
-let role = null, queue = Promise.resolve(), isPolling = false;
+const LOOK_MS = 1000;
 
-/** Requests go one after the other, so that quick keys keep their order and no old state is drawn over a change. */
-function enqueue(request) {
-  const done = queue.then(request);
-  queue = done.catch(() => {});
-  return done;
-}
-
-/** Send a change, and draw the state after it. `fields` may be a function of the state before it. */
-const change = (what, fields) => enqueue(async () => {
-  try {
-    await post(`api/${what}`, JSON.stringify(typeof fields === "function" ? fields() : fields));
-  } finally {
-    await refresh();
-  }
-});
-
-async function refresh() {
-  try {
-    role ??= (await get("api/session")).role;
-    draw(await get(`api/board?${describeView()}`));
-    connection("live");
-  } catch (error) {
-    connection(error.status === 401 ? "connecting" : "lost");
-    if (error.status === 401) askForToken();
-  }
-}
-
-function askForToken() {
-  role = null;
-  show(at("board"), false);
-  show(at("login"), true);
-  at("token").focus();
+async function load() {
+  const view = describeView(), board = await get(`api/board?${view}`, SHORT_MS);
+  if (view === describeView()) draw(board); // else the look at the newer view follows
 }
 
 function draw(board) {
-  show(at("login"), false);
   show(at("board"), true);
-  document.body.classList.toggle("viewer", role !== "operator");
+  document.body.classList.toggle("viewer", !isOperator());
   document.title = `${board.waiting ? `(${board.waiting}) ` : ""}${board.name} · NeuroFed`;
   text(at("name"), board.name);
   redraw(at("problems"), board.problems, () => board.problems.map((problem) => h("p", { class: "reason" }, problem)));
@@ -57,7 +28,7 @@ function draw(board) {
   drawProgress(board);
   drawCamera(board);
   drawReview(board);
-  drawFrames(board, role === "operator");
+  drawFrames(board);
 }
 
 /** A board's sums change only with enough new examples, so that two totals do not reveal them. */
@@ -89,17 +60,8 @@ function describeNextStep({ model, classes, data }) {
   return unlearned.length ? `The model does not know these classes yet: ${unlearned.join(", ")}.` : "A continual run trains when the workers have enough new labels together, or on its schedule.";
 }
 
-async function poll() {
-  if (isPolling || document.hidden || !at("login").hidden) return;
-  isPolling = true;
-  await enqueue(refresh);
-  isPolling = false;
-}
-
 offerThemes();
-offerLogin(() => enqueue(refresh));
-offerCamera(change);
-offerLabelling(change);
-offerReview(change, () => enqueue(refresh));
-poll();
-setInterval(poll, POLL_MS);
+offerCamera();
+offerLabelling();
+offerReview();
+keepCurrent({ load, everyMs: LOOK_MS, describeUnsaved });

@@ -1,23 +1,31 @@
 // Chooses what the tiles show: the waiting frames or the examples of a class, and which page of them.
 
+import { send } from "./changes.js";
+import { confirmThen, onSubmit } from "./shared/actions.js";
 import { at, h, redraw, show, text } from "./shared/dom.js";
-import { toast } from "./shared/shell.js";
+import { refresh } from "./shared/session.js";
 
 const WAITING = "";
 let board = null;
-let wanted = { class: WAITING, offset: 0 };
 
-/** The query of `api/board`. */
-export const describeView = () => new URLSearchParams(wanted);
+/** The query of `api/board`. It is the fragment of the page's address, so that Back, a reload and links keep the view. */
+export const describeView = () => new URLSearchParams(location.hash.slice(1)).toString();
+
+function choose(name, offset = 0) {
+  const view = new URLSearchParams({ ...(name && { class: name }), ...(offset && { offset }) }).toString();
+  if (view !== describeView()) history.pushState(null, "", `#${view}`);
+  return refresh();
+}
+
+export const showWaiting = () => board.view.class && choose(WAITING);
 
 export function drawReview(newest) {
   board = newest;
   const { class: name, offset, total, page_size: pageSize } = board.view;
   const names = board.classes.map((one) => one.name);
-  if (!names.includes(wanted.class)) wanted.class = WAITING;
-  redraw(at("shown"), [names, wanted.class], () => [
+  redraw(at("shown"), [names, name], () => [
     h("option", { value: WAITING }, "Waiting frames"),
-    ...names.map((one) => h("option", { value: one, selected: one === wanted.class }, `Class ${one}`)),
+    ...names.map((one) => h("option", { value: one, selected: one === name }, `Class ${one}`)),
   ]);
   show(at("review"), Boolean(name));
   text(at("order"), describeOrder(board));
@@ -32,39 +40,37 @@ function describeOrder({ view, classes }) {
   return view.guessed < view.total ? `The model has checked ${view.guessed} of ${view.total}, so the order may still change.` : "Those that the model doubts most come first.";
 }
 
-export function offerReview(change, refresh) {
-  const choose = (name, offset = 0) => {
-    wanted = { class: name, offset };
-    refresh();
-  };
-  const turn = (pages) => choose(wanted.class, Math.max(0, board.view.offset + pages * board.view.page_size));
+export function offerReview() {
+  const turn = (pages) => choose(board.view.class, Math.max(0, board.view.offset + pages * board.view.page_size));
+  addEventListener("popstate", refresh);
   at("shown").onchange = () => {
     choose(at("shown").value);
     if (at("shown").matches(":hover")) at("shown").blur(); // after a choice with the mouse, the keys label again
   };
   at("page-back").onclick = () => turn(-1);
   at("page-on").onclick = () => turn(1);
-  at("add").onclick = () => askForName("Add", "", (name) => change("classes", { class: name }));
+  at("add").onclick = () => askForName("Add a class", "Add", "", (name) => send("classes", { class: name }));
   at("rename").onclick = () => {
     const old = board.view.class;
-    askForName("Rename", old, (name) => change("rename-class", { class: old, name }).then(() => choose(name.trim().normalize())));
+    askForName(`Rename the class ${old}`, "Rename", old, (name) => send("rename-class", { class: old, name }).then(() => choose(name.trim().normalize())));
   };
   at("delete-class").onclick = () => {
     const { class: name, total } = board.view;
-    if (confirm(`Delete the class ${name} and its examples (${total}) on this board?`)) change("delete-class", { class: name }).then(() => choose(WAITING), (error) => toast(error.message));
+    const words = `This board has ${total} ${total === 1 ? "example" : "examples"} of it. Undo brings the class back.`;
+    confirmThen(`Delete the class ${name}?`, words, "Delete", () => send("delete-class", { class: name }).then(() => choose(WAITING)));
   };
   at("new-class-close").onclick = () => at("new-class").close();
 }
 
-function askForName(verb, name, send) {
-  text(at("new-class-title"), `${verb} a class`);
+function askForName(title, verb, name, store) {
+  text(at("new-class-title"), title);
   text(at("new-class-send"), verb);
   text(at("new-class-error"), "");
-  show(at("new-class-run"), Boolean(board.model));
+  show(at("new-class-run"), Boolean(board.model) && !name);
   at("new-class-name").value = name;
-  at("new-class-form").onsubmit = (event) => {
-    event.preventDefault();
-    send(at("new-class-name").value).then(() => at("new-class").close(), (error) => text(at("new-class-error"), error.message));
-  };
+  onSubmit(at("new-class-form"), async () => {
+    await store(at("new-class-name").value);
+    at("new-class").close();
+  });
   at("new-class").showModal();
 }

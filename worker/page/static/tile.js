@@ -3,6 +3,9 @@
 import { at, h, redraw, s, text } from "./shared/dom.js";
 import { percent } from "./shared/format.js";
 
+/** In the name of a frame that the user has kept. */
+const KEPT = "-kept.";
+
 /** The date and the time in a frame's name, by the board's clock. */
 function readTime(name) {
   const found = /^(\d{4})(\d\d)(\d\d)T(\d\d)(\d\d)(\d\d)/.exec(name);
@@ -37,15 +40,18 @@ export class Tile {
       h("div", { class: "caption" }, this.guess, h("button", { type: "button", class: "ghost", "aria-label": `Enlarge the frame of ${when}`, onclick: enlarge }, icon)));
   }
 
-  draw(frame, isSelected, mayLabel) {
+  /** `isSaving`: whether a change of it is not stored yet. */
+  draw(frame, { isSelected, isSaving, mayLabel }) {
     const best = frame.guess?.classes?.[0];
     this.frame = frame;
     this.node.classList.toggle("selected", isSelected);
     this.picker.setAttribute("aria-pressed", isSelected);
     const differs = Boolean(best) && best.class !== this.label, isDoubted = differs && Boolean(this.label);
-    text(this.badge, isDoubted ? "doubtful" : "unknown");
-    this.badge.hidden = !isDoubted && !frame.guess?.unknown;
-    this.guess.disabled = !differs || !mayLabel;
+    const badges = { "saving…": isSaving, doubtful: isDoubted, kept: !this.label && frame.name.includes(KEPT), unknown: frame.guess?.unknown };
+    text(this.badge, Object.keys(badges).find((words) => badges[words]) ?? "");
+    this.badge.hidden = !this.badge.textContent;
+    this.node.classList.toggle("saving", isSaving);
+    this.guess.disabled = !differs || !mayLabel || isSaving;
     this.guess.title = differs ? `Accept the guess ${best.class}` : frame.guess?.error ?? "";
     redraw(this.guess, [best], () => (best ? [h("span", {}, differs ? `${best.class}?` : best.class), h("small", {}, percent(best.confidence, 0))] : h("small", {}, this.time)));
   }

@@ -51,6 +51,7 @@ class UnlabelledFolder:
         self._makes_room = makes_room
         self._scenes: dict[str, Scene] = {}
         self._occasions = OccasionTracker()
+        self._kept_by_hand: dict[tuple[float, int], Path] = {}
         make_folder(folder)
         names = self._list_names()
         if names and not (folder / UNLABELLED_MARK).exists():
@@ -74,11 +75,15 @@ class UnlabelledFolder:
     ) -> Path | None:
         """Write a file, and return its path. None if the folder is full, or has had a near duplicate.
 
-        With `always`, the file is written also then, and never makes room. `is_unknown` is the model's answer.
+        With `always`, the file is written also then, and never makes room. But no snapshot is written twice in this
+        way, because one copy could be trained on and the other held out. `is_unknown` is the model's answer.
 
         Raises:
             StorageError: if the file cannot be written.
         """
+        identity = snapshot.arrived_s, hash(snapshot.content)
+        if always and (earlier := self._kept_by_hand.get(identity)):
+            return earlier
         needs_room = not always and self.is_full()
         if needs_room and not self._makes_room:
             return None
@@ -101,6 +106,8 @@ class UnlabelledFolder:
         write_atomically(path, snapshot.content)
         self._recent[snapshot.ending].add(thumbnail)
         self._scenes[path.name] = scene
+        if always:
+            self._kept_by_hand[identity] = path
         return path
 
     def _make_room(self, day: str, scene: Scene) -> bool:

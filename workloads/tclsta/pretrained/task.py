@@ -132,7 +132,7 @@ class PretrainedTclsta(StreamsTask[FeatureStreams]):
             self.sum_sizes,
             self.compute_sums,
             self.apply_totals,
-            needs_training=False,  # on no real data set have rounds improved the linear heads
+            needs_training=self.settings.needs_training,
             in_bursts=True,
             advise_after_run=advise_after_poor_run,
             validation=SumsValidation(self._create_query, self._sum_confidences),

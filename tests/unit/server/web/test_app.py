@@ -18,7 +18,7 @@ from neurofed.errors import AddressInUseError, ConfigError, CredentialsError
 from neurofed.security.identity import Role
 from neurofed.security.options import Security
 from neurofed.v1 import monitor_pb2 as m
-from neurofed.web.gate import AccessControl, read_tokens
+from neurofed.web.gate import AccessControl, name_cookie, read_tokens
 from neurofed.web.routes import SHARED_STATIC
 from server.fleet.service import FleetService
 from server.runs.queue import RunManager
@@ -31,6 +31,8 @@ OWN_FILES = [path for folder in (STATIC, SHARED_STATIC) for path in folder.glob(
 TOKENS = {OPERATOR: Role.OPERATOR, VIEWER: Role.VIEWER}
 CONTROL = {"x-neurofed": "1"}
 NASTY = "<script>alert(1)</script>"
+
+COOKIE = name_cookie(Headers())
 
 
 @pytest.fixture
@@ -209,15 +211,36 @@ def test_below_a_path_the_cookie_is_for_that_path_and_counts_beside_others(folde
     assert wrong.status_code == 400
     gate = AccessControl(Starlette(), TOKENS, frozenset())
     cookie, role = gate.make_cookie(VIEWER)
-    assert gate.find_role(Headers({"cookie": f"a=b; neurofed={cookie}; neurofed=0123"})) == role
-    assert gate.find_role(Headers({"cookie": f"other-neurofed={cookie}; neurofed={cookie}0"})) is None
+    assert gate.find_role(Headers({"cookie": f"a=b; {COOKIE}={cookie}; {COOKIE}=0123"})) == role
+    assert gate.find_role(Headers({"cookie": f"other-{COOKIE}={cookie}; {COOKIE}={cookie}0"})) is None
+
+
+def test_behind_a_proxy_without_https_the_cookie_is_not_secure(folder: Path) -> None:
+    login = {"headers": {**CONTROL, "origin": "http://localhost"}, "content": VIEWER}
+    (answer,) = ask(folder, ("POST", "https://localhost/api/session", login), tokens=TOKENS)
+    assert "Secure" not in answer.headers["set-cookie"]
+
+
+def test_a_request_with_the_key_of_an_earlier_one_changes_nothing(folder: Path) -> None:
+    def submit(key: str, preset: str = "tiny") -> tuple[str, str, dict[str, Any]]:
+        return "POST", "/api/runs", {"headers": {**CONTROL, "idempotency-key": key}, "json": {"preset": preset}}
+
+    *answers, runs = ask(folder, submit("a", "wrong"), submit("a"), submit("a"), submit("b"), ("GET", "/api/runs", {}))
+    assert [answer.status_code for answer in answers] == [400, 200, 200, 200]
+    assert answers[1].json() == answers[2].json() != answers[3].json()
+    assert len(runs.json()["runs"]) == 3
+
+
+def test_a_run_that_has_taken_the_name_of_a_deleted_one_is_not_deleted_in_its_place(folder: Path) -> None:
+    assert status(folder, "POST", "/api/runs/r/delete?started=1.5", headers=CONTROL) == 409
+    assert (folder / "r").exists()
 
 
 def test_a_login_outlives_a_restart_and_ends_with_its_token() -> None:
     cookie, _ = AccessControl(Starlette(), TOKENS, frozenset()).make_cookie(OPERATOR)
     for tokens in (TOKENS, {OPERATOR: Role.VIEWER}, {VIEWER: Role.OPERATOR}):
         restarted = AccessControl(Starlette(), tokens, frozenset())
-        assert restarted.find_role(Headers({"cookie": f"neurofed={cookie}"})) == tokens.get(OPERATOR)
+        assert restarted.find_role(Headers({"cookie": f"{COOKIE}={cookie}"})) == tokens.get(OPERATOR)
         assert restarted.make_cookie(cookie) is None
 
 

@@ -73,12 +73,25 @@ def test_steps_are_undone_in_turn_and_replace_no_file(tmp_path: Path) -> None:
     assert (tmp_path / "cat" / "c.jpg").read_text() == "another"
 
 
-def test_old_discarded_frames_are_deleted_but_not_those_of_the_last_step(tmp_path: Path, monkeypatch) -> None:
+def test_each_discard_that_is_offered_can_be_undone(tmp_path: Path, monkeypatch) -> None:
+    monkeypatch.setattr(labels, "KEEP_MAX_FILES", 1)
+    labeller = make_labeller(tmp_path)
+    labeller.discard(FRAMES[:1])
+    labeller.discard(FRAMES[1:])
+    while step := labeller.get_last_step():
+        labeller.undo(step.number)
+    assert [path.name for path in labeller.list_waiting()] == FRAMES
+
+
+def test_old_discarded_frames_are_deleted_with_their_steps(tmp_path: Path, monkeypatch) -> None:
+    monkeypatch.setattr(labels, "_MAX_DISCARDED", 1)
     monkeypatch.setattr(labels, "KEEP_MAX_FILES", 1)
     labeller = make_labeller(tmp_path)
     labeller.discard(FRAMES[:1])
     labeller.discard(FRAMES[1:])
     assert sorted(path.name for path in tmp_path.rglob("*.jpg")) == FRAMES[1:]
+    labeller.undo(labeller.get_last_step().number)
+    assert labeller.get_last_step() is None
 
 
 def test_a_frame_that_was_replaced_while_it_was_selected_gets_its_label(tmp_path: Path) -> None:
