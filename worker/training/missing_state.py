@@ -26,7 +26,7 @@ def lacks_state(state: RoundState, task: TaskConfig, names: Iterable[str]) -> bo
     if missing:
         _LOG.warning(
             "run %s: the state after round %d is missing or damaged in %s: %s",
-            *(state.run_id, task.state_round, state.store.folder, ", ".join(missing)),
+            *(state.run_id, task.state_round, state.place, ", ".join(missing)),
         )
     return bool(missing)
 
