@@ -7,7 +7,7 @@ modelled time of its chip and its link. Results are the same, bit for bit, as fr
 from __future__ import annotations
 
 import math
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator
 
 from flwr.app import Message, MessageType, MetricRecord, RecordDict
 from flwr.proto.node_pb2 import NodeInfo
@@ -89,23 +89,25 @@ class SimulatedGrid(BaseGrid):
         Raises:
             NotEnoughWorkersError: if no client will come.
         """
-        clock, population = self.clock, self._population
-        if population.always_available:
+        if self._population.always_available:
             return
+        self.await_nodes(lambda: len(self._list_available()) >= self._min_clients, math.inf)
+        if not self._list_available():
+            raise NotEnoughWorkersError(
+                f"no client is available after {self.clock.now_s:g} s of simulated time, and none will come: "
+                "change `online` or the trace in the population file"
+            )
+
+    def await_nodes(self, is_enough: Callable[[], bool], timeout_s: float) -> None:
+        """Advance the time from one arrival to the next. Only the period limits that, because nobody really waits."""
+        clock, population = self.clock, self._population
         horizon_s = clock.now_s + (population.period_s or math.inf)
-        available = population.list_available(clock.now_s)
-        while len(available) < self._min_clients:
+        while not is_enough() and not population.always_available:
             next_s = population.find_next_arrival_s(clock.now_s)
             if next_s > horizon_s or next_s == math.inf:
                 break
             clock.waited_s += next_s - clock.now_s
             clock.now_s = next_s
-            available = population.list_available(next_s)
-        if not available:
-            raise NotEnoughWorkersError(
-                f"no client is available after {clock.now_s:g} s of simulated time, and none will come: "
-                "change `online` or the trace in the population file"
-            )
 
     def await_return(self, names: Collection[str], timeout_s: float) -> None:
         """Advance the time until all these clients are available, if that happens in time. Dropouts stay away."""

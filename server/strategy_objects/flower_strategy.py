@@ -40,20 +40,28 @@ _CLIPPING_NORM = "clipping_norm"
 """In a message of Flower's wrappers for privacy: the largest norm of the client's update."""
 _NORM_BIT = "norm_bit"
 """In the reply: 1 if the update was clipped."""
-_MINIMA = ("min_available_nodes", "min_train_nodes", "min_evaluate_nodes")
 _CONFIGURE_TRAIN, _AGGREGATE_TRAIN, _CONFIGURE_EVALUATE, _AGGREGATE_EVALUATE = range(4)
 """Each call of a round has its own random numbers."""
 
 
 def require_clients(strategy: Strategy, available: int) -> None:
-    """Raise `ConfigError` if the strategy would wait for more clients. Its own waiting has no time limit."""
-    for name in _MINIMA:
-        for part in _unwrap(strategy):
-            if (wanted := getattr(part, name, 0)) > available:
-                raise ConfigError(
-                    f"strategy: {type(part).__name__} waits for {name}={wanted} clients, but the run has {available}: "
-                    "lower it"
-                )
+    """Raise `ConfigError` if the strategy would wait for more clients than a run plans."""
+    for kind in (MessageType.TRAIN, MessageType.EVALUATE):
+        wanted, waits = _find_minimum(strategy, kind)
+        if wanted > available:
+            raise ConfigError(f"strategy: {waits}, but the run has {available}: lower it")
+
+
+def _find_minimum(strategy: Strategy, kind: str) -> tuple[int, str]:
+    """How many clients the strategy waits for before training or evaluation, and a clause that says so."""
+    minima = [
+        (wanted, f"{type(part).__name__} waits for {name}={wanted} clients")
+        for part in _unwrap(strategy)
+        if getattr(part, f"fraction_{kind}", None) != 0  # it then sends nothing, and does not wait
+        for name in ("min_available_nodes", f"min_{kind}_nodes")
+        if (wanted := getattr(part, name, 0))
+    ]
+    return max(minima, default=(0, ""))
 
 
 class FlowerStrategy(RuleStrategy):
@@ -163,13 +171,31 @@ class FlowerStrategy(RuleStrategy):
 
     # -- the strategy's messages
 
-    def _ask(self, kind: str, round_number: int, model: Model, grid: Grid) -> None:
-        """Get the strategy's messages for training or evaluation."""
+    def _list_nodes(self, grid: Grid) -> list[NodeInfo]:
+        """The clients that the strategy can choose from."""
         connected, partitions = self._assigner.assign_partitions(grid)
         available = {connected[name] for name in partitions}  # neither in standby nor in quarantine
         nodes = [node for node in grid.get_nodes() if node.node_id in available]
-        nodes.sort(key=lambda node: self._find_client(node.node_id))  # real workers join in any order
-        require_clients(self._strategy, len(nodes))
+        return sorted(nodes, key=lambda node: self._find_client(node.node_id))  # real workers join in any order
+
+    def _await_nodes(self, kind: str, round_number: int, grid: Grid) -> list[NodeInfo]:
+        """Wait for the strategy's minimum of clients. Its own waiting has no time limit, and cannot be stopped."""
+        wanted, waits = _find_minimum(self._strategy, kind)
+        nodes, timeout_s = self._list_nodes(grid), self._run.join_timeout_s
+        if len(nodes) < wanted and isinstance(grid, BaseGrid):
+            self._emit(RunNoted(text=f"round {round_number}: {waits}, and has {len(nodes)}"))
+            grid.await_nodes(lambda: len(self._list_nodes(grid)) >= wanted, timeout_s)
+            nodes = self._list_nodes(grid)
+        if len(nodes) < wanted:  # not a `NotEnoughWorkersError`, after which a run waits to be resumed
+            raise RunFailedError(
+                f"round {round_number}: {waits}, but only {len(nodes)} have come: lower it, or give real workers more "
+                f"time than --join-timeout-s {timeout_s:g}"
+            )
+        return nodes
+
+    def _ask(self, kind: str, round_number: int, model: Model, grid: Grid) -> None:
+        """Get the strategy's messages for training or evaluation."""
+        nodes = self._await_nodes(kind, round_number, grid)
         configure, config, call = self._strategy.configure_train, self._train_config, _CONFIGURE_TRAIN
         if kind == MessageType.EVALUATE:
             configure, config, call = self._strategy.configure_evaluate, self._evaluate_config, _CONFIGURE_EVALUATE

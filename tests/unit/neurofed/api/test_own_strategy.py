@@ -236,6 +236,17 @@ def test_what_cannot_work_is_refused_before_the_run(tmp_path, strategy, options,
     assert not list(tmp_path.iterdir())
 
 
+@pytest.mark.slow
+def test_flowers_strategy_waits_for_its_minimum_of_clients(tmp_path):
+    def train(online):
+        population = {"clients": [{"count": 4}, {"count": 1, "online": online}]}
+        return federate(FedAvg(min_available_nodes=5), tmp_path, population=population, rounds=2)
+
+    assert [row["updates"] for row in train([[500, 1e9]]).rounds] == [5, 5]
+    with pytest.raises(RunFailedError, match="FedAvg waits for min_available_nodes=5 clients, but only 4 have come"):
+        train([[0, 1e-30]])
+
+
 def test_a_legacy_strategy_and_an_object_for_an_aggregator_are_refused(tmp_path):
     from flwr.server.strategy import FedMedian
 
