@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import math
 import os
+import re
 from collections.abc import Iterable, Mapping
 from typing import Any
 
@@ -34,6 +35,10 @@ ERROR_NODE_UNAVAILABLE = 5
 ERROR_LATE = 4
 """Flower's error codes for a failed ClientApp, a lost node, and a reply that has not come in time."""
 MAX_LIST_LENGTH = 100_000
+_RAISED = re.compile(r"<class '([^']+)'>:<'(.*)'>", re.DOTALL)
+"""How Flower's engines word an exception of a ClientApp: its type and its text."""
+_AFTER_TRACEBACK = "Exception ClientAppException occurred. Message: "
+"""On Ray, that text is a traceback. These words precede the original text at its end."""
 
 
 LOCAL_RUN_NUMBER = 1
@@ -259,7 +264,22 @@ def get_failure_reason(reply: Message) -> str:
     """Why a node has failed; empty if it has not failed, or is not there."""
     if not reply.has_error() or reply.error.code == ERROR_NODE_UNAVAILABLE:
         return ""
-    return reply.error.reason or f"error {reply.error.code}"
+    return describe_error(reply.error)
+
+
+def describe_error(error: Error) -> str:
+    """The cause of an error, without what Flower's engines put around it."""
+    raised = _RAISED.fullmatch(error.reason or "")
+    if raised is None:
+        return error.reason or f"error {error.code}"
+    kind, text = raised.groups()
+    if _AFTER_TRACEBACK in text:
+        traceback, _, text = text.rpartition(_AFTER_TRACEBACK)
+        lines = (line.partition(": ") for line in reversed(traceback.splitlines()))
+        first_line = text.partition("\n")[0]
+        kind = next((name for name, _, rest in lines if rest == first_line and re.fullmatch(r"[\w.]+", name)), "")
+    is_explained = kind.startswith("neurofed.")  # our own errors are whole sentences
+    return ": ".join(filter(None, ("" if is_explained else kind, text))) or f"error {error.code}"
 
 
 def reply_message(

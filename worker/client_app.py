@@ -15,13 +15,14 @@ from flwr.clientapp import ClientApp
 from flwr.clientapp.typing import Mod
 
 from neurofed.options.spec import DEFAULT_CHIP
-from neurofed.transport.record_names import CLASS_LISTS, FROZEN_PIECE, SUMS
+from neurofed.transport.record_names import CLASS_LISTS, FROZEN_PIECE, NODE_NAME, SUMS
 from worker.handlers.classes import report_class_list
 from worker.handlers.evaluation import evaluate
+from worker.handlers.naming import report_name
 from worker.handlers.sums import add_up
 from worker.handlers.trainers import ModelCallback, Trainers, ignore_model
 from worker.handlers.training import train
-from worker.link.frozen_files_app import receive_piece
+from worker.link.frozen_files_app import receive_piece, require_frozen_files
 from worker.mods.codec import apply_codec
 from worker.mods.masking import mask_model, mask_sums
 from worker.mods.plain_flower import adapt_plain_flower
@@ -63,10 +64,11 @@ def build_app(
 
     app.query(CLASS_LISTS)(report_class_list)
     app.query(FROZEN_PIECE)(receive_piece)
+    app.query(NODE_NAME)(report_name)
     add_secagg_queries(app)
     noisy_tasks.add_to(app)
     return app
 
 
-app = build_app(first_mods=[check_version])
+app = build_app(first_mods=[require_frozen_files, check_version])
 """The app for Flower's engines."""

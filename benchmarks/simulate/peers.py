@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import Any
 
 import torch
-from support.offline_ray import prepare_offline_ray
+from support.offline_ray import isolate, prepare_offline_ray
 from support.testbed.journal import Journal
 from torch.nn import functional
 
@@ -162,7 +162,7 @@ def _ray(folder: Path, config: Mapping[str, object]) -> tuple[list[float], dict[
     }
     command = [sys.executable, "-m", "tests.support.flower_ray", str(config["workers"]), json.dumps(config)]
     with (folder / "ray.log").open("wb") as log:
-        process = subprocess.Popen(command, env=environment, stdout=log, stderr=log)
+        process = subprocess.Popen(isolate(command), env=environment, stdout=log, stderr=log)
     deadline, stamps = time.monotonic() + _PATIENCE_S, list[float]()
     try:
         while process.poll() is None and time.monotonic() < deadline:

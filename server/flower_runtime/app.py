@@ -26,6 +26,7 @@ from neurofed.v1.control_pb2 import RunSpec
 from server.flower_runtime.frozen_files import FrozenFileSender
 from server.flower_runtime.grid import ObservedGrid
 from server.flower_runtime.monitor import serve_monitor
+from server.flower_runtime.node_names import NodeNames
 from server.flower_runtime.progress import log_progress, log_summary
 from server.own_data import agree_on_data, lacks_classes
 from server.runs.joining import await_run
@@ -80,8 +81,10 @@ def run_alone(grid: Grid, context: Context) -> None:
     folder = Path(os.environ.get(RUNS_VARIABLE, "runs")) / f"flower-{context.run_id}"
     run = new_run(folder, spec.from_run_config(context.run_config))
     log_progress(run)
-    files = FrozenFileSender(grid, run.log.emit, spec.get_round_timeout_s(run.snapshot.spec))
-    observed = ObservedGrid(grid, run.log.emit, files=files, checks_versions=True)
+    timeout_s = spec.get_round_timeout_s(run.snapshot.spec)
+    files = FrozenFileSender(grid, run.log.emit, timeout_s)
+    names = NodeNames(grid, run.log.emit, run.snapshot.spec.data, timeout_s)
+    observed = ObservedGrid(grid, run.log.emit, files=files, node_names=names, checks_versions=True)
 
     def work() -> None:
         _agree_on_data(run)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 
 import numpy as np
 from flwr.app import ConfigRecord, Message, RecordDict
@@ -12,7 +12,7 @@ from google.protobuf.message import Message as Payload
 from neurofed import flower
 from neurofed.events.summary import one_line
 from neurofed.storage import frozen_store
-from neurofed.transport.record_names import ARRAYS, CONFIG, FROZEN_PIECE
+from neurofed.transport.record_names import ARRAYS, ATTACHED_FILES, CONFIG, FROZEN_PIECE
 from neurofed.v1 import monitor_pb2
 
 PIECE_BYTES = 32 << 20
@@ -43,6 +43,34 @@ class FrozenFileSender:
                     lacking.setdefault(digest, {})[node] = names.get(node, f"node-{node}")
         for digest, nodes in sorted(lacking.items()):
             self.deliver(digest, nodes)
+
+    def send_tasks(
+        self, tasks: Sequence[Message], names: Mapping[int, str], timeout_s: float | None
+    ) -> Iterator[Message]:
+        """Send tasks and yield the replies. A task whose machine lacks files is sent again, together with them."""
+        by_node = {task.metadata.dst_node_id: task for task in tasks}
+        repeated = []
+        for reply in self._grid.send_and_receive(tasks, timeout=timeout_s):
+            node = reply.metadata.src_node_id
+            lacking = None if reply.has_error() else flower.config_records(reply.content).get(ATTACHED_FILES)
+            if lacking and node in by_node:
+                repeated.append(self._attach_files(by_node[node], set(lacking), names.get(node, f"node-{node}")))
+            else:
+                yield reply
+        if repeated:
+            yield from self._grid.send_and_receive(repeated, timeout=timeout_s)
+
+    def _attach_files(self, task: Message, lacking: set[str], worker: str) -> Message:
+        """A copy of a task with those of these files that the task names. A node gets no others."""
+        configs = flower.config_records(task.content).values()
+        digests = lacking.intersection(digest for config in configs for digest in frozen_store.list_task_files(config))
+        files = {digest: np.frombuffer(frozen_store.read(digest), np.uint8) for digest in sorted(digests)}
+        for digest, content in files.items():
+            event = monitor_pb2.FrozenFileSent(worker=worker, sha256=digest)
+            event.offset = event.size_bytes = event.bytes_down = content.size
+            self._emit(event)
+        records, sent = RecordDict({**task.content, ATTACHED_FILES: flower.to_record(files)}), task.metadata
+        return Message(records, sent.dst_node_id, sent.message_type, ttl=sent.ttl, group_id=sent.group_id)
 
     def deliver(self, digest: str, names: Mapping[int, str]) -> bool:
         """Give a file to nodes, unless they have it. Returns whether all have it now."""

@@ -19,6 +19,7 @@ from neurofed.transport.record_names import EVALUATE, VERSION
 from neurofed.v1 import monitor_pb2
 from neurofed.version import __version__
 from server.flower_runtime.frozen_files import FrozenFileSender
+from server.flower_runtime.node_names import NodeNames
 from server.rounds.grid import BaseGrid, create_received_event, read_round
 
 
@@ -30,6 +31,7 @@ class ObservedGrid(BaseGrid):
         emit: writes an event to the run's log.
         chips: the chips of the workers, by worker name, as far as they are known.
         files: sends the frozen files that tasks name; None if the workers can read the run's folder.
+        node_names: asks the nodes without a name for one; None if all have names.
         checks_versions: whether the nodes may have another version. Each task and each reply then states its own.
     """
 
@@ -40,9 +42,10 @@ class ObservedGrid(BaseGrid):
         chips: Mapping[str, str] | None = None,
         files: FrozenFileSender | None = None,
         *,
+        node_names: NodeNames | None = None,
         checks_versions: bool = False,
     ) -> None:
-        self._files, self._checks_versions = files, checks_versions
+        self._files, self._node_names, self._checks_versions = files, node_names, checks_versions
         self._grid, self._emit, self._chips = grid, emit, chips or {}
         self._names: dict[int, str] = {}
         self._scored: dict[int, list[weakref.ref[ArrayRecord]]] = {}
@@ -62,6 +65,13 @@ class ObservedGrid(BaseGrid):
         else:
             super().await_return(names, timeout_s)
 
+    def await_nodes(self, is_enough: Callable[[], bool], timeout_s: float) -> None:
+        """As `await_return`."""
+        if isinstance(self._grid, BaseGrid):
+            self._grid.await_nodes(is_enough, timeout_s)
+        else:
+            super().await_nodes(is_enough, timeout_s)
+
     # -- Flower's interface
 
     def set_run(self, run: FlowerRun) -> None:
@@ -79,7 +89,7 @@ class ObservedGrid(BaseGrid):
         In Flower, several nodes can have the same name, for example if their machines were made from one image. Then
         the node number is added to the names of all but one.
         """
-        nodes = list(self._grid.get_nodes())
+        nodes = self._node_names.list_nodes() if self._node_names else list(self._grid.get_nodes())
         taken = set[str]()
         for node in sorted(nodes, key=lambda node: (node.node_id not in self._names, node.node_id)):
             known = self._names.get(node.node_id)
@@ -117,6 +127,8 @@ class ObservedGrid(BaseGrid):
                 )
             )
         requests = {message.metadata.dst_node_id: message for message in messages}
+        if self._files:
+            return self._observe_replies(self._files.send_tasks(messages, self._names, timeout), requests)
         return self._observe_replies(self._grid.send_and_receive(messages, timeout=timeout), requests)
 
     def _count_bytes(self, message: Message) -> int:
@@ -158,7 +170,7 @@ class ObservedGrid(BaseGrid):
         worker, round_number = self._worker_name(request.metadata.dst_node_id), read_round(request)
         try:
             if reply.has_error():
-                raise DataError(reply.error.reason or f"error {reply.error.code}")
+                raise DataError(flower.describe_error(reply.error))
             records = flower.unpack_metrics(reply.content)
         except DataError as error:
             self._emit(monitor_pb2.TaskFailed(worker=worker, round=round_number, reason=one_line(str(error))))

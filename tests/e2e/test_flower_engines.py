@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import os
 import re
 import subprocess
 import sys
@@ -14,9 +15,8 @@ from typing import Any
 import pytest
 import support.processes
 from support.backbones import write_tiny_resnet
-from support.common import need
 from support.flower_engines import APP, CONNECTION, start_flower
-from support.offline_ray import prepare_offline_ray
+from support.offline_ray import isolate, need_isolated_ray, prepare_offline_ray
 from support.pictures import pictures
 from support.testbed.processes import free_port
 
@@ -131,19 +131,22 @@ def _watched(address: str) -> list[Event]:
 
 @pytest.mark.drill
 @pytest.mark.slow
-def test_the_simulation_engine_trains_the_same_bits(tmp_path: Path, digests: list[str]) -> None:
-    need("ray", "simulation")
+def test_the_simulation_engine_trains_the_same_bits_on_two_ray_nodes(tmp_path: Path, digests: list[str]) -> None:
+    need_isolated_ray()
     environment = {
         **prepare_offline_ray(tmp_path),
         "NEUROFED_RUNS": str(tmp_path / "runs"),
         "XDG_STATE_HOME": str(tmp_path / "state"),
         "OMP_NUM_THREADS": "1",
+        "PATH": f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}",
     }
-    command = [sys.executable, "-m", "tests.support.flower_ray", "2", json.dumps(CONFIG)]
+    run = [sys.executable, "-m", "tests.support.flower_ray", "2", json.dumps(CONFIG)]
     root = Path(__file__).resolve().parents[2]
+    command = isolate(["sh", "tests/support/ray_cluster.sh", str(tmp_path), *run], ends_all=True)
     done = subprocess.run(
         command, env=environment, cwd=root, capture_output=True, text=True, check=False, timeout=PATIENCE_S
     )
     assert done.returncode == 0, done.stderr[-2000:]
     (report,) = (tmp_path / "runs").glob("*/report.json")
     assert _digests(json.loads(report.read_text())) == digests
+    assert not list(tmp_path.rglob("flower-node-*")), "a client's state lies on one machine"

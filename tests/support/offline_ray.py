@@ -3,7 +3,13 @@
 from __future__ import annotations
 
 import os
+import subprocess
+from collections.abc import Sequence
 from pathlib import Path
+
+import pytest
+
+from support.common import need, need_program
 
 
 def prepare_offline_ray(home: Path) -> dict[str, str]:
@@ -23,3 +29,31 @@ def prepare_offline_ray(home: Path) -> dict[str, str]:
         "RAY_USAGE_STATS_ENABLED": "0",
         "RAY_ENABLE_WINDOWS_OR_OSX_CLUSTER": "0",
     }
+
+
+def isolate(command: Sequence[str], *, ends_all: bool = False) -> list[str]:
+    """A command in a network namespace that has only loopback. Ray looks for its own address by way of a public one.
+
+    With `ends_all`, each process that the command has started ends with it.
+    """
+    processes = ["--pid", "--fork", "--kill-child", "--mount-proc"] if ends_all else []
+    return [
+        "unshare",
+        "--map-root-user",
+        "--net",
+        *processes,
+        "sh",
+        "-c",
+        'ip link set lo up && exec "$@"',
+        "sh",
+        *command,
+    ]
+
+
+def need_isolated_ray() -> None:
+    """Skip the test unless Ray is installed, and `isolate` works."""
+    need("ray", "simulation")
+    need_program("unshare")
+    done = subprocess.run(isolate(["true"], ends_all=True), capture_output=True, text=True, check=False)
+    if done.returncode:
+        pytest.skip(f"Ray needs a network namespace without a route outside: {done.stderr.strip()}")

@@ -5,11 +5,12 @@ from __future__ import annotations
 from pathlib import Path
 
 from flwr.app import ConfigRecord, Context, Message, RecordDict
+from flwr.clientapp.typing import ClientAppCallable
 
 from neurofed import flower
 from neurofed.storage import frozen_store
 from neurofed.storage.frozen_store import Download, FrozenStore
-from neurofed.transport.record_names import ARRAYS, CONFIG
+from neurofed.transport.record_names import ARRAYS, ATTACHED_FILES, CONFIG
 from worker.link.frozen_files import require_cache
 
 
@@ -36,3 +37,22 @@ def receive_piece(message: Message, context: Context) -> Message:
         offset = download.offset
         complete = download.complete
     return Message(RecordDict({CONFIG: ConfigRecord({"offset": offset, "complete": complete})}), reply_to=message)
+
+
+def require_frozen_files(message: Message, context: Context, call_next: ClientAppCallable) -> Message:
+    """Store the files that come with a task, or ask for those that this machine lacks.
+
+    On a Ray cluster, a node's task may run on another machine than the one that has received the pieces.
+    """
+    configs = flower.config_records(message.content).values()
+    digests = [digest for config in configs for digest in frozen_store.list_task_files(config)]
+    store = open_store(context)
+    if attached := flower.array_records(message.content).get(ATTACHED_FILES):
+        del message.content[ATTACHED_FILES]
+        store = store or require_cache()
+        store.prune(digests)
+        for content in flower.to_numpy(attached).values():
+            store.add(content.tobytes())
+    elif lacking := [digest for digest in digests if not frozen_store.find(digest)]:
+        return Message(RecordDict({ATTACHED_FILES: ConfigRecord(dict.fromkeys(lacking, True))}), reply_to=message)
+    return call_next(message, context)

@@ -16,6 +16,7 @@ from neurofed.system.exits import fail_on_exit
 from neurofed.transport.record_names import (
     EVALUATE,
     FROZEN_PIECE,
+    NODE_NAME,
     NOISY_SUM,
     PREPARE,
 )
@@ -35,7 +36,8 @@ from workloads.pretrained.progress import FeatureCallback, watch_features
 _NOISY_TASKS: Final = frozenset({f"{MessageType.QUERY}.{PREPARE}", f"{MessageType.TRAIN}.{NOISY_SUM}"})
 """The tasks of `--privacy dp-examples`. They keep the budget and hide their errors themselves."""
 _TASKS_WITHOUT_EXAMPLES: Final = frozenset(
-    f"{MessageType.QUERY}.{action}" for action in (messages.KEYS, messages.LETTERS, messages.SHARES, FROZEN_PIECE)
+    f"{MessageType.QUERY}.{action}"
+    for action in (messages.KEYS, messages.LETTERS, messages.SHARES, FROZEN_PIECE, NODE_NAME)
 )
 _EXEMPT_TASKS: Final = _NOISY_TASKS | _TASKS_WITHOUT_EXAMPLES
 

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 from support.common import need
-from support.offline_ray import prepare_offline_ray
+from support.offline_ray import isolate, need_isolated_ray, prepare_offline_ray
 from support.processes import run
 
 EXAMPLES = Path(__file__).parents[3] / "examples"
@@ -102,8 +102,8 @@ def test_the_notebook_runs_in_a_kernel_and_shows_table_and_curves(tmp_path: Path
 @pytest.mark.slow
 @pytest.mark.drill
 def test_a_stock_flower_app_trains_on_core_groups_in_flowers_simulation(tmp_path: Path) -> None:
-    need("ray", "simulation")
-    command = [sys.executable, str(EXAMPLES / "flower_app.py")]
+    need_isolated_ray()
+    command = isolate([sys.executable, str(EXAMPLES / "flower_app.py")], ends_all=True)
     environment = prepare_offline_ray(tmp_path)
     done = subprocess.run(command, cwd=tmp_path, env=environment, capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stderr
