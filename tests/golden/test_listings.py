@@ -10,11 +10,12 @@ NOW_REFUSED = {
     120,  # 1.05 for 1:05
     *(122, 339),  # a timeline of Label Studio without its rate
     *(142, 144),  # seconds in a folder that has only some of the frames
+    166,  # a table of labels with unknown titles, which gave no class
     174,  # a list of classes in one cell
     286,  # an empty cell in a column of splits
     330,  # Something-Something's column `label`, which does not have the classes
 }
-"""The lines of the folders that 0.9.0 has misread with a warning."""
+"""The lines of the folders that 0.9.0 has misread."""
 NOW_IN_TRACKS = {303, 332}
 """The lines of the folders whose frames were held out one by one."""
 OF_FORMATS = {

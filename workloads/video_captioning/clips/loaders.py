@@ -41,7 +41,7 @@ def read_sentences(path: Path) -> dict[str, list[tuple[str, ...]]]:
     Lines that begin with `#` are comments.
 
     Raises:
-        DataError: if the file is not text, or a line has no caption or another separator.
+        DataError: if the file is not text or has no sentences, or a line has no caption or another separator.
     """
     lines = read_text(path, "a list of captions", DataError).split("\n")
     lines = ["" if line.lstrip(CELL_PADDING).startswith("#") else line for line in lines]
@@ -58,6 +58,8 @@ def read_sentences(path: Path) -> dict[str, list[tuple[str, ...]]]:
             found.setdefault(name.strip(CELL_PADDING), []).append(words)
     except DataError as error:
         raise DataError(f"{path.name}, {error}") from None
+    if not any(len(words) > 1 for own in found.values() for words in own):  # the columns may be swapped
+        raise DataError(f"{path.name} has no caption of several words: write lines with NAME, a tab and a caption")
     return found
 
 

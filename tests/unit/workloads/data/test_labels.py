@@ -146,6 +146,16 @@ def test_beside_class_folders_such_a_table_is_named_and_changes_no_example(tmp_p
     assert [cause in warning for warning in listing.list_warnings()] == [True]
 
 
+@pytest.mark.parametrize(
+    ("titles", "cause"),
+    [("file,group,label", "its column 'label' is empty"), ("file,group", "no column has the title")],
+)
+def test_groups_do_not_hide_that_a_table_has_no_labels(tmp_path, titles, cause):
+    write(tmp_path, list_pets("{name}.png"), {"labels.csv": format_pets(titles, "{name}.png,p{part}")})
+    with pytest.raises(ConfigError, match=f"labels.csv gives no example a class, because {cause}"):
+        read_folder(tmp_path, IMAGES)
+
+
 def test_the_table_of_some_videos_is_no_fault_of_their_previews(tmp_path):
     previews = [f"previews/{number}.png" for number in range(3)]
     write(tmp_path, ["a.mp4", "b.mp4", *previews], {"labels.csv": "file,label\na.mp4,sit\nb.mp4,fall"})

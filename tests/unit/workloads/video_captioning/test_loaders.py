@@ -65,6 +65,13 @@ def test_a_file_of_sentences_has_one_separator(tmp_path, text, problem):
         read_sentences(tmp_path / "s.txt")
 
 
+@pytest.mark.parametrize("text", ["", "# a comment\n", "a cat sits\tvid1\na dog runs\tvid2\n"])
+def test_a_file_without_sentences_or_with_swapped_columns_is_refused(tmp_path, text):
+    (tmp_path / "s.txt").write_text(text)
+    with pytest.raises(DataError, match=r"s\.txt has no caption of several words"):
+        read_sentences(tmp_path / "s.txt")
+
+
 def test_sentences_in_an_old_code_page_are_refused_by_their_line(tmp_path):
     (tmp_path / "s.txt").write_bytes("vid1\tun chat\nvid1\tune crème\n".encode("cp1252"))
     with pytest.raises(DataError, match=r"s\.txt: cannot read a list of captions: line 2: it is not UTF-8"):
@@ -85,7 +92,7 @@ def test_files_of_clips_may_have_spaces_in_their_names(tmp_path):
 
 
 def test_a_name_that_no_file_can_have_is_that_of_no_clip(tmp_path):
-    (tmp_path / "sents_val_lc_nopunc.txt").write_text(f"{'a cat sits ' * 30}\tvid1\n")
+    (tmp_path / "sents_val_lc_nopunc.txt").write_text(f"{'a cat sits ' * 30}\ta cat\n")
     (clip,) = loaders.list_msvd(tmp_path, "validation")
     assert clip.path is None
 

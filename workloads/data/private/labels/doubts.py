@@ -16,6 +16,7 @@ from workloads.data.private.labels.survey import TableSurvey, find_label_columns
 from workloads.data.private.labels.table_names import (
     BINARY_ENDINGS,
     advise_on_caption_name,
+    find_table_split,
     is_sentence,
     promises_labels,
 )
@@ -76,29 +77,35 @@ def _advise(survey: TableSurvey) -> str:
 
 
 def check_idle_tables(folder: Path, surveys: Sequence[TableSurvey], entries: Sequence[Entry]) -> list[str]:
-    """Check tables that have changed no entry. Returns warnings for those that were meant to, beside other classes.
+    """Check tables that label no entry. Returns warnings for those that were meant to, beside other classes.
 
     Raises:
         ConfigError: if there is such a table, and no example has a class.
     """
+    promising = [survey for survey in surveys if promises_labels(survey.path)]
+    if not promising or not entries:
+        return []
     endings = {get_ending(entry.path) for entry in entries} - {""}
-    promising = (survey for survey in surveys if entries and promises_labels(survey.path))
+    has_classes = any(entry.label and not is_container(entry.label) for entry in entries)
     doubts = [
         f"{survey.path} gives no example a class, because {cause}. To read no table, {advise_option('tables', [])}"
         for survey in promising
-        if (cause := _explain_idle(folder, survey, endings))
+        if (cause := _explain_idle(folder, survey, endings, has_classes=has_classes))
     ]
-    if doubts and all(not entry.label or is_container(entry.label) for entry in entries):
+    if doubts and not has_classes:
         raise ConfigError(doubts[0])
     return doubts
 
 
-def _explain_idle(folder: Path, survey: TableSurvey, endings: Collection[str]) -> str:
+def _explain_idle(folder: Path, survey: TableSurvey, endings: Collection[str], *, has_classes: bool) -> str:
     """The cause and the advice. Empty if the table may be about something else, such as another kind of data."""
     if _has_no_rows(folder, survey):
         return f"it has no rows: fill in {NEEDED_COLUMNS}"
-    if survey.stream is None or survey.problem or "label" not in survey.positions:
+    if survey.stream is None or survey.problem:
         return ""
+    if "label" not in survey.positions:  # it may only give the groups of class folders, or list the files of a split
+        is_needed = survey.named and not has_classes and not find_table_split(survey.path)
+        return "no column has the title 'label': add one, or name yours with --read label=TITLE" if is_needed else ""
     file_at, label_at = survey.positions["file"], survey.positions["label"]
     if survey.named:
         is_blank = not any(record.get(label_at) for record in survey.stream.iter_records())
