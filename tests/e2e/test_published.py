@@ -24,7 +24,6 @@ def test_ucf101_trains_as_it_unpacks_and_is_scored_on_its_test_list(tmp_path):
     def write(path):
         path.parent.mkdir(parents=True, exist_ok=True)
         write_video(path, CLASSES[UCF_CLASSES.index(path.parent.name)], rng)
-        path.write_bytes(path.read_bytes() + path.name.encode())  # else some clips are copies of training clips
 
     write_ucf101(tmp_path / "ucf", write=write)
     section = read_section("data", "Layouts").partition("### UCF101 and HMDB51")[2]

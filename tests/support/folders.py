@@ -1,5 +1,7 @@
 """Small private folders for each workload. Each of two classes is easy to tell from the other."""
 
+import hashlib
+
 import numpy as np
 from PIL import Image
 
@@ -30,11 +32,17 @@ def write_equal_pair(path, label, rng):
         large.point(lambda level: level // 2).save(path.with_name(f"{path.name}_LR.png"))
 
 
+def _name_draw(rng):
+    """Differs for each draw. Few scenes are possible, and a test file that equals a training file would be dropped."""
+    return hashlib.sha256(str(rng.bit_generator.state).encode()).hexdigest()[:16]
+
+
 def write_recording(path, label, rng):
     """Events of a bar that moves to one side."""
     start, way = int(rng.integers(32)), 2 * CLASSES.index(label) - 1
     events = [(1000 * t, (start + way * t) % 32, row, t % 2) for t in range(16) for row in range(6, 26, 2)]
-    path.with_suffix(".dat").write_bytes(support.events.dat(events, 32, 32))
+    comment = f"% Draw {_name_draw(rng)}\n".encode()
+    path.with_suffix(".dat").write_bytes(comment + support.events.dat(events, 32, 32))
 
 
 def write_video(path, label, rng):
@@ -42,6 +50,7 @@ def write_video(path, label, rng):
     av = need("av", "video")
     top, way = int(rng.integers(16)), 2 * CLASSES.index(label) - 1
     with av.open(str(path.with_suffix(".avi")), "w") as container:
+        container.metadata["title"] = _name_draw(rng)
         stream = container.add_stream("ffv1", rate=10)
         stream.width = stream.height = 32
         for frame in range(8):

@@ -126,8 +126,9 @@ def test_a_run_trains_the_backbone_and_predict_uses_it_without_the_file(site, wo
     folder = site.parent / "parts" / "worker-0"
     stems = [f"{split}/{name}/{shade}" for split in ("train", "test") for name in COLOURS for shade in range(4)]
     for stem in stems:
-        _, name, shade = stem.split("/")
-        write_example(folder / name_example(workload, stem), COLOURS[name], int(shade))
+        split, name, number = stem.split("/")
+        shade = 2 * int(number) + (split == "test")  # a copy of a training file would not be scored
+        write_example(folder / name_example(workload, stem), COLOURS[name], shade)
     captions = {"red": "a one moves left", "green": "a two moves right"}
     (folder / "captions.csv").write_text("".join(f"{stem}.mkv,{captions[stem.split('/')[1]]}\n" for stem in stems))
     settings = ["model=colour_net", "schedule=together" if workload == "tclsta" else "lr=0.02"]

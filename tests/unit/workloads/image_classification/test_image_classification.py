@@ -39,6 +39,7 @@ def paint(folder, classes=COLOURS, count=12, side=20):
         for number in range(count):
             picture = np.full((side, side + 4, 3), COLOURS.get(name, (9, 9, 9)), np.uint8)
             picture[:, number : number + 3] = 255
+            picture[-1, -1, 0] = number  # the bar may be outside, and copies are one group
             Image.fromarray(picture).save(folder / name / f"{number:02}.png")
     return folder
 

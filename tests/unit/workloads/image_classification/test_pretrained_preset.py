@@ -175,7 +175,7 @@ def test_an_unreadable_file_is_left_out_and_the_first_pass_shows_progress(values
     monkeypatch.setattr(progress, "_LOG_INTERVAL_S", 0.0)
     folder = write_photos(tmp_path, 2)
     for split in ("train", "test"):
-        (folder / split / "blue" / "0.png").write_text("no image")
+        (folder / split / "blue" / "0.png").write_text(f"no image in {split}")
     task = prepare(values, folder)
     with caplog.at_level(logging.INFO):
         assert [label for _, label in task.data.train.read(range(6))] == [0, 1, 1, 2, 2]

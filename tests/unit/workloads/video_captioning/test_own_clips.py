@@ -200,7 +200,7 @@ def test_held_out_clips_are_scored_and_words_outside_the_vocabulary_are_counted(
 
 @pytest.mark.slow
 def test_earlier_clips_leave_nothing_behind(clips, vocabulary, tmp_path):
-    film(tmp_path / "test" / "up.mp4", (0, 3))
+    film(tmp_path / "test" / "up.mp4", (0, 2))
     film(tmp_path / "train" / "a.mp4", (0, 3))
     (tmp_path / "captions.csv").write_text("test/up.mp4,a square moves right\ntrain/a.mp4,a square moves right\n")
     task, fresh = prepare(vocabulary=str(vocabulary)), prepare(vocabulary=str(vocabulary))
@@ -209,7 +209,7 @@ def test_earlier_clips_leave_nothing_behind(clips, vocabulary, tmp_path):
     task.evaluate(model)
     for one in (task, fresh):
         one.use_own_data(own(tmp_path))
-    assert task.evaluate(model) == fresh.evaluate(model)
+    assert task.evaluate(model) == fresh.evaluate(model) != {}
 
 
 def test_the_vocabulary_is_of_training_captions(vocabulary):
