@@ -10,7 +10,6 @@ from typing import TypeVar
 _Class = TypeVar("_Class", bound=type)
 _ENGINE_CLASSES: set[type] = set()
 _WORKLOAD_CLASSES: set[type] = set()
-WATCHED_FORWARD_CLASSES: set[type] = set()
 
 
 def mark_engine_module(kind: _Class) -> _Class:
@@ -22,12 +21,6 @@ def mark_engine_module(kind: _Class) -> _Class:
 def mark_workload_module(kind: _Class) -> _Class:
     """Class decorator for the modules of built-in workloads. These name the host's work themselves."""
     _WORKLOAD_CLASSES.add(kind)
-    return kind
-
-
-def mark_watched_forward(kind: _Class) -> _Class:
-    """Class decorator for a module whose forward method looks nothing up. The meter would miss a direct call of it."""
-    WATCHED_FORWARD_CLASSES.add(kind)
     return kind
 
 

@@ -9,12 +9,13 @@ from functools import cached_property, partial
 import torch
 from torch import Tensor, nn
 
-from neuro_engine.built_in import mark_engine_module, mark_watched_forward
+from neuro_engine.built_in import mark_engine_module
 from neuro_engine.engines.deferred import DeferredReads
 from neuro_engine.layers import Chain, EngineLayer, engine_layers
 from neuro_engine.layers.base import counting_into
 from neuro_engine.layers.spike_counts import follow_spike_counts
 from neuro_engine.meter.coverage import Coverage
+from neuro_engine.meter.other_modules import bypasses_meter
 from neuro_engine.module_snapshot import read_once
 from neuro_engine.plain_chain import predict_at_once
 from neuro_engine.precision import FP32, Precision, precision
@@ -29,7 +30,6 @@ def _list_engine_layers(network: SpikingNetwork) -> list[tuple[str, EngineLayer]
 
 
 @mark_engine_module
-@mark_watched_forward
 class SpikingNetwork(nn.Module):
     """Layers that run one after the other. `state_dict` keys are `layers.NAME.PARAMETER`.
 
@@ -75,6 +75,8 @@ class SpikingNetwork(nn.Module):
 
     def forward(self, x: Tensor) -> Tensor:
         """Run the network on the input (T, B, ...) and return the output of the last layer."""
+        if bypasses_meter(self) and type(self).forward is SpikingNetwork.forward:  # a subclass would run twice
+            return self.forward(x)  # the meter's stand-in, which comes back here
         chain: Chain = self._modules["layers"]  # type: ignore[assignment]  # a module's attributes are slow
         output = predict_at_once(chain, x)
         if output is None and torch.is_grad_enabled():

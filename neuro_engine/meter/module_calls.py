@@ -7,6 +7,7 @@ take a slower path.
 from __future__ import annotations
 
 import copy
+import inspect
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
@@ -102,10 +103,18 @@ class _StandIn:
 
     def __init__(self, part: Part, handle: CallHandler) -> None:
         self._part, self._handle = part, handle
+        self.running_calls = 0
         self.__wrapped__ = part.module.forward  # for inspect.signature
 
     def __call__(self, /, *args: Any, **kwargs: Any) -> Any:
-        return self._handle(self._part, self.__wrapped__, args, kwargs)
+        if kwargs and self._part.role is Role.OURS:  # the handler looks for the input in the first place
+            bound = inspect.signature(self.__wrapped__).bind(*args, **kwargs)
+            args, kwargs = bound.args, bound.kwargs
+        self.running_calls += 1
+        try:
+            return self._handle(self._part, self.__wrapped__, args, kwargs)
+        finally:
+            self.running_calls -= 1
 
     def __getattr__(self, name: str) -> Any:
         return getattr(self.__wrapped__, name)
@@ -115,6 +124,12 @@ class _StandIn:
 
     def __reduce__(self) -> Any:
         return self.__wrapped__.__reduce__()
+
+
+def has_idle_stand_in(module: nn.Module) -> bool:
+    """Whether a function stands in for the module's forward method, and is not running."""
+    forward = vars(module).get("forward")
+    return isinstance(forward, _StandIn) and not forward.running_calls
 
 
 @contextmanager

@@ -4,7 +4,8 @@ Torch's global hooks would not do: they come after torch has looked up the forwa
 layers take a slower path in all threads. So a function stands in for torch's call while any thread watches.
 
 `teacher.forward(x)` does not go through torch's call. Such a call shows when the method looks up a parameter or a
-layer. From then on, a function stands in for the forward method of that class too.
+layer. From then on, a function stands in for the forward method of that class too. A `SpikingNetwork` looks nothing up,
+so it asks `bypasses_meter`.
 """
 
 from __future__ import annotations
@@ -20,8 +21,8 @@ from weakref import WeakSet, WeakValueDictionary
 import torch
 from torch import nn
 
-from neuro_engine.built_in import WATCHED_FORWARD_CLASSES
 from neuro_engine.meter.listing import list_modules, list_parameters
+from neuro_engine.meter.module_calls import has_idle_stand_in
 from neuro_engine.meter.neurons import is_named_like_neurons, is_neuron_layer
 
 _call_in_torch: Callable[..., Any] = nn.Module._call_impl
@@ -59,6 +60,14 @@ class _Watch:
 
 def _list_watches() -> tuple[_Watch, ...]:
     return () if torch.compiler.is_compiling() else tuple(_watches.get(threading.get_ident(), ()))
+
+
+def bypasses_meter(module: nn.Module) -> bool:
+    """Notices a module whose forward method is running. True if a recorder wants this call, and has not got it."""
+    watches = _list_watches()
+    for watch in watches:
+        watch.notice(module)
+    return bool(watches) and has_idle_stand_in(module)
 
 
 def _call_and_notice(module: nn.Module, /, *args: Any, **kwargs: Any) -> Any:
@@ -109,7 +118,7 @@ def watch_other_modules(
         _watches.setdefault(thread, []).append(watch)
         nn.Module._call_impl = _call_and_notice  # type: ignore[method-assign, assignment]
         nn.Module.__getattr__ = _get_and_notice  # type: ignore[method-assign]
-        for kind in {*_called_directly, *WATCHED_FORWARD_CLASSES} - _replaced.keys():
+        for kind in set(_called_directly) - _replaced.keys():
             _stand_in_for_forward(kind)
     try:
         yield

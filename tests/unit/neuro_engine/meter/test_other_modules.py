@@ -177,3 +177,8 @@ def test_a_run_pays_the_same_for_a_teacher_however_its_loop_calls_it(tmp_path):
     assert called > 1.5 * without
     direct = measure_energy_j(lambda x: teacher.forward(x))  # noqa: PLW0108 (the loop looks the method up)
     assert direct == pytest.approx(called)
+    stored = teacher.forward
+    assert measure_energy_j(stored) == pytest.approx(called)
+    assert measure_energy_j(lambda x: teacher(x=x)) == pytest.approx(called)
+    twice = measure_energy_j(lambda x: (teacher(x), teacher(x)))
+    assert measure_energy_j(lambda x: (stored(x), stored(x=x))) == pytest.approx(twice)
