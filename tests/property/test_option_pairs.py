@@ -60,7 +60,6 @@ from support.tiny_xclip import write_tiny_xclip
 from neuro_engine.core_group import CoreGroup
 from neurofed import flower, metrics
 from neurofed.api import trained_model
-from neurofed.events.preparation import SUMS_RENEWED
 from neurofed.local_fleet import LocalData
 from neurofed.options import spec
 from neurofed.options.compatibility import MEAN_RULES, adds_noise
@@ -727,7 +726,8 @@ def test_the_sums_of_a_burst_meet_each_option(tmp_path, spy):
         begun.log.subscribe(functools.partial(add_examples, folder / "parts/worker-0"))
         done = train(begun, folder, spy)
         before, after = (done.checkpoints[n].model["layers.statistics.examples"] for n in (ROUNDS - 1, ROUNDS))
-        assert f"round {ROUNDS}: the totals of {run.workers}{SUMS_RENEWED}" in done.snapshot.notes, row
+        refit = f"round {ROUNDS}: the totals of {run.workers} workers' feature statistics have refitted the head"
+        assert any(note.startswith(refit) for note in done.snapshot.notes), row
         is_refused = done.checkpoints[ROUNDS].model_round < ROUNDS
         assert after - before == (0 if is_refused else ADDED_WEIGHT * MIN_NEW_EXAMPLES), row
         assert_valid(row, {number: saved.model for number, saved in done.checkpoints.items()})
