@@ -2,17 +2,13 @@
 
 from __future__ import annotations
 
-import contextlib
 import re
-import shlex
 from collections.abc import Iterator
 from pathlib import Path
 
 import click
 import pytest
-
-from neurofed.cli import cli
-from neurofed.errors import NeuroFedError
+from support.manual import parse_command
 
 ROOT = Path(__file__).resolve().parents[3]
 
@@ -27,28 +23,15 @@ def _commands() -> Iterator[str]:
                 yield re.split(r" {3,}| [#>|─]| 2>", line)[0]
 
 
-def _understand(command: click.Command, context: click.Context) -> None:
-    """Parse what is left to a command, as the command line would, without running it."""
-    if isinstance(command, click.Group):
-        _, child, arguments = command.resolve_command(context, [*context._protected_args, *context.args])
-        assert child is not None
-        _understand(child, child.make_context(child.name, arguments, parent=context))
-
-
-def _read(line: str) -> None:
-    with contextlib.suppress(NeuroFedError):  # of files of the examples that are not here
-        _understand(cli, cli.make_context("neurofed", shlex.split(line)))
-
-
 @pytest.mark.slow
 @pytest.mark.parametrize("line", sorted(set(_commands())))
 def test_every_command_in_the_docs_is_understood(line: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
     (tmp_path / "IMAGE").touch()
-    _read(line)
+    parse_command(line)
 
 
 @pytest.mark.parametrize("line", ["rum", "run --round 3", "provision tokens pki board-3", "provision token pki"])
 def test_a_mistake_would_be_found(line: str) -> None:
     with pytest.raises(click.UsageError):
-        _read(line)
+        parse_command(line)

@@ -1,0 +1,1 @@
+"""Follows the manual of a release with the code of this clone."""
