@@ -22,10 +22,10 @@ COMMITS = {
 }
 
 
-def unpack_release(version, folder):
+def unpack_release(version, folder, *other_paths):
     """Fill a folder, from which Python then imports that version. Without the history, the test is skipped."""
     archive = subprocess.run(
-        ["git", "archive", COMMITS[version], *PACKAGES], cwd=ROOT, capture_output=True, check=False
+        ["git", "archive", COMMITS[version], *PACKAGES, *other_paths], cwd=ROOT, capture_output=True, check=False
     )
     if archive.returncode:
         pytest.skip("needs a clone with its history")

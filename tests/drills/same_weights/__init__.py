@@ -1,0 +1,1 @@
+"""Compares the weights of the option pairs with those of a release."""
