@@ -1,4 +1,4 @@
-# Workers talk to the aggregator and to the name service, nobody talks to workers, and the aggregator talks to nobody.
+# Workers talk to the aggregator and to the name service, and nobody talks to workers. The aggregator only downloads.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
@@ -19,7 +19,23 @@ spec:
               neurofed/client: "true"
       ports:
         - {protocol: TCP, port: 9050}
-  egress: []
+  egress:
+    - to: # pretrained networks, from the internet but not from the cluster's own networks
+        - ipBlock:
+            cidr: 0.0.0.0/0
+            except: [10.0.0.0/8, 100.64.0.0/10, 169.254.0.0/16, 172.16.0.0/12, 192.168.0.0/16]
+        - ipBlock:
+            cidr: 2000::/3
+      ports:
+        - {protocol: TCP, port: 443}
+    - to:
+        - namespaceSelector: {}
+          podSelector:
+            matchLabels:
+              k8s-app: kube-dns
+      ports:
+        - {protocol: UDP, port: 53}
+        - {protocol: TCP, port: 53}
 ---
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy

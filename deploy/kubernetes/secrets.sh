@@ -1,6 +1,7 @@
 #!/bin/sh
-# Prints the secrets of a federation for `kubectl apply -f -`, from the folder that `neurofed provision init` made.
-# The authority's key stays in that folder; the aggregator gets the issuer's, with which it renews the workers.
+# Prints the secrets of a federation for `kubectl apply --server-side -f -`, from the folder of `neurofed provision init`.
+# The keys of the authority, the operator and the boards stay in that folder, because no pod uses them. The aggregator
+# gets the issuer's, with which it renews the workers.
 # For monitoring, put lines `operator TOKEN` and `viewer TOKEN` into http/tokens.
 set -eu
 
@@ -15,7 +16,7 @@ entry() { # KEY FILE
   printf '  %s: %s\n' "$1" "$(base64 <"$2" | tr -d '\n')"
 }
 
-for role in server viewer operator; do
+for role in server viewer; do
   secret "neurofed-$role"
   for file in "$pki/$role"/*; do
     [ ! -f "$file" ] || entry "${file##*/}" "$file" # an aggregator keeps its invitations in a folder there
@@ -29,7 +30,10 @@ if [ -e "$pki/http/tokens" ]; then
   sed -n 's/^viewer //p' "$pki/http/tokens" | tr -d '\n' | entry viewer-token /dev/stdin
 fi
 secret neurofed-workers
-for folder in "$pki"/worker-*; do
-  [ -d "$folder" ] || continue # a join token may lie there, too
-  for file in "$folder"/*; do entry "${folder##*/worker-}.${file##*/}" "$file"; done
+for folder in "$pki"/worker-worker-*; do
+  case ${folder##*/worker-worker-} in *[!0-9]*) continue ;; esac # pods are worker-0, worker-1 and so on
+  for file in ca.crt tls.crt tls.key; do
+    [ -f "$folder/$file" ] || { echo "secrets.sh: $folder/$file is missing" >&2 && exit 1; }
+    entry "${folder##*/worker-}.$file" "$folder/$file"
+  done
 done

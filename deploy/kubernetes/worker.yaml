@@ -17,7 +17,7 @@ metadata:
   namespace: neurofed
 spec:
   serviceName: worker
-  replicas: 5
+  replicas: 5 # each needs a certificate; docs/reference/kubernetes.md shows how to add workers
   podManagementPolicy: Parallel
   selector:
     matchLabels:
@@ -29,6 +29,13 @@ spec:
     spec:
       automountServiceAccountToken: false
       terminationGracePeriodSeconds: 20
+      topologySpreadConstraints: # the requests are small, so the scheduler could else put all workers on one node
+        - maxSkew: 1
+          topologyKey: kubernetes.io/hostname
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchLabels:
+              app.kubernetes.io/name: worker
       securityContext:
         runAsNonRoot: true
         runAsUser: 10001
@@ -41,7 +48,17 @@ spec:
         - name: credentials
           image: neurofed-worker
           # The secret holds all workers' files as NAME.ca.crt, NAME.tls.crt, NAME.tls.key; a worker keeps its own
-          command: [sh, -ec, "umask 077; mkdir -p /tls/worker-$NAME; for f in ca.crt tls.crt tls.key; do cp /given/$NAME.$f /tls/worker-$NAME/$f; done"]
+          command:
+            - sh
+            - -ec
+            - |
+              if [ ! -e /given/$NAME.tls.key ]; then
+                echo "$NAME has no certificate: run 'neurofed provision issue pki worker $NAME', and apply the secrets again" >&2
+                exit 1
+              fi
+              umask 077
+              mkdir -p /tls/worker-$NAME
+              for f in ca.crt tls.crt tls.key; do cp /given/$NAME.$f /tls/worker-$NAME/$f; done
           env:
             - name: NAME
               valueFrom: {fieldRef: {fieldPath: metadata.name}}

@@ -237,7 +237,8 @@ def _describe_use(snapshot: Snapshot, out: Path | None) -> dict[str, str]:
     deployment = read_deployment()
     if deployment == "kubernetes":  # the user's files cannot reach the pod's volume
         use = format_command(f"{command} --model {run_id}.safetensors") if command else ""
-        return {"text": f"Download the model from the dashboard{', and use it' if use else ''}", "command": use}
+        text = "Copy the model from the aggregator's pod, as the manual's page on Kubernetes shows"
+        return {"text": f"{text}{', and use it' if use else ''}", "command": use}
     text = f"Use the model{name_domain(snapshot.spec)}" if command else "Save the model"
     arguments = f"{command} --run {run_id}" if command else f"export {run_id} --model model.safetensors"
     if deployment == "compose":

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import base64
+import ipaddress
 import os
 import re
 import shutil
@@ -291,7 +292,7 @@ def test_a_key_that_a_group_can_read_is_closed_again(cluster: Cluster, tmp_path:
 
 @pytest.mark.slow
 def test_the_secrets_are_those_that_pods_mount(tmp_path: Path) -> None:
-    pki = Pki.create(tmp_path / "pki", ["aggregator"], ["worker-0", "worker-1"])
+    pki = Pki.create(tmp_path / "pki", ["aggregator"], ["worker-0", "worker-1", "gate", "worker-at-home"])
     pki.token("worker-9", timedelta(hours=1), tmp_path / "pki" / "worker-9.token")
     script = ["sh", str(FOLDER / "secrets.sh"), str(tmp_path / "pki")]
     done = subprocess.run(script, capture_output=True, text=True, check=True)
@@ -302,10 +303,66 @@ def test_the_secrets_are_those_that_pods_mount(tmp_path: Path) -> None:
         for volume in manifest["spec"]["template"]["spec"]["volumes"]
         if "secret" in volume
     }
-    assert mounted <= secrets.keys()
+    assert mounted == secrets.keys()
     assert secrets["neurofed-workers"].keys() == {
         f"worker-{k}.{file}" for k in range(2) for file in ("ca.crt", "tls.crt", "tls.key")
     }
     key = base64.b64decode(secrets["neurofed-workers"]["worker-1.tls.key"])
     assert key == (tmp_path / "pki" / "worker-worker-1" / "tls.key").read_bytes()
     assert "ca.key" not in done.stdout
+    size_bytes = sum(len(name) + len(base64.b64decode(text)) for name, text in secrets["neurofed-workers"].items())
+    assert 600 * size_bytes / 2 < 2**20, "the manual promises room for 600 workers"
+
+
+def test_a_worker_takes_its_own_certificate_or_says_how_to_get_one(tmp_path: Path) -> None:
+    (first,) = _of_kind("StatefulSet")["worker"]["spec"]["template"]["spec"]["initContainers"]
+    script = re.sub(r" /(given|tls)/", rf" {tmp_path}/\1/", first["command"][-1])
+    (tmp_path / "given").mkdir()
+    for file in ("ca.crt", "tls.crt", "tls.key"):
+        (tmp_path / "given" / f"worker-5.{file}").write_text(file)
+
+    def start(name: str) -> subprocess.CompletedProcess[str]:
+        command = [*first["command"][:-1], script]
+        return subprocess.run(command, env={**os.environ, "NAME": name}, capture_output=True, text=True, check=False)
+
+    assert start("worker-5").returncode == 0
+    assert (tmp_path / "tls/worker-worker-5/tls.key").read_text() == "tls.key"
+    refused = start("worker-6")
+    assert (refused.returncode, "provision issue pki worker worker-6" in refused.stderr) == (1, True)
+
+
+@pytest.mark.parametrize(
+    ("address", "ports"), [("203.0.113.7", [443]), ("2001:db8::7", [443]), ("10.96.0.1", []), ("fd00::1", [])]
+)
+def test_the_aggregator_downloads_only_from_outside(cluster: Cluster, address: str, ports: list[int]) -> None:
+    def contains(block: dict[str, Any]) -> bool:
+        host = ipaddress.ip_address(address)
+        is_excepted = any(host in ipaddress.ip_network(cidr) for cidr in block.get("except", ()))
+        return host in ipaddress.ip_network(block["cidr"]) and not is_excepted
+
+    rules = cluster["NetworkPolicy", "aggregator"]["spec"]["egress"]
+    open_to = [rule for rule in rules for peer in rule["to"] if "ipBlock" in peer and contains(peer["ipBlock"])]
+    assert [port["port"] for rule in open_to for port in rule["ports"]] == ports
+    assert cluster["NetworkPolicy", "worker"]["spec"]["egress"][-1] in rules, "it needs the name service too"
+
+
+def test_workers_are_spread_over_nodes_but_also_start_on_one(cluster: Cluster) -> None:
+    template = cluster["StatefulSet", "worker"]["spec"]["template"]
+    (spread,) = template["spec"]["topologySpreadConstraints"]
+    assert (spread["topologyKey"], spread["whenUnsatisfiable"]) == ("kubernetes.io/hostname", "ScheduleAnyway")
+    assert spread["labelSelector"]["matchLabels"].items() <= template["metadata"]["labels"].items()
+
+
+@pytest.mark.slow
+def test_a_worker_with_a_gpu_keeps_its_data_and_its_name(tmp_path: Path) -> None:
+    base = os.path.relpath(FOLDER, tmp_path.resolve())
+    (tmp_path / "kustomization.yaml").write_text(f"resources: [{base}]\ncomponents: [{base}/own-data, {base}/gpu]\n")
+    worker = next(m for m in _rendered(tmp_path) if (m["kind"], m["metadata"]["name"]) == ("StatefulSet", "worker"))
+    need("kubernetes_validate", "dev").validate(worker, VERSIONS[-1], strict=True)
+    (container,) = worker["spec"]["template"]["spec"]["containers"]
+    variables = {variable["name"]: variable.get("value") for variable in container["env"]}
+    assert variables.keys() >= {"NEUROFED_WORKER_NAME", "NEUROFED_DATA_FOLDERS"}
+    assert (variables["NEUROFED_WORKER_JOIN_DEVICE"], container["resources"]["limits"]["nvidia.com/gpu"]) == (
+        "cuda",
+        "1",
+    )
