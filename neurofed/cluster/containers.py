@@ -15,11 +15,10 @@ if TYPE_CHECKING:
     from docker import DockerClient
 
 _ENGINE_TIMEOUT_S = 60
-_DEFAULT_DOCKER_HOST = "unix:///var/run/docker.sock"
 
 
 def connect() -> DockerClient:
-    """Connect to the container engine at DOCKER_HOST, by default the one of this machine.
+    """Connect to the container engine at DOCKER_HOST, or else to that of Docker's current context.
 
     Raises:
         EngineError: if the extra `docker` is not installed, or no engine answers.
@@ -29,7 +28,7 @@ def connect() -> DockerClient:
     except ImportError:
         raise EngineError(f"the package `docker` is not installed: {install_command('docker')}") from None
     try:
-        _probe_socket(os.environ.get("DOCKER_HOST") or _DEFAULT_DOCKER_HOST)
+        _probe_socket(os.environ.get("DOCKER_HOST") or _find_context_address())
         client = docker.from_env(timeout=_ENGINE_TIMEOUT_S)
     except (docker.errors.DockerException, OSError) as error:
         raise EngineError(
@@ -37,6 +36,21 @@ def connect() -> DockerClient:
             "check that this user may use it"
         ) from None
     return client
+
+
+def _find_context_address() -> str:
+    """The address of the current context's engine.
+
+    Raises:
+        EngineError: if that context does not exist. The docker package would silently use another engine.
+    """
+    from docker.context.api import ContextAPI
+    from docker.context.config import get_current_context_name
+
+    name = os.environ.get("DOCKER_CONTEXT") or get_current_context_name()
+    if (context := ContextAPI.get_context(name)) is None:
+        raise EngineError(f"the Docker context {name!r} does not exist: choose one that `docker context ls` lists")
+    return context.Host or ""
 
 
 def _probe_socket(address: str) -> None:

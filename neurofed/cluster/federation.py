@@ -78,7 +78,8 @@ class ContainerFederation:
             EngineError: if the engine refuses, or a container does not become healthy.
         """
         with engine_errors(f"starting {plan.name}"):
-            if not self._client.networks.list(names=[plan.network]):
+            similar = self._client.networks.list(names=[plan.network])  # Docker also matches parts of names
+            if plan.network not in {network.name for network in similar}:
                 labels = {PROJECT_LABEL: plan.name, "com.docker.compose.network": "fleet"}
                 self._client.networks.create(plan.network, driver="bridge", internal=True, labels=labels)
             for name in VOLUMES:

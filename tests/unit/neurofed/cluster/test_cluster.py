@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from pathlib import Path
+from types import SimpleNamespace
 from unittest.mock import MagicMock
 
 import click
@@ -10,8 +11,10 @@ import pytest
 from support.common import need
 
 from neurofed.cli import cli
+from neurofed.cluster import containers
 from neurofed.cluster.federation import ContainerFederation
 from neurofed.cluster.layout import AGGREGATOR_COMMANDS, NUMBER_LABEL, ClusterLayout
+from neurofed.errors import EngineError
 
 
 @pytest.mark.slow
@@ -47,6 +50,38 @@ def test_a_new_worker_is_given_private_data_like_the_others() -> None:
     assert created.kwargs["environment"]["NEUROFED_DATA_NAME"] == "camera"
     (mount,) = created.kwargs["mounts"]
     assert mount == {"Type": "bind", "Source": "/srv/my parts", "Target": "/data", "ReadOnly": True}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("existing", "created"), [("neurofed_fleet", ["fed_fleet"]), ("fed_fleet", [])])
+def test_only_a_network_of_the_same_name_is_reused(existing, created):
+    need("docker", "docker")
+    engine = MagicMock()
+    engine.networks.list.return_value = [SimpleNamespace(name=existing)]
+    engine.volumes.create.side_effect = OSError("the test ends here")
+    with pytest.raises(EngineError, match="the test ends here"):
+        ContainerFederation(engine, "fed").up(ClusterLayout("fed"))
+    assert [call.args[0] for call in engine.networks.create.call_args_list] == created
+
+
+@pytest.mark.slow
+def test_the_engine_is_that_of_dockers_context(tmp_path, monkeypatch):
+    docker = need("docker", "docker")
+    probed = []
+    monkeypatch.setattr(containers, "_probe_socket", probed.append)  # no socket is opened
+    monkeypatch.setattr(docker, "from_env", MagicMock())
+    for name in ("DOCKER_HOST", "DOCKER_CONTEXT"):
+        monkeypatch.delenv(name, raising=False)
+    monkeypatch.setenv("DOCKER_CONFIG", str(tmp_path))
+    (tmp_path / "config.json").write_text('{"currentContext": "rootless"}')
+    docker.ContextAPI.create_context("rootless", host=f"unix://{tmp_path}/rootless.sock")
+    containers.connect()
+    monkeypatch.setenv("DOCKER_CONTEXT", "misspelt")
+    with pytest.raises(EngineError, match="context 'misspelt' does not exist"):
+        containers.connect()
+    monkeypatch.setenv("DOCKER_HOST", f"unix://{tmp_path}/named.sock")
+    containers.connect()
+    assert [Path(address).name for address in probed] == ["rootless.sock", "named.sock"]
 
 
 def test_each_command_with_an_address_finds_the_aggregator_in_containers():
