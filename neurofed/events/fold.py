@@ -21,7 +21,7 @@ from neurofed.options.plan import has_finished_model, read_plan
 from neurofed.options.standing import format_wait_condition
 from neurofed.scoring.best import find_best_round, forget_best_rounds, record_best_round, restart_best_rounds
 from neurofed.scoring.bursts import read_groups, record_burst_scores
-from neurofed.transport.record_names import CLASS_LISTS_QUERY, EVALUATE, IN_USE, SUMS_QUERY
+from neurofed.transport.record_names import CLASS_LISTS_QUERY, EVALUATE, IN_USE, RELAY_SIZE_QUERY, SUMS_QUERY
 from neurofed.v1 import control_pb2, monitor_pb2
 from neurofed.v1.monitor_pb2 import Event, RoundView, Snapshot, WorkerRound, WorkerView
 
@@ -231,7 +231,8 @@ def _on_round_started(snapshot: Snapshot, event: monitor_pb2.RoundStarted) -> No
 
 
 def _on_task_sent(snapshot: Snapshot, event: monitor_pb2.TaskSent) -> None:
-    if not event.round and event.kind.startswith(("query", EVALUATE)) and event.kind != CLASS_LISTS_QUERY:
+    only_asks = event.kind in (CLASS_LISTS_QUERY, RELAY_SIZE_QUERY)
+    if not event.round and event.kind.startswith(("query", EVALUATE)) and not only_asks:
         snapshot.sums_round.SetInParent()
     worker_round = _get_or_add_worker_round(snapshot, event.round, event.worker)
     if worker_round is None:

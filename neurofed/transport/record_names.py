@@ -64,6 +64,8 @@ DATA_FINGERPRINT = "data-fingerprint"
 CLASS_LISTS, CLASS_LISTS_QUERY, WITHHELD = "class_lists", "query.class_lists", "withheld"
 """The task that asks for the classes which a site's Datasets name: its action and Flower's type. `CLASS_LISTS` is also
 the record of the reply. Its keys are the digests of these lists, and `WITHHELD` for one that must not be told."""
+RELAY_SIZE, RELAY_SIZE_QUERY = "relay-size", "query.relay_size"
+"""The number of a relay's partitions, as an entry of its tasks and of its reply to the query of this type."""
 CLASS_DIGEST = "class-digest"
 """Entry: the digest on which the sites have agreed. A worker whose Datasets name other classes refuses the task."""
 UPDATE, CHANGE, LACKS, NUMBERS = "update", "change", "lacks", "numbers"

@@ -17,6 +17,7 @@ from neurofed.transport.record_names import ARRAYS, CONFIG, EVALUATED, FIRST_UPD
 from server.fleet.quarantine import Quarantine
 from server.rounds.grid import BaseGrid, FleetGrid
 from server.rounds.model_exchange import ModelExchange
+from server.rounds.partition_ranges import RELAY_SIZES_KEY, PartitionRanges, RelaySizes, number_partitions
 from server.rounds.scheduling import EpochTimeScaler, FixedPartitions, GrowingPartitions, StepTimeScaler
 from server.rounds.selection import WorkerSelector
 
@@ -104,6 +105,7 @@ class TaskAssigner:
         self._selector = selector
         self._scale_work = scale_work
         self._work_scaler = EpochTimeScaler() if isinstance(partitions, GrowingPartitions) else StepTimeScaler()
+        self._relay_sizes = RelaySizes()
         self._names: dict[int, str] = {}
         self._open_tasks: dict[int, _OpenTask] = {}
 
@@ -116,6 +118,7 @@ class TaskAssigner:
             "first-updates": dict(self._first_updates),
             "speeds": self._work_scaler.step_s,
             "selection": self._selector.state if self._selector else {},
+            **({RELAY_SIZES_KEY: dict(sizes)} if (sizes := self._relay_sizes.by_name) else {}),
         }
 
     def restore(self, state: Mapping[str, Any]) -> None:
@@ -124,6 +127,7 @@ class TaskAssigner:
         self.state_rounds = {str(name): int(last) for name, last in state.get("state-rounds", {}).items()}
         self._first_updates = {str(name): int(first) for name, first in state.get("first-updates", {}).items()}
         self._work_scaler.step_s = {str(name): float(step_s) for name, step_s in state.get("speeds", {}).items()}
+        self._relay_sizes.by_name = {str(name): int(size) for name, size in state.get(RELAY_SIZES_KEY, {}).items()}
         if self._selector:
             self._selector.restore(state.get("selection", {}))
 
@@ -146,6 +150,11 @@ class TaskAssigner:
         self._can_omit_tensors = isinstance(grid, BaseGrid) and grid.can_omit_tensors()
         return nodes, self.partitions.assign(name for name in nodes if name not in self._quarantine)
 
+    def find_ranges(self, grid: Grid, config: Mapping[str, Any], round_number: int) -> PartitionRanges:
+        """Turn the results of `assign_partitions` into the numbers that tasks state. With relays, they differ."""
+        self._relay_sizes.ask(grid, config, round_number, self.ttl_s)
+        return number_partitions(self.partitions, self._relay_sizes.by_name, config)
+
     def create_evaluation_tasks(
         self, content: TaskContent, grid: Grid, round_number: int, allowed_nodes: Container[int] | None
     ) -> list[Message]:
@@ -158,10 +167,11 @@ class TaskAssigner:
             allowed_nodes: the nodes that can get a task. None means all.
         """
         nodes, partitions = self.assign_partitions(grid)
+        ranges = self.find_ranges(grid, content.config, content.round_number)
         messages = []
         for name, partition in partitions.items():
             if allowed_nodes is None or nodes[name] in allowed_nodes:
-                config = {"partition-id": partition, EVALUATED: max(1, round_number)}  # round 0 has the files of 1
+                config = {**ranges.describe(partition), EVALUATED: max(1, round_number)}  # round 0 has the files of 1
                 messages.append(self._create_message(content, name, nodes[name], config, round_number))
         return messages
 
@@ -176,6 +186,7 @@ class TaskAssigner:
             allowed_nodes: the nodes that can get a task. None means all.
         """
         nodes, partitions = self.assign_partitions(grid)
+        ranges = self.find_ranges(grid, content.config, content.round_number)
         if isinstance(grid, FleetGrid) and (off_duty := grid.list_off_duty()):
             partitions = {name: partition for name, partition in partitions.items() if name not in off_duty}
         if self._selector:
@@ -188,7 +199,7 @@ class TaskAssigner:
                 continue
             if allowed_nodes is not None and node_id not in allowed_nodes:
                 continue
-            worker_config: dict[str, Any] = {"partition-id": partition} | ({"work": work[name]} if name in work else {})
+            worker_config: dict[str, Any] = ranges.describe(partition) | ({"work": work[name]} if name in work else {})
             if name not in self.state_rounds:
                 self._first_updates.pop(name, None)
             previous_round = content.round_number - 1  # a relay has no checkpoint, and may be asked to repeat a round
@@ -210,7 +221,7 @@ class TaskAssigner:
         model, codec = self._exchange.encode_for(name) if content.model is None else ({ARRAYS: content.model}, {})
         if self._can_omit_tensors and ARRAYS in model:
             model, codec = self._exchange.omit_known(name, model[ARRAYS])
-        config = {**content.config, **codec, "server-round": round_number, "num-partitions": self.partitions.count}
+        config = {**content.config, **codec, "server-round": round_number}
         if self.state_rounds.get(name, round_number - 1) != round_number - 1 or STATE_ROUND in config:
             known = self.state_rounds.get(name, round_number)
             config[STATE_ROUND] = min(known, config.get(STATE_ROUND, known))  # a relay gets one with its own task

@@ -73,7 +73,6 @@ class SumsCollector:
     Args:
         pool: the workers.
         threshold: that of the run's secure aggregation; 0 if it has none.
-        position: the number of this relay, from 0, and how many relays there are.
 
     Attributes:
         invited: the names of the workers that were asked in the first step.
@@ -85,17 +84,14 @@ class SumsCollector:
             A worker behind a relay is `RELAY/WORKER`. A relay's own name stands for workers that it has not named.
     """
 
-    def __init__(self, pool: WorkerPool, threshold: int = 0, position: tuple[int, int] = (0, 1)) -> None:
+    def __init__(self, pool: WorkerPool, threshold: int = 0) -> None:
         self._pool = replace(pool, on_error=self._note_error)
         self._threshold = threshold
         nodes, partitions = pool.assigner.assign_partitions(pool.grid)
         fleet = pool.grid if isinstance(pool.grid, FleetGrid) else None
         off_duty, relay_names = (fleet.list_off_duty(), fleet.list_relays()) if fleet else (set(), set())
-        relay, relays = position
-        count = pool.assigner.partitions.count
-        self._partitions = relays * count
         self._members = {
-            nodes[name]: _Member(name, partition + relay * count, name in relay_names)
+            nodes[name]: _Member(name, partition, name in relay_names)
             for name, partition in partitions.items()
             if name not in off_duty
         }
@@ -284,10 +280,11 @@ class SumsCollector:
 
     def _send(self, config: Mapping[str, Any], entries: Mapping[int, Mapping[str, bytes]]) -> Iterable[Message]:
         """Send the task to these nodes, by default for the files of round 1. `MODEL_BYTES` allows a large reply."""
-        common = {"server-round": 1, **config, "num-partitions": self._partitions, MODEL_BYTES: 8 * config[SUMS_SIZE]}
+        common = {"server-round": 1, **config, MODEL_BYTES: 8 * config[SUMS_SIZE]}
+        ranges = self._pool.assigner.find_ranges(self._pool.grid, config, common["server-round"])
         tasks = [
             Message(
-                RecordDict({CONFIG: ConfigRecord({**common, **own, "partition-id": self._members[node].partition})}),
+                RecordDict({CONFIG: ConfigRecord({**common, **own, **ranges.describe(self._members[node].partition)})}),
                 node,
                 SUMS_QUERY,
                 group_id=str(_ROUND),

@@ -17,20 +17,20 @@ pytestmark = pytest.mark.e2e
 CHOSEN = ("--preset", "tiny", "--seed", "3", "--rounds", "3", "--local-steps", "3")
 
 
-def _start_tree(federation: Any, below: int, folder: Path | None = None) -> list[subprocess.Popen[str]]:
-    """An aggregator with two below it, each with so many workers, which may bring data; returns the two."""
+def _start_tree(federation: Any, sizes: tuple[int, int], folder: Path | None = None) -> list[subprocess.Popen[str]]:
+    """An aggregator with two below it, with so many workers, which may bring data; returns the two."""
     for process in federation.processes:  # an earlier aggregator owns the folder
         process.kill()
         process.wait()
     federation.start_server("--out", "runs")
     relays = []
-    for group in range(2):
+    for group, below in enumerate(sizes):
         file = federation.folder / f"relay-{group}"
         options = ("--name", f"relay-{group}", "--workers", str(below), "--address-file", str(file))
         relays.append(federation.start("relay", federation.address, *options))
         federation.wait_until(file.exists, "an aggregator below")
         for k in range(below):
-            data = ("--data", f"camera={folder / f'worker-{group * below + k}'}") if folder else ()
+            data = ("--data", f"camera={folder / f'worker-{sum(sizes[:group]) + k}'}") if folder else ()
             options = ("--name", f"worker-{group}-{k}", "--data-tells", "counts", *data)
             federation.start("worker", "join", Path(file).read_text(), *options)
     return relays
@@ -43,9 +43,9 @@ def _submit(federation: Any, *options: str) -> subprocess.CompletedProcess[str]:
 
 
 @pytest.mark.slow
-def test_a_tree_of_two_levels_trains_the_bits_of_a_flat_federation(federation: Any) -> None:
+def test_a_tree_of_uneven_relays_trains_the_bits_of_a_flat_federation(federation: Any) -> None:
     expected = federation.train(*CHOSEN, run_id="flat", workers=4)
-    _start_tree(federation, 2)
+    _start_tree(federation, (1, 3))
     done = _submit(federation, "--strategy", "tree")
     assert done.returncode == 0, done.stderr
     assert federation.wait_for("r", "run_finished").run_finished.reason == ""
@@ -77,14 +77,14 @@ def test_a_tree_of_workers_with_folders_of_their_own_trains_the_bits_of_a_flat_f
         timeout=300,
     )
     expected = json.loads(flat.stdout)
-    _start_tree(federation, 2, folder)
+    _start_tree(federation, (3, 1), folder)
     done = _submit(federation, "--strategy", "tree", *images, "camera", *few)
     assert done.returncode == 0, done.stderr
     report = federation.report("r")
     assert (report["state"], report["reason"]) == ("completed", "")
     assert [row["model_sha256"] for row in report["rounds"]] == [row["model_sha256"] for row in expected["rounds"]]
     assert report["data"]["classes"] == ["blue", "green", "red", "white"]
-    assert report["data"]["examples"] == {"relay-0": 90, "relay-1": 130}
+    assert report["data"]["examples"] == {"relay-0": 150, "relay-1": 70}
     for key in ("confusion", "accuracy_interval", "balanced_accuracy"):
         assert report["quality"][key] == expected["quality"][key]
     for row, its in zip(report["rounds"], expected["rounds"], strict=True):
@@ -94,7 +94,7 @@ def test_a_tree_of_workers_with_folders_of_their_own_trains_the_bits_of_a_flat_f
 
 @pytest.mark.slow
 def test_a_killed_aggregator_below_ends_no_run_that_can_do_without_it(federation: Any) -> None:
-    relays = _start_tree(federation, 1)
+    relays = _start_tree(federation, (1, 1))
     federation.hold_at("r", "checkpoint_written")
     assert _submit(federation, "--strategy", "tree", "--min-workers", "1").returncode == 0
     federation.wait_for_hold()
@@ -106,7 +106,7 @@ def test_a_killed_aggregator_below_ends_no_run_that_can_do_without_it(federation
 
 
 def test_a_group_does_no_task_of_a_run_that_takes_no_sums(federation: Any) -> None:
-    _start_tree(federation, 1)
+    _start_tree(federation, (1, 1))
     assert _submit(federation, "--strategy", "fedavg").returncode == 0
     assert federation.wait_for("r", "run_finished").run_finished.exit_code == 31
     failed = federation.events("r", "task_failed")

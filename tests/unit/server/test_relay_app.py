@@ -29,7 +29,8 @@ def _records(number, size_bytes=8):
 
 
 def test_a_task_withdrawn_while_it_is_summed_up_does_not_end_the_next():
-    with Aggregator() as below, ScriptedWorker(below.address, "w").open() as worker:
+    with Aggregator() as below, ScriptedWorker(below.address, "w") as worker:
+        worker.open(worker.join(cores=1).session)  # without cores, it would be a relay
         below.wait_until(lambda: [known for known in below.fleet.workers() if known.connected])
 
         def serve():
