@@ -83,11 +83,13 @@ function drawTiles(shown, names) {
     if (!names.has(name)) tile.node.remove();
     if (!waiting.has(name)) tiles.delete(name);
   }
+  // Tab passes the frames in one stop, and the arrow keys move among them. A viewer selects none, and has only Tab.
+  const tabStop = names.has(cursor) ? cursor : shown[0]?.name, mayLabel = isOperator();
   let next = at("frames").firstChild;
   for (const frame of shown) {
     if (!tiles.has(frame.name)) tiles.set(frame.name, new Tile(frame.name, board.view.class, pick, (one) => label([one], guessOf(one))));
     const tile = tiles.get(frame.name);
-    tile.draw(frame, { isSelected: selected.has(frame.name), isSaving: saving.has(frame.name), mayLabel: isOperator() });
+    tile.draw(frame, { isSelected: selected.has(frame.name), isSaving: saving.has(frame.name), isTabStop: frame.name === tabStop || !mayLabel, mayLabel });
     if (tile.node === next) next = next.nextSibling;
     else at("frames").insertBefore(tile.node, next);
   }

@@ -40,8 +40,9 @@ export class Tile {
       h("div", { class: "caption" }, this.guess, h("button", { type: "button", class: "ghost", "aria-label": `Enlarge the frame of ${when}`, onclick: enlarge }, icon)));
   }
 
-  /** `isSaving`: whether a change of it is not stored yet. */
-  draw(frame, { isSelected, isSaving, mayLabel }) {
+  /** `isSaving`: whether a change of it is not stored yet. `isTabStop`: whether the Tab key reaches it. */
+  draw(frame, { isSelected, isSaving, isTabStop, mayLabel }) {
+    for (const button of this.node.querySelectorAll("button")) button.tabIndex = isTabStop ? 0 : -1;
     const best = frame.guess?.classes?.[0];
     this.frame = frame;
     this.node.classList.toggle("selected", isSelected);
