@@ -5,6 +5,7 @@ from __future__ import annotations
 import csv
 import io
 import json
+import re
 from collections.abc import Callable
 from typing import Final
 
@@ -18,6 +19,8 @@ from neurofed.scoring.best import get_score_title
 GROUP_CAPTION: Final = "Mean ± sample standard deviation of the runs that differ only in their seed."
 _CONSEQUENCES: Final = ("parameters", "model_bytes", "chips")
 """Groups differ in these because of other settings, which then name them well enough."""
+_PIN: Final = re.compile(r"@sha256:[0-9a-f]+")
+"""The digest that a run adds to the name of its backbone."""
 _FORMULA_STARTS: Final = ("=", "+", "-", "@", "\t", "\r")
 
 
@@ -37,7 +40,9 @@ def has_means(data: JsonObject) -> bool:
 
 def name_groups(data: JsonObject) -> list[str]:
     """The settings that tell each group from the others."""
-    short = [_name_group(group, _CONSEQUENCES) for group in data["groups"]]
+    if len(data["groups"]) == 1:
+        return [f"preset={data['same']['preset']}"]
+    short = [_PIN.sub("", _name_group(group, _CONSEQUENCES)) for group in data["groups"]]
     return short if len(set(short)) == len(short) else [_name_group(group, ()) for group in data["groups"]]
 
 
@@ -110,4 +115,4 @@ def _keep_as_text(cell: object) -> object:
 def _name_group(group: JsonObject, omitted: tuple[str, ...]) -> str:
     given = {name: value for name, value in group["settings"].items() if value is not None and name not in omitted}
     text = ", ".join(f"{name.removeprefix('settings.')}={format_setting(value)}" for name, value in given.items())
-    return text or ("defaults" if group["settings"] else "the same settings")
+    return text or "defaults"
