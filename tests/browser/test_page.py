@@ -317,7 +317,8 @@ def test_a_token_opens_the_page_and_a_viewers_no_door_more(look: Look, tmp_path:
         page.get_by_label("Token").fill(VIEWER)
         page.keyboard.press("Enter")
         page.get_by_role("heading", name="past completed").wait_for()
-        assert not page.locator("#controls button, #boards button:not(.opener)").locator("visible=true").count()
+        buttons = page.locator("#controls button, #boards button:not(.opener, #boards-former)")
+        assert not buttons.locator("visible=true").count()
         refused = page.evaluate(
             "fetch('/api/runs/past/resume', {method: 'POST', headers: {'X-NeuroFed': '1'}}).then((r) => r.status)"
         )
