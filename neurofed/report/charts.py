@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+import re
 from collections.abc import Callable, Container, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final
@@ -178,6 +179,8 @@ def scatter_chart(
     if is_logarithmic:
         x_scale = LogAxis.from_values(xs, left, right)
         places = list(x_scale.ticks())
+        if len(powers := [x for x in places if f"{x:.0e}".startswith("1")]) > 1:
+            places = powers
         places = places[:: math.ceil(len(places) / 5)]
     else:
         _, x_high, x_step = _round_axis_range(0, max(xs))
@@ -185,7 +188,7 @@ def scatter_chart(
     shapes = draw_grid_lines(_ticks(low, high, step), y_scale, format_y, left, right)
     for x in map(x_scale, places):
         shapes.append(GridLine(x, _MARGIN_TOP, x, bottom))
-    shapes += [Text(x_scale(x), bottom + 16, format_x(x), "middle") for x in places]
+    shapes += [Text(x_scale(x), bottom + 16, re.sub(r"\.0+\b", "", format_x(x)), "middle") for x in places]
     x_title = f"{titles[0]}, logarithmic" if is_logarithmic else titles[0]
     shapes.append(Text((left + right) / 2, _SCATTER_HEIGHT - 8, x_title, "middle", "value"))
     shapes.append(Text(12, (_MARGIN_TOP + bottom) / 2, titles[1], "middle", "value", is_vertical=True))

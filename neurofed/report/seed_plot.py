@@ -26,7 +26,7 @@ _COSTS: Final[dict[str, tuple[str, Callable[[float | None], str]]]] = {
     "energy_j": ("energy of the run (modelled)", units.energy),
     "bytes": ("traffic of the run (measured)", units.data),
 }
-_FILE_WIDTH, _PANEL_WIDTH, _LINE_HEIGHT, _LINE_CHARS = 820, 410, 16, 115
+_FILE_WIDTH, _PANEL_WIDTH, _LINE_HEIGHT, _LINE_CHARS = 820, 410, 16, 108
 
 
 class StudyFigure(NamedTuple):

@@ -68,8 +68,9 @@ function drawStudy({ charts: drawings, legend, caption, tables, tables_caption: 
   at("study-legend").replaceChildren(...(drawings.length ? legend : []).map(([words, colour]) => h("li", { class: colour }, words)));
   text(at("study-caption"), caption);
   const drawTitle = ([name, kind]) => h("th", { scope: "col", class: kind ? "n" : null }, name, kind ? h("span", { class: `tag ${kind}` }, kind) : null);
-  const drawTable = ({ head, rows }) => h("div", { class: "scroll", tabindex: "0" }, h("table", { class: "means" }, h("thead", {}, h("tr", {}, ...head.map(drawTitle))),
-    h("tbody", {}, ...rows.map(([name, ...cells]) => h("tr", {}, h("th", { scope: "row" }, name), ...cells.map((cell, i) => h("td", { class: head[i + 1][1] ? "n" : null }, cell)))))));
+  const labelCell = ([name, kind]) => (kind === "modelled" ? `${name} (modelled)` : name);
+  const drawTable = ({ head, rows }) => h("table", { class: "means" }, h("thead", {}, h("tr", {}, ...head.map(drawTitle))),
+    h("tbody", {}, ...rows.map(([name, ...cells]) => h("tr", {}, h("th", { scope: "row" }, name), ...cells.map((cell, i) => h("td", { class: head[i + 1][1] ? "n" : null, "data-label": labelCell(head[i + 1]) }, cell))))));
   at("study-tables").replaceChildren(...tables.map(drawTable), h("p", { class: "soft hint" }, tablesCaption));
 }
 
