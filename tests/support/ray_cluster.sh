@@ -4,6 +4,8 @@
 set -eu
 folder=$1
 shift
+[ "$(ip -o link | wc -l)" = 1 ] || { echo "ray_cluster.sh: expected a network that has only loopback" >&2 && exit 1; }
+unset RAY_ENABLE_WINDOWS_OR_OSX_CLUSTER # `prepare_offline_ray` allows only one node, to keep Ray on loopback
 sockets=$(mktemp -d /tmp/ray-XXXXXX) # a socket's path must be short
 trap 'rm -rf "$sockets"' EXIT
 RAY_AUTH_TOKEN=$(od -An -N32 -tx1 /dev/urandom | tr -d ' \n')
