@@ -14,6 +14,7 @@ from itertools import groupby
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
+from packaging.version import Version
 from support.results import format_value, list_commits
 
 from benchmarks.report import wording
@@ -336,7 +337,8 @@ def _describe_commits(result: Result) -> str:
 
 def _describe_span(result: Result, field: str) -> str:
     """The dates or the versions of a result's rows."""
-    values = sorted({origin[field] for origin in result["origins"].values() if field in origin})
+    found = {origin[field] for origin in result["origins"].values() if field in origin}
+    values = sorted(found, key=Version if field == "version" else str)
     return f"{values[0]} to {values[-1]}" if len(values) > 1 else "".join(values)
 
 

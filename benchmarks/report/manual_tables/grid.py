@@ -7,6 +7,8 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Final, NamedTuple
 
+from packaging.version import Version
+
 from neurofed import units
 
 
@@ -78,7 +80,7 @@ def _describe_seeds(cells: Sequence[ResultCell]) -> str:
 
 
 def _describe_versions(cells: Sequence[ResultCell]) -> str:
-    return ", ".join(sorted({version for cell in cells for version in cell.versions}))
+    return ", ".join(sorted({version for cell in cells for version in cell.versions}, key=Version))
 
 
 def format_whole(value: float) -> str:
