@@ -1119,6 +1119,14 @@ TABLES: Final[Mapping[str, Sequence[Table]]] = {
             for scene in ("new", "old")
         ),
         Table(
+            "Balanced accuracy after the training cycle",
+            "measured",
+            ("variant",),
+            {"new_burst_balanced": "in the new scene", "old_burst_balanced": "in the old scene"},
+            only={"seeds": 3},
+            show=units.percent,
+        ),
+        Table(
             "Videos at night, before and after 20 labels",
             "measured",
             ("variant",),
