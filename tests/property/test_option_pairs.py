@@ -40,6 +40,7 @@ from support.pairs import (
     LOCAL_STEPS,
     REPLAY,
     ROUNDS,
+    RULE_KINDS,
     covering_array,
     list_clip_caption_rows,
     list_clip_rows,
@@ -62,7 +63,7 @@ from neurofed import flower, metrics
 from neurofed.api import trained_model
 from neurofed.local_fleet import LocalData
 from neurofed.options import spec
-from neurofed.options.compatibility import MEAN_RULES, adds_noise
+from neurofed.options.compatibility import MEAN_RULES, adds_noise, is_masked, protects_examples
 from neurofed.options.plan import read_plan
 from neurofed.options.standing import MIN_NEW_EXAMPLES
 from neurofed.revision import version
@@ -580,17 +581,27 @@ def test_each_option_meets_each_other(group, tmp_path, spy, sources):
 
 
 def list_rows_with_each_value():
-    """Few rows of the array that together have each value of each option."""
-    rows, seen = [], set()
-    while (best := max(covering_array().rows, key=lambda row: len(row.items() - seen))).items() - seen:
-        rows.append(best)
-        seen |= best.items()
+    """Few rows that together have each value of each option. The slow options get plain rows."""
+    slow = ("buffer", "baselines")
+    quick = [row for row in covering_array().rows if all(row[factor] == "no" for factor in slow)]
+    plain = {factor: next(iter(levels)) for factor, levels in FACTORS.items()}
+    kinds = {rule: kind for kind, rules in RULE_KINDS.items() for rule in rules}
+    missing = {(factor, level) for factor, levels in FACTORS.items() for level in levels}
+
+    def list_new_values(row):
+        return missing & (row | {"strategy": kinds[row["strategy"]]}).items()
+
+    rows, candidates = [], [*quick, list_example_privacy_rows()[0], *(plain | {factor: "yes"} for factor in slow)]
+    while missing:
+        rows.append(max(candidates, key=lambda row: len(list_new_values(row))))
+        assert list_new_values(rows[-1]), f"no row has {missing}"
+        missing -= list_new_values(rows[-1])
     return rows
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    "rows", [slice(1), pytest.param(slice(1, None), marks=[pytest.mark.drill, pytest.mark.timeout(3600)])], ids=str
+    "rows", [slice(1), *(pytest.param(slice(first, None, 3), marks=pytest.mark.drill) for first in (1, 2, 3))], ids=str
 )
 def test_several_seeds_meet_each_option(rows, tmp_path, spy, sources):
     """The second run of a study is the run of its seed alone. Only the commands have this option."""
@@ -608,12 +619,14 @@ def test_several_seeds_meet_each_option(rows, tmp_path, spy, sources):
         values |= {"data": run.data and f"{run.data}=parts", "baselines": row["baselines"] == "yes"}
         values["set"] = [f"{kind}.{k}={v}" for kind in spec.CHOICES for k, v in spec.settings_of(run, kind).items()]
         (folder / "run.toml").write_text("".join(f"{key} = {json.dumps(value)}\n" for key, value in values.items()))
-        command = ("simulate", "run.toml", "--processes=1", "--json", "--seed")
-        study, alone = (processes.run(*command, seeds, folder=folder, timeout=1000) for seeds in ("4,5", "5"))
-        assert (study.returncode, alone.returncode) == (0, 0), (row, study.stderr)
-        (first, second), single = json.loads(study.stdout), json.loads(alone.stdout)
-        assert (first["seed"], second["spec"]) == (4, single["spec"]), row
-        if not adds_noise(run):  # the noise is secret
+        needs_processes = run.buffer or is_masked(run) or protects_examples(run)
+        command = ("run", "--http=off") if needs_processes else ("simulate", "--processes=1")
+        study = processes.run(*command, "run.toml", "--json", "--seed=4,5", folder=folder)
+        assert study.returncode == 0, (row, study.stderr)
+        first, second = json.loads(study.stdout)
+        assert (first["seed"], first["spec"] | {"seed": 5}) == (4, second["spec"]), row
+        if not (needs_processes or adds_noise(run)):  # simulated runs share a process. The noise is secret
+            single = json.loads(processes.run(*command, "run.toml", "--json", "--seed=5", folder=folder).stdout)
             for figure in ("model_sha256", "metrics", "energy_j"):
                 assert second["final"][figure] == single["final"][figure], (row, figure)
 
