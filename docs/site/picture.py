@@ -191,10 +191,13 @@ def show_gates(folder: Path, stack: contextlib.ExitStack) -> None:
 def list_waiting(data: Path, at_night: bool) -> list[Path]:
     """The unlabelled frames of the night, which are grey, or those of the day."""
 
-    def is_grey(frame: Path) -> bool:
-        return bool(np.ptp(np.asarray(Image.open(frame)), axis=2).mean() < 5)
+    def is_wanted(frame: Path) -> bool:
+        try:
+            return bool(np.ptp(np.asarray(Image.open(frame)), axis=2).mean() < 5) == at_night
+        except FileNotFoundError:  # it has made room for a new scene
+            return False
 
-    return [frame for frame in sorted(data.glob("unlabelled/*.jpg")) if is_grey(frame) == at_night]
+    return list(filter(is_wanted, sorted(data.glob("unlabelled/*.jpg"))))
 
 
 def label_frame(frame: Path) -> None:
