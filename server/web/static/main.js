@@ -37,7 +37,10 @@ function draw() {
   const members = fleet.join(state), hasContinualRun = runs.some((run) => run.standing);
   drawHealth(members, state, fleet.alerts);
   drawBoards(members, state, isOperator() ? listWorkerActions({ mayRemove, hasContinualRun }) : null);
-  offerStart(fleet.boards, () => choose(""));
+  offerStart(fleet.boards, () => {
+    choose("");
+    goTo("main"); // the button that has opened the dialog may be gone
+  });
   if (state?.run) drawRun();
   if (awaitedPart && (!state || state.run)) {
     goTo(awaitedPart);
