@@ -98,6 +98,7 @@ def _tidy_up(site, look):
     for entry in site.client.runs():
         if entry.run_id != "gates" and not is_over(entry.state):
             site.client.stop(entry.run_id)
+            list(site.client.watch(entry.run_id))  # until it has ended
     look.complaints[:] = [text for text in look.complaints if "Failed to load resource" not in text]
 
 

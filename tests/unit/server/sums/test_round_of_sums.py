@@ -113,7 +113,7 @@ def test_the_aggregator_gets_only_masked_sums_and_constants_travel_in_no_round(s
     with console.capture() as table:
         console.print(render_final_table(run.snapshot))
     assert re.search(r"\n +0 .* kB ", table.get()), "the table of rounds has its bytes"
-    assert "leaves out the feature statistics of round 0" in render_html(report_data(run.snapshot))
+    assert "Round 0 is the first head refit" in render_html(report_data(run.snapshot))
     assert not any(grid.states[node].config_records for node in grid.apps), "no secret is left"
     assert Lineage.read(run.snapshot.spec, saved[0]).privacy_spent(run.snapshot.spec, saved[0]) == {
         "workload/image-classification": None
