@@ -11,7 +11,6 @@ Needs `unshare`, `ip`, the extras of the tests, and a clone with its history.
 from __future__ import annotations
 
 import contextlib
-import gc
 import os
 import re
 import subprocess
@@ -223,7 +222,6 @@ def main() -> None:
         ),
         must("failures", counts["failed"], "==", 0),
     ]
-    gc.unfreeze()  # else Triton reports the objects that a run has frozen as leaks
     finish("manual", options, [], [*rows, counts], musts)
 
 
