@@ -7,6 +7,7 @@ from typing import Any, NamedTuple
 
 import pytest
 
+Switch = Callable[[pytest.MonkeyPatch, Any], None]
 REFUSALS = {
     "no epsilon holds, because the model": "noise after an initial model that had none",
     "does not cover the workers' scores": "noise with --max-drop on the workers' scores",
@@ -19,26 +20,29 @@ class Change(NamedTuple):
     """`may_affect` takes a row and the notes of its runs. `turn_off` takes the module of the pairs' test."""
 
     may_affect: Callable[[Mapping[str, str], str], bool]
-    turn_off: Callable[[pytest.MonkeyPatch, Any], None]
+    turn_off: Switch
 
 
-def _keep_classes_unbalanced(patch: pytest.MonkeyPatch, checks: Any) -> None:
-    to_run = checks.to_run
+def _set(**settings: str) -> Switch:
+    def turn_off(patch: pytest.MonkeyPatch, checks: Any) -> None:
+        to_run = checks.to_run
 
-    def add_setting(row: Mapping[str, str]) -> Any:
-        run = to_run(row)
-        run.settings["class_sizes"] = "even"
-        return run
+        def add_settings(row: Mapping[str, str]) -> Any:
+            run = to_run(row)
+            run.settings.update(settings)
+            return run
 
-    patch.setattr(checks, "to_run", add_setting)
+        patch.setattr(checks, "to_run", add_settings)
+
+    return turn_off
 
 
-def _replace(target: str, replacement: Callable[..., Any]) -> Callable[[pytest.MonkeyPatch, Any], None]:
+def _replace(target: str, replacement: Callable[..., Any]) -> Switch:
     return lambda patch, _: patch.setattr(target, replacement)
 
 
 CHANGES = {
-    "balancing uneven classes": Change(lambda _, notes: "balances the classes" in notes, _keep_classes_unbalanced),
+    "balancing uneven classes": Change(lambda _, notes: "balances the classes" in notes, _set(class_sizes="even")),
     "counting the classes under dp-examples": Change(
         lambda row, _: row["privacy"] == "dp-examples",
         _replace("workloads.pretrained.private.head.PrivateHead._estimate_offsets", lambda *_: None),
@@ -47,10 +51,8 @@ CHANGES = {
         lambda row, _: row["norm"] == "batch",
         _replace("worker.trainer.Trainer._count_norm_rounds", lambda self, _: int(self.task.measures_norms)),
     ),
-    # The third worker has two equal videos. They form one group, which the head refit leaves out together
-    "grouping the copies of a file": Change(
-        lambda row, _: row["workload"] == "tclsta" and row["image network"] not in ("conv3", "varied images"),
-        _replace("workloads.data.private.listing.join_copies", lambda _, listing: listing),
+    "the head on two stages of resnet18-counts": Change(
+        lambda row, _: row["image network"] == "resnet18-counts", _set(head="last-stage")
     ),
     "keeping an initial model that is better": Change(
         lambda row, notes: row["initial"] != "no" and "continues from that of round 0" in notes,
