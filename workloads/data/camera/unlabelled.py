@@ -29,6 +29,8 @@ _MARK_TEXT: Final = b"A camera of NeuroFed fills this folder. With this file, th
 REPLACED_FOLDER: Final = ".replaced"
 _REPLACEABLE_NAME: Final = re.compile(r"(?P<day>\d{8})T\d{6}-[0-9a-f]{8}\.occasion-")
 """The start of a file's name if the camera has kept it by itself. Up to version 0.4, the name does not tell."""
+_KEPT: Final = "-kept"
+"""In the name of a file that the owner has kept."""
 _NEW_SCENE_SHARE: Final = 0.25
 """So much of a full folder can go to one scene in a day."""
 
@@ -51,7 +53,8 @@ class UnlabelledFolder:
         self._makes_room = makes_room
         self._scenes: dict[str, Scene] = {}
         self._occasions = OccasionTracker()
-        self._kept_by_hand: dict[tuple[float, int], Path] = {}
+        self._last_files: dict[tuple[float, int], Path] = {}
+        """By the time and the content of their snapshots."""
         make_folder(folder)
         names = self._list_names()
         if names and not (folder / UNLABELLED_MARK).exists():
@@ -75,14 +78,14 @@ class UnlabelledFolder:
     ) -> Path | None:
         """Write a file, and return its path. None if the folder is full, or has had a near duplicate.
 
-        With `always`, the file is written also then, and never makes room. But no snapshot is written twice in this
-        way, because one copy could be trained on and the other held out. `is_unknown` is the model's answer.
+        With `always`, the file is written also then, and never makes room. But a snapshot that has a file keeps
+        it, because one copy could be trained on and the other held out. `is_unknown` is the model's answer.
 
         Raises:
             StorageError: if the file cannot be written.
         """
         identity = snapshot.arrived_s, hash(snapshot.content)
-        if always and (earlier := self._kept_by_hand.get(identity)):
+        if always and (earlier := self._keep_earlier_file(identity)):
             return earlier
         needs_room = not always and self.is_full()
         if needs_room and not self._makes_room:
@@ -100,15 +103,26 @@ class UnlabelledFolder:
         # Files of several cameras meet in the classes, and a board's clock may jump back: the time alone is not unique.
         stem = f"{taken:%Y%m%dT%H%M%S}-{secrets.token_hex(4)}"
         if always:
-            stem += "-kept"
+            stem += _KEPT
         occasion = self._occasions.assign(thumbnail, scene, snapshot.arrived_s)
         path = self.folder / f"{stem}.{occasion}{snapshot.ending}"
         write_atomically(path, snapshot.content)
         self._recent[snapshot.ending].add(thumbnail)
         self._scenes[path.name] = scene
-        if always:
-            self._kept_by_hand[identity] = path
+        self._last_files = dict([*self._last_files.items(), (identity, path)][-REMEMBERED:])
         return path
+
+    def _keep_earlier_file(self, identity: tuple[float, int]) -> Path | None:
+        """The file that a snapshot already has. If the camera has kept it by itself, it becomes the owner's."""
+        path = self._last_files.get(identity)
+        if path is None or _KEPT in path.name:
+            return path
+        if not path.exists():
+            return None
+        kept = self._last_files[identity] = path.with_name(path.name.replace(".", f"{_KEPT}.", 1))
+        move_file(path, kept)
+        self._scenes.pop(path.name, None)
+        return kept
 
     def _make_room(self, day: str, scene: Scene) -> bool:
         """Only another day or a larger scene gives way. So two scenes do not replace each other without end."""

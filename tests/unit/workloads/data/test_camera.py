@@ -228,6 +228,14 @@ def test_unlabelled_frames_are_no_class_until_they_are_moved(tmp_path: Path) -> 
     assert scan_folder(tmp_path)[0].examples == 2
 
 
+def test_a_frame_that_the_owner_keeps_has_one_file(tmp_path: Path) -> None:
+    folder, visit, taken = UnlabelledFolder(tmp_path / "unlabelled", 5), make_visit(100, 0), datetime.now(UTC)
+    folder.add(visit, taken)
+    kept = folder.add(visit, taken, always=True)
+    assert folder.add(visit, taken, always=True) == kept
+    assert list(folder.folder.glob("*.jpg")) == list(folder.folder.glob("*-kept.occasion-*")) == [kept]
+
+
 def make_visit(grey: int, place: int, time_s: float = 0.0) -> CameraFile:
     """A small white object at one of 48 places."""
     pixels = np.full((6, 8, 3), grey, np.uint8)
