@@ -41,7 +41,9 @@ def main() -> None:
     options = make_parser(__doc__).parse_args()
     seeds = (0,) if options.quick else (0, 1, 2)
     smaller = {"weights": "random", "width": "0.0625"} if options.quick else {}
-    subset = Subset("digits", 480, "resnet18-counts", settings={"rounds": "3", **smaller}, workers=3)
+    subset = Subset(
+        "digits", 480, "resnet18-counts", settings={"rounds": "3", "head": "last-stage", **smaller}, workers=3
+    )
     torch.set_num_threads(1)
     ledger = Ledger.open(options.keep)
     with tempfile.TemporaryDirectory() as work:

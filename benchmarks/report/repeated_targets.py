@@ -12,10 +12,9 @@ REPEATED_TARGETS: Final[Mapping[str, Sequence[str]]] = {
     "suite.captions": ("msvd514, clip: CIDEr-D",),
     "suite.images": ("signs, accuracy",),
     "suite.resnet18": ("resnet18-counts, test accuracy", "resnet18-counts, modelled energy of the run, J"),
-    "suite.skew": ("cifar10, two classes each, accuracy",),
     "suite.upscaling": ("camera, LPIPS after the federation",),
 }
-"""For each preset of the suite, the names that its targets have in its record."""
+"""For each benchmark of the suite that repeats a record, the names that its targets have in its record."""
 
 
 def list_repeats(found: Sequence[Result], record: str) -> list[str]:

@@ -21,11 +21,39 @@ def _hundredths(value: float) -> str:
 _ACCURACIES: Final = Table(
     "Test accuracy", "measured", ("variant", "set"), {"accuracy": ""}, "seed", show=units.percent
 )
+_SKEW_RUN: Final = ("set", "split", "variant")
 TABLES: Final[Mapping[str, Sequence[Table]]] = {
     "suite.video": (_ACCURACIES,),
     "suite.images": (_ACCURACIES,),
     "suite.resnet18": (_ACCURACIES,),
-    "suite.skew": (_ACCURACIES,),
+    "suite.skew": (
+        Table("Test accuracy", "measured", _SKEW_RUN, {"accuracy": ""}, "seed", show=units.percent),
+        Table(
+            "Test accuracy before the final head refit",
+            "measured",
+            _SKEW_RUN,
+            {"accuracy_before_sums": ""},
+            "seed",
+            show=units.percent,
+        ),
+        Table(
+            "Energy of the run",
+            "modelled",
+            _SKEW_RUN,
+            {"training_j_modelled": "all workers"},
+            show=units.energy,
+            derive=average(*_SKEW_RUN),
+        ),
+        Table(
+            "Uploads in the run",
+            "measured",
+            _SKEW_RUN,
+            {"worker_bytes_up": "a worker"},
+            show=lambda count: f"{count / 1e6:.1f} MB",
+            derive=average(*_SKEW_RUN),
+        ),
+        Table("Peak memory, MiB", "measured", ("variant",), {"worker_peak_mib": "largest worker"}, show=_whole),
+    ),
     "suite.captions": (
         Table("Captions of the test clips; higher is better", "measured", ("variant",), {"cider": "CIDEr-D"}),
     ),

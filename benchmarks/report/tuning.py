@@ -52,7 +52,11 @@ TUNING: Final[Mapping[str, Tuning]] = {
     "suite.resnet18": Tuning(
         "validation data", "Held-out images choose the round. The learning rate and the batch size are not tuned."
     ),
-    "suite.skew": Tuning("test data", _SKEW),
+    "suite.skew": Tuning(
+        "test data",
+        "Validation images chose the head, but its prototypes were also scored on test images. The learning rate and "
+        "the batch size are not tuned, and the ReLU network shares them.",
+    ),
     "suite.upscaling": Tuning("test data", _PERCEPTUAL),
     "binary_resnet": Tuning(
         "validation data",

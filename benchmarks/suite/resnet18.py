@@ -1,4 +1,4 @@
-"""Five workers train `resnet18-counts` on CIFAR-10 (JPEG)."""
+"""Five workers train `resnet18-counts` with the whole ResNet-18 on CIFAR-10 (JPEG)."""
 
 from __future__ import annotations
 

@@ -31,16 +31,18 @@ def tabulate_fine_tuning(benchmarks: Benchmarks) -> ResultTable:
 
 def tabulate_binary_resnet(benchmarks: Benchmarks) -> ResultTable:
     """Both presets of the deep ResNet and their long runs, beside the same network with ReLUs."""
+    whole, own = benchmarks["binary_resnet"], benchmarks["suite.skew"].select(set="all images")
     runs = {
-        "**`resnet18`**": ("preset", "binary"),
-        "`resnet18` with a longer training": ("long", "binary"),
-        "**`resnet18-counts`**": ("counts", "counts"),
-        "the same network with ReLUs": ("counts", "ReLU"),
-        "`resnet18-counts` on enlarged images": ("large", "counts"),
+        "**`resnet18`**": whole.select(variant="preset", network="binary"),
+        "`resnet18` with a longer training": whole.select(variant="long", network="binary"),
+        "**`resnet18-counts`**": own.select(variant="preset"),
+        "its round 0: only the head refit": own.select(variant="round 0"),
+        "`resnet18-counts` with all four stages": whole.select(variant="counts", network="counts"),
+        "all four stages with ReLUs": whole.select(variant="counts", network="ReLU"),
+        "`resnet18-counts` with all four stages, on enlarged images": whole.select(variant="large", network="counts"),
     }
     lines = {}
-    for label, (variant, network) in runs.items():
-        rows = benchmarks["binary_resnet"].select(variant=variant, network=network)
+    for label, rows in runs.items():
         lines[label] = [
             rows.average("rounds", format_whole),
             rows.average(),

@@ -6,32 +6,19 @@ from typing import Final
 
 from benchmarks.report.manual_tables.grid import Benchmarks, ResultTable
 
-_PARTITION_LABELS: Final = {
-    "even": "IID",
-    "Dirichlet 0.1": "Dirichlet 0.1",
-    "two classes each": "two classes on each worker",
-}
+_PARTITION_LABELS: Final = {"even": "IID", "two classes each": "two classes on each worker"}
 
 
 def tabulate_skew(benchmarks: Benchmarks) -> ResultTable:
-    """The default beside FedAvg, FedProx and a central worker, for three partitions of CIFAR-10."""
+    """The default beside plain FedAvg and the untrained network, for two partitions of CIFAR-10."""
     lines = {}
-    rows = benchmarks["skew"].select(set="cifar10")
+    rows = benchmarks["suite.skew"].select(set="8000 images")
     for split, label in _PARTITION_LABELS.items():
-        default = rows.select(split=split, variant="default")
-        fedprox = rows.select(split=split, variant="FedProx")
+        default = rows.select(split=split, variant="preset")
         lines[label] = [
             default.average(),
             default.average("accuracy_before_sums"),
-            fedprox.average("accuracy_before_sums"),
-            fedprox.average(),
-            rows.select(split="central").average(),
+            rows.select(variant="round 0").average(),
         ]
-    methods = [
-        "**default: FedAvg with the head refit**",
-        "plain FedAvg",
-        "FedProx",
-        "FedProx with the head refit",
-        "one central worker",
-    ]
+    methods = ["**default: FedAvg with the head refit**", "plain FedAvg", "round 0: only the head refit"]
     return ResultTable(["test accuracy (measured)", *methods], lines)

@@ -172,7 +172,7 @@ def test_each_text_has_a_benchmark_and_each_reason_a_target() -> None:
 def test_a_target_that_the_suite_repeats_counts_once() -> None:
     stored = {file.stem: json.loads(file.read_text()) for file in list_result_files()}
     loaded = {result["name"]: result for result in writer.load_results()}
-    assert set(REPEATED_TARGETS) == set(PRESETS)
+    assert set(REPEATED_TARGETS) == {name for name in PRESETS if "record" in stored[name]["rows"][0]}
     for name, repeated in REPEATED_TARGETS.items():
         record = stored[name]["rows"][0]["record"]
         limits = [(target["op"], target["limit"]) for target in stored[record]["must"] if target["name"] in repeated]
