@@ -21,6 +21,7 @@ def _hundredths(value: float) -> str:
 _ACCURACIES: Final = Table(
     "Test accuracy", "measured", ("variant", "set"), {"accuracy": ""}, "seed", show=units.percent
 )
+_SCREENED: Final = ("network", "set", "split")
 _SKEW_RUN: Final = ("set", "split", "variant")
 TABLES: Final[Mapping[str, Sequence[Table]]] = {
     "suite.video": (_ACCURACIES,),
@@ -478,6 +479,31 @@ TABLES: Final[Mapping[str, Sequence[Table]]] = {
             derive=average("set", "split", "variant", "mu", "scored_on"),
         )
         for part in ("test", "validation")
+    ),
+    "stage_heads": (
+        Table(
+            "Accuracy on validation data, mean of the seeds",
+            "measured",
+            _SCREENED,
+            {"accuracy_preset": "the preset's head", "accuracy_two_stages": "two stages", "accuracy_both": "both"},
+            show=units.percent,
+            derive=average(*_SCREENED),
+        ),
+        Table(
+            "Points gained over the preset's head",
+            "measured",
+            (*_SCREENED, "head"),
+            {"gain_points": "mean", "spread_points": "standard deviation of the seeds"},
+            show="{:.1f}".format,
+        ),
+        Table(
+            "Features of the head",
+            "counted",
+            _SCREENED[:1],
+            {"features_preset": "the preset's head", "features_two_stages": "two stages", "features_both": "both"},
+            show=_whole,
+            derive=average("network"),
+        ),
     ),
     "rare_classes": tuple(
         Table(

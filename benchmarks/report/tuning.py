@@ -135,6 +135,7 @@ TUNING: Final[Mapping[str, Tuning]] = {
         "test data", "The method was tuned on these ten images. The record `pictures` scores it on other images."
     ),
     "rare_classes": Tuning("validation data", "A third of the training images chose how strongly to balance."),
+    "stage_heads": Tuning("validation data", "Each seed has other validation examples. No test example is read."),
     "batch_norms": Tuning("nothing to choose", "The rule for recomputing the statistics is not tuned."),
     "skew": Tuning(
         "test data",

@@ -59,7 +59,8 @@ SUBJECTS: Final[Mapping[str, str]] = {
     "Super-resolution and interpolation": "pictures tad_sr interpolation",
     "The papers' parts": "paper_parts",
     "Federated learning": (
-        "skew stopped_runs batch_norms non_iid continual adaptation codecs aggregation links simulate published"
+        "skew stage_heads stopped_runs batch_norms non_iid continual adaptation codecs aggregation links simulate "
+        "published"
     ),
     "Privacy and attacks": "private_accuracy private_workers byzantine",
     "The chip": "paper_chip chip_model",
