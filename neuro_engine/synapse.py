@@ -225,6 +225,10 @@ def _convolution_backward(
     without a memory format there, and oneDNN then leaves the channels-last format.
     """
     stride = synapse.stride
+    has_idle_taps = any(side == 1 < taps for side, taps in zip(x.shape[2:], weight.shape[2:], strict=True))
+    if not of_input and stride > 1 and has_idle_taps and x.dtype == torch.bfloat16:
+        # oneDNN leaves garbage in the taps that meet only padding (torch 2.13)
+        return _convolution_backward(grad.float(), x.float(), weight.float(), synapse, of_input=False).bfloat16()
     if not of_input and stride > 1 and weight.shape[2:] == (1, 1) and not synapse.padding:
         # Only every stride-th pixel takes part. With the others, oneDNN writes beyond its memory if there are 2 or 3
         # channels (torch 2.13)

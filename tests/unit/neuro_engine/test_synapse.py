@@ -184,3 +184,15 @@ def test_gradient_of_single_weights_with_a_stride(synapse, channels):
         wanted = synapse.weight_gradient(*(t.double().contiguous() for t in given), weight_shape)
         found = synapse.weight_gradient(*given, weight_shape)
         torch.testing.assert_close(found.double(), wanted, rtol=1e-4, atol=1e-4)
+
+
+@pytest.mark.parametrize("side", [3, 7])
+def test_taps_that_meet_only_padding_get_no_gradient_in_bf16(side):
+    """oneDNN does not write them, so the memory that the result may get is filled first."""
+    synapse, weight_shape = ConvSynapse(2, side // 2), torch.Size((16, 8, side, side))
+    x, grad = (torch.ones(3, channels, 1, 1).bfloat16().to(memory_format=torch.channels_last) for channels in (8, 16))
+    wanted = F.pad(torch.full((16, 8, 1, 1), 3.0), [side // 2] * 4)
+    for _ in range(10):
+        freed = [torch.full((weight_shape.numel() * factor // 2,), torch.nan) for factor in (1, 2, 4) * 8]
+        del freed
+        assert torch.equal(synapse.weight_gradient(grad, x, weight_shape).float(), wanted)
