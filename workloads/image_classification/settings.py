@@ -107,7 +107,7 @@ class Settings(FamilySettings, ClassificationSettings):
     @property
     def needs_training(self) -> bool:
         """See `WorkloadTraits`."""
-        return self.trained_stages > 0
+        return not self.backbone or self.trained_stages > 0
 
     @property
     def trained_stages(self) -> int:

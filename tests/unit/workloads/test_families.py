@@ -27,7 +27,7 @@ WORKLOADS = {
 FAMILIES = {
     f"{name} {family.name}": family for name, one in WORKLOADS.items() for family in one.presets["small"].families
 }
-CHOOSING = {"perceptual", "backbone", "fine_tune", "loose", "streams", "integer_spikes", "text_tower"}
+CHOOSING = {"family", "perceptual", "backbone", "fine_tune", "loose", "streams", "integer_spikes", "text_tower"}
 """They choose the family. So they have an effect if no task reads them, and code of two families may read them."""
 SHARED_DATA = {"partition", "alpha", "min_partition_size", "classes_per_worker", "clients", "per_round"}
 OTHER_SCHEDULES = {"rounds", "momentum", "lr_schedule", "lr_half_rounds"}
