@@ -77,8 +77,8 @@ def _describe_accuracy(benchmarks: Benchmarks) -> str:
     spikes, relus = (_get_text(cifar.select(network=network).average()) for network in ("counts", "ReLU"))
     return (
         "**Integer spikes are about as accurate as ReLUs.** "
-        f"After four epochs on [CIFAR-10](docs/images.md), a ResNet-18 reaches {spikes} with spikes and {relus} with "
-        "ReLUs (measured)."
+        f"After four epochs on [CIFAR-10](docs/images.md), the same ResNet-18 reaches {spikes} with spikes and "
+        f"{relus} with ReLUs (measured)."
     )
 
 
@@ -113,12 +113,14 @@ def _compare_energy(spikes: ResultRows, baselines: Sequence[ResultRows]) -> floa
 
 
 def _describe_head_refit(benchmarks: Benchmarks) -> str:
-    skewed = benchmarks["skew"].select(variant="default", set="cifar10", split="two classes each")
+    runs = benchmarks["suite.skew"].select(set="8000 images")
+    skewed, even = (runs.select(variant="preset", split=split) for split in ("two classes each", "even"))
     before, after = _get_text(skewed.average("accuracy_before_sums")), _get_text(skewed.average())
     return (
-        "**[Refitting the last layer](docs/how-it-works.md#the-head-refit) helps on non-IID data.** "
-        f"With 1600 images of CIFAR-10 and two classes per worker, it raises the accuracy of FedAvg from {before} to "
-        f"{after} (measured)."
+        "**[Refitting the last layer](docs/algorithms.md#non-iid-data) helps on non-IID data.** "
+        f"With 8000 images of CIFAR-10 and two classes per worker, it raises the accuracy of FedAvg from {before} to "
+        f"{after}. An even split gives {_get_text(even.average())}, and the refit without any training "
+        f"{_get_text(runs.select(variant='round 0').average())} (measured)."
     )
 
 

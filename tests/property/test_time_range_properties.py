@@ -91,7 +91,7 @@ IN_SECONDS = {
     "ActivityNet": write_activity_net,
     "Label Studio": write_label_studio,
 }
-FORMATS = {"ELAN": "elan", "ActivityNet": "activity_net", "Label Studio": "label_studio"}
+READERS = {"ELAN": "elan", "ActivityNet": "activity_net", "Label Studio": "label_studio"}
 IN_FRAMES = {
     "frames": write_table(("first_frame", "last_frame"), lambda start, end: (start, end - 1)),
     "numbers of frames": write_table(("start_frame", "duration"), lambda start, end: (start, end - start)),
@@ -109,7 +109,7 @@ def list_shown(times_s, start_s, end_s):
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
 @pytest.mark.parametrize(
-    "kind", [case_of(FORMATS[kind], kind) if kind in FORMATS else kind for kind in IN_SECONDS | IN_FRAMES]
+    "kind", [case_of(READERS[kind], kind) if kind in READERS else kind for kind in IN_SECONDS | IN_FRAMES]
 )
 def test_a_range_has_the_frames_that_are_shown(tmp_path, kind, seed):
     rng = np.random.default_rng([seed, *kind.encode()])
