@@ -6,6 +6,7 @@ synapse. The gradient of its weights is one sum over all time steps.
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
 from typing import Any
@@ -41,10 +42,10 @@ def can_run(current: Tensor, leak: Tensor | None, threshold: Tensor | None, spec
 
 
 class _SequenceFunction(torch.autograd.Function):
-    """Takes the current (T, P, C), and the fields of `SequenceTensors`. Returns the spikes, and the last state."""
+    """Takes the current (T, P, C), and the fields of `SequenceTensors`. Returns spikes, last state and membranes."""
 
     @staticmethod
-    def forward(ctx: Any, current: Tensor, spec: LayerSpec, keep: bool, *tensors: Any) -> tuple[Tensor, Tensor | None]:
+    def forward(ctx: Any, current: Tensor, spec: LayerSpec, keep: bool, *tensors: Any) -> tuple[Tensor | None, ...]:
         assert spec.surrogate is not None
         given = SequenceTensors(*tensors)
         if given.recurrent is not None:
@@ -59,12 +60,14 @@ class _SequenceFunction(torch.autograd.Function):
         ctx.save_for_backward(*record, *given)
         ctx.spec = spec
         ctx.set_materialize_grads(False)
-        return record.spikes.clone() if any(ctx.needs_input_grad) else record.spikes, after  # callers may change it
+        ctx.mark_non_differentiable(record.membrane)
+        spikes = record.spikes.clone() if any(ctx.needs_input_grad) else record.spikes  # callers may change them
+        return spikes, after, record.membrane
 
     @staticmethod
     @once_differentiable
     @exclude_from_compile
-    def backward(ctx: Any, grad: Tensor | None, grad_after: Tensor | None) -> tuple[Tensor | None, ...]:
+    def backward(ctx: Any, grad: Tensor | None, grad_after: Tensor | None, _: None) -> tuple[Tensor | None, ...]:
         saved, spec = ctx.saved_tensors, ctx.spec
         record, given = SequenceRecord(*saved[:3]), SequenceTensors(*saved[3:])
         wanted = dict(zip(given._fields, ctx.needs_input_grad[3:], strict=True))
@@ -132,6 +135,7 @@ def run_sequence(
     recurrent: Tensor | None,
     state: dict[str, Tensor] | None,
     spec: LayerSpec,
+    keep_membranes: Callable[[Tensor], None] | None = None,
 ) -> Tensor:
     """Run neurons on the engines, differentiably. Check `can_run` first.
 
@@ -142,6 +146,7 @@ def run_sequence(
         recurrent: weights (C, C) from the spikes to the next current, or None.
         state: variables (B, C, ...) before the first step, which this updates; None if no state is kept.
         spec: the layer.
+        keep_membranes: gets the membranes before the reset (T, B, C, ...), as float32 without a gradient.
 
     Returns:
         Spikes (T, B, C, ...).
@@ -157,10 +162,12 @@ def run_sequence(
         before = torch.stack(variables).float().reshape(len(variables), -1, channels).contiguous()
         if recurrent is not None:
             spikes_before = state["spikes"].to(spec.precision.storage).contiguous()
-    flat, after = _SequenceFunction.apply(  # type: ignore[no-untyped-call]
+    flat, after, membranes = _SequenceFunction.apply(  # type: ignore[no-untyped-call]
         channels_last.reshape(steps, -1, channels), spec, state is not None, *learned, recurrent, before, spikes_before
     )
     spikes: Tensor = flat.view(shape).movedim(-1, 2)
+    if keep_membranes:
+        keep_membranes(membranes.float().view(shape).movedim(-1, 2))
     if state is not None:
         used = True, neuron.synapse_leak, neuron.adaptation, neuron.reset_after_leak
         variables = after.view(-1, *shape[1:]).movedim(-1, 2).unbind()

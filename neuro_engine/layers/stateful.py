@@ -60,7 +60,8 @@ def record_membranes(network: nn.Module, names: Iterable[str] | None = None) -> 
 
     They are differentiable, so a loss can use them.
 
-    Recorded neurons run step by step in torch, which is slower. Gated layers have no membrane to record.
+    While gradients are enabled, recorded neurons run step by step in torch, which is slower. Gated layers have no
+    membrane to record.
 
     Args:
         network: a `SpikingNetwork`, or a single layer.

@@ -128,12 +128,15 @@ def run_lif(
         recurrent: weights (O, O) from the neurons' spikes to their next current.
     """
     spec, mask, stepwise = layer.spec, layer._mask, layer._stepwise or recurrent is not None
-    if layer._membranes is None and not is_exporting():
+    records = layer._membranes is not None
+    if not (records and torch.is_grad_enabled()) and not is_exporting():  # the kernels' membranes have no gradient
         state = None if layer._kept is None else layer._variables(current)
         if (stepwise or layer._has_more_state) and sequence.can_run(current, leak, threshold, spec):
-            spikes = sequence.run_sequence(apply_mask(current, mask), leak, threshold, recurrent, state, spec)
+            keep = layer._record if records else None
+            spikes = sequence.run_sequence(apply_mask(current, mask), leak, threshold, recurrent, state, spec, keep)
             return apply_mask(spikes, mask)
-        if state is not None and spec.neuron == LIF(spec.neuron.leak, reset="none") and spec.surrogate is None:
+        is_readout = spec.neuron == LIF(spec.neuron.leak, reset="none") and spec.surrogate is None
+        if state is not None and is_readout and not records:
             return apply_mask(_continue_readout(apply_mask(current, mask), state, spec), mask)
     if not stepwise:
         return apply_mask(run_neuron(apply_mask(current, mask), spec, leak), mask)

@@ -2,15 +2,13 @@
 
 from __future__ import annotations
 
-import torch
 from torch import Tensor
 
 from neuro_engine.core_group import CoreGroup
 from neuro_engine.meter.engine_inputs import inspect_inputs
 from neuro_engine.network import SpikingNetwork
-from neuro_engine.step_state import StepState
 from neuro_engine.studies.measured_step import MeasuredStep
-from neuro_engine.surrogate_density import measure_surrogate_densities
+from neuro_engine.surrogate_density import measure_surrogate_densities, run_without_effect
 from neuro_engine.trace import Engine, EngineCount, Trace
 from neurofed import metrics
 
@@ -19,7 +17,7 @@ _INSPECTED_EXAMPLES = 4
 
 
 def is_described(round_number: int, rounds: int) -> bool:
-    """True for the rounds 1, 2, 4, 8, ... and the last. Each description costs a forward pass and some bytes."""
+    """True for the rounds 1, 2, 4, 8, ... and the last. Each description costs some bytes, and up to a forward pass."""
     return round_number == rounds or round_number.bit_count() == 1
 
 
@@ -38,19 +36,11 @@ def compute_step_metrics(trace: Trace, group: CoreGroup, inputs: object) -> dict
         part = inputs[:, : group.micro_batch] if group.micro_batch else inputs
         with inspect_inputs(group.network) as inspected:
             densities = measure_surrogate_densities(group.network, part)
-            if not densities and any(count.paper_ops is None for count in _list_multiplying(trace)):
-                _run_without_effect(group.network, part[:, :_INSPECTED_EXAMPLES])
+            if not inspected.layers and any(count.paper_ops is None for count in _list_multiplying(trace)):
+                run_without_effect(group.network, part[:, :_INSPECTED_EXAMPLES])
     table = MeasuredStep.of_trace(trace, densities, inspected).table()
     return {f"{metrics.STEP}/{name}": value for name, value in table.items()}
 
 
 def _list_multiplying(trace: Trace) -> list[EngineCount]:
     return [count for _, engine, count in trace if engine is Engine.FP and count.multiplies]
-
-
-def _run_without_effect(network: SpikingNetwork, inputs: Tensor) -> None:
-    state = StepState(network)
-    with torch.no_grad():
-        network(inputs)
-    state.restore_buffers()
-    state.restore_generators()

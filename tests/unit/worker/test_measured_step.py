@@ -4,6 +4,7 @@ import pytest
 import torch
 from support.families import train_first_round
 
+from neuro_engine import surrogate
 from neuro_engine.cost import cost
 from neuro_engine.cost.synthetic import synthetic_trace
 from neuro_engine.layers import SpikingLinear
@@ -47,3 +48,12 @@ def test_the_surrogate_density_by_hand():
         layer.weight.copy_(torch.tensor([[-0.5], [0.5], [1.5], [2.5]]))  # the triangle spans the membranes 0 to 2
         layer.bias.zero_()
     assert list(measure_surrogate_densities(SpikingNetwork({"fc": layer}), torch.ones(1, 1, 1)).values()) == [0.5]
+
+
+@pytest.mark.parametrize("name", ["sigmoid", "atan", "fast_sigmoid", "erf", "straight_through"])
+def test_a_surrogate_without_zeros_needs_no_pass(name):
+    smooth = SpikingLinear(2, 2, surrogate=getattr(surrogate, name)())
+    assert measure_surrogate_densities(SpikingNetwork({"fc": smooth}), torch.empty(0)) == {"fc": 1.0}
+    silent = SpikingLinear(2, 2, norm="none", neuron=LIF(threshold=9.0))
+    mixed = SpikingNetwork({"smooth": smooth, "silent": silent})
+    assert measure_surrogate_densities(mixed, torch.ones(2, 1, 2)) == {"smooth": 1.0, "silent": 0.0}

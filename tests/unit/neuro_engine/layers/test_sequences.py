@@ -117,6 +117,17 @@ def test_membranes_are_recorded_and_differentiable() -> None:
         network(X)
 
 
+@pytest.mark.parametrize("precision", ["fp32", "fp16"])
+def test_the_kernels_record_the_membranes_of_torch(precision: str) -> None:
+    network = SpikingNetwork(mixed())
+    network.set_precision(precision)
+    with record_membranes(network) as of_torch:
+        network(X)
+    with torch.no_grad(), keep_state(network), record_membranes(network) as of_kernels:
+        network(X)
+    torch.testing.assert_close(of_kernels, of_torch)
+
+
 @pytest.mark.parametrize("name", ["SpikingConv1d", "ParallelNeurons", "AlphaNeurons", "Loop"])
 def test_neurons_fire_where_their_recorded_membrane_reaches_the_threshold(name: str) -> None:
     network, x = build_network(name, batch=4)
