@@ -1715,6 +1715,7 @@ class ModelChosen(_message.Message):
 
     MODEL_ROUND_FIELD_NUMBER: _builtins.int
     CONFUSION_FIELD_NUMBER: _builtins.int
+    EVALUATION_FIELD_NUMBER: _builtins.int
     AUTOMATIC_FIELD_NUMBER: _builtins.int
     MODEL_SHA256_FIELD_NUMBER: _builtins.int
     TRAINED_ROUND_FIELD_NUMBER: _builtins.int
@@ -1736,6 +1737,10 @@ class ModelChosen(_message.Message):
         """confusion is the model's confusion matrix, copied from its ModelEvaluated."""
 
     @_builtins.property
+    def evaluation(self) -> Global___ModelEvaluated:
+        """evaluation is the model's ModelEvaluated without that matrix, because a long run may have merged its round."""
+
+    @_builtins.property
     def before(self) -> _containers.ScalarMap[_builtins.str, _builtins.float]:
         """before are the scores of round 0."""
 
@@ -1748,6 +1753,7 @@ class ModelChosen(_message.Message):
         *,
         model_round: _builtins.int = ...,
         confusion: _abc.Iterable[_builtins.int] | None = ...,
+        evaluation: Global___ModelEvaluated | None = ...,
         automatic: _builtins.bool = ...,
         model_sha256: _builtins.str = ...,
         trained_round: _builtins.int = ...,
@@ -1755,9 +1761,9 @@ class ModelChosen(_message.Message):
         after: _abc.Mapping[_builtins.str, _builtins.float] | None = ...,
         advice: _builtins.str = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["evaluation", b"evaluation"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["advice", b"advice", "after", b"after", "automatic", b"automatic", "before", b"before", "confusion", b"confusion", "model_round", b"model_round", "model_sha256", b"model_sha256", "trained_round", b"trained_round"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["advice", b"advice", "after", b"after", "automatic", b"automatic", "before", b"before", "confusion", b"confusion", "evaluation", b"evaluation", "model_round", b"model_round", "model_sha256", b"model_sha256", "trained_round", b"trained_round"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -3098,7 +3104,7 @@ class Snapshot(_message.Message):
 
     @_builtins.property
     def rounds(self) -> _containers.RepeatedCompositeFieldContainer[Global___RoundView]:
-        """rounds are the rounds that have started, in order."""
+        """rounds are the rounds that have started, in order. The older ones of a long run may be merged."""
 
     @_builtins.property
     def workers(self) -> _containers.RepeatedCompositeFieldContainer[Global___WorkerView]:
@@ -3357,6 +3363,8 @@ class RoundView(_message.Message):
     STARTED_UNIX_S_FIELD_NUMBER: _builtins.int
     SUMS_FIELD_NUMBER: _builtins.int
     UNFINISHED_FIELD_NUMBER: _builtins.int
+    STARTED_SEQ_FIELD_NUMBER: _builtins.int
+    MERGED_FIELD_NUMBER: _builtins.int
     round: _builtins.int
     """round is the number of the round, from 1."""
     updates: _builtins.int
@@ -3375,6 +3383,8 @@ class RoundView(_message.Message):
     """started_unix_s is when the round started, in seconds since 1970."""
     unfinished: _builtins.bool
     """unfinished is as in ModelEvaluated."""
+    started_seq: _builtins.int
+    """started_seq is the number of the event that started the round. Unlike the time, it never goes back."""
     @_builtins.property
     def metrics(self) -> _containers.ScalarMap[_builtins.str, _builtins.float]:
         """metrics are the scores of the new global model; empty before the evaluation."""
@@ -3391,6 +3401,12 @@ class RoundView(_message.Message):
     def sums(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
         """sums give the interval of the accuracy, as in ModelEvaluated."""
 
+    @_builtins.property
+    def merged(self) -> Global___MergedRounds:
+        """merged is set if this view stands for several rounds. Its costs, updates and times are then their totals. Its scores,
+        training metrics and model are those of `round`, which is one of them.
+        """
+
     def __init__(
         self,
         *,
@@ -3406,14 +3422,180 @@ class RoundView(_message.Message):
         started_unix_s: _builtins.float = ...,
         sums: _abc.Iterable[_builtins.int] | None = ...,
         unfinished: _builtins.bool = ...,
+        started_seq: _builtins.int = ...,
+        merged: Global___MergedRounds | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["merged", b"merged"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["checkpointed", b"checkpointed", "evaluated", b"evaluated", "metrics", b"metrics", "model_sha256", b"model_sha256", "round", b"round", "started_unix_s", b"started_unix_s", "sums", b"sums", "train_metrics", b"train_metrics", "unfinished", b"unfinished", "updates", b"updates", "wall_s", b"wall_s", "workers", b"workers"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["checkpointed", b"checkpointed", "evaluated", b"evaluated", "merged", b"merged", "metrics", b"metrics", "model_sha256", b"model_sha256", "round", b"round", "started_seq", b"started_seq", "started_unix_s", b"started_unix_s", "sums", b"sums", "train_metrics", b"train_metrics", "unfinished", b"unfinished", "updates", b"updates", "wall_s", b"wall_s", "workers", b"workers"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___RoundView: _TypeAlias = RoundView  # noqa: Y015
+
+@_typing.final
+class MergedRounds(_message.Message):
+    """MergedRounds has what the other fields of a RoundView cannot say about several rounds."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    @_typing.final
+    class CostsEntry(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        KEY_FIELD_NUMBER: _builtins.int
+        VALUE_FIELD_NUMBER: _builtins.int
+        key: _builtins.str
+        value: _builtins.float
+        def __init__(
+            self,
+            *,
+            key: _builtins.str = ...,
+            value: _builtins.float = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "value", b"value"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+    FIRST_ROUND_FIELD_NUMBER: _builtins.int
+    LAST_ROUND_FIELD_NUMBER: _builtins.int
+    ROUNDS_FIELD_NUMBER: _builtins.int
+    FINISHED_ROUNDS_FIELD_NUMBER: _builtins.int
+    WALL_COUNTS_FIELD_NUMBER: _builtins.int
+    COSTS_FIELD_NUMBER: _builtins.int
+    first_round: _builtins.int
+    """first_round is the first of them."""
+    last_round: _builtins.int
+    """last_round is the last of them."""
+    rounds: _builtins.int
+    """rounds is their number."""
+    finished_rounds: _builtins.int
+    """finished_rounds is the number of those whose model was evaluated."""
+    @_builtins.property
+    def wall_counts(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
+        """wall_counts count the finished rounds that took at most 1, 5, 15, 60, 300, 900 and 3600 seconds."""
+
+    @_builtins.property
+    def costs(self) -> _containers.ScalarMap[_builtins.str, _builtins.float]:
+        """costs are the totals that follow from each single round, such as the cycles of its slowest worker."""
+
+    def __init__(
+        self,
+        *,
+        first_round: _builtins.int = ...,
+        last_round: _builtins.int = ...,
+        rounds: _builtins.int = ...,
+        finished_rounds: _builtins.int = ...,
+        wall_counts: _abc.Iterable[_builtins.int] | None = ...,
+        costs: _abc.Mapping[_builtins.str, _builtins.float] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["costs", b"costs", "finished_rounds", b"finished_rounds", "first_round", b"first_round", "last_round", b"last_round", "rounds", b"rounds", "wall_counts", b"wall_counts"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___MergedRounds: _TypeAlias = MergedRounds  # noqa: Y015
+
+@_typing.final
+class MergedWork(_message.Message):
+    """MergedWork has what the other fields of a WorkerRound cannot say about several rounds."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    @_typing.final
+    class CostsEntry(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        KEY_FIELD_NUMBER: _builtins.int
+        VALUE_FIELD_NUMBER: _builtins.int
+        key: _builtins.str
+        value: _builtins.float
+        def __init__(
+            self,
+            *,
+            key: _builtins.str = ...,
+            value: _builtins.float = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "value", b"value"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+    DONE_ROUNDS_FIELD_NUMBER: _builtins.int
+    LAST_DONE_ROUND_FIELD_NUMBER: _builtins.int
+    AWAITED_ROUNDS_FIELD_NUMBER: _builtins.int
+    AWAITED_SECONDS_FIELD_NUMBER: _builtins.int
+    COSTS_FIELD_NUMBER: _builtins.int
+    done_rounds: _builtins.int
+    """done_rounds is the number of rounds in which the worker's update has arrived."""
+    last_done_round: _builtins.int
+    """last_done_round is the last of those."""
+    awaited_rounds: _builtins.int
+    """awaited_rounds is the number of rounds in which the worker's tasks took longest."""
+    @_builtins.property
+    def awaited_seconds(self) -> Global___TaskSeconds:
+        """awaited_seconds are its times in those rounds."""
+
+    @_builtins.property
+    def costs(self) -> _containers.ScalarMap[_builtins.str, _builtins.float]:
+        """costs are the totals that follow from each single round, such as the energy of its link."""
+
+    def __init__(
+        self,
+        *,
+        done_rounds: _builtins.int = ...,
+        last_done_round: _builtins.int = ...,
+        awaited_rounds: _builtins.int = ...,
+        awaited_seconds: Global___TaskSeconds | None = ...,
+        costs: _abc.Mapping[_builtins.str, _builtins.float] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["awaited_seconds", b"awaited_seconds"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["awaited_rounds", b"awaited_rounds", "awaited_seconds", b"awaited_seconds", "costs", b"costs", "done_rounds", b"done_rounds", "last_done_round", b"last_done_round"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___MergedWork: _TypeAlias = MergedWork  # noqa: Y015
+
+@_typing.final
+class StoredSnapshot(_message.Message):
+    """StoredSnapshot is the snapshot of the beginning of an event log. It saves reading that part again."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    VERSION_FIELD_NUMBER: _builtins.int
+    LOG_BYTES_FIELD_NUMBER: _builtins.int
+    END_SHA256_FIELD_NUMBER: _builtins.int
+    SNAPSHOT_FIELD_NUMBER: _builtins.int
+    version: _builtins.str
+    """version is the package version that has computed it. No other one uses it."""
+    log_bytes: _builtins.int
+    """log_bytes is the length of that part."""
+    end_sha256: _builtins.bytes
+    """end_sha256 is the SHA-256 digest of the last 4096 bytes of that part."""
+    @_builtins.property
+    def snapshot(self) -> Global___Snapshot:
+        """snapshot is the run after that part."""
+
+    def __init__(
+        self,
+        *,
+        version: _builtins.str = ...,
+        log_bytes: _builtins.int = ...,
+        end_sha256: _builtins.bytes = ...,
+        snapshot: Global___Snapshot | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["snapshot", b"snapshot"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["end_sha256", b"end_sha256", "log_bytes", b"log_bytes", "snapshot", b"snapshot", "version", b"version"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___StoredSnapshot: _TypeAlias = StoredSnapshot  # noqa: Y015
 
 @_typing.final
 class WorkerRound(_message.Message):
@@ -3498,6 +3680,7 @@ class WorkerRound(_message.Message):
     HELD_OUT_FIELD_NUMBER: _builtins.int
     GROUPS_FIELD_NUMBER: _builtins.int
     SECONDS_FIELD_NUMBER: _builtins.int
+    MERGED_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     """name identifies the worker."""
     state: Global___WorkerState.ValueType
@@ -3538,6 +3721,10 @@ class WorkerRound(_message.Message):
     def seconds(self) -> Global___TaskSeconds:
         """seconds are the times of all the worker's tasks in this round that have a result, or have failed."""
 
+    @_builtins.property
+    def merged(self) -> Global___MergedWork:
+        """merged is set in a view of several rounds. The state is then DONE if any update has arrived."""
+
     def __init__(
         self,
         *,
@@ -3557,10 +3744,11 @@ class WorkerRound(_message.Message):
         held_out: _builtins.int = ...,
         groups: _abc.Mapping[_builtins.str, Global___GroupScore] | None = ...,
         seconds: Global___TaskSeconds | None = ...,
+        merged: Global___MergedWork | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["seconds", b"seconds"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["merged", b"merged", "seconds", b"seconds"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["began_step", b"began_step", "began_unix_s", b"began_unix_s", "bytes_down", b"bytes_down", "bytes_up", b"bytes_up", "examples", b"examples", "groups", b"groups", "held_out", b"held_out", "metrics", b"metrics", "moved_unix_s", b"moved_unix_s", "name", b"name", "reason", b"reason", "scores", b"scores", "seconds", b"seconds", "state", b"state", "step", b"step", "steps", b"steps"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["began_step", b"began_step", "began_unix_s", b"began_unix_s", "bytes_down", b"bytes_down", "bytes_up", b"bytes_up", "examples", b"examples", "groups", b"groups", "held_out", b"held_out", "merged", b"merged", "metrics", b"metrics", "moved_unix_s", b"moved_unix_s", "name", b"name", "reason", b"reason", "scores", b"scores", "seconds", b"seconds", "state", b"state", "step", b"step", "steps", b"steps"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
