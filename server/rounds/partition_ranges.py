@@ -18,7 +18,7 @@ from flwr.serverapp import Grid
 from neurofed import flower
 from neurofed.errors import DataError
 from neurofed.options import spec
-from neurofed.transport.record_names import CONFIG, RELAY_SIZE, RELAY_SIZE_QUERY
+from neurofed.transport.record_names import CONFIG, PLANNED_WORKERS, RELAY_SIZE, RELAY_SIZE_QUERY
 from server.aggregation.tree import TREE
 from server.rounds.grid import FleetGrid
 from server.rounds.scheduling import FixedPartitions, GrowingPartitions
@@ -37,11 +37,13 @@ class PartitionRanges:
         starts: the first partition of each slot, and the end of the last one.
         total: the number of partitions in the whole tree.
         relay_slots: the slots of relays.
+        planned_workers: see `PLANNED_WORKERS`. It is 0 except at the top of such a tree, because relays pass it on.
     """
 
     starts: Sequence[int]
     total: int
     relay_slots: frozenset[int]
+    planned_workers: int = 0
 
     @property
     def count(self) -> int:
@@ -52,7 +54,8 @@ class PartitionRanges:
         """The entries of a task for the worker in a slot."""
         start, end = self.starts[slot : slot + 2]
         size = {RELAY_SIZE: end - start} if slot in self.relay_slots else {}
-        return {"partition-id": start, "num-partitions": self.total, **size}
+        planned = {PLANNED_WORKERS: self.planned_workers} if self.planned_workers else {}
+        return {"partition-id": start, "num-partitions": self.total, **size, **planned}
 
 
 class RelaySizes:
@@ -111,7 +114,12 @@ def number_partitions(
             "--workers that it had when the run began, or start a new run"
         )
     relay_slots = frozenset(slots.by_worker[name] for name in sizes if name in slots.by_worker)
-    return PartitionRanges(starts, max(starts[-1], int(config.get("num-partitions", 0))), relay_slots)
+    total = max(starts[-1], int(config.get("num-partitions", 0)))
+    planned_workers = 0
+    if relay_slots and isinstance(slots, GrowingPartitions) and "partition-id" not in config:
+        planned_slots = int(config.get("workers", slots.count))
+        planned_workers = sum(widths[:planned_slots]) + usual * max(0, planned_slots - slots.count)
+    return PartitionRanges(starts, total, relay_slots, planned_workers)
 
 
 def create_size_reply(size: int) -> RecordDict:

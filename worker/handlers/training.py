@@ -70,7 +70,14 @@ def train(
     replay = _create_replay_memory(run, state, task)
     describes_step = is_described(task.round_number, run.rounds) and task.wants_step_description
     user_state = state.load(_USER_STATE) if trainer.keeps_state else {}
-    options = LocalOptions(task.work, personal, replay, describes_step=describes_step, state=user_state)
+    options = LocalOptions(
+        task.work,
+        personal,
+        replay,
+        describes_step=describes_step,
+        state=user_state,
+        planned_workers=task.planned_workers,
+    )
     prepare = partial(_prepare_optimizer, task, scaffold)
     result = trainer.train(model, task.partition, task.partitions, task.round_number, on_step, prepare, options)
 
