@@ -18,7 +18,7 @@ from typing import Any
 
 from support.results import finish, must, parse_arguments
 
-from benchmarks.support.versions import time_command
+from benchmarks.support.commands import time_command
 
 SEEDS = (0, 1, 2)
 

@@ -35,7 +35,6 @@ from support.datasets import split_folder, write_digits
 from support.places import data_folder
 from support.results import finish, must
 
-from benchmarks.report.baseline_names import find_best_alone
 from benchmarks.support.figures import write_charts
 from benchmarks.support.ledger import Ledger, Row, make_parser
 from neurofed import units
@@ -207,7 +206,8 @@ def list_targets(rows: Sequence[Row]) -> list[Row]:
     """The `must` rows."""
     federated = [row for row in rows if row["variant"] == "federated"]
     (baselines,), (new,) = ([row for row in rows if row["variant"] == name] for name in ("baselines", "new classes"))
-    gain = baselines["federated_measured"] - find_best_alone(rows)["best_alone_measured"]
+    best_alone = max(row["best_alone_measured"] for row in rows if "best_alone_measured" in row)
+    gain = baselines["federated_measured"] - best_alone
     loss = baselines["pooled_measured"] - baselines["federated_measured"]
     accuracy = statistics.mean(row["accuracy_measured"] for row in federated)
     cpu_minutes = max((row["cpu_s"] / 60 for row in federated if "resumed" not in row), default=None)

@@ -12,8 +12,8 @@ from support.large_videos import FULL_HD, ULTRA_HD, decode_with_pyav
 from support.results import finish, must, parse_arguments
 
 from benchmarks.real_video import clip_sets
+from benchmarks.support.commands import empty_caches
 from benchmarks.support.ledger import Row
-from benchmarks.support.versions import empty_caches
 from workloads.data.private.inspection import inspect_file
 from workloads.own_data import DecodeCache
 from workloads.tclsta import WORKLOAD

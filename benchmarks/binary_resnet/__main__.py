@@ -122,7 +122,7 @@ def list_targets(ledger: Ledger) -> list[Row]:
         must("speed of a training step over SpikingJelly's", step.get("speed_over_spikingjelly"), ">=", 1.3),
         must("the preset as it is, test accuracy", default.get("accuracy"), ">=", 0.62),
         must("the preset as it is, CPU s", default.get("run_cpu_s"), "<=", _DEFAULT_CPU_S),
-        *list_counts_targets(ledger.rows),
+        *_list_counts_targets(ledger.rows),
         *_list_study_targets(ledger),
         must("the long run, test accuracy", long.get("accuracy"), ">=", 0.8),
         must("the long run, CPU s", long.get("run_cpu_s"), "<=", _LONG_CPU_S),
@@ -147,7 +147,7 @@ def _list_study_targets(ledger: Ledger) -> list[Row]:
     ]
 
 
-def list_counts_targets(rows: Sequence[Row]) -> list[Row]:
+def _list_counts_targets(rows: Sequence[Row]) -> list[Row]:
     """Those of the preset `resnet18-counts` as it is."""
     energy_j = _average(rows, COUNTS, "training_j_modelled")
     return [

@@ -1,1 +1,1 @@
-"""Training with binary spikes, and whole runs, side by side with version 0.8."""
+"""Training with binary spikes, side by side with SpikingJelly and with a hand-written loop."""

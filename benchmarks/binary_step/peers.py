@@ -19,7 +19,6 @@ from torch import Tensor
 
 from benchmarks import train_step
 from benchmarks.binary_resnet.step import JellyResNet
-from benchmarks.binary_step.contestant import build_signs
 from benchmarks.pretrained.photos import PhotoSet
 from benchmarks.support.snn import timing
 from benchmarks.support.snn.cases import SpeedCase, build_case
@@ -36,9 +35,16 @@ _LR = 1e-5
 _ENGINES = Engine.FP, Engine.BP, Engine.WG
 
 
+def _build_signs() -> SpeedCase:
+    """The network of `traffic-signs`, with the preset's batch of 32."""
+    case = build_case("traffic-signs")
+    images = torch.cat([case.inputs[0], case.inputs[0].flip(2)])
+    return SpeedCase(case.network, images.expand(len(case.inputs), *images.shape), case.targets.repeat(2))
+
+
 def _build_case(net: str, work: Path) -> SpeedCase:
     if net == "traffic-signs":
-        return build_signs()
+        return _build_signs()
     if net != "resnet18":
         return build_case("default" if net == "demo" else net)
     workload = registry.load("image-classification")

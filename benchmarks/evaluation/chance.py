@@ -16,9 +16,7 @@ from benchmarks.fine_tuning.runs import split
 from benchmarks.pretrained.federation import describe_run
 from benchmarks.pretrained.photos import WORKERS, PhotoSet
 from benchmarks.support.ledger import Row
-from neurofed import metrics
 from neurofed.local_fleet import LocalData
-from neurofed.scoring.best import estimate_margin
 from neurofed.simulation import run as simulation
 from neurofed.v1.monitor_pb2 import Event
 from server.rounds.evaluation import NodeScores
@@ -57,13 +55,13 @@ def record_answers(photos: PhotoSet, settings: Mapping[str, str]) -> Row:
 
 
 def measure_claims(recorded: Row, examples: int, workers: int, draws: int, *, has_random_labels: bool) -> Row:
-    """Draw held-out examples, divide them among workers, and apply the run's rule and that of version 0.4."""
+    """Draw held-out examples, divide them among workers, and apply the run's rule."""
     rng = np.random.default_rng([examples, workers])
     answers = np.array(recorded["answers"])
     labels = np.array(recorded["labels"])
     last = len(answers) - 1
     judge = create_judge(last)
-    claims = kept = earlier_claims = 0
+    claims = kept = 0
     for _ in range(draws):
         drawn = rng.integers(len(labels), size=examples)
         truth = rng.integers(labels.max() + 1, size=examples) if has_random_labels else labels[drawn]
@@ -73,16 +71,7 @@ def measure_claims(recorded: Row, examples: int, workers: int, draws: int, *, ha
         compared = judge.compare_rounds(scores.__getitem__, last, int(np.argmax(correct)))
         claims += compared.verdict in ("better", "better-for-one")
         kept += compared.keeps_trained
-        first = correct[0]
-        margin = estimate_margin(
-            metrics.ACCURACY, first / examples, [examples, examples, first, examples, first, first]
-        )
-        earlier_claims += (max(correct) - first) / examples > margin
-    return {
-        "beats_chance": claims / draws,
-        "keeps_trained": kept / draws,
-        "beats_chance_in_0_4": earlier_claims / draws,
-    }
+    return {"beats_chance": claims / draws, "keeps_trained": kept / draws}
 
 
 def _divide_scores(is_correct: np.ndarray, workers: int) -> NodeScores:

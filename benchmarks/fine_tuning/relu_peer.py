@@ -42,15 +42,11 @@ class PeerRecipe(NamedTuple):
         lr: of the stages.
         standardises: whether each image gets the mean 0 and one contrast, in place of ImageNet's scaling.
         warps: whether half of the images are rotated and zoomed. Otherwise all are only shifted.
-        reads_all_stages: whether the head gets the means of all stages, not only of the last.
-        freezes_norms: whether the batch norms keep ImageNet's statistics, as if they were folded into the weights.
     """
 
     lr: float
     standardises: bool = False
     warps: bool = False
-    reads_all_stages: bool = False
-    freezes_norms: bool = False
 
 
 RECIPES = {"usual": PeerRecipe(2e-3), "as the preset": PeerRecipe(4e-3, standardises=True, warps=True)}
@@ -67,7 +63,7 @@ class ReluClassifier(nn.Module):
         shortened: dict[str, Any] = {name: x[: settings.stages] for name, x in by_stage.items()}
         layout = dataclasses.replace(whole.layout, **shortened)
         self.stages = ReluResNet(layout, whole.state_dict())
-        self.head = nn.Linear(sum(layout.channels) if recipe.reads_all_stages else layout.channels[-1], classes)
+        self.head = nn.Linear(layout.channels[-1], classes)
         nn.init.zeros_(self.head.weight)
         nn.init.zeros_(self.head.bias)
 
@@ -79,8 +75,7 @@ class ReluClassifier(nn.Module):
         else:
             images = (pixels / 255 - _MEAN) / _STD
         images = images.contiguous(memory_format=torch.channels_last)
-        maps = list(self.stages.maps(images).values()) if self.recipe.reads_all_stages else [self.stages(images)]
-        logits: Tensor = self.head(torch.cat([one.mean((2, 3)) for one in maps], 1))
+        logits: Tensor = self.head(self.stages(images).mean((2, 3)))
         return logits
 
 
@@ -127,7 +122,7 @@ def _train_epoch(
     round_number: int,
     rng: np.random.Generator,
 ) -> None:
-    model.train(not model.recipe.freezes_norms)
+    model.train()
     lr = settings.lr_in_round(round_number)
     optimizer = torch.optim.Adam(model.stages.parameters(), lr, fused=True)
     optimizer.add_param_group({"params": model.head.parameters(), "lr": lr * _HEAD_LR_FACTOR})

@@ -1,10 +1,10 @@
-"""Rounds over slow and distant links, against the line's own time, bare gRPC and version 0.8.
+"""Rounds over slow and distant links, against the line's own time and bare gRPC.
 
 A round sends a model to workers that send it back. A link is a TCP proxy on loopback with a rate and a delay, and
 without packet loss; the drill `slow_line` has the kernel's TCP and loss. NeuroFed and its peer take turns, and a ratio
 is the median of the turns. The downloads of `fused` are those of a first run on 60 clips, by five workers with empty
 caches. The bytes of the other presets are those of `neurofed estimate`. With --quick, the models are a tenth as large,
-and the rows with version 0.8 and with presets are left out.
+and the rows of presets are left out.
 """
 
 from __future__ import annotations
@@ -12,6 +12,7 @@ from __future__ import annotations
 import contextlib
 import math
 import os
+import shutil
 import statistics
 import tempfile
 from collections.abc import Callable, Iterator, Sequence
@@ -19,23 +20,22 @@ from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
+from support.datasets import split_with_links
 from support.results import finish, must
 from support.testbed.link import Link
 from support.testbed.processes import ChildProcess, free_port
 
 import neurofed
-from benchmarks.first_runs import prepare_videos
 from benchmarks.links import bare
 from benchmarks.links.rounds import RoundTimes, start_aggregator
 from benchmarks.support.boards import start_boards
 from benchmarks.support.ledger import Ledger, Row, make_parser
-from benchmarks.support.versions import unpack_release
 from neurofed.options.spec import DEFAULT_WORKLOAD
 from worker.estimate import LinkRates, estimate
 
-RELEASE = "78dfdcee"
 _BYTES_PER_MBIT = 125_000
-_WORKERS, _TURNS, _LOOPBACK_TURNS = 5, 5, 9
+_WORKERS, _TURNS = 5, 5
+_CLIPS_OF_A_CLASS = {"train": 6, "test": 2}
 
 
 class Case(NamedTuple):
@@ -59,12 +59,6 @@ OWN_LINKS = {
     "5 workers, 12 MB, 50 Mbit/s each": Case(5, 12, 50, 50, 0.02, 1.25),
     "1 worker, 20 MB, 100 Mbit/s, ping 100 ms": Case(1, 20, 100, 100, 0.1, 1.25),
 }
-LOOPBACK = {
-    "5 workers, 0.1 MB, loopback": (5, 0.1, 40),
-    "5 workers, 6.5 MB, loopback": (5, 6.5, 12),
-    "50 workers, 6.5 MB, loopback": (50, 6.5, 3),
-}
-"""Workers, MB, and the rounds of a turn."""
 MEMORY, VIDEOS = "50 workers, 6.5 MB", "videos: `fused` on 60 clips, first run"
 PRESETS = {
     "the demo": (DEFAULT_WORKLOAD, "small"),
@@ -87,10 +81,10 @@ def open_links(upstream: str, case: Case, *, shared: bool) -> Iterator[list[str]
         yield [link.address for link in links]
 
 
-def compare(ours: Sequence[RoundTimes], peer: Sequence[RoundTimes], names: Sequence[str] = RoundTimes._fields) -> Row:
+def compare(ours: Sequence[RoundTimes], peer: Sequence[RoundTimes]) -> Row:
     """The medians of both, and of their ratios."""
     row: Row = {}
-    for name in names:
+    for name in RoundTimes._fields:
         pairs = [(getattr(one, name), getattr(other, name)) for one, other in zip(ours, peer, strict=True)]
         row[name], row[f"peer_{name}"] = map(statistics.median, zip(*pairs, strict=True))
         row[name.replace("_s", "_ratio")] = statistics.median(one / other for one, other in pairs)
@@ -123,23 +117,6 @@ def measure_own_links(case: Case, folder: Path) -> Row:
     return {"peer": "bare gRPC", **compare(ours_times, bare_times), "first_round_s": ours_times[0].round_s}
 
 
-def measure_loopback(workers: int, size_mb: float, rounds: int, folder: Path) -> Row:
-    """A turn is the median round of a run."""
-    with contextlib.ExitStack() as stack:
-        sources = {"today": None, RELEASE: unpack_release(RELEASE, folder.parent)}
-        fleets = [stack.enter_context(start_aggregator(folder / name, source)) for name, source in sources.items()]
-        for fleet in fleets:
-            stack.enter_context(fleet.join([fleet.fleet.address] * workers))
-        turns = [
-            [sorted(fleet.time_rounds(round(size_mb * 1e6), rounds))[rounds // 2] for fleet in fleets]
-            for _ in range(_LOOPBACK_TURNS)
-        ]
-    ours, theirs = zip(*turns, strict=True)
-    if not math.isnan(theirs[0].download_s):
-        raise RuntimeError(f"the peer has measured its downloads, so it has not run the code of commit {RELEASE}")
-    return {"peer": "version 0.8", **compare(ours, theirs, ["round_s"])}
-
-
 def measure_memory(size_mb: float, folder: Path) -> Row:
     """How far the aggregator's peak in five rounds is above its memory after a run with a tiny model."""
     with start_aggregator(folder) as ours, ours.join([ours.fleet.address] * 50):
@@ -156,10 +133,24 @@ def _read_peak_mib(process: Path) -> float:
     return next(int(line.split()[1]) for line in lines if line.startswith("VmHWM")) / 1024
 
 
+def _divide_videos(work: Path) -> Path:
+    """The workers' folders, with a few clips of each of the exercises."""
+    from benchmarks.real_video import clip_sets  # needs the extra video
+
+    whole, chosen = clip_sets.unpack(clip_sets.EXERCISES, work), work / "clips"
+    for part, count in _CLIPS_OF_A_CLASS.items():
+        for label in sorted((whole / part).iterdir()):
+            files = sorted(label.rglob("*.mp4"))
+            (chosen / part / label.name).mkdir(parents=True)
+            for file in files[:: len(files) // count][:count]:
+                shutil.copyfile(file, chosen / part / label.name / f"{file.parent.name}-{file.name}")
+    return split_with_links(chosen, work / "parts", f"--workers={_WORKERS}", "--seed=0")
+
+
 def measure_videos(folder: Path) -> Row:
     """All bytes of a first run."""
     folder.mkdir()
-    parts = Path(prepare_videos(folder)[-1].removeprefix("--data=files="))
+    parts = _divide_videos(folder)
     with start_boards(folder, {"files": parts}, empty_caches=True) as boards:
         report = boards.train(neurofed.run_spec("tclsta", preset="fused", data="files", workers=_WORKERS)).report
     down_bytes = report["final"]["bytes_down"] + report["frozen_bytes_down"]
@@ -178,7 +169,6 @@ def list_targets(ledger: Ledger) -> list[Row]:
     """The `must` rows."""
     limits = [(name, "round_ratio", "over the line's own time", case.limit) for name, case in SHARED_LINES.items()]
     limits += [(name, "round_ratio", "over bare gRPC", case.limit) for name, case in OWN_LINKS.items()]
-    limits += [(name, "round_ratio", "over version 0.8", 1.05) for name in LOOPBACK]
     limits += [(MEMORY, "added_mib", "the aggregator's added memory, MiB", 128)]
     limits += [(VIDEOS, "download_mb", "downloads, MB", 300)]
     return [
@@ -196,7 +186,6 @@ def main() -> None:
         rows |= {name: partial(measure, case._replace(size_mb=scale * case.size_mb)) for name, case in cases.items()}
     rows[MEMORY] = partial(measure_memory, scale * 6.5)
     if not options.quick:
-        rows |= {name: partial(measure_loopback, *case) for name, case in LOOPBACK.items()}
         rows |= {name: partial(estimate_preset, *names) for name, names in PRESETS.items()}
         rows[VIDEOS] = measure_videos
     with tempfile.TemporaryDirectory() as temporary:

@@ -19,8 +19,8 @@ from support.results import finish, must
 import neurofed
 from benchmarks.pictures import domains
 from benchmarks.pictures.pretrained import read_pairs, score_pairs
+from benchmarks.support.commands import time_command
 from benchmarks.support.ledger import Ledger, Row, make_parser, mean_of, summarise
-from benchmarks.support.versions import time_command
 from workloads.super_resolution.common.base_task import PSNR
 from workloads.super_resolution.integer.model import IntegerUpscaler
 from workloads.super_resolution.loading import load_network

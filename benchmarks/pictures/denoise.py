@@ -10,35 +10,48 @@ python -m benchmarks.pictures.denoise [--quick] [--json FILE]
 from __future__ import annotations
 
 import statistics
+import tempfile
 import time
 from collections.abc import Mapping, Sequence
 from functools import partial
+from pathlib import Path
 
 import numpy as np
 import numpy.typing as npt
 import torch
 from support.results import finish, must, parse_arguments
 
-from benchmarks.pictures.camera_noise import add_coarse_noise, train
 from benchmarks.pictures.perceptual import cut_middle
 from benchmarks.pictures.shipped import read_photos
 from benchmarks.support.ledger import Row, mean_of, summarise
 from workloads.readers.denoising import CLEARLY_NOISY, measure_noise, prepare_input
 from workloads.readers.images import to_bytes
+from workloads.super_resolution.common.pretrained import resolve_path
+from workloads.super_resolution.integer.fast import load_fast_network
 from workloads.super_resolution.loading import load_network
-from workloads.super_resolution.photos.degradation import compress_jpeg
+from workloads.super_resolution.photos.degradation import blur_kernel, compress_jpeg, convolve
 from workloads.super_resolution.photos.images import Image, generate_leaves
 from workloads.super_resolution.photos.pages import generate_page
+from workloads.super_resolution.photos.patch_dataset import PatchDataset
 from workloads.super_resolution.photos.quality import measure_psnr
 from workloads.super_resolution.photos.resize import shrink
 from workloads.super_resolution.photos.upsampling import Upsampler, upsample_bicubic
 from workloads.super_resolution.settings import FAST_NETWORKS
-from workloads.super_resolution.training.fast_training import Degrade
+from workloads.super_resolution.training.fast_training import Degrade, find_drawn_side, train_fast_network
 from workloads.super_resolution.training.recipe import FastRecipe
 
 
 def _add_white_noise(low: Image, rng: np.random.Generator, level: float) -> Image:
     return to_bytes(low + level * rng.standard_normal(low.shape))
+
+
+def _add_coarse_noise(low: Image, rng: np.random.Generator) -> Image:
+    """Noise whose neighbours are alike, as after demosaicing and denoising. It grows with the brightness."""
+    width_pixels = rng.uniform(0.5, 1.2)
+    noise = rng.standard_normal((*low.shape[:2], 1)) + rng.uniform(0, 1) * rng.standard_normal(low.shape)
+    noise = convolve(noise, blur_kernel(7, width_pixels, width_pixels, 0.0))
+    noise *= rng.uniform(2, 10) / noise.std() * np.sqrt(0.3 + low / 255)
+    return compress_jpeg(to_bytes(low + noise), int(rng.integers(75, 98)))
 
 
 _add_strong_noise = partial(_add_white_noise, level=20)
@@ -51,10 +64,20 @@ _NOISES: Mapping[str, Degrade] = {
     "noise of 10 grey levels": partial(_add_white_noise, level=10),
     _STRONG: _add_strong_noise,
     "noise of 20, then JPEG of quality 75": lambda low, rng: compress_jpeg(_add_strong_noise(low, rng), 75),
-    "coarse noise": add_coarse_noise,
+    "coarse noise": _add_coarse_noise,
 }
 _CHOICES = {"default_db": None, "plain_db": False, "denoised_db": True}
 _PAGE_SEED = 1000
+
+
+def _train(photos: Sequence[Image], recipe: FastRecipe, degrade: Degrade) -> Upsampler:
+    """Go on from the shipped network."""
+    with tempfile.TemporaryDirectory() as temporary:
+        folder = Path(temporary)
+        dataset = PatchDataset(photos, find_drawn_side(recipe), folder)
+        start = load_fast_network(resolve_path(FAST_NETWORKS[4], "student"))
+        train_fast_network(recipe, start, dataset, folder, torch.device("cpu"), print, degrade)
+        return load_fast_network(folder / "student.safetensors").build_enlarger()
 
 
 def measure(variant: str, enlarge: Upsampler, originals: Sequence[Image], degrade: Degrade, seed: int) -> Row:
@@ -91,7 +114,7 @@ def main() -> None:
         **{name: (shipped, originals, degrade) for name, degrade in _NOISES.items()},
         _CLEAN_TEXT: (shipped, pages, _NOISES[_CLEAN]),
         _NOISY_TEXT: (shipped, pages, _add_strong_noise),
-        _TRAINED: (train(photos[:100], recipe, _add_strong_noise), originals, _add_strong_noise),
+        _TRAINED: (_train(photos[:100], recipe, _add_strong_noise), originals, _add_strong_noise),
     }
     rows = [measure(name, *variant, seed) for name, variant in variants.items() for seed in seeds]
 

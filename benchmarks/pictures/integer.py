@@ -2,11 +2,10 @@
 
 Quality is measured as in `pictures.shipped`. The fast networks were trained once; the seeds are those of the noise.
 Neither Set5 nor the last 50 photos of BSD200 chose anything of them.
-`--released` is a checkout of commit 11feaa6a, whose whole command is timed in turns with ours.
 IMDN's peer is its source in ONNX Runtime, quantised by `onnx_peers.py`. It gets the whole image, while ours is cut
 into tiles with margins if it is large. NTIRE's size is 256 x 256.
 
-python -m benchmarks.pictures.integer [--released FOLDER] [--picture FILE] [--quick] [--json FILE] [--keep FILE]
+python -m benchmarks.pictures.integer [--picture FILE] [--quick] [--json FILE] [--keep FILE]
 """
 
 from __future__ import annotations
@@ -36,27 +35,17 @@ from workloads.super_resolution.loading import load_network
 from workloads.super_resolution.photos.images import Image, generate_leaves, iter_folder_recursively
 from workloads.super_resolution.photos.resize import shrink
 
-_CHECKOUT = Path(__file__).parents[2]
 _CHIPS = ("core20_28nm", "core32_28nm")
 _ENERGY_PHOTOS = 5
 _COMMAND = "upscale of one megapixel"
 
 
-def time_commands(released: Path, photos: Sequence[Image], side: int, rounds: int, folder: Path) -> Row:
-    """Medians of the whole command, from a JPEG to a PNG file."""
-    tiny = shipped.write_mosaic(folder / "tiny.jpg", photos, (8, 8))
+def time_command(photos: Sequence[Image], side: int, rounds: int, folder: Path) -> Row:
+    """The median of the whole command, from a JPEG to a PNG file."""
+    shipped.run_upscale(shipped.write_mosaic(folder / "tiny.jpg", photos, (8, 8)))  # it compiles modules and kernels
     large = shipped.write_mosaic(folder / "large.jpg", photos, (side, side))
-    for checkout in (released, _CHECKOUT):
-        shipped.run_upscale(checkout, tiny)  # a first start also compiles modules and kernels
-    turns = [(*shipped.run_upscale(released, large), *shipped.run_upscale(_CHECKOUT, large)) for _ in range(rounds)]
-    peer_s, peer_mb, ours_s, ours_mb = zip(*turns, strict=True)
-    return {
-        "ours_s": statistics.median(ours_s),
-        "peer_s": statistics.median(peer_s),
-        "speedup": statistics.median(peer / ours for peer, ours in zip(peer_s, ours_s, strict=True)),
-        "peak_mb": max(ours_mb),
-        "peer_peak_mb": max(peer_mb),
-    }
+    times_s, peaks_mb = zip(*(shipped.run_upscale(large) for _ in range(rounds)), strict=True)
+    return {"ours_s": statistics.median(times_s), "peak_mb": max(peaks_mb)}
 
 
 def time_imdn(weights: Path, photos: Sequence[Image], size: tuple[int, int], rounds: int, folder: Path) -> Row:
@@ -117,7 +106,6 @@ def check_targets(rows: Sequence[Row]) -> list[Row]:
     return [
         must("fast network, Set5 x4, dB", mean("fast x4, Set5, clean", "psnr_db"), ">=", 30.95),
         must("its gain on noisy JPEGs over bicubic, dB", mean(f"fast x4, BSD, {NOISY_JPEG}", "gain_db"), ">=", 0.32),
-        must(f"{_COMMAND}: speed over 11feaa6a", mean(_COMMAND, "speedup"), ">=", 3),
         must(f"{_COMMAND}: peak memory, MB", mean(_COMMAND, "peak_mb"), "<=", 500),
         *(must(f"{row['variant']}: speed", row["speedup"], ">=", 1) for row in timed),
     ]
@@ -126,7 +114,6 @@ def check_targets(rows: Sequence[Row]) -> list[Row]:
 def main() -> None:
     """Run the benchmark."""
     options = make_parser(__doc__)
-    options.add_argument("--released", type=Path, help="a checkout of commit 11feaa6a")
     options.add_argument("--picture", type=Path, help="write the picture of the manual to this file")
     given = options.parse_args()
     torch.set_num_threads(1)
@@ -140,9 +127,8 @@ def main() -> None:
         photos = shipped.read_held_out_photos()
         seeds, side, sizes = shipped.SEEDS, 1000, {(256, 256): 9, (640, 480): 3}
     with tempfile.TemporaryDirectory() as work:
-        if given.released:  # this comes first, because the peak memory of a child is at least that of its parent
-            commands = partial(time_commands, given.released.resolve(), photos, side, len(seeds), Path(work))
-            ledger.once({"variant": _COMMAND, "seed": 0}, commands)
+        # This comes first, because the peak memory of a child is at least that of its parent.
+        ledger.once({"variant": _COMMAND, "seed": 0}, partial(time_command, photos, side, len(seeds), Path(work)))
         weights = find_weights(Path(work), quick=given.quick)
         for size, rounds in sizes.items():
             key = {"variant": f"IMDN on {size[0]}x{size[1]} pixels, beside int8", "seed": 0}

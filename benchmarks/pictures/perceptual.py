@@ -34,9 +34,9 @@ from benchmarks.pictures.integer import model_energy
 from benchmarks.pictures.judges import Judges
 from benchmarks.pictures.perceptual_twins import train_twin
 from benchmarks.pictures.shipped import read_photos, run_upscale, write_mosaic
+from benchmarks.support.commands import time_command
 from benchmarks.support.ledger import Ledger, Row, make_parser, mean_of, summarise
 from benchmarks.support.snn import timing
-from benchmarks.support.versions import time_command
 from workloads.readers.images import read_image, to_bytes
 from workloads.super_resolution.esrgan.losses import measure_texture_db
 from workloads.super_resolution.integer.model import IntegerUpscaler
@@ -168,7 +168,7 @@ def measure_twins(ledger: Ledger, judges: Judges, parts: Path, weights: Path) ->
 def measure_command(weights: Path, work: Path) -> Row:
     """`neurofed upscale` on a photo of one megapixel, with its start."""
     photo = write_mosaic(work / "large.jpg", read_photos()[-50:], (1000, 1000))
-    cpu_s, peak_mb = run_upscale(Path(__file__).parents[2], photo, f"--model={weights}")
+    cpu_s, peak_mb = run_upscale(photo, f"--model={weights}")
     return {"command_cpu_s": cpu_s, "peak_mb": peak_mb}
 
 

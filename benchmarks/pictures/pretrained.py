@@ -32,8 +32,8 @@ from support.results import finish, must
 import neurofed
 from benchmarks.pictures import domains
 from benchmarks.pictures.options import parse_options
+from benchmarks.support.commands import time_command
 from benchmarks.support.ledger import Ledger, Row, mean_of, subtract, summarise
-from benchmarks.support.versions import time_command
 from neuro_engine.chip import Chip
 from neuro_engine.core_group import CoreGroup
 from neurofed.options.spec import DEFAULT_CHIP

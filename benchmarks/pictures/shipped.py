@@ -1,11 +1,10 @@
-"""The shipped upscalers with single spikes: quality on clean and degraded images, CPU time and memory.
+"""The shipped upscalers with single spikes: quality on clean and degraded images, and memory.
 
 The images are Set5 and the last 50 of BSD200, both in `NEUROFED_DATA`. Nothing was trained on them, but the last
 stage of x4 was added with Set5 in view. They are reduced bicubically, and then degraded. Each one was trained once;
 the seeds are those of the noise.
-`--released` is a checkout of commit 56632f8, whose command is timed in turns with ours.
 
-python -m benchmarks.pictures.shipped [--released FOLDER] [--quick] [--json FILE] [--keep FILE]
+python -m benchmarks.pictures.shipped [--quick] [--json FILE] [--keep FILE]
 """
 
 from __future__ import annotations
@@ -44,8 +43,7 @@ from workloads.super_resolution.photos.resize import enlarge, shrink
 
 SEEDS = (0, 1, 2)
 NOISY_JPEG = "noise 5, JPEG 60"
-_HELD_OUT_IMAGES, _TIMINGS = 50, 5
-_CHECKOUT = Path(__file__).parents[2]
+_HELD_OUT_IMAGES = 50
 
 
 def _add_noise(low: Image, rng: np.random.Generator, deviation: float) -> Image:
@@ -93,11 +91,11 @@ def measure_quality(enlarger: Enlarger, photos: Sequence[Image], degradation: st
     }
 
 
-def run_upscale(checkout: Path, source: Path, *options: str) -> tuple[float, float]:
+def run_upscale(source: Path, *options: str) -> tuple[float, float]:
     """CPU seconds and peak megabytes of the command on one thread. It writes a PNG file."""
     command = [sys.executable, "-m", "neurofed", "upscale", str(source), "-o", str(source.with_name("out.png"))]
-    environment = {**os.environ, "PYTHONPATH": str(checkout), "OMP_NUM_THREADS": "1"}
-    with subprocess.Popen([*command, *options], cwd=checkout, env=environment, stdout=subprocess.DEVNULL) as process:
+    environment = {**os.environ, "OMP_NUM_THREADS": "1"}
+    with subprocess.Popen([*command, *options], env=environment, stdout=subprocess.DEVNULL) as process:
         _, status, usage = os.wait4(process.pid, 0)
     if status:
         raise RuntimeError(f"{command} failed with the status {status}")
@@ -114,26 +112,10 @@ def write_mosaic(path: Path, photos: Sequence[Image], size: tuple[int, int]) -> 
     return path
 
 
-def measure_time(released: Path, photos: Sequence[Image], size: tuple[int, int], folder: Path) -> Row:
-    """CPU seconds for each megapixel written at x4, without the start: the time for a tiny image is subtracted."""
-    large, tiny = write_mosaic(folder / "large.jpg", photos, size), write_mosaic(folder / "tiny.jpg", photos, (8, 8))
-    megapixels, row = 16 * size[0] * size[1] / 1e6, {}
-    for name, checkout in (("released", released), ("ours", _CHECKOUT)):
-        options = ("--model", STUDENTS[4]) if name == "ours" else ()
-        run_upscale(checkout, tiny, *options)  # a first start also compiles modules and kernels
-        row[f"{name}_start_cpu_s"] = run_upscale(checkout, tiny, *options)[0]
-        row[f"{name}_cpu_s_per_mp"] = (
-            run_upscale(checkout, large, *options)[0] - row[f"{name}_start_cpu_s"]
-        ) / megapixels
-    return {**row, "speedup": row["released_cpu_s_per_mp"] / row["ours_cpu_s_per_mp"]}
-
-
 def measure_memory(photos: Sequence[Image], size: tuple[int, int]) -> Row:
     """The whole command at x2."""
     with tempfile.TemporaryDirectory() as folder:
-        cpu_s, peak_mb = run_upscale(
-            _CHECKOUT, write_mosaic(Path(folder, "phone.jpg"), photos, size), "--model", STUDENTS[2]
-        )
+        cpu_s, peak_mb = run_upscale(write_mosaic(Path(folder, "phone.jpg"), photos, size), "--model", STUDENTS[2])
     return {"command_cpu_s": cpu_s, "peak_mb": peak_mb}
 
 
@@ -147,29 +129,24 @@ def write_picture(path: Path, enlarger: Enlarger) -> None:
 def check_targets(rows: Sequence[Row]) -> list[Row]:
     """The targets."""
     noisy = partial(mean_of, rows, f"x4, BSD, {NOISY_JPEG}")
-    speedups = [row["speedup"] for row in rows if row["variant"] == "time"]
-    speedup = statistics.median(speedups) if speedups else None
     return [
         must("shipped student, Set5 x4, clean, dB", mean_of(rows, "x4, Set5, clean", "psnr_db"), ">=", 30.9),
         must("the same student, noise 5 and JPEG 60, gain over bicubic, dB", noisy("gain_db"), ">=", 0.6),
         must("noise 5 and JPEG 60, images that gain, %", noisy("gaining_percent"), ">=", 95),
-        must("CPU time for a megapixel written, 56632f8 over ours, median", speedup, ">=", 1.5),
         must("peak memory for 12 megapixels at x2, MB", mean_of(rows, "12 megapixels", "peak_mb"), "<=", 1000),
     ]
 
 
 def main() -> None:
     """Run the benchmark."""
-    options = make_parser(__doc__)
-    options.add_argument("--released", type=Path, help="a checkout of commit 56632f8")
-    given = options.parse_args()
+    given = make_parser(__doc__).parse_args()
     torch.set_num_threads(1)
     ledger, seeds = Ledger.open(given.keep), SEEDS[:1] if given.quick else SEEDS
     if given.quick:
         set5 = photos = [generate_leaves(0, 0, 64)]
     else:
         set5, photos = list(iter_folder_recursively(data_folder() / "sr" / "Set5")), read_held_out_photos()
-    timed_size, phone_size = ((64, 48), (64, 48)) if given.quick else ((640, 480), (4032, 3024))
+    phone_size = (64, 48) if given.quick else (4032, 3024)
     # This comes first, because the peak memory of a child is at least that of its parent.
     ledger.once({"variant": "12 megapixels", "seed": 0}, partial(measure_memory, photos, phone_size))
     clean, x4, x2 = (
@@ -185,10 +162,6 @@ def main() -> None:
                 ledger.once({"variant": f"{name}, BSD, {degradation}", "seed": seed}, work)
     halved = partial(measure_quality, replace(x4, halve=True), set5, "clean", 0)
     ledger.once({"variant": "x4 halved, Set5, clean", "seed": 0}, halved)
-    with tempfile.TemporaryDirectory() as folder:
-        for seed in range(1 if given.quick else _TIMINGS) if given.released else ():
-            timing = partial(measure_time, given.released.resolve(), photos[seed:], timed_size, Path(folder))
-            ledger.once({"variant": "time", "seed": seed}, timing, alone=True)
     rows = ledger.everything()
     finish("pictures.shipped", given, seeds, summarise(rows), check_targets(rows))
 

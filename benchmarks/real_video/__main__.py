@@ -18,13 +18,11 @@ from benchmarks.support.ledger import Ledger, Row, make_parser
 PARTS = (
     "gestures",
     "recordings",
-    "colour_variants",
     "fusion",
     "loose_clips",
     "classification",
     "captioning",
     "captioning_pretrained",
-    "long_video",
     "events",
 )
 """Modules with `measure(ledger, work, seeds, quick)`, which returns the rows and the targets."""

@@ -11,7 +11,6 @@ REPEATED_TARGETS: Final[Mapping[str, Sequence[str]]] = {
     "suite.video": ("msr-action3d, fine-tuned, accuracy", "ucf-exercises, fused, accuracy"),
     "suite.captions": ("msvd514, clip: CIDEr-D",),
     "suite.images": ("signs, accuracy",),
-    "suite.resnet18": ("resnet18-counts, test accuracy", "resnet18-counts, modelled energy of the run, J"),
     "suite.upscaling": ("camera, LPIPS after the federation",),
 }
 """For each benchmark of the suite that repeats a record, the names that its targets have in its record."""

@@ -68,5 +68,15 @@ class Table:
         return f"{text} ({low} to {high})"
 
 
+def format_whole(value: float) -> str:
+    """The value without decimals."""
+    return f"{value:.0f}"
+
+
+def format_hundredths(value: float) -> str:
+    """The value with two decimals."""
+    return f"{value:.2f}"
+
+
 def _name(key: str, value: object) -> str:
     return value if isinstance(value, str) else f"{key.replace('_', ' ')}: {value}"

@@ -35,8 +35,8 @@ _SKEW: Final = (
     "seed decided which presets end with a head refit."
 )
 _WITHOUT_SCORES: Final = (
-    "aggregation caption_reading chip_model first_runs inference installation interoperability meter preset_step "
-    "binary_step exports links simulate train_step video_reading folder_reading"
+    "aggregation binary_step chip_model exports inference interoperability links meter preset_step simulate "
+    "train_step video_reading"
 )
 """Benchmarks of speed, cost or correctness."""
 
@@ -49,9 +49,6 @@ TUNING: Final[Mapping[str, Tuning]] = {
     ),
     "suite.captions": Tuning("test data", _CAPTIONS),
     "suite.images": Tuning("test data", _FINE_TUNED),
-    "suite.resnet18": Tuning(
-        "validation data", "Held-out images choose the round. The learning rate and the batch size are not tuned."
-    ),
     "suite.skew": Tuning(
         "test data",
         "Validation images chose the head, but its prototypes were also scored on test images. The learning rate and "
@@ -65,13 +62,6 @@ TUNING: Final[Mapping[str, Tuning]] = {
         "and batch size of `resnet18-counts` are not tuned either, and its ReLU network shares them. The table of "
         "trials chose the settings for enlarged images. Only the batch size makes a clear difference in that table, so "
         "that run keeps its augmentation.",
-    ),
-    "binary_step.accuracy": Tuning("nothing to choose", "Both versions have the preset's settings."),
-    "fine_tuning.ablation": Tuning(
-        "validation data", "The scores are on the same validation images. No test image is read."
-    ),
-    "pictures.camera_noise": Tuning(
-        "nothing to choose", "This is a single trial, and no shipped network comes from it."
     ),
     "pictures.integer": Tuning(
         "validation data", "The photos that chose them include the first 12 of BSD200, and no test image."
@@ -135,8 +125,6 @@ TUNING: Final[Mapping[str, Tuning]] = {
         "test data", "The method was tuned on these ten images. The record `pictures` scores it on other images."
     ),
     "rare_classes": Tuning("validation data", "A third of the training images chose how strongly to balance."),
-    "stage_heads": Tuning("validation data", "Each seed has other validation examples. No test example is read."),
-    "batch_norms": Tuning("nothing to choose", "The rule for recomputing the statistics is not tuned."),
     "skew": Tuning(
         "test data",
         f"{_SKEW} The same data chose FedProx's mu. The central worker has the preset's settings, and is not tuned.",
@@ -147,14 +135,9 @@ TUNING: Final[Mapping[str, Tuning]] = {
         "the prototype was scored on the test clips, and so were runs with another weight. The test clips also choose "
         "the best worker alone.",
     ),
-    "kinetics_captions": Tuning(
-        "validation data",
-        "Both variants use the settings of the preset `clip`, which favours the variant without X-CLIP.",
-    ),
     "pauses": Tuning(
         "validation data", "Validation clips chose the codec. Training clips chose the thresholds for movement."
     ),
-    "stopped_runs": Tuning("nothing to choose"),
     "non_iid": Tuning(
         "test data",
         f"The `lr` of `fedadam` is the best of three values. The other rules are not tuned. {_NO_VALIDATION_CLIPS}",

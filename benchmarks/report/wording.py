@@ -6,9 +6,6 @@ import re
 import tomllib
 from functools import cache
 from pathlib import Path
-from typing import Any
-
-from benchmarks.report.origins import RELEASES
 
 
 def read_text(file_name: str) -> str:
@@ -33,11 +30,6 @@ def load_reasons() -> dict[str, dict[str, str]]:
     return tomllib.loads(read_text("reasons.toml"))
 
 
-def load_retired_targets() -> list[dict[str, Any]]:
-    """The targets that no benchmark checks any more, each with its last result and the reason."""
-    return list(tomllib.loads(read_text("retired.toml"))["targets"])
-
-
 def load_notes() -> dict[str, str]:
     """The text below a benchmark's tables, by its name."""
     _, *parts = re.split(r"^## (\S+)$", read_text("notes.md.in"), flags=re.MULTILINE)
@@ -45,7 +37,8 @@ def load_notes() -> dict[str, str]:
 
 
 def reword(benchmark: str, label: str) -> str:
-    """The stored name of a row, column or target in plain words. A release's commit becomes its version."""
-    words = {commit: f"version {version}" for version, commit in RELEASES.items()} | load_labels().get(benchmark, {})
+    """The stored name of a row, column or target in plain words."""
+    if not (words := load_labels().get(benchmark)):
+        return label
     phrases = "|".join(map(re.escape, sorted(words, key=len, reverse=True)))
     return re.sub(rf"(?<![\w-])(?:{phrases})(?![\w-])", lambda found: words[found[0]], label)

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import ast
 import json
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 from functools import partial
 from itertools import groupby
 from pathlib import Path
@@ -19,12 +19,11 @@ from support.results import format_value, list_commits
 
 from benchmarks.report import wording
 from benchmarks.report.current_rows import Result, merge_results
-from benchmarks.report.highlights import list_highlights
 from benchmarks.report.origins import NEXT_RELEASE, list_result_files, load_origins
 from benchmarks.report.readme import render_results
 from benchmarks.report.repeated_targets import drop_repeated_targets, list_repeats
 from benchmarks.report.result_table import Table
-from benchmarks.report.tables import TABLES
+from benchmarks.report.tables import CHAPTERS, TABLES
 from benchmarks.report.tuning import TUNING
 from benchmarks.suite import SUITE
 from benchmarks.support.figures import TEMPLATES
@@ -52,29 +51,9 @@ _TUNING_LEADS: Final = {
 }
 _DEFAULT_REASONS: Final = {_MISSED: "The cause is not known.", _NOT_MEASURED: "The stored run left this case out."}
 
-SUBJECTS: Final[Mapping[str, str]] = {
-    "The main job and the presets": "main_job suite",
-    "Images": "paper_federation binary_resnet pretrained clip fine_tuning backbone_conversion evaluation rare_classes",
-    "Videos and captions": "real_video kinetics kinetics_captions pauses",
-    "Super-resolution and interpolation": "pictures tad_sr interpolation",
-    "The papers' parts": "paper_parts",
-    "Federated learning": (
-        "skew stage_heads stopped_runs batch_norms non_iid continual adaptation codecs aggregation links simulate "
-        "published"
-    ),
-    "Privacy and attacks": "private_accuracy private_workers byzantine",
-    "The chip": "paper_chip chip_model",
-    "Speed": (
-        "train_step preset_step binary_step installation first_runs inference caption_reading video_reading "
-        "folder_reading"
-    ),
-    "Other libraries": "meter interoperability exports from_ann",
-}
-"""The benchmarks of each chapter, in order. A part, such as `pictures.integer`, follows its benchmark."""
-
 
 def load_results() -> list[Result]:
-    """The saved results with their origins, in the order of `SUBJECTS`. No target occurs twice."""
+    """The saved results with their origins, in the order of `TABLES`. No target occurs twice."""
     origins = load_origins()
     found = [{**json.loads(path.read_text()), "folder": path.parent.name} for path in list_result_files()]
     for result in found:
@@ -82,61 +61,49 @@ def load_results() -> list[Result]:
             commit: origins.get(f"{result['name']} {commit}", {"version": NEXT_RELEASE})
             for commit in list_commits(result)
         }
-    order = " ".join(SUBJECTS.values()).split()
-    found.sort(key=lambda result: (order.index(result["name"].partition(".")[0]), result["name"]))
+    found.sort(key=lambda result: list(TABLES).index(result["name"]))
     return drop_repeated_targets(found)
 
 
 def _find_subject(result: Result) -> str:
-    return next(subject for subject, names in SUBJECTS.items() if result["name"].partition(".")[0] in names.split())
+    return next(subject for subject, tables in CHAPTERS.items() if result["name"] in tables)
 
 
 def render_markdown(found: Sequence[Result]) -> str:
-    """The report: the headline figures, and the benchmarks of the suite."""
+    """The report: the main results, and the benchmarks of the suite with their misses."""
+    suite = [result for result in found if result["name"] in SUITE]
+    records = [result for result in found if result["name"] not in SUITE]
     lines = [
         "# Benchmarks",
         "",
         "This page has the results of the *suite*: the benchmarks that `make bench` repeats for each release.",
         "Baselines, long runs and other stored studies are called [records](records.md).",
-        "`make report` writes both pages from the stored results.",
-        "",
-        "The page also lists the [missed targets](#missed-targets) of all benchmarks.",
         "Further sections explain [how to read the results](#how-to-read-the-results),",
         "[how to repeat them](#repeat-the-benchmarks), and [which data sets](#data-sets) they need.",
         "",
-        "## Comparisons with baselines",
+        "## The main results",
         "",
-        "[The README](../README.md#results) has the main results. This table adds comparisons from the records.",
-        "",
-        *_render_summary(found),
+        render_main_results(found).replace("](docs/", "](../docs/").replace("](benchmarks/", "]("),
         "",
         "## Missed targets",
         "",
-        _count_targets(found),
+        f"The suite has {_count_targets(suite)}. Accuracies are fractions here, so 0.01 is one percentage point.",
+        "",
+        *_table(
+            ["benchmark", *_TARGET_COLUMNS, "reason"],
+            [[_link_section(result["name"]), *row] for result in suite for row in _explain_open_targets(result)],
+        ),
+        "",
+        f"The records have {_count_targets(records)}. [Each record](records.md) lists its own misses.",
         "A target that both the suite and a record check counts once, with the suite's result.",
-        "Accuracies are fractions here, so 0.01 is one percentage point.",
         "",
-        *_render_open_targets(found),
-        "",
-        "Two more kinds of misses are not in the table:",
-        "",
-        "* Speeds depend on the processor. An Intel Xeon misses [some targets of the training step](#preset_step).",
-        "* The container images have 1.5 GB, and their target is 1.3 GB. A system test checks that target.",
-        "  torch takes 0.5 GB of an image, and the other Python packages take 0.9 GB (measured).",
-        "",
-        "## Retired targets",
-        "",
-        "We keep a target if a user would feel its miss, for example as a worse model, a longer wait or more memory.",
-        "Such a target stays even if it is missed only narrowly.",
-        "No user would feel a miss of the targets below, so the counts above leave them out.",
-        "The benchmarks still measure these figures.",
-        "",
-        *_render_retired_targets(),
+        "A system test checks one more target, and it is missed: the container images have 1.5 GB instead of 1.3 GB.",
+        "torch takes 0.5 GB of an image, and the other Python packages take 0.9 GB (measured).",
         "",
         wording.read_text("reading.md.in"),
         "## The suite",
         "",
-        *_render_chapters([result for result in found if result["name"] in SUITE], found),
+        *_render_chapters(suite, found),
     ]
     return "\n".join([*lines, "", wording.read_text("repeat.md.in")])
 
@@ -182,33 +149,19 @@ def _render_chapters(shown: Sequence[Result], found: Sequence[Result]) -> list[s
 
 def _count_targets(found: Sequence[Result]) -> str:
     verdicts = [verdict for result in found for *_, verdict in _list_open_targets(result)]
-    listed = f"the {verdicts.count(_MISSED)} that were missed"
-    if unmeasured := verdicts.count(_NOT_MEASURED):
-        listed += f", and the {unmeasured} that were not measured"
-    return (
-        f"The benchmarks have {sum(len(result['must']) for result in found)} targets. This report lists {listed}. "
-        "The results files also have those that were met."
-    )
+    text = f"{sum(len(result['must']) for result in found)} targets, with {verdicts.count(_MISSED)} missed"
+    unmeasured = verdicts.count(_NOT_MEASURED)
+    return f"{text} and {unmeasured} not measured" if unmeasured else text
 
 
-def _render_open_targets(found: Sequence[Result]) -> list[str]:
-    reasons = wording.load_reasons()
+def _explain_open_targets(result: Result) -> list[list[str]]:
+    """The `_TARGET_COLUMNS` in plain words, and the reason."""
+    known = wording.load_reasons().get(result["name"], {})
     rows = []
-    for result in found:
-        name = result["name"]
-        known = reasons.get(name, {})
-        for target, limit, value, verdict in _list_open_targets(result):
-            reason = next((text for part, text in known.items() if part in target), _DEFAULT_REASONS[verdict])
-            rows.append([_link_section(name), wording.reword(name, target), limit, value, verdict, reason])
-    return _table(["benchmark", *_TARGET_COLUMNS, "reason"], rows)
-
-
-def _render_retired_targets() -> list[str]:
-    rows = [
-        [_link_section(retired["benchmark"]), retired["target"], retired["result"], retired["reason"]]
-        for retired in wording.load_retired_targets()
-    ]
-    return _table(["benchmark", "retired target", "last result", "why it was retired"], rows)
+    for target, limit, value, verdict in _list_open_targets(result):
+        reason = next((text for part, text in known.items() if part in target), _DEFAULT_REASONS[verdict])
+        rows.append([wording.reword(result["name"], target), limit, value, verdict, reason])
+    return rows
 
 
 def _render_result(result: Result, found: Sequence[Result]) -> list[str]:
@@ -225,9 +178,12 @@ def _render_result(result: Result, found: Sequence[Result]) -> list[str]:
         lines += ["", f"**{table.title}** ({table.source})", "", *_table(["", *columns], cells)]
     if note := wording.load_notes().get(name):
         lines += ["", note]
-    if verdicts := [verdict for *_, verdict in _list_open_targets(result)]:
-        counts = ", ".join(f"{verdicts.count(verdict)} {verdict.lower()}" for verdict in dict.fromkeys(verdicts))
-        lines += ["", f"[Targets](report.md#missed-targets): {len(result['must']) - len(verdicts)} met, {counts}."]
+    if open_targets := _explain_open_targets(result):
+        counted = f"This benchmark has {_count_targets([result])}."
+        if name in SUITE:
+            lines += ["", f"{counted} [The table of misses](#missed-targets) gives the reasons."]
+        else:
+            lines += ["", counted, "", *_table([*_TARGET_COLUMNS, "reason"], open_targets)]
     return lines
 
 
@@ -236,23 +192,15 @@ def _describe_tuning(result: Result) -> str:
     return f"{_TUNING_LEADS[data]} {reason}".strip()
 
 
-def _render_summary(found: Sequence[Result]) -> list[str]:
-    by_name = merge_results(found)
-    rows = []
-    for one in list_highlights(by_name):
-        version = _describe_span(by_name[one.benchmark], "version")
-        rows.append([one.subject, one.ours, one.peer, one.theirs, _link_section(one.benchmark), version])
-    return _table(["", "NeuroFed", "baseline", "its result", "benchmark", "version"], rows)
-
-
-def render_highlights(found: Sequence[Result]) -> str:
-    """The README's results."""
+def render_main_results(found: Sequence[Result]) -> str:
+    """The results with which the README and the report open."""
     return render_results(merge_results(found))
 
 
 def render_html(found: Sequence[Result]) -> str:
     """The report as one page that loads no other files, in the style of a run's report."""
-    about, sections = f"{_ABOUT_PAGE} {_count_targets(found)}", [_build_section(result) for result in found]
+    about = f"{_ABOUT_PAGE} The benchmarks have {_count_targets(found)}."
+    sections = [_build_section(result) for result in found]
     return TEMPLATES.render("benchmarks.html", style=read_style(), about=about, sections=sections)
 
 
@@ -377,7 +325,7 @@ def main() -> None:
     write_atomically(HERE / "records.md", render_records(found).encode(), PUBLIC)
     before, mark, rest = README.read_text().partition("<!-- measured -->\n")
     _, end, after = rest.partition("<!-- end -->")
-    write_atomically(README, f"{before}{mark}{render_highlights(found)}\n{end}{after}".encode(), PUBLIC)
+    write_atomically(README, f"{before}{mark}{render_main_results(found)}\n{end}{after}".encode(), PUBLIC)
     PAGE.parent.mkdir(exist_ok=True)
     write_atomically(PAGE, render_html(found).encode(), PUBLIC)
     print(f"{HERE / 'report.md'}\n{PAGE}")

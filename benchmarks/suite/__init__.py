@@ -2,9 +2,9 @@
 
 from typing import Final
 
-WHOLE: Final = ("main_job", "paper_chip", "preset_step", "binary_step", "inference", "first_runs", "links")
+WHOLE: Final = ("main_job", "paper_chip", "preset_step", "binary_step", "inference", "links")
 """Benchmarks that are repeated with their peers."""
-PRESETS: Final = ("suite.video", "suite.captions", "suite.images", "suite.resnet18", "suite.skew", "suite.upscaling")
+PRESETS: Final = ("suite.video", "suite.captions", "suite.images", "suite.skew", "suite.upscaling")
 """These keep their finished rows. All but `suite.skew` repeat only NeuroFed's own rows of a record, and README and
 manual show them beside the record's baselines."""
 SUITE: Final = (*WHOLE, *PRESETS)

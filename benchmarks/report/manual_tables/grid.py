@@ -81,13 +81,3 @@ def _describe_seeds(cells: Sequence[ResultCell]) -> str:
 
 def _describe_versions(cells: Sequence[ResultCell]) -> str:
     return ", ".join(sorted({version for cell in cells for version in cell.versions}, key=Version))
-
-
-def format_whole(value: float) -> str:
-    """The value without decimals."""
-    return f"{value:.0f}"
-
-
-def format_hundredths(value: float) -> str:
-    """The value with two decimals."""
-    return f"{value:.2f}"

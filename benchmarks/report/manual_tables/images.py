@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from typing import Final
 
-from benchmarks.report.manual_tables.grid import Benchmarks, ResultRows, ResultTable, format_whole
+from benchmarks.report.manual_tables.grid import Benchmarks, ResultRows, ResultTable
+from benchmarks.report.result_table import format_whole
 from neurofed import units
 
 _SET_LABELS: Final = {"blood": "blood cells", "signs": "traffic signs", "trashnet": "photos of waste"}

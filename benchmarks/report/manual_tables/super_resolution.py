@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from benchmarks.report.manual_tables.grid import Benchmarks, ResultTable, format_hundredths, format_whole
+from benchmarks.report.manual_tables.grid import Benchmarks, ResultTable
+from benchmarks.report.result_table import format_hundredths, format_whole
 
 _SIGNED = "{:+.2f}".format
 

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from benchmarks.report.baseline_names import name_best_alone
-from benchmarks.report.manual_tables.grid import Benchmarks, ResultRows, ResultTable, format_hundredths, format_whole
+from benchmarks.report.manual_tables.grid import Benchmarks, ResultRows, ResultTable
+from benchmarks.report.result_table import format_hundredths, format_whole
 
 
 def tabulate_moving_digits(benchmarks: Benchmarks) -> ResultTable:
@@ -23,9 +23,7 @@ def tabulate_gestures(benchmarks: Benchmarks) -> ResultTable:
     lines = {
         "**`fine-tuned`**": [ours.average()],
         "its round 0, before backpropagation": [ours.average("round_0")],
-        f"the {name_best_alone(benchmarks['real_video'].rows)}": [
-            _select_gestures(benchmarks, "best worker alone").average()
-        ],
+        "the best worker alone": [_select_gestures(benchmarks, "best worker alone").average()],
         "the same network with ReLUs and batch norms": [_select_gestures(benchmarks, "ReLU twin").average()],
     }
     return ResultTable(["model", "test accuracy (measured)"], lines)

@@ -44,7 +44,7 @@ def test_the_committed_report_is_that_of_the_committed_results() -> None:
     found = writer.load_results()
     assert writer.render_markdown(found) == (writer.HERE / "report.md").read_text(), "run `make report`"
     assert writer.render_records(found) == (writer.HERE / "records.md").read_text(), "run `make report`"
-    assert f"<!-- measured -->\n{writer.render_highlights(found)}\n<!-- end -->" in writer.README.read_text(), (
+    assert f"<!-- measured -->\n{writer.render_main_results(found)}\n<!-- end -->" in writer.README.read_text(), (
         "run `make report`"
     )
 
@@ -54,7 +54,7 @@ def test_every_missed_target_is_in_the_report_and_on_the_page() -> None:
     found = writer.load_results()
     missed = sum(not entry["met"] and entry["value"] is not None for result in found for entry in result["must"])
     assert missed > 0
-    assert writer.render_markdown(found).count("| MISSED |") == missed
+    assert render_both(found).count("| MISSED |") == missed
     assert writer.render_html(found).count(">MISSED</span>") == missed
 
 
@@ -69,11 +69,10 @@ def test_met_targets_are_left_out_and_missed_ones_differ_from_unmeasured_ones() 
     text, page = render_both(found), writer.render_html(found)
     assert "| boards | >= 5 | 4 | MISSED | The cause is not known. |\n" in text
     assert "| rounds | == 400 |  | not measured |" in text
-    assert "1 met, 1 missed, 1 not measured." in text
     assert page.count(">MISSED</span>") == page.count(">not measured</span>") == 1
     for report in (text, page):
         assert "a met target" not in report
-        assert "have 3 targets. This report lists the 1 that were missed, and the 1 that were not measured." in report
+        assert " 3 targets, with 1 missed and 1 not measured." in report
 
 
 @pytest.mark.slow
@@ -180,19 +179,12 @@ def test_a_target_that_the_suite_repeats_counts_once() -> None:
         assert not {target["name"] for target in loaded[record]["must"]} & set(repeated), name
 
 
-def test_no_stored_result_has_a_retired_target() -> None:
-    targets = {(result["name"], target["name"]) for result in writer.load_results() for target in result["must"]}
-    for retired in wording.load_retired_targets():
-        assert not targets & {(retired["benchmark"], name) for name in retired["names"]}
-
-
 @pytest.mark.parametrize(
     ("name", "stored", "shown"),
     [
         ("skew", "gtsrb32, even, trial of last sums", "gtsrb32, IID, trial of the final head refit"),
         ("skew", "seven uneven classes", "seven uneven classes"),
-        ("suite.resnet18", "resnet18-counts, test accuracy", "resnet18-counts, test accuracy"),
-        ("clip", "even, 4d13a6c4", "even, version 0.5"),
+        ("clip", "even", "even"),
     ],
 )
 def test_only_whole_phrases_of_the_same_benchmark_are_reworded(name: str, stored: str, shown: str) -> None:

@@ -56,7 +56,7 @@ def test_a_repeated_row_stands_beside_the_recorded_baseline():
     key = {"record": "real_video", "part": "gestures", "variant": "fine-tuned", "set": "msr-action3d", "commit": "new"}
     rows = [{**key, "seed": seed, "accuracy": 0.123, "round_0": 0.1} for seed in range(3)]
     found = [first, {**first, "name": "suite.video", "rows": rows, "origins": {"new": {"version": "9.9"}}}, *others]
-    highlights = writer.render_highlights(found)
+    highlights = writer.render_main_results(found)
     (record,) = (result for result in found if result["name"] == "real_video")
     (alone,) = (row["accuracy"] for row in record["rows"] if row.get("gestures") == "best worker alone")
     assert f"| **12.3 %** | {100 * alone:.1f} % | 10.0 % |" in highlights

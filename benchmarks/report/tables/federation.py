@@ -1,0 +1,207 @@
+"""The tables of the chapter "Federated learning"."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Final
+
+from benchmarks.report.derived_rows import average, keep
+from benchmarks.report.result_table import Table, format_whole
+from neurofed import units
+
+TABLES: Final[Mapping[str, Sequence[Table]]] = {
+    "skew": tuple(
+        Table(
+            f"Accuracy on {part} data",
+            "measured",
+            ("set", "split", "variant", "mu"),
+            {"accuracy_before_sums": "before the final head refit", "accuracy": "after it"},
+            only={"scored_on": part},
+            show=units.percent,
+            derive=average("set", "split", "variant", "mu", "scored_on"),
+        )
+        for part in ("test", "validation")
+    ),
+    "non_iid": (
+        Table(
+            "Accuracy by partition: mean of three seeds (lowest to highest)",
+            "measured",
+            ("data", "variant"),
+            {"accuracy_measured": ""},
+            "partition",
+            spread=("least", "most"),
+            show=units.percent,
+        ),
+    ),
+    "continual": (
+        *(
+            Table(title, source, ("change", "method"), {key: ""}, across="seed")
+            for title, source, key in (
+                ("Accuracy on the changed data", "measured", "accuracy_new"),
+                ("Accuracy on the original data", "measured", "accuracy_old"),
+                ("Energy of a round, mJ", "modelled", "round_energy_mj_modelled"),
+            )
+        ),
+        Table(
+            "Time of a prediction at the 95th percentile, ms, mean of the seeds",
+            "measured",
+            ("way",),
+            {"idle_p95_ms": "idle", "training_p95_ms": "during training"},
+            derive=average("way"),
+        ),
+        Table(
+            "Memory in a continual run, MiB",
+            "measured",
+            ("process",),
+            {"rss_mib_last": "at the end", "grown_mib": "growth"},
+        ),
+        Table(
+            "A continual run whose processes are killed",
+            "counted",
+            ("rounds",),
+            {"kills": "kills", "rounds_repeated": "rounds repeated", "rounds_lost": "rounds lost"},
+        ),
+    ),
+    "adaptation": (
+        *(
+            Table(
+                f"Accuracy in the {scene} scene",
+                "measured",
+                ("variant",),
+                {
+                    f"{scene}_before": "before the training cycle",
+                    f"{scene}_burst": "after it",
+                    f"{scene}_new_run": "a new run",
+                    f"{scene}_central": "central ridge head",
+                },
+                only={"seeds": 3},
+                show=units.percent,
+            )
+            for scene in ("new", "old")
+        ),
+        Table(
+            "Balanced accuracy after the training cycle",
+            "measured",
+            ("variant",),
+            {"new_burst_balanced": "in the new scene", "old_burst_balanced": "in the old scene"},
+            only={"seeds": 3},
+            show=units.percent,
+        ),
+        Table(
+            "Videos at night, before and after 20 labels",
+            "measured",
+            ("variant",),
+            {
+                "night_before_unknown": "unknown before",
+                "night_unknown": "unknown after",
+                "night_before_accuracy": "accuracy before",
+                "night_accuracy": "accuracy after",
+                "day_accuracy": "accuracy by day",
+            },
+            only={"seeds": 3},
+            show=units.percent,
+        ),
+        Table(
+            "Share of a core for a camera with Motion JPEG",
+            "measured",
+            ("variant",),
+            {"cores": "a worker", "cores_without_skipping": "without skipping frames"},
+            only={"seeds": 3},
+            show=units.percent,
+        ),
+    ),
+    "codecs": (
+        Table(
+            "Accuracy and compression, means of three seeds",
+            "measured",
+            ("codec", "rounds"),
+            {
+                "accuracy": "accuracy",
+                "less_than_dense": "accuracy lost against dense",
+                "times_less_up": "compression of uploads",
+                "times_less_down": "compression of downloads",
+            },
+            only={"seeds": 3},
+        ),
+        Table(
+            "CPU time for a model of 24 MB, s",
+            "measured",
+            ("codec",),
+            {"encode_cpu_s": "encoding", "decode_cpu_s": "decoding"},
+        ),
+    ),
+    "aggregation": (
+        Table("FedAvg: GB of updates per second", "measured", ("fedavg",), {"gb_per_s": ""}, "updates", drawn=True),
+        Table(
+            "FedAvg: peak extra memory, in multiples of the model's size",
+            "measured",
+            ("fedavg",),
+            {"extra_models": ""},
+            "updates",
+        ),
+        Table(
+            "Number of different models if the updates arrive in different orders",
+            "counted",
+            ("rule",),
+            {"bit_patterns": ""},
+            "orders",
+        ),
+    ),
+    "links": (
+        Table(
+            "Time of a round without training",
+            "measured",
+            ("variant", "peer"),
+            {"round_s": "s", "peer_round_s": "baseline, s", "round_ratio": "relative to the baseline"}
+            | {
+                "download_ratio": "longest download, relative to the baseline",
+                "upload_ratio": "longest upload, relative to the baseline",
+            },
+        ),
+        Table("The aggregator's added memory", "measured", ("variant",), {"added_mib": "MiB"}),
+        Table("Bytes of all five workers", "measured", ("variant",), {"download_mb": "MB down", "upload_mb": "MB up"}),
+    ),
+    "simulate": (
+        Table(
+            "CPU time of a round relative to a hand-written loop, lower is faster",
+            "measured",
+            ("way",),
+            {"ratio_to_hand": ""},
+            "row",
+            drawn=True,
+        ),
+        Table(
+            "CPU time of a round, s",
+            "measured",
+            ("way",),
+            {"round_cpu_s": "Flower", "ours_cpu_s": "NeuroFed"},
+            derive=keep("way", "Flower's Ray engine, same apps"),
+        ),
+        Table(
+            "A tree of aggregators, against one aggregator",
+            "counted",
+            ("row",),
+            {
+                "differing_bits": "different bits",
+                "bytes_up_per_aggregator": "bytes that an aggregator sends up",
+                "bytes_up_of_its_workers": "bytes of its workers",
+            },
+        ),
+    ),
+    "published": (
+        Table(
+            "Accuracy, mean over seeds",
+            "measured",
+            ("variant",),
+            {"accuracy": "NeuroFed", "peer_accuracy": "SpikingJelly"},
+            show=units.percent,
+        ),
+        Table(
+            "Memory and time of a worker's round",
+            "measured",
+            ("variant",),
+            {"peak_mib": "peak memory, MiB", "worker_s": "seconds"},
+            show=format_whole,
+        ),
+    ),
+}

@@ -1,0 +1,105 @@
+"""The tables of the chapter "Speed"."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Final
+
+from benchmarks.report.result_table import Table, format_hundredths, format_whole
+
+TABLES: Final[Mapping[str, Sequence[Table]]] = {
+    "train_step": (
+        Table(
+            "CPU time of a training step, ms: median (quartiles)",
+            "measured",
+            ("contestant",),
+            {"cpu_ms": ""},
+            "net",
+            spread=("cpu_ms_lower_quartile", "cpu_ms_upper_quartile"),
+            show=format_whole,
+            drawn=True,
+        ),
+        Table(
+            "Speed of NeuroFed, higher is faster",
+            "measured",
+            ("net",),
+            {
+                "over_twin": "relative to the fastest plain torch",
+                "over_peer": "relative to the fastest of all others",
+                "of_peak": "share of the peak",
+            },
+            show=format_hundredths,
+        ),
+    ),
+    "preset_step": (
+        Table(
+            "Speed of a training step relative to torch, higher is faster: median",
+            "measured",
+            ("net",),
+            {"our_speed": ""},
+            "processor",
+            only={"contestant": "torch"},
+            show=format_hundredths,
+        ),
+        Table("CPU time of a step, ms: median", "measured", ("processor", "net"), {"cpu_ms": ""}, "contestant"),
+        Table(
+            "Shares of our step's CPU time",
+            "measured",
+            ("processor", "net"),
+            {"kernels_share": "kernels", "update_share": "optimizer", "other_share": "loss, autograd and Python"},
+            show=format_hundredths,
+        ),
+        Table(
+            "Speed-up of two threads over one",
+            "measured",
+            ("processor", "net"),
+            {"two_threads_speed": "our step", "two_threads_control": "matrix products"},
+        ),
+    ),
+    "binary_step": (
+        Table(
+            "CPU time of a step, compared with SpikingJelly with compiled neurons: median",
+            "measured",
+            ("net",),
+            {"our_ms": "NeuroFed, ms", "peer_ms": "SpikingJelly, ms", "over_peer": "our relative speed"},
+        ),
+        Table(
+            "Share of the core's peak that each engine reaches, and share of the step outside the kernels",
+            "measured",
+            ("net",),
+            {"fp_of_peak": "FP", "bp_of_peak": "BP", "wg_of_peak": "WG", "outside_kernels": "outside"},
+            show=format_hundredths,
+        ),
+        Table(
+            "CPU time of a simulation of tiny clients until its first round has ended, s",
+            "measured",
+            ("clients",),
+            {"few_s": "these clients", "many_s": "ten times as many"},
+        ),
+        Table(
+            "CPU time of a simulated round of 50 tiny clients, without the chip's cost: median",
+            "measured",
+            ("clients",),
+            {"round_s": "`federate`, s", "hand_s": "hand-written loop, s", "over_hand": "times as long"},
+        ),
+    ),
+    "inference": (
+        Table(
+            "CPU time of one prediction",
+            "measured",
+            ("net",),
+            {
+                "ours_ms": "NeuroFed, ms",
+                "onnx_ms": "ONNX Runtime, ms",
+                "over_onnx": "speed",
+                "with_cost_over_onnx": "speed with the cost model",
+                "of_peak": "share of the peak",
+            },
+            show=format_hundredths,
+        ),
+    ),
+    "video_reading": (
+        Table("CPU s", "measured", ("clip",), {"ours_s": "NeuroFed", "pyav_s": "PyAV", "ratio": "median ratio"}),
+        Table("Decoded frames", "counted", ("preset",), {"first_run": "first run", "second_run": "second run"}),
+    ),
+}

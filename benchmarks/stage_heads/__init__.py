@@ -1,1 +1,0 @@
-"""Which stages the head refit of each classifier should read."""
