@@ -46,7 +46,7 @@ nav:
       - Use a model: [predict.md, cameras.md]
       - Your own chip, network or algorithm: [chip.md, meter.md, python.md, own-algorithm.md, flower.md]
   - Reference:
-      - General: [glossary.md, errors.md, upgrade.md, reference/platforms.md, design.md]
+      - General: [glossary.md, errors.md, upgrade.md, reference/older-upgrades.md, reference/platforms.md, design.md]
       - Deployment: [reference/containers.md, reference/kubernetes.md, reference/board-installer.md, reference/certificates.md, reference/serving.md, reference/security.md]
       - Runs: [reference/late-workers.md, reference/model-selection.md, reference/head-refit.md, reference/cameras.md, reference/workload-code.md, reference/privacy-guarantees.md, metrics.md]
       - Data: [reference/data-files.md, reference/held-out-set.md, reference/what-workers-send.md]
