@@ -1,6 +1,7 @@
 """Surrogate gradients of the spike: BP uses them instead of the derivative of a step function.
 
-With x = h - threshold, each one but `straight_through` is a bump around 0. Its area is 1, except for the fast sigmoid.
+With x = h - threshold, each one but `straight_through` is a bump around 0. Its area is 1, except for the fast sigmoid,
+before it is multiplied by the surrogate's `factor`.
 Rectangle and triangle are exactly zero outside their width, which lets BP and WG skip work.
 The others are never zero.
 """
@@ -53,26 +54,31 @@ _DERIVATIVES: dict[str, Callable[[Tensor, float], Tensor]] = {
 
 @dataclass(frozen=True, slots=True)
 class Surrogate:
-    """A surrogate gradient: its family and that family's one parameter.
+    """A surrogate gradient: its family, that family's one parameter, and a factor.
 
     Attributes:
         name: `rectangle`, `triangle`, `sigmoid`, `atan`, `fast_sigmoid`, `erf` or `straight_through`.
         scale: the family's parameter: height, width or slope, see the functions of the same names.
+        factor: multiplies the gradient, as the dampening of 0.3 in Bellec et al. 2018 does.
     """
 
     name: str
     scale: float
+    factor: float = 1.0
 
     def __post_init__(self) -> None:
         if self.name not in _DERIVATIVES:
             raise ValueError(f"unknown surrogate {self.name!r}; use one of {sorted(_DERIVATIVES)}")
         if self.scale <= 0:
             raise ValueError(f"expected a scale above 0 for {self.name}, got {self.scale!r}")
+        if not self.factor > 0:
+            raise ValueError(f"expected a factor above 0 for {self.name}, got {self.factor!r}")
 
     def derivative(self, x: Tensor) -> Tensor:
         """The surrogate gradient at x = h - threshold. Same shape and type as `x`, computed in at least float32."""
         wide = x.to(torch.promote_types(x.dtype, torch.float32))
-        return _DERIVATIVES[self.name](wide, self.scale).to(x.dtype)
+        slope = _DERIVATIVES[self.name](wide, self.scale)
+        return (slope if self.factor == 1 else slope.mul_(self.factor)).to(x.dtype)
 
 
 def rectangle(height: float = 1.0) -> Surrogate:

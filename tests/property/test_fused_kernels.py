@@ -29,7 +29,7 @@ pytestmark = pytest.mark.skipif(native.library() is None, reason="no kernels for
 same_bits = pytest.mark.skipif(ROUNDS_TWICE, reason="the interpreter of triton before 3.9 rounds an fma twice")
 
 NEURONS = [LIF(0.9, 0.7, 1.0, *reset) for reset in product(("hard", "soft", "none"), (True, False))]
-SURROGATES = [Surrogate(name, 0.8) for name in ("rectangle", "triangle", "atan", "fast_sigmoid")]
+SURROGATES = [Surrogate(name, 0.8, 0.7) for name in ("rectangle", "triangle", "atan", "fast_sigmoid")]
 STEPS, BATCH = 3, 2
 
 

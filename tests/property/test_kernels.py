@@ -202,8 +202,9 @@ neurons = st.builds(
 )
 surrogates = st.builds(
     Surrogate,
-    st.sampled_from(["rectangle", "triangle", "atan", "fast_sigmoid", "sigmoid"]),
+    st.sampled_from(["rectangle", "triangle", "atan", "fast_sigmoid", "sigmoid", "erf"]),
     st.sampled_from([0.5, 1.0, 2.0]),
+    st.sampled_from([1.0, 0.3]),
 )
 
 

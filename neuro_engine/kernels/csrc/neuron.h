@@ -5,11 +5,11 @@
 #include "simd.h"
 
 enum { HARD, SOFT, NONE };
-enum { RECTANGLE, TRIANGLE, ATAN, FAST_SIGMOID, SIGMOID };
+enum { RECTANGLE, TRIANGLE, ATAN, FAST_SIGMOID, SIGMOID, ERF };
 
 /* Matches `NeuronStruct` in native/neuron.py. */
 typedef struct {
-    float leak, gain, threshold, drop, scale;
+    float leak, gain, threshold, drop, scale, factor;
     int32_t reset, detach, surrogate, max_spikes;
 } neuron;
 
@@ -73,20 +73,21 @@ INLINE vec decay(vec x) {
 }
 
 INLINE vec surrogate(vec x, const neuron *n) {
-    float k = n->scale;
+    float k = n->scale, m = n->factor;
     vec size = absolute(x);
-    if (n->surrogate == RECTANGLE) return blend(size < 0.5f / k, splat(k), splat(0.f));
-    if (n->surrogate == TRIANGLE) return positive(k - size) * (1.f / (k * k));
+    if (n->surrogate == RECTANGLE) return blend(size < 0.5f / k, splat(m * k), splat(0.f));
+    if (n->surrogate == TRIANGLE) return positive(k - size) * (m / (k * k));
     if (n->surrogate == ATAN) {
         vec y = x * (1.57079632679489662f * k);
-        return 0.5f * k / (y * y + 1.f);
+        return 0.5f * m * k / (y * y + 1.f);
     }
     if (n->surrogate == SIGMOID) {
         vec e = decay(absolute(x * k)); /* sharing size * k would keep the sum below from being fused */
-        return k * e / ((e + 1.f) * (e + 1.f));
+        return m * k * e / ((e + 1.f) * (e + 1.f));
     }
+    if (n->surrogate == ERF) return 0.564189583547756287f * m * k * decay(unfused(x * x * (k * k)));
     vec y = size * k + 1.f;
-    return 1.f / (y * y);
+    return m / (y * y);
 }
 
 /* The membrane minus the nearest threshold. */

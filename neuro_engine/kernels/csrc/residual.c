@@ -76,7 +76,7 @@ static operands find_operands(const step *steps, int64_t k, float *const *tensor
 
 /* With these constants, the compiler drops the divisions and branches of other neurons. */
 INLINE neuron rounding_neuron(int64_t max_spikes) {
-    return (neuron){1.f, 1.f, .5f, 1.f, 1.f, SOFT, 1, RECTANGLE, (int32_t)max_spikes};
+    return (neuron){1.f, 1.f, .5f, 1.f, 1.f, 1.f, SOFT, 1, RECTANGLE, (int32_t)max_spikes};
 }
 
 /* Scales and rounds the weights into the blocks that `gather` reads. Returns 1 if one is not finite then. */

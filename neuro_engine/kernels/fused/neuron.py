@@ -91,7 +91,7 @@ def _surrogate(x, k, m, FAMILY: tl.constexpr):
         y = x * m
         return tl.div_rn(k, tl.fma(y, y, 1.0))
     y = tl.fma(size, k, 1.0)
-    return tl.div_rn(1.0, y * y)
+    return tl.div_rn(m, y * y)
 
 
 @triton.jit
@@ -207,13 +207,13 @@ def _backward_again(
 
 def _surrogate_factors(surrogate: Surrogate) -> tuple[float, float]:
     """The factors k and m of a surrogate, computed in float32 as the C kernels do."""
-    k = np.float32(surrogate.scale)
+    k, factor = np.float32(surrogate.scale), np.float32(surrogate.factor)
     half, quarter_turn = np.float32(0.5), np.float32(np.pi / 2)
     factors = {
-        "rectangle": (k, half / k),
-        "triangle": (k, np.float32(1) / (k * k)),
-        "atan": (half * k, quarter_turn * k),
-        "fast_sigmoid": (k, k),
+        "rectangle": (factor * k, half / k),
+        "triangle": (k, factor / (k * k)),
+        "atan": (half * factor * k, quarter_turn * k),
+        "fast_sigmoid": (k, factor),
     }[surrogate.name]
     return float(factors[0]), float(factors[1])
 

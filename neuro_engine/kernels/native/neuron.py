@@ -17,23 +17,24 @@ from neuro_engine.surrogate import Surrogate
 _NEURONS = 2048  # as in csrc
 _MAX_SPIKES = 2**23  # csrc rounds smaller numbers by adding this one
 _RESETS = {"hard": 0, "soft": 1, "none": 2}
-_SURROGATES = {"rectangle": 0, "triangle": 1, "atan": 2, "fast_sigmoid": 3, "sigmoid": 4}
+_SURROGATES = {"rectangle": 0, "triangle": 1, "atan": 2, "fast_sigmoid": 3, "sigmoid": 4, "erf": 5}
+_ONLY_ON_CPUS = ("sigmoid", "erf")
 
 
 class NeuronStruct(ctypes.Structure):
     """Parameters of a neuron and its surrogate: see `neuron` in csrc/neuron.h."""
 
     _fields_ = (
-        *((name, ctypes.c_float) for name in ("leak", "gain", "threshold", "drop", "scale")),
+        *((name, ctypes.c_float) for name in ("leak", "gain", "threshold", "drop", "scale", "factor")),
         *((name, ctypes.c_int32) for name in ("reset", "detach", "surrogate", "max_spikes")),
     )
 
 
 def supports(neuron: LIF, surrogate: Surrogate | None, *, gpu: bool = False) -> bool:
-    """True if the kernels support this neuron and its surrogate. Those for GPUs have no sigmoid, and one spike."""
+    """True if the kernels support this neuron and its surrogate. Those for GPUs have fewer, and one spike."""
     if neuron.synapse_leak or neuron.adaptation or neuron.learn_leak or not supports_sequence(neuron, surrogate):
         return False
-    return not gpu or (neuron.max_spikes == 1 and surrogate is not None and surrogate.name != "sigmoid")
+    return not gpu or (neuron.max_spikes == 1 and surrogate is not None and surrogate.name not in _ONLY_ON_CPUS)
 
 
 def supports_sequence(neuron: LIF, surrogate: Surrogate | None) -> bool:
@@ -44,7 +45,7 @@ def supports_sequence(neuron: LIF, surrogate: Surrogate | None) -> bool:
 def neuron_struct(neuron: LIF, surrogate: Surrogate) -> NeuronStruct:
     """The kernels' parameters of a neuron. `supports` must accept it."""
     return NeuronStruct(
-        neuron.leak, neuron.gain, neuron.threshold, neuron.drop, surrogate.scale,
+        neuron.leak, neuron.gain, neuron.threshold, neuron.drop, surrogate.scale, surrogate.factor,
         _RESETS[neuron.reset], neuron.detach_reset, _SURROGATES[surrogate.name], neuron.max_spikes,
     )  # fmt: skip
 

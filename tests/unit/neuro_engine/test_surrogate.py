@@ -44,6 +44,8 @@ def test_the_area_is_one_but_that_of_the_fast_sigmoid(family, scale):
         (fast_sigmoid(), 0.0, 1.0),
         (fast_sigmoid(), 0.04, 0.25),
         (fast_sigmoid(4.0), -0.5, 1 / 9),
+        (Surrogate("rectangle", 2.0, 0.5), 0.24, 1.0),
+        (Surrogate("triangle", 1.0, 0.3), 0.5, 0.15),
     ],
 )
 def test_values_by_hand(surrogate, x, wanted):
@@ -66,3 +68,5 @@ def test_what_is_no_surrogate_is_refused():
         Surrogate("relu", 1.0)
     with pytest.raises(ValueError, match="expected a scale above 0 for fast_sigmoid, got 0"):
         fast_sigmoid(0.0)
+    with pytest.raises(ValueError, match="expected a factor above 0 for atan, got -1"):
+        Surrogate("atan", 2.0, -1.0)

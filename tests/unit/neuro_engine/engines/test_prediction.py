@@ -18,7 +18,7 @@ from neuro_engine.network import SpikingNetwork
 from neuro_engine.neuron import LIF
 from neuro_engine.plain_chain import predict_at_once
 from neuro_engine.slow_layers import describe_slow_layers, find_slow_layers
-from neuro_engine.surrogate import erf
+from neuro_engine.surrogate import straight_through
 from neuro_engine.trace import Trace
 
 pytestmark = pytest.mark.skipif(native.library() is None, reason="no kernels for this machine and no compiler")
@@ -188,12 +188,12 @@ def test_layers_that_leave_the_fast_path_are_named():
             "padded": layers.SpikingConv1d(4, 4, 3, padding=1),
             "grouped": layers.SpikingConv1d(4, 4, 3, groups=2),
             "recurrent": layers.SpikingRecurrent(4, 4, neuron=LIF(learn_threshold=True, adaptation=0.1)),
-            "gaussian": layers.SpikingLinear(4, 4, surrogate=erf()),
+            "flat": layers.SpikingLinear(4, 4, surrogate=straight_through()),
             "lstm": layers.SpikingLSTM(4, 4),
         }
     )
-    assert list(find_slow_layers(network)) == ["grouped", "gaussian", "lstm"]
-    assert "slower to emulate, because the kernels have no surrogate 'erf': gaussian" in describe_slow_layers(network)
+    assert list(find_slow_layers(network)) == ["grouped", "flat", "lstm"]
+    assert describe_slow_layers(network)[1].endswith("because the kernels have no surrogate 'straight_through': flat")
     assert not find_slow_layers(build()[0])
 
 
