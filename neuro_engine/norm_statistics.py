@@ -10,6 +10,7 @@ from torch import Tensor, nn
 from torch.nn.modules.batchnorm import _BatchNorm
 
 from neuro_engine.layers import BatchNorm
+from neuro_engine.layers.step_norm import StepBatchNorm
 
 RunningNorm: TypeAlias = BatchNorm | _BatchNorm
 _MAX_OLD_SHARE = 0.01
@@ -46,7 +47,10 @@ def measure_norms(
     # Torch's norms may be called once for each time step. Ours get all steps at once, in kernels that call no hook
     hooks = [norm.register_forward_pre_hook(weigh_next_call) for norm in momenta if isinstance(norm, _BatchNorm)]
     ours = [norm for norm in momenta if isinstance(norm, BatchNorm)]
+    stepwise = [norm for norm in ours if isinstance(norm, StepBatchNorm)]
     try:
+        for step_norm in stepwise:
+            step_norm.averages_steps = True
         for inputs, examples in batches:
             size = examples
             for norm in ours:
@@ -56,6 +60,8 @@ def measure_norms(
             else:
                 run(inputs, examples)
     finally:
+        for step_norm in stepwise:
+            step_norm.averages_steps = False
         for hook in hooks:
             hook.remove()
         for changed, momentum in momenta.items():

@@ -34,6 +34,8 @@ from neuro_engine.kernels import native
 from neuro_engine.kernels.choice import is_exporting, kernels_of
 from neuro_engine.kernels.native.chain import BoundWeights, StageTensors, arrange_depthwise, arrange_recurrent
 from neuro_engine.layers.norms import BatchNorm, FrozenAffine, Norm, WeightNorm
+from neuro_engine.layers.shaping import StepDropout
+from neuro_engine.layers.step_norm import BATCH_NORMS
 
 MAX_EXAMPLES = 4
 INPUT_AXES = {
@@ -44,7 +46,7 @@ INPUT_AXES = {
     layers.SpikingConv2d: 3,
 }
 """The layers with weights, and the axes of their input after time and batch."""
-_NORMS = (Norm, WeightNorm, FrozenAffine, BatchNorm)
+_NORMS = (Norm, WeightNorm, FrozenAffine, *BATCH_NORMS)
 _GLOBAL_HOOKS = (
     torch_module._global_forward_hooks,
     torch_module._global_forward_pre_hooks,
@@ -195,7 +197,7 @@ def _read_settings(modules: list[Any]) -> tuple[Settings, ...]:
             settings.append(PoolSettings(module.kernel_size, module.stride, module.padding, divisors[kind]))
         elif kind is layers.GlobalAvgPool2d:
             settings.append(GlobalPoolSettings(module.keepdim))
-        elif not (kind is nn.Identity or (kind in (layers.Dropout, nn.Dropout) and not module.training)):
+        elif not (kind is nn.Identity or (kind in (layers.Dropout, StepDropout, nn.Dropout) and not module.training)):
             return ()
     return tuple(settings)
 
@@ -233,9 +235,9 @@ def _is_hashable(x: Tensor) -> bool:
 def _learns_by_channel(layer: Any) -> bool:
     """Whether a layer has the leak and threshold that its neuron learns, and at most one of each for a channel."""
     by_channel = (len(layer.weight), *[1] * (layer.weight.dim() - 2))
-    for name, is_learned in (("leak_logit", layer.neuron.learn_leak), ("threshold", layer.neuron.learn_threshold)):
-        x = layer._parameters.get(name)
-        if (x is not None) != is_learned or (is_learned and x.numel() > 1 and x.shape != by_channel):
+    leak, threshold = getattr(layer, "leak", None), layer._parameters.get("threshold")
+    for x, is_learned in ((leak, layer.neuron.learn_leak), (threshold, layer.neuron.learn_threshold)):
+        if (x is not None) != is_learned or (x is not None and x.numel() > 1 and x.shape != by_channel):
             return False
     return True
 
@@ -252,6 +254,8 @@ def _prepare_tensors(layer: Any) -> StageTensors:
         bias = affine.shift if bias is None else affine.shift + scale * bias
     if isinstance(layer, layers.SpikingRecurrent):
         recurrent = arrange_recurrent(round_weights(layer.recurrent_weight, layer.precision))
+        if layer.recurrent_bias is not None:
+            bias = bias + layer.recurrent_bias
     return StageTensors(
         rows=weights.rows if layer.synapse.plain else arrange_depthwise(weights.values),
         bias=copy_by_channel(bias),

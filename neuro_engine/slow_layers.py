@@ -8,6 +8,7 @@ from torch import nn
 
 from neuro_engine import layers
 from neuro_engine.kernels import native
+from neuro_engine.layers.base import LEAK_KEYS
 
 _STEPWISE = (layers.SpikingLSTM, layers.SpikingGRU, layers.ThresholdLSTM, layers.AlphaNeurons, layers.Membranes)
 
@@ -32,7 +33,7 @@ def describe_slow_layers(network: nn.Module) -> list[str]:
 
 
 def _find_reason(layer: layers.EngineLayer) -> str:
-    learned = [layer._parameters.get(name) for name in ("leak_logit", "threshold")]
+    learned = [layer._parameters.get(name) for name in (*LEAK_KEYS, "threshold")]
     reasons = {
         "this machine has no compiled kernels": native.library() is None,
         "they run step by step": isinstance(layer, _STEPWISE),

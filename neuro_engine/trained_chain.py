@@ -68,7 +68,8 @@ class _PreparedChain:
         """Read the settings and tensors of all modules."""
         self._weighted: list[Any] = []
         self._learned: list[Tensor] = []
-        self._leak_places: list[int] = []
+        self._leaks: dict[int, Any] = {}  # by the place in `_learned`, the layer that computes its leak from it
+        self._added_biases: dict[int, Tensor] = {}
         self._buffers: list[Tensor] = []
         modules = list(chain._modules.values())
         self._reduce_steps = modules.pop() if type(modules[-1]) is layers.OverTime else None  # as in converted modules
@@ -91,8 +92,10 @@ class _PreparedChain:
         if not (plan := self._find_plan(x.shape, constant)) or not self._can_run():
             return None
         learned, readout = self._learned.copy(), self._weighted[-1]
-        for place in self._leak_places:
-            learned[place] = torch.sigmoid(learned[place])
+        for place, layer in self._leaks.items():
+            learned[place] = layer.leak
+        for place, bias in self._added_biases.items():
+            learned[place] = learned[place] + bias
         folded = x[0] if constant else x.flatten(0, 1)
         done = plan.kernels.forward(folded.unsqueeze(2) if x.dim() == 4 else folded, learned + self._buffers)
         if done is None:  # the layers take other types, and say which weights are not finite
@@ -173,11 +176,16 @@ class _PreparedChain:
                 return None
             gain, bias, described = norm.weight, norm.bias, (training.BATCH_NORM, norm.factor, norm.momentum)
             self._buffers += (statistics := (norm.running_mean, norm.running_var))
-        tensors = find("weight"), gain, bias, find("leak_logit"), find("threshold"), find("recurrent_weight")
+        leak = find("raw_leak") if find("leak_logit") is None else find("leak_logit")
+        tensors = find("weight"), gain, bias, leak, find("threshold"), find("recurrent_weight")
         for name, x in zip(training.TENSORS, tensors, strict=False):
-            if x is not None:
-                self._leak_places += [len(self._learned)] if name == "leak" else []
-                self._learned.append(x)
+            if x is None:
+                continue
+            if name == "leak":
+                self._leaks[len(self._learned)] = layer
+            if x is bias and (added := find("recurrent_bias")) is not None:
+                self._added_biases[len(self._learned)] = added
+            self._learned.append(x)
         self._weighted.append(layer)
         shapes = tuple([None if x is None else x.shape for x in (*tensors, *statistics)])
         return LayerSettings(layer.describe(), INPUT_AXES[type(layer)], described, shapes)

@@ -2,6 +2,8 @@
 
     n[t] = gamma (I[t] - mean) / std + beta + skip[t]        mean and std over time, batch and positions
 
+With `each_step`, each time step has its own mean and std.
+
 The neurons can only start when the whole current is known, so the current is stored. The gradient of I is dense for
 every surrogate. These are the costs of batch statistics.
 """
@@ -20,26 +22,32 @@ from neuro_engine.engines.counting import read_counts
 from neuro_engine.engines.forward import LayerSpec, count_neuron, count_synapse, runs_native
 from neuro_engine.engines.no_compile import exclude_from_compile
 from neuro_engine.engines.operand import is_constant, read_operand
+from neuro_engine.engines.step_statistics import propagate_steps_, standardise_steps_
 from neuro_engine.engines.storage import round_weights
 from neuro_engine.engines.weight_gradient import weight_gradient
 from neuro_engine.kernels import buffers, native
 from neuro_engine.kernels.choice import kernels_of
+from neuro_engine.kernels.native.checks import check_map
 from neuro_engine.trace import Engine
 
-_Gradients = tuple[Tensor | None, Tensor | None, Tensor, Tensor, None, None, Tensor | None]
+_Gradients = tuple[Tensor | None, Tensor | None, Tensor, Tensor, None, None, Tensor | None, None]
 
 
 class _NormalisedLayer(torch.autograd.Function):
     @staticmethod
     def forward(
         ctx: Any, x: Tensor, weight: Tensor, gamma: Tensor, beta: Tensor, epsilon: float, spec: LayerSpec,
-        skip: Tensor | None,
+        skip: Tensor | None, each_step: bool,
     ) -> tuple[Tensor, Tensor, Tensor]:  # fmt: skip
         assert spec.surrogate is not None
         ctx.kernels = kernels_of(x)
         weight, operand = round_weights(weight, spec.precision, spec.deferred), read_operand(x, spec.precision)
         current = dispatch.current(operand, weight, None, spec.synapse, spec.precision, dtype=spec.precision.storage)
-        mean, variance, inverse, scale, shift = ctx.kernels.normalisation(current, gamma, beta, epsilon)
+        if each_step:
+            current = check_map("current", current)
+            (mean, variance, inverse), scale, shift = standardise_steps_(current, len(x), epsilon), gamma, beta
+        else:
+            mean, variance, inverse, scale, shift = ctx.kernels.normalisation(current, gamma, beta, epsilon)
         recompute = ctx.kernels is not native and x.shape[0] <= ctx.kernels.MAX_STEPS
         neurons = x.shape[0], spec.neuron, spec.surrogate, spec.precision.storage
         if skip is None:
@@ -59,7 +67,7 @@ class _NormalisedLayer(torch.autograd.Function):
             )
         factors = (scale, shift) if recompute else (None, None)
         ctx.save_for_backward(weight, current, membrane, *factors, gamma, mean, inverse, *operand.tensors())
-        ctx.spec, ctx.operand, ctx.steps = spec, operand.without_tensors(), x.shape[0]
+        ctx.spec, ctx.operand, ctx.steps, ctx.each_step = spec, operand.without_tensors(), x.shape[0], each_step
         statistics = mean.to(torch.float32), variance
         ctx.mark_non_differentiable(*statistics)
         return spikes.unflatten(0, (x.shape[0], -1)), *statistics
@@ -84,13 +92,17 @@ class _NormalisedLayer(torch.autograd.Function):
         grad_skip = None
         if ctx.needs_input_grad[6]:  # a copy, because the norm's gradient replaces `folded`
             grad_skip = buffers.empty(folded.shape, folded.dtype).copy_(folded).view(grad_output.shape)
-        count = native.pixels(current.shape)
-        grad_gamma, grad_beta, factors = ctx.kernels.norm_gradients(sums, gamma, mean, inverse, count)
-        counts = ctx.kernels.norm_backward_(folded, current, *factors)
+        if ctx.each_step:
+            grad_beta, grad_gamma = sums
+            counts = propagate_steps_(folded, current, gamma, inverse)
+        else:
+            count = native.pixels(current.shape)
+            grad_gamma, grad_beta, factors = ctx.kernels.norm_gradients(sums, gamma, mean, inverse, count)
+            counts = ctx.kernels.norm_backward_(folded, current, *factors)
         grad = CurrentGradient(folded, operand.steps, counts)
         grad_x = synapse_backward(grad, weight, operand, spec, propagate=ctx.needs_input_grad[0])
         grad_weight, _ = weight_gradient(grad, operand, weight.shape, spec, wanted=(ctx.needs_input_grad[1], False))
-        return grad_x, grad_weight, grad_gamma.to(gamma.dtype), grad_beta.to(gamma.dtype), None, None, grad_skip
+        return grad_x, grad_weight, grad_gamma.to(gamma.dtype), grad_beta.to(gamma.dtype), None, None, grad_skip, None
 
 
 def can_run(x: Tensor, weight: Tensor, spec: LayerSpec, *, with_skip: bool = False) -> bool:
@@ -101,8 +113,9 @@ def can_run(x: Tensor, weight: Tensor, spec: LayerSpec, *, with_skip: bool = Fal
 
 
 def run_normalised_layer(
-    x: Tensor, weight: Tensor, gamma: Tensor, beta: Tensor, epsilon: float, spec: LayerSpec, skip: Tensor | None = None
-) -> tuple[Tensor, Tensor, Tensor]:
+    x: Tensor, weight: Tensor, gamma: Tensor, beta: Tensor, epsilon: float, spec: LayerSpec, skip: Tensor | None = None,
+    *, each_step: bool = False,
+) -> tuple[Tensor, Tensor, Tensor]:  # fmt: skip
     """Run a whole layer with batch norm on the engines, differentiably. Check `can_run` first.
 
     Args:
@@ -113,9 +126,11 @@ def run_normalised_layer(
         epsilon: added to the variance.
         spec: the layer.
         skip: added to the normalised current (T, B, ...), or None.
+        each_step: whether each time step has its own statistics. It needs a CPU, and an input that is not constant.
 
     Returns:
-        Spikes (T, B, ...), and mean and (biased) variance of the current by channel (O,).
+        Spikes (T, B, ...), and mean and (biased) variance of the current by channel: (O,), or (T, O) with `each_step`.
     """
-    result: tuple[Tensor, Tensor, Tensor] = _NormalisedLayer.apply(x, weight, gamma, beta, epsilon, spec, skip)  # type: ignore[no-untyped-call]
+    arguments = x, weight, gamma, beta, epsilon, spec, skip, each_step
+    result: tuple[Tensor, Tensor, Tensor] = _NormalisedLayer.apply(*arguments)  # type: ignore[no-untyped-call]
     return result

@@ -15,6 +15,7 @@ from neuro_engine.interop.module_call import ModuleCall, arrange_batch, find_bat
 from neuro_engine.interop.module_copy import copy_module
 from neuro_engine.interop.module_layout import are_mostly_equal
 from neuro_engine.layers import Dropout
+from neuro_engine.layers.shaping import StepDropout
 
 _GAIN = 3.0
 """Factor on the weights, so that an untrained network fires."""
@@ -107,7 +108,7 @@ class ConversionCheck:
         sizes: list[int] = []
         for part in self._network.train().modules():
             if isinstance(part, Dropout) and part.p:
-                part.eval().register_forward_pre_hook(lambda _, inputs: sizes.append(inputs[0][0].numel()))
+                part.eval().register_forward_pre_hook(lambda part, inputs: sizes.append(_count_mask(part, inputs[0])))
         return sizes
 
     def _measure_error(self, before: Tensor, theirs: Tensor, ours: Tensor) -> float:
@@ -130,6 +131,10 @@ class _SkipDropout(TorchFunctionMode):
             raise ValueError("it has a dropout with training=False")
         self.drawn += args[0].numel() if kwargs["p"] else 0
         return args[0]
+
+
+def _count_mask(dropout: nn.Module, x: Tensor) -> int:
+    return (x if isinstance(dropout, StepDropout) else x[0]).numel()
 
 
 def _cast_inputs(dtype: torch.dtype, _module: nn.Module, inputs: tuple[Any, ...]) -> tuple[Any, ...]:

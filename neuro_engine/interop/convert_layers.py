@@ -38,6 +38,7 @@ from neuro_engine.layers import (
     Vote,
 )
 from neuro_engine.layers import Neurons as NeuronsAlone
+from neuro_engine.layers.step_norm import StepBatchNorm
 from neuro_engine.neuron import LIF
 from neuro_engine.surrogate import triangle
 
@@ -141,20 +142,25 @@ def _convert_filter(module: Any) -> SynapseFilter:
     return layer
 
 
-def convert_batch_norm(module: Any) -> BatchNorm:
-    """The norm with the parameters and the statistics of a batch norm."""
+def convert_batch_norm(module: Any, *, each_step: bool = False) -> BatchNorm:
+    """The norm with the parameters and the statistics of a batch norm. `each_step`: a loop over time calls it."""
     if module.momentum is None:
         raise ValueError("cannot convert a batch norm with momentum=None (an average over all batches); set a momentum")
     require_attribute(module, eps=1e-5, affine=True, track_running_stats=True)
-    norm = BatchNorm(module.num_features, momentum=module.momentum, precise=True).to(module.weight)
+    kind = StepBatchNorm if each_step else BatchNorm
+    norm = kind(module.num_features, momentum=module.momentum, precise=True).to(module.weight)
     norm.load_state_dict({key: getattr(module, key) for key in norm.state_dict()})
     for key, tensor in norm.state_dict(keep_vars=True).items():
         link_weights(tensor, getattr(module, key))
     return norm
 
 
-def build_spiking_layer(pending: PendingSynapse, neurons: ConvertedNeurons) -> SpikingLayer:
-    """The layer for a synapse, what came after it, and neurons."""
+def build_spiking_layer(pending: PendingSynapse, neurons: ConvertedNeurons, *, exact: bool = False) -> SpikingLayer:
+    """The layer for a synapse, what came after it, and neurons.
+
+    A recurrent bias is added to the layer's own. With `exact` it stays apart if that one trains, because an optimizer
+    moves the sum of two biases twice as far.
+    """
     source, norm, pool = pending.synapse, pending.norm, pending.pool
 
     def made(channels: int, _neuron: LIF) -> Norm:
@@ -176,17 +182,27 @@ def build_spiking_layer(pending: PendingSynapse, neurons: ConvertedNeurons) -> S
             _copy_weights(bias, source.bias)
         if isinstance(layer, SpikingRecurrent) and recurrent is not None:
             _copy_weights(layer.recurrent_weight, recurrent.weight)
-            if recurrent.bias is not None:
+            other_bias = (source if norm is None else norm).bias
+            if recurrent.bias is not None and exact and other_bias is not None and other_bias.requires_grad:
+                layer.recurrent_bias = _copy_parameter(recurrent.bias, source.weight)
+            elif recurrent.bias is not None:
                 assert bias is not None
                 rest = bias.clone()
                 bias.add_(recurrent.bias)
                 link_weights(bias, recurrent.bias, lambda values: values - rest)
-    for key in ("leak_logit", "threshold"):
-        if (parameter := getattr(neurons, key)) is not None:
-            setattr(layer, key, copied := _copy_parameter(parameter, source.weight))
-            if isinstance(layer, SpikingConv1d) and copied.dim() > 1:
-                copied.data = copied.data.unsqueeze(-2)
+    for copied in _copy_neurons(layer, neurons, source.weight):
+        if isinstance(layer, SpikingConv1d) and copied.dim() > 1:
+            copied.data = copied.data.unsqueeze(-2)
     return layer
+
+
+def _copy_neurons(layer: SpikingLayer | NeuronsAlone, neurons: ConvertedNeurons, like: Tensor | None) -> list[Tensor]:
+    """Give a layer the tensors of its neurons, and return them. With `like` they get its type and device."""
+    if neurons.raw_leak is not None:
+        layer.leak_logit = None
+    for key, x in neurons.tensors.items():
+        setattr(layer, key, _copy_parameter(x, x if like is None else like))
+    return [getattr(layer, key) for key in neurons.tensors]
 
 
 def can_fuse(pending: PendingSynapse, neurons: ConvertedNeurons) -> bool:
@@ -213,10 +229,7 @@ def build_neuron_layer(neurons: ConvertedNeurons) -> nn.Module:
         return neurons.layer
     kind = Membranes if neurons.membranes and neurons.fires else NeuronsAlone
     layer = kind(neurons.neuron, neurons.surrogate, fires=neurons.fires)
-    if neurons.leak_logit is not None:
-        layer.leak_logit = _copy_parameter(neurons.leak_logit, neurons.leak_logit)
-    if neurons.threshold is not None:
-        layer.threshold = _copy_parameter(neurons.threshold, neurons.threshold)
+    _copy_neurons(layer, neurons, None)
     return layer if neurons.recurrent is None else _build_loop(layer, neurons.recurrent)
 
 
@@ -273,7 +286,7 @@ def build_current_layer(pending: PendingSynapse) -> Current:
 
 def ends_in_readout(pending: PendingSynapse, neurons: ConvertedNeurons | None = None) -> bool:
     """Whether a synapse, alone or with neurons that do not fire, can become a `Readout`."""
-    plain = neurons is None or (neurons.leak_logit is None and neurons.threshold is None)
+    plain = neurons is None or not neurons.tensors
     return type(pending.synapse).__name__ == "Linear" and pending.plain and plain
 
 

@@ -14,8 +14,12 @@ from torch import Tensor, nn
 from neuro_engine.interop import convert_cells
 from neuro_engine.interop.weight_links import link_weights
 from neuro_engine.layers import AlphaNeurons
+from neuro_engine.layers.base import LEAK_KEYS
 from neuro_engine.neuron import LIF, if_node, integrate, leaky, lif_node, parametric_lif_node
 from neuro_engine.surrogate import Surrogate, atan, erf, fast_sigmoid, rectangle, sigmoid, straight_through, triangle
+
+LEARNED_KEYS = (*LEAK_KEYS, "threshold")
+"""The tensors that `ConvertedNeurons` may have. Their layer stores them under the same names."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -32,6 +36,7 @@ class ConvertedNeurons:
         fires: False for neurons that never fire. Their output is the membrane.
         membranes: True if the output is the membrane, also of neurons that fire.
         layer: the whole layer, for other neurons than LIF.
+        raw_leak: in place of `leak_logit`, the leak itself. It is clamped to 0..1 where it is used.
     """
 
     neuron: LIF
@@ -43,6 +48,12 @@ class ConvertedNeurons:
     fires: bool = True
     membranes: bool = False
     layer: nn.Module | None = None
+    raw_leak: nn.Parameter | None = None
+
+    @property
+    def tensors(self) -> dict[str, nn.Parameter]:
+        """The leak and the threshold by their keys, unless these are one fixed number."""
+        return {key: x for key in LEARNED_KEYS if (x := getattr(self, key)) is not None}
 
 
 def require_attribute(module: nn.Module, **wanted: Any) -> None:
@@ -70,8 +81,13 @@ def _is_learned(module: nn.Module, attribute: str) -> bool:
     return isinstance(value, nn.Parameter) and value.requires_grad
 
 
-def convert_snntorch_neurons(module: Any, surrogate: Surrogate | None) -> ConvertedNeurons | None:
-    """Convert neurons of snnTorch. Returns None if the module is not a known neuron."""
+def convert_snntorch_neurons(
+    module: Any, surrogate: Surrogate | None, *, exact: bool = False
+) -> ConvertedNeurons | None:
+    """Convert neurons of snnTorch. Returns None if the module is not a known neuron.
+
+    With `exact`, a learned beta stays a leak, so that it trains as in snnTorch. Otherwise it becomes a logit.
+    """
     kind = type(module).__name__
     if kind not in ("Leaky", "Synaptic", "RLeaky", "RSynaptic", "Lapicque", "Alpha", "SLSTM"):
         return None
@@ -94,15 +110,19 @@ def convert_snntorch_neurons(module: Any, surrogate: Surrogate | None) -> Conver
     neuron, logit = _convert_leaky(module, reset)
     if kind in ("Synaptic", "RSynaptic"):
         neuron = replace(neuron, synapse_leak=min(max(_read_scalar(module, "alpha"), 0.0), 1.0))
-    threshold = module.threshold.detach()
-    parameter = None
-    if neuron.learn_threshold:
-        parameter = nn.Parameter(
-            (threshold.squeeze() if threshold.numel() == 1 else threshold).clone(),
-            requires_grad=_is_learned(module, "threshold"),
-        )
-        link_weights(parameter, module.threshold)
-    return ConvertedNeurons(neuron, chosen, logit, parameter, getattr(module, "recurrent", None))
+    threshold = _copy_attribute(module, "threshold") if neuron.learn_threshold else None
+    converted = ConvertedNeurons(neuron, chosen, logit, threshold, getattr(module, "recurrent", None))
+    if exact and logit is not None and (logit.requires_grad or not logit.isfinite().all()):
+        return replace(converted, leak_logit=None, raw_leak=_copy_attribute(module, "beta"))
+    return converted
+
+
+def _copy_attribute(module: nn.Module, attribute: str) -> nn.Parameter:
+    source = getattr(module, attribute)
+    values = source.detach().squeeze() if source.numel() == 1 else source.detach()
+    parameter = nn.Parameter(values.clone(), requires_grad=_is_learned(module, attribute))
+    link_weights(parameter, source)
+    return parameter
 
 
 def _convert_leaky(module: Any, reset: str) -> tuple[LIF, nn.Parameter | None]:

@@ -30,10 +30,11 @@ def convert_module(call: ModuleCall, probe: Tensor, *, check_training: bool) -> 
     """
     module = call.module.train()
     with record_links() as links:
-        network, steps = _build_network(call, probe)
+        network, steps = _build_network(call, probe, exact=check_training)
     _match_parameters(network, module, links)
     restore = partial(_restore_state, network, module, links)
-    converted = AdaptedModule(network, call, restore, "time-first", import_state=partial(_import_state, call, probe))
+    adopt = partial(_import_state, call, probe, exact=check_training)
+    converted = AdaptedModule(network, call, restore, "time-first", import_state=adopt)
     choices = [converted]
     if call.layout == "batch-first":  # a sequence, or one input for all steps
         choices = [*choices * (probe.shape[1] == steps), replace(converted, input_layout="batch-first", repeats=steps)]
@@ -45,28 +46,30 @@ def convert_module(call: ModuleCall, probe: Tensor, *, check_training: bool) -> 
     raise ValueError("the converted network gives other outputs")
 
 
-def _build_network(call: ModuleCall, probe: Tensor) -> tuple[ScoreNetwork, int]:
+def _build_network(call: ModuleCall, probe: Tensor, *, exact: bool) -> tuple[ScoreNetwork, int]:
     """The network with the module's weights, and the time steps of its forward method."""
-    neurons_of = cache(_convert_neurons)
+    neurons_of = cache(partial(_convert_neurons, exact=exact))
     inputs = (probe[None] if call.layout == "batch-first" else probe.transpose(0, 1)).contiguous()
     call.reset()
     with call.original.redirect(call.module):
         example = inputs if call.layout == "time-first" else inputs[0]
         nodes, last, steps = record_forward(call.module, neurons_of, example, call.select)
-        return ScoreNetwork(dict(build_network(nodes, neurons_of, last, steps).layers)), steps
+        if call.layout == "step":  # the caller has the loop over time
+            nodes = {name: replace(node, repeats=True) for name, node in nodes.items()}
+        return ScoreNetwork(dict(build_network(nodes, neurons_of, last, steps, exact=exact).layers)), steps
 
 
-def _import_state(call: ModuleCall, probe: Tensor, state: State) -> dict[str, Tensor]:
+def _import_state(call: ModuleCall, probe: Tensor, state: State, *, exact: bool) -> dict[str, Tensor]:
     """The converted network's tensors for a `state_dict` of the module, and those that it has only as constants."""
     scratch = copy_module(call).train()
     scratch.module.load_state_dict(state)
     with torch.random.fork_rng(devices=[]):
-        network, _ = _build_network(scratch, probe)
+        network, _ = _build_network(scratch, probe, exact=exact)
     return dict(network.state_dict())
 
 
-def _convert_neurons(module: nn.Module) -> ConvertedNeurons | None:
-    return convert_snntorch_neurons(module, None) or convert_spikingjelly_neurons(module, None)
+def _convert_neurons(module: nn.Module, *, exact: bool) -> ConvertedNeurons | None:
+    return convert_snntorch_neurons(module, None, exact=exact) or convert_spikingjelly_neurons(module, None)
 
 
 def _match_parameters(network: SpikingNetwork, module: nn.Module, links: WeightLinks) -> None:

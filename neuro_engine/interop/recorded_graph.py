@@ -68,10 +68,14 @@ class Node:
     Attributes:
         part: the module; for an operation its name.
         inputs: the nodes whose outputs it takes.
+        repeats: whether it ran several times, as in a loop over time.
+        time: the time steps that a layer got in its first call.
     """
 
     part: nn.Module | str
     inputs: tuple[str, ...]
+    repeats: bool = False
+    time: TimeLayout = TimeLayout.WHOLE
 
 
 Rule = Callable[..., TensorOrigin | Sequence[TensorOrigin] | None]
@@ -133,15 +137,19 @@ class RecordedGraph:
         """The name of the parameter or buffer that a tensor is, or is a view of; "" for anything else."""
         return self._owned.get(_storage_address(x), "").replace(".", "_") if isinstance(x, Tensor) and x.numel() else ""
 
-    def node(self, name: str, part: nn.Module | str, inputs: tuple[str, ...]) -> str:
+    def node(
+        self, name: str, part: nn.Module | str, inputs: tuple[str, ...], time: TimeLayout = TimeLayout.WHOLE
+    ) -> str:
         """Store a layer or an operation, if it is new. Returns its name, with a number if it is used several times."""
         key, use_count = name, 1
         while key in self.nodes:
             if self.nodes[key].inputs == inputs and _is_same_part(self.nodes[key].part, part):
+                if not self.nodes[key].repeats:
+                    self.nodes[key] = replace(self.nodes[key], repeats=True)
                 return key
             use_count += 1
             key = f"{name}_{use_count}"
-        self.nodes[key] = Node(part, inputs)
+        self.nodes[key] = Node(part, inputs, time=time)
         return key
 
     def layer(self, name: str, part: nn.Module, value: TensorOrigin) -> TensorOrigin:
@@ -149,7 +157,7 @@ class RecordedGraph:
         biased = value.time is TimeLayout.SUM and getattr(part, "bias", None) is not None
         if type(part).__name__ not in _LINEAR or biased or value.time is TimeLayout.MOVED:
             value = self.resolve_time(value)
-        return replace(value, node=self.node(name, part, (value.node,)))
+        return replace(value, node=self.node(name, part, (value.node,), value.time))
 
     def operation(self, value: TensorOrigin, method: str, *arguments: object) -> TensorOrigin:
         """Store a method of tensors that runs on a value. Returns what its result holds."""

@@ -23,7 +23,7 @@ from neuro_engine.interop.convert_layers import (
     convert_stateless,
     ends_in_readout,
 )
-from neuro_engine.interop.convert_neurons import ConvertedNeurons
+from neuro_engine.interop.convert_neurons import LEARNED_KEYS, ConvertedNeurons
 from neuro_engine.interop.recorded_graph import Node, TensorOrigin, TimeLayout, find_ancestors
 from neuro_engine.interop.recorder import Recorder
 from neuro_engine.layer_names import prefix_errors
@@ -33,6 +33,7 @@ from neuro_engine.layers import (
     Complement,
     Concatenate,
     Current,
+    Dropout,
     Graph,
     Loop,
     MatMul,
@@ -44,6 +45,7 @@ from neuro_engine.layers import (
     Unflatten,
     engine_layers,
 )
+from neuro_engine.layers.shaping import build_module_dropout
 from neuro_engine.network import SpikingNetwork
 
 _OPERATIONS: dict[str, Callable[[], nn.Module]] = {
@@ -84,12 +86,21 @@ def record_forward(
         features = (x if axis is None else x.select(axis, 0)).shape[1:]
         part = Chain({"part": Operation("narrow", -1, start, features.numel()), "shape": Unflatten(features)})
         recorder.nodes[f"input{n}"], start = Node(part, ("",)), start + features.numel()
+    if recorder.time_axes:  # so what ran on the whole input has got all time steps
+        whole = {name: node for name, node in recorder.nodes.items() if node.time is TimeLayout.WHOLE}
+        recorder.nodes |= {name: replace(node, time=TimeLayout.ALL) for name, node in whole.items()}
     return recorder.nodes, value, recorder.steps
 
 
-def build_network(nodes: dict[str, Node], neurons_of: NeuronsOf, output: TensorOrigin, steps: int) -> SpikingNetwork:
-    """The network for what `record_forward` returns."""
-    builder = _NetworkBuilder(nodes, neurons_of, output.node)
+def build_network(
+    nodes: dict[str, Node], neurons_of: NeuronsOf, output: TensorOrigin, steps: int, *, exact: bool = False
+) -> SpikingNetwork:
+    """The network for what `record_forward` returns.
+
+    With `exact`, its batch norms, dropouts and recurrent biases train as the module's. Otherwise they train as in any
+    network of NeuroFed's layers.
+    """
+    builder = _NetworkBuilder(nodes, neurons_of, output.node, exact=exact)
     builder.finish(output, steps)
     layers, sources = builder.layers, builder.sources
     _keep_currents_in_cores(layers, sources)
@@ -163,10 +174,10 @@ def _is_state(nodes: dict[str, Node], name: str) -> bool:
 class _NetworkBuilder:
     """Builds the layers that lead to an output. A synapse, its norm, its pool and its neurons become one layer."""
 
-    def __init__(self, nodes: dict[str, Node], neurons_of: NeuronsOf, output: str) -> None:
+    def __init__(self, nodes: dict[str, Node], neurons_of: NeuronsOf, output: str, *, exact: bool) -> None:
         self.layers: dict[str, nn.Module] = {}
         self.sources: dict[str, list[str]] = {}
-        self._nodes, self._neurons_of = nodes, neurons_of
+        self._nodes, self._neurons_of, self._exact = nodes, neurons_of, exact
         self._layer_of = {"": ""}
         self._made: dict[nn.Module, nn.Module] = {}  # the first layer of each synapse and norm
         self._pending: dict[
@@ -221,7 +232,7 @@ class _NetworkBuilder:
         elif kind in SYNAPSES:
             self._pending[name] = PendingSynapse(name, part), self._source_layer(source)
         elif pending is not None and kind in NORMS and pending[0].plain:
-            pending[0].norm = convert_batch_norm(part)
+            pending[0].norm = convert_batch_norm(part, each_step=self._exact and node.repeats)
             self._pending[name] = self._pending.pop(source)
         elif pending is not None and kind in POOLS and pending[0].pool is None and pending[0].synapse.weight.dim() == 4:
             pending[0].pool = convert_stateless(part)
@@ -229,8 +240,18 @@ class _NetworkBuilder:
         elif kind == "Identity":
             self._layer_of[name] = self._source_layer(source)
         else:
-            layer = self._made.setdefault(part, convert_batch_norm(part)) if kind in NORMS else convert_stateless(part)
-            self._add_layer(name, layer, [self._source_layer(source)], name)
+            self._add_layer(name, self._convert_alone(part, node), [self._source_layer(source)], name)
+
+    def _convert_alone(self, part: nn.Module, node: Node) -> nn.Module:
+        """The layer for a module that becomes no part of a spiking layer."""
+        if type(part).__name__ in NORMS:
+            return self._made.setdefault(part, convert_batch_norm(part, each_step=self._exact and node.repeats))
+        layer = convert_stateless(part)
+        if not (self._exact and isinstance(layer, Dropout)):
+            return layer
+        sees_steps = node.repeats or node.time in (TimeLayout.ALL, TimeLayout.FOLDED)
+        is_torch = isinstance(part, nn.Dropout)  # SpikingJelly's dropout keeps its mask for all steps
+        return build_module_dropout(layer.p, each_step=sees_steps and is_torch)
 
     def _add_neurons(self, name: str, neurons: ConvertedNeurons, source: str) -> None:
         """Add neurons, as one layer with the synapse before them if nothing else takes its output."""
@@ -241,7 +262,7 @@ class _NetworkBuilder:
             )
         pending = self._pending.get(source) if source not in self._shared else None
         if pending is not None and can_fuse(pending[0], neurons):
-            layer: nn.Module = self._share_neurons(name, build_spiking_layer(pending[0], neurons))
+            layer: nn.Module = self._share_neurons(name, build_spiking_layer(pending[0], neurons, exact=self._exact))
         elif pending is not None and not neurons.fires and ends_in_readout(pending[0], neurons):
             layer = build_readout(pending[0], neurons.neuron, mean=False)
         else:
@@ -266,7 +287,7 @@ class _NetworkBuilder:
 
     def _share_neurons(self, name: str, layer: nn.Module) -> nn.Module:
         """Neurons whose spikes and membranes are both used run twice, with the same leak and threshold."""
-        for key in ("leak_logit", "threshold"):
+        for key in LEARNED_KEYS:
             if (parameter := getattr(layer, key, None)) is not None:
                 setattr(layer, key, self._learned.setdefault((name.removesuffix(".mem"), key), parameter))
         return layer

@@ -13,7 +13,8 @@ Keys of a layer's `state_dict`, by norm:
 | "affine" | `weight`, `norm.scale`, `norm.shift` |
 | "none" | `weight`, `bias` |
 
-A learned leak adds `leak_logit`, a recurrent layer adds `recurrent_weight`. A readout has `weight` and `bias`. In a
+A learned leak adds `leak_logit`, a recurrent layer adds `recurrent_weight`. A readout has `weight` and `bias`. The
+layers that `federate` converts may have `raw_leak` in place of `leak_logit`, and `recurrent_bias`. In a
 `SpikingNetwork` the keys begin with `layers.NAME.`, and in a `Residual` block `body.` or `shortcut.` follows.
 """
 

@@ -21,6 +21,8 @@ from neuro_engine.surrogate import Surrogate
 from neuro_engine.synapse import Synapse
 from neuro_engine.trace import Trace
 
+LEAK_KEYS = ("leak_logit", "raw_leak")
+"""The names under which a layer may store its learned leak. It has at most one of them."""
 StateVariables = dict[str, Tensor]
 """The state of a layer after a time step, by name. Each tensor is (B, ...). A variable that is missing is 0."""
 
@@ -55,6 +57,13 @@ def apply_mask(x: Tensor, mask: Tensor | None) -> Tensor:
     if mask is None or len(x) != len(mask):
         return x
     return x.where(mask.view(*mask.shape, *[1] * (x.dim() - 2)), 0.0)
+
+
+def read_leak(logit: Tensor | None, raw: Tensor | None) -> Tensor | None:
+    """A layer's learned leak. Converted neurons of snnTorch learn no logit, but a raw leak that is clamped to 0..1."""
+    if logit is not None:
+        return torch.sigmoid(logit)
+    return None if raw is None else torch.clamp(raw, 0.0, 1.0)
 
 
 def mean_over_time(x: Tensor, mask: Tensor | None) -> Tensor:

@@ -14,7 +14,7 @@ from neuro_engine.built_in import mark_engine_module
 from neuro_engine.engines.forward import LayerSpec
 from neuro_engine.engines.no_compile import exclude_from_compile
 from neuro_engine.engines.storage import widen
-from neuro_engine.layers.base import EngineLayer, StateVariables, check_sequence, follow
+from neuro_engine.layers.base import EngineLayer, StateVariables, check_sequence, follow, read_leak
 from neuro_engine.layers.spiking import SpikingLayer
 from neuro_engine.layers.stepping import fire_once, lif_step, run_lif, run_steps
 from neuro_engine.neuron import LIF
@@ -77,6 +77,7 @@ class Neurons(EngineLayer):
 
     stays_in_core = follows_batch_norm = False
     leak_logit: nn.Parameter | None
+    raw_leak: nn.Parameter | None
     threshold: nn.Parameter | None
 
     def __init__(self, neuron: LIF | None = None, surrogate: Surrogate | None = None, *, fires: bool = True) -> None:
@@ -87,13 +88,14 @@ class Neurons(EngineLayer):
         super().__init__(LinearSynapse(), neuron, chosen, analog_input=True)  # the synapse never runs
         logit = torch.logit(torch.tensor(neuron.leak)) if neuron.learn_leak else None
         self.register_parameter("leak_logit", None if logit is None else nn.Parameter(logit))
+        self.register_parameter("raw_leak", None)
         threshold = nn.Parameter(torch.tensor(float(neuron.threshold))) if neuron.learn_threshold else None
         self.register_parameter("threshold", threshold)
 
     @property
     def leak(self) -> Tensor | None:
         """The learned leak, between 0 and 1; None if the leak is fixed."""
-        return None if self.leak_logit is None else torch.sigmoid(self.leak_logit)
+        return read_leak(self.leak_logit, self.raw_leak)
 
     @exclude_from_compile
     def forward(self, current: Tensor) -> Tensor:

@@ -154,6 +154,15 @@ class FrozenAffine(Norm):
         return rows * self.scale.unsqueeze(1), self.shift
 
 
+def require_batch(values: int, current: Tensor) -> None:
+    """Raise a ValueError if a channel has too few `values` for a variance."""
+    if values < 2:
+        raise ValueError(
+            f"a batch norm needs more than one value per channel in training, got {tuple(current.shape)}: use a "
+            f"larger batch"
+        )
+
+
 @mark_engine_module
 class BatchNorm(Norm):
     """Batch norm of the current over time, batch and positions (Ioffe and Szegedy 2015).
@@ -186,11 +195,8 @@ class BatchNorm(Norm):
         steps = current.shape[0]
         constant = steps > 1 and current.stride(0) == 0  # the same at all steps, so one step has all the statistics
         folded = (current[:1] if constant else current).flatten(0, 1)
-        if self.training and folded[:, 0].numel() < 2:
-            raise ValueError(
-                f"a batch norm needs more than one value per channel in training, got {tuple(current.shape)}: use a "
-                f"larger batch"
-            )
+        if self.training:
+            require_batch(folded[:, 0].numel(), current)
         if self._is_precise and self.training and folded.is_cpu:
             folded = folded.contiguous()  # with channels last, torch's variance is wrong by up to 0.4 %
         running = self.running_mean, self.running_var
@@ -211,11 +217,7 @@ class BatchNorm(Norm):
         gamma = widen(self.weight) * self.factor
         spikes, mean, variance = run_normalised_layer(x, weight, gamma, self.bias, EPSILON, spec, skip)
         values = spikes[0, :, 0].numel() * (1 if x.stride(0) == 0 else x.shape[0])
-        if values < 2:
-            raise ValueError(
-                f"a batch norm needs more than one value per channel in training, got {tuple(spikes.shape)}: use a "
-                f"larger batch"
-            )
+        require_batch(values, spikes)
         with torch.no_grad():
             unbiased = variance * (values / (values - 1))
             for running, now in ((self.running_mean, mean), (self.running_var, unbiased)):

@@ -26,7 +26,7 @@ class SpikingRecurrent(SpikingLinear):
     """Fully connected spiking layer with recurrent connections between all its neurons: (T, B, I) to spikes (T, B, O).
 
     `state_dict`: the keys of `SpikingLinear`, and `recurrent_weight` (O, O). In a trace the recurrent connection has
-    the name NAME.recurrent.
+    the name NAME.recurrent. A converted layer may also have a `recurrent_bias` (O,), which is added after the norm.
 
     Args:
         in_features: I.
@@ -39,6 +39,8 @@ class SpikingRecurrent(SpikingLinear):
     Raises:
         ValueError: if the norm is unknown.
     """
+
+    recurrent_bias: nn.Parameter | None
 
     def __init__(
         self,
@@ -55,6 +57,7 @@ class SpikingRecurrent(SpikingLinear):
         )
         bound = 1.0 / math.sqrt(out_features)
         self.recurrent_weight = nn.Parameter(torch.empty(out_features, out_features).uniform_(-bound, bound))
+        self.register_parameter("recurrent_bias", None)
 
     @exclude_from_compile
     def forward(self, x: Tensor) -> Tensor:
@@ -63,4 +66,7 @@ class SpikingRecurrent(SpikingLinear):
         Raises:
             ValueError: if the input has the wrong shape.
         """
-        return run_lif(self, self.current(x), self.leak, self.threshold, self.recurrent_weight)
+        current = self.current(x)
+        if self.recurrent_bias is not None:
+            current = current + self.recurrent_bias
+        return run_lif(self, current, self.leak, self.threshold, self.recurrent_weight)

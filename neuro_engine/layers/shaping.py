@@ -262,6 +262,8 @@ class Dropout(nn.Module):
         ValueError: if `p` is out of range.
     """
 
+    _counts_spikes = False
+
     def __init__(self, p: float = 0.5, *, scaled: bool = True) -> None:
         super().__init__()
         if not 0.0 <= p < 1.0:
@@ -269,16 +271,34 @@ class Dropout(nn.Module):
         self.p, self.scaled = p, scaled
 
     def forward(self, x: Tensor) -> Tensor:
-        """Draw one mask and apply it at each time step."""
+        """Draw a mask and apply it."""
         if not self.training or not self.p:
             return x
         # Drawn on the CPU: a seed then gives the same mask on every device
-        mask = torch.empty_like(x[:1], device="cpu", requires_grad=False).bernoulli_(1.0 - self.p).to(x.device)
+        mask = self._draw_mask(x).to(x.device)
         return x * (mask / (1.0 - self.p) if self.scaled else mask)
+
+    def _draw_mask(self, x: Tensor) -> Tensor:
+        return torch.empty_like(x[:1], device="cpu", requires_grad=False).bernoulli_(1.0 - self.p)
 
     def follow(self, values: bool) -> bool:
         """See `PropagatesInputKind`. Scaled spikes count as values."""
-        return values or self.scaled
+        return values or (self.scaled and not self._counts_spikes)
+
+
+@mark_engine_module
+class StepDropout(Dropout):
+    """A `Dropout` with a new mask at each time step, as torch's has in a converted module."""
+
+    def _draw_mask(self, x: Tensor) -> Tensor:
+        return torch.rand_like(x, dtype=torch.float32, device="cpu").ge_(self.p).to(x.dtype)  # faster than bernoulli_
+
+
+def build_module_dropout(p: float, *, each_step: bool) -> Dropout:
+    """The dropout of a converted module. Its scaled spikes count as spikes, as they do for the meter."""
+    dropout = StepDropout(p) if each_step else Dropout(p)
+    dropout._counts_spikes = True  # a chip can put their common factor into the weights
+    return dropout
 
 
 @mark_engine_module

@@ -15,8 +15,9 @@ from neuro_engine.engines.residual import run_residual
 from neuro_engine.engines.storage import widen
 from neuro_engine.kernels import native
 from neuro_engine.kernels.choice import kernels_of
-from neuro_engine.layers.base import EngineLayer, check_input, mean_over_time
+from neuro_engine.layers.base import EngineLayer, check_input, mean_over_time, read_leak
 from neuro_engine.layers.norms import BatchNorm, NormFactory, NormName, WeightNorm, make_norm
+from neuro_engine.layers.step_norm import BATCH_NORMS
 from neuro_engine.layers.stepping import run_lif
 from neuro_engine.neuron import LIF
 from neuro_engine.padded_synapse import conv_synapse, margins_of
@@ -49,6 +50,7 @@ class SpikingLayer(EngineLayer):
     gain: nn.Parameter | None
     bias: nn.Parameter | None
     leak_logit: nn.Parameter | None
+    raw_leak: nn.Parameter | None
     threshold: nn.Parameter | None
 
     def __init__(
@@ -78,13 +80,14 @@ class SpikingLayer(EngineLayer):
         if logit is not None and neuron.leak_by_channel:
             logit = logit.repeat(out_channels, *[1] * (len(features) - 1))
         self.register_parameter("leak_logit", None if logit is None else nn.Parameter(logit))
+        self.register_parameter("raw_leak", None)
         threshold = nn.Parameter(torch.tensor(float(neuron.threshold))) if neuron.learn_threshold else None
         self.register_parameter("threshold", threshold)
 
     @property
     def leak(self) -> Tensor | None:
         """The learned leak, between 0 and 1; None if the leak is fixed."""
-        return None if self.leak_logit is None else torch.sigmoid(self.leak_logit)
+        return read_leak(self.leak_logit, self.raw_leak)
 
     @exclude_from_compile
     def forward(self, x: Tensor) -> Tensor:
@@ -93,7 +96,7 @@ class SpikingLayer(EngineLayer):
         Raises:
             ValueError: if the input has the wrong shape.
         """
-        evaluates_norm = type(self.norm) is BatchNorm and not self.norm.training  # its weights can be prepared
+        evaluates_norm = type(self.norm) in BATCH_NORMS and not self.norm.training  # its weights can be prepared
         if not self._whole or evaluates_norm or (self._has_more_state and kernels_of(x) is native):
             return run_lif(self, self._current(x), self.leak, self.threshold)
         self._check(x)

@@ -88,17 +88,12 @@ def test_converted_networks_give_their_weights_back(kind) -> None:
 @pytest.mark.slow
 @pytest.mark.filterwarnings("ignore:this snnTorch clears")
 @pytest.mark.parametrize("kind", list_kinds(), ids=lambda kind: kind.name)
-def test_a_network_stays_converted_if_it_trains_as_its_module(kind) -> None:
+def test_converted_networks_train_as_their_modules(kind) -> None:
     torch.manual_seed(0)
     examples = 3 * torch.rand(5, *([] if kind.takes == "picture" else [8]), *kind.shape)
-    learns_a_logit, has_two_biases = ("learned beta", "regression by membranes"), ("recurrent layer",)
-    normalises_each_step = ("autoencoder", "Conv1d", "norm after a pool")
-    differs = {
-        "snnTorch": (*learns_a_logit, *has_two_biases, *normalises_each_step),
-        "SpikingJelly": ("firing rates of a repeated picture",),  # its norm sees each image once
-    }
     note = adapt_module(kind.build(), examples, output=kind.output).note
-    assert "differently" in note if kind.name in differs[kind.library] else not note
+    sees_each_image_once = kind.name == "firing rates of a repeated picture"  # a small batch then has another variance
+    assert "running_var" in note if sees_each_image_once else not note
 
 
 @pytest.mark.slow
@@ -156,17 +151,17 @@ def test_only_what_the_module_trains_is_trained() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("case", ["inhibition", "tied", "beta"])
+@pytest.mark.parametrize("case", ["inhibition", "tied"])
 @pytest.mark.filterwarnings("ignore:Inhibition")
 def test_a_module_that_cannot_be_converted_keeps_its_forward_method(case) -> None:
     snn = need("snntorch", "interop")
     torch.manual_seed(0)
-    options = {"inhibition": {"inhibition": True}, "beta": {"learn_beta": True}}.get(case, {})
+    options = {"inhibition": case == "inhibition"}
     module = nn.Sequential(nn.Linear(8, 8), snn.Leaky(1.0, init_hidden=True, **options), nn.Linear(8, 8))
     if case == "tied":
         module[2].weight = module[0].weight
     adapted, trace = assert_weights_go_back(module, 3 * torch.rand(5, STEPS, 8))
-    assert {"inhibition": "inhibition=True", "tied": "shared with another", "beta": "infinite"}[case] in adapted.note
+    assert {"inhibition": "inhibition=True", "tied": "shared with another"}[case] in adapted.note
     assert (adapted.layout, adapted.network.uncounted_layers(), trace.layers) == ("step", [], ("0", "2"))
 
 
