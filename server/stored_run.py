@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from neurofed import metrics
+from neurofed.compat.modules import keep_stored_forward
 from neurofed.errors import CheckpointError, UnknownNameError
 from neurofed.events.log import fold_beginning, read_evaluation
 from neurofed.options.compatibility import adds_noise, protects_examples
@@ -17,11 +18,11 @@ from neurofed.options.model_choice import BEST, ModelChoice
 from neurofed.options.plan import read_plan
 from neurofed.privacy.guarantee import describe_guarantee
 from neurofed.storage import frozen_store
-from neurofed.storage.run_folder import EVENTS_FILE, MODULE_FILE
+from neurofed.storage.run_folder import CHECKPOINTS_FOLDER, EVENTS_FILE, MODULE_FILE
 from neurofed.v1.monitor_pb2 import Snapshot
 from server.models.lineage import Lineage, find_model_code
 from server.models.versions import load_version, read_best_round
-from server.rounds.checkpoint import Checkpoint
+from server.rounds.checkpoint import Checkpoint, CheckpointStore
 from workloads import registry
 from workloads.own_data import format_class_names
 from workloads.trained_code import TrainedCode, find_trained_code
@@ -48,7 +49,9 @@ class StoredRun:
     @cached_property
     def beginning(self) -> Snapshot:
         """The run's options and its first workers; empty if the folder has no event log."""
-        return fold_beginning(self._events) if self._events.exists() else Snapshot()
+        snapshot = fold_beginning(self._events) if self._events.exists() else Snapshot()
+        keep_stored_forward(snapshot.spec, CheckpointStore(self.folder / CHECKPOINTS_FOLDER).read_tensor_names())
+        return snapshot
 
     def find_checkpoint(self, choice: ModelChoice = None) -> Checkpoint | None:
         """The newest checkpoint, with the chosen model in it. None if the run has no checkpoint yet.

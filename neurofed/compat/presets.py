@@ -13,6 +13,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
 
+from neurofed.compat.modules import OWN_FORWARD
 from neurofed.compat.versions import is_older
 from neurofed.options.settings import format_value, key_to_field
 from neurofed.version import parse_minor
@@ -86,6 +87,8 @@ def find_inherited_values(workload: str, preset: str, initial: object, changes: 
     tables = getattr(initial, "tables", "current")
     if workload == _IMAGES and tables != "current" and changes.get("folder") and "tables" not in given:
         inherited["tables"] = tables  # today's held-out set may have examples that the model was trained on
+    if getattr(initial, OWN_FORWARD, False) and OWN_FORWARD not in given:
+        inherited[OWN_FORWARD] = "true"  # the converted network has other tensors
     return inherited
 
 

@@ -94,6 +94,15 @@ def read_facts_text(path: Path) -> str:
         return ""
 
 
+def read_names(path: Path) -> list[str]:
+    """The names of a state file's tensors, without reading or checking these. Empty for a damaged file."""
+    try:
+        with safetensors.safe_open(os.fspath(path), framework="numpy") as file:
+            return list(file.keys())
+    except (OSError, safetensors.SafetensorError):
+        return []
+
+
 def is_state_file(path: Path) -> bool:
     """Whether a file has the header of one. Model files do, and the weights of other programs do not."""
     return bool(read_facts_text(path))

@@ -159,6 +159,11 @@ class CheckpointStore:
         path = self._write(checkpoint, "refused")
         self._delete([other for other in self._list_files(_REFUSED_FILE) if other != path])
 
+    def read_tensor_names(self) -> Iterator[str]:
+        """The names in the checkpoints of the newest rounds. Only their headers are read, and only on demand."""
+        for path in self._list_files():
+            yield from state_file.read_names(path)
+
     def load_fallback(self) -> Checkpoint | None:
         """The newest fallback, or else the end of the last cycle. None if the run has had no usable model."""
         return next(self._load_valid(_FALLBACK_FILE, _KEPT_FILE), None)

@@ -12,6 +12,7 @@ from typing import Any, Final
 import numpy as np
 
 from neuro_engine.chip import Chip, ChipError
+from neurofed.compat.modules import find_stored_forward
 from neurofed.compat.presets import find_earlier_preset
 from neurofed.errors import ConfigError, DataError, UnknownChipError
 from neurofed.options import spec
@@ -233,7 +234,7 @@ def read(path: Path) -> TrainedModel:
         raise DataError(f"{path}: model files of version {version} are not supported; install a newer NeuroFed")
     try:
         workload, preset = metadata["workload"], metadata["preset"]
-        stored = metadata["settings"]
+        stored = metadata["settings"] | find_stored_forward(metadata["settings"], weights)
         values = find_earlier_preset(workload, preset, metadata.get("neurofed", ""), stored) | stored
         code = find_trained_code(workload, metadata.get("code_sha256", ""))
         with code.provide():

@@ -170,7 +170,7 @@ def prepare_module(
 
     for collator in list_collators(module, sample, workload.collate, settings.steps, targets):
         try:
-            prepared = adapt(collator, _explain_own_forward(workload))
+            prepared = adapt(collator, _explain_own_forward(workload, settings))
         except ValueError as error:
             errors.append(error)
             continue
@@ -181,11 +181,13 @@ def prepare_module(
     raise ConfigError(f"model: {cause}")
 
 
-def _explain_own_forward(workload: ModuleDefinition) -> str:
+def _explain_own_forward(workload: ModuleDefinition, settings: ModuleSettings) -> str:
     """Why the module is not converted, as far as the arguments show it; empty if it may be."""
     if workload.own_loop:
         return f"{workload.own_loop}= calls it"
-    return "local= names its layers" if workload.local else ""
+    if workload.local:
+        return "local= names its layers"
+    return "the setting own_forward is true, or is that of the initial model" if settings.own_forward else ""
 
 
 def _describe_module_steps(workload: ModuleDefinition, adapted: AdaptedModule) -> Iterator[str]:

@@ -39,6 +39,8 @@ class ModuleSettings(ClassificationSettings):
     last_sums: bool = False
     """Whether the last linear layer is refitted from feature statistics after training. It helps if clients have
     different classes."""
+    own_forward: bool = False
+    """Whether the module trains with its own forward method, although it could be converted to the faster kernels."""
 
     def __post_init__(self) -> None:
         super().__post_init__()

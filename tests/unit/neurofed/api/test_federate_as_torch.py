@@ -20,7 +20,9 @@ from torch.utils.data import TensorDataset
 
 import neurofed
 from neuro_engine.interop.adapted_module import OwnForwardNetwork
-from neuro_engine.layers import Readout, SpikingLinear
+from neuro_engine.interop.adapter import adapt_module
+from neuro_engine.layers import Dropout, Readout, SpikingLinear
+from neuro_engine.layers.shaping import StepDropout
 from neuro_engine.network import SpikingNetwork
 from neurofed.errors import ConfigError, RunError
 
@@ -149,7 +151,57 @@ def snntorch():
 
 @case
 def snntorch_learned_beta():
-    return Case(Loop(leaky(learn_beta=True)), note="would train neurons.beta differently")
+    return Case(Loop(leaky(learn_beta=True)), converted=True)
+
+
+@case
+def snntorch_betas_beyond_their_limits():
+    neurons = need("snntorch", "interop").Leaky(torch.linspace(-0.1, 1.1, HIDDEN), learn_beta=True)
+    return Case(Loop(neurons), converted=True)
+
+
+@case
+def snntorch_fixed_betas_at_their_limits():
+    return Case(Loop(need("snntorch", "interop").Leaky(torch.linspace(0, 1, HIDDEN))), converted=True)
+
+
+@case
+def snntorch_learned_betas_and_thresholds():
+    beta, threshold = torch.linspace(0.5, 0.9, HIDDEN), torch.linspace(0.5, 1.5, HIDDEN)
+    neurons = need("snntorch", "interop").Leaky(beta, threshold, learn_beta=True, learn_threshold=True)
+    return Case(Loop(neurons), converted=True)
+
+
+class RecurrentLoop(Loop):
+    def __init__(self, before=None, **options):
+        super().__init__(need("snntorch", "interop").RLeaky(0.9, linear_features=HIDDEN, **options), before)
+
+    def forward(self, x):
+        state, outputs = self.neurons.reset_mem(), []
+        for frame in x.unbind(1):
+            state = self.neurons(self.before(self.fc(frame)), *state)
+            outputs.append(self.out(state[0]))
+        return torch.stack(outputs).mean(0)
+
+
+@case
+def snntorch_two_biases():
+    return Case(RecurrentLoop(learn_beta=True), converted=True)
+
+
+@case
+def snntorch_fixed_recurrence():
+    return Case(RecurrentLoop(learn_recurrent=False), converted=True)
+
+
+@case
+def snntorch_recurrence_after_a_norm():
+    return Case(RecurrentLoop(nn.BatchNorm1d(HIDDEN)), converted=True, note="a last batch of one")
+
+
+@case
+def snntorch_on_request_unconverted():
+    return Case(Loop(leaky()), options={"own_forward": True}, note="the setting own_forward is true")
 
 
 @case
@@ -164,7 +216,7 @@ def snntorch_own_backward():
 
 @case
 def snntorch_norm_in_each_step():
-    return Case(Loop(leaky(), before=nn.BatchNorm1d(HIDDEN)), note="not converted")
+    return Case(Loop(leaky(), before=nn.BatchNorm1d(HIDDEN)), converted=True, note="a last batch of one")
 
 
 @case
@@ -510,9 +562,30 @@ def test_an_optimizer_with_parameters_outside_the_module_is_refused() -> None:
 
 
 @pytest.mark.slow
-def test_dropout_is_converted_only_if_its_mask_lasts_for_all_time_steps() -> None:
-    assert "each dropout mask for all time steps" in list_notes(Loop(leaky(), after=nn.Dropout(0.2)))
-    assert not list_notes(build_spikingjelly(need("spikingjelly.activation_based.layer", "interop").Dropout(0.2))[0])
+def test_a_converted_dropout_draws_as_many_masks_as_the_module() -> None:
+    class DropsInput(Loop):
+        def __init__(self, is_still):
+            super().__init__(leaky())
+            self.is_still = is_still
+
+        def forward(self, x):
+            x = F.dropout(x, 0.2, self.training)
+            membrane, counts = self.neurons.init_leaky(), 0
+            for step in range(STEPS):
+                spikes, membrane = self.neurons(self.fc(x if self.is_still else x[:, step]), membrane)
+                counts = counts + spikes
+            return counts
+
+    def find_dropout(net, inputs=INPUTS):
+        (dropout,) = (part for part in adapt_module(net, inputs).network.modules() if isinstance(part, Dropout))
+        return type(dropout)
+
+    assert find_dropout(Loop(leaky(), after=nn.Dropout(0.2))) is StepDropout
+    assert find_dropout(DropsInput(is_still=False)) is StepDropout
+    assert find_dropout(DropsInput(is_still=True), INPUTS[:, 0]) is Dropout
+    assert find_dropout(build_spikingjelly(nn.Dropout(0.2))[0]) is StepDropout
+    lasting = need("spikingjelly.activation_based.layer", "interop").Dropout(0.2)
+    assert find_dropout(build_spikingjelly(lasting)[0]) is Dropout
 
 
 @pytest.mark.slow
@@ -584,7 +657,7 @@ def test_constants_do_not_travel_and_get_no_noise() -> None:
 
 @pytest.mark.slow
 def test_a_run_of_the_last_version_resumes_with_its_converted_network() -> None:
-    net = Loop(leaky(learn_beta=True))
+    net = Loop(leaky(learn_beta=True), frozen=True)
     workload = neurofed.define_workload(net, [DATA], nudge(DATA), rounds=2)
     object.__setattr__(workload, "check_training", False)
     whole = neurofed.run(workload, progress=False)
@@ -592,7 +665,7 @@ def test_a_run_of_the_last_version_resumes_with_its_converted_network() -> None:
         neurofed.run(workload, run_id="cut", progress=lambda _: 1 / 0)
     log = neurofed.open_run("cut").folder / "events.jsonl"
     log.write_text(log.read_text().replace(whole.report["version"], "0.3.0"))
-    with pytest.warns(UserWarning, match="would train neurons.beta differently"):
+    with pytest.warns(UserWarning, match="continues with its converted network"):
         resumed = neurofed.federate(net, [DATA], nudge(DATA), resume="cut", progress=False)
     assert resumed.rounds[-1]["model_sha256"] == whole.rounds[-1]["model_sha256"]
 
