@@ -29,7 +29,7 @@ class Example(NamedTuple):
 
     def matches_reference(self, dtype: torch.dtype) -> bool:
         """Whether the kernel gives the reference's spikes, sums and counts."""
-        spiking = [n for n, made in enumerate(self.network.formats) if n and made.limit]
+        spiking = [n for n, made in enumerate(self.network.formats) if n and 0 < made.limit <= MAX_BYTE]
         found = self.network.run(self.x, self.operands, dtype, spiking, spiking, counts=True)
         maps, counts = reference.run_integer_network(self.network, self.x, self.operands, dtype)
         return found.counts == counts and all(
@@ -52,17 +52,22 @@ def draw_example(
         (Step(5, 1, 1, 0, channels + 1, max_spikes=max_spikes, skip=5), np.int8),
         (Step(1, 2, 2, 0, divisor=4), None),
         (Step(3, 2, 2, 0, divisor=1 if 4 * max_spikes <= MAX_BYTE else 4), None),
+        (Step.gather([(1, channels // 2, channels), (1, 0, channels - channels // 2)]), None),
+        (Step(9, 3, 1, 1, channels + 1, max_spikes=max_spikes), np.int16),
     )
     maps, steps = [(shape[1], pixel_limit)], []
     operands: list[Operands | None] = []
     for step, dtype in plans:
         inputs, limit = maps[step.source]
+        inputs = sum(stop - start for _, start, stop in step.parts) or inputs
         maps.append((step.channels, step.max_spikes) if dtype else (inputs, limit))
         if dtype is None:
             steps.append(step)
             operands.append(None)
             continue
         most = 128 if dtype is np.int8 else 2048
+        if dtype is np.int16 and step.side == 3:  # the range of Winograd's transform
+            most = min(512, 2**25 // (9 * inputs * limit) - 1)
         whole = draw.integers(-most, most, (step.channels, inputs, step.side, step.side)).astype(dtype)
         whole[0] = -most  # the largest sums
         levels = step.max_spikes or max_spikes

@@ -161,7 +161,9 @@ def run_integer_network(
     for step, given in zip(network.steps, operands, strict=True):
         source, window = maps[step.source].double(), (step.stride, step.padding)
         if given is None:
-            if step.divisor:
+            if step.parts:
+                maps.append(torch.cat([maps[n][:, start:stop] for n, start, stop in step.parts], 1))
+            elif step.divisor:
                 even = F.pad(source, (0, source.shape[3] % 2, 0, source.shape[2] % 2), "replicate")
                 maps.append((F.avg_pool2d(even, 2, divisor_override=step.divisor) + 0.5).floor().float())
             else:
@@ -173,8 +175,12 @@ def run_integer_network(
         out = sums.float() * scale.view(-1, 1, 1) + given.bias.view(-1, 1, 1)
         if step.skip is not None:
             out += maps[step.skip] if given.factors is None else maps[step.skip] * given.factors.view(-1, 1, 1)
+        signs = torch.ones(())
+        if step.is_signed and given.factors is not None:
+            out = torch.where(out < 0, out * given.factors.view(-1, 1, 1), out)
+            signs = out.sign()
         if step.max_spikes:
-            out = (out.to(dtype).double() + 0.5).floor().clamp(0, step.max_spikes).float()
+            out = signs * ((signs * out).to(dtype).double() + 0.5).floor().clamp(0, step.max_spikes).float()
         maps.append(out)
         events = (source != 0).sum(1, keepdim=True, dtype=torch.float64)
         connections = F.conv2d(events, events.new_ones(1, 1, step.side, step.side), None, *window)

@@ -8,9 +8,16 @@ import pytest
 import torch
 from hypothesis import given, settings
 
-from neuro_engine.kernels import integer_check, native
+from neuro_engine.kernels import integer_check, native, reference
 from neuro_engine.kernels.integer_check import Example, draw_example
-from neuro_engine.kernels.native.integer import IntegerNetwork, IntegerWeights, MapFormat, Operands, Step
+from neuro_engine.kernels.native.integer import (
+    IntegerNetwork,
+    IntegerWeights,
+    MapFormat,
+    Operands,
+    Step,
+    measure_winograd_range,
+)
 from neuro_engine.kernels.native.tokens import TokenWeights
 
 pytestmark = pytest.mark.skipif(native.library() is None, reason="needs the compiled kernels")
@@ -51,14 +58,63 @@ def test_the_largest_sums_do_not_overflow(limit, weight):
         assert (network.run(x, [Operands(weights, bias)], torch.float16, [1]).maps[1] == 7).all()
 
 
-@pytest.mark.parametrize("weight", [-3641, -3640, 3640, 3641])
-@pytest.mark.parametrize("channels", [64, 66])
-def test_the_largest_sums_of_winograd_do_not_overflow(weight, channels):
-    """Larger weights would exceed 16 bits in its transform, and more channels 32 bits in its sums."""
-    weights = IntegerWeights(torch.full((3, channels, 3, 3), weight, dtype=torch.int16), torch.full((3,), 2**-23), 255)
-    network = IntegerNetwork([Step(0, 3, 1, 1, 3, True, 255)], MapFormat((1, channels, 5, 7), 255))
-    x = torch.full(network.formats[0].shape, 255)
-    assert Example(network, x, [Operands(weights, torch.full((3,), 100.0))]).matches_reference(torch.float32)
+def _sum_exactly(whole, x, limit):
+    expected = torch.conv2d(x.double(), whole.double(), padding=1)
+    network = IntegerNetwork([Step(0, 3, 1, 1, len(whole), True)], MapFormat(x.shape, limit))
+    operands = [
+        Operands(IntegerWeights(whole, torch.ones(len(whole)), limit, dot), torch.zeros(len(whole)))
+        for dot in (False, True)
+    ]
+    return all(torch.equal(network.run(x, [one], torch.float32, ()).current, expected.float()) for one in operands)
+
+
+@pytest.mark.parametrize(
+    ("channels", "weight", "fits"), [(2, 668, True), (2, 669, False), (64, 228, True), (64, 229, False)]
+)
+@pytest.mark.parametrize("sign", [-1, 1])
+def test_the_largest_sums_of_winograd_do_not_overflow(channels, weight, fits, sign):
+    """Larger weights would exceed 16 bits in its transform, and with more channels 26 bits in its sums."""
+    whole = torch.full((3, channels, 3, 3), sign * weight, dtype=torch.int16)
+    assert (measure_winograd_range(whole, 255).max() < 1) == fits
+    assert _sum_exactly(whole, torch.full((1, channels, 9, 11), 255), 255)
+
+
+@pytest.mark.parametrize(("limit", "fits"), [(327, True), (328, False)])
+def test_the_largest_inputs_of_winograd_do_not_overflow(limit, fits):
+    signs = torch.tensor([1, 1, -1, -1]).repeat(4)
+    whole = torch.arange(-9, 9, dtype=torch.int16).view(1, 2, 3, 3)
+    assert (measure_winograd_range(whole, limit).max() < 1) == fits
+    for shift in range(4):  # one of them has the signs of the transform's rows
+        assert _sum_exactly(whole, limit * signs.outer(signs).roll((shift, shift), (0, 1)).expand(1, 2, 16, 16), limit)
+
+
+@pytest.mark.slow
+@settings(max_examples=25, deadline=None)
+@given(
+    seed=st.integers(0, 1000),
+    shape=st.tuples(st.integers(1, 2), st.sampled_from([2, 16, 48, 66, 130]), st.integers(8, 14), st.integers(8, 60)),
+    outputs=st.sampled_from([1, 16, 24, 48, 64, 81]),
+    least=st.sampled_from([0, -256]),
+)
+def test_winograd_gives_exact_sums(seed, shape, outputs, least):
+    generator, limit = torch.Generator().manual_seed(seed), max(255, -least)
+    whole = torch.randint(-100, 101, (outputs, shape[1], 3, 3), generator=generator, dtype=torch.int16)
+    assert measure_winograd_range(whole, limit).max() < 1
+    assert _sum_exactly(whole, torch.randint(least, 256, shape, generator=generator), limit)
+
+
+@pytest.mark.parametrize("side", [1, 3, 5])
+@pytest.mark.parametrize("dtype", [torch.int8, torch.int16])
+@pytest.mark.parametrize("parts", [[(0, 3, 37)], [(0, 1, 18), (0, 30, 31), (0, 0, 40)]])
+def test_a_convolution_reads_the_parts_of_a_gather_that_nothing_else_needs(parts, dtype, side):
+    generator, inputs = torch.Generator().manual_seed(0), sum(stop - start for _, start, stop in parts)
+    x = torch.randint(100, (2, 40, 9, 13), generator=generator)
+    whole = torch.randint(-99, 99, (5, inputs, side, side), generator=generator, dtype=dtype)
+    weights = IntegerWeights(whole, torch.ones(5), 99)
+    steps = [Step.gather(parts), Step(1, side, 1, side // 2, 5, weights.is_wide)]
+    network, operands = IntegerNetwork(steps, MapFormat(x.shape, 99)), [None, Operands(weights, torch.zeros(5))]
+    expected, _ = reference.run_integer_network(network, x, operands, torch.float32)
+    assert torch.equal(network.run(x, operands, torch.float32, ()).current, expected[-1])
 
 
 def test_neurons_round_as_the_engines_do():

@@ -204,7 +204,7 @@ def main():
     images = torch.from_numpy(np.random.RandomState(0).uniform(-2, 2, (1, 2, 3, 40, 40)).astype(np.float32))
     for number, (channels, max_spikes) in enumerate(itertools.product((3, 134), (31, 127, 255))):
         network, x, operands = draw_example(number, (2, 3, 21, 30), channels, max_spikes, dot=True)
-        found = network.run(x, operands, torch.float16, (1, 2, 3, 5, 6, 7, 8), (6,), counts=True)
+        found = network.run(x, operands, torch.float16, (1, 2, 3, 5, 6, 7, 8, 10), (6,), counts=True)
         _print_digest(number, [*found.maps.values(), found.sums[6]], repr(found.counts))
     ways = ((False, "2"), (True, "2"), (True, "0"))  # the integer kernel, the float kernels, torch's convolutions
     for file, (trainable, crossover) in itertools.product(sys.argv[1:], ways):

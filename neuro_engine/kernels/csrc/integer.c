@@ -3,44 +3,17 @@
  *
  * Maps are channels-last, with a byte for each neuron. Pixels and signed spikes have 16 bits, and currents are floats.
  *
- * A convolution takes one of three ways: `convolve_events` for narrow weights without a dot product, `convolve_winograd`
+ * A convolution takes one of three ways: `convolve_events` for narrow weights without a dot product, integer_winograd.c
  * for wide 3x3 weights, and `convolve_dense` for the rest. */
-#include "integer.h"
+#include "integer_step.h"
 #include "neuron.h"
 
 enum { CONVOLUTION, MAX_POOL, SUM_POOL, GATHER };
-enum { MAX_PARTS = 8 };
 enum { NO_SKIP, SKIP_SPIKES, SKIP_CURRENT };
-enum { BLOCK = 2 * LANES };        /* output channels whose weights lie together */
-enum { TILE = 6, SHORT_TILE = 4 }; /* pixels whose sums of a block fit the registers */
-enum { CHUNK = 16 * TILE };        /* pixels whose inputs stay in the cache while all blocks pass */
+enum { SHORT_TILE = 4 };
+enum { CHUNK = 16 * TILE }; /* pixels whose inputs stay in the cache while all blocks pass */
 enum { EVENT_VECTORS = LANES == 16 ? 4 : 8, EVENT_BLOCK = EVENT_VECTORS * BLOCK }; /* the block of the mode NARROW */
-#undef UNROLLED
-#define UNROLLED _Pragma("GCC unroll 12")
-
-/* Matches `_StepStruct` in native/integer.py. */
-typedef struct {
-    int64_t kind, n, h, w, c, oh, ow, oc, kernel, stride, padding;
-    int64_t takes_pixels, is_wide, skip_kind;
-    int64_t max_spikes;           /* 0: no neurons, the output is the current */
-    int64_t is_signed;            /* whether spikes have a sign; a negative current is first multiplied by `factors` */
-    int64_t shift;                /* SUM_POOL divides by 2 to this power */
-    int64_t source, skip, target; /* places of maps in the memory */
-    double unit;                  /* the value of an input of 1 */
-    struct {
-        int64_t place, pitch, channels;
-    } parts[MAX_PARTS]; /* what GATHER copies from each pixel; the rest have no channels */
-} step;
-
-/* Matches `IntegerNetwork.run`. */
-typedef struct {
-    const uint8_t *weights; /* [blocks][kernel][words of a row of the kernel][BLOCK] words; if NARROW, pairs of bytes */
-    const int64_t *budgets; /* if NARROW, by block and panel: see `find_integer_budgets` */
-    int64_t mode, suits_winograd;
-    const float *scale, *bias, *factors;
-    void *values; /* if not NULL, gets the output as floats or halves */
-    float *sums;  /* if not NULL, gets each image's spikes by channel */
-} operands;
+enum { MIN_WINOGRAD_SIDE = 8 }; /* smaller maps would not repay the transform of the weights */
 
 typedef struct {
     int64_t events, connections, fired; /* inputs that are not 0; their taps that reach an output; outputs */
@@ -108,20 +81,43 @@ SEPARATE int count_inputs(const step *s, const uint8_t *x, counts *counted) {
     return 0;
 }
 
+/* Copies whole vectors, so it may read and write more than `count` bytes. */
+INLINE void copy_vectors(const uint8_t *x, int64_t count, uint8_t *out, int widens) {
+    for (const uint8_t *end = x + count; x < end; x += 2 * LANES, out += 2 * LANES << widens)
+        if (widens) *(shorts *)out = widen_bytes(x);
+        else memcpy(out, x, 2 * LANES);
+}
+
+INLINE int is_one_map(const step *s) { return s->parts->channels == s->c && s->parts->pitch == s->c << s->takes_pixels; }
+
+INLINE void copy_parts(const step *s, const uint8_t *memory, int64_t begin, int64_t pixels, uint8_t *out, int widens) {
+    const part first = s->parts[0];
+    const uint8_t *x = memory + first.place + begin * first.pitch;
+    if (is_one_map(s)) copy_vectors(x, pixels * first.pitch, out, widens);
+    else if (first.channels == s->c)
+        for (; pixels--; x += first.pitch, out += first.channels << widens) copy_vectors(x, first.channels, out, widens);
+    else
+        for (int64_t pixel = begin; pixel < begin + pixels; pixel++)
+            for (const part *p = s->parts; p < s->parts + MAX_PARTS && p->channels; out += p++->channels << widens)
+                copy_vectors(memory + p->place + pixel * p->pitch, p->channels, out, widens);
+}
+
+void copy_integer_inputs(const step *s, const uint8_t *memory, int64_t begin, int64_t pixels, uint8_t *out) {
+    if (s->is_wide && !s->takes_pixels) copy_parts(s, memory, begin, pixels, out, 1);
+    else copy_parts(s, memory, begin, pixels, out, 0);
+}
+
 /* Copies the input with a border of zeros, in the width of the weights. */
-SEPARATE void pad_input(const step *s, const uint8_t *restrict x, uint8_t *restrict out) {
-    int64_t size = s->is_wide ? 2 : 1, values = s->w * s->c, side = s->padding * s->c * size;
-    int64_t border = s->padding * (values * size + 2 * side);
+SEPARATE void pad_input(const step *s, const uint8_t *memory, uint8_t *out) {
+    const int64_t bytes = s->c << s->is_wide, side = s->padding * bytes, inside = s->w * bytes;
+    const int64_t border = s->padding * (inside + 2 * side);
     for (int64_t image = 0; image < s->n; image++) {
         memset(out, 0, border);
         out += border;
-        for (int64_t row = 0; row < s->h; row++, out += values * size + 2 * side) {
+        for (int64_t row = 0; row < s->h; row++, out += inside + 2 * side) {
             memset(out, 0, side);
-            if (s->is_wide && !s->takes_pixels)
-                for (int64_t i = 0; i < values; i++) ((int16_t *)(out + side))[i] = x[i];
-            else memcpy(out + side, x, values * size);
-            memset(out + side + values * size, 0, side);
-            x += s->takes_pixels ? 2 * values : values;
+            copy_integer_inputs(s, memory, (image * s->h + row) * s->w, s->w, out + side);
+            memset(out + side + inside, 0, side);
         }
         memset(out, 0, border);
         out += border;
@@ -135,7 +131,8 @@ typedef struct {
     uintptr_t ahead, pace; /* each word fetches `pace` bytes more of the next block, so that it arrives meanwhile */
 } window;
 
-INLINE void multiply_tile(const window *v, const uint8_t *const *corners, mask (*sums)[2], int pixels, int mode) {
+INLINE void multiply_tile(const window *v, const uint8_t *const *corners, mask (*sums)[2], int pixels, int vectors,
+                          int mode) {
     const uint8_t *x[TILE];
     const mask *w = (const mask *)v->weights;
     const int64_t rows = v->rows, row_bytes = v->row_bytes, bytes = 4 * v->words;
@@ -150,31 +147,30 @@ INLINE void multiply_tile(const window *v, const uint8_t *const *corners, mask (
             UNROLLED for (int p = 0; p < pixels; p++) {
                 mask word = splat_word(x[p] + at);
                 acc[p][0] = add_products(acc[p][0], word, first, mode);
-                acc[p][1] = add_products(acc[p][1], word, second, mode);
+                if (vectors == 2) acc[p][1] = add_products(acc[p][1], word, second, mode);
             }
             w += 2;
         } while ((at += 4) < start + bytes);
     }
     UNROLLED for (int p = 0; p < pixels; p++) {
         sums[p][0] = total_of(acc[p][0], mode);
-        sums[p][1] = total_of(acc[p][1], mode);
+        if (vectors == 2) sums[p][1] = total_of(acc[p][1], mode);
     }
 }
 
 typedef void tile_function(const window *, const uint8_t *const *, mask (*)[2]);
-#define DEFINE_TILES(MODE)                                                                                       \
-    SEPARATE void full_##MODE(const window *v, const uint8_t *const *corners, mask(*sums)[2]) {                  \
-        multiply_tile(v, corners, sums, TILE, MODE);                                                             \
-    }                                                                                                            \
-    SEPARATE void short_##MODE(const window *v, const uint8_t *const *corners, mask(*sums)[2]) {                 \
-        multiply_tile(v, corners, sums, SHORT_TILE, MODE);                                                       \
+#define DEFINE_TILE(NAME, PIXELS, VECTORS, MODE)                                                                 \
+    SEPARATE void NAME##_##MODE(const window *v, const uint8_t *const *corners, mask(*sums)[2]) {                \
+        multiply_tile(v, corners, sums, PIXELS, VECTORS, MODE);                                                  \
     }
+#define DEFINE_TILES(MODE) DEFINE_TILE(full, TILE, 2, MODE) DEFINE_TILE(short, SHORT_TILE, 2, MODE) DEFINE_TILE(half, TILE, 1, MODE)
 DEFINE_TILES(WIDE)
 DEFINE_TILES(NARROW_DOT)
 DEFINE_TILES(WIDE_DOT)
-static tile_function *const TILES[][2] = {[WIDE] = {full_WIDE, short_WIDE},
-                                          [NARROW_DOT] = {full_NARROW_DOT, short_NARROW_DOT},
-                                          [WIDE_DOT] = {full_WIDE_DOT, short_WIDE_DOT}};
+enum { FULL, FEW_PIXELS, HALF_BLOCK };
+static tile_function *const TILES[][3] = {[WIDE] = {full_WIDE, short_WIDE, half_WIDE},
+                                          [NARROW_DOT] = {full_NARROW_DOT, short_NARROW_DOT, half_NARROW_DOT},
+                                          [WIDE_DOT] = {full_WIDE_DOT, short_WIDE_DOT, half_WIDE_DOT}};
 
 /* Below 0.5, adding 0.5 could round up to 1, but only in float32. `store_bytes` of AVX2 turns what is negative into 0. */
 INLINE mask round_to_spikes(vec h, float most, int is_half) {
@@ -188,7 +184,7 @@ INLINE mask round_to_spikes(vec h, float most, int is_half) {
 /* Turns the sums of a block's first `channels` into currents, adds the shortcut, and fires. It rounds as the float
  * engines do. `sums` has so many vectors for each pixel from `begin` on. */
 INLINE void fire_channels(const step *s, const operands *o, uint8_t *memory, const mask *sums, int vectors, int64_t begin,
-                          int64_t pixels, int64_t first, int64_t channels, int64_t skip_kind, int is_half) {
+                          int64_t pixels, int64_t first, int64_t channels, int64_t skip_kind, int fires, int is_half) {
     vec scale[2 * EVENT_VECTORS], bias[2 * EVENT_VECTORS], factors[2 * EVENT_VECTORS];
     for (int k = 0; k < vectors; k++) {
         const int64_t at = first + k * LANES, left = channels - k * LANES;
@@ -201,11 +197,11 @@ INLINE void fire_channels(const step *s, const operands *o, uint8_t *memory, con
     uint8_t *out = memory + s->target;
     for (int64_t start = begin * oc + first; pixels--; start += oc, sums += vectors)
         for (int k = 0; k * LANES < channels; k++) {
-            const int64_t at = start + k * LANES, left = channels == vectors * LANES ? LANES : channels - k * LANES;
+            const int64_t at = start + k * LANES, left = channels % LANES == 0 ? LANES : channels - k * LANES;
             vec h = unfused(__builtin_convertvector(sums[k], vec) * scale[k]) + bias[k];
             if (skip_kind == SKIP_SPIKES) h += unfused(__builtin_convertvector(load_bytes(skip + at, left), vec) * factors[k]);
             if (skip_kind == SKIP_CURRENT) h += load(skip, at, 0, left);
-            if (most == 0.f) store(out, at, 0, left, h);
+            if (!fires) store(out, at, 0, left, h);
             else store_bytes(out + at, left, round_to_spikes(h, most, is_half));
         }
 }
@@ -232,15 +228,22 @@ SEPARATE void fire_signed(const step *s, const operands *o, uint8_t *memory, con
     }
 }
 
-SEPARATE void fire_block(const step *s, const operands *o, uint8_t *memory, const mask *sums, int vectors, int64_t begin,
-                         int64_t pixels, int64_t block, int is_half) {
+void fire_integer_block(const step *s, const operands *o, uint8_t *memory, const mask *sums, int vectors, int64_t begin,
+                        int64_t pixels, int64_t block, int is_half) {
     const int64_t first = block * vectors * LANES, channels = minimum(vectors * LANES, s->oc - first);
-#define FIRE(VECTORS, CHANNELS, SKIP, IS_HALF) fire_channels(s, o, memory, sums, VECTORS, begin, pixels, first, CHANNELS, SKIP, IS_HALF)
+    const int fires = s->max_spikes > 0;
+#define FIRE(VECTORS, CHANNELS, SKIP, FIRES, IS_HALF)                                                            \
+    fire_channels(s, o, memory, sums, VECTORS, begin, pixels, first, CHANNELS, SKIP, FIRES, IS_HALF)
+#define FIRE_IN_FLOAT32(CHANNELS)                                                                                \
+    (fires && s->skip_kind == NO_SKIP       ? FIRE(2, CHANNELS, NO_SKIP, 1, 0)                                   \
+     : fires && s->skip_kind == SKIP_SPIKES ? FIRE(2, CHANNELS, SKIP_SPIKES, 1, 0)                               \
+                                            : FIRE(2, CHANNELS, s->skip_kind, fires, 0))
     if (s->is_signed) fire_signed(s, o, memory, sums, vectors, begin, pixels, first, channels, is_half);
-    else if (channels == BLOCK && vectors == 2 && !is_half) FIRE(2, BLOCK, s->skip_kind, 0);
-    else if (channels < vectors * LANES || !is_half) FIRE(vectors, channels, s->skip_kind, is_half);
-    else if (vectors == 2) FIRE(2, BLOCK, s->skip_kind, 1);
-    else FIRE(2 * EVENT_VECTORS, EVENT_BLOCK, s->skip_kind, 1);
+    else if (channels == BLOCK && vectors == 2 && !is_half) FIRE_IN_FLOAT32(BLOCK);
+    else if (channels == LANES && vectors == 2 && !is_half) FIRE_IN_FLOAT32(LANES);
+    else if (channels < vectors * LANES || !is_half) FIRE(vectors, channels, s->skip_kind, fires, is_half);
+    else if (vectors == 2) FIRE(2, BLOCK, s->skip_kind, fires, 1);
+    else FIRE(2 * EVENT_VECTORS, EVENT_BLOCK, s->skip_kind, fires, 1);
 }
 
 /* Where the window of each pixel from `begin` on starts. A tile that is not full repeats the last one. */
@@ -256,23 +259,35 @@ static void find_corners(const step *s, const uint8_t *x, int64_t begin, int64_t
     for (int64_t p = pixels; p < CHUNK; p++) corners[p] = corners[pixels - 1];
 }
 
+/* Without a padded input `x`, the kernel is 1x1, and each chunk of the input is copied while it is in the cache. */
 static int convolve_dense(const step *s, const operands *o, uint8_t *memory, const uint8_t *x, int is_half, int threads) {
-    const int64_t bytes = s->c * (s->is_wide ? 2 : 1), words = (s->kernel * bytes + 3) / 4;
+    const int64_t bytes = s->c << s->is_wide, words = (s->kernel * bytes + 3) / 4;
     const int64_t all = s->n * s->oh * s->ow, blocks = (s->oc + BLOCK - 1) / BLOCK;
     const int64_t block_bytes = s->kernel * words * 4 * BLOCK, tasks = (all + CHUNK - 1) / CHUNK * blocks;
     TEAM {
         const uint8_t *corners[CHUNK];
         mask sums[CHUNK][2];
-        for (int64_t task, known = -1; (task = take(&counter)) < tasks;) {
+        uint8_t *chunk = x ? NULL : scratch(CHUNK * bytes);
+        failed |= !x && !chunk;
+        for (int64_t p = 0; chunk && p < CHUNK; p++) corners[p] = chunk + p * bytes;
+        for (int64_t task, known = -1; !failed && (task = take(&counter)) < tasks;) {
             int64_t block = task % blocks, begin = task / blocks * CHUNK, pixels = minimum(CHUNK, all - begin);
-            if (begin != known) find_corners(s, x, known = begin, pixels, corners);
+            if (begin != known && x) find_corners(s, x, begin, pixels, corners);
+            if (begin != known && !x) copy_integer_inputs(s, memory, begin, pixels, chunk);
+            known = begin;
             const uint8_t *weights = o->weights + block * block_bytes;
             window v = {weights, s->kernel, (s->w + 2 * s->padding) * bytes, words,
                         (uintptr_t)weights + block_bytes, (4 * BLOCK * TILE + pixels - 1) / pixels};
-            for (int64_t p = 0; p < pixels; p += TILE, v.ahead += v.pace * s->kernel * words)
-                TILES[o->mode][pixels - p <= SHORT_TILE](&v, corners + p, sums + p);
-            fire_block(s, o, memory, *sums, 2, begin, pixels, block, is_half);
+            const int is_half_block = s->oc - block * BLOCK <= LANES;
+            for (int64_t p = 0; p < pixels; p += TILE, v.ahead += v.pace * s->kernel * words) {
+                if (!x && block == blocks - 1) fetch_inputs(s, memory, begin + CHUNK + p, TILE);
+                if (s->is_wide && block == 0) fetch_outputs(s, memory, begin + p, TILE);
+                const int kind = is_half_block ? HALF_BLOCK : pixels - p <= SHORT_TILE ? FEW_PIXELS : FULL;
+                TILES[o->mode][kind](&v, corners + p, sums + p);
+            }
+            fire_integer_block(s, o, memory, *sums, 2, begin, pixels, block, is_half);
         }
+        free(chunk);
     }
     return failed;
 }
@@ -359,112 +374,21 @@ static int convolve_events(const step *s, const operands *o, uint8_t *memory, co
                 add_panel(corners, inputs[n].at, inputs[n].found, pixels, panel, o->budgets[block * panels + n], next,
                           inputs[(n + 1) % panels].wanted, *sums);
             }
-            fire_block(s, o, memory, *sums, 2 * EVENT_VECTORS, begin, pixels, block, is_half);
+            fire_integer_block(s, o, memory, *sums, 2 * EVENT_VECTORS, begin, pixels, block, is_half);
         }
         free(inputs);
     }
-    return failed;
-}
-
-/* Winograd's F(2x2, 3x3) gives a square of 4 outputs with 16 products instead of 36. The transform of the weights is
- * doubled along each axis, so that all numbers are whole. Sums may wrap around: four times the result fits 32 bits. */
-typedef uint32_t wrapping __attribute__((vector_size(4 * LANES), may_alias));
-
-/* From [3][3][size] to [4][4][size] vectors. */
-static void transform_weights(const shorts *w, int64_t size, shorts *out) {
-    for (int64_t k = 0; k < size; k++) {
-        shorts t[4][3];
-        for (int j = 0; j < 3; j++) {
-            shorts a = w[j * size + k], b = w[(3 + j) * size + k], c = w[(6 + j) * size + k];
-            t[0][j] = a + a, t[1][j] = a + b + c, t[2][j] = a - b + c, t[3][j] = c + c;
-        }
-        for (int i = 0; i < 4; i++) {
-            shorts a = t[i][0], b = t[i][1], c = t[i][2], *to = out + 4 * i * size + k;
-            to[0] = a + a, to[size] = a + b + c, to[2 * size] = a - b + c, to[3 * size] = c + c;
-        }
-    }
-}
-
-/* From 4x4 pixels to [4][4][size] vectors. `down` and `right` lead to the fourth row and column, or to the third if the
- * map ends there. The outputs that they would affect are not used then. */
-INLINE void transform_inputs(const int16_t *x, int64_t row, int64_t down, int64_t c, int64_t right, int64_t size,
-                             shorts *out) {
-    /* Unsigned, because the unused lanes after the last channel have any value, and may overflow */
-    typedef uint16_t lanes __attribute__((vector_size(4 * LANES), aligned(2), may_alias));
-    for (int64_t k = 0; k < size; k++, x += 2 * LANES) {
-        lanes t[4][4];
-        UNROLLED for (int j = 0; j < 4; j++) {
-            const int16_t *at = x + (j < 3 ? j * c : right);
-            lanes a = *(lanes *)at, b = *(lanes *)(at + row), d = *(lanes *)(at + 2 * row), e = *(lanes *)(at + down);
-            t[0][j] = a - d, t[1][j] = b + d, t[2][j] = d - b, t[3][j] = b - e;
-        }
-        UNROLLED for (int i = 0; i < 4; i++) {
-            lanes *to = (lanes *)out + 4 * i * size + k, *u = t[i];
-            to[0] = u[0] - u[2], to[size] = u[1] + u[2], to[2 * size] = u[2] - u[1], to[3 * size] = u[1] - u[3];
-        }
-    }
-}
-
-INLINE void transform_products(mask (*products)[TILE][2], int64_t squares, mask (*sums)[2 * TILE][2]) {
-    for (int64_t p = 0; p < squares; p++)
-        for (int k = 0; k < 2; k++) {
-            wrapping t[2][4];
-            UNROLLED for (int j = 0; j < 4; j++) {
-                wrapping b = (wrapping)products[4 + j][p][k], c = (wrapping)products[8 + j][p][k];
-                t[0][j] = (wrapping)products[j][p][k] + b + c, t[1][j] = b - c - (wrapping)products[12 + j][p][k];
-            }
-            UNROLLED for (int i = 0; i < 2; i++) {
-                sums[i][2 * p][k] = (mask)(t[i][0] + t[i][1] + t[i][2]) >> 2;
-                sums[i][2 * p + 1][k] = (mask)(t[i][1] - t[i][2] - t[i][3]) >> 2;
-            }
-        }
-}
-
-/* A task is a tile of squares in two rows. */
-static int convolve_winograd(const step *s, const operands *o, uint8_t *memory, const uint8_t *x, int is_half,
-                             int threads) {
-    const int64_t c = s->c, blocks = (s->oc + BLOCK - 1) / BLOCK, size = (c + 2 * LANES - 1) / (2 * LANES);
-    const int64_t row = (s->ow + 2) * c, across = (s->ow + 2 * TILE - 1) / (2 * TILE), down = (s->oh + 1) / 2;
-    shorts *weights = scratch(blocks * 16 * c * sizeof(shorts));
-    if (!weights) return 1;
-    for (int64_t b = 0; b < blocks; b++) transform_weights((const shorts *)o->weights + b * 9 * c, c, weights + b * 16 * c);
-    TEAM {
-        mask products[16][TILE][2], sums[2][2 * TILE][2];
-        shorts *inputs = scratch(TILE * 16 * size * sizeof(shorts));
-        failed |= !inputs;
-        for (int64_t task; inputs && (task = take(&counter)) < s->n * down * across;) {
-            const int64_t left = task % across * 2 * TILE, top = task / across % down * 2, image = task / across / down;
-            const int64_t columns = minimum(2 * TILE, s->ow - left), rows = minimum(2, s->oh - top);
-            const int64_t squares = (columns + 1) / 2;
-            const int16_t *first = (const int16_t *)x + (image * (s->oh + 2) + top) * row + left * c;
-            for (int64_t p = 0; p < squares; p++)
-                transform_inputs(first + 2 * p * c, row, (rows + 1) * row, c, minimum(3, columns + 1 - 2 * p) * c, size,
-                                 inputs + p * 16 * size);
-            const uint8_t *corners[16][TILE];
-            for (int n = 0; n < 16; n++)
-                for (int p = 0; p < TILE; p++) corners[n][p] = (uint8_t *)(inputs + (minimum(p, squares - 1) * 16 + n) * size);
-            for (int64_t block = 0; block < blocks; block++) {
-                for (int n = 0; n < 16; n++) {
-                    window v = {(uint8_t *)(weights + (block * 16 + n) * c), 1, 0, c / 2, (uintptr_t)inputs, 0};
-                    TILES[o->mode][squares <= SHORT_TILE](&v, corners[n], products[n]);
-                }
-                transform_products(products, squares, sums);
-                for (int64_t i = 0; i < rows; i++)
-                    fire_block(s, o, memory, *sums[i], 2, (image * s->oh + top + i) * s->ow + left, columns, block, is_half);
-            }
-        }
-        free(inputs);
-    }
-    free(weights);
     return failed;
 }
 
 static int convolve(const step *s, const operands *o, uint8_t *memory, uint8_t *padded, int is_half, int threads) {
-    const uint8_t *x = memory + s->source;
-    if (s->padding || s->is_wide != s->takes_pixels) pad_input(s, x, padded), x = padded;
-    if (o->mode == NARROW) return convolve_events(s, o, memory, x, is_half, threads);
-    if (o->suits_winograd && s->stride == 1 && s->ow > SHORT_TILE) return convolve_winograd(s, o, memory, x, is_half, threads);
-    return convolve_dense(s, o, memory, x, is_half, threads);
+    if (o->suits_winograd && s->stride == 1 && s->padding == 1 && minimum(s->h, s->w) >= MIN_WINOGRAD_SIDE)
+        return convolve_integer_squares(s, o, memory, is_half, threads);
+    const uint8_t *x = memory + s->parts->place;
+    const int needs_copy = s->padding || s->is_wide != s->takes_pixels || !is_one_map(s);
+    if (needs_copy && s->is_wide && s->kernel == 1 && s->stride == 1) x = NULL;
+    else if (needs_copy) pad_input(s, memory, padded), x = padded;
+    return (o->mode == NARROW ? convolve_events : convolve_dense)(s, o, memory, x, is_half, threads);
 }
 
 SEPARATE void pool_maxima(const step *s, const uint8_t *restrict x, uint8_t *restrict out) {
@@ -494,18 +418,6 @@ SEPARATE void pool_sums(const step *s, const uint8_t *restrict x, uint8_t *restr
     }
 }
 
-SEPARATE void gather_channels(const step *s, uint8_t *memory) {
-    const step own = *s; /* bytes that are written could otherwise change it */
-    uint8_t *out = memory + s->target;
-    for (int64_t pixel = 0; pixel < own.n * own.h * own.w; pixel++)
-        for (int k = 0; k < MAX_PARTS && own.parts[k].channels; k++) {
-            const uint8_t *x = memory + own.parts[k].place + pixel * own.parts[k].pitch;
-            int64_t left = own.parts[k].channels;
-            for (; left >= 16; left -= 16, x += 16, out += 16) memcpy(out, x, 16);
-            while (left--) *out++ = *x++;
-        }
-}
-
 static void write_outputs(const step *s, const operands *o, const uint8_t *restrict spikes, int is_half) {
     const int64_t area = s->oh * s->ow, c = s->oc, size = s->n * area * c;
     void *values = o->values;
@@ -524,8 +436,9 @@ int run_integer_network(const step *steps, const operands *all, int64_t count, u
         const step *s = steps + k;
         if (s->kind == MAX_POOL) pool_maxima(s, memory + s->source, memory + s->target);
         else if (s->kind == SUM_POOL) pool_sums(s, memory + s->source, memory + s->target);
-        else if (s->kind == GATHER) gather_channels(s, memory);
-        else if (convolve(s, all + k, memory, memory + padded, is_half, threads)) return 1;
+        else if (s->kind == GATHER && (s->is_needed || counted || all[k].values || all[k].sums))
+            copy_integer_inputs(s, memory, 0, s->n * s->h * s->w, memory + s->target);
+        else if (s->kind == CONVOLUTION && convolve(s, all + k, memory, memory + padded, is_half, threads)) return 1;
         write_outputs(s, all + k, memory + s->target, is_half);
         if (!counted || s->kind != CONVOLUTION) continue;
         if (count_inputs(s, memory + s->source, counted + k)) return 1;

@@ -122,6 +122,17 @@ INLINE mask splat_word(const uint8_t *p) {
 #endif
 }
 
+/* 2 LANES bytes in 16 bits each. */
+INLINE shorts widen_bytes(const uint8_t *p) {
+#if LANES == 16
+    return (shorts)_mm512_cvtepu8_epi16(_mm256_loadu_si256((const __m256i *)p));
+#elif LANES == 8
+    return (shorts)_mm256_cvtepu8_epi16(_mm_loadu_si128((const __m128i *)p));
+#else
+    return (shorts)vmovl_u8(vld1_u8(p));
+#endif
+}
+
 INLINE mask splat_pair(const uint8_t *p) {
     int16_t pair;
     memcpy(&pair, p, sizeof(pair));

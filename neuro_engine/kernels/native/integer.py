@@ -17,14 +17,16 @@ from neuro_engine.kernels.native.binding import VALUES, address, call, flat_poin
 from neuro_engine.kernels.native.checks import check_per_channel, check_shape, empty_maps
 
 MAX_BYTE = 255
-SIGNED_LIMIT = 2 * MAX_BYTE + 1
+SIGNED_LIMIT = MAX_BYTE + 1
 """The limit of a map of signed spikes. It has as many bits as they need with their sign."""
 _MAX_NARROW_INPUT = 127  # NEON multiplies signed bytes, and AVX2 adds two products in 16 bits
 _MAX_SUM = 2**31 - 1
 _NARROW, _PANEL_PAIRS = 0, 64  # as in csrc/integer.h
 _LINE_BYTES = 64
-_MAX_PARTS = 8  # as in csrc/integer.c
-_OPERANDS = 9  # the fields of `operands` in csrc/integer.c
+_MAX_PARTS = 8  # as in csrc/integer_step.h
+_OPERANDS = 9  # the fields of `operands` in csrc/integer_step.h
+_WINOGRAD_ROWS = ((6, 0, 0), (1, 1, 1), (1, -1, 1), (1, 2, 4), (1, -2, 4), (0, 0, 6))  # as in csrc/integer_winograd.c
+_MAX_WINOGRAD_INPUT = 2**15 // 100  # the transform multiplies by up to 10 along each axis
 
 
 class IntegerWeights:
@@ -67,7 +69,7 @@ class IntegerWeights:
         if mode == _NARROW:
             sizes = blocks * side, words
             call(kernel("find_integer_budgets"), address(self._words), *sizes, address(self._budgets), tasks=blocks)
-        suits_winograd = self.is_wide and side == 3 and inputs % 2 == 0 and _fit_winograd(values, limit)
+        suits_winograd = self.is_wide and bool(measure_winograd_range(whole, limit).max() < 1)
         self._fields = self._words.data_ptr(), self._budgets.data_ptr(), mode, suits_winograd, self.scale.data_ptr()
         self._views: tuple[npt.NDArray[Any], ...] = self._words.numpy(), self.scale.numpy()
 
@@ -97,10 +99,21 @@ def _fit_32_bits(weights: npt.NDArray[Any], limit: int) -> bool:
     )
 
 
-def _fit_winograd(weights: npt.NDArray[Any], limit: int) -> bool:
-    """Its transforms add up to nine weights and four inputs in 16 bits, and it computes four times the sums."""
-    largest = max(int(weights.max()), -int(weights.min()))
-    return max(9 * largest, 4 * limit) < 2**15 and _fit_32_bits(weights, 4 * limit)
+def measure_winograd_range(weights: Tensor, limit: int) -> Tensor:
+    """For each output of weights (O, C, K, K), the share that they need of the range of Winograd's exact sums.
+
+    Whole weights take that faster way if all shares are below 1. They are infinite for a layer that never takes it.
+    """
+    outputs, inputs, side, _ = weights.shape
+    if side != 3 or inputs % 2 or limit > _MAX_WINOGRAD_INPUT:
+        return weights.new_full((outputs,), math.inf, dtype=torch.float32)
+    taps = weights.float().reshape(outputs, inputs, 9)
+    rows = taps.new_tensor(_WINOGRAD_ROWS)
+    transformed = (taps @ torch.kron(rows, rows).T).abs_().amax((1, 2))
+    sums = taps.abs().sum((1, 2), dtype=torch.float64)
+    if limit <= MAX_BYTE:  # no input is negative, so the weights of one sign give the largest sum
+        sums = (sums + taps.sum((1, 2), dtype=torch.float64).abs()) / 2
+    return torch.maximum(transformed / 2**15, (sums * limit / 2**25).float())
 
 
 class Step(NamedTuple):
@@ -184,7 +197,7 @@ class IntegerResult(NamedTuple):
 
 
 class _StepStruct(ctypes.Structure):
-    _fields_ = (("sizes", ctypes.c_int64 * 20), ("unit", ctypes.c_double), ("parts", ctypes.c_int64 * 3 * _MAX_PARTS))
+    _fields_ = (("sizes", ctypes.c_int64 * 21), ("unit", ctypes.c_double), ("parts", ctypes.c_int64 * 3 * _MAX_PARTS))
 
 
 class IntegerNetwork:
@@ -210,6 +223,7 @@ class IntegerNetwork:
             self.formats.append(self._find_format(step))
         places, self._padded_place = self._place_maps()
         self._last_place = places[-1]
+        read_maps = {source for step in steps for source in self._list_read_maps(step)}
         self._structs, padded_bytes = (_StepStruct * len(steps))(), 0
         for n, (step, struct) in enumerate(zip(steps, self._structs, strict=True), 1):
             (images, c, h, w), limit = self.formats[step.source]
@@ -228,12 +242,13 @@ class IntegerNetwork:
                 kind = 3
             else:
                 kind = 1
-            for fields, (source, start, stop) in zip(struct.parts, step.parts, strict=False):
-                fields[:] = places[source] + start, self.formats[source].shape[1], stop - start
+            for fields, (source, start, stop) in zip(struct.parts, self._list_parts(step), strict=False):
+                pitch = self.formats[source].shape[1] * (2 if limit > MAX_BYTE else 1)
+                fields[:] = places[source] + start, pitch, stop - start
             struct.sizes[:] = (
-                kind, images, h, w, c, oh, ow, oc, step.side, step.stride, step.padding, limit > MAX_BYTE,
-                step.is_wide, skip_kind, step.max_spikes, step.is_signed, step.divisor // 2,
-                places[step.source], places[step.skip or 0], places[n],
+                kind, images, h, w, oc if step.parts else c, oh, ow, oc, step.side, step.stride, step.padding,
+                limit > MAX_BYTE, step.is_wide, skip_kind, step.max_spikes, step.is_signed, step.divisor // 2,
+                n in read_maps, places[step.source], places[step.skip or 0], places[n],
             )  # fmt: skip
             struct.unit = 1.0 if step.source else unit
             padded_bytes = max(padded_bytes, 2 * images * c * (h + 2 * step.padding) * (w + 2 * step.padding))
@@ -283,18 +298,27 @@ class IntegerNetwork:
         channels = sum(stop - start for _, start, stop in step.parts)
         return MapFormat((images, channels, h, w), max(self.formats[source].limit for source, _, _ in step.parts))
 
+    def _list_parts(self, step: Step) -> tuple[tuple[int, int, int], ...]:
+        """A step's input, as in `Step.gather`. A convolution reads what a gather would copy for it."""
+        gathered = self.steps[step.source - 1].parts if step.channels and step.source else ()
+        return step.parts or gathered or ((step.source, 0, self.formats[step.source].shape[1]),)
+
+    def _list_read_maps(self, step: Step) -> list[int]:
+        skips = [] if step.skip is None else [step.skip]
+        return [*skips, *(source for source, _, _ in self._list_parts(step))]
+
     def _place_maps(self) -> tuple[list[int], int]:
         """Each map's offset, and the end of all. A map takes the place of one that is no longer read."""
         last_reader = {}
         for n, step in enumerate(self.steps, 1):
-            for read in (step.source, step.skip, *(source for source, _, _ in step.parts)):
+            for read in (step.source, *self._list_read_maps(step)):
                 last_reader[read] = n
         busy_until: list[int] = []
         sizes, slots = [0] * len(self.formats), []
         for n, made in enumerate(self.formats):
             slots.append(slot := next((k for k, last in enumerate(busy_until) if last < n), len(busy_until)))
             busy_until[slot : slot + 1] = [last_reader.get(n, n)]
-            sizes[slot] = max(sizes[slot], -(-made.bytes // _LINE_BYTES) * _LINE_BYTES)
+            sizes[slot] = max(sizes[slot], (made.bytes // _LINE_BYTES + 2) * _LINE_BYTES)  # copies take whole vectors
         return [sum(sizes[:slot]) for slot in slots], sum(sizes)
 
     def run(

@@ -1,4 +1,4 @@
-"""Runs a graph in one call of a kernel: a prediction with weights of about 12 bits, and each direction of training."""
+"""Runs a graph in one call of a kernel: a prediction with weights of 10 to 12 bits, and each direction of training."""
 
 from __future__ import annotations
 
@@ -11,15 +11,22 @@ from torch import Tensor
 
 from neuro_engine.engines.prepared import hash_memory, view_memory
 from neuro_engine.kernels.integer_check import choose_instructions
-from neuro_engine.kernels.native.integer import IntegerNetwork, IntegerWeights, MapFormat, Operands
+from neuro_engine.kernels.native.integer import (
+    IntegerNetwork,
+    IntegerWeights,
+    MapFormat,
+    Operands,
+    measure_winograd_range,
+)
 from neuro_engine.kernels.native.residual import ConvTensors
 from neuro_engine.models.pretrained.stages import NeedsLayersError, StepRecorder
 from neuro_engine.models.pretrained.trained_steps import TrainedConvs
 from neuro_engine.plain_chain import is_changed
 from workloads.super_resolution.integer.graph import INPUT, ConvGraph, GraphConv, SignedConv
 
-_MAX_WEIGHT = (2**15 - 1) // 9
-"""Winograd's transform adds nine weights in 16 bits."""
+_MAX_WEIGHT = 3640
+_ROUNDING_MARGIN = 1.02
+"""Rounded weights can need a little more of the range of Winograd's transform than exact ones."""
 _MAX_SUM, _MIN_STEP = 2.0**30, 2.0**-24
 _plan_network = lru_cache(maxsize=16)(IntegerNetwork)
 
@@ -44,6 +51,8 @@ def round_conv(conv: GraphConv, input_limit: int) -> RoundedConv:
         raise ValueError(f"{conv.name}: a weight is not finite; train again with a lower learning rate")
     sizes = weight.abs().flatten(1)
     least_step = torch.maximum(sizes.amax(1) / _MAX_WEIGHT, sizes.sum(1) * input_limit / _MAX_SUM)
+    winograd_step = _ROUNDING_MARGIN * measure_winograd_range(weight, input_limit)
+    least_step = least_step.maximum(winograd_step.nan_to_num(posinf=0))
     step = least_step.clamp_min(_MIN_STEP).log2().ceil().exp2().view(-1, 1, 1, 1)
     whole = (weight / step).round()
     bias = bias + ((weight - whole * step) * conv.input_mean).sum((1, 2, 3))
