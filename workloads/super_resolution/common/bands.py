@@ -50,7 +50,6 @@ def measure_pixel_bands(image: Tensor) -> Tensor:
     colours = F.pad(image, (2, 2, 2, 2), mode="replicate")
     energy = F.conv2d(colours, build_band_filters().to(image)).square().unflatten(1, (BANDS, -1)).mean(2)
     levels = (local_mean(energy) + ENERGY_FLOOR).log()
-    for rows, columns in ((1, WINDOW), (WINDOW, 1)):
-        levels = F.avg_pool2d(levels, (rows, columns), 1, (rows // 2, columns // 2), count_include_pad=False)
+    levels = local_mean(local_mean(levels, 1, WINDOW), WINDOW, 1)
     weight, bias = build_level_mixing()
     return F.conv2d(levels, weight.to(image), bias.to(image))

@@ -68,9 +68,18 @@ class IntegerUpscaler(SpikingNetwork):
     def _enlarge_tile(self, low: Image) -> npt.NDArray[np.float32]:
         padding, (rows, columns) = self.edge_padding, low.shape[:2]
         padded = F.pad(to_pixels(low), (padding,) * 4, mode="replicate") if padding else to_pixels(low)
-        blocks = self(padded[None])[..., padding : padding + rows, padding : padding + columns].add_(1).mul_(MID_GREY)
-        pixels: npt.NDArray[np.float32] = F.pixel_shuffle(blocks, self.scale)[0].movedim(0, 2).numpy()
+        blocks = self(padded[None])[0, :, padding : padding + rows].movedim(0, 2)
+        order = _order_pixels(columns, padding, self.scale)
+        large = blocks.flatten(1).index_select(1, order).view(self.scale * rows, self.scale * columns, 3)
+        pixels: npt.NDArray[np.float32] = large.add_(1).mul_(MID_GREY).numpy()
         return pixels
+
+
+@functools.lru_cache(maxsize=4)
+def _order_pixels(columns: int, padding: int, scale: int) -> Tensor:
+    """Where a padded row of blocks has each value of its rows of pixels. `pixel_shuffle` is slow on whole images."""
+    places = torch.arange((columns + 2 * padding) * 3 * scale**2).view(1, -1, 3 * scale**2)
+    return F.pixel_shuffle(places[:, padding : padding + columns].movedim(2, 0), scale).movedim(0, 2).flatten()
 
 
 def enlarge_bicubically(low: Tensor, scale: int) -> Tensor:

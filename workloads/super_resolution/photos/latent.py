@@ -6,6 +6,7 @@ width. The map is orthonormal: squared errors in the latent are squared errors o
 
 from __future__ import annotations
 
+import functools
 from typing import Any
 
 import numpy as np
@@ -65,6 +66,21 @@ def local_contrast(details: Tensor) -> Tensor:
     return local_mean(local_mean(details.square().mean(1, keepdim=True))).sqrt()
 
 
-def local_mean(x: Tensor) -> Tensor:
-    """The mean over 3 x 3 blocks."""
-    return F.avg_pool2d(x, 3, 1, 1, count_include_pad=False)
+def local_mean(x: Tensor, rows: int = 3, columns: int = 3) -> Tensor:
+    """The mean over the part of a window that is inside the map (B, C, h, w).
+
+    It has the bits of torch's `avg_pool2d`, which is several times slower for so few channels.
+    """
+    return _sum_windows(x, rows, columns) / _count_inside(*x.shape[-2:], rows, columns).to(x)
+
+
+def _sum_windows(x: Tensor, rows: int, columns: int) -> Tensor:
+    padded = F.pad(x.contiguous(), (columns // 2, columns // 2, rows // 2, rows // 2))
+    shifted = padded.unfold(2, x.shape[2], 1).unfold(3, x.shape[3], 1)
+    first, second, *others = (one for row in shifted.unbind(2) for one in row.unbind(2))
+    return functools.reduce(Tensor.add_, others, first + second)
+
+
+@functools.lru_cache(maxsize=12)
+def _count_inside(height: int, width: int, rows: int, columns: int) -> Tensor:
+    return _sum_windows(torch.ones(1, 1, height, width), rows, columns)
