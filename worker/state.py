@@ -19,6 +19,7 @@ import logging
 import os
 import re
 import shutil
+import time
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -150,7 +151,7 @@ class StateStore:
         make_private_folder(self.folder)
         make_folder(folder)
         with convert_write_errors(folder):
-            os.utime(folder.parent)  # _forget_oldest sorts the runs by this time
+            self._mark_newest(folder.parent)
         state_file.write(folder / f"round-{state.round_number:06d}.safetensors", state.arrays, state.facts)
         newest_valid = state.round_number if follows is None else follows
         files = _list_newest_first(folder)
@@ -175,6 +176,13 @@ class StateStore:
     def free_flower_runs(self, current: str) -> None:
         """Keep the newest runs on Flower's engines. These tell a node of no end, and continue no run."""
         self._forget_oldest(run for run in self.folder.glob(f"{FLOWER_RUN_PREFIX}*/") if run.name != current)
+
+    def _mark_newest(self, run: Path) -> None:
+        """`_forget_oldest` sorts the runs by the times of their folders, and the clock may have been set back."""
+        used_s = time.time()
+        with contextlib.suppress(FileNotFoundError):  # another run is being freed
+            used_s = max([used_s, *(other.stat().st_mtime + 1 for other in self.folder.glob("*/") if other != run)])
+        os.utime(run, (used_s, used_s))
 
     def _forget_oldest(self, runs: Iterable[Path]) -> None:
         with contextlib.suppress(OSError):  # a task is replacing one of them

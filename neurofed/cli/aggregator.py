@@ -45,8 +45,8 @@ from neurofed.cli.options import (
 from neurofed.cli.run_file import merge_settings, run_file_argument
 from neurofed.client import AggregatorClient
 from neurofed.errors import ConfigError, DataError, StorageError, UnreachableError
-from neurofed.events.fold import fold
-from neurofed.events.log import fold_log, to_json_line
+from neurofed.events.fold import advance
+from neurofed.events.log import summarize_log, to_json_line
 from neurofed.events.summary import energy_j, one_line, run_entry_to_dict
 from neurofed.options.data_faults import explain_missing_data, format_data_faults, list_data_faults
 from neurofed.options.own_data import list_offers, require_data_name
@@ -175,7 +175,7 @@ def _read_local_runs(out: Path) -> list[RunEntry]:
     entries = []
     for name in list_runs(out):
         try:
-            snapshot = fold_log(out / name / EVENTS_FILE)
+            snapshot = summarize_log(out / name / EVENTS_FILE)
         except (DataError, StorageError, OSError) as error:
             click.echo(f"warning: left out the run {name}: {error}", err=True)
             continue
@@ -294,7 +294,7 @@ def _print_events(client: AggregatorClient, run_id: str, give_up_after_s: float 
         client.watch, run_id, on_lost=print_connection_state, on_rewritten=on_rewritten, give_up_after_s=give_up_after_s
     )
     for event in feed:
-        fold(snapshot, event)
+        snapshot = advance(snapshot, event)
         click.echo(to_json_line(event))
     return snapshot
 

@@ -41,14 +41,15 @@ _MAX_RUN_COLUMNS = 4
 def report(run_id: str, out: Path, html: str | None, as_json: bool) -> None:
     """Rebuild the report of RUN from its event log: report.json and report.html.
 
-    With --json or --html FILE, the run's folder may be read-only.
+    With --json or --html FILE, the run's folder may be read-only. A report merges the older rounds of a long run, but
+    --json prints every round.
     """
-    from neurofed.events.log import fold_log
+    from neurofed.events.log import fold_log, summarize_log
     from neurofed.report import encode_html, report_data, write_report
     from neurofed.storage.files import write_atomically
 
     events = find_event_log(out, run_id)
-    snapshot = fold_log(events)
+    snapshot = summarize_log(events)
     try:
         write_report(events.parent, snapshot)
     except StorageError as error:
@@ -57,7 +58,7 @@ def report(run_id: str, out: Path, html: str | None, as_json: bool) -> None:
     if html:
         write_atomically(Path(html), encode_html(events.parent, report_data(snapshot)))
     if as_json:
-        click.echo(json.dumps(report_data(snapshot), indent=1, allow_nan=False))
+        click.echo(json.dumps(report_data(fold_log(events)), indent=1, allow_nan=False))
     else:
         click.echo(html or events.with_name(REPORT_PAGE))
 

@@ -6,6 +6,7 @@ Terminal, report, web page and metrics all use the snapshot, so they always agre
 from __future__ import annotations
 
 import bisect
+import copy
 from collections.abc import Callable, Iterable, Mapping
 from operator import attrgetter
 from typing import Any, Final
@@ -13,6 +14,8 @@ from typing import Any, Final
 from neurofed import metrics
 from neurofed.compat.events import add_sums_of_note
 from neurofed.compat.presets import find_earlier_preset
+from neurofed.events.costs import add_seconds
+from neurofed.events.merging import is_merge_due, merge_rounds, show_round
 from neurofed.events.preparation import describe_download
 from neurofed.events.summary import EVALUATED_BY_WORKERS, find_evaluator, is_over, one_line
 from neurofed.events.upgrades import describe_changed_examples, describe_upgrade, find_version
@@ -27,6 +30,9 @@ from neurofed.v1.monitor_pb2 import Event, RoundView, Snapshot, WorkerRound, Wor
 
 MAX_NOTES: Final = 200
 """Largest number of notes. Older ones are dropped, so that a worker that often reconnects cannot fill the memory."""
+_COMPACT_EVENTS: Final = 2_000
+"""A protocol buffer frees overwritten values only when the whole message is freed. Progress is overwritten several
+times a second for each worker, so a snapshot is copied after this many events."""
 
 _FINAL_WORKER_STATES: Final = frozenset(
     {
@@ -63,6 +69,17 @@ def fold(snapshot: Snapshot, event: Event) -> None:
         _end_preparation(snapshot, str(kind), getattr(event, str(kind)))
 
 
+def advance(snapshot: Snapshot, event: Event) -> Snapshot:
+    """Do `fold` in bounded memory: merge the older rounds of a long run. Use the result in place of `snapshot`."""
+    if event.seq <= snapshot.seq:
+        return snapshot
+    is_due = is_merge_due(snapshot, event)
+    fold(snapshot, event)
+    if is_due:
+        return merge_rounds(snapshot)
+    return copy.deepcopy(snapshot) if event.seq % _COMPACT_EVENTS == 0 else snapshot
+
+
 def fold_all(events: Iterable[Event]) -> Snapshot:
     """The snapshot of a list of events."""
     snapshot = Snapshot()
@@ -92,9 +109,7 @@ def _clear_progress(snapshot: Snapshot, name: str) -> None:
 def _add_seconds(worker_round: WorkerRound | None, event: Any) -> None:
     """Add the measured times of the task that an event ends."""
     if worker_round is not None and event.HasField("seconds"):
-        worker_round.seconds.download_s += event.seconds.download_s
-        worker_round.seconds.work_s += event.seconds.work_s
-        worker_round.seconds.upload_s += event.seconds.upload_s
+        add_seconds(worker_round.seconds, event.seconds)
 
 
 def _record_features(snapshot: Snapshot, event: monitor_pb2.TaskProgress) -> None:
@@ -227,7 +242,9 @@ def _on_round_started(snapshot: Snapshot, event: monitor_pb2.RoundStarted) -> No
     for worker in snapshot.workers:  # a worker may have joined without the run's data and rejoined with it
         worker.lacks_data = worker.lacks_data and worker.name not in event.workers
     parts = [WorkerRound(name=name, state=monitor_pb2.WORKER_STATE_IDLE) for name in event.workers]
-    snapshot.rounds.add(round=event.round, workers=parts, started_unix_s=snapshot.updated_unix_s)
+    snapshot.rounds.add(
+        round=event.round, workers=parts, started_unix_s=snapshot.updated_unix_s, started_seq=snapshot.seq
+    )
 
 
 def _on_task_sent(snapshot: Snapshot, event: monitor_pb2.TaskSent) -> None:
@@ -415,6 +432,7 @@ def _on_model_chosen(snapshot: Snapshot, event: monitor_pb2.ModelChosen) -> None
         worker.scores.clear()
         worker.drift.clear()
     if not event.automatic:
+        show_round(snapshot, event.model_round, event.evaluation)
         _add_note(snapshot, f"the run goes back to the model of round {event.model_round}")
         return
     snapshot.hand_over.CopyFrom(event)
@@ -588,7 +606,8 @@ def _find_round(snapshot: Snapshot, round_number: int) -> RoundView | None:
     if not round_number:
         return snapshot.sums_round if snapshot.HasField("sums_round") else None
     # Almost always the newest round.
-    return next((view for view in reversed(snapshot.rounds) if view.round == round_number), None)
+    view = next((view for view in reversed(snapshot.rounds) if view.round == round_number), None)
+    return None if view is None or view.HasField("merged") else view
 
 
 def _get_or_add_worker_round(snapshot: Snapshot, round_number: int, name: str) -> WorkerRound | None:

@@ -1,25 +1,24 @@
 """A run's snapshot with little memory: old rounds are compressed.
 
 A round of twenty workers takes about 9 KiB as protocol buffers, and a tenth of that compressed. `snapshot` returns all
-rounds. Only `neurofed.events.fold` decides what an event changes.
+rounds, of which the older ones may be merged. Only `neurofed.events.fold` decides what an event changes.
 """
 
 from __future__ import annotations
 
+import copy
 import zlib
 from bisect import bisect_left
 from collections.abc import Iterable
 from typing import Final, NamedTuple
 
-from neurofed.events.fold import fold
+from neurofed.events.fold import advance
+from neurofed.events.merging import is_merge_due
 from neurofed.events.summary import energy_j, reduce_known
 from neurofed.v1.monitor_pb2 import Event, Snapshot
 
 _LIVE_ROUNDS: Final = 8
 """Number of uncompressed rounds. Up to as many more wait to be compressed together, which saves more memory."""
-_COMPACT_EVENTS: Final = 2_000
-"""A protocol buffer frees overwritten values only when the whole message is freed. Progress is overwritten several
-times a second for each worker, so the uncompressed rounds are copied after this many events."""
 
 
 class _CompressedRounds(NamedTuple):
@@ -30,11 +29,12 @@ class _CompressedRounds(NamedTuple):
 
 
 class SnapshotHistory:
-    """The fold of a run's events so far, always equal to `fold_all`. Not safe for threads."""
+    """The fold of a run's events so far, as `advance` makes it from `start`, which it takes over. Not thread-safe."""
 
-    def __init__(self) -> None:
-        self._live = Snapshot()
+    def __init__(self, start: Snapshot | None = None) -> None:
+        self._live = start or Snapshot()
         self._blocks: list[_CompressedRounds] = []
+        self._pack_old_rounds()
 
     @property
     def newest(self) -> Snapshot:
@@ -57,12 +57,8 @@ class SnapshotHistory:
         if first < len(self._blocks):
             self._live = self._join_blocks(self._blocks[first:])
             del self._blocks[first:]
-        fold(self._live, event)
-        full = len(self._live.rounds) > 2 * _LIVE_ROUNDS
-        while len(self._live.rounds) > 2 * _LIVE_ROUNDS:
-            self._pack()
-        if full or event.seq % _COMPACT_EVENTS == 0:
-            self._compact()
+        self._live = advance(self._live, event)
+        self._pack_old_rounds()
 
     def snapshot(self) -> Snapshot:
         """A copy of the current snapshot with all rounds."""
@@ -81,12 +77,21 @@ class SnapshotHistory:
         kind = event.WhichOneof("payload")
         if kind is None or event.seq <= self._live.seq:
             return len(self._blocks)
+        if kind == "model_chosen" or is_merge_due(self._live, event):
+            return 0
         if kind == "run_started":
             return next((n for n, block in enumerate(self._blocks) if not block.checkpointed), len(self._blocks))
-        round_number = getattr(getattr(event, kind), "round", None)
-        if round_number is None:
+        round_number = getattr(getattr(event, kind), "round", 0)
+        if not round_number and kind != "round_started":  # round 0 is not among the rounds
             return len(self._blocks)
         return bisect_left(self._blocks, round_number, key=lambda block: block.last_round)
+
+    def _pack_old_rounds(self) -> None:
+        if len(self._live.rounds) <= 2 * _LIVE_ROUNDS:
+            return
+        while len(self._live.rounds) > 2 * _LIVE_ROUNDS:
+            self._pack()
+        self._live = copy.deepcopy(self._live)  # only this frees the packed rounds
 
     def _pack(self) -> None:
         rounds = self._live.rounds[:_LIVE_ROUNDS]
@@ -95,8 +100,3 @@ class SnapshotHistory:
             _CompressedRounds(rounds[-1].round, packed, energy_j(rounds), all(v.checkpointed for v in rounds))
         )
         del self._live.rounds[:_LIVE_ROUNDS]
-
-    def _compact(self) -> None:
-        copy = Snapshot()
-        copy.CopyFrom(self._live)
-        self._live = copy

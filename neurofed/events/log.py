@@ -20,8 +20,10 @@ from google.protobuf import json_format
 from google.protobuf.message import Message
 
 from neurofed.errors import DataError, RunStateError, StorageError
-from neurofed.events.fold import fold_all
+from neurofed.events.fold import advance, fold_all
 from neurofed.events.history import SnapshotHistory
+from neurofed.events.log_lines import Line, find_last_line, find_line_number, find_offset_after, read_lines
+from neurofed.events.stored_snapshot import SnapshotStore
 from neurofed.storage.files import convert_write_errors, sync_folder
 from neurofed.storage.run_folder import CHECKPOINTS_FOLDER
 from neurofed.v1.control_pb2 import RunState
@@ -61,8 +63,8 @@ def read_events(path: Path) -> Iterator[Event]:
     Raises:
         DataError: a complete line is not an event.
     """
-    for line_number, line in enumerate(_read_complete_lines(path), start=1):
-        yield _parse_event(line, path, line_number)
+    for line in read_lines(path):
+        yield _parse_event(line, path)
 
 
 def read_tail(path: Path, size_bytes: int) -> list[Event]:
@@ -71,13 +73,7 @@ def read_tail(path: Path, size_bytes: int) -> list[Event]:
     Raises:
         DataError: a complete line is not an event.
     """
-    with path.open("rb") as file:
-        start = max(0, file.seek(0, os.SEEK_END) - size_bytes)
-        file.seek(start)
-        lines = file.read(size_bytes).split(b"\n")
-    return [
-        _parse_event(line, path, -line_number) for line_number, line in enumerate(reversed(lines[bool(start) : -1]), 1)
-    ][::-1]
+    return [_parse_event(line, path) for line in read_lines(path, max(0, path.stat().st_size - size_bytes))]
 
 
 def fold_beginning(path: Path) -> Snapshot:
@@ -92,29 +88,34 @@ def fold_rounds(path: Path) -> Snapshot:
     names += ("run_planned", "models_compared", "hand_over_planned", "model_chosen", "burst_started", "run_upgraded")
     names += ("examples_changed",)
     kinds = [f'"{name}": {{'.encode() for name in names]
-    lines = enumerate(_read_complete_lines(path), start=1)
-    return fold_all(_parse_event(line, path, n) for n, line in lines if any(kind in line for kind in kinds))
+    return fold_all(_parse_event(line, path) for line in read_lines(path) if any(kind in line.text for kind in kinds))
 
 
 def read_evaluation(path: Path, round_number: int) -> ModelEvaluated:
     """The scores of a round's model; empty if it has none. Other lines are not parsed, which is much faster."""
     first_field = f'"round": {round_number},' if round_number else '"metrics"'  # JSON leaves out a round of 0
-    start, found = f'"model_evaluated": {{{first_field}'.encode(), ModelEvaluated()
-    for line_number, line in enumerate(_read_complete_lines(path), start=1):
-        if start in line:
-            found = _parse_event(line, path, line_number).model_evaluated
-    return found
+    line = find_last_line(path, f'"model_evaluated": {{{first_field}'.encode())
+    return _parse_event(line, path).model_evaluated if line else ModelEvaluated()
 
 
 def fold_log(path: Path) -> Snapshot:
-    """The snapshot of a log's events. It warns if the run's checkpoints show that the log is cut off.
+    """The snapshot of a log's events, with every round. It warns if the run's checkpoints show that the log is cut off.
 
     Raises:
         DataError: if a complete line is not an event, or a run with checkpoints has no events.
     """
+    return _fold_and_check(path, lambda: fold_all(read_events(path)))
+
+
+def summarize_log(path: Path) -> Snapshot:
+    """Like `fold_log`, but with a long run's older rounds merged. Its time and memory do not grow with the run."""
+    return _fold_and_check(path, lambda: _replay(path, SnapshotStore(path))[0])
+
+
+def _fold_and_check(path: Path, fold_events: Callable[[], Snapshot]) -> Snapshot:
     names = (file.stem.removeprefix("round-") for file in (path.parent / CHECKPOINTS_FOLDER).glob("round-*"))
     saved_round = max((int(name) for name in names if name.isdecimal()), default=0)  # first, because the run may go on
-    snapshot = fold_all(read_events(path))
+    snapshot = fold_events()
     if saved_round and not snapshot.seq:
         raise DataError(f"{path} is empty, although the run has checkpoints: restore it from a backup")
     if saved_round > 1 + max((view.round for view in (*snapshot.rounds, *snapshot.undone)), default=0):
@@ -144,8 +145,7 @@ class EventLog:
         self._clock = clock
         self._lock = threading.RLock()
         self._subscribers: list[Callable[[Event], None]] = []
-        self._history = SnapshotHistory()
-        self._size = 0
+        self._store = SnapshotStore(path)
         self._torn = False
         self._unwritten: list[Event] = []
         with convert_write_errors(path):
@@ -169,9 +169,10 @@ class EventLog:
         sync_folder(self._path.parent)
 
     def _replay(self) -> None:
-        for line_number, line in enumerate(_read_complete_lines(self._path), start=1):
-            self._history.fold(_parse_event(line, self._path, line_number))
-            self._size += len(line)
+        snapshot, self._size = _replay(self._path, self._store)
+        self._history = SnapshotHistory(snapshot)
+        silent_s = max(0.0, self._clock() - snapshot.updated_unix_s) if snapshot.seq else 0.0
+        self._heard_s = time.monotonic() - silent_s
 
     def _take_lock(self, descriptor: int, kind: int) -> None:
         try:
@@ -193,6 +194,11 @@ class EventLog:
     def seq(self) -> int:
         """Number of the last event."""
         return self._history.newest.seq
+
+    @property
+    def silent_s(self) -> float:
+        """The time since the last event. A jump of the clock does not change it."""
+        return time.monotonic() - self._heard_s
 
     @property
     def closed(self) -> bool:
@@ -237,19 +243,23 @@ class EventLog:
                 _LOG.error("cannot write event %d (%s) to the log: %s", event.seq, field, error)
                 self._unwritten.append(event)
             self._history.fold(event)
+            self._heard_s = time.monotonic()
+            if not self._unwritten and self._store.is_due(self._size):
+                self._store.save(self._history.snapshot(), self._size)
             for callback in tuple(self._subscribers):
                 self._notify(callback, event)
         return event
 
     def read(self, after_seq: int = 0) -> Iterator[Event]:
         """The events after a number."""
-        for event in itertools.chain(read_events(self._path), tuple(self._unwritten)):
+        lines = read_lines(self._path, find_offset_after(self._path, after_seq))
+        for event in itertools.chain((_parse_event(line, self._path) for line in lines), tuple(self._unwritten)):
             if event.seq > after_seq:
                 after_seq = event.seq
                 yield event
 
     def snapshot(self) -> Snapshot:
-        """A copy of the current snapshot."""
+        """A copy of the current snapshot. The older rounds of a long run are merged."""
         with self._lock:
             return self._history.snapshot()
 
@@ -331,23 +341,25 @@ class EventLog:
             _LOG.exception("a subscriber of %s failed at event %d", self._path.name, event.seq)
 
 
-def _read_complete_lines(path: Path) -> Iterator[bytes]:
-    with path.open("rb") as file:
-        for line in file:
-            if not line.endswith(b"\n"):
-                return  # the line may be incomplete, and its rest would look like another line
-            yield line
+def _replay(path: Path, store: SnapshotStore) -> tuple[Snapshot, int]:
+    """The snapshot of a log with merged rounds, and the length of its complete lines."""
+    stored = store.load()
+    snapshot, size = stored.snapshot, stored.log_bytes
+    for line in read_lines(path, size):
+        snapshot = advance(snapshot, _parse_event(line, path))
+        size += len(line.text)
+    if store.is_due(size):
+        store.save(snapshot, size)
+    return snapshot, size
 
 
-def _parse_event(line: bytes, path: Path, line_number: int) -> Event:
+def _parse_event(line: Line, path: Path) -> Event:
     try:
-        event = json_format.Parse(line, Event(), ignore_unknown_fields=True)
+        event = json_format.Parse(line.text, Event(), ignore_unknown_fields=True)
     except (json_format.ParseError, UnicodeDecodeError, RecursionError) as error:
-        raise DataError(
-            f"{path}, line {line_number} is not an event in JSON ({error}): repair or delete the line"
-        ) from error
+        place = f"{path}, line {find_line_number(path, line)}"
+        raise DataError(f"{place} is not an event in JSON ({error}): repair or delete the line") from error
     if event.seq < 1:
-        raise DataError(
-            f"{path}, line {line_number}: the event has the invalid number {event.seq}: repair or delete the line"
-        )
+        place = f"{path}, line {find_line_number(path, line)}"
+        raise DataError(f"{place}: the event has the invalid number {event.seq}: repair or delete the line")
     return event

@@ -8,6 +8,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, Final, TypeAlias
 
 from neurofed import metrics
+from neurofed.events.costs import compute_round_costs, compute_worker_costs
 from neurofed.events.summary import (
     describe_run_condition,
     find_evaluator,
@@ -103,6 +104,8 @@ def report_data(snapshot: Snapshot) -> JsonObject:
     waiting run needs. `step` describes the newest training step. A run without training rounds has its backbone's cost
     in `initial`. In `final`, `link_j` covers all bytes, but `emulated_s` only the rounds.
 
+    A row of `rounds` that has the key `merged` stands for several rounds, see `round_data`.
+
     `neurofed.report.gain` describes `gain` and `bursts`, and `neurofed.report.quality` describes `quality`.
     `neurofed.report.summary` describes `summary`, and `neurofed.report.links` describes `links`.
 
@@ -175,9 +178,11 @@ def report_data(snapshot: Snapshot) -> JsonObject:
 
 
 def round_data(view: RoundView) -> JsonObject:
-    """One round: the metrics of its new global model, its totals, and the part of each worker."""
+    """One round: the metrics of its new global model, its totals, and the part of each worker.
+
+    Merged rounds have their totals, the scores of their `round`, and the key `merged`, which says which they are.
+    """
     worker_rounds = [worker_data(worker_round) for worker_round in view.workers]
-    awaited = find_awaited(view)
     aggregated = metrics.parts(view.train_metrics, metrics.STRATEGY)
     return {
         "round": view.round,
@@ -187,8 +192,9 @@ def round_data(view: RoundView) -> JsonObject:
         "unfinished": view.unfinished,
         "train_loss": _get_finite(view.train_metrics, metrics.LOSS),
         **_compute_totals(worker_rounds, together=max),
+        **(_describe_merged(view) if view.HasField("merged") else {}),
         "straggler": find_straggler(worker_rounds),
-        "waited_for": awaited.name if awaited else None,
+        "waited_for": find_awaited(view),
         "wall_s": view.wall_s if is_finished(view) else None,
         "updates": view.updates,
         "privacy": _drop_non_finite(metrics.parts(view.train_metrics, metrics.PRIVACY)),
@@ -201,17 +207,21 @@ def round_data(view: RoundView) -> JsonObject:
     }
 
 
+def _describe_merged(view: RoundView) -> JsonObject:
+    costs = compute_round_costs(view)
+    counts = {name: getattr(view.merged, name) for name in ("first_round", "last_round", "rounds", "finished_rounds")}
+    link_bytes = round(costs.pop("link_bytes") or 0)
+    return {**costs, "merged": {**counts, "link_bytes": link_bytes}}
+
+
+def format_rounds(row: JsonObject) -> str:
+    """The round of a row, or its merged rounds, such as `17–32`."""
+    merged = row.get("merged")
+    return f"{merged['first_round']}–{merged['last_round']}" if merged else str(row["round"])
+
+
 def worker_data(worker_round: WorkerRound) -> JsonObject:
     """The part of one worker in a round."""
-    chip_s, link = (
-        _get_finite(worker_round.metrics, metrics.CHIP_S),
-        _get_finite(worker_round.metrics, metrics.LINK_BYTES_PER_S),
-    )
-    moved_bytes, link_pj = (
-        worker_round.bytes_up + worker_round.bytes_down,
-        _get_finite(worker_round.metrics, metrics.LINK_PJ_PER_BIT),
-    )
-    link_s = finite(moved_bytes / link) if link else None
     return {
         "name": worker_round.name,
         "state": worker_state_name(worker_round.state),
@@ -227,14 +237,13 @@ def worker_data(worker_round: WorkerRound) -> JsonObject:
         "backbone_j": _get_finite(worker_round.metrics, metrics.BACKBONE_J),
         "dram_bytes": _get_finite(worker_round.metrics, metrics.DRAM_BYTES),
         "cycles": _get_finite(worker_round.metrics, metrics.CYCLES),
-        "chip_s": chip_s,
-        "link_s": link_s,
-        "link_j": None if link_pj is None else finite(8e-12 * moved_bytes * link_pj),
-        "emulated_s": None if chip_s is None or link_s is None else finite(chip_s + link_s),
+        "chip_s": _get_finite(worker_round.metrics, metrics.CHIP_S),
+        **compute_worker_costs(worker_round),
         **read_phases(worker_round),
         "metrics": _drop_non_finite(worker_round.metrics),
         "held_out": worker_round.held_out or None,
         "scores": _drop_non_finite(worker_round.scores),
+        **({"done_rounds": worker_round.merged.done_rounds} if worker_round.HasField("merged") else {}),
     }
 
 
@@ -270,7 +279,7 @@ def summarize_rounds(
     totals["link_j"] = _estimate_link_j([initial, *rounds], totals["bytes_up"] + totals["bytes_down"] + frozen_bytes)
     digests = (row.get("model_sha256") for row in reversed(scored or [initial]))
     return {
-        "rounds": len(finished),
+        "rounds": sum(row["merged"]["finished_rounds"] if "merged" in row else 1 for row in finished),
         **{name: newest[name] for name in ("round", "accuracy", "loss", "metrics", "train_loss")},
         "accuracy_interval": newest.get("accuracy_interval"),
         "evaluated_by": find_evaluator(newest["metrics"]),
@@ -290,7 +299,9 @@ def summarize_rounds(
 def _estimate_link_j(rows: Sequence[JsonObject], moved_bytes: int) -> float | None:
     """The energy of all transfers. Workers describe their links only with an update, so the rounds give the rate."""
     known = [row for row in rows if row.get("link_j") is not None]
-    known_bytes = sum(row["bytes_up"] + row["bytes_down"] for row in known)
+    known_bytes = sum(
+        row["merged"]["link_bytes"] if "merged" in row else row["bytes_up"] + row["bytes_down"] for row in known
+    )
     known_j = reduce_known(sum, (row["link_j"] for row in known))
     if known_j is None or not known_bytes:
         return known_j

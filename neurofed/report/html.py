@@ -74,6 +74,7 @@ def render_html(report: JsonObject, images: Mapping[str, bytes] = MappingProxyTy
         worker_states=tables.list_worker_states(report),
         rounds=_build_round_section(report),
         round_details=tables.build_round_details(report),
+        detailed_rounds=tables.DETAILED_ROUNDS if tables.is_long(report) else None,
         settings=tables.build_settings_table(report),
     )
 
@@ -255,6 +256,11 @@ def _build_round_section(report: JsonObject) -> _TableSection:
         about += " Its energy is part of round 1." if report["rounds"] else ""
     if frozen_bytes := report["frozen_bytes_down"]:
         about += f" The workers have also received {units.data(frozen_bytes)} as files, which are in no round."
+    if tables.is_long(report):
+        about += (
+            " Older rounds are merged: such a row has their totals, and the scores of one of them."
+            " The event log has every round."
+        )
     return _TableSection(about, tables.build_round_table(report))
 
 

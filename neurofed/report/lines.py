@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterable, Mapping
 
 from neurofed import metrics, units
@@ -53,9 +54,9 @@ class SnapshotChanges:
             is_due = is_first or line != self._file_line
             self._file_line = line
         else:
-            is_due = not is_first and now_s >= self._preparation_unix_s
+            is_due = not is_first and abs(now_s - self._preparation_unix_s) >= _PREPARATION_INTERVAL_S
         if is_first or is_due:
-            self._preparation_unix_s = now_s + _PREPARATION_INTERVAL_S
+            self._preparation_unix_s = now_s or math.inf
         return [line] if is_due else []
 
     def start(self, snapshot: Snapshot) -> list[str]:
@@ -70,7 +71,7 @@ class SnapshotChanges:
 
     def rounds(self, snapshot: Snapshot) -> list[RoundView]:
         """The rounds that have finished since the last call. A repeated round is returned again."""
-        finished = [view for view in snapshot.rounds if is_finished(view)]
+        finished = [view for view in snapshot.rounds if is_finished(view) and not view.HasField("merged")]
         newest = finished[-1].round if finished else 0
         new = [view for view in finished if view.round > min(self._round, newest)]
         self._round = newest

@@ -6,10 +6,11 @@ from collections import Counter
 from typing import Any, Final
 
 from neurofed import units
+from neurofed.events.costs import add_seconds, count_bytes, list_awaited, sum_phases
 from neurofed.events.summary import finite, one_line
 from neurofed.options.compatibility import RunSetup, find_conflicts
 from neurofed.v1.control_pb2 import RunSpec
-from neurofed.v1.monitor_pb2 import RoundView, Snapshot, TaskSeconds, WorkerRound
+from neurofed.v1.monitor_pb2 import MergedWork, RoundView, Snapshot, TaskSeconds, WorkerRound
 
 PHASES: Final = ("download_s", "work_s", "upload_s")
 _MIN_ROUND_S: Final = 1.0
@@ -28,10 +29,10 @@ def read_phases(worker: WorkerRound) -> dict[str, float | None]:
     return {name: finite(getattr(worker.seconds, name)) if worker.HasField("seconds") else None for name in PHASES}
 
 
-def find_awaited(view: RoundView) -> WorkerRound | None:
-    """The worker that a round has waited for: its tasks took longest. None if no times were measured."""
-    timed = [worker for worker in view.workers if worker.HasField("seconds")]
-    return max(timed, key=lambda worker: _add_phases(worker.seconds), default=None)
+def find_awaited(view: RoundView) -> str | None:
+    """The worker that a round has waited for, or merged rounds most often. None if no times were measured."""
+    awaited = list_awaited(view)
+    return max(awaited, key=lambda name: awaited[name].awaited_rounds, default=None)
 
 
 def summarize_links(snapshot: Snapshot) -> dict[str, Any] | None:
@@ -40,26 +41,24 @@ def summarize_links(snapshot: Snapshot) -> dict[str, Any] | None:
     `download_s`, `work_s` and `upload_s` are sums over the rounds, of the worker that each round has waited for. They
     include the feature statistics. If transfers took most of that time, `text` says so, and what would help.
     """
-    awaited = [worker for view in (snapshot.sums_round, *snapshot.rounds) if (worker := find_awaited(view))]
+    awaited = [pair for view in (snapshot.sums_round, *snapshot.rounds) for pair in list_awaited(view).items()]
     if not awaited:
         return None
-    total = TaskSeconds(**{name: sum(getattr(worker.seconds, name) for worker in awaited) for name in PHASES})
+    total, rounds = TaskSeconds(), sum(work.awaited_rounds for _, work in awaited)
+    for _, work in awaited:
+        add_seconds(total, work.awaited_seconds)
     link_s = total.download_s + total.upload_s
-    is_slow = link_s > max(total.work_s, _MIN_RUN_S, _MIN_ROUND_S * len(awaited))
+    is_slow = link_s > max(total.work_s, _MIN_RUN_S, _MIN_ROUND_S * rounds)
     text = f"{_describe_times(total, awaited)} {_advise(snapshot, total)}" if is_slow else ""
     return {**{name: finite(getattr(total, name)) for name in PHASES}, "text": text}
 
 
-def _add_phases(seconds: TaskSeconds) -> float:
-    return seconds.download_s + seconds.work_s + seconds.upload_s
-
-
-def _describe_times(total: TaskSeconds, awaited: list[WorkerRound]) -> str:
+def _describe_times(total: TaskSeconds, awaited: list[tuple[str, MergedWork]]) -> str:
     link_s = Counter[str]()
-    for worker in awaited:
-        link_s[worker.name] += round(1000 * (worker.seconds.download_s + worker.seconds.upload_s))
+    for name, work in awaited:
+        link_s[name] += round(1000 * (work.awaited_seconds.download_s + work.awaited_seconds.upload_s))
     ((name, _),) = link_s.most_common(1)
-    share = (total.download_s + total.upload_s) / _add_phases(total)
+    share = (total.download_s + total.upload_s) / sum_phases(total)
     return (
         f"The links took {100 * share:.0f} % of the time that the rounds waited for workers, most of it for "
         f"{one_line(name, 64)}: {units.duration(total.download_s)} down and {units.duration(total.upload_s)} up "
@@ -69,8 +68,8 @@ def _describe_times(total: TaskSeconds, awaited: list[WorkerRound]) -> str:
 
 def _advise(snapshot: Snapshot, total: TaskSeconds) -> str:
     """Name a codec that the run's other options allow, for the direction that took longer."""
-    once_bytes = snapshot.frozen_bytes_down + _count_bytes(snapshot.sums_round)
-    if once_bytes > sum(map(_count_bytes, snapshot.rounds)):
+    once_bytes = snapshot.frozen_bytes_down + count_bytes(snapshot.sums_round)
+    if once_bytes > sum(map(count_bytes, snapshot.rounds)):
         return "Most bytes were weight files and feature statistics, which no codec shrinks. Workers keep the backbone."
     run = RunSpec()
     run.CopyFrom(snapshot.spec)
@@ -90,7 +89,3 @@ def _advise(snapshot: Snapshot, total: TaskSeconds) -> str:
 
 def _list_conflicts(run: RunSpec) -> set[str]:
     return set(find_conflicts(run, RunSetup(takes_turns=run.codec == "top-k"), refused=True))
-
-
-def _count_bytes(view: RoundView) -> int:
-    return sum(worker.bytes_up + worker.bytes_down for worker in view.workers)

@@ -40,7 +40,7 @@ def _find_missing(snapshot: Snapshot, rounds: Sequence[RoundView], has_ended: bo
     for view in rounds:
         for worker in view.workers:
             if worker.state == WORKER_STATE_DONE:
-                updated[worker.name], missed[worker.name] = view.round, 0
+                updated[worker.name], missed[worker.name] = worker.merged.last_done_round or view.round, 0
                 relays[worker.name] = worker.metrics.get(metrics.MISSING_WORKERS, 0)
             elif worker.reason:
                 missed[worker.name] += 1
@@ -95,8 +95,9 @@ def _describe_skipped_steps(rounds: Sequence[RoundView]) -> str:
             skipped[worker.name] = skipped.get(worker.name, 0) + count
     if not skipped:
         return ""
+    first_round = rounds[0].merged.first_round or rounds[0].round
     return (
-        f"{sum(skipped.values()):.0f} of {steps:.0f} training steps since round {rounds[0].round} were skipped, most "
+        f"{sum(skipped.values()):.0f} of {steps:.0f} training steps since round {first_round} were skipped, most "
         f"by {max(sorted(skipped), key=skipped.__getitem__)}: their loss or gradients were not finite. Check the data "
         "for NaN, scale inputs and targets down, lower the learning rate, or set the precision to fp32."
     )

@@ -13,6 +13,7 @@ from statistics import fmean
 from typing import Any, Final, NamedTuple
 
 from neurofed import metrics, units
+from neurofed.events.merging import RECENT_ROUNDS
 from neurofed.events.preparation import find_sums_warnings
 from neurofed.events.summary import EVALUATED_BY_WORKERS, find_evaluator, one_line
 from neurofed.options.compatibility import is_masked
@@ -338,8 +339,9 @@ def _find_rise(snapshot: Snapshot, examples: int) -> _Rise | None:
         return None
     if any(view.unfinished for view in snapshot.rounds):  # their curve says little about the finished model
         return None
-    curve = [view.metrics[metrics.ACCURACY] for view in snapshot.rounds if metrics.ACCURACY in view.metrics]
-    if read_plan(snapshot).sums_after_training and len(curve) == snapshot.spec.rounds:
+    scored = [view for view in snapshot.rounds if metrics.ACCURACY in view.metrics]
+    curve = [view.metrics[metrics.ACCURACY] for view in scored]
+    if read_plan(snapshot).sums_after_training and scored and scored[-1].round == snapshot.spec.rounds:
         curve.pop()  # its jump comes from the new head, not from the training
     if not _is_rising(curve, max(_MIN_GAIN, _MIN_GAINED_EXAMPLES / examples if examples else 0.0)):
         return None
@@ -350,7 +352,8 @@ def _find_rise(snapshot: Snapshot, examples: int) -> _Rise | None:
 
 
 def _count_last_rounds(curve: Sequence[float]) -> int:
-    return max(1, len(curve) // 5)
+    """A fifth of the rounds. Both compared parts must be among the rounds that a long run keeps whole."""
+    return max(1, min(len(curve) // 5, (RECENT_ROUNDS - 1) // 2))
 
 
 def _is_rising(curve: Sequence[float], min_gain: float) -> bool:

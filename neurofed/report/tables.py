@@ -12,12 +12,14 @@ from typing import Final
 from neurofed import metrics, units
 from neurofed.events.summary import WORKER_SYMBOLS
 from neurofed.report.charts import sparkline
-from neurofed.report.data import JsonObject
+from neurofed.report.data import JsonObject, format_rounds
 from neurofed.report.links import PHASES
 from neurofed.report.parts import Cell, Code, Explained, Strip, Styled, Table
 from neurofed.scoring.best import DECIBEL_SCORES, format_score, get_score_title
 
 _FRACTIONS: Final = (metrics.ACCURACY, metrics.BALANCED_ACCURACY)
+DETAILED_ROUNDS: Final = 20
+"""A run with merged rounds shows each worker only in so many of its last rounds."""
 _COST_COLUMNS: Final = [
     ("bytes up", "measured"),
     ("bytes down", "measured"),
@@ -47,6 +49,16 @@ def get_axis_formatter(name: str) -> Callable[[float], str]:
 def get_axis_ceiling(name: str) -> float:
     """The value that the axis of a metric never goes past."""
     return 1.0 if name in _FRACTIONS else math.inf
+
+
+def is_long(report: JsonObject) -> bool:
+    """Whether the older rounds of a report are merged."""
+    return any("merged" in row for row in report["rounds"])
+
+
+def _select_detailed_rounds(report: JsonObject) -> list[JsonObject]:
+    rounds: list[JsonObject] = report["rounds"]
+    return rounds[-DETAILED_ROUNDS:] if is_long(report) else rounds
 
 
 def build_layer_table(report: JsonObject) -> Table | None:
@@ -90,7 +102,7 @@ def build_worker_table(report: JsonObject) -> Table:
 
 def list_worker_states(report: JsonObject) -> list[Explained]:
     """The legend of the symbols in the table of workers."""
-    seen = dict.fromkeys(worker["state"] for row in report["rounds"] for worker in row["workers"])
+    seen = dict.fromkeys(worker["state"] for row in _select_detailed_rounds(report) for worker in row["workers"])
     return [Explained(_make_state_symbol(state), state) for state in seen]
 
 
@@ -128,7 +140,7 @@ def build_local_data_table(report: JsonObject) -> Table:
 
 
 def build_round_table(report: JsonObject) -> Table:
-    """One row for each round, and the totals."""
+    """One row for each round or group of merged rounds, and the totals."""
     headline, final = report["headline"], report["final"]
     show = get_metric_formatter(headline)
     head = [
@@ -141,7 +153,7 @@ def build_round_table(report: JsonObject) -> Table:
     is_timed = bool(report.get("links"))
     rows: list[list[Cell]] = [
         [
-            str(row["round"]),
+            format_rounds(row),
             show(row["metrics"].get(headline)),
             units.number(row["loss"]),
             str(row["updates"]),
@@ -189,7 +201,7 @@ def build_round_details(report: JsonObject) -> list[tuple[int, Table]]:
     head += [(name.removesuffix("_s"), "measured") for name in phases]
     head += _COST_COLUMNS
     details = []
-    for row in report["rounds"]:
+    for row in _select_detailed_rounds(report):
         worker_rows = [
             [
                 worker["name"],
@@ -226,7 +238,7 @@ def _format_cost_cells(row: JsonObject) -> list[str]:
 def _make_state_strip(report: JsonObject, name: str) -> Strip:
     symbols = [
         _make_state_symbol(worker["state"], f"round {row['round']}: {worker['state']}{_format_reason(worker)}")
-        for row in report["rounds"]
+        for row in _select_detailed_rounds(report)
         for worker in row["workers"]
         if worker["name"] == name
     ]

@@ -15,6 +15,7 @@ class DiskSpace(NamedTuple):
 
     free_bytes: int = 0
     size_bytes: int = 0
+    is_read_only: bool = False
 
     def has_room(self, needed_bytes: int = 0) -> bool:
         """Whether the disk takes this much and a few small files. An unknown disk does."""
@@ -31,6 +32,13 @@ def measure_disk(folder: Path) -> DiskSpace:
         except OSError:
             break
         has_inodes = found.f_favail or not found.f_files  # btrfs has no fixed number
-        is_writable = has_inodes and not found.f_flag & os.ST_RDONLY
-        return DiskSpace(found.f_bavail * found.f_frsize if is_writable else 0, found.f_blocks * found.f_frsize)
+        is_read_only = bool(found.f_flag & os.ST_RDONLY)
+        free_blocks = found.f_bavail if has_inodes and not is_read_only else 0
+        return DiskSpace(free_blocks * found.f_frsize, found.f_blocks * found.f_frsize, is_read_only)
     return DiskSpace()
+
+
+def find_mount_point(folder: Path) -> Path:
+    """Where the disk of a folder is mounted."""
+    folder = folder.resolve()
+    return next(filter(os.path.ismount, (folder, *folder.parents)))

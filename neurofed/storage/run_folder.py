@@ -4,6 +4,8 @@ from typing import Final
 
 EVENTS_FILE: Final = "events.jsonl"
 """The events, from which all other data is made."""
+SNAPSHOT_FILE: Final = "snapshot.cache"
+"""What the beginning of a long event log says. It can be deleted."""
 REPORT_FILE: Final = "report.json"
 REPORT_PAGE: Final = "report.html"
 SIMULATION_FILE: Final = "simulation.json"

@@ -22,6 +22,8 @@ from server.boards.registry import BoardRegistry
 from server.enrolment import GRPC_OPTIONS, MAX_CALLS, EnrolService
 
 _LOG = logging.getLogger(__name__)
+_CLOCK_POLL_S = 60.0
+"""Invitations expire by the clock, which may jump."""
 
 
 class BoardPorts:
@@ -136,7 +138,7 @@ class BoardPorts:
                         await self._close_enrolment()
                     self._closing = None
                     return
-            await asyncio.sleep(left_s)
+            await asyncio.sleep(min(left_s, _CLOCK_POLL_S))
 
     def _find_time_left_s(self) -> float:
         now = datetime.now(UTC)

@@ -101,7 +101,8 @@ def save_roster(path: Path, content: bytes) -> None:
 
 
 def _parse_worker(name: str, row: dict[str, Any], uploads: Path | None) -> Worker:
-    away_s = max(0.0, time.time() - float(row["seen_unix_s"]))
+    seen_s = float(row["seen_unix_s"])
+    away_s = max(0.0 if seen_s else _RETENTION_S, time.time() - seen_s)  # a clock without a battery may show 1970
     return Worker(
         name,
         hash_node_id(name),

@@ -6,6 +6,7 @@ from pathlib import Path
 
 from neurofed.errors import CheckpointError
 from neurofed.events.log import EventLog, fold_rounds, read_evaluation
+from neurofed.events.merging import has_merged_rounds
 from neurofed.options import spec
 from neurofed.options.compatibility import is_strategy_object
 from neurofed.options.model_choice import BEST, ModelChoice
@@ -37,6 +38,9 @@ def list_versions(store: CheckpointStore, snapshot: Snapshot, in_use: int | None
     """The stored models of a run with their scores, newest first. `in_use` is as from `read_round_in_use`."""
     stored = list(load_versions(store))
     scores = {0: snapshot.initial_metrics, **{view.round: view.metrics for view in snapshot.rounds}}
+    if has_merged_rounds(snapshot):
+        events = store.folder.parent / EVENTS_FILE
+        scores |= {n: read_evaluation(events, n).metrics for n in stored if n not in scores}
     best = find_best_round(snapshot)
     return [
         ModelEntry(
@@ -112,7 +116,9 @@ def choose_version(store: CheckpointStore, log: EventLog, model_round: int) -> N
     if is_standing(run) and replaced and replaced.is_finished:
         store.save_fallback(store.newest() or replaced)
     evaluated = read_evaluation(store.folder.parent / EVENTS_FILE, model_round)
-    log.emit(ModelChosen(model_round=model_round, confusion=evaluated.confusion))
+    chosen = ModelChosen(model_round=model_round, confusion=evaluated.confusion, evaluation=evaluated)
+    chosen.evaluation.ClearField("confusion")
+    log.emit(chosen)
 
 
 def roll_back(store: CheckpointStore, model_round: int, *, keep_memory: bool = False) -> None:

@@ -51,7 +51,7 @@ def count_missed_rounds(runs: Iterable[Snapshot]) -> Mapping[str, MissedRounds]:
         ended = recent if recent and recent[-1].updates else recent[:-1]
         repeated = [view for view in run.undone if recent and view.round >= recent[0].round]
         counts, reasons = Counter[str](), dict[str, str]()
-        for view in sorted((*repeated, *ended), key=lambda view: view.started_unix_s):
+        for view in sorted((*repeated, *ended), key=lambda view: view.started_seq):
             for part in view.workers:
                 if part.state == WorkerState.WORKER_STATE_DONE:
                     counts[part.name] = 0

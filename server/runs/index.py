@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import Any
 
 from neurofed.errors import DataError
-from neurofed.events.log import fold_log
+from neurofed.events.log import summarize_log
 from neurofed.events.summary import energy_j, is_finished, is_over, run_state_name
 from neurofed.options.plan import has_finished_model, keeps_earlier_model, read_plan
 from neurofed.options.standing import format_wait_condition, is_standing
@@ -144,7 +144,7 @@ class RunStore:
             if known and is_over(known.entry.state) and known.log_bytes == size:
                 continue
             try:
-                snapshot = fold_log(path)
+                snapshot = summarize_log(path)
             except DataError as error:
                 _LOG.error("cannot read run %s: %s", run_id, error)
                 continue

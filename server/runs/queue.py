@@ -9,7 +9,6 @@ from __future__ import annotations
 import contextlib
 import logging
 import threading
-import time
 from collections import defaultdict
 from collections.abc import Mapping
 from functools import partial
@@ -476,7 +475,7 @@ class RunManager:
         self._distributor.distribute()
         for run_id in self.shown.expire():
             open_checkpoints(self._folder / run_id).delete_unused()
-        due_s = [left_s for run in waiting if (left_s := run.recent_snapshot.until_unix_s - time.time()) > 0]
+        due_s = [left_s for run in waiting if (left_s := run.count_down()) > 0]
         self._changed.wait(min([_POLL_S, *due_s]))
 
 

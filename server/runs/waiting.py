@@ -1,6 +1,7 @@
 """Decides when a run waits, and when it continues: for new examples, for its schedule, or for boards that may train.
 
-All that it remembers is in the run's log, so a wait survives restarts.
+All that it remembers is in the run's log, so a wait survives restarts. The clock may jump, so the monotonic clock
+limits each wait too.
 """
 
 from __future__ import annotations
@@ -23,6 +24,7 @@ from server.runs.workload_code import has_run_code, read_own_digest
 
 _FIRST_RETRY_S: Final = 5.0
 _LAST_RETRY_S: Final = 3600.0
+_CLOCK_TOLERANCE_S: Final = 1.0
 _MODELS_PER_ROUND: Final = 2
 """A burst writes at least a checkpoint, and a copy of it that is kept."""
 
@@ -45,6 +47,9 @@ class WaitPolicy:
         disk: Callable[[], DiskSpace] = DiskSpace,
     ) -> None:
         self._run, self._roster, self._clock, self._disk = run, roster, clock, disk
+        self._wait: tuple[float, ...] = ()
+        self._deadline_s = 0.0
+        """The end of that wait by the monotonic clock."""
         self._participants = Participants.from_run(run)
         self._code_sha256 = read_own_digest(run)
 
@@ -78,9 +83,21 @@ class WaitPolicy:
         return (
             self._count_new_examples(snapshot) >= needed
             and self._has_room(snapshot)
-            and self._clock() >= snapshot.until_unix_s
+            and not self.count_down(snapshot)
             and sum(map(self.may_train, self._list_present(snapshot))) >= snapshot.until_workers
         )
+
+    def count_down(self, snapshot: Snapshot) -> float:
+        """The seconds until a waiting run is due. From the first call on, no jump of the clock can prolong the wait."""
+        left_s, now_s = snapshot.until_unix_s - self._clock(), time.monotonic()
+        # After a jump back, two waits can end at the same time of day
+        wait = snapshot.until_unix_s, _find_last_checkpoint(snapshot), snapshot.failed_attempts
+        if wait != self._wait:
+            retry_s = _compute_retry_s(snapshot.failed_attempts - 1) if snapshot.fault else 0.0
+            longest_s = max(self._run.every_s, retry_s)
+            is_set_back = left_s > longest_s + _CLOCK_TOLERANCE_S  # then nobody knows how long the run has waited
+            self._wait, self._deadline_s = wait, now_s if is_set_back else now_s + min(left_s, longest_s)
+        return max(0.0, min(left_s, self._deadline_s - now_s))
 
     def create_burst_event(self, snapshot: Snapshot) -> BurstStarted | None:
         """The event for the next round, if it begins a burst and is not repeated."""
@@ -131,8 +148,11 @@ def plan_retry(snapshot: Snapshot, error: NeuroFedError, now_s: float) -> RunPau
     """
     if not is_standing(snapshot.spec) or not (_find_last_checkpoint(snapshot) or isinstance(error, StorageError)):
         return None
-    wait_s = min(_FIRST_RETRY_S * 2 ** min(snapshot.failed_attempts, 20), _LAST_RETRY_S)
-    return RunPaused(until_unix_s=now_s + wait_s, fault=one_line(str(error)))
+    return RunPaused(until_unix_s=now_s + _compute_retry_s(snapshot.failed_attempts), fault=one_line(str(error)))
+
+
+def _compute_retry_s(earlier_attempts: int) -> float:
+    return float(min(_FIRST_RETRY_S * 2 ** min(earlier_attempts, 20), _LAST_RETRY_S))
 
 
 def list_eligible_workers(snapshot: Snapshot, participants: Participants, roster: Iterable[Worker]) -> list[Worker]:

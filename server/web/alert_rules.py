@@ -2,17 +2,17 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from neurofed import units
 from neurofed.events.summary import is_over, one_line
 from neurofed.options.standing import is_standing
 from neurofed.report.data import JsonObject
 from neurofed.revision import commit, version
 from neurofed.security.expiry import CertificateExpiry
-from neurofed.storage.disk import DiskSpace, measure_disk
+from neurofed.storage.disk import DiskSpace, find_mount_point, measure_disk
 from neurofed.transport.peer_version import format_version
 from neurofed.v1.control_pb2 import RunState
 from neurofed.v1.monitor_pb2 import Snapshot
@@ -51,6 +51,7 @@ def evaluate_rules(
     *,
     settled: bool,
     expiries: Sequence[CertificateExpiry],
+    silent_s: float,
 ) -> Iterator[ActiveAlert]:
     """The active alerts, one for each worker, class or certificate that they concern.
 
@@ -61,12 +62,13 @@ def evaluate_rules(
         standing: the standing runs.
         settled: False just after the start of the aggregator, while the workers are on their way back.
         expiries: when the certificates expire.
+        silent_s: the time since the last event of `run`.
     """
     expected = [board for board in list_members(boards) if board["condition"] != "left"]
     connected = [board for board in expected if board["connected"]]
     settled = settled or len(connected) == len(expected)
     if run:
-        yield from _check_run(run)
+        yield from _check_run(run, silent_s)
     for board in expected:
         if board["refusal"]:
             labels = {"worker": board["name"], "version": format_version(board["version"])}
@@ -74,8 +76,7 @@ def evaluate_rules(
     yield from _check_participation(expected if settled else connected, run, standing)
     for board in connected:  # the last heartbeat of any other board is out of date
         yield from _check_heartbeat(board)
-    if _is_full(measure_disk(folder)):
-        yield ActiveAlert("NeuroFedDiskFilling", {})
+    yield from _check_disk(folder)
     for expiry in expiries:
         if expiry.is_near:
             yield ActiveAlert("NeuroFedCertificateExpiring", {"certificate": f"{expiry} ({expiry.expires:%F})"})
@@ -122,8 +123,18 @@ def count_missing_workers(run: Snapshot) -> int:
     return max(0, run.spec.workers - present) if run.state == RunState.RUN_STATE_WAITING else 0
 
 
-def _check_run(run: Snapshot) -> Iterator[ActiveAlert]:
-    silent_s = time.time() - run.updated_unix_s
+def _check_disk(folder: Path) -> Iterator[ActiveAlert]:
+    space = measure_disk(folder)
+    if not space.has_room():
+        problem = "read-only" if space.is_read_only else "full"
+        labels = {"disk": str(find_mount_point(folder)), "problem": problem}
+        yield ActiveAlert("NeuroFedDiskUnwritable", labels, f"The runs are in {folder.absolute()}")
+    elif _is_full(space):
+        free = f"{units.data(space.free_bytes)} of {units.data(space.size_bytes)}"
+        yield ActiveAlert("NeuroFedDiskFilling", {}, f"The disk at {find_mount_point(folder)} has {free} free")
+
+
+def _check_run(run: Snapshot, silent_s: float) -> Iterator[ActiveAlert]:
     if run.state == RunState.RUN_STATE_RUNNING and silent_s > _SILENT_S:
         yield ActiveAlert("NeuroFedNoProgress", {}, value=silent_s)
     if run.state == RunState.RUN_STATE_FAILED:

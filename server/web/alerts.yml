@@ -165,6 +165,12 @@ groups:
         annotations:
           summary: "The newest run failed"
           action: "The dashboard and `neurofed runs` show the reason. `neurofed resume RUN` continues from the last checkpoint. A new run also ends this alert."
+      - alert: NeuroFedDiskUnwritable
+        expr: max without (alert) (neurofed_alert{alert="NeuroFedDiskUnwritable"})
+        labels: {severity: critical}
+        annotations:
+          summary: "The disk of the runs, at {{ $labels.disk }}, is {{ $labels.problem }}"
+          action: "No run can train, but runs and reports can be read. Free space, or check the disk if it is read-only. Then resume the runs that have failed."
       - alert: NeuroFedDiskFilling
         expr: >-
           max without (alert) (neurofed_alert{alert="NeuroFedDiskFilling"})

@@ -235,10 +235,13 @@ class _Handlers:
     async def list_workers(self, _: Request) -> Response:
         """The workers with their processes and boards, the open invitations, and what needs care."""
         boards, run_id = self._feeds.boards(), self._feeds.active()
-        run = (await self._feeds.get(run_id)).snapshot if run_id else None
+        feed = await self._feeds.get(run_id) if run_id else None
+        run, silent_s = (feed.snapshot, feed.run.log.silent_s) if feed else (None, 0.0)
         standing = await asyncio.to_thread(self._runs.assess_standing_runs)
         expiries = self._feeds.list_expiries()
-        active_alerts = find_alerts(boards, run, self._folder, standing, settled=self._is_settled(), expiries=expiries)
+        active_alerts = find_alerts(
+            boards, run, self._folder, standing, settled=self._is_settled(), expiries=expiries, silent_s=silent_s
+        )
         for alert in active_alerts:
             alert["action"] = add_connection(alert["action"], self._inviter.format_connection())
         deployed = await asyncio.to_thread(self._runs.list_models_in_use)

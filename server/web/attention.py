@@ -50,10 +50,11 @@ def find_alerts(
     *,
     settled: bool = True,
     expiries: Sequence[CertificateExpiry] = (),
+    silent_s: float = 0.0,
 ) -> list[JsonObject]:
     """What needs care, the most urgent first. The arguments are those of `evaluate_rules`."""
     groups: dict[tuple[str, ...], list[ActiveAlert]] = {}
-    for active in evaluate_rules(boards, run, folder, standing, settled=settled, expiries=expiries):
+    for active in evaluate_rules(boards, run, folder, standing, settled=settled, expiries=expiries, silent_s=silent_s):
         shared = (value for label, value in active.labels.items() if label not in _LISTED_LABELS)
         groups.setdefault((active.alert, *shared), []).append(active)
     return sorted(map(_describe_group, groups.values()), key=lambda entry: entry["severity"] != "critical")

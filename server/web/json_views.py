@@ -54,8 +54,6 @@ _OMITTED_KEYS: Final = frozenset(
 """Keys of a report that are not part of a run's view."""
 _BULK_FIELDS: Final = frozenset({"sums", "confusion"})
 """Lists that are not part of an event's view."""
-_GLOBAL_EVENTS: Final = frozenset({"run_submitted", "run_started"})
-"""Events that can change rounds that they do not name."""
 
 
 def run_view(snapshot: Snapshot, rounds: Mapping[int, JsonObject], out: Path | None = None) -> JsonObject:
@@ -158,15 +156,25 @@ def round_view(view: RoundView) -> JsonObject:
     return {**data, **parts, "checkpointed": view.checkpointed}
 
 
-def find_changed_rounds(snapshot: Snapshot, events: Iterable[Event]) -> list[RoundView]:
-    """The rounds of a snapshot that these events, which it already contains, can have changed."""
+def find_changed_rounds(
+    snapshot: Snapshot, events: Iterable[Event], shown: Mapping[int, JsonObject]
+) -> list[RoundView]:
+    """The rounds of a snapshot that can differ from those `shown` before these events, which it already contains."""
     round_numbers = {snapshot.rounds[-1].round} if snapshot.rounds else set()
     for event in events:
         kind = str(event.WhichOneof("payload"))
-        if kind in _GLOBAL_EVENTS:
-            return list(snapshot.rounds)
         round_numbers.add(getattr(getattr(event, kind, None), "round", 0))
-    return [view for view in snapshot.rounds if view.round in round_numbers]
+    return [
+        view for view in snapshot.rounds if view.round in round_numbers or _is_outdated(shown.get(view.round), view)
+    ]
+
+
+def _is_outdated(shown: JsonObject | None, view: RoundView) -> bool:
+    """A restart can mark a round as saved, and merging changes rounds. No event names those."""
+    if shown is None:
+        return True
+    merged_rounds = shown["merged"]["rounds"] if "merged" in shown else 0
+    return (shown["checkpointed"], merged_rounds) != (view.checkpointed, view.merged.rounds)
 
 
 def event_view(event: Event) -> JsonObject:

@@ -17,11 +17,11 @@ import time
 from collections import deque
 from collections.abc import AsyncIterator, Callable, Iterable
 from dataclasses import dataclass
-from typing import Final
+from typing import Final, NamedTuple
 
-from neurofed.events.fold import fold
+from neurofed.events.fold import advance
 from neurofed.report.data import JsonObject
-from neurofed.v1.monitor_pb2 import Event
+from neurofed.v1.monitor_pb2 import Event, Snapshot
 from server.runs.run import Run
 from server.runs.subscription import LogClosedError, watch_events
 from server.web.json_views import event_view, find_changed_rounds, round_view, run_view, workers_view
@@ -62,24 +62,38 @@ class _Frame:
     data: bytes
 
 
+class FeedStart(NamedTuple):
+    """A run as a feed finds it: its snapshot, the views of its rounds, and its last events for new viewers."""
+
+    snapshot: Snapshot
+    rounds: dict[int, JsonObject]
+    events: list[JsonObject]
+
+    @classmethod
+    def read(cls, run: Run, latest: Iterable[Event] = ()) -> FeedStart:
+        """Compute the views. This takes too long for the event loop."""
+        snapshot = run.snapshot
+        rounds = {view.round: round_view(view) for view in snapshot.rounds}
+        return cls(snapshot, rounds, [event_view(event) for event in latest if event.seq <= snapshot.seq])
+
+
 class Feed:
     """Follows one run.
 
     Args:
         run: the run.
         boards: returns the current state of the workers.
-        latest: past events for new viewers.
+        start: the run so far, if it has already been read.
     """
 
-    def __init__(self, run: Run, boards: Callable[[], list[JsonObject]], latest: Iterable[Event] = ()) -> None:
+    def __init__(self, run: Run, boards: Callable[[], list[JsonObject]], start: FeedStart | None = None) -> None:
         self.run, self._boards = run, boards
-        self.snapshot = run.snapshot
-        self.rounds: dict[int, JsonObject] = {view.round: round_view(view) for view in self.snapshot.rounds}
+        self.snapshot, self.rounds, latest = start or FeedStart.read(run)
         self._seq = self.snapshot.seq
         self._epoch = secrets.token_hex(4)
         self._pending: list[Event] = []
         self._recent: deque[JsonObject] = deque(maxlen=_RECENT_EVENTS)
-        self._add_recent(event_view(event) for event in latest if event.seq <= self._seq)
+        self._add_recent(latest)
         self._ring: deque[_Frame] = deque(maxlen=RING_FRAMES)
         self._next_number = 0
         self._cached_frame: tuple[tuple[int, int, bool] | None, bytes] = (None, b"")
@@ -196,12 +210,10 @@ class Feed:
 
     async def _follow(self) -> None:
         async for event in watch_events(self.run, self.snapshot.seq):
-            fold(self.snapshot, event)
+            self.snapshot = advance(self.snapshot, event)
             self._pending.append(event)
             self._event_arrived.set()
-            # Viewers drop the rounds after a frame's `last_round`, so a step back ends its frame
-            steps_back = event.HasField("round_started") and event.round_started.round < max(self.rounds, default=0)
-            if steps_back or len(self._pending) >= _BATCH_EVENTS:
+            if len(self._pending) >= _BATCH_EVENTS:
                 self._publish()
 
     def _publish(self) -> None:
@@ -210,7 +222,8 @@ class Feed:
             return
         events, self._pending = self._pending, []
         known = {view.round for view in self.snapshot.rounds}
-        changed = {view.round: round_view(view) for view in find_changed_rounds(self.snapshot, events)}
+        changed = {view.round: round_view(view) for view in find_changed_rounds(self.snapshot, events, self.rounds)}
+        dropped = sorted(self.rounds.keys() - known)
         self.rounds = {number: data for number, data in {**self.rounds, **changed}.items() if number in known}
         shown = [event_view(event) for event in events]
         self._add_recent(shown)
@@ -219,7 +232,7 @@ class Feed:
             "run": run_view(self.snapshot, self.rounds, self.run.folder.parent),
             "workers": workers_view(self.snapshot),
             "rounds": changed,
-            "last_round": max(known, default=0),
+            "dropped_rounds": dropped,
             "events": shown,
         }
         self._send(_encode_message("news", news, f"{self._epoch}-{self.snapshot.seq}"), self.snapshot.seq)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from typing import Final
+from weakref import WeakValueDictionary
 
 from neurofed.errors import RunNotFoundError
 from neurofed.events.log import read_tail
@@ -12,13 +13,12 @@ from neurofed.report.data import JsonObject
 from neurofed.security.expiry import CertificateExpiry
 from neurofed.storage.run_folder import EVENTS_FILE
 from neurofed.v1.control_pb2 import RunEntry, RunState
-from neurofed.v1.monitor_pb2 import Event
 from server.fleet.service import FleetService
 from server.runs.index import make_entry
 from server.runs.queue import RunManager
 from server.runs.run import Run
 from server.web.json_views import board_view
-from server.web.live_run import Feed
+from server.web.live_run import Feed, FeedStart
 
 _MAX_IDLE_FEEDS: Final = 8
 _TAIL_BYTES: Final = 1 << 18
@@ -36,7 +36,8 @@ class Feeds:
     def __init__(self, runs: RunManager, fleet: FleetService) -> None:
         self._runs, self._fleet = runs, fleet
         self._feeds: dict[str, Feed] = {}
-        self._lock = asyncio.Lock()
+        self._locks = WeakValueDictionary[str, asyncio.Lock]()
+        """A lock for each run that a request asks for, so that its log is read once, and holds up no other run."""
 
     @property
     def viewers(self) -> int:
@@ -56,14 +57,14 @@ class Feeds:
         Raises:
             NeuroFedError: if there is no such run, or it cannot be read.
         """
-        async with self._lock:
+        async with self._locks.setdefault(run_id, asyncio.Lock()):
             entry = next((entry for entry in self._runs.entries() if entry.run_id == run_id), None)
             if entry is None:
                 raise RunNotFoundError(f"no run named {run_id!r}; see `neurofed runs`")
             feed = self._feeds.pop(run_id, None)
             if feed is None or _is_stale(feed, entry):
-                run, latest = await asyncio.to_thread(self._open, run_id)
-                feed = Feed(run, self.boards, latest)
+                run, start = await asyncio.to_thread(self._open, run_id)
+                feed = Feed(run, self.boards, start)
             self._feeds[run_id] = feed  # as the newest
             self._close_idle()
             return feed
@@ -81,9 +82,9 @@ class Feeds:
         for feed in self._feeds.values():
             feed.close()
 
-    def _open(self, run_id: str) -> tuple[Run, list[Event]]:
+    def _open(self, run_id: str) -> tuple[Run, FeedStart]:
         run = self._runs.get(run_id)
-        return run, read_tail(run.folder / EVENTS_FILE, _TAIL_BYTES)
+        return run, FeedStart.read(run, read_tail(run.folder / EVENTS_FILE, _TAIL_BYTES))
 
     def _close_idle(self) -> None:
         idle = [run_id for run_id, feed in self._feeds.items() if not feed.viewers]

@@ -15,7 +15,8 @@ from prometheus_client.exposition import choose_encoder
 from prometheus_client.process_collector import ProcessCollector
 from prometheus_client.registry import Collector, CollectorRegistry
 
-from neurofed.events.summary import describe_run_condition, run_state_name
+from neurofed.events.merging import WALL_LIMITS_S, describe_rounds
+from neurofed.events.summary import describe_run_condition, is_finished, run_state_name
 from neurofed.metrics import COST_PARTS
 from neurofed.report.data import JsonObject
 from neurofed.report.quality import WARNING_TITLES
@@ -47,7 +48,6 @@ from server.web.json_views import classes_view, round_view
 from server.web.live_run import Feed
 from server.web.live_runs import Feeds
 
-BUCKETS_S: Final = (1.0, 5.0, 15.0, 60.0, 300.0, 900.0, 3600.0)
 _STATES: Final = tuple(run_state_name(state) for state in RunState.values() if state)
 
 
@@ -108,8 +108,9 @@ class _RunCollector(Collector):
         alerts = gauge(
             "alert", "Present while the dashboard shows an alert. More labels name its subject.", (), ("alert",)
         )
+        silent_s = self._feed.run.log.silent_s if self._feed else 0.0
         for one in evaluate_rules(
-            boards, active, self._folder, self._standing, settled=self._settled, expiries=expiries
+            boards, active, self._folder, self._standing, settled=self._settled, expiries=expiries, silent_s=silent_s
         ):
             alerts.add_sample(alerts.name, {"alert": one.alert, **one.labels}, one.value)
         yield alerts
@@ -121,7 +122,8 @@ class _RunCollector(Collector):
             state = self._feed.full_state()
             rounds = [state["rounds"][round_number] for round_number in sorted(state["rounds"])]
             all_attempts = [*map(round_view, self._feed.snapshot.undone), *rounds]
-            yield from _run_metrics(state["run"], rounds, all_attempts)
+            yield from _run_metrics(state["run"], rounds)
+            yield from _duration_metrics(self._feed.snapshot)
             missing = count_missing_workers(self._feed.snapshot)
             yield gauge("run_missing_workers", "Workers that a waiting run lacks.", missing)
             yield from _quality_metrics(state["run"])
@@ -212,7 +214,7 @@ def _health_metrics(standing: Sequence[StandingRunHealth]) -> Iterator[Metric]:
     yield gauge("standing_run_class_unused", "1 for a new class that it does not learn.", unused, ("run_id", "class"))
 
 
-def _run_metrics(run: JsonObject, rounds: list[JsonObject], all_attempts: list[JsonObject]) -> Iterator[Metric]:
+def _run_metrics(run: JsonObject, rounds: list[JsonObject]) -> Iterator[Metric]:
     info = {name: str(run[name]) for name in ("run_id", "workload", "preset", "strategy", "codec")}
     yield gauge("run_info", "The run of these metrics.", [(tuple(info.values()), 1)], info)
     yield gauge("run_state", "1 for the state the run is in.", [((s,), run["state"] == s) for s in _STATES], ("state",))
@@ -224,14 +226,19 @@ def _run_metrics(run: JsonObject, rounds: list[JsonObject], all_attempts: list[J
     yield gauge("checkpoint_round", "The newest saved round.", saved_round)
     evaluated = max((row["round"] for row in rounds if row["wall_s"] is not None), default=0)
     yield gauge("evaluated_round", "The newest finished round.", evaluated)
-    walls = [row["wall_s"] for row in all_attempts if row["wall_s"] is not None]
-    yield counter("rounds", "Rounds finished, with repeated ones.", len(walls))
-    buckets = [(f"{limit:g}", sum(wall <= limit for wall in walls)) for limit in BUCKETS_S]
+
+
+def _duration_metrics(run: Snapshot) -> Iterator[Metric]:
+    views = [view for view in (*run.undone, *run.rounds) if is_finished(view)]
+    parts = [describe_rounds(view) for view in views]
+    finished = sum(part.finished_rounds for part in parts)
+    yield counter("rounds", "Rounds finished, with repeated ones.", finished)
+    buckets = [(f"{limit:g}", sum(part.wall_counts[n] for part in parts)) for n, limit in enumerate(WALL_LIMITS_S)]
     yield HistogramMetricFamily(
         "neurofed_round_duration_seconds",
         "From a round's start to its evaluation, measured.",
-        buckets=[*buckets, ("+Inf", len(walls))],
-        sum_value=sum(walls),
+        buckets=[*buckets, ("+Inf", finished)],
+        sum_value=_round_total(sum(view.wall_s for view in views)),
     )
 
 
@@ -296,7 +303,7 @@ def _cost_metrics(rounds: list[JsonObject]) -> Iterator[Metric]:
         ("link_energy_joules", "link_j", "Energy of the emulated links in the training rounds, modelled."),
         ("emulated_seconds", "emulated_s", "Time the emulated federation would take, modelled."),
     ):
-        yield counter(name, description, sum(row[key] or 0.0 for row in rounds))
+        yield counter(name, description, _round_total(sum(row[key] or 0.0 for row in rounds)))
 
 
 def _worker_metrics(
@@ -374,8 +381,13 @@ def _sum_parts(
     rounds: list[JsonObject], name: str, parts: int, among: Container[str] | None = None
 ) -> dict[LabelValues, float]:
     """The parts of a figure, summed over all rounds."""
-    sums: dict[LabelValues, float] = {}
+    sums: dict[str, float] = {}
     for row in rounds:
-        for key, value in split_paths(row.get(name, {}), parts, among).items():
-            sums[key] = sums.get(key, 0.0) + value
-    return sums
+        for path, value in row.get(name, {}).items():
+            sums[path] = sums.get(path, 0.0) + value
+    return {key: _round_total(total) for key, total in split_paths(sums, parts, among).items()}
+
+
+def _round_total(total: float) -> float:
+    """Merging rounds changes the last bits of a sum, and Prometheus would take the least decrease for a restart."""
+    return total if total % 1 == 0 else float(f"{total:.9g}")

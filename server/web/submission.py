@@ -157,7 +157,7 @@ def find_similar_run(run: RunSpec, entries: Iterable[RunEntry], folder: Path) ->
             report = read_json(folder / run_id / REPORT_FILE)
         except ConfigError:  # missing or damaged
             continue
-        walls_s = [row["wall_s"] for row in report["rounds"] if row["wall_s"]]
+        walls_s = [row["wall_s"] for row in report["rounds"] if row["wall_s"] and "merged" not in row]
         if walls_s and (report["preset"], report["workers"]) == (run.preset, run.workers):
             return {"run_id": run_id, "round_s": sum(walls_s) / len(walls_s)}
     return None

@@ -68,7 +68,7 @@ def test_folding_in_pieces_equals_folding_at_once(events: list[m.Event], cut: in
 @pytest.mark.slow
 @given(histories, st.integers(1, 2), st.integers(1, 5))
 def test_packed_rounds_are_as_they_were(events: list[m.Event], live: int, compact: int) -> None:
-    with patch.object(history, "_LIVE_ROUNDS", live), patch.object(history, "_COMPACT_EVENTS", compact):
+    with patch.object(history, "_LIVE_ROUNDS", live), patch("neurofed.events.fold._COMPACT_EVENTS", compact):
         packing = SnapshotHistory()
         for number, event in enumerate(events, start=1):
             packing.fold(event)

@@ -65,6 +65,5 @@ class Viewer:
                 self.rounds = {} if content.get("whole") else self.rounds
                 self.whole = content
                 self.rounds |= content["rounds"]
-                gone = [n for n in self.rounds if int(n) > content.get("last_round", int(n))]
-                for number in gone:
-                    del self.rounds[number]
+                for number in content.get("dropped_rounds", ()):
+                    del self.rounds[str(number)]

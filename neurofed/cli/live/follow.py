@@ -9,7 +9,8 @@ import click
 from neurofed.cli.live.reconnect import ReconnectingEvents
 from neurofed.client import AggregatorClient
 from neurofed.errors import UnreachableError
-from neurofed.events.fold import fold
+from neurofed.events.fold import advance
+from neurofed.events.merging import has_merged_rounds
 from neurofed.report.gain import summarize_bursts
 from neurofed.v1.monitor_pb2 import Event, Snapshot
 
@@ -31,7 +32,7 @@ def follow_own_run(client: AggregatorClient, run_id: str, *, quiet: bool = False
     snapshot = Snapshot()
     if quiet:
         for event in client.watch(run_id):
-            fold(snapshot, event)
+            snapshot = advance(snapshot, event)
         return snapshot
     try:
         return show_events(client.watch(run_id), snapshot)
@@ -53,15 +54,21 @@ def follow_any_run(client: AggregatorClient, run_id: str, give_up_after_s: float
     Raises:
         UnreachableError: if the first connection fails, or if a broken one cannot be restored in time.
     """
-    snapshot = Snapshot()
+    start = fetch_start(client, run_id)
     feed = ReconnectingEvents(
         client.watch,
-        run_id,
+        start.run_id or run_id,
         on_lost=print_connection_state,
-        on_rewritten=snapshot.Clear,
         give_up_after_s=give_up_after_s,
+        first_seq=start.seq,
     )
-    return show_events(feed, snapshot)
+    return show_events(feed, start)
+
+
+def fetch_start(client: AggregatorClient, run_id: str) -> Snapshot:
+    """Where a monitor begins: at the present state of a long run, and before the first event of any other."""
+    snapshot = client.snapshot(run_id)
+    return snapshot if has_merged_rounds(snapshot) else Snapshot()
 
 
 def show_events(events: Iterable[Event], snapshot: Snapshot) -> Snapshot:
@@ -74,7 +81,9 @@ def show_events(events: Iterable[Event], snapshot: Snapshot) -> Snapshot:
     console = TextConsole()
     with LiveView(console) as view:
         for event in events:
-            fold(snapshot, event)
+            if event.seq == 1:  # after a power cut, all events may follow again
+                snapshot.Clear()
+            snapshot = advance(snapshot, event)
             view.update(snapshot)
     if not view.prints_rounds:  # the live table is gone
         notes = select_terminal_notes(snapshot, snapshot.notes)

@@ -31,6 +31,7 @@ class ReconnectingEvents:
         on_rewritten: called if the event log has changed, because a power cut destroyed events that were already sent.
             All events follow again.
         give_up_after_s: how long to try to reconnect; None means without limit.
+        first_seq: the number of the first event to read.
     """
 
     def __init__(
@@ -41,10 +42,12 @@ class ReconnectingEvents:
         on_lost: Callable[[str], None] = lambda why: None,
         on_rewritten: Callable[[], None] = lambda: None,
         give_up_after_s: float | None = None,
+        first_seq: int = 1,
     ) -> None:
         self._watch, self.run_id = watch, run_id
         self._on_lost, self._on_rewritten = on_lost, on_rewritten
         self._give_up_after_s = give_up_after_s
+        self._first_seq = first_seq
         self._last = Event()
         self._closed = threading.Event()
 
@@ -89,7 +92,7 @@ class ReconnectingEvents:
     def _connect(self) -> Iterator[Event]:
         """New events of one connection. The last known event is read again to check that the event log is the same."""
         known, rewritten = self._last.seq, False
-        for event in self._watch(self.run_id, max(0, known - 1)):
+        for event in self._watch(self.run_id, max(0, (known or self._first_seq) - 1)):
             if known and event != self._last:
                 rewritten = True
                 break
@@ -100,5 +103,5 @@ class ReconnectingEvents:
                 yield event
         if rewritten:
             self._on_rewritten()
-            self._last = Event()
+            self._last, self._first_seq = Event(), 1
             yield from self._connect()

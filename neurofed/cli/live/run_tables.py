@@ -15,17 +15,17 @@ from rich.text import Text
 
 from neurofed import metrics, units
 from neurofed.cli.console import TextConsole
+from neurofed.events.merging import count_finished_rounds
 from neurofed.events.preparation import describe_preparation
 from neurofed.events.summary import (
     EVALUATED_BY_WORKERS,
     describe_run_condition,
     find_worker_states,
-    is_finished,
     one_line,
 )
 from neurofed.options.spec import format_workload_name
 from neurofed.options.standing import format_planned_rounds, format_wait_condition
-from neurofed.report.data import JsonObject, headline, report_data, worker_data
+from neurofed.report.data import JsonObject, format_rounds, headline, report_data, worker_data
 from neurofed.report.gain import summarize_bursts, summarize_gain
 from neurofed.report.lines import (
     SnapshotChanges,
@@ -189,7 +189,7 @@ def render_final_table(snapshot: Snapshot) -> RenderableType:
     if snapshot.sums_round.workers:
         table.add_row("0", *format_cells(dict.fromkeys(final) | report["initial"]))
     for row in report["rounds"]:
-        table.add_row(f"*{row['round']}" if row["unfinished"] else str(row["round"]), *format_cells(row))
+        table.add_row(("*" if row["unfinished"] else "") + format_rounds(row), *format_cells(row))
     remarks = []
     if final["evaluated_by"] == EVALUATED_BY_WORKERS:
         remarks.append(Text(f"{title} and loss: means over the workers' held-out examples", "dim"))
@@ -275,7 +275,7 @@ def _render_settings(snapshot: Snapshot) -> Text:
 
 
 def _render_progress(snapshot: Snapshot) -> RenderableType:
-    finished = sum(is_finished(view) for view in snapshot.rounds)
+    finished = count_finished_rounds(snapshot)
     current = snapshot.rounds[-1].round if snapshot.rounds else 0
     grid = Table.grid(padding=(0, 2, 0, 0))
     grid.add_row(

@@ -83,7 +83,7 @@ def render_cost(watched: MonitoredRun, now_unix_s: float) -> Text:
     """
     snapshot, cost = watched.snapshot, watched.cost()
     until_s = snapshot.updated_unix_s if watched.ended or watched.lost else max(now_unix_s, snapshot.updated_unix_s)
-    elapsed_s = until_s - snapshot.started_unix_s if snapshot.started_unix_s else None
+    elapsed_s = max(0.0, until_s - snapshot.started_unix_s) if snapshot.started_unix_s else None
     text = _make_clipped_text("took " if is_over(snapshot.state) else "so far ")
     text.append(units.duration(elapsed_s and float(round(elapsed_s))))
     for value, name, kind in (

@@ -1,7 +1,6 @@
 """State of a run in the full-screen monitor: one thread adds events, another draws.
 
-Memory does not grow with the number of events: it holds the snapshot, the last lines, and one entry for each worker
-and round.
+Memory does not grow with the run: it holds the snapshot, the last lines, and one entry for each worker.
 """
 
 from __future__ import annotations
@@ -16,8 +15,8 @@ from typing import Final
 
 from neurofed import metrics
 from neurofed.cli.tui.eventline import format_event
-from neurofed.events.fold import fold
-from neurofed.events.summary import is_finished
+from neurofed.events.fold import advance
+from neurofed.events.merging import count_finished_rounds
 from neurofed.v1.monitor_pb2 import Event, RoundView, Snapshot, WorkerEntry, WorkerRound
 
 _TRANSFER_EVENTS: Final = ("task_sent", "result_received", "scores_received")
@@ -67,14 +66,20 @@ class MonitoredRun:
     _costs: dict[str, RunningCost] = field(default_factory=dict)
     _entries: dict[str, tuple[WorkerEntry, float]] = field(default_factory=dict)
 
+    def __post_init__(self) -> None:
+        if self.snapshot.rounds:
+            self._close_rounds(self.snapshot.rounds[-1].round)
+
     def take(self, event: Event) -> None:
         """Add the next event."""
         with self.lock:
+            if event.seq <= self.snapshot.seq:
+                return
             if event.HasField("round_started"):
                 self._close_rounds(event.round_started.round)
             late = self._find_late_worker_round(event)
             before = RunningCost.of(late) if late else None
-            fold(self.snapshot, event)
+            self.snapshot = advance(self.snapshot, event)
             if late:
                 self._add(late, before)
             if event.WhichOneof("payload") in ("task_progress", "transfer_progress"):
@@ -128,8 +133,7 @@ class MonitoredRun:
 
     def rounds_done(self) -> int:
         """Number of rounds that have a new global model."""
-        rounds = self.snapshot.rounds
-        return max(0, len(rounds) - 1) + (bool(rounds) and is_finished(rounds[-1]))
+        return count_finished_rounds(self.snapshot)
 
     def _close_rounds(self, round_number: int) -> None:
         """At the start of a round, add the cost of the rounds before it. Forget rounds that it repeats."""

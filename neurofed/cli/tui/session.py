@@ -5,6 +5,7 @@ from __future__ import annotations
 import threading
 from collections.abc import Callable, Iterable, Iterator
 
+from neurofed.cli.live.follow import fetch_start
 from neurofed.cli.live.reconnect import ReconnectingEvents
 from neurofed.cli.tui.app import MonitorApp
 from neurofed.cli.tui.run_state import MonitoredRun
@@ -31,13 +32,15 @@ def watch_full_screen(client: AggregatorClient, run_id: str, give_up_after_s: fl
         NeuroFedError: if the aggregator refuses the request, before the screen opens; or the error that ended the
             stream of events.
     """
-    monitored = MonitoredRun()
+    start = fetch_start(client, run_id)
+    monitored = MonitoredRun(start)
     feed = ReconnectingEvents(
         client.watch,
-        run_id,
+        start.run_id or run_id,
         on_lost=monitored.set_lost,
         on_rewritten=monitored.restart,
         give_up_after_s=give_up_after_s,
+        first_seq=start.seq,
     )
     events = iter(feed)
     for event in events:  # read the first event before the screen opens, so that errors are printed normally

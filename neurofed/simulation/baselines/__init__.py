@@ -16,7 +16,7 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 
 from neurofed.errors import RunStateError
-from neurofed.events.log import EventLog
+from neurofed.events.log import EventLog, fold_log
 from neurofed.local_fleet import LocalData, require_same_data
 from neurofed.options.compatibility import RunSetup
 from neurofed.options.plan import has_final_model
@@ -67,7 +67,7 @@ def train_baselines(
                 return
             shutil.rmtree(folder / BASELINES_FOLDER)
         request_baselines(folder)
-        planned, baselines = plan_baselines(folder, snapshot, data)
+        planned, baselines = plan_baselines(folder, fold_log(folder / EVENTS_FILE), data)
         if not snapshot.baselines.equal_steps:
             log.emit(planned)
         known = {(event.name, event.round) for event in log.snapshot().baseline_scores}

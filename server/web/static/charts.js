@@ -91,7 +91,7 @@ export class Chart {
         y: { range: (_, from, to) => heights(from, to, this.zero, this.least, this.limits) },
       },
       axes: [
-        { ...axis, grid: { show: false }, incrs: [1, 2, 5, 10, 20, 50, 100, 200, 500, 1000], size: 28, label: "round", labelFont: "12px system-ui", labelSize: 16, labelGap: 0 },
+        { ...axis, grid: { show: false }, incrs: [1, 2, 5, 10, 20, 50, 100, 200, 500, 1000, 2000, 5000, 1e4, 2e4, 5e4, 1e5, 2e5, 5e5, 1e6], size: 28, label: "round", labelFont: "12px system-ui", labelSize: 16, labelGap: 0 },
         { ...axis, size: (_, labels) => 14 + LETTER_PIXELS * Math.max(2, ...(labels ?? []).map((label) => label.length)), values: (_, ticks, axis, space, apart) => ticks.map((tick) => this.ticks(tick, apart)) },
       ],
       series: [{}, ...order.map((i) => this.drawn(this.series[i]))],

@@ -4,7 +4,7 @@ import { Chart } from "./charts.js";
 import { ENERGY_PARTS, regroup } from "./energy.js";
 import { at, h, redraw, spark } from "./shared/dom.js";
 import { bytes, joules, percent } from "./shared/format.js";
-import { byFirst, summed } from "./state.js";
+import { byFirst, countRounds, summed } from "./state.js";
 import { inRound, wholeRun } from "./totals.js";
 
 const NO_COSTS = "No data yet. It comes with the first update, if the run counts operations (--trace).";
@@ -35,8 +35,9 @@ export function drawCosts(state) {
   const rounds = state.list, numbers = rounds.map((round) => round.round), engines = rounds.map((round) => byFirst(regroup(round.energy_by_part)));
   const parts = ENERGY_PARTS.filter(({ key }) => key !== "backbone" || engines.some((round) => round.backbone));
   if (charts.parts !== parts.length) makeCharts(parts);
-  charts.energy.show(numbers, parts.map(({ key }) => engines.map((round) => round[key] ?? null)));
-  charts.bytes.show(numbers, ["bytes_up", "bytes_down"].map((name) => rounds.map((round) => round[name])));
+  const perRound = (total, i) => (total === undefined ? null : total / countRounds(rounds[i]));
+  charts.energy.show(numbers, parts.map(({ key }) => engines.map((round, i) => perRound(round[key], i))));
+  charts.bytes.show(numbers, ["bytes_up", "bytes_down"].map((name) => rounds.map((round, i) => perRound(round[name], i))));
   const energy = regroup(summed(rounds, "energy_by_part")), dram = summed(rounds, "dram_by_class");
   const { figures } = state.run, whole = wholeRun(state);
   redraw(at("energy"), [energy, figures.energy_j, figures.cost_remark, whole], () => energySplit(energy, figures, whole));

@@ -99,20 +99,21 @@ function drawProgress(run, rounds, done) {
   const endless = isEndless(run.standing, run.rounds_planned), planned = run.rounds_planned || rounds.length, now = rounds.at(-1);
   const steps = now && now.wall_s === null && now.workers.length
     ? now.workers.reduce((sum, part) => sum + (part.state === "done" ? 1 : part.steps ? part.step / part.steps : 0), 0) / now.workers.length : 0;
-  text(at("round-words"), [inUse(run), describeRound(done.length, planned, endless)].filter(Boolean).join(" · "));
+  const count = run.figures.rounds;
+  text(at("round-words"), [inUse(run), describeRound(count, planned, endless)].filter(Boolean).join(" · "));
   text(at("time-words"), times(run, done, planned, steps));
   const bar = at("round-bar");
   bar.className = `track thin ${run.state}`;
   show(bar, !endless && planned > 0);
   bar.setAttribute("aria-valuemax", planned);
-  bar.setAttribute("aria-valuenow", done.length);
-  redraw(bar, [planned, done.length, Math.round(100 * steps)], () => {
+  bar.setAttribute("aria-valuenow", count);
+  redraw(bar, [planned, count, Math.round(100 * steps)], () => {
     const full = h("i"), part = h("i", { class: "part" });
-    full.style.width = `${(100 * done.length) / Math.max(1, planned)}%`;
+    full.style.width = `${(100 * count) / Math.max(1, planned)}%`;
     part.style.width = `${(100 * steps) / Math.max(1, planned)}%`;
     return [full, part];
   });
-  document.title = `${done.length}${endless ? "" : `/${planned}`} ${run.summary.score} · ${run.run_id}`;
+  document.title = `${count}${endless ? "" : `/${planned}`} ${run.summary.score} · ${run.run_id}`;
 }
 
 /** A round that was interrupted does not count, as in the headline. */
@@ -123,9 +124,9 @@ function describeRound(done, planned, isOpenEnded) {
 }
 
 function times(run, done, planned, steps) {
-  const spent = run.updated_unix_s - run.started_unix_s, walls = done.slice(-5).map((round) => round.wall_s);
+  const spent = Math.max(0, run.updated_unix_s - run.started_unix_s), walls = done.slice(-5).map((round) => round.wall_s);
   const mean = walls.length ? walls.reduce((a, b) => a + b, 0) / walls.length : null;
-  const left = mean !== null && !state.over && !run.standing && !until(run) ? Math.max(0, planned - done.length - steps) * mean : null;
+  const left = mean !== null && !state.over && !run.standing && !until(run) ? Math.max(0, planned - run.figures.rounds - steps) * mean : null;
   return [state.over ? `took ${duration(spent)}` : `${duration(spent)} so far`, mean === null ? "" : `${duration(mean)} per round`, left ? `about ${duration(left)} left` : ""].filter(Boolean).join(" · ");
 }
 

@@ -27,9 +27,7 @@ export class RunState {
     this.run = message.run;
     this.workers = message.workers;
     Object.assign(this.rounds, message.rounds);
-    if ("last_round" in message) {
-      for (const number of Object.keys(this.rounds)) if (Number(number) > message.last_round) delete this.rounds[number];
-    }
+    for (const number of message.dropped_rounds ?? []) delete this.rounds[number];
     this.hear(message.events);
   }
 
@@ -146,6 +144,9 @@ export function summed(rounds, name) {
   }
   return sums;
 }
+
+/** The number of rounds that a row stands for. The older rounds of a long run are merged, and have their total costs. */
+export const countRounds = (round) => round.merged?.rounds ?? 1;
 
 /** Rounds whose model has been evaluated. */
 export const finished = (rounds) => rounds.filter((round) => round.wall_s !== null);

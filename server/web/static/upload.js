@@ -25,8 +25,8 @@ function clear() {
 async function upload(file) {
   if (!file || busy) return;
   clear();
-  const id = runId, began = Date.now();
-  const tick = () => text(at("try-status"), `The model is reading ${file.name}… ${Math.round((Date.now() - began) / 1000)} s`);
+  const id = runId, began = performance.now();
+  const tick = () => text(at("try-status"), `The model is reading ${file.name}… ${Math.round((performance.now() - began) / 1000)} s`);
   const timer = setInterval(tick, 1000);
   tick();
   at("try-choose").disabled = busy = true;

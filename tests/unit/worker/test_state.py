@@ -56,6 +56,17 @@ def test_runs_and_names_do_not_mix(store: StateStore) -> None:
     _assert_same(store.load("b", "x", 9), _state(3))
 
 
+def test_the_newest_state_stays_after_the_clock_was_set_back(store: StateStore) -> None:
+    names = [f"run-{number:02d}" for number in range(KEEP_RUNS + 1)]
+    for age, name in enumerate(names):
+        store.begin(name, 5.0)
+        store.save(name, "x", _state(1))
+        if name != names[-1]:
+            os.utime(store.folder / name, (4e9 + age, 4e9 + age))
+    store.free_ended(EndedRuns(runs=[EndedRun(run_id=name, begun_unix_s=5.0) for name in names]))
+    assert sorted(run.name for run in store.folder.iterdir()) == names[1:]
+
+
 def test_only_the_states_of_ended_runs_go(store: StateStore) -> None:
     completed = [f"run-{number:02d}" for number in range(KEEP_RUNS + 2)]
     for age, name in enumerate(["resting", "deleted", "renewed", *completed]):

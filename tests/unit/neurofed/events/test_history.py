@@ -55,13 +55,13 @@ def test_an_event_of_an_old_round_finds_it() -> None:
 
 @pytest.mark.slow
 def test_late_updates_leave_the_rounds_before_theirs_packed() -> None:
-    payloads = rounds(1, 250)
-    for number in range(20, 250):  # each is twenty rounds behind
+    payloads = rounds(1, 200)
+    for number in range(20, 200):  # each is twenty rounds behind
         payloads.insert(4 * number + number - 20, m.ResultReceived(worker="b", round=number - 19, examples=7))
     found = events(payloads)
     with patch.object(zlib, "decompress", wraps=zlib.decompress) as unpacked:
         history = folded(found)
-    assert unpacked.call_count < 2 * 250
+    assert unpacked.call_count < 2 * 200
     assert history.snapshot() == fold_all(found)
 
 

@@ -13,7 +13,6 @@ from typing import Any
 import pytest
 
 from neurofed.errors import DataError, RunStateError, StorageError
-from neurofed.events import history
 from neurofed.events.log import EventLog, fold_log, read_events, to_json_line
 from neurofed.v1 import control_pb2 as c
 from neurofed.v1 import monitor_pb2 as m
@@ -69,6 +68,14 @@ def test_the_end_of_a_half_written_line_is_no_line(path: Path, monkeypatch: pyte
     growing = _Growing(b'{"seq": 1}\n{"seq"', b": 2}\n")
     monkeypatch.setattr(Path, "open", lambda *_: io.BufferedReader(growing))
     assert [event.seq for event in read_events(path)] == [1]
+
+
+def test_a_jump_of_the_clock_is_no_silence(path: Path) -> None:
+    with EventLog(path, clock=lambda: 5.0) as log:  # the machine's clock has jumped by decades since then
+        log.emit(m.RunSubmitted(run_id="r"))
+        assert log.silent_s < 1e6
+    with EventLog(path, clock=lambda: 405.0) as log:
+        assert 400 <= log.silent_s < 1e6
 
 
 def test_what_is_no_payload_is_refused(path: Path) -> None:
@@ -163,7 +170,7 @@ def test_a_snapshot_is_a_copy(path: Path) -> None:
 
 
 def test_a_snapshot_that_was_made_smaller_says_the_same(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(history, "_COMPACT_EVENTS", 3)
+    monkeypatch.setattr("neurofed.events.fold._COMPACT_EVENTS", 3)
     with EventLog(path) as log:
         log.emit(m.RoundStarted(round=1, workers=["a"]))
         for step in range(1, 8):

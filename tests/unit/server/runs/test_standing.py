@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import errno
 import json
+from types import SimpleNamespace
 from unittest.mock import Mock
 
 import numpy as np
@@ -70,6 +71,42 @@ def test_new_examples_count_although_others_were_deleted_and_a_board_is_gone():
     assert waiting.create_burst_event(snapshot).examples == {"a": 15, "b": 10, "c": 10}
     snapshot.until_unix_s = 1300
     assert not waiting.is_over(snapshot)
+
+
+def rest_for_an_hour(monkeypatch):
+    """A run that waits until 4600, and both clocks. They show 1000."""
+    clocks = SimpleNamespace(wall=1000.0, steady=1000.0)
+    monkeypatch.setattr("server.runs.waiting.time", SimpleNamespace(monotonic=lambda: clocks.steady))
+    run = run_spec("image-classification", preset="small", every_s=3600)
+    rounds = [m.RoundView(round=1, checkpointed=True)]
+    snapshot = m.Snapshot(spec=run, rounds=rounds, started_unix_s=1000, until_unix_s=4600)
+    return WaitPolicy(run, list, lambda: clocks.wall), snapshot, clocks
+
+
+@pytest.mark.parametrize(("jump_s", "left_s"), [(0, 600), (-2400, 600), (-1e9, 600), (500, 100), (1e9, 0)])
+def test_no_jump_of_the_clock_prolongs_a_wait(monkeypatch, jump_s, left_s):
+    waiting, snapshot, clocks = rest_for_an_hour(monkeypatch)
+    assert waiting.count_down(snapshot) == 3600
+    clocks.wall, clocks.steady = 4000 + jump_s, 4000
+    assert waiting.count_down(snapshot) == left_s
+    clocks.wall, clocks.steady = clocks.wall + 600, 4600
+    assert waiting.is_over(snapshot)
+
+
+def test_after_a_jump_back_a_run_rests_again_until_the_same_time(monkeypatch):
+    waiting, snapshot, clocks = rest_for_an_hour(monkeypatch)
+    waiting.count_down(snapshot)
+    clocks.wall, clocks.steady = 2200, 4600
+    snapshot.rounds.add(round=2, checkpointed=True)
+    assert waiting.plan_wait_after_round(snapshot).until_unix_s == snapshot.until_unix_s
+    assert waiting.count_down(snapshot) == 2400
+
+
+@pytest.mark.parametrize(("wall_s", "left_s"), [(4000, 600), (0, 0), (1e9, 0)])
+def test_a_wait_after_a_restart_with_any_clock(monkeypatch, wall_s, left_s):
+    waiting, snapshot, clocks = rest_for_an_hour(monkeypatch)
+    clocks.wall = wall_s
+    assert waiting.count_down(snapshot) == left_s
 
 
 def test_a_wait_of_an_older_version_ends_at_its_total():

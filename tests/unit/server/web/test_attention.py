@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import json
 import subprocess
-import time
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -15,7 +14,9 @@ import yaml
 from support.common import need_program
 from support.web import new_run
 
+from neurofed.events.log import EventLog
 from neurofed.revision import version
+from neurofed.storage.disk import DiskSpace
 from neurofed.v1 import control_pb2 as c
 from neurofed.v1 import monitor_pb2 as m
 from server.runs.health import StandingRunHealth
@@ -29,8 +30,8 @@ def board(name: str = "a", **facts: Any) -> dict[str, Any]:
     return board_view(m.WorkerEntry(**{"name": name, "state": m.WORKER_STATE_IDLE, "version": version()} | facts))
 
 
-def summaries(folder: Path, *boards: dict[str, Any], run: m.Snapshot | None = None) -> list[str]:
-    return [line["summary"] for line in find_alerts(boards, run, folder)]
+def summaries(folder: Path, *boards: dict[str, Any], run: m.Snapshot | None = None, silent_s: float = 0) -> list[str]:
+    return [line["summary"] for line in find_alerts(boards, run, folder, silent_s=silent_s)]
 
 
 def test_the_words_are_those_of_the_alerts() -> None:
@@ -42,7 +43,7 @@ def test_the_words_are_those_of_the_alerts() -> None:
 
 
 def test_nothing_when_all_is_well(tmp_path: Path) -> None:
-    running = m.Snapshot(state=c.RUN_STATE_RUNNING, updated_unix_s=time.time())
+    running = m.Snapshot(state=c.RUN_STATE_RUNNING)
     blink = board("b", state=m.WORKER_STATE_LOST, heartbeat_age_s=6)  # it may still come back
     maintained = board("c", state=m.WORKER_STATE_LOST, heartbeat_age_s=60, leaving=True)
     assert summaries(tmp_path, board(temperature_c=60), blink, maintained, run=running) == []
@@ -89,12 +90,12 @@ def test_many_boards_take_one_line(tmp_path: Path) -> None:
 
 def test_a_run_that_needs_care_and_the_urgent_first(tmp_path: Path) -> None:
     waiting = m.Snapshot(spec=c.RunSpec(workers=3), state=c.RUN_STATE_WAITING, workers=[m.WorkerView(present=True)])
-    assert summaries(tmp_path, run=waiting) == ["Workers that the run waits for: 2"]
-    just_submitted = m.Snapshot(spec=c.RunSpec(workers=1), state=c.RUN_STATE_WAITING, updated_unix_s=time.time())
+    assert summaries(tmp_path, run=waiting, silent_s=11) == ["Workers that the run waits for: 2"]
+    just_submitted = m.Snapshot(spec=c.RunSpec(workers=1), state=c.RUN_STATE_WAITING)
     assert summaries(tmp_path, board(), run=just_submitted) == []
     assert summaries(tmp_path, run=m.Snapshot(state=c.RUN_STATE_FAILED)) == ["The newest run failed"]
-    silent = m.Snapshot(state=c.RUN_STATE_RUNNING, updated_unix_s=time.time() - 400)
-    assert summaries(tmp_path, board(quarantined="x"), run=silent) == [
+    silent = m.Snapshot(state=c.RUN_STATE_RUNNING)
+    assert summaries(tmp_path, board(quarantined="x"), run=silent, silent_s=400) == [
         "Nothing has happened in the run for 6 min 40 s",
         "In quarantine: a",
     ]
@@ -132,6 +133,20 @@ TROUBLE = {
 }
 
 
+@pytest.mark.parametrize(
+    ("space", "words"),
+    [
+        (DiskSpace(0, 10**9, is_read_only=True), "The disk of the runs, at /proc, is read-only"),
+        (DiskSpace(9, 10**9), "The disk of the runs, at /proc, is full"),
+        (DiskSpace(10**7, 10**9), "The disk at /proc has 10.0 MB of 1.00 GB free"),
+    ],
+)
+def test_an_alert_names_the_disk(monkeypatch, space: DiskSpace, words: str) -> None:
+    monkeypatch.setattr("server.web.alert_rules.measure_disk", lambda _: space)
+    (alert,) = find_alerts([], None, Path("/proc/runs"))
+    assert words in (alert["summary"], alert["detail"])
+
+
 def test_an_alert_does_not_outlast_its_subject(tmp_path: Path) -> None:
     gone = {"state": m.WORKER_STATE_LOST, "heartbeat_age_s": 9999, "leaving": True, **TROUBLE}
     assert summaries(tmp_path, board(**gone)) == ["Not connected: a"]
@@ -140,8 +155,10 @@ def test_an_alert_does_not_outlast_its_subject(tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
-def test_prometheus_fires_the_alerts_of_the_page_and_clears_them(tmp_path: Path) -> None:
+def test_prometheus_fires_the_alerts_of_the_page_and_clears_them(tmp_path: Path, monkeypatch) -> None:
     need_program("promtool")
+    monkeypatch.setattr("server.web.alert_rules.measure_disk", lambda _: DiskSpace(0, 1 << 30))
+    monkeypatch.setattr(EventLog, "silent_s", 400.0)
     absent = {"state": m.WORKER_STATE_LOST, "heartbeat_age_s": 99}
     boards = [board(**TROUBLE, quarantined="x"), board("lost", **absent), board("away", **absent, leaving=True)]
     missed = m.RoundView(updates=1, workers=[m.WorkerRound(name="a", state=m.WORKER_STATE_FAILED)])
@@ -155,10 +172,10 @@ def test_prometheus_fires_the_alerts_of_the_page_and_clears_them(tmp_path: Path)
 
     async def observe(state: int) -> tuple[list[dict[str, Any]], str]:
         feed = Feed(run, list)
-        feed.snapshot.MergeFrom(m.Snapshot(state=state, spec=c.RunSpec(workers=9), updated_unix_s=1))
+        feed.snapshot.MergeFrom(m.Snapshot(state=state, spec=c.RunSpec(workers=9)))
         text = exposition(feed, feeds, tmp_path, "", standing)[0].decode()
         feed.close()
-        return find_alerts(boards, feed.snapshot, tmp_path, standing), text
+        return find_alerts(boards, feed.snapshot, tmp_path, standing, silent_s=400), text
 
     tests, seen = [], set()
     for state in (c.RUN_STATE_RUNNING, c.RUN_STATE_WAITING, c.RUN_STATE_FAILED):

@@ -15,7 +15,7 @@ from neurofed.v1 import monitor_pb2 as m
 from server.runs import subscription as watch_module
 from server.runs.subscription import LogClosedError, watch_events
 from server.web import live_run as feed_module
-from server.web.live_run import Feed, StreamPosition
+from server.web.live_run import Feed, FeedStart, StreamPosition
 
 
 def progress(step: int) -> m.TaskProgress:
@@ -40,7 +40,7 @@ def _quick(monkeypatch: pytest.MonkeyPatch) -> None:
 
 def test_a_new_viewer_gets_the_whole_state_and_then_what_changes(run: Run) -> None:
     async def scenario() -> None:
-        feed = Feed(run, lambda: [{"name": "a"}], run.log.read())
+        feed = Feed(run, lambda: [{"name": "a"}], FeedStart.read(run, run.log.read()))
         frames, viewer = feed.frames(None), Viewer()
         await viewer.read(frames, 1)
         assert viewer.whole["boards"] == [{"name": "a"}]
@@ -171,7 +171,7 @@ def test_a_round_that_begins_sends_no_other_again(run: Run) -> None:
 
 def test_viewers_that_come_together_get_one_frame_made_once(run: Run) -> None:
     async def scenario() -> None:
-        feed = Feed(run, list, run.log.read())
+        feed = Feed(run, list, FeedStart.read(run, run.log.read()))
         first, second, third = [await anext(feed.frames(None)) for _ in range(3)]
         assert first is second or second is third  # a second may end between two of them
         run.log.emit(progress(7))
