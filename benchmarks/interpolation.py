@@ -4,7 +4,7 @@ HR(s i) = LR(i). The outer 5 pixels do not count. The images are the classic one
 Everything runs on one thread, so its CPU time depends little on other programs. Every row is saved at once (`--keep`),
 and a benchmark that was stopped continues after the last row.
 
-python -m benchmarks.interpolation [--quick] [--json FILE] [--keep FILE] [--images FOLDER]
+python -m benchmarks.interpolation [--quick] [--json FILE] [--keep FILE] [--images FOLDER] [--only-speed]
 """
 
 from __future__ import annotations
@@ -16,6 +16,7 @@ import resource
 import time
 from collections.abc import Callable, Iterable, Mapping
 from functools import partial
+from itertools import product
 from pathlib import Path
 from typing import Any
 
@@ -55,6 +56,8 @@ TERMS = {
 """Terms of the model, and the option that switches each of them off."""
 ABLATED = ("leaves", "house", "foreman", "cameraman", "parrot")
 """Images on which each term is switched off."""
+TIMED: Mapping[str, float] = {"cameraman": 26.12, "motorbike": 27.3}
+"""A small and a larger image for the speed, and the PSNR that they must have at x2."""
 
 
 def load(folder: Path) -> dict[str, Image]:
@@ -113,15 +116,13 @@ OTHERS: Mapping[str, tuple[str, Callable[[Image, int], Image]]] = {
 
 
 def compare(image: Image, factor: int) -> Row:
-    """PSNR of all methods, and time and memory of ours."""
+    """PSNR of all methods, and the memory of the process."""
     original, known = decimate(image, factor)
     row: Row = {peer: psnr(method(known, factor), original, BORDER) for peer, method in PEERS.items()}
     for peer, (package, method) in OTHERS.items():
         there = importlib.util.find_spec(package) is not None
         row[peer] = psnr(method(known, factor), original, BORDER) if there else None
-    began_s = time.process_time()
     ours = interpolate(known, factor)
-    row["ours_cpu_s"] = time.process_time() - began_s
     row["without_self_test"] = psnr(interpolate(known, factor, Options(self_test=False)), original, BORDER)
     row |= {"ours": psnr(ours, original, BORDER), "ours_ssim": ssim(ours, original, BORDER)}
     row["bicubic_ssim"] = ssim(interpolate_with_kernel(known, factor), original, BORDER)
@@ -148,12 +149,38 @@ def ablate(ledger: Ledger, images: Mapping[str, Image]) -> None:
         ledger.once({"part": "ablation", "term": label}, partial(worth, option))
 
 
+def collect_moments(images: Iterable[Image]) -> torch.Tensor:
+    """The statistics of these images' patches, from which a prior is made."""
+    total = torch.zeros(CLASSES, 37, 37)
+    for image in images:
+        pixels = torch.from_numpy(image.astype(np.float32))[None, None]
+        total += sum_moments(torch.nn.functional.unfold(pixels, 6, stride=2)[0].T)
+    return total
+
+
+def measure_speed(ledger: Ledger, images: Mapping[str, Image]) -> None:
+    """CPU time for each megapixel of the input, and PSNR: for each factor, with a prior, and with weighted encoding."""
+    prior = Prior.from_moments(collect_moments(image for name, image in images.items() if name not in TIMED))
+    setups = {f"x{factor}": partial(interpolate, factor=factor) for factor in (2, 3, 4)} | {
+        "x2 with a prior": partial(interpolate, factor=2, prior=prior),
+        "x2 with weighted encoding": partial(interpolate, factor=2, options=Options(reweight=True)),
+    }
+
+    def measure(method: partial[Image], image: Image) -> Row:
+        original, known = decimate(image, method.keywords["factor"])
+        method(known[:16, :16])  # torch's first calls are slow
+        began_s = time.process_time()
+        result = method(known)
+        spent_s = time.process_time() - began_s
+        return {"pixels": known.size, "s_per_mp": 1e6 * spent_s / known.size, "psnr": psnr(result, original, BORDER)}
+
+    for name, (setup, method) in product(TIMED, setups.items()):
+        ledger.once({"part": "speed", "image": name, "setup": setup}, partial(measure, method, images[name]))
+
+
 def lca(ledger: Ledger, image: Image, train: Iterable[Image], chip: Chip) -> None:
     """Codes in global dictionaries, in closed form and from the core group: PSNR at x2, and energy of a patch."""
-    total = torch.zeros(CLASSES, 37, 37)
-    for other in train:
-        pixels = torch.from_numpy(other.astype(np.float32))[None, None]
-        total += sum_moments(torch.nn.functional.unfold(pixels, 6, stride=2)[0].T)
+    total = collect_moments(train)
     original, known = decimate(image, 2)
 
     def coded(coder: Coder) -> Row:
@@ -171,9 +198,18 @@ def lca(ledger: Ledger, image: Image, train: Iterable[Image], chip: Chip) -> Non
         ledger.once({"part": "lca", "coder": name}, partial(coded, coder))
 
 
+def check_speed(rows: list[Row]) -> list[dict[str, Any]]:
+    """The targets of the timed images."""
+    kept = []
+    for row in (row for row in rows if row.get("setup") == "x2"):
+        kept.append(must(f"x2: {row['image']}, CPU s for each megapixel", row["s_per_mp"], "<=", 16.0))
+        kept.append(must(f"x2: {row['image']}, dB", row["psnr"], ">=", TIMED[row["image"]]))
+    return kept
+
+
 def check_targets(rows: list[Row], *, quick: bool) -> list[dict[str, Any]]:
     """The targets."""
-    kept = []
+    kept = check_speed(rows)
     psnrs = [row for row in rows if row["part"] == "psnr"]
     off = max(abs(row["bicubic"] - BICUBIC[row["image"], row["factor"]]) for row in psnrs)
     kept.append(must("largest difference of bicubic from an independent measurement, dB", off, "<=", 0.02))
@@ -189,8 +225,6 @@ def check_targets(rows: list[Row], *, quick: bool) -> list[dict[str, Any]]:
     kept.append(
         must("images with known pixels kept", float(np.mean([r["known_pixels_kept"] for r in psnrs])), "==", 1.0)
     )
-    spent = [row["ours_cpu_s"] for row in psnrs if row["factor"] == 2 and row["image"] == "leaves"]
-    kept += [must("256x256 x2, CPU time of one thread, s", value, "<=", 6.0) for value in spent]
     coded = [row["psnr"] for row in rows if row["part"] == "lca"]
     kept.append(must("LCA from closed form, dB", max(abs(v - coded[0]) for v in coded), "<=", 0.1))
     kept.append(must("largest memory of the process, GiB", max(row["process_gib"] for row in psnrs), "<=", 1.0))
@@ -208,6 +242,10 @@ def main(options: argparse.Namespace) -> None:
     images = load(options.images)
     quick = {name: images[name] for name in ("leaves", "house")}
     ledger = Ledger.open(options.keep)
+    measure_speed(ledger, images)
+    if options.only_speed:
+        finish("interpolation", options, [0], ledger.rows, check_speed(ledger.rows))
+        return
     for factor in (2,) if options.quick else (2, 3):
         for name, image in (quick if options.quick else images).items():
             key = {"part": "psnr", "image": name, "factor": factor}
@@ -225,4 +263,5 @@ if __name__ == "__main__":
     command = make_parser(__doc__)
     data = data_folder()
     command.add_argument("--images", type=Path, default=data / "sr" / "InterpClassic", help="folder of the images")
+    command.add_argument("--only-speed", action="store_true", help="measure only the time and PSNR of two images")
     main(command.parse_args())

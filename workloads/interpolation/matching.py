@@ -1,14 +1,18 @@
-"""Finds similar patches for all reference patches of a band at once, from differences to the shifted image."""
+"""Finds similar patches for all reference patches of a block at once, from differences to the shifted image."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-from dataclasses import dataclass
-from itertools import product
+import functools
+from collections.abc import Sequence
+from typing import NamedTuple, TypeAlias
 
-import torch
-from torch import Tensor
-from torch.nn import functional
+import numpy as np
+from numpy.lib.stride_tricks import sliding_window_view
+
+from workloads.interpolation.patches import Block, Floats, Indices, Place
+
+Phase: TypeAlias = tuple[int, int]
+"""A shift in rows and columns, modulo the step."""
 
 _PADDING_LEVEL = 1e5
 """Grey level outside the image. It is so far from all others that no patch is chosen there."""
@@ -16,136 +20,115 @@ _NO_MATCH = 1e7
 """Distances above this belong to patches that reach outside the image."""
 
 
-@dataclass(frozen=True, slots=True)
-class Band:
-    """Reference patches in some rows of an image, and the part of the image that is searched for similar patches.
+class Matches(NamedTuple):
+    """The K most similar patches of C reference patches, the best first.
 
     Attributes:
-        image: (h, W), rows of the image.
-        first: row of `image` at which the first reference patches begin.
-        rows: number of rows of reference patches.
-        size: side of a patch, P.
-        step: distance between reference patches in both directions. It is the factor of the interpolation.
+        corners: (K, C). Where the image has too few patches, the reference patch itself fills the rest.
+        distances: (K, C) mean squared differences. Those of such fillers are above all others.
     """
 
-    image: Tensor
-    first: int
-    rows: int
-    size: int
-    step: int
-
-    @property
-    def patches_across(self) -> int:
-        """Number of patches that begin in one row of the image, one at each pixel."""
-        return self.image.shape[1] - self.size + 1
-
-    @property
-    def references(self) -> Tensor:
-        """Numbers of the reference patches (R,). The number of a patch is that of its first pixel, row by row."""
-        rows = self.first + self.step * torch.arange(self.rows)
-        columns = torch.arange(0, self.patches_across, self.step)
-        return (rows[:, None] * self.patches_across + columns).flatten()
-
-    def extract_patches(self, image: Tensor) -> Tensor:
-        """All patches (N, P P) of an image with the shape of this band, by number."""
-        return functional.unfold(image[None, None], self.size)[0].T.contiguous()
+    corners: Indices
+    distances: Floats
 
 
-def split_into_bands(
-    shape: tuple[int, int], size: int, step: int, radius: int, references: int
-) -> list[tuple[slice, int, int]]:
-    """Cut an image into bands of at most `references` patches each. A band has at least one row of patches.
+class Search:
+    """Searches the surroundings of a block's reference patches.
 
-    Returns:
-        For each band, the rows of the image that it needs, and the values of `Band.first` and `Band.rows`.
-    """
-    height, width = shape
-    total = (height - size) // step + 1
-    across = (width - size) // step + 1
-    rows_per_band = max(1, references // across)
-    bands = []
-    for begin in range(0, total, rows_per_band):
-        rows = min(rows_per_band, total - begin)
-        top = max(0, begin * step - radius)
-        bottom = min(height, (begin + rows - 1) * step + size + radius)
-        bands.append((slice(top, bottom), begin * step - top, rows))
-    return bands
-
-
-def list_shifts(radius: int, step: int, phase: tuple[int, int]) -> list[tuple[int, int]]:
-    """Shifts up to `radius` that equal `phase` modulo `step`, without (0, 0), the nearest first."""
-    reach = range(-radius, radius + 1)
-    shifts = [(y, x) for y in reach for x in reach if (y % step, x % step) == phase and (y, x) != (0, 0)]
-    return sorted(shifts, key=lambda s: (s[0] ** 2 + s[1] ** 2, s))
-
-
-def find_matches(
-    band: Band, radius: int, count: int, phases: list[tuple[int, int]], selected: Tensor
-) -> tuple[Tensor, Tensor]:
-    """Find the most similar patches. Of equally similar ones, the nearest is chosen.
+    A patch consists of whole cells of step x step pixels. The surroundings are split into one flat image for each pixel
+    of a cell. So a shift is a slice, neighbouring patches share the sums over their cells, and memory is read in order.
 
     Args:
-        band: the part of the image to search, with its reference patches.
+        image: (H, W).
+        block: the reference patches.
+        selected: (C,) numbers of those for which to find matches, row by row.
         radius: largest distance of a match, in rows and in columns.
-        count: number of matches for each patch, K, without the patch itself.
-        phases: allowed shifts, modulo the step.
-        selected: (C,) numbers of the band's reference patches for which to find matches.
+    """
+
+    def __init__(self, image: Floats, block: Block, selected: Indices, radius: int) -> None:
+        self._block, self._radius, self._image_width = block, radius, image.shape[1]
+        self._corners = block.list_corners(self._image_width)[selected]
+        self._margin = -(-radius // block.step)
+        planes = _split_surroundings(image, block, self._margin)
+        self._cells_across = planes.shape[-1]
+        rows, columns = np.divmod(selected, len(block.columns))
+        self._first_cells = rows * self._cells_across + columns
+        self._cells = block.size // block.step
+        length = self._first_cells[-1] + 1 + (self._cells - 1) * (self._cells_across + 1)
+        self._slices = sliding_window_view(planes.reshape(block.step, block.step, -1), length, axis=2)
+
+    def find(self, count: int, phases: tuple[Phase, ...], places: Sequence[Place]) -> Matches:
+        """Find `count` matches with shifts of these phases, or one for each shift if there are fewer.
+
+        Only the pixels at `places` of each cell are compared. Of equally similar patches, the nearest is chosen.
+        A patch is no match of its own.
+        """
+        lines, ranks, shifts = _list_shifts(self._radius, self._block.step, phases)
+        # A key is a distance whose last bits are the rank of its shift. So a plain sort also tells the shifts.
+        rank_bits = (1 << len(ranks).bit_length()) - 1
+        keys, first = np.empty((len(ranks), self._first_cells[-1] + 1), np.int32), 0
+        for down, across in lines:
+            line = slice(first, first + len(across))
+            sums = self._sum_squared_differences(down, across, places)
+            np.bitwise_and(sums.view(np.int32), ~rank_bits, out=keys[line])
+            keys[line] |= ranks[line, None]
+            first = line.stop
+        ordered = keys.T[self._first_cells]
+        ordered.sort()
+        skipped = int((0, 0) in phases)  # the first is the patch itself
+        best = ordered[:, skipped : skipped + count].T.copy()
+        distances = (best & ~rank_bits).view(np.float32) / (len(places) * self._cells**2)
+        offsets = (shifts @ (self._image_width, 1)).take(best & rank_bits)
+        return Matches(self._corners + offsets * (distances < _NO_MATCH), np.minimum(distances, _NO_MATCH))
+
+    def _sum_squared_differences(self, down: int, across: range, places: Sequence[Place]) -> Floats:
+        """For each of S shifts in one line, the sums (S, N) over the patches that begin in the first N cells."""
+        sums, squares = np.empty((2, len(across), self._slices.shape[-1]), np.float32)
+        for number, (y, x) in enumerate(places):
+            target = squares if number else sums
+            np.subtract(self._shift(y + down, x + across[0], len(across)), self._shift(y, x, 1), out=target)
+            np.square(target, out=target)
+            if number:
+                sums += squares
+        return _sum_windows(_sum_windows(sums, self._cells, self._cells_across), self._cells, 1)
+
+    def _shift(self, y: int, x: int, count: int) -> Floats:
+        """The pixels at (y, x) from the first pixel of each cell, and likewise for `count` - 1 cells to the right."""
+        (down, row), (across, column) = divmod(y, self._block.step), divmod(x, self._block.step)
+        first = (self._margin + down) * self._cells_across + self._margin + across
+        return self._slices[row, column, first : first + count]
+
+
+def _split_surroundings(image: Floats, block: Block, margin: int) -> Floats:
+    """A block's pixels with a margin of cells, as one image for each pixel of a cell: (step, step, h, w)."""
+    step, reach = block.step, margin * block.step
+    spans = [(side[0] - reach, side[-1] + block.size + reach) for side in (block.rows, block.columns)]
+    inside = image[tuple(slice(max(0, begin), end) for begin, end in spans)]
+    outside = [(max(0, -begin), max(0, end - side)) for (begin, end), side in zip(spans, image.shape, strict=True)]
+    padded = np.pad(inside, outside, constant_values=_PADDING_LEVEL)
+    return padded.reshape(len(padded) // step, step, -1, step).transpose(1, 3, 0, 2).copy()
+
+
+@functools.lru_cache(maxsize=64)
+def _list_shifts(radius: int, step: int, phases: tuple[Phase, ...]) -> tuple[list[tuple[int, range]], Indices, Indices]:
+    """The shifts of some phases up to a radius.
 
     Returns:
-        Numbers of the patches (C, K), the best first, and their mean squared differences (C, K). If there are fewer
-        than K patches, the patch itself fills the rest, with a distance above all others.
+        Lines of shifts, each with its rows down and its columns across. Then the rank (S,) of each of these shifts by
+        its length, and the shifts (S, 2) in the order of their ranks.
     """
-    allowed = [shift for phase in phases for shift in list_shifts(radius, band.step, phase)]
-    row_of_shift = {shift: row for row, shift in enumerate(allowed)}
-    distances = torch.empty(len(allowed) + 1, len(selected))  # the last row takes shift (0, 0), which is not allowed
-    for dy, across, shift_distances in _iter_distances(band, radius, phases):
-        distances[[row_of_shift.get((dy, dx), -1) for dx in across]] = shift_distances[:, selected]
-    distances = distances[:-1]
-    best, which = torch.topk(distances.T.contiguous(), min(count, len(allowed)), dim=1, largest=False)
-    offsets = torch.tensor([dy * band.patches_across + dx for dy, dx in allowed])
-    itself = band.references[selected][:, None]
-    unmatched = best > _NO_MATCH
-    return torch.where(unmatched, itself, itself + offsets[which]), torch.where(unmatched, _NO_MATCH, best)
+    reach = [range(-radius + (radius + phase) % step, radius + 1, step) for phase in range(step)]
+    lines = [(down, reach[x]) for y, x in phases for down in reach[y] if reach[x]]
+    shifts = np.array([(y, x) for y, across in lines for x in across], np.intp).reshape(-1, 2)
+    order = np.square(shifts).sum(1).argsort(kind="stable")
+    return lines, order.argsort().astype(np.int32), shifts[order]
 
 
-def _iter_distances(band: Band, radius: int, phases: list[tuple[int, int]]) -> Iterator[tuple[int, list[int], Tensor]]:
-    """Mean squared differences between the reference patches and shifted ones: one row of shifts at a time.
-
-    A patch consists of whole cells of step x step pixels. The image is split into one image for each pixel of a cell.
-    So sums over a patch need few additions, and all memory is read in order.
-
-    Returns:
-        Shifts by dy rows and by each of S columns, and their distances (S, R).
-    """
-    step, cells = band.step, band.size // band.step
-    height, width = band.rows + cells - 1, (band.image.shape[1] - band.size) // step + cells
-    reference_phases = _split_phases(band.image[band.first :], step)
-    padded = functional.pad(band.image[None, None], (radius,) * 4, value=_PADDING_LEVEL)[0, 0]
-    padded_phases = _split_phases(padded, step)
-    reach = range(-radius, radius + 1)
-    for y, x in phases:
-        across = [dx for dx in reach if dx % step == x]
-        for dy in (dy for dy in reach if dy % step == y):
-            squares = torch.zeros(len(across), height, width)
-            for a, b in product(range(step), repeat=2):
-                top, row = divmod(radius + band.first + a + dy, step)
-                left, column = divmod(radius + b + across[0], step)
-                shifted = padded_phases[row, column][top : top + height, left:].unfold(1, width, 1)[:, : len(across)]
-                difference = shifted.transpose(0, 1) - reference_phases[a, b][:height, :width]
-                squares.addcmul_(difference, difference)
-            sums = _window_sums(_window_sums(squares, 1, cells), 2, cells)
-            yield dy, across, sums.flatten(1) / band.size**2
-
-
-def _split_phases(image: Tensor, step: int) -> dict[tuple[int, int], Tensor]:
-    """For each pixel (y, x) of a cell, the image of these pixels."""
-    return {(y, x): image[y::step, x::step].contiguous() for y, x in product(range(step), repeat=2)}
-
-
-def _window_sums(values: Tensor, axis: int, count: int) -> Tensor:
-    """Sums of `count` neighbours along an axis."""
-    length = values.shape[axis] - count + 1
-    total = values.narrow(axis, 0, length).clone()
-    for first in range(1, count):
-        total += values.narrow(axis, first, length)
-    return total
+def _sum_windows(values: Floats, count: int, spacing: int) -> Floats:
+    """Sums of `count` values that are `spacing` apart in a row. `count` is at least 2."""
+    length = values.shape[1] - (count - 1) * spacing
+    first, second, *others = (values[:, at * spacing : at * spacing + length] for at in range(count))
+    sums = first + second
+    for other in others:
+        sums += other
+    return sums

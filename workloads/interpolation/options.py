@@ -18,7 +18,7 @@ class Options:
     passes: Annotated[int, Range(0, 20)] = 3
     """Number of passes. Each searches similar patches and makes dictionaries again. 0 returns the bicubic image."""
     radius: Annotated[int, Range(1, 64)] = 10
-    """Largest distance of similar patches, in rows and in columns."""
+    """Largest distance of similar patches, in rows and in columns. Those of a dictionary lie within 0.6 times this."""
     matches: Annotated[int, Range(1, 64)] = 8
     """Number of similar patches that predict a patch, for each phase of the grid."""
     ridge: Annotated[float, Range(1e-6)] = 12.0
@@ -33,7 +33,7 @@ class Options:
     threshold: Annotated[float, Range(0.0)] = 3.0
     """Soft threshold of the codes times their deviation, in the first pass. It falls to a tenth in the last pass."""
     group: Annotated[int, Range(2, 64)] = 12
-    """Number of similar patches whose principal axes are the dictionary of a patch."""
+    """Number of similar patches whose axes are the dictionary of a patch."""
     regression: bool = True
     """Whether to use nonlocal linear regression."""
     dictionary: bool = True
@@ -50,5 +50,5 @@ class Options:
     """Whether to mix in the bicubic image as far as it is better in a test on the known pixels."""
     regions: bool = True
     """Whether the self-test decides for each region. Otherwise it makes one decision for the whole image."""
-    band: Annotated[int, Range(1)] = 8192
+    band: Annotated[int, Range(1)] = 4096
     """Number of patches that are processed at once. It limits the memory and changes the result only by rounding."""

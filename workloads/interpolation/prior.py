@@ -11,10 +11,13 @@ import math
 from collections.abc import Callable
 from dataclasses import dataclass
 
+import numpy as np
+import numpy.typing as npt
 import torch
 from torch import Tensor
 
 from workloads.interpolation import dictionaries
+from workloads.interpolation.patches import Floats
 
 DIRECTIONS = 8
 """Number of classes by direction of the gradient, from 0 to 180 degrees. One more class has no clear direction."""
@@ -86,9 +89,10 @@ class Prior:
         """Side of the patches."""
         return math.isqrt(self.rows.shape[1])
 
-    def applies_to(self, distance: Tensor) -> Tensor:
-        """For which patches (C,) to use this prior, from the distances of their matches (C, n)."""
-        return self.everywhere | ((distance < _MAX_SIMILAR_DISTANCE).sum(1) < _MIN_MATCHES)
+    def applies_to(self, distances: Floats) -> npt.NDArray[np.bool_]:
+        """For which patches (C,) to use this prior, from the distances of their matches (n, C)."""
+        has_few: npt.NDArray[np.bool_] = (distances < _MAX_SIMILAR_DISTANCE).sum(0) < _MIN_MATCHES
+        return has_few | self.everywhere
 
     def denoise(self, patches: Tensor, threshold: float) -> Tensor:
         """Encode patches (B, P P) around their means in the dictionaries of their classes, and decode."""

@@ -18,141 +18,80 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-import torch
-from torch import Tensor
+import numpy as np
 
-from workloads.interpolation.matching import Band, find_matches
+from workloads.interpolation.linear_systems import Cholesky, combine, gram_matrices
+from workloads.interpolation.patches import Floats
 
 CAUCHY_SCALE = 2.5
 """A residual of this many times the scale has half the weight."""
 _SIMILARITY_SCALE = 75.0
 """A patch whose mean squared difference is larger by this value has 1/e of the weight in the nonlocal mean."""
+_LEAST_EXPONENT = -30.0
+"""Smaller weights change nothing, and their products would be subnormal numbers, which are slow."""
+_LEAST_PIVOT = 1e-6
+"""A match is left out if only this part of its square is new, which rounding would drown. The usual ridge is larger."""
 
 
 @dataclass(frozen=True, slots=True)
-class RegressionOptions:
-    """Options of the regression in one pass. `workloads.interpolation.options` explains the names."""
+class Regression:
+    """The regression of one pass, for M pixels of each patch.
 
-    radius: int
-    matches: int
+    Attributes:
+        trust: (M,) V, the weights of the pixels.
+        ridge: lambda of the best match.
+        nonlocal_mean: False for u = 0.
+        reweight: True for a second fit, in which pixels that fitted badly have less weight.
+    """
+
+    trust: Floats
     ridge: float
-    trust: float
     nonlocal_mean: bool
     reweight: bool
 
+    def fit(self, target: Floats, group: Floats, distances: Floats) -> tuple[Floats, Floats]:
+        """Fit each patch to its matches.
 
-def known_pixel_mask(size: int, step: int, phase: tuple[int, int]) -> Tensor:
-    """Which pixels (P P,) are known in a patch that is shifted by `phase`."""
-    rows, columns = ((torch.arange(size) + p) % step == 0 for p in phase)
-    return (rows[:, None] & columns).flatten()
+        Args:
+            target: (M, C), x - m.
+            group: (M, K, C), X - m.
+            distances: (K, C), d.
 
-
-def predict(
-    band: Band,
-    search_patches: Tensor,
-    source_patches: Tensor,
-    phase: tuple[int, int],
-    selected: Tensor,
-    options: RegressionOptions,
-) -> tuple[Tensor, Tensor, Tensor]:
-    """Predict the missing pixels of one phase.
-
-    Args:
-        band: the image in which to search and fit.
-        search_patches: (N, P P) all patches of that image.
-        source_patches: (N, P P) all patches of the image that predicts. It differs only if the band's image is blurred.
-        phase: shift of the matches modulo the step, not (0, 0).
-        selected: (C,) numbers of the band's reference patches.
-        options: options of the regression.
-
-    Returns:
-        Numbers of the predicted pixels (M,), the predictions (C, M), and their mean squared errors (C, 1).
-    """
-    index, distance = find_matches(band, options.radius, options.matches, [phase], selected)
-    known = known_pixel_mask(band.size, band.step, (0, 0))
-    missing = known_pixel_mask(band.size, band.step, phase).nonzero()[:, 0]
-    reference = search_patches[band.references[selected]]
-    mean = reference[:, known].mean(1, keepdim=True)
-    ridge = options.ridge * band.size**2 * (distance + 1) / (distance[:, :1] + 1)
-    trust = torch.where(known, 1.0, options.trust)
-    if not options.trust:
-        # Pixels without weight have no part in the fit.
-        search_patches, reference, trust = search_patches[:, known], reference[:, known], trust[known]
-    start = similarity_weights(distance) if options.nonlocal_mean else torch.zeros_like(distance)
-    group, target = search_patches[index] - mean[:, None], reference - mean
-    coefficients, error = regress(group, target, start, trust, ridge, reweight=options.reweight)
-    values = source_patches[:, missing][index] - mean[:, None]
-    return missing, _combine(coefficients, values) + mean, error
+        Returns:
+            The coefficients w (K, C), and the mean squared residuals (C,) with the weights `trust`.
+        """
+        ridge = self.ridge * (distances + 1) / (distances[0] + 1)
+        start = similarity_weights(distances) if self.nonlocal_mean else np.zeros_like(distances)
+        trust = self.trust[:, None]
+        coefficients = solve_ridge(target, group, trust, ridge, start)
+        residual = combine(group, coefficients) - target
+        if self.reweight:
+            coefficients = solve_ridge(target, group, trust * cauchy_weights(residual, trust), ridge, start)
+            residual = combine(group, coefficients) - target
+        return coefficients, (trust * residual * residual).sum(0) / trust.sum()
 
 
-def similarity_weights(distance: Tensor) -> Tensor:
-    """Weights (C, K) of the nonlocal mean, from mean squared differences (C, K). They add up to 1."""
-    return torch.softmax(-distance / _SIMILARITY_SCALE, dim=1)
+def similarity_weights(distances: Floats) -> Floats:
+    """Weights (K, C) of the nonlocal mean, from mean squared differences (K, C), the least first. They add up to 1."""
+    weights: Floats = np.exp(np.maximum((distances[0] - distances) / _SIMILARITY_SCALE, _LEAST_EXPONENT))
+    weights /= weights.sum(0)
+    return weights
 
 
-def regress(
-    group: Tensor, target: Tensor, start: Tensor, trust: Tensor, ridge: Tensor, *, reweight: bool
-) -> tuple[Tensor, Tensor]:
-    """Weighted ridge regression of each target on its group.
-
-    Args:
-        group: (C, K, P P), X - m.
-        target: (C, P P), x - m.
-        start: (C, K), u, the coefficients without evidence.
-        trust: (P P,) weights of the pixels.
-        ridge: (C, K), lambda.
-        reweight: True for a second fit, in which pixels that fitted badly have less weight.
-
-    Returns:
-        The coefficients (C, K), and the mean squared residuals with the weights `trust` (C, 1).
-    """
-    rest = target - _combine(start, group)
-    change = _fit(group, rest, trust.expand_as(rest), ridge)
-    if reweight:
-        change = _fit(group, rest, trust * cauchy_weights(_combine(change, group) - rest, trust), ridge)
-    residual = _combine(change, group) - rest
-    return start + change, (residual * residual * trust).sum(1, keepdim=True) / trust.sum()
+def solve_ridge(target: Floats, group: Floats, weights: Floats, ridge: Floats, start: Floats) -> Floats:
+    """The coefficients w (K, C), from x - m (M, C), X - m (M, K, C), V (M, 1 or C), lambda (K, C) and u (K, C)."""
+    root = np.sqrt(weights)
+    group = group * root[:, None]
+    normal = gram_matrices(group)
+    diagonal = np.einsum("kkc->kc", normal)
+    diagonal += ridge
+    right_sides = np.einsum("pkc,pc->kc", group, target * root) + ridge * start
+    factors = Cholesky(normal, _LEAST_PIVOT * diagonal)
+    return factors.substitute_back(factors.substitute_forward(right_sides))
 
 
-def cauchy_weights(residual: Tensor, trust: Tensor) -> Tensor:
-    """Weights 1 / (1 + (e / c s)^2) of residuals e (C, P P). The scale s is their mean size under `trust`, plus 1."""
-    scale = (residual.abs() * trust).sum(1, keepdim=True) / trust.sum() + 1.0
-    return 1.0 / (1.0 + (residual / (CAUCHY_SCALE * scale)) ** 2)
-
-
-def _fit(group: Tensor, target: Tensor, weights: Tensor, ridge: Tensor) -> Tensor:
-    weighted = group * weights[:, None]
-    normal = weighted @ group.transpose(1, 2)
-    normal.diagonal(dim1=1, dim2=2).add_(ridge)
-    return solve(normal, (weighted @ target[..., None])[..., 0])
-
-
-def _combine(coefficients: Tensor, group: Tensor) -> Tensor:
-    return (coefficients[:, None] @ group)[:, 0]
-
-
-def solve(matrices: Tensor, right_sides: Tensor) -> Tensor:
-    """Solve A x = b for many small, symmetric positive definite matrices A, by elimination without pivoting.
-
-    Libraries factorise one small matrix after the other. Here one elimination runs over all systems together.
-
-    Args:
-        matrices: (R, n, n).
-        right_sides: (R, n).
-
-    Returns:
-        x, (R, n).
-    """
-    a = matrices.permute(1, 2, 0).contiguous()
-    b = right_sides.T.contiguous()
-    n = len(b)
-    for k in range(n):
-        pivot = a[k, k].clone()
-        a[k, k:] /= pivot
-        b[k] /= pivot
-        below = a[k + 1 :, k].clone()
-        a[k + 1 :, k + 1 :] -= below[:, None] * a[k, None, k + 1 :]
-        b[k + 1 :] -= below * b[k]
-    for k in range(n - 2, -1, -1):
-        b[k] -= (a[k, k + 1 :] * b[k + 1 :]).sum(0)
-    return b.T.contiguous()
+def cauchy_weights(residual: Floats, trust: Floats) -> Floats:
+    """Weights 1 / (1 + (e / c s)^2) of residuals e (M, C). The scale s is their mean size under `trust`, plus 1."""
+    scale = (np.abs(residual) * trust).sum(0) / trust.sum() + 1.0
+    weights: Floats = 1.0 / (1.0 + np.square(residual / (CAUCHY_SCALE * scale)))
+    return weights

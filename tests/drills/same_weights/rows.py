@@ -98,6 +98,8 @@ def test_row(name, runs, spy, sources, tmp_path, monkeypatch):
     row, kind = defaults | ROWS[name], name.partition(".")[0]
     for change in (ORDER["without"] or {}).get(name, ()):
         CHANGES[change].turn_off(monkeypatch, checks)
+    # This model also has the errors of the host's solver, whose pixels differ from the release's
+    monkeypatch.setitem(pairs.WORKLOADS["interpolation"], "private_scores", "false")
     if kind == "xclip":
         monkeypatch.setitem(pairs.FUSED_SETTINGS, "frozen_backbone", str(checks.write_tiny_xclip(tmp_path)))
     try:

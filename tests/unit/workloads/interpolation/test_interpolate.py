@@ -113,6 +113,24 @@ def test_no_pass_and_no_term_leave_the_bicubic_image():
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("factor", [2, 3, 4])
+@pytest.mark.parametrize(
+    "changes",
+    [
+        {"radius": 1, "matches": 64, "group": 64},
+        {"radius": 40, "matches": 1, "group": 2},
+        {"ridge": 1e-6, "trust": 1.0, "flat": 0.0, "threshold": 0.0, "reweight": True},
+        {"trust": 0.0, "prefilter": 0.0, "nonlocal_mean": False, "thorough": True},
+    ],
+)
+def test_options_at_their_limits_give_an_image(factor, changes):
+    original = picture(24, dtype=np.float64)
+    with np.errstate(all="raise", under="ignore"):
+        result = interpolate(original[::factor, ::factor], factor, Options(passes=2, self_test=False, **changes))
+    assert np.abs(result - original).mean() < np.abs(original.mean() - original).mean()
+
+
+@pytest.mark.slow
 def test_progress_counts_the_passes():
     told = []
     interpolate(picture(12), 2, progress=lambda done, total: told.append((done, total)))

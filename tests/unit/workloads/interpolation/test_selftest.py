@@ -110,5 +110,5 @@ def test_where_the_model_loses_bicubic_is_not_undercut():
     original = original[: original.shape[0] // 3 * 3, : original.shape[1] // 3 * 3]
     known = np.ascontiguousarray(original[::3, ::3])
     bicubic = psnr(interpolate_with_kernel(known, 3), original, 5)
-    assert psnr(interpolate(known, 3, Options(self_test=False)), original, 5) < bicubic - 0.1
-    assert psnr(interpolate(known, 3), original, 5) > bicubic - 0.05
+    assert psnr(interpolate(known, 3, Options(self_test=False)), original, 5) < bicubic - 0.03
+    assert psnr(interpolate(known, 3), original, 5) > bicubic

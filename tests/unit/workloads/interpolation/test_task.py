@@ -119,7 +119,7 @@ def test_a_class_without_patches_has_the_dictionary_of_all():
 
 
 def test_only_patches_with_too_few_like_them_are_alone():
-    distance = torch.tensor([[1.0, 2.0, 3.0, 4.0, 900.0], [1.0, 2.0, 3.0, 900.0, 900.0]])
+    distance = np.array([[1.0, 2.0, 3.0, 4.0, 900.0], [1.0, 2.0, 3.0, 900.0, 900.0]]).T
     learned = prior.Prior(torch.eye(4)[None], torch.ones(1, 4))
     assert learned.applies_to(distance).tolist() == [False, True]
 

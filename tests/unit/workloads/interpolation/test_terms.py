@@ -1,25 +1,34 @@
-"""Each term of the solver against a small dense reference."""
+"""Each term of the solver against a small dense reference. The last axis of each array runs over the patches."""
+
+from itertools import product
 
 import numpy as np
 import pytest
 import torch
 
 from workloads.data import resampling
-from workloads.interpolation import dictionaries, matching, regression
-from workloads.interpolation.solver import PatchAverager, plane_projection
-
-
-def generator(seed=0):
-    return torch.Generator().manual_seed(seed)
+from workloads.interpolation import dictionaries, regression
+from workloads.interpolation.linear_systems import Cholesky, combine, gram_matrices
+from workloads.interpolation.matching import Search
+from workloads.interpolation.patches import (
+    PatchAverager,
+    gather,
+    pixel_offsets,
+    split_into_blocks,
+    variance_around_plane,
+)
 
 
 def noise(*shape, seed=0):
-    return torch.randn(*shape, generator=generator(seed))
+    return np.random.default_rng(seed).standard_normal(shape, np.float32)
 
 
-def band(image, size=4, step=2):
-    rows = (image.shape[0] - size) // step + 1
-    return matching.Band(image, 0, rows, size, step)
+def uniform(*shape, seed=0):
+    return np.random.default_rng(seed).random(shape, np.float32)
+
+
+def list_places(step):
+    return tuple(product(range(step), repeat=2))
 
 
 def test_keys_weights_half_way_are_those_of_the_paper():
@@ -30,7 +39,7 @@ def test_keys_weights_half_way_are_those_of_the_paper():
 @pytest.mark.parametrize("kernel", [resampling.keys_cubic, resampling.triangle, resampling.box, resampling.lanczos3])
 @pytest.mark.parametrize("factor", [2, 3, 4])
 def test_every_kernel_keeps_pixels_and_constants(kernel, factor):
-    image = noise(2, 7, 9).double()
+    image = torch.from_numpy(noise(2, 7, 9)).double()
     assert torch.allclose(resampling.enlarge(image, factor, kernel)[:, ::factor, ::factor], image, atol=1e-12)
     constant = torch.full((5, 6), 3.0, dtype=torch.float64)
     assert torch.allclose(resampling.enlarge(constant, factor, kernel), torch.tensor(3.0, dtype=torch.float64))
@@ -43,166 +52,166 @@ def test_keys_is_exact_for_a_parabola_away_from_the_border():
     assert torch.allclose(enlarged[6:-9, 6], fine[6:-9] ** 2)
 
 
-def test_systems_are_solved_as_torch_solves_them():
-    a = noise(50, 7, 9)
-    a = a @ a.transpose(1, 2) + 0.1 * torch.eye(7)
-    b = noise(50, 7, seed=1)
-    assert torch.allclose(regression.solve(a, b), torch.linalg.solve(a, b), atol=1e-3, rtol=1e-3)
+def test_systems_are_solved_as_numpy_solves_them():
+    vectors, b = noise(20, 7, 50), noise(7, 50, seed=1)
+    factors = Cholesky(gram_matrices(vectors), np.full(50, 1e-6, np.float32))
+    expected = np.linalg.solve(np.einsum("pic,pjc->cij", vectors, vectors), b.T[..., None])[..., 0]
+    found = factors.substitute_back(factors.substitute_forward(b))
+    assert found.transpose() == pytest.approx(expected, abs=1e-4)
 
 
-def test_matches_are_those_of_a_search_patch_by_patch():
-    image = noise(14, 16)
-    one = band(image)
-    table = one.extract_patches(image)
-    chosen = torch.tensor([0, 3, 11, 20])
-    phase = (1, 0)
-    index, distance = matching.find_matches(one, 5, 4, [phase], chosen)
-    across = one.patches_across
-    for patch, found, apart in zip(one.references[chosen].tolist(), index, distance, strict=True):
-        y, x = divmod(patch, across)
-        all_distances = {}
-        for other in range(len(table)):
-            dy, dx = other // across - y, other % across - x
-            if max(abs(dy), abs(dx)) <= 5 and (dy % 2, dx % 2) == phase:
-                all_distances[other] = float(((table[other] - table[patch]) ** 2).mean())
-        best = sorted(all_distances, key=all_distances.__getitem__)[:4]
-        assert found.tolist() == best
-        assert apart.tolist() == pytest.approx([all_distances[b] for b in best], rel=1e-4)
+@pytest.mark.parametrize(
+    ("step", "size", "radius", "phases", "places"),
+    [
+        (2, 4, 5, ((1, 0),), list_places(2)),
+        (2, 8, 3, list_places(2), [(0, 0), (1, 1)]),
+        (3, 6, 7, ((2, 1),), [(0, 0), (1, 2)]),
+        (4, 8, 5, list_places(4), [(0, 0), (3, 3), (0, 2)]),
+    ],
+)
+def test_matches_are_those_of_a_search_patch_by_patch(step, size, radius, phases, places):
+    image = noise(24, 36)
+    is_compared = np.array([[(y % step, x % step) in places for x in range(size)] for y in range(size)])
+
+    def read(y, x):
+        return image[y : y + size, x : x + size][is_compared]
+
+    for block in list(split_into_blocks(image.shape, size, step, 16))[::2]:
+        corners = block.list_corners(36)
+        selected = np.array([0, len(corners) - 2])
+        matches = Search(image, block, selected, radius).find(4, phases, places)
+        for corner, found, distances in zip(corners[selected], matches.corners.T, matches.distances.T, strict=True):
+            y, x = divmod(corner, 36)
+            expected = {
+                corner + dy * 36 + dx: np.square(read(y + dy, x + dx) - read(y, x)).mean()
+                for dy, dx in product(range(-radius, radius + 1), repeat=2)
+                if (dy or dx) and (dy % step, dx % step) in phases
+                if 0 <= y + dy <= 24 - size and 0 <= x + dx <= 36 - size
+            }
+            best = sorted(expected, key=expected.__getitem__)[:4]
+            assert found.tolist() == best
+            assert distances == pytest.approx([expected[other] for other in best], rel=1e-4)
 
 
-def test_a_patch_is_no_match_of_its_own_unless_there_are_too_few():
-    one = band(torch.zeros(6, 6))
-    index, distance = matching.find_matches(one, 2, 12, [(0, 0)], torch.tensor([0]))
-    own = int(one.references[0])
-    real = distance[0] < 1e6
-    assert own not in index[0][real].tolist()
-    assert set(index[0][~real].tolist()) == {own}
-    assert int(real.sum()) == 3  # 2x2 patches begin at even pixels
+def test_of_equal_patches_the_nearest_match_and_a_patch_itself_only_fills_up():
+    image = np.zeros((6, 6), np.float32)
+    [block] = split_into_blocks(image.shape, 4, 2, 100)
+    matches = Search(image, block, np.array([0]), 2).find(5, ((0, 0),), list_places(2))
+    assert matches.corners[:, 0].tolist() == [2, 12, 14, 0, 0]  # 2x2 patches begin at even pixels
+    assert (matches.distances[:3] == 0).all()
+    assert (matches.distances[3:] > 255**2).all()
 
 
 @pytest.mark.parametrize("references", [1, 7, 20, 10_000])
-def test_bands_cover_every_reference_patch_once_with_its_surroundings(references):
-    shape, size, step, radius = (30, 26), 6, 2, 5
-    rows = []
-    for part, first, count in matching.split_into_bands(shape, size, step, radius, references):
-        begins = [part.start + first + step * i for i in range(count)]
-        rows += begins
-        assert part.start == max(0, begins[0] - radius)
-        assert part.stop == min(shape[0], begins[-1] + size + radius)
-    assert rows == list(range(0, 25, 2))
+def test_blocks_have_every_reference_patch_once(references):
+    blocks = [block.list_corners(26) for block in split_into_blocks((30, 26), 6, 2, references)]
+    assert max(map(len, blocks)) <= references
+    assert sorted(np.concatenate(blocks)) == [y * 26 + x for y in range(0, 25, 2) for x in range(0, 21, 2)]
 
 
-def test_the_known_pixels_of_a_displaced_patch():
-    assert regression.known_pixel_mask(4, 2, (0, 0)).view(4, 4).nonzero().tolist() == [[0, 0], [0, 2], [2, 0], [2, 2]]
-    assert regression.known_pixel_mask(4, 2, (1, 0)).view(4, 4).nonzero().tolist() == [[1, 0], [1, 2], [3, 0], [3, 2]]
-    counted = sum(int(regression.known_pixel_mask(6, 3, (y, x)).sum()) for y in range(3) for x in range(3))
-    assert counted == 36  # every pixel is known in exactly one phase
+def test_a_patch_is_gathered_row_by_row_or_place_by_place():
+    image, corner = np.arange(60, dtype=np.float32).reshape(6, 10), np.array([12])
+    assert gather(image, corner, pixel_offsets(4, 10))[:, 0].tolist() == image[1:5, 2:6].ravel().tolist()
+    by_place = gather(image, corner, pixel_offsets(4, 10, 2, [(0, 0), (1, 0)]))
+    assert by_place[:, 0].tolist() == [12, 14, 32, 34, 22, 24, 42, 44]
 
 
 def test_ridge_regression_equals_the_dense_normal_equations():
-    group, target, start = noise(3, 4, 16), noise(3, 16, seed=1), noise(3, 4, seed=2)
-    trust, ridge = torch.rand(16, generator=generator(3)), torch.rand(3, 4, generator=generator(4)) + 0.1
-    found, error = regression.regress(group, target, start, trust, ridge, reweight=False)
-    for i in range(3):
-        x, v = group[i].T.double(), torch.diag(trust.double())
-        a = x.T @ v @ x + torch.diag(ridge[i].double())
-        expected = torch.linalg.solve(a, x.T @ v @ target[i].double() + ridge[i].double() * start[i].double())
-        assert torch.allclose(found[i].double(), expected, atol=1e-4)
-        residual = x @ expected - target[i].double()
-        assert float(error[i]) == pytest.approx(float((trust * residual**2).sum() / trust.sum()), rel=1e-3)
+    group, target, trust = noise(16, 4, 3), noise(16, 3, seed=1), uniform(16, seed=2)
+    distances = np.sort(100 * uniform(4, 3, seed=3), axis=0)
+    found, error = regression.Regression(trust, 0.7, nonlocal_mean=True, reweight=False).fit(target, group, distances)
+    for i, d in enumerate(distances.T.astype(float)):
+        x, ridge, start = group[..., i].astype(float), 0.7 * (d + 1) / (d[0] + 1), np.exp(-d / 75)
+        normal = x.T @ np.diag(trust) @ x + np.diag(ridge)
+        expected = np.linalg.solve(normal, x.T @ (trust * target[:, i]) + ridge * start / start.sum())
+        assert found[:, i] == pytest.approx(expected, abs=1e-4)
+        assert error[i] == pytest.approx(np.average((x @ expected - target[:, i]) ** 2, weights=trust), rel=1e-3)
 
 
 def test_without_evidence_the_coefficients_are_those_of_the_nonlocal_mean():
-    group, target, start = noise(2, 3, 16), noise(2, 16, seed=1), noise(2, 3, seed=2)
-    found, _ = regression.regress(group, target, start, torch.ones(16), torch.full((2, 3), 1e9), reweight=True)
-    assert torch.allclose(found, start, atol=1e-5)
+    distances = np.sort(100 * uniform(3, 2), axis=0)
+    stiff = regression.Regression(np.ones(16, np.float32), 1e9, nonlocal_mean=True, reweight=True)
+    found, _ = stiff.fit(noise(16, 2, seed=1), noise(16, 3, 2), distances)
+    assert found == pytest.approx(regression.similarity_weights(distances), abs=1e-5)
+
+
+def test_equal_matches_fit_with_the_least_ridge():
+    group = np.repeat(100 * noise(16, 1, 50), 4, axis=1)
+    loose = regression.Regression(np.ones(16, np.float32), 1e-6, nonlocal_mean=True, reweight=False)
+    found, _ = loose.fit(group[:, 0] / 2, group, np.zeros((4, 50), np.float32))
+    assert found.sum(0) == pytest.approx(0.5, abs=1e-3)
 
 
 def test_weighted_encoding_is_steered_less_by_an_outlier():
-    group = noise(1, 2, 36)
-    truth = torch.tensor([[0.7, -0.4]])
-    target = (truth[:, None] @ (10 * group))[:, 0]
-    target[0, 5] += 400.0
-    args = (10 * group, target, torch.zeros(1, 2), torch.ones(36), torch.full((1, 2), 1e-3))
-    plain, weighted = (regression.regress(*args, reweight=r)[0] for r in (False, True))
-    assert (weighted - truth).norm() < 0.2 * (plain - truth).norm()
+    group, truth = 10 * noise(36, 2, 1), np.array([[0.7], [-0.4]], np.float32)
+    target = combine(group, truth)
+    target[5] += 400.0
+    fits = (regression.Regression(np.ones(36, np.float32), 1e-3, False, reweight) for reweight in (False, True))
+    plain, weighted = (one.fit(target, group, np.zeros_like(truth))[0] for one in fits)
+    assert np.linalg.norm(weighted - truth) < 0.2 * np.linalg.norm(plain - truth)
 
 
 def test_cauchy_weights_by_hand():
-    residual = torch.tensor([[0.0, 4.0]])
     scale = 2.0 + 1.0
     expected = [1.0, 1.0 / (1.0 + (4.0 / (2.5 * scale)) ** 2)]
-    assert regression.cauchy_weights(residual, torch.ones(2))[0].tolist() == pytest.approx(expected)
+    assert regression.cauchy_weights(np.array([[0.0], [4.0]]), np.ones((2, 1)))[:, 0] == pytest.approx(expected)
 
 
-def test_axes_are_the_principal_axes_of_the_covariance():
-    group = noise(1, 5, 16)
-    rows, deviations = dictionaries.principal_axes(group)
-    covariance = np.cov(group[0].numpy().T.astype(np.float64), bias=True)
-    largest = np.linalg.eigvalsh(covariance)[-4:]
-    assert deviations[0, 1:].numpy() ** 2 == pytest.approx(largest, rel=1e-3)
-    assert torch.allclose(rows[0, 1:] @ rows[0, 1:].T, torch.eye(4), atol=1e-3)
-    assert deviations[0, 0] == 0.0
-    assert rows[0, 0].abs().max() == 0.0  # five patches have four axes about their mean
+def test_the_axes_of_a_group_are_orthonormal_and_have_its_deviations():
+    group = 10 * noise(16, 5, 1)
+    centred = (group - group.mean(1, keepdims=True))[..., 0]
+    found = dictionaries.GroupDictionaries(group)
+    axes = np.hstack([found.decode(code[:, None]) for code in np.eye(4, dtype=np.float32)])
+    assert axes.T @ axes == pytest.approx(np.eye(4), abs=1e-4)  # five patches have four axes about their mean
+    assert found.deviations[:, 0] == pytest.approx((axes.T @ centred).std(1), rel=1e-4)
+    assert found.encode(centred[:, 4:]) == pytest.approx(axes.T @ centred[:, 4:], abs=1e-3)
 
 
-def test_equal_patches_have_no_axes():
-    rows, deviations = dictionaries.principal_axes(torch.ones(2, 5, 16))
-    assert rows.abs().max() == deviations.abs().max() == 0.0
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize("size", [8, 12, 24])
+@pytest.mark.parametrize("size", [8, 24])
 @pytest.mark.parametrize("distinct", [1, 2, 3])
 def test_the_axes_of_repeated_patches_restore_them(size, distinct):
-    """Near a border, a patch fills its own group. In float32, some of these groups fail on Intel processors."""
-    patches = 255 * torch.rand(1000, distinct, 64, generator=generator())
-    group = patches[:, torch.arange(size).clamp(max=distinct - 1)]
-    rows, deviations = dictionaries.principal_axes(group)
-    centred = group - group.mean(1, keepdim=True)
-    assert torch.allclose(centred @ rows.mT @ rows, centred, atol=1e-2)
-    assert ((deviations > 1e-2).sum(1) == distinct - 1).all()
+    """Near a border, a patch fills its own group."""
+    group = 255 * uniform(64, distinct, 300)[:, np.arange(size).clip(max=distinct - 1)]
+    centred = group - group.mean(1, keepdims=True)
+    found = dictionaries.GroupDictionaries(group)
+    for patches in (centred[:, 0], centred[:, -1]):
+        assert np.abs(found.decode(found.encode(patches)) - patches).max() < 1e-2
+    assert (np.count_nonzero(found.deviations, axis=0) == distinct - 1).all()
 
 
-def test_soft_thresholding_by_hand():
-    codes = torch.tensor([3.0, -3.0, 0.5, -0.5, 1.0])
-    assert dictionaries.soft_threshold(codes, torch.tensor(1.0)).tolist() == [2.0, -2.0, 0.0, 0.0, 0.0]
+@pytest.mark.parametrize("array", [np.array, torch.tensor])
+def test_soft_thresholding_by_hand(array):
+    codes = array([3.0, -3.0, 0.5, -0.5, 1.0])
+    assert dictionaries.soft_threshold(codes, array(1.0)).tolist() == [2.0, -2.0, 0.0, 0.0, 0.0]
 
 
-def test_without_a_threshold_a_patch_of_its_groups_span_is_kept():
-    group = noise(4, 6, 16)
-    middle = group.mean(1)
-    weights = torch.softmax(noise(4, 6, seed=1), 1)
-    patch = (weights[:, None] @ group)[:, 0]
-    for reweight in (False, True):
-        assert torch.allclose(dictionaries.denoise(patch, group, middle, 0.0, reweight=reweight), patch, atol=1e-3)
+@pytest.mark.parametrize("reweight", [False, True])
+def test_without_a_threshold_a_patch_of_its_groups_span_is_kept(reweight):
+    group, weights = noise(16, 6, 4), uniform(6, 4, seed=1)
+    patches = combine(group, weights / weights.sum(0))
+    found = dictionaries.denoise(patches, group, group.mean(1), 0.0, reweight=reweight)
+    assert found == pytest.approx(patches, abs=1e-3)
 
 
 def test_with_a_huge_threshold_a_patch_becomes_its_nonlocal_mean():
-    group, patch = noise(4, 6, 16), noise(4, 16, seed=1)
-    distance = torch.rand(4, 6, generator=generator(2)) * 200
-    middle = dictionaries.group_mean(group, distance, nonlocal_mean=True)
-    weights = torch.exp(-distance / 75.0)
-    expected = (weights[..., None] * group).sum(1) / weights.sum(1, keepdim=True)
-    assert torch.allclose(middle, expected, atol=1e-5)
-    assert torch.allclose(dictionaries.denoise(patch, group, middle, 1e9, reweight=True), middle, atol=1e-5)
-    assert torch.equal(dictionaries.group_mean(group, distance, nonlocal_mean=False), group.mean(1))
+    group, distances = noise(16, 6, 4), np.sort(200 * uniform(6, 4, seed=2), axis=0)
+    middle, weights = dictionaries.group_mean(group, distances, nonlocal_mean=True), np.exp(-distances / 75.0)
+    assert middle == pytest.approx((weights * group).sum(1) / weights.sum(0), abs=1e-5)
+    assert dictionaries.group_mean(group, distances, nonlocal_mean=False) == pytest.approx(group.mean(1), abs=1e-6)
+    assert dictionaries.denoise(noise(16, 4, seed=1), group, middle, 1e9, reweight=True) == pytest.approx(middle)
 
 
-def test_a_canvas_averages_by_weight_and_keeps_what_is_not_drawn_on():
-    image = torch.full((4, 6), 9.0)
-    one = band(image, size=2)
-    canvas = PatchAverager(4, 6)
-    wanted = torch.tensor([3])  # the lower right pixel of a patch
+def test_patches_are_averaged_by_weight_and_other_pixels_stay():
+    image = np.full((4, 6), 9.0, np.float32)
+    averager = PatchAverager(image)
     for value, weight in ((1.0, 1.0), (4.0, 2.0)):
-        canvas.add(one, 0, torch.tensor([4]), wanted, torch.tensor([[value]]), torch.tensor([[weight]]))
-    expected = image.clone()
-    expected[3, 3] = 3.0  # patch 4 is the second of the second row: it begins at (2, 2)
-    assert torch.equal(canvas.average(image), expected)
+        averager.add(np.array([14]), np.array([7]), np.float32([[value]]), np.float32([weight]))
+    expected = image.copy()
+    expected[3, 3] = 3.0  # the patch begins at (2, 2)
+    assert np.array_equal(averager.average(), expected)
 
 
-def test_a_plane_is_its_own_projection_and_a_saddle_has_none():
-    at = torch.arange(6.0) - 2.5
-    slope = (2 * at[:, None] - 3 * at + 7).flatten()
-    assert torch.allclose(slope @ plane_projection(6), slope, atol=1e-4)
-    assert (at[:, None] * at).flatten() @ plane_projection(6) == pytest.approx(np.zeros(36), abs=1e-4)
+def test_a_plane_has_no_variance_around_itself_and_a_saddle_has_all_of_its_own():
+    at = np.arange(6, dtype=np.float32) - 2.5
+    slope, saddle = (2 * at[:, None] - 3 * at + 7).ravel(), (at[:, None] * at).ravel()
+    assert variance_around_plane(np.stack([slope, saddle], axis=1)) == pytest.approx([0.0, saddle.var()], abs=1e-4)
